@@ -1,5 +1,5 @@
 std = "lua54"
-max_line_length = 120
+max_line_length = false -- spec/layers_spec.lua checks the width
 exclude_files = { "build", "build-*" }
 
 -- State machines run in a sandbox: no clock, io, coroutine or debug, and a few functions of their own.

@@ -257,8 +257,11 @@ reference:
 	cd lua && lua5.4 -e 'io.write(dofile("moonclave/cli/docs/reference.lua").page "moonclave/meta")' >moonclave/guide/reference.md
 
 C_FILES = $(shell find src spec scripts -name '*.[ch]')
+# scripts/deps --all installs StyLua.
+STYLUA ?= build/format/node_modules/.bin/stylua
 format:
 	@clang-format -i $(C_FILES)
+	@$(STYLUA) lua spec scripts examples
 
 lint: lint-lua lint-c lint-format
 lint-lua:
@@ -270,6 +273,7 @@ lint-c:
 	    -DMOONCLAVE_WITHOUT_CURL '--suppress=nullPointer:src/bindings/sim/options.c' --error-exitcode=1 src spec/native
 lint-format:
 	@clang-format --dry-run --Werror $(C_FILES)
+	@$(STYLUA) --check lua spec scripts examples
 
 # scripts/package/install knows what goes where; a folder that is set to nothing gets nothing.
 PUT = BUILD='$(BUILD)' DESTDIR='$(DESTDIR)' BINDIR='$(BINDIR)' LUADIR='$(LUADIR)' \
@@ -293,7 +297,7 @@ help:
 	@echo 'Change'
 	@echo '  make check          the quick specs, and 100 simulated seeds: under a minute'
 	@echo '  make test           every feature on real processes (./scripts/test)'
-	@echo '  make format         format the C with clang-format'
+	@echo '  make format         format the C with clang-format, and the Lua with StyLua'
 	@echo '  make lint           luacheck, cppcheck, and a check of the format'
 	@echo '  make reference      write the reference of the guide, after a change in lua/moonclave/meta'
 	@echo 'Verify (scripts/README.md)'

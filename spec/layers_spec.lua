@@ -1,17 +1,25 @@
--- Checks the layers that src/README.md describes: which folder may include which folder or library, that the Raft core
--- links with nothing, and the rules for the text of files.
+-- Checks the layers that src/README.md describes: which folder may include which folder or library,
+-- that the Raft core links with nothing, and the rules for the text of files.
 local read = require "support.shell".read
 
 local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
 
 -- ---- the rules ----
 
-local RAFT_TYPES = { "raft/types.h", "raft/entry.h", "raft/configuration.h", "raft/snapshot_meta.h" }
-local BELOW = { "base", "raft", "state", "protocol", "store", "secure", "net", "script", "host" }
+local RAFT_TYPES =
+  { "raft/types.h", "raft/entry.h", "raft/configuration.h", "raft/snapshot_meta.h" }
+local BELOW =
+  { "base", "raft", "state", "protocol", "store", "secure", "net", "script", "host" }
 
 -- The public headers of server/. None of them shows struct server or a connection.
-local SERVER_AND_BELOW = { "server/server.h", "server/auth.h", "server/events.h", "server/pending.h",
-  "server/http/exchange.h", table.unpack(BELOW) }
+local SERVER_AND_BELOW = {
+  "server/server.h",
+  "server/auth.h",
+  "server/events.h",
+  "server/pending.h",
+  "server/http/exchange.h",
+  table.unpack(BELOW),
+}
 
 -- What a folder includes besides itself: folders, or single headers.
 local MAY_INCLUDE = {
@@ -22,20 +30,39 @@ local MAY_INCLUDE = {
   store = { "base", table.unpack(RAFT_TYPES) },
   net = { "secure", "base" },
   secure = { "base" },
-  script = { "state", "base", "secure/digests.h", "secure/crypto.h", "secure/base64.h", "protocol/http/json.h" },
+  script = {
+    "state",
+    "base",
+    "secure/digests.h",
+    "secure/crypto.h",
+    "secure/base64.h",
+    "protocol/http/json.h",
+  },
   host = { "raft", "state", "base" },
   sim = { "host", "store", "script", "raft", "state", "base" },
   server = BELOW,
   worker = { "server/operations.h", table.unpack(SERVER_AND_BELOW) },
   node = { "worker/pool.h", table.unpack(SERVER_AND_BELOW) },
-  bindings = { "sim", "server/operations.h", "worker/protocol.h", table.unpack(SERVER_AND_BELOW) },
+  bindings = {
+    "sim",
+    "server/operations.h",
+    "worker/protocol.h",
+    table.unpack(SERVER_AND_BELOW),
+  },
   cli = { "node", "worker/pool.h", "bindings", "sim", table.unpack(BELOW) },
   ["main.c"] = { "cli", "base" },
-  native = { "bindings", "sim",
-    "node/memory_limit.h", "node/disk/log_thread.h", "node/disk/snapshot_thread.h", table.unpack(BELOW) },
+  native = {
+    "bindings",
+    "sim",
+    "node/memory_limit.h",
+    "node/disk/log_thread.h",
+    "node/disk/snapshot_thread.h",
+    table.unpack(BELOW),
+  },
 }
 
--- The subfolders of host, from the lowest: each includes its own headers and those of the lower ones.
+-- The subfolders of host, from the lowest: each includes its own headers and those of the lower
+-- ones.
 local HOST_RANKS = { sessions = 1, core = 2, replica = 3, members = 4, requests = 5 }
 
 -- Which files may include a library's header, by the beginnings of their paths.
@@ -56,28 +83,41 @@ local LIBRARIES = {
   ["llhttp.h"] = { "protocol/http/parser.c" },
 }
 local LIBRARY_FOLDERS = {
-  ["openssl/"] = { "secure/" }, ["msgpack/"] = { "base/msgpack/write.c" },
+  ["openssl/"] = { "secure/" },
+  ["msgpack/"] = { "base/msgpack/write.c" },
 }
 
 -- The C library, as far as it neither waits nor touches the world.
 local PLAIN = {}
-for name in ("assert ctype errno float inttypes limits math stdalign stdarg stdbool stddef stdint stdio stdlib " ..
-  "string strings"):gmatch "%S+" do
+for name in
+  (
+    "assert ctype errno float inttypes limits math stdalign stdarg stdbool stddef "
+    .. "stdint stdio stdlib "
+    .. "string strings"
+  ):gmatch "%S+"
+do
   PLAIN[name .. ".h"] = true
 end
 -- These folders do no I/O themselves, and include no other header of the system.
 local PURE = { raft = true, state = true, protocol = true, host = true }
 -- The other folders may also include these headers.
 local SYSTEM = {}
-for name in ("arpa/inet dirent dlfcn fcntl fnmatch ftw getopt glob grp libgen link locale malloc netdb netinet/in " ..
-  "poll pthread pwd setjmp signal spawn stdatomic sys/epoll sys/file sys/ioctl sys/mman sys/prctl sys/queue " ..
-  "sys/random sys/vfs netinet/tcp sched sys/platform/x86 " ..
-  "sys/resource sys/socket sys/stat sys/statvfs sys/time sys/types sys/uio sys/un sys/utsname sys/wait termios " ..
-  "threads time unistd wchar"):gmatch "%S+" do
+for name in
+  (
+    "arpa/inet dirent dlfcn fcntl fnmatch ftw getopt glob grp libgen link locale malloc "
+    .. "netdb netinet/in "
+    .. "poll pthread pwd setjmp signal spawn stdatomic sys/epoll sys/file sys/ioctl "
+    .. "sys/mman sys/prctl sys/queue "
+    .. "sys/random sys/vfs netinet/tcp sched sys/platform/x86 "
+    .. "sys/resource sys/socket sys/stat sys/statvfs sys/time sys/types sys/uio sys/un "
+    .. "sys/utsname sys/wait termios "
+    .. "threads time unistd wchar"
+  ):gmatch "%S+"
+do
   SYSTEM[name .. ".h"] = true
 end
 
-local COLUMNS_MAX = 120
+local CODE_COLUMNS_MAX, SCRIPT_COLUMNS_MAX = 100, 120
 local UNFINISHED = { "TO" .. "DO", "FIX" .. "ME", "XX" .. "X", "HA" .. "CK" }
 
 -- ---- reading ----
@@ -85,7 +125,9 @@ local UNFINISHED = { "TO" .. "DO", "FIX" .. "ME", "XX" .. "X", "HA" .. "CK" }
 local function lines_of(command)
   local pipe = assert(io.popen(command))
   local list = {}
-  for line in pipe:lines() do list[#list + 1] = line end
+  for line in pipe:lines() do
+    list[#list + 1] = line
+  end
   pipe:close()
   return list
 end
@@ -117,7 +159,13 @@ local function objection(file, bracket, header)
     if other and folder == "host" and HOST_RANKS[other] > (HOST_RANKS[part] or 0) then
       return (part or "host.h") .. " may not include " .. other
     end
-    if own == folder or contains(MAY_INCLUDE[folder], own) or contains(MAY_INCLUDE[folder], header) then return nil end
+    if
+      own == folder
+      or contains(MAY_INCLUDE[folder], own)
+      or contains(MAY_INCLUDE[folder], header)
+    then
+      return nil
+    end
     return folder .. " may not include " .. own
   end
   local allowed = LIBRARIES[header]
@@ -125,7 +173,9 @@ local function objection(file, bracket, header)
     if header:sub(1, #beginning) == beginning then allowed = files end
   end
   if allowed then
-    return not begins_with_any(file, allowed) and "may only be included by: " .. table.concat(allowed, ", ") or nil
+    return not begins_with_any(file, allowed)
+        and "may only be included by: " .. table.concat(allowed, ", ")
+      or nil
   end
   if PLAIN[header] or (SYSTEM[header] and not PURE[folder]) then return nil end
   if SYSTEM[header] then return folder .. " does no I/O" end
@@ -146,9 +196,18 @@ local function include_objections(path, text)
   return list
 end
 
--- A list of what a file's text does against the rules for text.
+-- Returns whether a line is a row of an X macro, a field whose key is a string, or an annotation
+-- for the language server. These may be wider than the limit, and so may lines in long strings.
+local function cannot_be_wrapped(line)
+  return line:find "^%s+X%(" or line:find "^%s*%[[\"']" or line:find "^%s*%-%-%-@"
+end
+
+-- Returns a list of the places where a file breaks the rules for text.
 local function text_objections(path, text)
   local list, number = {}, 0
+  local is_code = path:find "%.[ch]$" or path:find "%.lua$"
+  local columns_max = is_code and CODE_COLUMNS_MAX or SCRIPT_COLUMNS_MAX
+  local closing -- the bracket that ends the long string which is open at this line
   local function object(what) list[#list + 1] = string.format("%s:%d: %s", path, number, what) end
   if #text > 0 and text:sub(-1) ~= "\n" then object "no newline at the end" end
   for line in text:gmatch "([^\n]*)\n" do
@@ -156,9 +215,14 @@ local function text_objections(path, text)
     if line:find "\t" then object "a tab" end
     if line:find "\r" then object "a carriage return" end
     if line:find "[ \t]$" then object "spaces at the end" end
+    local opening = path:find "%.lua$" and not closing and line:match "%[(=*)%["
+    local is_data = closing or opening or cannot_be_wrapped(line)
+    closing = opening and "]" .. opening .. "]" or closing
+    if closing and line:find(closing, 1, true) then closing = nil end
     local columns = utf8.len(line)
-    local is_row = line:find "^%s+X%(" -- a row of a table stays on its line
-    if not columns or (columns > COLUMNS_MAX and not is_row) then object("more than " .. COLUMNS_MAX .. " columns") end
+    if not columns or (columns > columns_max and not is_data) then
+      object("more than " .. columns_max .. " columns")
+    end
     for _, word in ipairs(UNFINISHED) do
       if line:find("%f[%w]" .. word .. "%f[%W]") then object("unfinished: " .. word) end
     end
@@ -169,7 +233,9 @@ end
 -- What C files also owe: a purpose at the top and, in headers, a guard named after the path.
 local function c_objections(path, text)
   local list = {}
-  if text:sub(1, 2) ~= "/*" then list[#list + 1] = path .. ": does not open with its purpose" end
+  if text:sub(1, 2) ~= "/*" then
+    list[#list + 1] = path .. ": does not open with its purpose"
+  end
   if path:match "%.h$" then
     local guard = "MOONCLAVE_" .. below_root(path):upper():gsub("[^%w]", "_")
     if not text:find("\n#ifndef " .. guard .. "\n#define " .. guard .. "\n", 1, true) then
@@ -181,16 +247,23 @@ end
 
 -- nm's "U" names that none of the defined ones nor the C library answers.
 local LIBC = {}
-for name in ("memcpy memmove memset memcmp memchr strlen strcmp strncmp strchr strrchr strnlen qsort snprintf " ..
-  "vsnprintf abort __assert_fail __assert_rtn __stack_chk_fail __memcpy_chk __memmove_chk __memset_chk " ..
-  "__snprintf_chk __vsnprintf_chk _GLOBAL_OFFSET_TABLE_"):gmatch "%S+" do
+for name in
+  (
+    "memcpy memmove memset memcmp memchr strlen strcmp strncmp strchr strrchr strnlen "
+    .. "qsort snprintf "
+    .. "vsnprintf abort __assert_fail __assert_rtn __stack_chk_fail __memcpy_chk "
+    .. "__memmove_chk __memset_chk "
+    .. "__snprintf_chk __vsnprintf_chk _GLOBAL_OFFSET_TABLE_"
+  ):gmatch "%S+"
+do
   LIBC[name] = true
 end
 
 local function foreign_symbols(undefined, defined)
   local list = {}
   for _, name in ipairs(undefined) do
-    local instrument = begins_with_any(name, { "__asan_", "__ubsan_", "__sanitizer_", "__tsan_", "__gcov_" })
+    local instrument =
+      begins_with_any(name, { "__asan_", "__ubsan_", "__sanitizer_", "__tsan_", "__gcov_" })
     if not defined[name] and not LIBC[name] and not instrument then list[#list + 1] = name end
   end
   return list
@@ -205,21 +278,27 @@ describe("the layers", function()
     assert.is_true(#SOURCES > 30, "no sources found: run from the top of the tree")
     local list = {}
     for _, path in ipairs(SOURCES) do
-      for _, one in ipairs(include_objections(path, read(path))) do list[#list + 1] = one end
+      for _, one in ipairs(include_objections(path, read(path))) do
+        list[#list + 1] = one
+      end
     end
     assert(#list == 0, report(list))
   end)
 
   it("each have a README", function()
     local folders = {}
-    for _, path in ipairs(SOURCES) do folders[path:match "^(.*)/"] = true end
+    for _, path in ipairs(SOURCES) do
+      folders[path:match "^(.*)/"] = true
+    end
     folders["src"] = nil
     local list = {}
     for folder in pairs(folders) do
       local readme = io.open(folder .. "/README.md")
       local text = readme and readme:read "a" or ""
       if readme then readme:close() end
-      if #text < 200 then list[#list + 1] = folder .. "/README.md is missing or says nothing" end
+      if #text < 200 then
+        list[#list + 1] = folder .. "/README.md is missing or says nothing"
+      end
     end
     assert(#list == 0, report(list))
   end)
@@ -227,7 +306,9 @@ describe("the layers", function()
   it("open every C file with its purpose, and guard every header", function()
     local list = {}
     for _, path in ipairs(SOURCES) do
-      for _, one in ipairs(c_objections(path, read(path))) do list[#list + 1] = one end
+      for _, one in ipairs(c_objections(path, read(path))) do
+        list[#list + 1] = one
+      end
     end
     assert(#list == 0, report(list))
   end)
@@ -263,7 +344,9 @@ describe("the core's objects", function()
       for _, line in ipairs(lines_of("nm -u " .. object)) do
         undefined[#undefined + 1] = line:match "^%s+[Uwv] (%S+)"
       end
-      for _, name in ipairs(foreign_symbols(undefined, defined)) do list[#list + 1] = object .. ": " .. name end
+      for _, name in ipairs(foreign_symbols(undefined, defined)) do
+        list[#list + 1] = object .. ": " .. name
+      end
     end
     assert(#list == 0, report(list))
   end)
@@ -273,7 +356,9 @@ describe("the core's objects", function()
     for _, object in ipairs(objects) do
       local lines = lines_of("nm --format=sysv --defined-only " .. object)
       local instrumented = false
-      for _, line in ipairs(lines) do instrumented = instrumented or line:find("__asan", 1, true) end
+      for _, line in ipairs(lines) do
+        instrumented = instrumented or line:find("__asan", 1, true)
+      end
       for _, line in ipairs(lines) do
         local name, section = line:match "^(%S+)%s*|.*|(%S+)%s*$"
         if not instrumented and contains({ ".data", ".bss", ".tbss", ".tdata" }, section) then
@@ -288,27 +373,39 @@ end)
 describe("the rules for text", function()
   it("hold in every file: no tabs, no spaces at ends, no unfinished words", function()
     local list = {}
-    local found = lines_of [[find src lua examples spec -type f \( -name '*.[ch]' -o -name '*.lua' \) | sort]]
-    for _, path in ipairs(lines_of "find scripts .ci -type f ! -name '*.md' | sort") do found[#found + 1] = path end
+    local found =
+      lines_of [[find src lua examples spec -type f \( -name '*.[ch]' -o -name '*.lua' \) | sort]]
+    for _, path in ipairs(lines_of "find scripts .ci -type f ! -name '*.md' | sort") do
+      found[#found + 1] = path
+    end
     for _, path in ipairs(found) do
-      for _, one in ipairs(text_objections(path, read(path))) do list[#list + 1] = one end
+      for _, one in ipairs(text_objections(path, read(path))) do
+        list[#list + 1] = one
+      end
     end
     assert(#list == 0, report(list))
   end)
 
   it("refuse a build without assertions", function()
-    local output = lines_of "cc -DNDEBUG -Isrc -fsyntax-only src/base/error.c 2>&1 || echo failed"
+    local output =
+      lines_of "cc -DNDEBUG -Isrc -fsyntax-only src/base/error.c 2>&1 || echo failed"
     assert.matches("remove %-DNDEBUG.*failed$", table.concat(output, "\n"))
   end)
 end)
 
 -- A checker that finds nothing proves nothing: each rule is shown something made up that breaks it.
 describe("the checker itself", function()
-  local function objects_to(file, line) return include_objections("src/" .. file, "/* x */\n" .. line .. "\n")[1] end
+  local function objects_to(file, line)
+    return include_objections("src/" .. file, "/* x */\n" .. line .. "\n")[1]
+  end
 
   it("objects to includes across the layers", function()
     for _, row in ipairs {
-      { "raft/raft.c", '#include "store/store.h"', "src/raft/raft.c:2: store/store.h: raft may not include store" },
+      {
+        "raft/raft.c",
+        '#include "store/store.h"',
+        "src/raft/raft.c:2: store/store.h: raft may not include store",
+      },
       { "raft/raft.c", '#include "host/host.h"', "raft may not include host" },
       { "base/msgpack/write.c", '#include "raft/types.h"', "base may not include raft" },
       { "protocol/wire/wire.c", '#include "raft/raft.h"', "protocol may not include raft" },
@@ -327,11 +424,23 @@ describe("the checker itself", function()
       { "bindings/x.c", '#include "native/mutants.h"', "bindings may not include native" },
       { "native/x.c", '#include "node/node.h"', "native may not include node" },
       { "main.c", '#include "node/node.h"', "main.c may not include node" },
-      { "host/core/core.c", '#include "host/replica/replica.h"', "core may not include replica" },
-      { "host/members/admin.c", '#include "host/requests/requests.h"', "members may not include requests" },
+      {
+        "host/core/core.c",
+        '#include "host/replica/replica.h"',
+        "core may not include replica",
+      },
+      {
+        "host/members/admin.c",
+        '#include "host/requests/requests.h"',
+        "members may not include requests",
+      },
       { "host/host.h", '#include "host/core/core.h"', "host.h may not include core" },
       { "base/msgpack/write.c", '#include "mp.h"', "does not name its folder" },
-      { "attic/x.c", '#include "base/msgpack/mp.h"', "is in a folder that the table does not have" },
+      {
+        "attic/x.c",
+        '#include "base/msgpack/mp.h"',
+        "is in a folder that the table does not have",
+      },
     } do
       assert.matches(row[3], objects_to(row[1], row[2]) or "nothing", 1, true)
     end
@@ -339,58 +448,119 @@ describe("the checker itself", function()
 
   it("objects to libraries in the wrong file, and to unknown libraries", function()
     for _, row in ipairs {
-      { "host/requests/host.c", "#include <sqlite3.h>" }, { "node/node.c", "#include <lua.h>" },
-      { "store/store.c", "#include <uv.h>" }, { "base/types/request.c", "#include <msgpack.h>" },
-      { "base/types/request.c", "#include <msgpack/pack.h>" }, { "raft/entry.c", "#include <xxhash.h>" },
-      { "protocol/http/parser.c", "#include <jansson.h>" }, { "protocol/http/json.c", "#include <http_parser.h>" },
-      { "node/node.c", "#include <openssl/ssl.h>" }, { "sim/world/world.c", "#include <sqlite3.h>" },
+      { "host/requests/host.c", "#include <sqlite3.h>" },
+      { "node/node.c", "#include <lua.h>" },
+      { "store/store.c", "#include <uv.h>" },
+      { "base/types/request.c", "#include <msgpack.h>" },
+      { "base/types/request.c", "#include <msgpack/pack.h>" },
+      { "raft/entry.c", "#include <xxhash.h>" },
+      { "protocol/http/parser.c", "#include <jansson.h>" },
+      { "protocol/http/json.c", "#include <http_parser.h>" },
+      { "node/node.c", "#include <openssl/ssl.h>" },
+      { "sim/world/world.c", "#include <sqlite3.h>" },
     } do
-      assert.matches("may only be included by", objects_to(row[1], row[2]) or "nothing", 1, true)
+      assert.matches(
+        "may only be included by",
+        objects_to(row[1], row[2]) or "nothing",
+        1,
+        true
+      )
     end
-    assert.matches("the table does not have", objects_to("base/msgpack/write.c", "#include <yaml.h>"), 1, true)
-    assert.matches("raft does no I/O", objects_to("raft/raft.c", "#include <unistd.h>"), 1, true)
-    assert.matches("host does no I/O", objects_to("host/requests/host.c", "#include <time.h>"), 1, true)
+    assert.matches(
+      "the table does not have",
+      objects_to("base/msgpack/write.c", "#include <yaml.h>"),
+      1,
+      true
+    )
+    assert.matches(
+      "raft does no I/O",
+      objects_to("raft/raft.c", "#include <unistd.h>"),
+      1,
+      true
+    )
+    assert.matches(
+      "host does no I/O",
+      objects_to("host/requests/host.c", "#include <time.h>"),
+      1,
+      true
+    )
   end)
 
   it("does not object to what is allowed", function()
     for _, row in ipairs {
-      { "raft/raft.c", '#include "base/error.h"' }, { "raft/raft.c", '#include "raft/types.h"' },
-      { "protocol/wire/wire.c", '#include "raft/entry.h"' }, { "store/store.c", "#include <sqlite3.h>" },
-      { "base/hash.c", "#include <xxhash.h>" }, { "base/log.c", "#include <time.h>" },
-      { "bindings/tty.c", "#include <lua.h>" }, { "bindings/x.c", '#include "sim/sim.h"' },
+      { "raft/raft.c", '#include "base/error.h"' },
+      { "raft/raft.c", '#include "raft/types.h"' },
+      { "protocol/wire/wire.c", '#include "raft/entry.h"' },
+      { "store/store.c", "#include <sqlite3.h>" },
+      { "base/hash.c", "#include <xxhash.h>" },
+      { "base/log.c", "#include <time.h>" },
+      { "bindings/tty.c", "#include <lua.h>" },
+      { "bindings/x.c", '#include "sim/sim.h"' },
       { "native/x.c", '#include "node/disk/log_thread.h"' },
-      { "raft/raft.c", "#include <string.h>" }, { "raft/raft.c", '// "store/store.h"' },
-      { "main.c", '#include "cli/cli.h"' }, { "host/requests/host.c", '#include "host/core/core.h"' },
+      { "raft/raft.c", "#include <string.h>" },
+      { "raft/raft.c", '// "store/store.h"' },
+      { "main.c", '#include "cli/cli.h"' },
+      { "host/requests/host.c", '#include "host/core/core.h"' },
     } do
       assert.is_nil(objects_to(row[1], row[2]))
     end
   end)
 
-  it("objects to foreign symbols and not to the known ones", function()
-    assert.same({ "malloc", "time" }, foreign_symbols({ "memcpy", "malloc", "raft_new", "time", "__asan_init" },
-      { raft_new = true }))
-  end)
+  it(
+    "objects to foreign symbols and not to the known ones",
+    function()
+      assert.same(
+        { "malloc", "time" },
+        foreign_symbols(
+          { "memcpy", "malloc", "raft_new", "time", "__asan_init" },
+          { raft_new = true }
+        )
+      )
+    end
+  )
 
   it("objects to badly formatted text, and says where", function()
     for _, row in ipairs {
-      { "a\n\tb\n", "x:2: a tab" }, { "a \n", "x:1: spaces at the end" }, { "a\r\n", "x:1: a carriage return" },
-      { "// " .. UNFINISHED[1] .. " later\n", "x:1: unfinished: TO" },
-      { "/* " .. UNFINISHED[2] .. ": */\n", "x:1: unfinished: FIX" },
-      { "a", "no newline at the end" }, { ("x"):rep(121) .. "\n", "x:1: more than 120 columns" },
+      { "a\n\tb\n", "x.c:2: a tab" },
+      { "a \n", "x.c:1: spaces at the end" },
+      { "a\r\n", "x.c:1: a carriage return" },
+      { "// " .. UNFINISHED[1] .. " later\n", "x.c:1: unfinished: TO" },
+      { "/* " .. UNFINISHED[2] .. ": */\n", "x.c:1: unfinished: FIX" },
+      { "a", "no newline at the end" },
+      { ("x"):rep(101) .. "\n", "x.c:1: more than 100 columns" },
       { "\xff\n", "columns" },
     } do
-      assert.matches(row[2], report(text_objections("x", row[1])), 1, true)
+      assert.matches(row[2], report(text_objections("x.c", row[1])), 1, true)
     end
-    assert.same({}, text_objections("x", "    X(" .. ("x"):rep(200) .. ")\n"))
-    local longest = ("é"):rep(120) .. "\n"
-    assert.same({}, text_objections("x", longest .. "mkstemp(\"aXXXXXX\")\n" .. UNFINISHED[1] .. "S\n"))
+    assert.same({}, text_objections("x.c", "    X(" .. ("x"):rep(200) .. ")\n"))
+    local longest = ("é"):rep(100) .. "\n"
+    assert.same(
+      {},
+      text_objections("x.c", longest .. 'mkstemp("aXXXXXX")\n' .. UNFINISHED[1] .. "S\n")
+    )
   end)
 
   it("objects to C files without purpose or guard", function()
     assert.matches("purpose", report(c_objections("src/base/x.c", "#include <a.h>\n")), 1, true)
     local unguarded = "/* x */\n#ifndef X\n#define X\n"
-    assert.matches("MOONCLAVE_BASE_X_H", report(c_objections("src/base/x.h", unguarded)), 1, true)
-    assert.matches("MOONCLAVE_NATIVE_X_H", report(c_objections("spec/native/x.h", unguarded)), 1, true)
-    assert.same({}, c_objections("src/base/x.h", "/* x */\n#ifndef MOONCLAVE_BASE_X_H\n#define MOONCLAVE_BASE_X_H\n"))
+    assert.matches(
+      "MOONCLAVE_BASE_X_H",
+      report(c_objections("src/base/x.h", unguarded)),
+      1,
+      true
+    )
+    assert.matches(
+      "MOONCLAVE_NATIVE_X_H",
+      report(c_objections("spec/native/x.h", unguarded)),
+      1,
+      true
+    )
+    assert.same(
+      {},
+      c_objections(
+        "src/base/x.h",
+        "/* x */\n#ifndef MOONCLAVE_BASE_X_H\n#define MOONCLAVE_BASE_X_H\n"
+      )
+    )
   end)
 end)

@@ -2,7 +2,9 @@
 local expect = require "support.expect"
 local shell = require "support.shell"
 
-local function make(target) expect.exit(0, shell.run("env -u LD_PRELOAD -u MAKEFLAGS make -s %s", target)) end
+local function make(target)
+  expect.exit(0, shell.run("env -u LD_PRELOAD -u MAKEFLAGS make -s %s", target))
+end
 
 describe("the source", function()
   it("passes luacheck", function() make "lint-lua" end)
@@ -11,7 +13,9 @@ describe("the source", function()
 
   it("is formatted as `make format` does it #extra", function()
     local release = shell.output "clang-format --version":match "version (%d+)"
-    if release ~= "14" then return pending "the style is checked with clang-format 14: other releases differ" end
+    if release ~= "14" then
+      return pending "the style is checked with clang-format 14: other releases differ"
+    end
     make "lint-format"
   end)
 end)

@@ -1,21 +1,30 @@
--- Accounts and transfers, in whole cents. A command is atomic: if it is refused halfway, nothing has changed.
+-- Accounts and transfers, in whole cents. A command is atomic: if it is refused halfway, nothing
+-- has changed.
 local fsm = { version = 1, commands = {}, queries = {} }
 
 local TOTAL_MAX = 1 << 53 -- JSON clients read integers up to here exactly
 
 function fsm.init() return { balances = {}, lines = 0, total = 0 } end
 
--- Commands decide by the balances, which are in memory. Only people read the ledger, so it is on disk.
+-- Commands decide by the balances, which are in memory. Only people read the ledger, so it is on
+-- disk.
 fsm.sql = {
   tables = {
     ledger = {
-      columns = { account = "string", line = "integer", time = "integer", amount = "integer", other = "string?",
-        balance = "integer" },
+      columns = {
+        account = "string",
+        line = "integer",
+        time = "integer",
+        amount = "integer",
+        other = "string?",
+        balance = "integer",
+      },
       key = { "account", "line" },
     },
   },
   queries = {
-    -- A page of the account's lines, newest first. For the next page, give the last line as `before`.
+    -- A page of the account's lines, newest first. For the next page, give the last line as
+    -- `before`.
     statement = [[SELECT line, time, amount, other, balance FROM ledger
       WHERE account = :account AND line < :before ORDER BY line DESC LIMIT 20]],
   },
@@ -24,7 +33,11 @@ fsm.sql = {
 local ACCOUNT = { type = "string", required = true }
 fsm.arguments = {
   open = { account = ACCOUNT, amount = { type = "integer", default = 0, min = 0 } },
-  transfer = { from = ACCOUNT, to = ACCOUNT, amount = { type = "integer", required = true, min = 1 } },
+  transfer = {
+    from = ACCOUNT,
+    to = ACCOUNT,
+    amount = { type = "integer", required = true, min = 1 },
+  },
   balance = { account = ACCOUNT },
   statement = { account = ACCOUNT, before = { type = "integer", default = TOTAL_MAX } },
 }
@@ -32,15 +45,25 @@ fsm.arguments = {
 local function refuse(code, message) error { code = code, message = message } end
 
 local function balance(state, account)
-  return state.balances[account] or refuse("not_found", ("there is no account %s"):format(account))
+  return state.balances[account]
+    or refuse("not_found", ("there is no account %s"):format(account))
 end
 
 local function book(state, account, amount, other, ctx)
   local after = balance(state, account) + amount
   if after < 0 then refuse("insufficient_funds", ("%s is %d short"):format(account, -after)) end
   state.balances[account], state.lines = after, state.lines + 1
-  ctx.sql.put("ledger",
-    { account = account, line = state.lines, time = ctx.time, amount = amount, other = other, balance = after })
+  ctx.sql.put(
+    "ledger",
+    {
+      account = account,
+      line = state.lines,
+      time = ctx.time,
+      amount = amount,
+      other = other,
+      balance = after,
+    }
+  )
   return after
 end
 
@@ -48,7 +71,9 @@ end
 function fsm.commands.open(state, command, ctx)
   local account, amount = command.account, command.amount
   if state.balances[account] then refuse("conflict", "this account exists") end
-  if amount > TOTAL_MAX - state.total then refuse("bad_request", "the amount is out of range") end
+  if amount > TOTAL_MAX - state.total then
+    refuse("bad_request", "the amount is out of range")
+  end
   state.balances[account], state.total = 0, state.total + amount
   return book(state, account, amount, nil, ctx)
 end

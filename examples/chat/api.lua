@@ -1,22 +1,37 @@
--- Who the users are: those of the provider in config.lua, or else those who have signed up with a password.
+-- Who the users are: those of the provider in config.lua, or else those who have signed up with a
+-- password.
 local cluster, config = require "moonclave.cluster", require "config"
 local crypto, jwt = require "moonclave.crypto", require "moonclave.jwt"
 
-local api = { public = true, routes = {}, access = { sign_up = "internal", attempt = "internal", forget = "internal" } }
-for name in ("here create invite leave say rooms room messages"):gmatch "%S+" do api.access[name] = "user" end
+local api = {
+  public = true,
+  routes = {},
+  access = { sign_up = "internal", attempt = "internal", forget = "internal" },
+}
+for name in ("here create invite leave say rooms room messages"):gmatch "%S+" do
+  api.access[name] = "user"
+end
 api.cors = { origins = config.origins }
 api.routes["GET /config"] = function() return 200, config end
 
-local login = config.provider or { secret = moonclave.secret "LOGIN_KEY", lifetime_s = 7 * 86400 }
+local login = config.provider
+  or { secret = moonclave.secret "LOGIN_KEY", lifetime_s = 7 * 86400 }
 api.authenticate = jwt.verifier(login)
 if config.provider then return api end
 api.secrets = { "LOGIN_KEY" }
 
 local function credentials(request)
   local form = request:json()
-  local valid = type(form) == "table" and type(form.name) == "string" and type(form.password) == "string"
-  if valid and form.name:find "^[%l%d]+$" and #form.password >= 8 then return form.name, form.password end
-  error { code = "bad_request", message = "a name has small letters and digits, and a password at least 8 characters" }
+  local valid = type(form) == "table"
+    and type(form.name) == "string"
+    and type(form.password) == "string"
+  if valid and form.name:find "^[%l%d]+$" and #form.password >= 8 then
+    return form.name, form.password
+  end
+  error {
+    code = "bad_request",
+    message = "a name has small letters and digits, and a password at least 8 characters",
+  }
 end
 
 api.routes["POST /sign-up"] = function(request)
@@ -28,7 +43,9 @@ api.routes["POST /sign-in"] = function(request)
   local name, password = credentials(request)
   local hash, err = cluster.propose("attempt", { name = name }, { key = false })
   if err then error(err) end
-  if crypto.verify_password(password, hash) then return 200, { token = jwt.sign({ sub = name }, login) } end
+  if crypto.verify_password(password, hash) then
+    return 200, { token = jwt.sign({ sub = name }, login) }
+  end
   error { code = "unauthorized", message = "wrong name or password" }
 end
 

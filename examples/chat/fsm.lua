@@ -1,32 +1,52 @@
--- A chat with private rooms. Only the members of a room can read it, write to it, and invite others.
+-- A chat with private rooms. Only the members of a room can read it, write to it, and invite
+-- others.
 local fsm = { version = 1, commands = {}, queries = {}, sql = { tables = {}, queries = {} } }
 local ROOMS_MAX, MEMBERS_MAX, ATTEMPTS_MAX = 50, 50, 10 -- for each person, room and minute
 local ONLINE_MS, YEAR_MS = 90 * 1000, 365 * 86400 * 1000
 
-function fsm.init() return { people = {}, rooms = {}, online = {}, attempts = {}, last_room = 0 } end
+function fsm.init()
+  return { people = {}, rooms = {}, online = {}, attempts = {}, last_room = 0 }
+end
 
 -- Messages are on disk. A SELECT cannot read the state, so `members` repeats who may read them.
-local MESSAGE = { room = "integer", number = "integer", author = "string", text = "string", time = "integer" }
+local MESSAGE =
+  { room = "integer", number = "integer", author = "string", text = "string", time = "integer" }
 fsm.sql.tables.messages = { columns = MESSAGE, key = { "room", "number" }, keep_ms = YEAR_MS }
-fsm.sql.tables.members = { columns = { room = "integer", name = "string" }, key = { "room", "name" } }
-fsm.sql.queries.messages = [[SELECT number, author, text, time FROM members JOIN messages USING (room)
+fsm.sql.tables.members =
+  { columns = { room = "integer", name = "string" }, key = { "room", "name" } }
+fsm.sql.queries.messages =
+  [[SELECT number, author, text, time FROM members JOIN messages USING (room)
   WHERE room = :room AND name = :user AND number < :before ORDER BY number DESC LIMIT 100]]
 
 local function text(max) return { type = "string", required = true, min = 1, max = max } end
-local NAME, ROOM, BEFORE = text(255), { type = "integer", required = true }, { type = "integer", default = 1 << 53 }
+local NAME, ROOM, BEFORE =
+  text(255), { type = "integer", required = true }, { type = "integer", default = 1 << 53 }
 fsm.arguments = {
-  sign_up = { name = NAME, hash = text(255) }, attempt = { name = NAME }, forget = { name = NAME }, here = {},
-  create = { title = text(60) }, invite = { room = ROOM, name = NAME }, leave = { room = ROOM }, rooms = {},
-  say = { room = ROOM, text = text(1000) }, room = { room = ROOM }, messages = { room = ROOM, before = BEFORE },
+  sign_up = { name = NAME, hash = text(255) },
+  attempt = { name = NAME },
+  forget = { name = NAME },
+  here = {},
+  create = { title = text(60) },
+  invite = { room = ROOM, name = NAME },
+  leave = { room = ROOM },
+  rooms = {},
+  say = { room = ROOM, text = text(1000) },
+  room = { room = ROOM },
+  messages = { room = ROOM, before = BEFORE },
 }
 
-local function refuse(status, code, message) error { status = status, code = code, message = message } end
-local function me(ctx) return ctx.user and ctx.user.id or refuse(403, "no_user", "only a user can do this") end
+local function refuse(status, code, message)
+  error { status = status, code = code, message = message }
+end
+local function me(ctx)
+  return ctx.user and ctx.user.id or refuse(403, "no_user", "only a user can do this")
+end
 
 -- Returns a room of the caller. Somebody else's room looks like one that does not exist.
 local function my_room(state, id, ctx)
   local room = state.rooms[id]
-  return room and room.members[me(ctx)] and room or refuse(404, "no_room", "you are not in this room")
+  return room and room.members[me(ctx)] and room
+    or refuse(404, "no_room", "you are not in this room")
 end
 
 local function add_person(state, name, hash, ctx)
@@ -38,7 +58,9 @@ local function add_member(state, room, name, ctx)
   local person = state.people[name] or refuse(404, "no_person", "nobody is called " .. name)
   person.rooms[room.id], room.members[name] = room.title, true
   ctx.sql.put("members", { room = room.id, name = name })
-  if count(person.rooms) > ROOMS_MAX then refuse(409, "full", name .. " is in too many rooms") end
+  if count(person.rooms) > ROOMS_MAX then
+    refuse(409, "full", name .. " is in too many rooms")
+  end
   if count(room.members) > MEMBERS_MAX then refuse(409, "full", "this room is full") end
 end
 
@@ -60,7 +82,9 @@ function fsm.commands.attempt(state, a, ctx)
   local name, person = a.name, state.people[a.name]
   if not person then return nil end
   state.attempts[name], person.seen = (state.attempts[name] or 0) + 1, ctx.time
-  if state.attempts[name] > ATTEMPTS_MAX then refuse(429, "attempts", "too many attempts: wait for a minute") end
+  if state.attempts[name] > ATTEMPTS_MAX then
+    refuse(429, "attempts", "too many attempts: wait for a minute")
+  end
   expire(state.attempts, name, ctx.time + 60 * 1000)
   return person.hash
 end
@@ -69,11 +93,14 @@ end
 function fsm.commands.forget(state, a, ctx)
   local person = state.people[a.name]
   if ctx.time < person.seen + YEAR_MS then return ctx.at(person.seen + YEAR_MS, "forget", a) end
-  for id in pairs(copy(person.rooms)) do remove_member(state, state.rooms[id], a.name, ctx) end
+  for id in pairs(copy(person.rooms)) do
+    remove_member(state, state.rooms[id], a.name, ctx)
+  end
   state.people[a.name] = nil
 end
 
--- An open page repeats this command, which returns the caller's name. The first call adds the user of a provider.
+-- An open page repeats this command, which returns the caller's name. The first call adds the user
+-- of a provider.
 function fsm.commands.here(state, _, ctx)
   local name = me(ctx)
   if not state.people[name] then add_person(state, name, nil, ctx) end
@@ -84,28 +111,41 @@ end
 
 function fsm.commands.create(state, a, ctx)
   state.last_room = state.last_room + 1
-  state.rooms[state.last_room] = { id = state.last_room, title = a.title, members = {}, said = 0 }
+  state.rooms[state.last_room] =
+    { id = state.last_room, title = a.title, members = {}, said = 0 }
   add_member(state, state.rooms[state.last_room], me(ctx), ctx)
   return state.last_room
 end
 
-function fsm.commands.invite(state, a, ctx) add_member(state, my_room(state, a.room, ctx), a.name, ctx) end
-function fsm.commands.leave(state, a, ctx) remove_member(state, my_room(state, a.room, ctx), me(ctx), ctx) end
+function fsm.commands.invite(state, a, ctx)
+  add_member(state, my_room(state, a.room, ctx), a.name, ctx)
+end
+function fsm.commands.leave(state, a, ctx)
+  remove_member(state, my_room(state, a.room, ctx), me(ctx), ctx)
+end
 
 -- Returns the message's number in its room.
 function fsm.commands.say(state, a, ctx)
   local room = my_room(state, a.room, ctx)
   room.said = room.said + 1
-  ctx.sql.put("messages", { room = room.id, number = room.said, author = me(ctx), text = a.text, time = ctx.time })
+  ctx.sql.put(
+    "messages",
+    { room = room.id, number = room.said, author = me(ctx), text = a.text, time = ctx.time }
+  )
   return room.said
 end
 
-function fsm.queries.rooms(state, _, ctx) return (state.people[me(ctx)] or {}).rooms or moonclave.object {} end
+function fsm.queries.rooms(state, _, ctx)
+  return (state.people[me(ctx)] or {}).rooms or moonclave.object {}
+end
 
--- Returns the number of a room's newest message, and for each member's name whether that member is online.
+-- Returns the number of a room's newest message, and for each member's name whether that member is
+-- online.
 function fsm.queries.room(state, a, ctx)
   local room, members = my_room(state, a.room, ctx), {}
-  for name in pairs(room.members) do members[name] = state.online[name] or false end
+  for name in pairs(room.members) do
+    members[name] = state.online[name] or false
+  end
   return { said = room.said, members = members }
 end
 

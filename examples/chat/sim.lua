@@ -1,4 +1,5 @@
--- For `moonclave sim examples/chat`: only members get into a room, and its messages are neither lost nor doubled.
+-- For `moonclave sim examples/chat`: only members get into a room, and its messages are neither
+-- lost nor doubled.
 local function name(random) return random:choice { "ann", "bob", "eve" } end
 local function nothing() return {} end
 
@@ -8,8 +9,9 @@ local function in_room(field, value)
   return function(random) return { room = room(random).room, [field] = value(random) } end
 end
 
--- The model is one table: NAME counts a person's rooms, ROOM counts its messages, and key(ROOM, NAME) marks a member.
--- Each rule changes it, and returns the result or nil, and the code of a refusal.
+-- The model is one table: NAME counts a person's rooms, ROOM counts its messages, and key(ROOM,
+-- NAME) marks a member. Each rule changes it, and returns the result or nil, and the code of a
+-- refusal.
 local rules = {}
 
 local function join(model, id, who)
@@ -42,24 +44,36 @@ local function step(model, operation)
   local caller, id, result = operation.user.id, operation.arguments.room, operation.result
   local wanted, refusal
   if id and not model[key(id, caller)] then
-    if operation.name == "messages" then wanted = 0 else refusal = "no_room" end
+    if operation.name == "messages" then
+      wanted = 0
+    else
+      refusal = "no_room"
+    end
   elseif rules[operation.name] then
     wanted, refusal = rules[operation.name](model, caller, operation.arguments)
   end
-  if operation.name == "messages" and result then result = result[1] and result[1].number or 0 end
-  local right = refusal == (operation.error and operation.error.code) and (not wanted or wanted == result)
+  if operation.name == "messages" and result then
+    result = result[1] and result[1].number or 0
+  end
+  local right = refusal == (operation.error and operation.error.code)
+    and (not wanted or wanted == result)
   return operation.unknown or right
 end
 
 return {
   user = function(random) return { id = name(random) } end,
   commands = {
-    here = nothing, create = function(random) return { title = random:key() } end, leave = room,
-    invite = in_room("name", name), say = in_room("text", function(random) return tostring(random:unique()) end),
+    here = nothing,
+    create = function(random) return { title = random:key() } end,
+    leave = room,
+    invite = in_room("name", name),
+    say = in_room("text", function(random) return tostring(random:unique()) end),
   },
   queries = { rooms = nothing, room = room, messages = room },
   weights = { say = 8, messages = 4, invite = 3, leave = 2 },
-  answered = function(operation) newest = operation.name == "create" and operation.result or newest end,
+  answered = function(operation)
+    newest = operation.name == "create" and operation.result or newest
+  end,
   settings = { clients = 3 },
   model = { init = nothing, step = step },
 
@@ -68,12 +82,16 @@ return {
       for id, one in pairs(state.rooms) do
         if not next(one.members) then return false, "room " .. id .. " has no members" end
         for member in pairs(one.members) do
-          if not state.people[member].rooms[id] then return false, member .. " does not list room " .. id end
+          if not state.people[member].rooms[id] then
+            return false, member .. " does not list room " .. id
+          end
         end
       end
       for member, person in pairs(state.people) do
         for id in pairs(person.rooms) do
-          if not (state.rooms[id] and state.rooms[id].members[member]) then return false, member .. " has left" end
+          if not (state.rooms[id] and state.rooms[id].members[member]) then
+            return false, member .. " has left"
+          end
         end
       end
       return true

@@ -1,13 +1,13 @@
--- The store's HTTP routes. A handler is a coroutine: relay and query look like ordinary calls, and wait for the
--- cluster. relay sends a command, and returns its result or its error as the response.
+-- The store's HTTP routes. A handler is a coroutine: relay and query look like ordinary calls, and
+-- wait for the cluster. relay sends a command, and returns its result or its error as the response.
 local cluster = require "moonclave.cluster"
 local page = require "page"
 
 local api = { routes = {} }
 local routes = api.routes
 
--- Makes the HTTP response for what query and admin return. After status 503 the request was certainly not done; after
--- 504 it may have been.
+-- Makes the HTTP response for what query and admin return. After status 503 the request was
+-- certainly not done; after 504 it may have been.
 local function answer(result, err)
   if err then return cluster.http_status(err), { error = err } end
   return 200, result
@@ -36,7 +36,8 @@ routes["GET /kv/:key"] = function(request)
   if err then return answer(nil, err) end
   if not item then return failure("not_found", "there is no such key") end
   -- The type is never text/html, because browsers must not run what clients have stored.
-  local kind = utf8.len(item.value) and "text/plain; charset=utf-8" or "application/octet-stream"
+  local kind = utf8.len(item.value) and "text/plain; charset=utf-8"
+    or "application/octet-stream"
   return 200, item.value, { ["x-revision"] = item.revision, ["content-type"] = kind }
 end
 
@@ -52,14 +53,23 @@ end
 routes["POST /kv/:key/cas"] = function(request)
   local change, err = fields(request)
   if not change then return answer(nil, err) end
-  return cluster.relay("cas", { key = request.params.key, expected = change.expected, value = change.value })
+  return cluster.relay(
+    "cas",
+    { key = request.params.key, expected = change.expected, value = change.value }
+  )
 end
 
 -- The parameters are as in ?prefix=a&limit=10, and &after=LAST_KEY for the next page.
 routes["GET /kv"] = function(request)
   local limit = math.tointeger(tonumber(request.query.limit or 100))
-  if not limit or limit < 1 then return failure("bad_request", "limit is a whole number from 1") end
-  local range = { prefix = request.query.prefix, after = request.query.after, limit = math.min(limit, 1000) }
+  if not limit or limit < 1 then
+    return failure("bad_request", "limit is a whole number from 1")
+  end
+  local range = {
+    prefix = request.query.prefix,
+    after = request.query.after,
+    limit = math.min(limit, 1000),
+  }
   return answer(query(request, "list", range))
 end
 
@@ -69,7 +79,8 @@ routes["GET /inspect"] = function(request)
   return 200, page(items, cluster.status()), { ["content-type"] = "text/html; charset=utf-8" }
 end
 
--- The body is {"id": "n4", "action": "ADD", "address": "127.0.0.1:5004"}; or "REMOVE". Start a new node with --join.
+-- The body is {"id": "n4", "action": "ADD", "address": "127.0.0.1:5004"}; or "REMOVE". Start a new
+-- node with --join.
 routes["POST /config"] = function(request)
   local change, err = fields(request)
   if not change then return answer(nil, err) end

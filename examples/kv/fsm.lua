@@ -1,5 +1,5 @@
--- A key-value store: the replicated state machine. Every node runs these functions with the same log, and so has the
--- same state.
+-- A key-value store: the replicated state machine. Every node runs these functions with the same
+-- log, and so has the same state.
 local fsm = { version = 1, commands = {}, queries = {} }
 
 local PAGE_BYTES = 4 * 1024 * 1024 -- a list ends after this many bytes, whatever its limit
@@ -8,12 +8,19 @@ function fsm.init(config)
   return { items = {}, value_bytes_max = config.value_bytes_max or 1024 * 1024 }
 end
 
--- The arguments of queries and commands. In a URL everything is text: these types turn `?limit=10` into a number.
--- Mistyped names are refused.
+-- The arguments of queries and commands. In a URL everything is text: these types turn `?limit=10`
+-- into a number. Mistyped names are refused.
 fsm.arguments = {
   get = { key = { type = "string", required = true } },
-  list = { prefix = "string", after = "string", limit = { type = "integer", default = 100, min = 0 } },
-  append = { key = { type = "string", required = true }, value = { type = "string", required = true } },
+  list = {
+    prefix = "string",
+    after = "string",
+    limit = { type = "integer", default = 100, min = 0 },
+  },
+  append = {
+    key = { type = "string", required = true },
+    value = { type = "string", required = true },
+  },
   delete = { key = { type = "string", required = true } },
 }
 
@@ -21,11 +28,16 @@ local function refuse(code, message) return nil, { code = code, message = messag
 
 -- The item's revision is ctx.index, which grows with each command.
 local function write(state, key, value, ctx)
-  if type(key) ~= "string" or key == "" then return refuse("bad_request", "a key is a string that is not empty") end
+  if type(key) ~= "string" or key == "" then
+    return refuse("bad_request", "a key is a string that is not empty")
+  end
   if type(value) ~= "string" then return refuse("bad_request", "a value is a string") end
   local max = state.value_bytes_max
   if #value > max then
-    return refuse("too_large", ("a value has at most %d bytes (value_bytes_max), not %d"):format(max, #value))
+    return refuse(
+      "too_large",
+      ("a value has at most %d bytes (value_bytes_max), not %d"):format(max, #value)
+    )
   end
   state.items[key] = { value = value, revision = ctx.index }
   return { revision = ctx.index }
@@ -40,13 +52,15 @@ function fsm.commands.append(state, command, ctx)
   return write(state, command.key, (item and item.value or "") .. command.value, ctx)
 end
 
--- Writes only if the current value is `expected`. Without `expected`, writes only if there is no value.
+-- Writes only if the current value is `expected`. Without `expected`, writes only if there is no
+-- value.
 function fsm.commands.cas(state, command, ctx)
   local item = state.items[command.key]
   local value = item and item.value
   if value ~= command.expected then
     local revision = item and item.revision
-    return nil, { code = "conflict", message = "the value differs", value = value, revision = revision }
+    return nil,
+      { code = "conflict", message = "the value differs", value = value, revision = revision }
   end
   return write(state, command.key, command.value, ctx)
 end
@@ -59,7 +73,8 @@ end
 
 function fsm.queries.get(state, query) return state.items[query.key] end
 
--- Up to `limit` items in the order of their keys, with keys that begin with `prefix` and follow `after`.
+-- Up to `limit` items in the order of their keys, with keys that begin with `prefix` and follow
+-- `after`.
 function fsm.queries.list(state, query)
   local list, bytes = {}, 0
   local page = { prefix = query.prefix, after = query.after, limit = query.limit }

@@ -14,7 +14,8 @@ td:last-child, th:last-child { text-align: right } p, i { color: #667 }
 <table><tr><th>key</th><th>value</th><th>revision</th></tr>
 ]]
 
-local entities = { ["&"] = "&amp;", ["<"] = "&lt;", [">"] = "&gt;", ['"'] = "&quot;", ["'"] = "&#39;" }
+local entities =
+  { ["&"] = "&amp;", ["<"] = "&lt;", [">"] = "&gt;", ['"'] = "&quot;", ["'"] = "&#39;" }
 local function escape(text) return (text:gsub("[&<>\"']", entities)) end
 
 local function show(bytes)
@@ -28,11 +29,18 @@ end
 return function(items, status)
   local id = escape(tostring(status.id or "kv"))
   local about = ("%d keys, read through %s (%s, term %s)"):format(
-    #items, id, escape(tostring(status.role)), escape(tostring(status.term)))
+    #items,
+    id,
+    escape(tostring(status.role)),
+    escape(tostring(status.term))
+  )
   local parts = { head:format("kv on " .. id, "Key-value store", about) }
   for _, item in ipairs(items) do
     parts[#parts + 1] = ("<tr><td>%s</td><td>%s</td><td>%d</td></tr>\n"):format(
-      show(item.key), show(item.value), item.revision)
+      show(item.key),
+      show(item.value),
+      item.revision
+    )
   end
   parts[#parts + 1] = "</table></body></html>\n"
   return table.concat(parts)

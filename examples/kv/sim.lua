@@ -1,5 +1,5 @@
--- For `moonclave sim examples/kv`: what simulated clients ask, and how to check the answers. Nodes do not use this
--- file.
+-- For `moonclave sim examples/kv`: what simulated clients ask, and how to check the answers. Nodes
+-- do not use this file.
 
 -- Is the item right for this value? Revisions are checked below.
 local function same_item(item, value)
@@ -24,7 +24,9 @@ end
 
 function step.delete(value, _, operation)
   local err = operation.error
-  if value == nil and not operation.unknown then return err ~= nil and err.code == "not_found", nil end
+  if value == nil and not operation.unknown then
+    return err ~= nil and err.code == "not_found", nil
+  end
   return err == nil, nil
 end
 
@@ -45,13 +47,19 @@ return {
     append = function(random) return { key = random:key(), value = random:string(4) } end,
     cas = function(random)
       local key = random:key()
-      return { key = key, expected = random:boolean(0.8) and put_last[key] or nil, value = random:unique() }
+      return {
+        key = key,
+        expected = random:boolean(0.8) and put_last[key] or nil,
+        value = random:unique(),
+      }
     end,
     delete = function(random) return { key = random:key() } end,
   },
   queries = {
     get = function(random) return { key = random:key() } end,
-    list = function(random) return { prefix = random:choice { "", "a", "b" }, limit = random(10) } end,
+    list = function(random)
+      return { prefix = random:choice { "", "a", "b" }, limit = random(10) }
+    end,
   },
   weights = { put = 4, get = 6, append = 2, cas = 2, delete = 1, list = 1 },
 
@@ -69,7 +77,8 @@ return {
       local seen = {}
       for key, item in pairs(state.items) do
         if seen[item.revision] then
-          return false, ("%s and %s both have revision %d"):format(seen[item.revision], key, item.revision)
+          return false,
+            ("%s and %s both have revision %d"):format(seen[item.revision], key, item.revision)
         end
         seen[item.revision] = key
       end

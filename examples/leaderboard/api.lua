@@ -1,4 +1,5 @@
--- A page that follows the query `top`. The node streams each new result; the app needs no code for that.
+-- A page that follows the query `top`. The node streams each new result; the app needs no code for
+-- that.
 local PAGE = [[
 <!doctype html>
 <meta name="viewport" content="width=device-width">
@@ -13,4 +14,8 @@ local PAGE = [[
 </script>
 ]]
 
-return { routes = { ["GET /"] = function() return 200, PAGE, { ["content-type"] = "text/html; charset=utf-8" } end } }
+return {
+  routes = {
+    ["GET /"] = function() return 200, PAGE, { ["content-type"] = "text/html; charset=utf-8" } end,
+  },
+}

@@ -1,11 +1,15 @@
--- A leaderboard. `order` is an index of `scores`: its keys sort by score, highest first, and then by name.
+-- A leaderboard. `order` is an index of `scores`: its keys sort by score, highest first, and then
+-- by name.
 local fsm = { version = 1, commands = {}, queries = {} }
 
 function fsm.init() return { scores = {}, order = {} } end
 
 local PLAYER = { type = "string", required = true }
 fsm.arguments = {
-  score = { player = PLAYER, points = { type = "integer", default = 1, min = -1000000, max = 1000000 } },
+  score = {
+    player = PLAYER,
+    points = { type = "integer", default = 1, min = -1000000, max = 1000000 },
+  },
   remove = { player = PLAYER },
   player = { player = PLAYER },
   top = {
@@ -19,7 +23,8 @@ local function index_key(state, player) return key(-state.scores[player], player
 -- A player's rank and score, or nothing.
 function fsm.queries.player(state, query)
   local player, score = query.player, state.scores[query.player]
-  return score and { rank = rank(state.order, index_key(state, player)), player = player, score = score }
+  return score
+    and { rank = rank(state.order, index_key(state, player)), player = player, score = score }
 end
 
 -- `n` players, beginning at the rank `from`.

@@ -1,22 +1,30 @@
--- An outbox for mail, made of three modules: senders have a quota, workers take jobs, and a report goes out each day.
+-- An outbox for mail, made of three modules: senders have a quota, workers take jobs, and a report
+-- goes out each day.
 local fsm = require "moonclave.app" { version = 1 }
 
 local quota = fsm.use("quota", require "moonclave.limiter", { limit = 3, window_ms = 60000 })
 local outbox = fsm.use("outbox", require "moonclave.queue")
-local scheduler = fsm.use("scheduler", require "moonclave.scheduler", { commands = { "report" } })
+local scheduler =
+  fsm.use("scheduler", require "moonclave.scheduler", { commands = { "report" } })
 
 function fsm.init() return { sent = 0 } end
 
-function fsm.on_deploy() assert(scheduler.set { name = "daily", cron = "0 6 * * *", command = "report" }) end
+function fsm.on_deploy()
+  assert(scheduler.set { name = "daily", cron = "0 6 * * *", command = "report" })
+end
 
 local TEXT = { type = "string", required = true }
 fsm.arguments.send = { from = TEXT, to = TEXT, text = TEXT, delay_ms = "integer" }
 
--- Queues a mail, and returns the id of its job. If the queue refuses it, the sender's quota is not touched.
+-- Queues a mail, and returns the id of its job. If the queue refuses it, the sender's quota is not
+-- touched.
 function fsm.commands.send(state, mail)
   assert(quota.take { name = mail.from })
   state.sent = state.sent + 1
-  return outbox.push { body = { from = mail.from, to = mail.to, text = mail.text }, delay_ms = mail.delay_ms }
+  return outbox.push {
+    body = { from = mail.from, to = mail.to, text = mail.text },
+    delay_ms = mail.delay_ms,
+  }
 end
 
 -- Queues a mail that says how many were sent since the last report.

@@ -1,9 +1,13 @@
--- An order holds stock, is charged outside, waits for approval if it is large, and is sold; or all of that is undone.
+-- An order holds stock, is charged outside, waits for approval if it is large, and is sold; or all
+-- of that is undone.
 local fsm = require "moonclave.app" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 
-local TEXT, COUNT = { type = "string", required = true }, { type = "integer", required = true, min = 1, max = 1 << 32 }
-fsm.arguments = { stock = { item = TEXT, count = COUNT }, order = { id = TEXT, item = TEXT, cents = COUNT } }
+local TEXT, COUNT =
+  { type = "string", required = true },
+  { type = "integer", required = true, min = 1, max = 1 << 32 }
+fsm.arguments =
+  { stock = { item = TEXT, count = COUNT }, order = { id = TEXT, item = TEXT, cents = COUNT } }
 
 function fsm.init() return { left = {}, held = {}, stocked = 0, sold = 0, cents = 0 } end
 
@@ -12,19 +16,26 @@ function flows.define.checkout(flow, order)
   flow:undo("release", order)
   local payment = flow:call("charge", order)
   flow:undo("refund", payment)
-  if order.cents > 100000 and not flow:wait("approved", 3 * 86400000) then error { code = "not_approved" } end
+  if order.cents > 100000 and not flow:wait("approved", 3 * 86400000) then
+    error { code = "not_approved" }
+  end
   flow:command("sell", order)
   return payment.receipt
 end
 
-function fsm.commands.order(_, order) return flows.start { id = order.id, name = "checkout", input = order } end
+function fsm.commands.order(_, order)
+  return flows.start { id = order.id, name = "checkout", input = order }
+end
 
 function fsm.commands.stock(state, new)
-  state.left[new.item], state.stocked = (state.left[new.item] or 0) + new.count, state.stocked + new.count
+  state.left[new.item], state.stocked =
+    (state.left[new.item] or 0) + new.count, state.stocked + new.count
 end
 
 function fsm.commands.hold(state, order)
-  if (state.left[order.item] or 0) == 0 then error { code = "sold_out", message = "none left" } end
+  if (state.left[order.item] or 0) == 0 then
+    error { code = "sold_out", message = "none left" }
+  end
   state.left[order.item], state.held[order.id] = state.left[order.item] - 1, true
 end
 
@@ -36,6 +47,8 @@ function fsm.commands.sell(state, order)
   state.held[order.id], state.sold, state.cents = nil, state.sold + 1, state.cents + order.cents
 end
 
-function fsm.queries.totals(s) return { left = s.left, held = count(s.held), sold = s.sold, cents = s.cents } end
+function fsm.queries.totals(s)
+  return { left = s.left, held = count(s.held), sold = s.sold, cents = s.cents }
+end
 
 return fsm

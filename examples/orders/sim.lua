@@ -1,5 +1,7 @@
--- For `moonclave sim examples/orders`: stock and money add up, however the calls of api.lua are repeated and lost.
-local replies, charges, paid = {}, {}, {} -- the payment service: by idempotency key, by receipt, by order
+-- For `moonclave sim examples/orders`: stock and money add up, however the calls of api.lua are
+-- repeated and lost.
+-- the payment service: by idempotency key, by receipt, by order
+local replies, charges, paid = {}, {}, {}
 
 local function serve(path, body)
   if path == "/refunds" then
@@ -21,27 +23,35 @@ end
 return {
   commands = {
     stock = function(random) return { item = random:key(), count = random(6) } end,
-    order = function(random) return { id = random:unique(), item = random:key(), cents = random(150000) } end,
+    order = function(random)
+      return { id = random:unique(), item = random:key(), cents = random(150000) }
+    end,
   },
   queries = { totals = function() return {} end },
   weights = { order = 2, totals = 0.2 },
   settings = { clients = 4, state_every = 100 },
 
-  modules = { flows = {
-    http = payment_service,
-    signals = { approved = function(random) return random:boolean(0.8) end },
-    ended = function(workflow, state)
-      if state.held[workflow.id] then return false, "it still holds stock" end
-      local times = paid[workflow.id] or 0
-      return times == (workflow.status == "done" and 1 or 0), ("it was paid %d times"):format(times)
-    end,
-  } },
+  modules = {
+    flows = {
+      http = payment_service,
+      signals = { approved = function(random) return random:boolean(0.8) end },
+      ended = function(workflow, state)
+        if state.held[workflow.id] then return false, "it still holds stock" end
+        local times = paid[workflow.id] or 0
+        return times == (workflow.status == "done" and 1 or 0),
+          ("it was paid %d times"):format(times)
+      end,
+    },
+  },
 
   invariants = {
     stock_adds_up = function(state)
       local items = state.sold + count(state.held)
-      for _, left in pairs(state.left) do items = items + left end
-      return items == state.stocked, ("%d items were stocked, and there are %d"):format(state.stocked, items)
+      for _, left in pairs(state.left) do
+        items = items + left
+      end
+      return items == state.stocked,
+        ("%d items were stocked, and there are %d"):format(state.stocked, items)
     end,
   },
 }

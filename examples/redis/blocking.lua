@@ -1,15 +1,21 @@
--- Commands that wait. One that finds nothing returns `blocking.wait(...)`, and the node then watches a live query.
+-- Commands that wait. One that finds nothing returns `blocking.wait(...)`, and the node then
+-- watches a live query.
 --
--- XREAD takes nothing, so it only runs again when the query `ready` is true. The client of any other command becomes a
--- waiter in the state. As in Redis, the command that adds items also serves the waiters, oldest first, so no later
--- command can take the items away. The reply stays in the waiter until its node sees the query `served`, and collects.
+-- XREAD takes nothing, so it only runs again when the query `ready` is true. The client of any
+-- other command becomes a waiter in the state. As in Redis, the command that adds items also serves
+-- the waiters, oldest first, so no later command can take the items away. The reply stays in the
+-- waiter until its node sees the query `served`, and collects.
 --
--- A client may leave, or its node may die, before the reply is collected. The items are then given back.
+-- A client may leave, or its node may die, before the reply is collected. The items are then given
+-- back.
 --
---   state.waiters    id -> the fields of `wanted`, the `session` of its node and a `timer`; once it is served also the
---                    `reply`, and the `loan`, which says how to give the items back
---   state.queues     key(database, kind, name) -> { id = true }, of waiters that are not served; nil if there are none
---   state.signaled   the keys of state.queues that the running command may have given items (keyspace.signal)
+--   state.waiters    id -> the fields of `wanted`, the `session` of its node and a `timer`; once it
+--                    is served also the `reply`, and the `loan`, which says how to give the items
+--                    back
+--   state.queues     key(database, kind, name) -> { id = true }, of waiters that are not served;
+--                    nil if there are none
+--   state.signaled   the keys of state.queues that the running command may have given items
+--                    (keyspace.signal)
 local keyspace = require "keyspace"
 local parse = require "parse"
 
@@ -17,14 +23,23 @@ local COLLECT_MS = 2000 -- a node that has not collected a reply by then is take
 local KEEP_MS = 3600 * 1000 -- no waiter stays longer; if its client is still there, it queues again
 
 -- `kinds` has two functions for each type of value that clients wait for:
---   take(state, waiter, name, ctx)   the waiter's reply and a loan; nothing if the key has no items for it. May raise.
---   give_back(state, loan)           whether that was possible. The loan also has the `database` and the key's `name`.
+--   take(state, waiter, name, ctx)   the waiter's reply and a loan; nothing if the key has no items
+--                                    for it. May raise.
+--   give_back(state, loan)           whether that was possible. The loan also has the `database`
+--                                    and the key's `name`.
 local blocking = { kinds = {} }
 
--- `wanted` has the `database`, the `names` of keys, their type as `kind`, and what its `take` needs. For streams it has
--- either `after`, an id for each name, or the name of a `group`. `retry`: other arguments for the next try.
+-- `wanted` has the `database`, the `names` of keys, their type as `kind`, and what its `take`
+-- needs. For streams it has either `after`, an id for each name, or the name of a `group`. `retry`:
+-- other arguments for the next try.
 function blocking.wait(wanted, timeout_ms, retry)
-  return { block = "ready", arguments = wanted, timeout = timeout_ms, retry = retry, otherwise = keyspace.NONE }
+  return {
+    block = "ready",
+    arguments = wanted,
+    timeout = timeout_ms,
+    retry = retry,
+    otherwise = keyspace.NONE,
+  }
 end
 
 -- ---- the live queries ----
@@ -41,7 +56,8 @@ function blocking.ready(state, wanted)
     local after = wanted.after and wanted.after[i]
     if wanted.group then
       local group = group_of(state, wanted, name)
-      if not group or group.returned then return true end -- the next try reports that the group is gone
+      -- the next try reports that the group is gone
+      if not group or group.returned then return true end
       after = group.last
     end
     if items and (not after or (at(items, -1) or "") > after) then return true end
@@ -49,12 +65,14 @@ function blocking.ready(state, wanted)
   return false
 end
 
--- A waiter that is missing was removed, perhaps by a restore, unless this node has not applied its entry yet.
+-- A waiter that is missing was removed, perhaps by a restore, unless this node has not applied its
+-- entry yet.
 function blocking.served(state, id, ctx)
   local waiter = state.waiters[id]
   if not waiter then return state.serial >= id or ctx.index >= id end
   for _, name in ipairs(waiter.group and waiter.names or {}) do
-    if not group_of(state, waiter, name) then return true end -- a stream that expires signals nothing
+    -- a stream that expires signals nothing
+    if not group_of(state, waiter, name) then return true end
   end
   return waiter.reply ~= nil
 end
@@ -77,7 +95,12 @@ local function add(state, ctx, wanted, timeout_ms)
     if not state.queues[queue_key] then state.queues[queue_key] = {} end
     state.queues[queue_key][id] = true
   end
-  set_timer(state, ctx, id, timeout_ms > 0 and math.min(timeout_ms, KEEP_MS) + COLLECT_MS or KEEP_MS)
+  set_timer(
+    state,
+    ctx,
+    id,
+    timeout_ms > 0 and math.min(timeout_ms, KEEP_MS) + COLLECT_MS or KEEP_MS
+  )
   return id
 end
 
@@ -109,7 +132,8 @@ local function offer(state, ctx, id, name)
   if not done then reply = parse.error_reply(reply) end
   if not reply then return false end
   if loan then
-    loan.database, loan.name, loan.ends, loan.serial = waiter.database, name, ends, keyspace.serial(state, ctx)
+    loan.database, loan.name, loan.ends, loan.serial =
+      waiter.database, name, ends, keyspace.serial(state, ctx)
   end
   leave_queues(state, id)
   waiter.reply, waiter.loan = reply, loan
@@ -126,12 +150,16 @@ end
 function blocking.serve(state, ctx)
   while state.signaled do
     local queue_keys = {}
-    for queue_key, serial in pairs(state.signaled) do queue_keys[serial] = queue_key end
+    for queue_key, serial in pairs(state.signaled) do
+      queue_keys[serial] = queue_key
+    end
     state.signaled = nil
     for _, queue_key in ipairs(queue_keys) do
       local _, kind, name = unkey(queue_key)
       local id = next_in_queue(state, queue_key)
-      while id and (offer(state, ctx, id, name) or kind == "stream") do id = next_in_queue(state, queue_key, id) end
+      while id and (offer(state, ctx, id, name) or kind == "stream") do
+        id = next_in_queue(state, queue_key, id)
+      end
     end
   end
 end
@@ -147,17 +175,20 @@ local function give_back(state, waiter)
   return true
 end
 
--- The command of a waiter's timer. If a node has not collected its items, all its waiters are removed, so that they do
--- not take more. If that node was only slow, its clients try again.
+-- The command of a waiter's timer. If a node has not collected its items, all its waiters are
+-- removed, so that they do not take more. If that node was only slow, its clients try again.
 function blocking.overdue(state, id, ctx)
-  if not ctx.timer then error { code = "bad_request", message = "only a timer calls `overdue`" } end
+  if not ctx.timer then
+    error { code = "bad_request", message = "only a timer calls `overdue`" }
+  end
   local session, borrowers = state.waiters[id].session, {}
   if not state.waiters[id].loan then return remove(state, ctx, id) end
   for other, waiter in pairs(state.waiters) do
     if waiter.session == session and waiter.loan then borrowers[waiter.loan.serial] = other end
     if waiter.session == session and not waiter.reply then remove(state, ctx, other) end
   end
-  for _, other in range(borrowers, { reverse = true }) do -- the newest first, so that a list has its old order
+  for _, other in range(borrowers, { reverse = true }) do
+    -- the newest first, so that a list has its old order
     if give_back(state, state.waiters[other]) then
       remove(state, ctx, other)
     else
@@ -168,7 +199,8 @@ function blocking.overdue(state, id, ctx)
   blocking.serve(state, ctx)
 end
 
--- The keys of whole databases have moved. `moves` maps a database to the one that has its keys now, or to false.
+-- The keys of whole databases have moved. `moves` maps a database to the one that has its keys now,
+-- or to false.
 function blocking.moved(state, moves)
   for queue_key in pairs(state.queues or {}) do
     local database, kind, name = unkey(queue_key)
@@ -176,19 +208,26 @@ function blocking.moved(state, moves)
   end
   for _, waiter in pairs(state.waiters) do
     local to = waiter.loan and moves[waiter.loan.database]
-    if to then waiter.loan.database = to elseif to == false then waiter.loan = nil end
+    if to then
+      waiter.loan.database = to
+    elseif to == false then
+      waiter.loan = nil
+    end
   end
 end
 
 -- ---- attempts ----
 
--- Runs a command that may wait, for a client of the Redis port. The first attempt has the command's words as `args`. A
--- later one has them as `words`, with the id of the `waiter`, and may be marked as `expired` or `abandoned`.
+-- Runs a command that may wait, for a client of the Redis port. The first attempt has the command's
+-- words as `args`. A later one has them as `words`, with the id of the `waiter`, and may be marked
+-- as `expired` or `abandoned`.
 function blocking.attempt(run, state, args, ctx, database)
   local waiter = args.waiter and state.waiters[args.waiter]
   if waiter and waiter.group and not (waiter.reply or args.expired or args.abandoned) then
     for _, name in ipairs(waiter.names) do
-      if not waiter.reply and not group_of(state, waiter, name) then offer(state, ctx, args.waiter, name) end
+      if not waiter.reply and not group_of(state, waiter, name) then
+        offer(state, ctx, args.waiter, name)
+      end
     end
   end
   local reply = waiter and copy(waiter.reply)
@@ -203,7 +242,10 @@ function blocking.attempt(run, state, args, ctx, database)
   if args.expired then return reply.otherwise end
   local id = add(state, ctx, reply.arguments, reply.timeout)
   return {
-    block = "served", arguments = id, timeout = reply.timeout, otherwise = reply.otherwise,
+    block = "served",
+    arguments = id,
+    timeout = reply.timeout,
+    otherwise = reply.otherwise,
     retry = { waiter = id, words = words },
     expired = { waiter = id, words = words, expired = true },
     abandoned = { waiter = id, abandoned = true },

@@ -1,5 +1,5 @@
--- Redis 7.0 as a state machine. Each family of commands has a file in commands/, with the commands in alphabetical
--- order.
+-- Redis 7.0 as a state machine. Each family of commands has a file in commands/, with the commands
+-- in alphabetical order.
 local blocking = require "blocking"
 local keyspace = require "keyspace"
 local registry = require "registry"
@@ -47,7 +47,8 @@ local function command_of(name, run, blocks, overdraft)
 end
 
 for name, row in pairs(registry.commands) do
-  fsm.redis[name] = { row[1], arity = row.arity, blocks = row.blocks, dispatches = row.dispatches }
+  fsm.redis[name] =
+    { row[1], arity = row.arity, blocks = row.blocks, dispatches = row.dispatches }
   if row[1] == "command" then
     fsm.commands[name] = command_of(name, row.run, row.blocks, row.overdraft)
   else

@@ -1,4 +1,5 @@
--- The ids of stream entries. An id is two unsigned 64-bit numbers in 16 bytes, so that ids compare as strings.
+-- The ids of stream entries. An id is two unsigned 64-bit numbers in 16 bytes, so that ids compare
+-- as strings.
 local parse = require "parse"
 
 local ids = { MIN = ("\0"):rep(16), MAX = ("\255"):rep(16) }
@@ -35,7 +36,9 @@ end
 
 local function unsigned(text)
   local digits = text:match "^%s*%+?0*(%d+)$"
-  if not digits or #digits > 20 or #digits == 20 and digits > "18446744073709551615" then return nil end
+  if not digits or #digits > 20 or #digits == 20 and digits > "18446744073709551615" then
+    return nil
+  end
   return (tonumber(digits:sub(1, -2)) or 0) * 10 + tonumber(digits:sub(-1))
 end
 
@@ -43,12 +46,17 @@ end
 function ids.read(text, sequence)
   local first, dash, second = text:match "^([^-\0]*)(%-?)([^\0]*)"
   local ms = #text < 128 and unsigned(first)
-  if dash ~= "" then sequence = unsigned(second) else sequence = sequence or 0 end
+  if dash ~= "" then
+    sequence = unsigned(second)
+  else
+    sequence = sequence or 0
+  end
   return ms and sequence and ids.of(ms, sequence) or nil
 end
 
 function ids.parse(text, sequence)
-  return ids.read(text, sequence) or parse.fail "Invalid stream ID specified as stream command argument"
+  return ids.read(text, sequence)
+    or parse.fail "Invalid stream ID specified as stream command argument"
 end
 
 -- Reads an id, or "-" and "+" for the least and the greatest id.

@@ -1,25 +1,31 @@
 -- The 16 databases, and what all types of values have in common.
 --
--- state.db0 to state.db15 map names to values. A string is stored as it is. Any other value is a table whose items are
--- under the name of its type, such as { set = { ann = true } }; the file of each type describes the rest. A key's time
--- to live is its expiry in the state, so no command has to look at the clock.
+-- state.db0 to state.db15 map names to values. A string is stored as it is. Any other value is a
+-- table whose items are under the name of its type, such as { set = { ann = true } }; the file of
+-- each type describes the rest. A key's time to live is its expiry in the state, so no command has
+-- to look at the clock.
 local parse = require "parse"
 
 local keyspace = { OK = { ok = "OK" }, NONE = { none = true }, DATABASES = {} }
 
 local DATABASES = keyspace.DATABASES
-for database = 0, 15 do DATABASES[database] = "db" .. database end
+for database = 0, 15 do
+  DATABASES[database] = "db" .. database
+end
 
 local TIME_MAX = (1 << 53) - 1 -- the latest time that expire() takes
 local type, at, count, expire, expires = type, at, count, expire, expires
 
 function keyspace.init()
   local state = { serial = 0, cursors = {}, waiters = {} }
-  for database = 0, 15 do state[DATABASES[database]] = {} end
+  for database = 0, 15 do
+    state[DATABASES[database]] = {}
+  end
   return state
 end
 
--- Returns a number that has not been given out before. A restore takes state.serial back, but never ctx.index.
+-- Returns a number that has not been given out before. A restore takes state.serial back, but never
+-- ctx.index.
 function keyspace.serial(state, ctx)
   state.serial = math.max(state.serial + 1, ctx.index)
   return state.serial
@@ -31,10 +37,16 @@ function keyspace.of(state, database) return state[DATABASES[database]] end
 
 function keyspace.type(value)
   if type(value) ~= "table" then return value and "string" or "none" end
-  return value.hash and "hash" or value.list and "list" or value.set and "set" or value.zset and "zset" or "stream"
+  return value.hash and "hash"
+    or value.list and "list"
+    or value.set and "set"
+    or value.zset and "zset"
+    or "stream"
 end
 
-local function wrong_type() parse.fail("Operation against a key holding the wrong kind of value", "WRONGTYPE") end
+local function wrong_type()
+  parse.fail("Operation against a key holding the wrong kind of value", "WRONGTYPE")
+end
 
 -- Returns the string under this name, or nil. Raises if the key has another type.
 function keyspace.text(state, database, name)
@@ -43,7 +55,8 @@ function keyspace.text(state, database, name)
   return value
 end
 
--- Returns the items of the value under this name and the value itself, or nil. Raises if the key has another type.
+-- Returns the items of the value under this name and the value itself, or nil. Raises if the key
+-- has another type.
 function keyspace.find(state, database, name, kind)
   local value = state[DATABASES[database]][name]
   if not value then return nil end
@@ -64,7 +77,8 @@ function keyspace.counter(kind)
   end
 end
 
--- Returns a list of `size` values of a table, from the one at position `first` on. `step` is 1 or -1.
+-- Returns a list of `size` values of a table, from the one at position `first` on. `step` is 1 or
+-- -1.
 function keyspace.slice(items, first, size, step)
   if size <= 0 then return {} end
   local start, value = at(items, first)
@@ -77,7 +91,8 @@ function keyspace.slice(items, first, size, step)
   return values
 end
 
--- Returns a list of random keys of a table: at most `size` different ones, or exactly -size that may repeat.
+-- Returns a list of random keys of a table: at most `size` different ones, or exactly -size that
+-- may repeat.
 function keyspace.sample(items, size)
   local length, chosen, swapped = count(items), {}, {}
   for i = 1, size < 0 and -size or math.min(size, length) do
@@ -90,15 +105,16 @@ end
 
 -- ---- writing ----
 
--- Every change of a key ends here, so that WATCH sees it. If `items` is given and empty, the key is removed.
+-- Every change of a key ends here, so that WATCH sees it. If `items` is given and empty, the key is
+-- removed.
 function keyspace.changed(state, database, name, items)
   if items and count(items) == 0 then state[DATABASES[database]][name] = nil end
   local watched = state.watched
   if watched then watched[key(database, name)] = nil end
 end
 
--- The key may have something new for clients that wait for this kind of value. They are served when the command ends,
--- key by key in the order of these calls (blocking.lua).
+-- The key may have something new for clients that wait for this kind of value. They are served when
+-- the command ends, key by key in the order of these calls (blocking.lua).
 function keyspace.signal(state, database, name, kind)
   local queues = state.queues
   local queue_key = queues and key(database, kind, name)
@@ -114,7 +130,8 @@ local changed, signal = keyspace.changed, keyspace.signal
 function keyspace.put(state, database, name, value)
   local keys = state[DATABASES[database]]
   if state.queues then
-    if keyspace.type(keys[name]) == "stream" then signal(state, database, name, "stream") end -- readers get an error
+    -- readers get an error
+    if keyspace.type(keys[name]) == "stream" then signal(state, database, name, "stream") end
     if type(value) == "table" then signal(state, database, name, keyspace.type(value)) end
   end
   keys[name] = value
@@ -141,7 +158,9 @@ end
 -- Stores a result of `size` items, or removes the key if there are none. Returns the size.
 function keyspace.store(state, database, name, value, size)
   if size == 0 then value = nil end
-  if value or state[DATABASES[database]][name] then keyspace.put(state, database, name, value) end
+  if value or state[DATABASES[database]][name] then
+    keyspace.put(state, database, name, value)
+  end
   return size
 end
 

@@ -1,7 +1,9 @@
--- The sums of INCRBYFLOAT and HINCRBYFLOAT. Redis on x86 adds with 64 binary digits and prints 17 decimal places, so
--- 10.5 + 0.1 is "10.6". Lua's floats have 53 digits and would give "10.59999999999999964".
+-- The sums of INCRBYFLOAT and HINCRBYFLOAT. Redis on x86 adds with 64 binary digits and prints 17
+-- decimal places, so 10.5 + 0.1 is "10.6". Lua's floats have 53 digits and would give
+-- "10.59999999999999964".
 --
--- A number here is { negative, exponent, limbs... }: the limbs, lowest first, times 2 ^ exponent. Or { infinite }.
+-- A number here is { negative, exponent, limbs... }: the limbs, lowest first, times 2 ^ exponent.
+-- Or { infinite }.
 local parse = require "parse"
 
 local long_double = {}
@@ -12,7 +14,9 @@ local DIGITS, EXPONENT_MAX, EXPONENT_MIN = 64, 16384, -16445
 -- ---- integers of any size ----
 
 local function trim(n)
-  while n[#n] == 0 do n[#n] = nil end
+  while n[#n] == 0 do
+    n[#n] = nil
+  end
 end
 
 local function multiply(n, factor, carry)
@@ -40,12 +44,16 @@ local function shift(n, power)
   if power >= 0 then
     multiply(n, factor, 0)
     table.move(n, 1, #n, limbs + 1)
-    for i = 1, limbs do n[i] = 0 end
+    for i = 1, limbs do
+      n[i] = 0
+    end
     return false
   end
   local inexact = false
   limbs = math.min(limbs, size)
-  for i = 1, limbs do inexact = inexact or n[i] > 0 end
+  for i = 1, limbs do
+    inexact = inexact or n[i] > 0
+  end
   table.move(n, limbs + 1, limbs + size, 1)
   return divide(n, factor) > 0 or inexact
 end
@@ -55,18 +63,25 @@ local function scale(n, power)
   local inexact = false
   for left = math.abs(power), 1, -9 do
     local factor = math.tointeger(10 ^ math.min(left, 9))
-    if power > 0 then multiply(n, factor, 0) elseif divide(n, factor) > 0 then inexact = true end
+    if power > 0 then
+      multiply(n, factor, 0)
+    elseif divide(n, factor) > 0 then
+      inexact = true
+    end
   end
   return inexact
 end
 
 local function bits(n)
   local size = 0
-  while n[1] and n[#n] >> size > 0 do size = size + 1 end
+  while n[1] and n[#n] >> size > 0 do
+    size = size + 1
+  end
   return n[1] and (#n - 1) * LIMB + size or 0
 end
 
--- Drops the lowest binary digits, and rounds half to even. `inexact` is true if the real value is a little greater.
+-- Drops the lowest binary digits, and rounds half to even. `inexact` is true if the real value is a
+-- little greater.
 local function drop(n, digits, inexact)
   if digits <= 0 then return end
   inexact = shift(n, 1 - digits) or inexact
@@ -87,7 +102,9 @@ function long_double.read(text)
   if not double then return nil end
   if not text:find "%d" then return { infinite = true } end
   local hex, whole, fraction, power = text:lower():match "^[+-]?0(x)(%x*)%.?(%x*)p?(.*)"
-  if not hex then whole, fraction, power = text:match "^[+-]?(%d*)%.?(%d*)[eE]?(.*)" end
+  if not hex then
+    whole, fraction, power = text:match "^[+-]?(%d*)%.?(%d*)[eE]?(.*)"
+  end
   local n = { negative = text:find "^%-" ~= nil, exponent = 0 }
   local base = hex and 16 or 10
   for digits in (whole .. fraction):gmatch "..?.?.?.?.?.?" do
@@ -108,12 +125,18 @@ function long_double.read(text)
 end
 
 local function add(a, b)
-  if a.exponent < b.exponent then a, b = b, a end
+  if a.exponent < b.exponent then
+    a, b = b, a
+  end
   shift(a, a.exponent - b.exponent)
   local top = math.max(#a, #b)
-  while top > 1 and a[top] == b[top] do top = top - 1 end
+  while top > 1 and a[top] == b[top] do
+    top = top - 1
+  end
   local sum, sign, carry = { exponent = b.exponent }, a.negative == b.negative and 1 or -1, 0
-  if (a[top] or 0) < (b[top] or 0) then a, b = b, a end
+  if (a[top] or 0) < (b[top] or 0) then
+    a, b = b, a
+  end
   for i = 1, math.max(#a, #b) + 1 do
     carry = (a[i] or 0) + sign * (b[i] or 0) + carry
     sum[i], carry = carry & MASK, carry // (MASK + 1)
@@ -132,7 +155,9 @@ function long_double.sum(a, b)
   shift(n, math.max(n.exponent, 0))
   drop(n, -n.exponent)
   local sign, digits = n[1] and n.negative and "-" or "", ""
-  while n[1] or #digits < 18 do digits = ("%09d"):format(divide(n, 1000000000)) .. digits end
+  while n[1] or #digits < 18 do
+    digits = ("%09d"):format(divide(n, 1000000000)) .. digits
+  end
   local whole, fraction = digits:sub(1, -18):match "^0*(.+)", digits:sub(-17):match "^(.-)0*$"
   return sign .. whole .. (fraction == "" and "" or "." .. fraction)
 end

@@ -1,21 +1,31 @@
 -- Reads arguments as Redis does, and raises its errors.
 local parse = {}
 
-local find, tonumber, huge, math_type, unpack = string.find, tonumber, math.huge, math.type, table.unpack
+local find, tonumber, huge, math_type, unpack =
+  string.find, tonumber, math.huge, math.type, table.unpack
 
 -- ---- errors ----
 
-function parse.fail(message, code) error { code = code or "ERR", message = message:match "^.*[^\r\n]" } end
+function parse.fail(message, code)
+  error { code = code or "ERR", message = message:match "^.*[^\r\n]" }
+end
 
 local fail = parse.fail
 
 function parse.syntax() fail "syntax error" end
 
-function parse.arity(command) fail(("wrong number of arguments for '%s' command"):format(command)) end
+function parse.arity(command)
+  fail(("wrong number of arguments for '%s' command"):format(command))
+end
 
 -- For a subcommand with wrong options.
 function parse.misused(command, args)
-  fail(("unknown subcommand or wrong number of arguments for '%s'. Try %s HELP."):format(args[1], command))
+  fail(
+    ("unknown subcommand or wrong number of arguments for '%s'. Try %s HELP."):format(
+      args[1],
+      command
+    )
+  )
 end
 
 -- An argument as an error shows it: up to its first zero byte.
@@ -24,7 +34,9 @@ function parse.shown(text) return text:match "^[^\0]*" end
 -- ---- integers ----
 
 local COMMON = {} -- saves reading the most frequent numbers
-for number = -10, 100 do COMMON[number .. ""] = number end
+for number = -10, 100 do
+  COMMON[number .. ""] = number
+end
 
 -- Nil unless the text is the one way to write a 64-bit integer: "+1", "01" and "-0" are not.
 function parse.to_integer(text)
@@ -36,7 +48,9 @@ end
 local to_integer = parse.to_integer
 
 function parse.integer(text, message)
-  return COMMON[text] or to_integer(text) or fail(message or "value is not an integer or out of range")
+  return COMMON[text]
+    or to_integer(text)
+    or fail(message or "value is not an integer or out of range")
 end
 
 function parse.between(text, min, max, message)
@@ -45,9 +59,13 @@ function parse.between(text, min, max, message)
   fail(message or ("value is out of range, value must between %d and %d"):format(min, max))
 end
 
-function parse.at_least(text, min, message) return parse.between(text, min, math.maxinteger, message) end
+function parse.at_least(text, min, message)
+  return parse.between(text, min, math.maxinteger, message)
+end
 
-function parse.count(text) return parse.at_least(text, 0, "value is out of range, must be positive") end
+function parse.count(text)
+  return parse.at_least(text, 0, "value is out of range, must be positive")
+end
 
 -- An integer that can be negated.
 function parse.signed(text) return parse.at_least(text, -math.maxinteger) end
@@ -58,10 +76,15 @@ function parse.sum(a, b)
   return sum
 end
 
--- Two indexes that count from 0, or from the end if negative: the first position, from 1, and the number of items.
+-- Two indexes that count from 0, or from the end if negative: the first position, from 1, and the
+-- number of items.
 function parse.span(start, stop, length)
   if start < 0 then start = start < -length and 0 or start + length end
-  if stop < 0 then stop = stop + length elseif stop >= length then stop = length - 1 end
+  if stop < 0 then
+    stop = stop + length
+  elseif stop >= length then
+    stop = length - 1
+  end
   if start > stop then return 1, 0 end
   return start + 1, stop - start + 1
 end
@@ -75,7 +98,8 @@ function parse.strtod(text)
   if find(text, "^%d+$") then return tonumber(text) + 0.0 end
   local sign, digits = text:lower():match "^([+-]?)([%w.][%w.+-]*)$"
   if not sign then return nil end
-  if find(digits, "^0x[^p]*$") then digits = digits .. "p0" end -- Lua would wrap a hexadecimal integer around
+  -- Lua would wrap a hexadecimal integer around
+  if find(digits, "^0x[^p]*$") then digits = digits .. "p0" end
   local number = INFINITE[digits] or tonumber(digits)
   return number and number * (sign == "-" and -1.0 or 1.0)
 end
@@ -116,13 +140,15 @@ end
 
 -- ---- lists of words ----
 
--- A new list of the words from `first` to `last`. A constructor is faster, but its words must fit on the stack.
+-- A new list of the words from `first` to `last`. A constructor is faster, but its words must fit
+-- on the stack.
 function parse.words(args, first, last)
   if last - first < 1000 then return { unpack(args, first, last) } end
   return table.move(args, first, last, 1, {})
 end
 
--- The arguments of LMPOP and ZMPOP, from args[first] on: the keys, the value in `sides` of the side, and the count.
+-- The arguments of LMPOP and ZMPOP, from args[first] on: the keys, the value in `sides` of the
+-- side, and the count.
 function parse.multiple_pop(args, first, sides)
   local size = parse.at_least(args[first], 1, "numkeys should be greater than 0")
   if size >= #args - first then parse.syntax() end

@@ -1,21 +1,24 @@
 -- Patterns and cursors, for KEYS, SCAN, HSCAN, SSCAN and ZSCAN.
 --
--- A scan walks the names in order, so it returns every name that exists throughout, and each once. Clients expect a
--- number as the cursor. So state.cursors keeps the last name of each page under a number, and scans are commands.
+-- A scan walks the names in order, so it returns every name that exists throughout, and each once.
+-- Clients expect a number as the cursor. So state.cursors keeps the last name of each page under a
+-- number, and scans are commands.
 local keyspace = require "keyspace"
 local parse = require "parse"
 
 local scanning = {}
 
 local CURSOR_MS = 3600 * 1000 -- a scan with an older cursor begins again
-local PAGE_BYTES = 1 << 20 -- a page ends after the item with which it reaches this size, whatever COUNT says
+-- a page ends after the item with which it reaches this size, whatever COUNT says
+local PAGE_BYTES = 1 << 20
 local SHORT = 64 -- bytes. Redis returns a value in one page only if none of its texts is longer
 
 -- ---- patterns ----
 
 local function literal(text) return (text:gsub("%p", "%%%0")) end
 
--- The set such as [^a-c] whose "[" is before glob[i], as a Lua pattern; and the position of its "]".
+-- The set such as [^a-c] whose "[" is before glob[i], as a Lua pattern; and the position of its
+-- "]".
 local function set_at(glob, i)
   local negated, listed, members = glob:sub(i, i) == "^", {}, {}
   if negated then i = i + 1 end
@@ -26,7 +29,9 @@ local function set_at(glob, i)
     elseif glob:find("^.%-.", i) then
       high, i = glob:byte(i + 2), i + 2
     end
-    for byte = math.min(low, high), math.max(low, high) do listed[byte] = true end
+    for byte = math.min(low, high), math.max(low, high) do
+      listed[byte] = true
+    end
     i = i + 1
   end
   for byte = 0, 255 do
@@ -35,7 +40,8 @@ local function set_at(glob, i)
   return members[1] and "[" .. literal(table.concat(members)) .. "]" or "[^\0-\255]", i
 end
 
--- Returns a function that says whether a name matches Redis' pattern, and the prefix that all such names have.
+-- Returns a function that says whether a name matches Redis' pattern, and the prefix that all such
+-- names have.
 function scanning.matcher(glob)
   local parts, i = { "" }, 1 -- the Lua patterns between the stars
   while i <= #glob do
@@ -56,23 +62,27 @@ function scanning.matcher(glob)
   parts[#parts] = parts[#parts] .. "$"
   return function(name)
     local last = 0
-    for _, part in ipairs(parts) do -- the first match of each part is the best, so nothing is tried twice
+    for _, part in ipairs(parts) do
+      -- the first match of each part is the best, so nothing is tried twice
       last = select(2, name:find(part, last + 1))
       if not last then return false end
     end
     return name ~= "" or #glob <= 1
-  end, glob:match "^[^*?[\\]*"
+  end,
+    glob:match "^[^*?[\\]*"
 end
 
 -- ---- cursors ----
 
 function scanning.check_cursor(text)
   local digits = text:match "^[+-]?0*(%d*)$"
-  local too_large = digits and (#digits > 20 or #digits == 20 and digits > "18446744073709551615")
+  local too_large = digits
+    and (#digits > 20 or #digits == 20 and digits > "18446744073709551615")
   if not digits or too_large or text == "+" or text == "-" then parse.fail "invalid cursor" end
 end
 
--- Reads the options after the cursor, which is args[first]. Only SCAN, whose cursor comes first, takes a type.
+-- Reads the options after the cursor, which is args[first]. Only SCAN, whose cursor comes first,
+-- takes a type.
 function scanning.options(args, first)
   local options = { cursor = args[first], size = 10, glob = "*" }
   for i = first + 1, #args, 2 do
@@ -91,8 +101,8 @@ function scanning.options(args, first)
   return options
 end
 
--- The next cursor, and the matching keys in one page of `items`. If `all` lists the keys, they are the only page.
--- `with_texts`: the reply also has the items, which are strings.
+-- The next cursor, and the matching keys in one page of `items`. If `all` lists the keys, they are
+-- the only page. `with_texts`: the reply also has the items, which are strings.
 function scanning.page(state, ctx, items, options, all, with_texts)
   local matches, prefix = scanning.matcher(options.glob)
   local names, found, cursor, bytes = all or {}, {}, "0", 0
@@ -120,20 +130,23 @@ local function all_short(names, items, with_texts)
   return true
 end
 
--- HSCAN, SSCAN or ZSCAN. `small(items, value)` lists the keys of a value that has few enough for a single page.
--- `show(item)`, if given, is the text that follows each key.
+-- HSCAN, SSCAN or ZSCAN. `small(items, value)` lists the keys of a value that has few enough for a
+-- single page. `show(item)`, if given, is the text that follows each key.
 function scanning.command(kind, small, show)
   return function(state, args, ctx, database)
     scanning.check_cursor(args[2])
     local items, value = keyspace.find(state, database, args[1], kind)
     if not items then return { "0", {} } end
     local options, with_texts = scanning.options(args, 2), kind == "hash"
-    local all = not state.cursors[options.cursor] and small(items, value) -- a scan that has begun goes on in pages
+    -- a scan that has begun goes on in pages
+    local all = not state.cursors[options.cursor] and small(items, value)
     all = all and all_short(all, items, with_texts) and all
     local cursor, names = scanning.page(state, ctx, items, options, all, with_texts)
     if not show then return { cursor, names } end
     local shown = {}
-    for i, name in ipairs(names) do shown[2 * i - 1], shown[2 * i] = name, show(items[name]) end
+    for i, name in ipairs(names) do
+      shown[2 * i - 1], shown[2 * i] = name, show(items[name])
+    end
     return { cursor, shown }
   end
 end

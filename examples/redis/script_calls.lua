@@ -1,8 +1,8 @@
--- What a client's script sees: the table `redis`, and replies as Lua values in both directions. The language itself,
--- with cjson, cmsgpack, struct and bit, is moonclave.lua51.
+-- What a client's script sees: the table `redis`, and replies as Lua values in both directions. The
+-- language itself, with cjson, cmsgpack, struct and bit, is moonclave.lua51.
 --
--- A `run` has what one call of a script needs: state, ctx, database, read_only, denied (as ctx.denied), and resp,
--- which is 2 or 3. With `checked`, no call of the script skips `check`.
+-- A `run` has what one call of a script needs: state, ctx, database, read_only, denied (as
+-- ctx.denied), and resp, which is 2 or 3. With `checked`, no call of the script skips `check`.
 local keyspace = require "keyspace"
 local lua51 = require "moonclave.lua51"
 local parse = require "parse"
@@ -14,10 +14,13 @@ local commands, fits, strings = registry.commands, registry.fits, lua51.strings
 local type, math_type, tointeger, null = type, math.type, math.tointeger, null
 
 local DEPTH_MAX = 20 -- how deeply the tables of a reply may nest
-local NO_COUNT = "a script can return the result of PUBLISH, but cannot compute with it or compare it"
+local NO_COUNT =
+  "a script can return the result of PUBLISH, but cannot compute with it or compare it"
 local NODE_COMMANDS = {}
-for name in ([[AUTH CLIENT COMMAND CONFIG DISCARD HELLO INFO MULTI PSUBSCRIBE PUBSUB PUNSUBSCRIBE QUIT READONLY
-  READWRITE RESET SUBSCRIBE UNSUBSCRIBE UNWATCH WAIT]]):gmatch "%S+" do
+for name in
+  ([[AUTH CLIENT COMMAND CONFIG DISCARD HELLO INFO MULTI PSUBSCRIBE PUBSUB PUNSUBSCRIBE QUIT READONLY
+  READWRITE RESET SUBSCRIBE UNSUBSCRIBE UNWATCH WAIT]]):gmatch "%S+"
+do
   NODE_COMMANDS[name] = { arity = -1, noscript = true }
 end
 
@@ -33,11 +36,14 @@ local raise = calls.raise
 
 -- Returns a string or a number as a string, and nil for other values.
 function calls.text(value)
-  if type(value) == "number" then return value ~= value and "-nan" or ("%.14g"):format(value) end
+  if type(value) == "number" then
+    return value ~= value and "-nan" or ("%.14g"):format(value)
+  end
   return type(value) == "string" and value or nil
 end
 
-local function to_number(value) return strings(value) and tonumber(value) end -- `strings` charges for a long one
+-- `strings` charges for a long one
+local function to_number(value) return strings(value) and tonumber(value) end
 
 -- ---- from a command's reply to a script's value ----
 
@@ -58,13 +64,17 @@ end
 
 local function to_pairs(flat, resp)
   local list = {}
-  for i = 2, #flat, 2 do list[i // 2] = { to_value(flat[i - 1], resp), to_value(flat[i], resp) } end
+  for i = 2, #flat, 2 do
+    list[i // 2] = { to_value(flat[i - 1], resp), to_value(flat[i], resp) }
+  end
   return list
 end
 
 local function to_map(flat, step)
   local map = {}
-  for i = 1, #flat, step do map[to_value(flat[i], 3)] = step == 1 or to_value(flat[i + 1], 3) end
+  for i = 1, #flat, step do
+    map[to_value(flat[i], 3)] = step == 1 or to_value(flat[i + 1], 3)
+  end
   return map
 end
 
@@ -80,10 +90,14 @@ function to_value(reply, resp)
   if kind ~= "table" or reply.ok or reply.err then return reply == true and 1 or reply end
   if reply[1] ~= nil then return to_list(reply, resp) end
   if reply.none or reply.block then return to_value(nil, resp) end
-  -- Subscriptions are not replicated, so their number is known only to the node that writes the reply.
-  if reply.receivers then return lua51.unknown({ receivers_of_publish = reply.receivers }, NO_COUNT) end
+  -- Subscriptions are not replicated, so their number is known only to the node that writes the
+  -- reply.
+  if reply.receivers then
+    return lua51.unknown({ receivers_of_publish = reply.receivers }, NO_COUNT)
+  end
   if resp == 2 then
-    return reply.keyed and to_pairs(reply.keyed, 2) or reply.text
+    return reply.keyed and to_pairs(reply.keyed, 2)
+      or reply.text
       or to_list(reply.map or reply.set or reply.pairs or reply, 2)
   end
   if reply.map or reply.keyed then return { map = to_map(reply.map or reply.keyed, 2) } end
@@ -99,12 +113,22 @@ local to_reply
 local function to_named(value, resp, depth)
   if type(value.err) == "string" then return { err = line_of(trimmed(value.err)) } end
   if type(value.ok) == "string" then return { ok = line_of(value.ok) } end
-  if type(value.receivers_of_publish) == "string" then return { receivers = value.receivers_of_publish } end
+  if type(value.receivers_of_publish) == "string" then
+    return { receivers = value.receivers_of_publish }
+  end
   if type(value.double) == "number" then return value.double end
-  if type(value.double) == "table" and value.double.receivers_of_publish then return refusal(NO_COUNT) end
-  if type(value.big_number) == "string" then return { big_number = (value.big_number:gsub("[\r\n]", " ")) } end
+  if type(value.double) == "table" and value.double.receivers_of_publish then
+    return refusal(NO_COUNT)
+  end
+  if type(value.big_number) == "string" then
+    return { big_number = (value.big_number:gsub("[\r\n]", " ")) }
+  end
   local verbatim, list = value.verbatim_string, {}
-  if type(verbatim) == "table" and type(verbatim.format) == "string" and type(verbatim.string) == "string" then
+  if
+    type(verbatim) == "table"
+    and type(verbatim.format) == "string"
+    and type(verbatim.string) == "string"
+  then
     return { text = verbatim.string }
   end
   local field = type(value.map) == "table" and "map" or type(value.set) == "table" and "set"
@@ -119,15 +143,27 @@ end
 function to_reply(value, resp, depth)
   local kind = type(value)
   if kind == "string" then return value end
-  if kind == "number" then return tointeger(value) or tointeger((math.modf(value))) or math.mininteger end
+  if kind == "number" then
+    return tointeger(value) or tointeger((math.modf(value))) or math.mininteger
+  end
   if kind == "boolean" then return resp == 3 and { boolean = value } or value end
   if kind ~= "table" then return false end
   if depth > DEPTH_MAX then return refusal "reached lua stack limit" end
-  local named = (value.err or value.ok or value.double or value.big_number or value.verbatim_string or value.map
-    or value.set or value.receivers_of_publish) and to_named(value, resp, depth)
+  local named = (
+    value.err
+    or value.ok
+    or value.double
+    or value.big_number
+    or value.verbatim_string
+    or value.map
+    or value.set
+    or value.receivers_of_publish
+  ) and to_named(value, resp, depth)
   if named then return named end
   local size = 0
-  while value[size + 1] ~= nil do size = size + 1 end
+  while value[size + 1] ~= nil do
+    size = size + 1
+  end
   local list = parse.words(value, 1, size)
   for i = 1, size do
     if type(list[i]) ~= "string" then list[i] = to_reply(list[i], resp, depth + 1) end
@@ -137,15 +173,22 @@ end
 
 -- Returns the text of the error that a script has raised.
 function calls.error_text(problem)
-  if type(problem) ~= "table" then return line_of("ERR " .. (calls.text(problem) or tostring(problem))) end
+  if type(problem) ~= "table" then
+    return line_of("ERR " .. (calls.text(problem) or tostring(problem)))
+  end
   return line_of(calls.text(problem.err) or "ERR unknown error")
 end
 
--- Runs a script or a function. `label` names it in errors. What it has written before an error stays.
+-- Runs a script or a function. `label` names it in errors. What it has written before an error
+-- stays.
 function calls.run(run, label, code, ...)
   local done, value, source, line = lua51.call(run, code, ...)
   if done then return to_reply(value, run.resp, 1) end
-  return { err = line_of(("%s script: %s, on %s:%s."):format(calls.error_text(value), label, source, line)) }
+  return {
+    err = line_of(
+      ("%s script: %s, on %s:%s."):format(calls.error_text(value), label, source, line)
+    ),
+  }
 end
 
 -- ---- redis.call ----
@@ -162,12 +205,16 @@ local function asks_to_block(args)
 end
 
 -- SELECT changes the database for the rest of the script only.
-local SELECT = { "query", arity = 2, run = function(_, args, _, _, run)
-  local database = parse.integer(args[1])
-  if database < 0 or database > 15 then parse.fail "DB index is out of range" end
-  run.database = database
-  return keyspace.OK
-end }
+local SELECT = {
+  "query",
+  arity = 2,
+  run = function(_, args, _, _, run)
+    local database = parse.integer(args[1])
+    if database < 0 or database > 15 then parse.fail "DB index is out of range" end
+    run.database = database
+    return keyspace.OK
+  end,
+}
 
 local function find_row(name)
   name = name:upper()
@@ -183,7 +230,9 @@ local function check(run, name, args)
   if not name then return nil, "Lua redis lib command arguments must be strings or integers" end
   local row = find_row(name)
   if not row then return nil, "Unknown Redis command called from script" end
-  if not fits(row.arity, #args + 1) then return nil, "Wrong number of args calling Redis command from script" end
+  if not fits(row.arity, #args + 1) then
+    return nil, "Wrong number of args calling Redis command from script"
+  end
   if row.noscript then return nil, "This Redis command is not allowed from script" end
   if run.read_only and row[1] == "command" and not name:upper():find "SCAN$" then
     return nil, "Write commands are not allowed from read-only scripts."
@@ -194,7 +243,9 @@ local function check(run, name, args)
   return row
 end
 
-local function is_denied(run, name) return run.denied ~= nil and run.denied[name:upper()] == true end
+local function is_denied(run, name)
+  return run.denied ~= nil and run.denied[name:upper()] == true
+end
 
 local function run_checked(run, name, args)
   local row, why = check(run, name, args)
@@ -205,22 +256,30 @@ end
 
 local UNCHECKED = {} -- the rows that need no check but that of their arity
 for name, row in pairs(commands) do
-  if not (row.noscript or row.blocks) then UNCHECKED[name], UNCHECKED[name:lower()] = row, row end
+  if not (row.noscript or row.blocks) then
+    UNCHECKED[name], UNCHECKED[name:lower()] = row, row
+  end
 end
 
 -- Makes redis.call or redis.pcall. `failed` is called with the error.
 local function caller(failed)
   return lua51.caller(UNCHECKED, run_checked, function(run, done, reply)
     if done then return to_value(reply, run.resp) end
-    return failed(type(reply) == "table" and failure(reply.message, reply.code) or failure(reply))
+    return failed(
+      type(reply) == "table" and failure(reply.message, reply.code) or failure(reply)
+    )
   end)
 end
 
 -- ---- the table `redis`: each function gets the run before the script's arguments ----
 
 local redis = {
-  LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
-  REDIS_VERSION = "7.0.15", REDIS_VERSION_NUM = 0x07000f,
+  LOG_DEBUG = 0,
+  LOG_VERBOSE = 1,
+  LOG_NOTICE = 2,
+  LOG_WARNING = 3,
+  REDIS_VERSION = "7.0.15",
+  REDIS_VERSION_NUM = 0x07000f,
 }
 
 function redis.log(_, level, ...)
@@ -232,12 +291,16 @@ end
 
 -- While a library loads, its table `redis` has only these members.
 calls.loading = {}
-for name, value in pairs(redis) do calls.loading[name] = value end
+for name, value in pairs(redis) do
+  calls.loading[name] = value
+end
 
-redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
+redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL =
+  0, 1, 2, 2, 3
 
 function redis.acl_check_cmd(run, name)
-  name = calls.text(name) or raise "Please specify at least one argument for this redis lib call"
+  name = calls.text(name)
+    or raise "Please specify at least one argument for this redis lib call"
   if not find_row(name) then raise "Invalid command passed to redis.acl_check_cmd()" end
   return not is_denied(run, name)
 end
@@ -245,7 +308,9 @@ end
 redis.call = caller(error)
 
 function redis.error_reply(_, text, more)
-  if type(text) ~= "string" or more ~= nil then return refusal "wrong number or type of arguments" end
+  if type(text) ~= "string" or more ~= nil then
+    return refusal "wrong number or type of arguments"
+  end
   text = trimmed(text):gsub("^%-", "")
   return text:find(" ", 1, true) and { err = text } or refusal(text)
 end
@@ -276,7 +341,8 @@ function redis.sha1hex(_, ...)
 end
 
 function redis.status_reply(_, text, more)
-  return type(text) == "string" and more == nil and { ok = text } or refusal "wrong number or type of arguments"
+  return type(text) == "string" and more == nil and { ok = text }
+    or refusal "wrong number or type of arguments"
 end
 
 calls.globals = lua51.globals { redis = redis }

@@ -1,5 +1,6 @@
--- For `moonclave sim examples/redis`: a model of a counter, a lock, a job queue, a hash and a sorted set, each under
--- its own keys; and invariants of how values are stored, which also cover a set and a stream with a group.
+-- For `moonclave sim examples/redis`: a model of a counter, a lock, a job queue, a hash and a
+-- sorted set, each under its own keys; and invariants of how values are stored, which also cover a
+-- set and a stream with a group.
 local OK, NONE = { ok = "OK" }, { none = true }
 local TWICE = "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[1])"
 
@@ -17,13 +18,17 @@ end
 local function clone(value)
   if type(value) ~= "table" then return value end
   local copied = {}
-  for name, item in pairs(value) do copied[name] = clone(item) end
+  for name, item in pairs(value) do
+    copied[name] = clone(item)
+  end
   return copied
 end
 
 local function size(items)
   local found = 0
-  for _ in pairs(items) do found = found + 1 end
+  for _ in pairs(items) do
+    found = found + 1
+  end
   return found
 end
 
@@ -41,7 +46,9 @@ function model.EVAL(keys) return add(keys, 2) end
 function model.GET(keys) return keys.counter and tostring(keys.counter) end
 
 -- A mark lasts for an hour after the last WATCH, and clocks jump.
-local function mark_at(keys, time) return keys.mark and time < keys.watched + 3600 * 1000 and keys.mark or nil end
+local function mark_at(keys, time)
+  return keys.mark and time < keys.watched + 3600 * 1000 and keys.mark or nil
+end
 
 function model.WATCH(keys, args, operation)
   keys.mark = mark_at(keys, operation.time) or operation.result and operation.result[1].mark
@@ -52,7 +59,11 @@ end
 function model.EXEC(keys, transaction, operation)
   local token = transaction.tokens[1]
   if token and token.mark ~= mark_at(keys, operation.time) then return NONE end
-  return { add(keys, 1), { err = "WRONGTYPE Operation against a key holding the wrong kind of value" }, add(keys, 1) }
+  return {
+    add(keys, 1),
+    { err = "WRONGTYPE Operation against a key holding the wrong kind of value" },
+    add(keys, 1),
+  }
 end
 
 -- SET lock owner NX PX ms.
@@ -91,7 +102,9 @@ end
 
 local function flat(items)
   local list = {}
-  for i, item in ipairs(items) do list[2 * i - 1], list[2 * i] = item[1], item[2] end
+  for i, item in ipairs(items) do
+    list[2 * i - 1], list[2 * i] = item[1], item[2]
+  end
   return list
 end
 
@@ -114,7 +127,14 @@ end
 function model.ZPOPMIN(keys) return table.remove(keys.items, 1) or {} end
 function model.ZRANGE(keys) return keys.items[1] and { pairs = flat(keys.items) } or {} end
 
-local PARTS = { EVAL = "counter", EXEC = "counter", LPUSH = "jobs", RPOPLPUSH = "jobs", LREM = "jobs", LRANGE = "jobs" }
+local PARTS = {
+  EVAL = "counter",
+  EXEC = "counter",
+  LPUSH = "jobs",
+  RPOPLPUSH = "jobs",
+  LREM = "jobs",
+  LRANGE = "jobs",
+}
 
 -- ---- invariants ----
 
@@ -122,7 +142,9 @@ local PARTS = { EVAL = "counter", EXEC = "counter", LPUSH = "jobs", RPOPLPUSH = 
 local function every(kind, holds)
   return function(state)
     for name, value in pairs(state.db0) do
-      if type(value) == "table" and value[kind] and not holds(value) then return false, "in the key " .. name end
+      if type(value) == "table" and value[kind] and not holds(value) then
+        return false, "in the key " .. name
+      end
     end
     return true
   end
@@ -132,7 +154,8 @@ local invariants = {}
 
 function invariants.never_empty(state)
   for name, value in pairs(state.db0) do
-    local items = type(value) == "table" and (value.hash or value.list or value.set or value.zset)
+    local items = type(value) == "table"
+      and (value.hash or value.list or value.set or value.zset)
     if items and not next(items) then return false, name .. " is empty" end
   end
   return true
@@ -147,7 +170,9 @@ end)
 
 invariants.nodes_counted = every("stream", function(value)
   local entries = value.added - value.counted
-  for _, left in pairs(value.nodes) do entries = entries + left end
+  for _, left in pairs(value.nodes) do
+    entries = entries + left
+  end
   return entries == size(value.stream)
 end)
 
@@ -167,7 +192,8 @@ end)
 
 -- ---- what clients ask ----
 
-local learned = { WATCH = {}, RPOPLPUSH = "none", XADD = "0-1" } -- the last results of these commands
+-- the last results of these commands
+local learned = { WATCH = {}, RPOPLPUSH = "none", XADD = "0-1" }
 
 local function always(...)
   local args = { ... }
@@ -195,11 +221,15 @@ return {
     SSCAN = always("set", "0", "COUNT", "1"),
     WATCH = always "counter",
     XACK = function() return { "events", "workers", learned.XADD } end,
-    XADD = function(random) return { "events", "MAXLEN", random:choice { "=", "~" }, "5", "*", "n", "1" } end,
+    XADD = function(random)
+      return { "events", "MAXLEN", random:choice { "=", "~" }, "5", "*", "n", "1" }
+    end,
     XAUTOCLAIM = function(random) return { "events", "workers", member(random), "20", "0" } end,
     XDEL = function() return { "events", learned.XADD } end,
     XGROUP = always("CREATE", "events", "workers", "0", "MKSTREAM"),
-    XREADGROUP = function(random) return { "GROUP", "workers", member(random), "STREAMS", "events", ">" } end,
+    XREADGROUP = function(random)
+      return { "GROUP", "workers", member(random), "STREAMS", "events", ">" }
+    end,
     ZADD = function(random) return { "board", tostring(random(-4, 4) / 2), member(random) } end,
     ZPOPMIN = always "board",
   },
@@ -210,9 +240,12 @@ return {
     ZRANGE = always("board", "0", "-1", "WITHSCORES"),
   },
   weights = { RPOPLPUSH = 2, LREM = 3 },
-  settings = { clients = 4, duration = 10 }, -- each restart of a node loads the app again, which takes time
+  -- each restart of a node loads the app again, which takes time
+  settings = { clients = 4, duration = 10 },
   answered = function(operation)
-    if learned[operation.name] then learned[operation.name] = operation.result or learned[operation.name] end
+    if learned[operation.name] then
+      learned[operation.name] = operation.result or learned[operation.name]
+    end
   end,
   model = {
     init = function() return { ends = 0, waiting = {}, active = {}, items = {} } end,

@@ -1,4 +1,5 @@
--- A worker for the calls of examples/orders, with LuaSocket and the rock moonclave-client: lua worker.lua URL ...
+-- A worker for the calls of examples/orders, with LuaSocket and the rock moonclave-client: lua
+-- worker.lua URL ...
 local http = require "socket.http"
 local json = require "moonclave_client.json"
 local ltn12 = require "ltn12"
@@ -7,23 +8,41 @@ local socket = require "socket"
 
 local PAY = os.getenv "PAY_URL" or "http://127.0.0.1:8000"
 local PATHS, ACTIONS = { charge = "/charges", refund = "/refunds" }, { "charge", "refund" }
-local client = moonclave.new { addresses = #arg > 0 and { table.unpack(arg) } or { "http://127.0.0.1:9091" } }
+local client = moonclave.new {
+  addresses = #arg > 0 and { table.unpack(arg) } or { "http://127.0.0.1:9091" },
+}
 http.TIMEOUT = 2 -- the calls of a batch run one after another, and all must fit into the lease
 
--- Returns "result" or "error", and its value. A call may be repeated, so the payment service gets its key.
+-- Returns "result" or "error", and its value. A call may be repeated, so the payment service gets
+-- its key.
 local function pay(call)
   local body, pieces = json.encode(call.input, "the input"), {}
-  local _, status = assert(http.request { method = "POST", url = PAY .. PATHS[call.action],
-    headers = { ["content-type"] = "application/json", ["content-length"] = #body, ["idempotency-key"] = call.key },
-    source = ltn12.source.string(body), sink = ltn12.sink.table(pieces) })
+  local _, status = assert(
+    http.request {
+      method = "POST",
+      url = PAY .. PATHS[call.action],
+      headers = {
+        ["content-type"] = "application/json",
+        ["content-length"] = #body,
+        ["idempotency-key"] = call.key,
+      },
+      source = ltn12.source.string(body),
+      sink = ltn12.sink.table(pieces),
+    }
+  )
   if status < 300 then return "result", json.decode(table.concat(pieces)) end
-  assert(status < 500 and status ~= 408 and status ~= 429, "the payment service answered " .. status)
+  assert(
+    status < 500 and status ~= 408 and status ~= 429,
+    "the payment service answered " .. status
+  )
   return "error", { code = "payment_refused", status = status }
 end
 
 local function perform(call)
   local fine, field, value = pcall(pay, call)
-  if not fine then field, value = "failure", tostring(field) end
+  if not fine then
+    field, value = "failure", tostring(field)
+  end
   return { key = call.key, attempt = call.attempt, [field] = value }
 end
 
@@ -48,8 +67,13 @@ end
 local answers = {}
 while true do
   local work = exchange(answers)
-  for _, rejected in ipairs(work.rejected) do io.stderr:write(rejected.key, ": ", rejected.message, "\n") end
+  for _, rejected in ipairs(work.rejected) do
+    io.stderr:write(rejected.key, ": ", rejected.message, "\n")
+  end
   answers = {}
-  for i, call in ipairs(work.calls) do answers[i] = perform(call) end
-  if #answers == 0 and not pcall(wait_for_calls) then socket.sleep(0.2) end -- it raises if no node answers for long
+  for i, call in ipairs(work.calls) do
+    answers[i] = perform(call)
+  end
+  -- it raises if no node answers for long
+  if #answers == 0 and not pcall(wait_for_calls) then socket.sleep(0.2) end
 end

@@ -1,4 +1,5 @@
--- A minimal state machine, since this example is about policy.lua: settings, each with the index at which it was set.
+-- A minimal state machine, since this example is about policy.lua: settings, each with the index at
+-- which it was set.
 local fsm = { version = 1, commands = {}, queries = {} }
 
 function fsm.init() return { settings = {} } end

@@ -1,6 +1,6 @@
--- A membership policy: only servers with a zone may join. For functions that are not defined here, the default policy
--- applies (lua/moonclave/policy.lua): voters are spread over zones, and dead servers are replaced before they are
--- removed.
+-- A membership policy: only servers with a zone may join. For functions that are not defined here,
+-- the default policy applies (lua/moonclave/policy.lua): voters are spread over zones, and dead
+-- servers are replaced before they are removed.
 local default = require "moonclave.policy"
 
 local HOME = "a" -- the zone nearest to the clients, where the leader should be
@@ -16,8 +16,8 @@ function policy.admit(server, view)
   return "learner"
 end
 
--- The default policy promotes the best learner that is ready. This marks replicas as not promotable first; the view
--- may be changed.
+-- The default policy promotes the best learner that is ready. This marks replicas as not promotable
+-- first; the view may be changed.
 function policy.promote(server, view)
   for _, learner in ipairs(view.learners) do
     if is_replica(learner) then learner.promotable = false end
@@ -31,12 +31,15 @@ function policy.evict(server, view)
   return hour >= 7 and hour < 19 and default.evict(server, view)
 end
 
--- If the leader is outside the home zone, this returns the voter there that has been stable for longest.
+-- If the leader is outside the home zone, this returns the voter there that has been stable for
+-- longest.
 function policy.prefer_leader(view)
   local best
   for _, server in ipairs(view.voters) do
     if server.zone == HOME and server.leader then return nil end
-    local well = server.zone == HOME and server.healthy and server.stable_for >= view.settings.stable_for
+    local well = server.zone == HOME
+      and server.healthy
+      and server.stable_for >= view.settings.stable_for
     if well and (not best or server.stable_for > best.stable_for) then best = server end
   end
   return best and best.id

@@ -1,13 +1,24 @@
--- An app with modules: `local fsm = require "moonclave.app" { version = 1 }`. guide/modules.md describes them.
--- This file runs in the state machine, and is deployed with the app. When fsm.lua has returned, the host calls
--- __assemble (src/script/fsm/modules.c), which adds the modules' commands, queries and tables to those of the app.
+-- An app with modules: `local fsm = require "moonclave.app" { version = 1 }`. guide/modules.md
+-- describes them. This file runs in the state machine, and is deployed with the app. When fsm.lua
+-- has returned, the host calls __assemble (src/script/fsm/modules.c), which adds the modules'
+-- commands, queries and tables to those of the app.
 local failures = require "moonclave.failures"
 
 local VERSIONS = "_modules" -- the key of the state under which each module's version is kept
 
 local FIELDS = {
-  access = "table", api = "string", arguments = "table", commands = "table", exports = "table", init = "function",
-  migrate = "function", on_deploy = "function", options = "table", queries = "table", sim = "string", sql = "table",
+  access = "table",
+  api = "string",
+  arguments = "table",
+  commands = "table",
+  exports = "table",
+  init = "function",
+  migrate = "function",
+  on_deploy = "function",
+  options = "table",
+  queries = "table",
+  sim = "string",
+  sql = "table",
   version = "integer",
 }
 
@@ -19,7 +30,9 @@ local function is_refusal(result, err) return not result and err ~= nil end
 
 local function refusal_of(err)
   if type(err) == "string" then return { code = err, message = err } end
-  if type(err) ~= "table" then fail("the error of a refused command is a string or a table, not a %s", type(err)) end
+  if type(err) ~= "table" then
+    fail("the error of a refused command is a string or a table, not a %s", type(err))
+  end
   err = copy(err)
   err.code = err.code or "rejected"
   return err
@@ -32,12 +45,17 @@ local function run(body, state, arguments, ctx)
 end
 
 -- The debugger stops at this function, and finds it by its name.
-local function failure_of(message, traceback) return { failure = message, traceback = traceback } end
+local function failure_of(message, traceback)
+  return { failure = message, traceback = traceback }
+end
 
--- This handler runs before the call is undone, so the error may still refer to what the call has changed.
+-- This handler runs before the call is undone, so the error may still refer to what the call has
+-- changed.
 local function caught(err)
   local is_table = type(err) == "table"
-  if is_table and (type(err.code) == "string" or type(err.status) == "number") then return refusal_of(err) end
+  if is_table and (type(err.code) == "string" or type(err.status) == "number") then
+    return refusal_of(err)
+  end
   return failure_of(tostring(is_table and err.message or err), debug.traceback(nil, 2))
 end
 
@@ -50,23 +68,38 @@ end
 -- Returns call, try, query and has. `host` is filled when the app is assembled.
 local function calls_of(host)
   local function attempt(kind, name, arguments)
-    if not host.ctx then fail("fsm.lua calls `%s` while it loads: call it in a command, a query or init", name) end
-    if moonclave.pure() then fail("the %s `%s` would run again in each replay: use flow:%s", kind, name, kind) end
+    if not host.ctx then
+      fail("fsm.lua calls `%s` while it loads: call it in a command, a query or init", name)
+    end
+    if moonclave.pure() then
+      fail("the %s `%s` would run again in each replay: use flow:%s", kind, name, kind)
+    end
     local body = host.bodies[kind][name]
     if not body then
-      return nil, { code = "no_such_command", message = ("the app has no %s '%s'"):format(kind, tostring(name)) }
+      return nil,
+        {
+          code = "no_such_command",
+          message = ("the app has no %s '%s'"):format(kind, tostring(name)),
+        }
     end
     local state, checked = host.prepare(kind == "query", name, arguments)
     if not state then return nil, { code = "bad_request", message = checked } end
     local protect = kind == "query" and host.read_only or moonclave.savepoint
     local fine, result = protect(run, caught, body, state, checked, host.ctx)
     if fine then return result end
-    if type(result) ~= "table" then result = { failure = result } end -- The handler itself has raised.
+    -- The handler itself has raised.
+    if type(result) ~= "table" then result = { failure = result } end
     if not result.code then
-      return nil, { code = "command_failed", message = failures.message(result.failure),
-        traceback = failures.positions(result.traceback) }, true
+      return nil,
+        {
+          code = "command_failed",
+          message = failures.message(result.failure),
+          traceback = failures.positions(result.traceback),
+        },
+        true
     end
-    result.message = result.message or ("the %s `%s` has refused with `%s`"):format(kind, name, result.code)
+    result.message = result.message
+      or ("the %s `%s` has refused with `%s`"):format(kind, name, result.code)
     return nil, result
   end
   return {
@@ -74,7 +107,9 @@ local function calls_of(host)
     query = function(name, arguments) return raise_failure(attempt("query", name, arguments)) end,
     try = function(name, arguments) return attempt("command", name, arguments) end,
     has = function(name)
-      return host.bodies.command[name] and "command" or host.bodies.query[name] and "query" or nil
+      return host.bodies.command[name] and "command"
+        or host.bodies.query[name] and "query"
+        or nil
     end,
   }
 end
@@ -82,7 +117,9 @@ end
 -- Returns the ctx of a module, in which timers and SQL tables have the module's own names.
 local function context_of(mount, calls, ctx)
   local name, own = mount.name, { name = mount.name, options = mount.options, sql = {} }
-  for field, call in pairs(calls) do own[field] = call end
+  for field, call in pairs(calls) do
+    own[field] = call
+  end
   for _, field in ipairs { "at", "after", "every" } do
     local set = ctx[field]
     own[field] = function(time, command, ...)
@@ -90,7 +127,9 @@ local function context_of(mount, calls, ctx)
     end
   end
   for _, field in ipairs { "put", "delete" } do
-    own.sql[field] = function(table, ...) return ctx.sql[field](name .. "_" .. tostring(table), ...) end
+    own.sql[field] = function(table, ...)
+      return ctx.sql[field](name .. "_" .. tostring(table), ...)
+    end
   end
   return setmetatable(own, { __index = ctx })
 end
@@ -98,13 +137,16 @@ end
 -- ---- the first state, and deploys ----
 
 local function table_from(what, value)
-  if type(value) ~= "table" then fail("%s must return a table; it returned %s", what, type(value)) end
+  if type(value) ~= "table" then
+    fail("%s must return a table; it returned %s", what, type(value))
+  end
   return value
 end
 
 local function init_module(state, mount)
   local init = mount.module.init
-  state[mount.name] = init and table_from(mount.name .. ".init", init(mount.options, mount.ctx)) or {}
+  state[mount.name] = init and table_from(mount.name .. ".init", init(mount.options, mount.ctx))
+    or {}
   state[VERSIONS][mount.name] = mount.module.version or 0
 end
 
@@ -114,8 +156,13 @@ local function migrate_module(state, mount)
   if from ~= to and migrate then
     state[name] = table_from(name .. ".migrate", migrate(state[name], from, mount.ctx))
   elseif from > to then
-    fail("version %d of the module %s cannot follow version %d: it has no migrate that knows the way back", to, name,
-      from)
+    fail(
+      "version %d of the module %s cannot follow version %d: "
+        .. "it has no migrate that knows the way back",
+      to,
+      name,
+      from
+    )
   end
   state[VERSIONS][name] = to
 end
@@ -123,7 +170,9 @@ end
 -- Makes a table the app's part of the state. The parts of the modules stay as they are.
 local function replace_own(state, own, mounts)
   if own == state then return end
-  local function is_own(name) return name ~= VERSIONS and not (state[VERSIONS][name] and mounts[name]) end
+  local function is_own(name)
+    return name ~= VERSIONS and not (state[VERSIONS][name] and mounts[name])
+  end
   for name in pairs(state) do
     if is_own(name) and own[name] == nil then state[name] = nil end
   end
@@ -136,8 +185,11 @@ local function init_app(app, mounts, state, config, ctx)
   local first = app.init and table_from("fsm.init", app.init(config, ctx)) or {}
   for name, value in pairs(first) do
     if state[name] ~= nil then
-      fail("fsm.init returns the key `%s`, which belongs to %s: rename it", name,
-        mounts[name] and "the module of that name" or "the modules")
+      fail(
+        "fsm.init returns the key `%s`, which belongs to %s: rename it",
+        name,
+        mounts[name] and "the module of that name" or "the modules"
+      )
     end
     state[name] = value
   end
@@ -148,8 +200,13 @@ local function migrate_app(app, mounts, state, from, ctx)
   if from ~= to and app.migrate then
     replace_own(state, table_from("fsm.migrate", app.migrate(state, from, ctx)), mounts)
   elseif from > to then
-    fail("version %d cannot follow version %d: an older version needs a migrate(state, from_version) that knows the "
-      .. "way back", to, from)
+    fail(
+      "version %d cannot follow version %d: an older version needs a migrate(state, "
+        .. "from_version) that knows the "
+        .. "way back",
+      to,
+      from
+    )
   end
 end
 
@@ -159,8 +216,9 @@ local function run_hook(hook, state, ctx)
   if err then fail("%s", err.message or err.code) end
 end
 
--- Makes the first state if `from` is nil, or else deploys this version. Modules come first, so that the app's init and
--- migrate can call them. A new module whose key the app still uses must wait until the app's migrate has freed it.
+-- Makes the first state if `from` is nil, or else deploys this version. Modules come first, so that
+-- the app's init and migrate can call them. A new module whose key the app still uses must wait
+-- until the app's migrate has freed it.
 local function start(app, mounts, state, from, ctx, config)
   state[VERSIONS] = state[VERSIONS] or moonclave.object()
   for _, mount in ipairs(mounts) do
@@ -170,22 +228,38 @@ local function start(app, mounts, state, from, ctx, config)
       migrate_module(state, mount)
     end
   end
-  if from then migrate_app(app, mounts, state, from, ctx) else init_app(app, mounts, state, config, ctx) end
+  if from then
+    migrate_app(app, mounts, state, from, ctx)
+  else
+    init_app(app, mounts, state, config, ctx)
+  end
   for _, mount in ipairs(mounts) do
     if state[mount.name] == nil then init_module(state, mount) end
     if not state[VERSIONS][mount.name] then
-      fail("the new module %s needs state.%s, which holds the app's own data: give the module another name, or raise "
-        .. "the app's version and move the data in its migrate", mount.name, mount.name)
+      fail(
+        "the new module %s needs state.%s, which holds the app's own data: "
+          .. "give the module another name, or raise "
+          .. "the app's version and move the data in its migrate",
+        mount.name,
+        mount.name
+      )
     end
   end
   for name in pairs(state[VERSIONS]) do
     if not mounts[name] and state[name] ~= nil then
-      fail("the app no longer uses the module %s, whose data is still there: use the module again, or raise the app's "
-        .. "version and set state.%s = nil in its migrate", name, name)
+      fail(
+        "the app no longer uses the module %s, whose data is still there: "
+          .. "use the module again, or raise the app's "
+          .. "version and set state.%s = nil in its migrate",
+        name,
+        name
+      )
     end
     if not mounts[name] then state[VERSIONS][name] = nil end
   end
-  for _, mount in ipairs(mounts) do run_hook(mount.module.on_deploy, state[mount.name], mount.ctx) end
+  for _, mount in ipairs(mounts) do
+    run_hook(mount.module.on_deploy, state[mount.name], mount.ctx)
+  end
   run_hook(app.on_deploy, state, ctx)
   return state
 end
@@ -195,7 +269,9 @@ end
 local function check_options(name, known, options)
   for option in pairs(options) do
     local is_known = false
-    for _, one in ipairs(known) do is_known = is_known or one == option end
+    for _, one in ipairs(known) do
+      is_known = is_known or one == option
+    end
     if not is_known then
       local list = known[1] and table.concat(known, ", ") or "none"
       fail("the module %s has no option `%s`: it has %s", name, option, list)
@@ -208,14 +284,24 @@ local function check_module(name, module)
     local kind = math.type(value) or type(value)
     if not FIELDS[field] then
       local known = {}
-      for one in pairs(FIELDS) do known[#known + 1] = one end
-      fail("the module %s has a field `%s`, which nothing reads: a module has %s", name, field,
-        table.concat(known, ", "))
+      for one in pairs(FIELDS) do
+        known[#known + 1] = one
+      end
+      fail(
+        "the module %s has a field `%s`, which nothing reads: a module has %s",
+        name,
+        field,
+        table.concat(known, ", ")
+      )
     end
-    if kind ~= FIELDS[field] then fail("the module %s: `%s` must be of the type %s", name, field, FIELDS[field]) end
+    if kind ~= FIELDS[field] then
+      fail("the module %s: `%s` must be of the type %s", name, field, FIELDS[field])
+    end
   end
   for command in pairs(module.commands or {}) do
-    if (module.queries or {})[command] then fail("the module %s has both a command and a query `%s`", name, command) end
+    if (module.queries or {})[command] then
+      fail("the module %s has both a command and a query `%s`", name, command)
+    end
   end
 end
 
@@ -223,21 +309,28 @@ end
 local function claim(owner, field, name, value)
   owner[field] = owner[field] or {}
   if owner[field][name] ~= nil then
-    fail("fsm.lua: `%s` has `%s` twice, once from a module: rename the app's own, or the module", field, name)
+    fail(
+      "fsm.lua: `%s` has `%s` twice, once from a module: rename the app's own, or the module",
+      field,
+      name
+    )
   end
   owner[field][name] = value
 end
 
 local function add_sql(app, name, sql)
   app.sql = app.sql or {}
-  for table, declared in pairs(sql.tables or {}) do claim(app.sql, "tables", name .. "_" .. table, declared) end
+  for table, declared in pairs(sql.tables or {}) do
+    claim(app.sql, "tables", name .. "_" .. table, declared)
+  end
   for query, select in pairs(sql.queries or {}) do
     local function full_name(table) return (sql.tables or {})[table] and name .. "_" .. table end
     claim(app.sql, "queries", name .. "." .. query, (select:gsub("{([%w_]+)}", full_name)))
   end
 end
 
--- `wrapped` gets the module's own function for each wrapper, so that the help for it comes from the module's source.
+-- `wrapped` gets the module's own function for each wrapper, so that the help for it comes from the
+-- module's source.
 local function add_module(app, mount, wrapped)
   local name, module, ctx = mount.name, mount.module, mount.ctx
   for _, field in ipairs { "commands", "queries" } do
@@ -250,7 +343,9 @@ local function add_module(app, mount, wrapped)
       wrapped[wrapper] = body
     end
   end
-  for own, declared in pairs(module.arguments or {}) do claim(app, "arguments", name .. "." .. own, declared) end
+  for own, declared in pairs(module.arguments or {}) do
+    claim(app, "arguments", name .. "." .. own, declared)
+  end
   if module.sql then add_sql(app, name, module.sql) end
 end
 
@@ -259,7 +354,9 @@ local function data_of(value)
   if type(value) == "function" then return nil end
   if type(value) ~= "table" then return value end
   local data = {}
-  for field, inner in pairs(value) do data[field] = data_of(inner) end
+  for field, inner in pairs(value) do
+    data[field] = data_of(inner)
+  end
   return data
 end
 
@@ -268,8 +365,13 @@ local function describe(mounts)
   local about = { list = {}, needs_api = false }
   for i, mount in ipairs(mounts) do
     local module = mount.module
-    about.list[i] = { name = mount.name, access = module.access, api = module.api, sim = module.sim,
-      options = (module.api or module.sim) and data_of(mount.options) }
+    about.list[i] = {
+      name = mount.name,
+      access = module.access,
+      api = module.api,
+      sim = module.sim,
+      options = (module.api or module.sim) and data_of(mount.options),
+    }
     about.needs_api = about.needs_api or module.api ~= nil or next(module.access or {}) ~= nil
   end
   return about
@@ -287,28 +389,42 @@ local function handle_of(name, module, calls)
     handle[own] = function(arguments) return calls.query(name .. "." .. own, arguments) end
   end
   for field, value in pairs(module.exports or {}) do
-    if handle[field] then fail("the module %s exports `%s`, which is also its command or query", name, field) end
+    if handle[field] then
+      fail("the module %s exports `%s`, which is also its command or query", name, field)
+    end
     handle[field] = value
   end
   return handle
 end
 
 return function(app)
-  if type(app) ~= "table" then error('write: local fsm = require "moonclave.app" { version = 1 }', 2) end
+  if type(app) ~= "table" then
+    error('write: local fsm = require "moonclave.app" { version = 1 }', 2)
+  end
   local mounts, host = {}, {} -- `mounts` is a list, and also has each mount under its name.
   local calls = calls_of(host)
-  app.commands, app.queries, app.arguments = app.commands or {}, app.queries or {}, app.arguments or {}
+  app.commands, app.queries, app.arguments =
+    app.commands or {}, app.queries or {}, app.arguments or {}
 
   local function use(name, module, options)
     if type(name) ~= "string" or not name:find "^%l[%l%d_]*$" then
-      error('fsm.use: a name has lower-case letters, digits and `_`, as in fsm.use("locks", module)', 2)
+      error(
+        'fsm.use: a name has lower-case letters, digits and `_`, as in fsm.use("locks", module)',
+        2
+      )
     end
     if host.ctx then error("fsm.use: call it while fsm.lua loads", 2) end
-    if mounts[name] then error(("fsm.use: the name %s is in use: give each module its own"):format(name), 2) end
-    if options ~= nil and type(options) ~= "table" then error("fsm.use: the options must be a table", 2) end
+    if mounts[name] then
+      error(("fsm.use: the name %s is in use: give each module its own"):format(name), 2)
+    end
+    if options ~= nil and type(options) ~= "table" then
+      error("fsm.use: the options must be a table", 2)
+    end
     options = options or {}
     if type(module) == "function" then module = module(name, options) end
-    if type(module) ~= "table" then error("fsm.use: a module is a table, or a function that returns one", 2) end
+    if type(module) ~= "table" then
+      error("fsm.use: a module is a table, or a function that returns one", 2)
+    end
     check_module(name, module)
     if module.options then check_options(name, module.options, options) end
     mounts[name] = { name = name, module = module, options = options }
@@ -328,5 +444,8 @@ return function(app)
     function assembly.migrate(state, from) return start(app, mounts, state, from, ctx) end
   end
 
-  return setmetatable(app, { __index = setmetatable({ use = use }, { __index = calls }), __assemble = assemble })
+  return setmetatable(
+    app,
+    { __index = setmetatable({ use = use }, { __index = calls }), __assemble = assemble }
+  )
 end

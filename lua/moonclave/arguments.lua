@@ -1,6 +1,7 @@
--- Checks the declarations in fsm.arguments, and turns them into the rules that src/script/fsm/arguments.c applies to
--- each call. It runs in a Lua state of its own while an app loads, on every node, so nothing here may depend on the
--- order of a table. `object` is moonclave.object.
+-- Checks the declarations in fsm.arguments, and turns them into the rules that
+-- src/script/fsm/arguments.c applies to each call. It runs in a Lua state of its own while an app
+-- loads, on every node, so nothing here may depend on the order of a table. `object` is
+-- moonclave.object.
 local object = ...
 local declaration = require "moonclave.declaration"
 
@@ -8,7 +9,8 @@ local fail, names_of = declaration.fail, declaration.names_of
 
 local DEPTH_MAX = 16
 
--- For each type: its name in a sentence, what `min` and `max` count, and its options besides those of all types.
+-- For each type: its name in a sentence, what `min` and `max` count, and its options besides those
+-- of all types.
 local TYPES = {
   any = { text = "any value" },
   boolean = { text = "true or false" },
@@ -30,9 +32,17 @@ local function check_names(place, declared, names)
   local options = { "type", "required", "default", table.unpack(TYPES[declared.type]) }
   for _, name in ipairs(names) do
     local known = false
-    for _, option in ipairs(options) do known = known or option == name end
+    for _, option in ipairs(options) do
+      known = known or option == name
+    end
     if not known then
-      fail(place, ": the type %s has no option `%s`: it has %s", declared.type, name, join(options, "and"))
+      fail(
+        place,
+        ": the type %s has no option `%s`: it has %s",
+        declared.type,
+        name,
+        join(options, "and")
+      )
     end
   end
 end
@@ -42,23 +52,31 @@ local function check_bounds(place, declared)
   for _, name in ipairs { "min", "max" } do
     local bound = declared[name] or declared[name] == nil and 0
     if declared.type == "number" then
-      if not math.type(bound) or bound - bound ~= 0 then fail(place, ".%s must be a finite number", name) end
+      if not math.type(bound) or bound - bound ~= 0 then
+        fail(place, ".%s must be a finite number", name)
+      end
     elseif math.type(bound) ~= "integer" or unit and bound < 0 then
       fail(place, ".%s must be an integer%s", name, unit and " from 0" or "")
     end
   end
-  if declared.min and declared.max and declared.min > declared.max then fail(place, ": min is above max") end
+  if declared.min and declared.max and declared.min > declared.max then
+    fail(place, ": min is above max")
+  end
 end
 
 local function check_choices(place, declared)
   local choices, count = type(declared.one_of) == "table" and declared.one_of or {}, 0
-  for _ in pairs(choices) do count = count + 1 end
+  for _ in pairs(choices) do
+    count = count + 1
+  end
   for i = 1, math.max(count, 1) do
     if (math.type(choices[i]) or type(choices[i])) ~= declared.type then
       fail(place, ".one_of must be a list of one or more %ss", declared.type)
     end
   end
-  if declared.min or declared.max then fail(place, ": give one_of, or min and max, not both") end
+  if declared.min or declared.max then
+    fail(place, ": give one_of, or min and max, not both")
+  end
 end
 
 -- Says what a value must be, as in "a string of 1 to 64 characters".
@@ -66,12 +84,16 @@ local function text_of(declared)
   local min, max, kind = declared.min, declared.max, TYPES[declared.type]
   if declared.one_of then
     local shown = {}
-    for i, choice in ipairs(declared.one_of) do shown[i] = kind.unit and '"' .. choice .. '"' or tostring(choice) end
+    for i, choice in ipairs(declared.one_of) do
+      shown[i] = kind.unit and '"' .. choice .. '"' or tostring(choice)
+    end
     return join(shown, "or")
   end
   if not min and not max then return kind.text end
-  local range = not max and "of at least " .. min or not min and "of at most " .. max
-    or min == max and "of exactly " .. min or ("%s %s to %s"):format(kind.unit and "of" or "from", min, max)
+  local range = not max and "of at least " .. min
+    or not min and "of at most " .. max
+    or min == max and "of exactly " .. min
+    or ("%s %s to %s"):format(kind.unit and "of" or "from", min, max)
   local unit = kind.unit and " " .. kind.unit .. ((max or min) == 1 and "" or "s") or ""
   return ("%s %s%s"):format(kind.text, range, unit)
 end
@@ -83,20 +105,28 @@ local function normal(place, declared, depth)
   if type(declared) == "string" then declared = { type = declared } end
   local names = names_of(declared)
   if not names or not TYPES[declared.type] then
-    fail(place, ': a type is "%s"; with options, write { type = "integer", min = 1 }',
-      table.concat(names_of(TYPES), '", "'):gsub('(.*),', "%1 or"))
+    fail(
+      place,
+      ': a type is "%s"; with options, write { type = "integer", min = 1 }',
+      table.concat(names_of(TYPES), '", "'):gsub("(.*),", "%1 or")
+    )
   end
   if depth > DEPTH_MAX then fail(place, " is nested deeper than %d levels", DEPTH_MAX) end
   check_names(place, declared, names)
   if declared.required ~= nil and type(declared.required) ~= "boolean" then
     fail(place, ".required must be true or false")
   end
-  if declared.required and declared.default ~= nil then fail(place, ": give required or a default, not both") end
+  if declared.required and declared.default ~= nil then
+    fail(place, ": give required or a default, not both")
+  end
   check_bounds(place, declared)
   if declared.one_of ~= nil then check_choices(place, declared) end
-  if declared.fields ~= nil then declared.fields = normal_fields(place .. ".fields", declared.fields, depth + 1) end
+  if declared.fields ~= nil then
+    declared.fields = normal_fields(place .. ".fields", declared.fields, depth + 1)
+  end
   if declared.type == "list" then
-    declared.items = normal(place .. ".items", declared.items == nil and "any" or declared.items, depth + 1)
+    declared.items =
+      normal(place .. ".items", declared.items == nil and "any" or declared.items, depth + 1)
     if declared.items.required ~= nil or declared.items.default ~= nil then
       fail(place, ".items: an item cannot be missing, so leave out required and default")
     end
@@ -107,7 +137,9 @@ end
 
 function normal_fields(place, declared, depth)
   local fields = object()
-  for _, name in ipairs(names_of(declared) or fail(place, " must be a table of names and types")) do
+  for _, name in
+    ipairs(names_of(declared) or fail(place, " must be a table of names and types"))
+  do
     fields[name] = normal(place .. "." .. name, declared[name], depth)
   end
   return fields
@@ -115,21 +147,27 @@ end
 
 -- ---- the rules ----
 
--- `declared` is fsm.arguments. Returns { types =, rules = }, or raises an error that names the place of a mistake.
+-- `declared` is fsm.arguments. Returns { types =, rules = }, or raises an error that names the
+-- place of a mistake.
 --   types: { NAME = { ARGUMENT = its long form } }, as GET /v1/app shows it
---   rules: the same as a list, which begins with a rule for each NAME. The fields of a table, or the rule for the items
---          of a list, are the `count` rules after the `first`. `takes` names those fields; `place` is in fsm.lua.
+--   rules: the same as a list, which begins with a rule for each NAME. The fields of a table, or
+--   the rule for the items
+--          of a list, are the `count` rules after the `first`. `takes` names those fields; `place`
+--          is in fsm.lua.
 return function(declared)
   local types, rules = object(), {}
   local names = names_of(declared)
     or fail("`arguments`", ' is a table of tables: { NAME = { ARGUMENT = "integer" } }')
   for i, name in ipairs(names) do
     types[name] = normal_fields("arguments." .. name, declared[name], 1)
-    rules[i] = { name = name, place = "arguments." .. name, type = "table", fields = types[name] }
+    rules[i] =
+      { name = name, place = "arguments." .. name, type = "table", fields = types[name] }
   end
   local function add(name, place, form)
     local rule = { name = name, place = place }
-    for option, value in pairs(form) do rule[option] = value end
+    for option, value in pairs(form) do
+      rule[option] = value
+    end
     rules[#rules + 1] = rule
   end
   for i, rule in ipairs(rules) do
@@ -137,7 +175,9 @@ return function(declared)
     if rule.items then add("", rule.place .. ".items", rule.items) end
     if rule.fields then
       local fields, inside = names_of(rule.fields), i <= #names and "." or ".fields."
-      for _, name in ipairs(fields) do add(name, rule.place .. inside .. name, rule.fields[name]) end
+      for _, name in ipairs(fields) do
+        add(name, rule.place .. inside .. name, rule.fields[name])
+      end
       rule.takes = join(fields, "and") or "nothing"
     end
     rule.count, rule.items, rule.fields = #rules - rule.first, nil, nil

@@ -2,7 +2,8 @@
 -- luacheck: globals dofile loadfile collectgarbage warn os load print next type status members null
 -- luacheck: read globals count
 local write, report, null_value, handle, name_of, next_in = ...
-local error, select, tostring, load_any, next_plain, type_plain = error, select, tostring, load, next, type
+local error, select, tostring, load_any, next_plain, type_plain =
+  error, select, tostring, load, next, type
 local count_keys, getmetatable = count, getmetatable
 
 dofile, loadfile, collectgarbage, warn = nil, nil, nil, nil
@@ -29,7 +30,9 @@ end
 local assigned, rawset = {}, rawset
 setmetatable(_G, {
   __index = function(_, name)
-    if type_plain(name) == "string" and not assigned[name] then error("there is no name " .. name, 2) end
+    if type_plain(name) == "string" and not assigned[name] then
+      error("there is no name " .. name, 2)
+    end
   end,
   __newindex = function(globals, name, value)
     assigned[name] = true
@@ -41,10 +44,15 @@ setmetatable(_G, {
 
 handle.__metatable = "state"
 
-local function is_handle(value) return type_plain(value) == "userdata" and getmetatable(value) == "state" end
+local function is_handle(value)
+  return type_plain(value) == "userdata" and getmetatable(value) == "state"
+end
 
 function handle:__newindex()
-  error(name_of(self) .. " cannot be written here: only commands of the app change the state", 2)
+  error(
+    name_of(self) .. " cannot be written here: only commands of the app change the state",
+    2
+  )
 end
 
 function handle:__tostring() return name_of(self) .. " (" .. count_keys(self) .. " keys)" end

@@ -1,15 +1,28 @@
--- os.date and os.time in UTC, for fsm.lua and api.lua. src/script/pure.c calls them, and raises the errors that they
--- return. They do without the C library, whose gmtime and timegm count leap seconds under some values of TZ.
+-- os.date and os.time in UTC, for fsm.lua and api.lua. src/script/pure.c calls them, and raises the
+-- errors that they return. They do without the C library, whose gmtime and timegm count leap
+-- seconds under some values of TZ.
 --
--- This file runs in a state machine without its write guards. So it keeps no state, and changes a script's table only
--- by rawset. Each VM runs it before the app, which may replace globals.
+-- This file runs in a state machine without its write guards. So it keeps no state, and changes a
+-- script's table only by rawset. Each VM runs it before the app, which may replace globals.
 local ipairs, pairs, rawset, tonumber, type = ipairs, pairs, rawset, tonumber, type
 local format, gsub, sub, tointeger = string.format, string.gsub, string.sub, math.tointeger
 
 local DAY_S = 86400
 local DAYS = { "Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday" }
-local MONTHS = { "January", "February", "March", "April", "May", "June", "July", "August", "September", "October",
-  "November", "December" }
+local MONTHS = {
+  "January",
+  "February",
+  "March",
+  "April",
+  "May",
+  "June",
+  "July",
+  "August",
+  "September",
+  "October",
+  "November",
+  "December",
+}
 local NO_CLOCK = " is not available in a state machine: use ctx.time"
 
 local function to_integer(value)
@@ -19,7 +32,8 @@ end
 
 -- ---- the calendar ----
 
--- Returns the days from 1970 to the first of a month, which may be any integer. The formula's year begins in March.
+-- Returns the days from 1970 to the first of a month, which may be any integer. The formula's year
+-- begins in March.
 local function days_until(year, month)
   local y, m = year + (month - 3) // 12, (month - 3) % 12
   return 365 * y + y // 4 - y // 100 + y // 400 + (153 * m + 2) // 5 - 719468
@@ -30,16 +44,30 @@ local FIRST_S, END_S = days_until(1000, 1) * DAY_S, days_until(10000, 1) * DAY_S
 -- Returns the table of os.date("*t"), or nil and an error.
 local function split(seconds)
   if seconds < FIRST_S or seconds >= END_S then
-    return nil, "the time is not within the years 1000 to 9999: os.date and os.time count seconds, not ms"
+    return nil,
+      "the time is not within the years 1000 to 9999: os.date and os.time count seconds, not ms"
   end
   local days = seconds // DAY_S
   local year = 1971 + days * 400 // 146097 -- 400 years have so many days
-  while days_until(year, 1) > days do year = year - 1 end
+  while days_until(year, 1) > days do
+    year = year - 1
+  end
   local yday = days - days_until(year, 1) + 1
   local month = yday // 29 + 1
-  while days_until(year, month) > days do month = month - 1 end
-  return { year = year, month = month, day = days - days_until(year, month) + 1, hour = seconds // 3600 % 24,
-    min = seconds // 60 % 60, sec = seconds % 60, yday = yday, wday = (days + 4) % 7 + 1, isdst = false }
+  while days_until(year, month) > days do
+    month = month - 1
+  end
+  return {
+    year = year,
+    month = month,
+    day = days - days_until(year, month) + 1,
+    hour = seconds // 3600 % 24,
+    min = seconds // 60 % 60,
+    sec = seconds % 60,
+    yday = yday,
+    wday = (days + 4) % 7 + 1,
+    isdst = false,
+  }
 end
 
 local function days_since_monday(date) return (date.wday + 5) % 7 end
@@ -86,8 +114,19 @@ local CONVERSIONS = {
   y = function(date) return two_digits(date.year % 100) end,
   Y = function(date) return date.year end,
   ["%"] = function() return "%" end,
-  c = "%a %b %e %T %Y", D = "%m/%d/%y", F = "%Y-%m-%d", h = "%b", n = "\n", r = "%I:%M:%S %p", R = "%H:%M", t = "\t",
-  T = "%H:%M:%S", x = "%D", X = "%T", z = "+0000", Z = "UTC",
+  c = "%a %b %e %T %Y",
+  D = "%m/%d/%y",
+  F = "%Y-%m-%d",
+  h = "%b",
+  n = "\n",
+  r = "%I:%M:%S %p",
+  R = "%H:%M",
+  t = "\t",
+  T = "%H:%M:%S",
+  x = "%D",
+  X = "%T",
+  z = "+0000",
+  Z = "UTC",
 }
 
 local function expand(text, date)
@@ -99,7 +138,8 @@ local function expand(text, date)
     is_valid = false
   end)
   if is_valid then return expanded end
-  return nil, "in the format of os.date, a % must be followed by one of aAbBcCdDeFgGhHIjmMnprRStTuUVwWxXyYzZ%"
+  return nil,
+    "in the format of os.date, a % must be followed by one of aAbBcCdDeFgGhHIjmMnprRStTuUVwWxXyYzZ%"
 end
 
 -- `now` is the time in seconds, or nil in a state machine.
@@ -119,14 +159,17 @@ end
 local FIELDS = { "year", "month", "day", "hour", "min", "sec" }
 local DEFAULTS = { hour = 12, min = 0, sec = 0 }
 
--- Like Lua, this brings the date's fields into their ranges, unless it `is_kept`: in the state, or frozen.
+-- Like Lua, this brings the date's fields into their ranges, unless it `is_kept`: in the state, or
+-- frozen.
 local function os_time(date, _, now, is_kept)
   if date == nil then return now, not now and "os.time()" .. NO_CLOCK or nil end
   if type(date) ~= "table" then return nil, "the date for os.time must be a table" end
   local given = {}
   for _, name in ipairs(FIELDS) do
     local value = date[name]
-    if value == nil and not DEFAULTS[name] then return nil, "the date's field '" .. name .. "' is missing" end
+    if value == nil and not DEFAULTS[name] then
+      return nil, "the date's field '" .. name .. "' is missing"
+    end
     value = value == nil and DEFAULTS[name] or to_integer(value)
     if not value or value < -(1 << 31) or value >= 1 << 31 then
       return nil, "the date's field '" .. name .. "' is not an integer of 32 bits"
@@ -138,7 +181,9 @@ local function os_time(date, _, now, is_kept)
   local normal, why = split(seconds)
   if not normal then return nil, why end
   if is_kept then return seconds end
-  for name, value in pairs(normal) do rawset(date, name, value) end
+  for name, value in pairs(normal) do
+    rawset(date, name, value)
+  end
   return seconds
 end
 

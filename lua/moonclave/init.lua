@@ -1,5 +1,6 @@
--- The client library: `require "moonclave"`. It connects to a cluster, sends commands and queries, and follows the
--- leader. README.md has a first script; moonclave/client/client.lua documents every call.
+-- The client library: `require "moonclave"`. It connects to a cluster, sends commands and queries,
+-- and follows the leader. README.md has a first script; moonclave/client/client.lua documents every
+-- call.
 local channel = require "moonclave.channel"
 local client = require "moonclave.client.client"
 

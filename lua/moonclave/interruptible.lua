@@ -1,14 +1,19 @@
--- The console (src/script/console) runs on the event loop, and only Lua's hook can interrupt it. This file replaces the
--- functions that could run for long without the hook: by loops in Lua, which call Lua's own functions for small pieces.
+-- The console (src/script/console) runs on the event loop, and only Lua's hook can interrupt it.
+-- This file replaces the functions that could run for long without the hook: by loops in Lua, which
+-- call Lua's own functions for small pieces.
 -- luacheck: globals table string coroutine setmetatable xpcall load
 local concat, move, unpack, rep = table.concat, table.move, table.unpack, string.rep
-local create, wrap, set_metatable, load_any = coroutine.create, coroutine.wrap, setmetatable, load
-local error, pcall, rawget, select, type, tointeger = error, pcall, rawget, select, type, math.tointeger
+local create, wrap, set_metatable, load_any =
+  coroutine.create, coroutine.wrap, setmetatable, load
+local error, pcall, rawget, select, type, tointeger =
+  error, pcall, rawget, select, type, math.tointeger
 
 local PIECE = 1000 -- One call of a C function handles so many elements.
 local SOURCE_MAX = 256 * 1024 -- Lua compiles a text in one piece.
 
-local function integer(value) return tointeger(value) or error("bad argument (integer expected)", 3) end
+local function integer(value)
+  return tointeger(value) or error("bad argument (integer expected)", 3)
+end
 
 local function length(list)
   if type(list) ~= "table" and type(list) ~= "userdata" then
@@ -31,9 +36,13 @@ local function move_slowly(from, first, last, at, to)
   if last < first or last - first < PIECE then return move(from, first, last, at, to) end
   local shift = at - first
   if at > first and at <= last then
-    for i = last, first, -1 do to[i + shift] = from[i] end
+    for i = last, first, -1 do
+      to[i + shift] = from[i]
+    end
   else
-    for i = first, last do to[i + shift] = from[i] end
+    for i = first, last do
+      to[i + shift] = from[i]
+    end
   end
   return to
 end
@@ -47,17 +56,25 @@ function table.insert(list, ...)
     error("wrong number of arguments to 'insert'", 2)
   end
   at = integer(at)
-  if at < 1 or at > last + 1 then error("bad argument #2 to 'insert' (position out of bounds)", 2) end
-  for i = last, at, -1 do list[i + 1] = list[i] end
+  if at < 1 or at > last + 1 then
+    error("bad argument #2 to 'insert' (position out of bounds)", 2)
+  end
+  for i = last, at, -1 do
+    list[i + 1] = list[i]
+  end
   list[at] = value
 end
 
 function table.remove(list, at)
   local last = length(list)
   at = integer(at or last)
-  if at ~= last and (at < 1 or at > last + 1) then error("bad argument #2 to 'remove' (position out of bounds)", 2) end
+  if at ~= last and (at < 1 or at > last + 1) then
+    error("bad argument #2 to 'remove' (position out of bounds)", 2)
+  end
   local value = list[at]
-  for i = at, last - 1 do list[i] = list[i + 1] end
+  for i = at, last - 1 do
+    list[i] = list[i + 1]
+  end
   list[at > last and at or last] = nil
   return value
 end
@@ -71,7 +88,8 @@ function table.concat(list, separator, first, last)
   return concat(pieces, separator)
 end
 
--- A long list is copied first, because each element may come through a long chain of __index tables.
+-- A long list is copied first, because each element may come through a long chain of __index
+-- tables.
 function table.unpack(list, first, last)
   first, last = integer(first or 1), integer(last or length(list))
   if last < first or last - first < PIECE then return unpack(list, first, last) end
@@ -89,7 +107,9 @@ local function merge_sort(list, first, last, before, spare)
   local right, to = middle + 1, first
   for left = 1, middle - first + 1 do
     local value = spare[left]
-    while right <= last and before(list[right], value) do list[to], right, to = list[right], right + 1, to + 1 end
+    while right <= last and before(list[right], value) do
+      list[to], right, to = list[right], right + 1, to + 1
+    end
     list[to], to = value, to + 1
   end
 end
@@ -114,7 +134,8 @@ function load(source, ...)
     source = concat(pieces)
   end
   if type(source) == "string" and #source > SOURCE_MAX then
-    return nil, "the text is too long: the console compiles at most " .. SOURCE_MAX .. " bytes at once"
+    return nil,
+      "the text is too long: the console compiles at most " .. SOURCE_MAX .. " bytes at once"
   end
   return load_any(source, ...)
 end
@@ -128,8 +149,8 @@ function setmetatable(value, metatable)
   return set_metatable(value, metatable)
 end
 
--- After an error from the hook, the hook stays off until a pcall has caught the error. So a message handler runs after
--- the pcall, and a coroutine closes its variables within one.
+-- After an error from the hook, the hook stays off until a pcall has caught the error. So a message
+-- handler runs after the pcall, and a coroutine closes its variables within one.
 local function handled(handler, ok, ...)
   if ok then return true, ... end
   return false, (select(2, pcall(handler, (...))))

@@ -1,9 +1,12 @@
--- Is this history linearizable? Takes what clients saw of a key-value store. For each key it looks for one order of the
--- operations that explains every answer and keeps real time: an operation that ended before another began comes first.
+-- Is this history linearizable? Takes what clients saw of a key-value store. For each key it looks
+-- for one order of the operations that explains every answer and keeps real time: an operation that
+-- ended before another began comes first.
 --
--- Shortcuts keep the search (linearizable/search.lua) fast if many outcomes are unknown; none of them loses a solution:
+-- Shortcuts keep the search (linearizable/search.lua) fast if many outcomes are unknown; none of
+-- them loses a solution:
 --   * an operation that only observes, and fits, is taken at once: it could not fit better later;
---   * values that no later operation can tell apart are treated as one (linearizable/expectations.lua);
+--   * values that no later operation can tell apart are treated as one
+--     (linearizable/expectations.lua);
 --   * a value that must still be seen, and that nothing left can make again, is not overwritten;
 --   * an operation that may not have happened is only taken if a later one depends on it.
 --
@@ -21,19 +24,24 @@ local UNSEEN = expectations.UNSEEN -- stands for every value that no later opera
 ---@field key? string          keys are independent of each other; default ""
 ---@field value? string        write, append: what; cas: what to set
 ---@field expected? string     cas: the value it was to have; nil: none
----@field result? any          read: the value seen, nil: none; cas, delete: true where done, false where not applicable
----@field outcome? "ok"|"failed"|"unknown"  default: "ok" with a `returned`, else "unknown"; "failed": not done
+---@field result? any read: the value seen, nil: none; cas, delete: true where done, false where not
+---  applicable
+---@field outcome? "ok"|"failed"|"unknown" default: "ok" with a `returned`, else "unknown";
+---  "failed": not done
 ---@field invoked number       when it was sent, on one clock for all clients
 ---@field returned? number     when the answer came
 ---@field client? any          for the explanation
 
--- For each kind of operation, a function(op, value) says whether the operation can come next, and what the value is
--- after it. If the outcome is unknown, only the effect counts: an operation without effect need not have happened.
+-- For each kind of operation, a function(op, value) says whether the operation can come next, and
+-- what the value is after it. If the outcome is unknown, only the effect counts: an operation
+-- without effect need not have happened.
 local steps = {}
 
 function steps.write(op) return true, op.value end
 
-function steps.append(op, value) return true, value == UNSEEN and UNSEEN or (value or "") .. op.value end
+function steps.append(op, value)
+  return true, value == UNSEEN and UNSEEN or (value or "") .. op.value
+end
 
 function steps.read(op, value) return value == op.result, value end
 
@@ -74,9 +82,15 @@ local function describe(op)
 end
 
 local function explain(key, best)
-  local lines = searches.explain(("key %q: "):format(key), best, "the value is " .. show(best.state), describe)
+  local lines = searches.explain(
+    ("key %q: "):format(key),
+    best,
+    "the value is " .. show(best.state),
+    describe
+  )
   if best.seer then
-    lines[#lines + 1] = "but this operation had yet to see that value, and nothing could write it again:"
+    lines[#lines + 1] =
+      "but this operation had yet to see that value, and nothing could write it again:"
     lines[#lines + 1] = "  " .. describe(best.seer)
   end
   return table.concat(lines, "\n")
@@ -94,8 +108,11 @@ local function search(key, completed, unknown, initial, steps_max)
     if not fits then return false end
     to_come.take(op, -1)
     after = to_come.settle(after)
-    if (after_guess and op.kind == "write") or (after ~= value and to_come.needed(value)) or
-      (guessed and (after == value or not to_come.matters(value, after))) then
+    if
+      (after_guess and op.kind == "write")
+      or (after ~= value and to_come.needed(value))
+      or (guessed and (after == value or not to_come.matters(value, after)))
+    then
       rules.undo(op)
       return false
     end
@@ -119,19 +136,27 @@ local function search(key, completed, unknown, initial, steps_max)
   end
 
   local found, best = searches.run(completed, unknown, rules, steps_max)
-  if found == nil then return nil, ("key %q: undecided after %d steps"):format(key, steps_max) end
+  if found == nil then
+    return nil, ("key %q: undecided after %d steps"):format(key, steps_max)
+  end
   return found, best and explain(key, best)
 end
 
--- Returns a copy with its outcome, or nil if the operation says nothing: it was certainly not done, or is a read
--- without an answer.
+-- Returns a copy with its outcome, or nil if the operation says nothing: it was certainly not done,
+-- or is a read without an answer.
 local function normal(op)
   if not steps[op.kind] then error("no such kind of operation: " .. tostring(op.kind), 0) end
   local outcome = searches.outcome(op)
   if outcome == "failed" or (outcome == "unknown" and op.kind == "read") then return nil end
   return {
-    kind = op.kind, value = op.value, expected = op.expected, result = op.result, client = op.client,
-    invoked = op.invoked, returned = op.returned, unknown = outcome == "unknown" or nil,
+    kind = op.kind,
+    value = op.value,
+    expected = op.expected,
+    result = op.result,
+    client = op.client,
+    invoked = op.invoked,
+    returned = op.returned,
+    unknown = outcome == "unknown" or nil,
   }
 end
 
@@ -160,7 +185,8 @@ end
 
 ---Is the history linearizable?
 ---@param history moonclave.operation[]  in any order
----@param options? { initial?: table<string, string>, steps_max?: integer }  what keys held before; effort for each key
+---@param options? { initial?: table<string, string>, steps_max?: integer } what keys held before;
+---  effort for each key
 ---@return boolean|nil answer  nil: undecided within steps_max
 ---@return string? explanation  of false and nil
 function M.check(history, options)
@@ -170,7 +196,8 @@ function M.check(history, options)
   for _, key in ipairs(keys) do
     local initial = options.initial and options.initial[key]
     local lists = by_key[key]
-    local answer, text = search(key, lists.completed, lists.unknown, initial, options.steps_max or 10000000)
+    local answer, text =
+      search(key, lists.completed, lists.unknown, initial, options.steps_max or 10000000)
     if not answer then return answer, text end
   end
   return true

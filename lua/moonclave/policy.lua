@@ -1,21 +1,24 @@
--- The default membership policy, for everything that an app's policy.lua does not define. policy.lua can call these
--- functions too: local default = require "moonclave.policy".
+-- The default membership policy, for everything that an app's policy.lua does not define.
+-- policy.lua can call these functions too: local default = require "moonclave.policy".
 --
--- A new server joins as a learner. It becomes a voter after it has been healthy for policy_stable_ms, if it is at most
--- policy_lag_max entries behind. A server that is silent for policy_dead_ms is dead. Dead learners are removed. A dead
--- voter is removed if at least policy_voters_min other voters are stable, so that in a small cluster its replacement
--- comes first. With zone= labels, no zone gets or keeps so many voters that losing the zone would lose the quorum, if
--- that can be avoided. The server with the highest priority leads.
+-- A new server joins as a learner. It becomes a voter after it has been healthy for
+-- policy_stable_ms, if it is at most policy_lag_max entries behind. A server that is silent for
+-- policy_dead_ms is dead. Dead learners are removed. A dead voter is removed if at least
+-- policy_voters_min other voters are stable, so that in a small cluster its replacement comes
+-- first. With zone= labels, no zone gets or keeps so many voters that losing the zone would lose
+-- the quorum, if that can be avoided. The server with the highest priority leads.
 --
--- A policy gets a view of the cluster (described in moonclave/meta/policy.lua) and answers. The host checks each answer
--- and makes one change at a time.
+-- A policy gets a view of the cluster (described in moonclave/meta/policy.lua) and answers. The
+-- host checks each answer and makes one change at a time.
 local policy = {}
 
 -- ---- health ----
 
 local function is_dead(server, view) return server.silent_for >= view.settings.dead_after end
 
-local function is_stable(server, view) return server.healthy and server.stable_for >= view.settings.stable_for end
+local function is_stable(server, view)
+  return server.healthy and server.stable_for >= view.settings.stable_for
+end
 
 local function is_ready(server, view)
   return server.promotable and is_stable(server, view) and server.lag <= view.settings.lag_max
@@ -35,7 +38,9 @@ local function is_living(server, view) return not is_dead(server, view) end
 -- ---- zones ----
 
 -- A server without a zone fails alone.
-local function zone_of(server) return server.zone and "zone " .. server.zone or "server " .. server.id end
+local function zone_of(server)
+  return server.zone and "zone " .. server.zone or "server " .. server.id
+end
 
 local function voters_by_zone(voters)
   local counts = {}
@@ -56,7 +61,9 @@ end
 
 local function with(voters, ...)
   local list = { ... }
-  for _, server in ipairs(voters) do list[#list + 1] = server end
+  for _, server in ipairs(voters) do
+    list[#list + 1] = server
+  end
   return list
 end
 
@@ -68,26 +75,31 @@ local function without(voters, server)
   return list
 end
 
--- May this server vote too? Not if the loss of a zone would then lose the quorum, and does not now; unless promoting
--- another server that is ready will mend that.
+-- May this server vote too? Not if the loss of a zone would then lose the quorum, and does not now;
+-- unless promoting another server that is ready will mend that.
 local function fits(server, voters, ready)
-  if zone_holds_quorum(voters) or not zone_holds_quorum(with(voters, server)) then return true end
+  if zone_holds_quorum(voters) or not zone_holds_quorum(with(voters, server)) then
+    return true
+  end
   for _, other in ipairs(ready) do
-    if other ~= server and not zone_holds_quorum(with(voters, server, other)) then return true end
+    if other ~= server and not zone_holds_quorum(with(voters, server, other)) then
+      return true
+    end
   end
   return false
 end
 
 -- ---- the policy ----
 
--- Computes something about the whole view once: the functions below are called for each server with the same view.
+-- Computes something about the whole view once: the functions below are called for each server with
+-- the same view.
 local function once(view, key, find)
   if view[key] == nil then view[key] = find(view) or false end
   return view[key]
 end
 
--- Returns the next server to promote: of those that are ready, the one whose zone has the fewest voters, then the first
--- by id.
+-- Returns the next server to promote: of those that are ready, the one whose zone has the fewest
+-- voters, then the first by id.
 local function to_promote(view)
   local voters = select_from(view.voters, is_living, view)
   local ready = select_from(view.learners, is_ready, view)
@@ -95,21 +107,26 @@ local function to_promote(view)
   local best
   for _, candidate in ipairs(ready) do
     local count = counts[zone_of(candidate)] or 0
-    if fits(candidate, voters, ready) and (not best or count < (counts[zone_of(best)] or 0)) then best = candidate end
+    if
+      fits(candidate, voters, ready) and (not best or count < (counts[zone_of(best)] or 0))
+    then
+      best = candidate
+    end
   end
   return best
 end
 
--- Returns a voter to demote, so that the loss of its zone no longer loses the quorum. Returns one only if all other
--- voters are stable.
+-- Returns a voter to demote, so that the loss of its zone no longer loses the quorum. Returns one
+-- only if all other voters are stable.
 local function to_demote(view)
   local voters, last = select_from(view.voters, is_living, view), nil
   if not zone_holds_quorum(voters) then return nil end
   for _, candidate in ipairs(voters) do
     if candidate.zone and not candidate.leader then
       local rest = without(voters, candidate)
-      local cures = #rest >= view.settings.voters_min and not zone_holds_quorum(rest) and
-        #select_from(rest, is_stable, view) == #rest
+      local cures = #rest >= view.settings.voters_min
+        and not zone_holds_quorum(rest)
+        and #select_from(rest, is_stable, view) == #rest
       if cures then last = candidate end
     end
   end
@@ -128,7 +145,9 @@ function policy.evict(server, view)
   if server.role == "learner" then return true end
   local dead = select_from(view.voters, is_dead, view)
   local stable = select_from(without(view.voters, server), is_stable, view)
-  return #dead <= (#view.voters - 1) // 2 and #stable >= view.settings.voters_min and #stable >= view.quorum
+  return #dead <= (#view.voters - 1) // 2
+    and #stable >= view.settings.voters_min
+    and #stable >= view.quorum
 end
 
 function policy.demote(server, view) return once(view, "to_demote", to_demote) == server end

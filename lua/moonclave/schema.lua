@@ -1,6 +1,7 @@
--- Checks the declaration fsm.sql, and decides whether one schema may follow another. It runs in a Lua state of its own
--- on every node (src/script/fsm/rows.c), so nothing here may depend on the order of a table. `moonclave deploy` uses it
--- too. src/base/types/rows.h describes a schema, and has the same limits.
+-- Checks the declaration fsm.sql, and decides whether one schema may follow another. It runs in a
+-- Lua state of its own on every node (src/script/fsm/rows.c), so nothing here may depend on the
+-- order of a table. `moonclave deploy` uses it too. src/base/types/rows.h describes a schema, and
+-- has the same limits.
 local declaration = require "moonclave.declaration"
 
 local fail, names_of = declaration.fail, declaration.names_of
@@ -18,7 +19,9 @@ local OBJECT = { __jsontype = "object" }
 local function is_list(value)
   if type(value) ~= "table" then return false end
   local count = 0
-  for _ in pairs(value) do count = count + 1 end
+  for _ in pairs(value) do
+    count = count + 1
+  end
   for i = 1, count do
     if value[i] == nil then return false end
   end
@@ -27,7 +30,9 @@ end
 
 local function by_name(columns)
   local found = {}
-  for _, column in ipairs(columns) do found[column.name] = column end
+  for _, column in ipairs(columns) do
+    found[column.name] = column
+  end
   return found
 end
 
@@ -35,7 +40,11 @@ end
 
 local function check_options(place, declared, options)
   for _, name in ipairs(names_of(declared) or fail(place, " must be a table with %s", options)) do
-    if not name:find "^[%l_]+$" or name == "and" or not options:find("%f[%l_]" .. name .. "%f[^%l_]") then
+    if
+      not name:find "^[%l_]+$"
+      or name == "and"
+      or not options:find("%f[%l_]" .. name .. "%f[^%l_]")
+    then
       fail(place, " has no option `%s`: it has %s", name, options)
     end
   end
@@ -44,28 +53,41 @@ end
 -- SQLite ignores the case of names, so only one case is allowed.
 local function check_name(place, name, is_reserved)
   if not name:find "^[a-z][a-z0-9_]*$" or #name > NAME_BYTES_MAX then
-    fail(place, ": a name has up to %d lower-case letters, digits and `_`, and begins with a letter", NAME_BYTES_MAX)
+    fail(
+      place,
+      ": a name has up to %d lower-case letters, digits and `_`, and begins with a letter",
+      NAME_BYTES_MAX
+    )
   end
   if is_reserved then fail(place, ": SQLite reserves this name: choose another") end
 end
 
 local function columns_of(place, declared)
   local names, columns = names_of(declared) or {}, {}
-  if not names[1] then fail(place, ' must be a table of names and types: { id = "integer", memo = "string?" }') end
+  if not names[1] then
+    fail(place, ' must be a table of names and types: { id = "integer", memo = "string?" }')
+  end
   if #names > COLUMNS_MAX then fail(place, ": a table has at most %d columns", COLUMNS_MAX) end
   for i, name in ipairs(names) do
     check_name(place .. "." .. name, name, name == "rowid" or name == "oid")
-    local kind, mark = (type(declared[name]) == "string" and declared[name] or ""):match "^(%l*)(%??)$"
+    local kind, mark = (type(declared[name]) == "string" and declared[name] or ""):match(
+      "^(%l*)(%??)$"
+    )
     if not TYPES[kind] then
-      fail(place, '.%s: a type is "boolean", "bytes", "integer", "number" or "string"; %s', name,
-        "add ? if the value may be missing")
+      fail(
+        place,
+        '.%s: a type is "boolean", "bytes", "integer", "number" or "string"; %s',
+        name,
+        "add ? if the value may be missing"
+      )
     end
     columns[i] = { name = name, type = kind, optional = mark == "?" }
   end
   return columns
 end
 
--- Returns the columns of a key or an index as a plain list: the app's own may be tagged as an object.
+-- Returns the columns of a key or an index as a plain list: the app's own may be tagged as an
+-- object.
 local function list_of(place, list, columns)
   if not is_list(list) or not list[1] or #list > KEY_COLUMNS_MAX then
     fail(place, ' must be a list of 1 to %d columns, as in { "account", "n" }', KEY_COLUMNS_MAX)
@@ -86,12 +108,21 @@ local function table_of(place, declared)
   local named, indexes, seen, keep_ms = by_name(columns), {}, {}, declared.keep_ms
   local key = list_of(place .. ".key", declared.key, named)
   for _, name in ipairs(key) do
-    if named[name].optional or named[name].type ~= "integer" and named[name].type ~= "string" then
+    if
+      named[name].optional or named[name].type ~= "integer" and named[name].type ~= "string"
+    then
       fail(place, '.key: the column `%s` must be "integer" or "string", without ?', name)
     end
   end
-  if declared.indexes ~= nil and (not is_list(declared.indexes) or #declared.indexes > INDEXES_MAX) then
-    fail(place, '.indexes must be a list of at most %d lists, as in { { "time" } }', INDEXES_MAX)
+  if
+    declared.indexes ~= nil
+    and (not is_list(declared.indexes) or #declared.indexes > INDEXES_MAX)
+  then
+    fail(
+      place,
+      '.indexes must be a list of at most %d lists, as in { { "time" } }',
+      INDEXES_MAX
+    )
   end
   for i, index in ipairs(declared.indexes or {}) do
     indexes[i] = list_of(("%s.indexes[%d]"):format(place, i), index, named)
@@ -101,25 +132,41 @@ local function table_of(place, declared)
   end
   if keep_ms ~= nil then
     keep_ms = math.type(keep_ms) and math.tointeger(keep_ms) or 0
-    if keep_ms < 1 or keep_ms > KEEP_MS_MAX then fail(place, ".keep_ms must be a whole number from 1 to 2^52") end
+    if keep_ms < 1 or keep_ms > KEEP_MS_MAX then
+      fail(place, ".keep_ms must be a whole number from 1 to 2^52")
+    end
   end
   return { columns = columns, key = key, indexes = indexes, keep_ms = keep_ms }
 end
 
--- `declared` is fsm.sql. Returns { tables = the schema, queries = { NAME = its SELECT } }, or raises an error that
--- names the place of a mistake. The SELECTs are not parsed here, because releases of SQLite could disagree about them.
+-- `declared` is fsm.sql. Returns { tables = the schema, queries = { NAME = its SELECT } }, or
+-- raises an error that names the place of a mistake. The SELECTs are not parsed here, because
+-- releases of SQLite could disagree about them.
 function M.declare(declared)
   check_options("sql", declared, "tables and queries")
   local names, tables = names_of(declared.tables) or {}, {}
-  if not names[1] then fail("sql.tables", " must have a table by name: { NAME = { columns = ..., key = ... } }") end
-  if #names > TABLES_MAX then fail("sql.tables", ": an app has at most %d tables", TABLES_MAX) end
+  if not names[1] then
+    fail("sql.tables", " must have a table by name: { NAME = { columns = ..., key = ... } }")
+  end
+  if #names > TABLES_MAX then
+    fail("sql.tables", ": an app has at most %d tables", TABLES_MAX)
+  end
   for _, name in ipairs(names) do
-    check_name("sql.tables." .. name, name, name:find "^sqlite_" or name:find "^pragma_" or RESERVED[name])
+    check_name(
+      "sql.tables." .. name,
+      name,
+      name:find "^sqlite_" or name:find "^pragma_" or RESERVED[name]
+    )
     tables[name] = table_of("sql.tables." .. name, declared.tables[name])
   end
-  local given, queries = declared.queries == nil and {} or declared.queries, setmetatable({}, OBJECT)
-  for _, name in ipairs(names_of(given) or fail("sql.queries", ' must have names: { NAME = "SELECT ..." }')) do
-    if type(given[name]) ~= "string" then fail("sql.queries." .. name, " must be a string with one SELECT") end
+  local given, queries =
+    declared.queries == nil and {} or declared.queries, setmetatable({}, OBJECT)
+  for _, name in
+    ipairs(names_of(given) or fail("sql.queries", ' must have names: { NAME = "SELECT ..." }'))
+  do
+    if type(given[name]) ~= "string" then
+      fail("sql.queries." .. name, " must be a string with one SELECT")
+    end
     queries[name] = given[name]
   end
   return { tables = tables, queries = queries }
@@ -136,10 +183,20 @@ local function compare_columns(name, old, new, note)
     if not was and column.optional then
       note("adds", "the column %s", path)
     elseif not was then
-      note("refused", 'the existing rows have no value for the new column %s: declare it as "%s?"', path, column.type)
+      note(
+        "refused",
+        'the existing rows have no value for the new column %s: declare it as "%s?"',
+        path,
+        column.type
+      )
     elseif was.type ~= column.type or was.optional and not column.optional then
-      note("refused", 'the column %s cannot change from "%s" to "%s": add a column with another name', path,
-        type_text(was), type_text(column))
+      note(
+        "refused",
+        'the column %s cannot change from "%s" to "%s": add a column with another name',
+        path,
+        type_text(was),
+        type_text(column)
+      )
     end
   end
   for _, column in ipairs(old.columns) do
@@ -149,11 +206,17 @@ end
 
 local function compare_tables(name, old, new, note)
   if table.concat(old.key, " ") ~= table.concat(new.key, " ") then
-    return note("refused", "the key of the table %s cannot change: add a table with another name", name)
+    return note(
+      "refused",
+      "the key of the table %s cannot change: add a table with another name",
+      name
+    )
   end
   compare_columns(name, old, new, note)
   local had = {}
-  for _, index in ipairs(old.indexes) do had[table.concat(index, ", ")] = true end
+  for _, index in ipairs(old.indexes) do
+    had[table.concat(index, ", ")] = true
+  end
   for _, index in ipairs(new.indexes) do
     local text = table.concat(index, ", ")
     if not had[text] then note("adds", "an index on %s (%s)", name, text) end
@@ -163,12 +226,17 @@ local function compare_tables(name, old, new, note)
   end
 end
 
--- Compares two schemas. Returns { adds, drops, refused }, which are lists of texts. `drops` has what loses data.
+-- Compares two schemas. Returns { adds, drops, refused }, which are lists of texts. `drops` has
+-- what loses data.
 function M.compare(old, new)
   local found = { adds = {}, drops = {}, refused = {} }
   local function note(kind, format, ...) table.insert(found[kind], format:format(...)) end
   for _, name in ipairs(names_of(new)) do
-    if old[name] then compare_tables(name, old[name], new[name], note) else note("adds", "the table %s", name) end
+    if old[name] then
+      compare_tables(name, old[name], new[name], note)
+    else
+      note("adds", "the table %s", name)
+    end
   end
   for _, name in ipairs(names_of(old)) do
     if not new[name] then note("drops", "the table %s", name) end
@@ -176,13 +244,19 @@ function M.compare(old, new)
   return found
 end
 
--- `change` is { old schema, new schema, may_drop }. Returns true, or raises why the new schema may not follow.
+-- `change` is { old schema, new schema, may_drop }. Returns true, or raises why the new schema may
+-- not follow.
 function M.admit(change)
   local found = M.compare(change[1], change[2])
   if found.refused[1] then fail("sql", ": %s", found.refused[1]) end
   if found.drops[1] and not change[3] then
-    error(("the new version loses data, so it needs `moonclave deploy --drop-data`: it drops %s"):format(
-      table.concat(found.drops, ", ")), 0)
+    error(
+      (
+        "the new version loses data, so it needs `moonclave deploy "
+        .. "--drop-data`: it drops %s"
+      ):format(table.concat(found.drops, ", ")),
+      0
+    )
   end
   return true
 end

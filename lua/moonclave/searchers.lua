@@ -1,16 +1,21 @@
--- Lets `require` find this library inside the program, and other modules beside the program. src/script/library.c runs
--- this in the Lua states of commands and of api.lua.
+-- Lets `require` find this library inside the program, and other modules beside the program.
+-- src/script/library.c runs this in the Lua states of commands and of api.lua.
 --   folder: that of the program's file, or nil if it is unknown
 --   is_static: the program cannot load modules in C
---   library(file): returns a file of the library as a function; nil in a stock Lua, which finds them by its own paths
+--   library(file): returns a file of the library as a function; nil in a stock Lua, which finds
+--   them by its own paths
 local folder, is_static, library = ...
 
--- These folders exist beside a program that is installed or built. No wrapper script sets the paths.
+-- These folders exist beside a program that is installed or built. No wrapper script sets the
+-- paths.
 if folder then
   local function beside(paths) return (paths:gsub("@", { ["@"] = folder })) end
-  package.path = beside "@/../share/lua/5.4/?.lua;@/../share/lua/5.4/?/init.lua;@/../lua/?.lua;@/../lua/?/init.lua;"
-    .. package.path
-  package.cpath = is_static and "" or beside "@/../lib/lua/5.4/?.so;@/lua/?.so;" .. package.cpath
+  package.path = beside(
+    "@/../share/lua/5.4/?.lua;@/../share/lua/5.4/?/init.lua;"
+      .. "@/../lua/?.lua;@/../lua/?/init.lua;"
+  ) .. package.path
+  package.cpath = is_static and ""
+    or beside "@/../lib/lua/5.4/?.so;@/lua/?.so;" .. package.cpath
 end
 
 -- "moonclave.sim" is moonclave/sim.lua or moonclave/sim/init.lua.

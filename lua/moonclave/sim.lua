@@ -13,38 +13,45 @@
 --   local result = sim.run { app = "examples/kv", seed = 7 }
 --   assert(result.ok, sim.report(result))
 --
--- If luassert is already loaded, as in a spec, requiring this module registers assert.linearizable. Elsewhere call
--- sim.busted().
+-- If luassert is already loaded, as in a spec, requiring this module registers assert.linearizable.
+-- Elsewhere call sim.busted().
 local core = require "moonclave.simcore"
 
 local M = {}
 
 ---@class moonclave.sim.options
 ---@field seed integer        the seed of all random numbers
----@field nodes? integer      first members, 1 to 7; default: random, 3 or 5. Spare nodes may join later
+---@field nodes? integer first members, 1 to 7; default: random, 3 or 5. Spare nodes may join later
 ---@field duration? number    virtual seconds with faults; default: random
 ---@field steps? integer      ends the run after so many core steps, without checking progress
----@field app? string         a folder or file; its sim.lua defines what clients ask. Only the simulator's own specs run
----                            without an app (src/sim/extension.h). The options marked * are for them
+---@field app? string a folder or file; its sim.lua defines what clients ask. Only the simulator's
+---  own specs run without an app (src/sim/extension.h). The options marked * are for them
 ---@field deploy? string      the app's next version, deployed at some moment of the run
 ---@field replay? string      what to leave out of the run, as printed after a failure
 ---@field machine? "c"|"lua"  * "lua": the app follows the contract of spec/native/sim/workload.c
 ---@field outcome_only? boolean  check only what clients and disks could notice
----@field poison? boolean    * a command crashes every node that applies it, until it is skipped (only without an app)
+---@field poison? boolean * a command crashes every node that applies it, until it is skipped (only
+---  without an app)
 ---@field restores? boolean  * operators restore backups through the log, too
----@field copies? boolean    * the data folders of a majority are replaced by older copies, which ends the run
----@field divergence? boolean  * nodes compare their states, and some diverge; default: in a fifth of the seeds
+---@field copies? boolean * the data folders of a majority are replaced by older copies, which ends
+---  the run
+---@field divergence? boolean * nodes compare their states, and some diverge; default: in a fifth of
+---  the seeds
 ---@field late? boolean      * half of the messages between nodes are late
----@field frequent? string   * kinds of faults that strike more often than all others, as in "transfer,crash"
+---@field frequent? string * kinds of faults that strike more often than all others, as in
+---  "transfer,crash"
 ---@field slow_links? boolean  * some links have little bandwidth; default: in one of eight seeds
----@field long_calls? boolean  * some commands and queries take many election timeouts; default: random
+---@field long_calls? boolean * some commands and queries take many election timeouts; default:
+---  random
 ---@field small_disks? boolean  * the disks are hardly larger than the nodes need
----@field deploys? boolean   * operators deploy other versions of the app: always or never; default: random
----@field disk? "model"|"sqlite"  a model of the store (default, fast), or the real store on the lossy VFS
----@field policy? "none"|"script"|"dice"  * the membership policy: none, the script's (the app's own or the default
----                            one), or one with random answers; default: random
----@field trace? boolean|string  true: result.trace has a line for each event; a path: write them to that file; a path
----                                that ends in .html: write a page that shows the run (moonclave.sim.page)
+---@field deploys? boolean * operators deploy other versions of the app: always or never; default:
+---  random
+---@field disk? "model"|"sqlite" a model of the store (default, fast), or the real store on the
+---  lossy VFS
+---@field policy? "none"|"script"|"dice" * the membership policy: none, the script's (the app's own
+---  or the default one), or one with random answers; default: random
+---@field trace? boolean|string true: result.trace has a line for each event; a path: write them to
+---  that file; a path that ends in .html: write a page that shows the run (moonclave.sim.page)
 ---@field record? boolean     result.record gets the run for moonclave.sim.page
 ---@field record_rows? integer  how many of the last events to keep in the record (200,000)
 
@@ -69,15 +76,21 @@ local M = {}
 M.null = core.null
 
 local known = {}
-for name in ("seed nodes duration steps machine app deploy replay disk policy outcome_only poison " ..
-  "restores copies late frequent small_disks slow_links long_calls divergence deploys trace record " ..
-  "record_rows"):gmatch "%S+" do
+for name in
+  (
+    "seed nodes duration steps machine app deploy replay disk policy outcome_only poison "
+    .. "restores copies late frequent small_disks slow_links long_calls divergence "
+    .. "deploys trace record "
+    .. "record_rows"
+  ):gmatch "%S+"
+do
   known[name] = true
 end
 
 -- The path of the page, if options.trace ends in .html.
 local function page_of(options)
-  return type(options.trace) == "string" and options.trace:find "%.html$" and options.trace or nil
+  return type(options.trace) == "string" and options.trace:find "%.html$" and options.trace
+    or nil
 end
 
 local function bundle_of(path)
@@ -88,8 +101,12 @@ end
 -- Returns the faults that a list names, as the simulator's set of bits.
 local function faults_mask(list)
   local bits, mask = {}, 0
-  for i, name in ipairs(core.faults()) do bits[name] = 1 << i - 1 end
-  for name in list:gmatch "[^,]+" do mask = mask | (bits[name] or error("there is no fault " .. name, 3)) end
+  for i, name in ipairs(core.faults()) do
+    bits[name] = 1 << i - 1
+  end
+  for name in list:gmatch "[^,]+" do
+    mask = mask | (bits[name] or error("there is no fault " .. name, 3))
+  end
   return mask
 end
 
@@ -101,8 +118,13 @@ local function run_app(options)
   if options.duration then trim.us = math.floor(options.duration * 1000000) end
   local page = page_of(options)
   local result = require("moonclave.sim.seed").run(app, {
-    seed = options.seed or 1, trim = trim, disk = options.disk, steps = options.steps, divergence = options.divergence,
-    trace = not page and options.trace or nil, record = options.record or page and true,
+    seed = options.seed or 1,
+    trim = trim,
+    disk = options.disk,
+    steps = options.steps,
+    divergence = options.divergence,
+    trace = not page and options.trace or nil,
+    record = options.record or page and true,
     record_rows = options.record_rows,
   })
   if page then
@@ -131,7 +153,9 @@ function M.run(options)
   end
   local machine = options.machine or "c"
   if machine ~= "c" and machine ~= "lua" then error("machine is 'c' or 'lua'", 2) end
-  if (machine == "lua") ~= (options.app ~= nil) then error("machine 'lua' and an app belong together", 2) end
+  if (machine == "lua") ~= (options.app ~= nil) then
+    error("machine 'lua' and an app belong together", 2)
+  end
   if options.replay then error("replay belongs to an app without a machine", 2) end
   if options.deploy then error("deploy belongs to an app without a machine", 2) end
   local page = page_of(options)
@@ -156,11 +180,14 @@ function M.run(options)
     bundle = options.app and bundle_of(options.app),
     trace = not page and options.trace or nil,
   }, { record = options.record or page, record_rows = options.record_rows })
-  if page then require("moonclave.sim.page").write(page, result, { replay = M.replay_command(options) }) end
+  if page then
+    require("moonclave.sim.page").write(page, result, { replay = M.replay_command(options) })
+  end
   return result
 end
 
--- The states that runs can reach, by name; false: the current code cannot reach it (src/sim/checks/coverage.c).
+-- The states that runs can reach, by name; false: the current code cannot reach it
+-- (src/sim/checks/coverage.c).
 ---@return table<string, boolean>
 function M.states() return core.states() end
 
@@ -168,26 +195,44 @@ function M.states() return core.states() end
 ---@param options moonclave.sim.options
 function M.replay_command(options)
   local fields = {}
-  local names = "seed nodes duration steps machine app outcome_only poison " ..
-    "restores copies late frequent small_disks slow_links long_calls divergence deploys disk policy"
+  local names = "seed nodes duration steps machine app outcome_only poison "
+    .. "restores copies late frequent small_disks slow_links long_calls divergence "
+    .. "deploys disk policy"
   for name in names:gmatch "%S+" do
-    if options[name] ~= nil then fields[#fields + 1] = ("%s = %q"):format(name, options[name]) end
+    if options[name] ~= nil then
+      fields[#fields + 1] = ("%s = %q"):format(name, options[name])
+    end
   end
   fields[#fields + 1] = 'trace = "trace.txt"'
-  return ([[LUA_PATH_5_4=%q LUA_CPATH_5_4=%q lua5.4 -e 'require("moonclave.sim").main { %s }']]):format(
+  return (
+    [[LUA_PATH_5_4=%q LUA_CPATH_5_4=%q lua5.4 -e ]]
+    .. [['require("moonclave.sim").main { %s }']]
+  ):format(
     os.getenv "LUA_PATH_5_4" or os.getenv "LUA_PATH" or package.path,
-    os.getenv "LUA_CPATH_5_4" or os.getenv "LUA_CPATH" or package.cpath, table.concat(fields, ", "))
+    os.getenv "LUA_CPATH_5_4" or os.getenv "LUA_CPATH" or package.cpath,
+    table.concat(fields, ", ")
+  )
 end
 
 -- Describes a result in one or two lines.
 ---@param result moonclave.sim.result
 function M.report(result)
-  local text = ("seed %d: %d nodes, %.1f virtual s, %d steps, trace %s: "):format(result.seed, result.nodes,
-    result.virtual_us / 1e6, result.steps, result.trace_hash)
+  local text = ("seed %d: %d nodes, %.1f virtual s, %d steps, trace %s: "):format(
+    result.seed,
+    result.nodes,
+    result.virtual_us / 1e6,
+    result.steps,
+    result.trace_hash
+  )
   local violation = result.violation
   if not violation then return text .. (result.cut and "cut, no violation" or "ok") end
-  return text .. ("VIOLATION of %s at %.6f s, step %d\n  %s"):format(violation.invariant, violation.time_us / 1e6,
-    violation.step, violation.detail)
+  return text
+    .. ("VIOLATION of %s at %.6f s, step %d\n  %s"):format(
+      violation.invariant,
+      violation.time_us / 1e6,
+      violation.step,
+      violation.detail
+    )
 end
 
 -- A cluster to drive by hand: lua/moonclave/sim/cluster.lua.
@@ -201,7 +246,8 @@ function M.cluster(options) return require("moonclave.sim.cluster").new(options)
 ---@field nodes? integer
 ---@field faults? string  "crash,partition", "-wipe": see the flag of `moonclave sim`
 ---@field disk? "model"|"sqlite"
----@field deploy? string  the app's next version, a folder or file: each seed deploys it at some moment
+---@field deploy? string the app's next version, a folder or file: each seed deploys it at some
+---  moment
 ---@field jobs? integer   number of processes; default: one for each core
 ---@field shrink_seconds? number  how long to shrink a failure; default 10; 0: do not
 

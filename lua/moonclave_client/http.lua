@@ -1,5 +1,6 @@
--- One HTTP/1.1 request and its response, on a connection of a host (README.md). A connection is used again only
--- after a complete response. After a timeout, the next request would otherwise get the late answer to this one.
+-- One HTTP/1.1 request and its response, on a connection of a host (README.md). A connection is
+-- used again only after a complete response. After a timeout, the next request would otherwise get
+-- the late answer to this one.
 local M = {}
 
 local LINE_BYTES_MAX = 65536
@@ -67,15 +68,20 @@ function reader:response()
   local headers = self:headers()
   if status < "200" then return self:response() end
   local length = (headers["content-length"] or ""):match "^%d+$"
-  local body = headers["transfer-encoding"] == "chunked" and self:chunks() or length and self:bytes(tonumber(length))
+  local body = headers["transfer-encoding"] == "chunked" and self:chunks()
+    or length and self:bytes(tonumber(length))
     or fail("the answer has the status " .. status .. ", and no length")
-  return tonumber(status), body, minor == "1" and headers.connection ~= "close" and self.rest == ""
+  return tonumber(status),
+    body,
+    minor == "1" and headers.connection ~= "close" and self.rest == ""
 end
 
 ---Sends a POST request to a node, and reads the response.
----@param connect fun(node: table, deadline: number): table?, string?  returns an idle connection, or a new one
+---@param connect fun(node: table, deadline: number): table?, string? returns an idle connection, or
+---  a new one
 ---@param node table        as README.md describes
----@param request { path: string, headers: string, body: string }  `headers`: lines that end with CR LF
+---@param request { path: string, headers: string, body: string } `headers`: lines that end with CR
+---  LF
 ---@param deadline number   by the host's `now`
 ---@return integer? status
 ---@return string body      without a status: the reason
@@ -83,12 +89,27 @@ end
 function M.post(connect, node, request, deadline)
   local connection, why = connect(node, deadline)
   if not connection then return nil, why, false end
-  local sent, problem = connection:send(("POST %s%s HTTP/1.1\r\nhost: %s\r\ncontent-length: %d\r\n%s\r\n")
-    :format(node.prefix, request.path, node.authority, #request.body, request.headers) .. request.body, deadline)
-  -- A node may refuse a large request before its end, so an answer is possible even if sending has failed.
-  local fine, status, body, reusable = pcall(reader.response,
-    setmetatable({ connection = connection, deadline = deadline, rest = "" }, reader))
-  if sent and fine and reusable then connection:keep() else connection:close() end
+  local sent, problem = connection:send(
+    ("POST %s%s HTTP/1.1\r\nhost: %s\r\ncontent-length: %d\r\n%s\r\n"):format(
+      node.prefix,
+      request.path,
+      node.authority,
+      #request.body,
+      request.headers
+    ) .. request.body,
+    deadline
+  )
+  -- A node may refuse a large request before its end, so an answer is possible even if sending has
+  -- failed.
+  local fine, status, body, reusable = pcall(
+    reader.response,
+    setmetatable({ connection = connection, deadline = deadline, rest = "" }, reader)
+  )
+  if sent and fine and reusable then
+    connection:keep()
+  else
+    connection:close()
+  end
   if fine then return status, body end
   if type(status) ~= "table" then error(status, 0) end
   return nil, problem or status[1], true

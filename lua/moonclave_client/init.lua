@@ -1,16 +1,25 @@
--- A client in plain Lua, for Lua 5.1 to 5.5 and LuaJIT, also inside nginx, Neovim and Tarantool. It speaks HTTP to the
--- nodes. The guide's page on clients shows how to use it. Misuse raises an error; a failure of a call is returned.
+-- A client in plain Lua, for Lua 5.1 to 5.5 and LuaJIT, also inside nginx, Neovim and Tarantool. It
+-- speaks HTTP to the nodes. The guide's page on clients shows how to use it. Misuse raises an
+-- error; a failure of a call is returned.
 local json = require "moonclave_client.json"
 local retry = require "moonclave_client.retry"
-local host = require("moonclave_client." .. (package.loaded.tarantool and "tarantool" or package.loaded.ngx and "nginx"
-  or rawget(_G, "vim") and "neovim" or "luasocket"))
+local host = require(
+  "moonclave_client."
+    .. (
+      package.loaded.tarantool and "tarantool"
+      or package.loaded.ngx and "nginx"
+      or rawget(_G, "vim") and "neovim"
+      or "luasocket"
+    )
+)
 
 ---JSON's null within tables, in arguments and results. It is ngx.null or vim.NIL where those exist.
 local M = { null = json.null }
 
 local TIMEOUT_S = 5
-local COMMAND_S_MAX = 150 -- by default a cluster keeps a key at least twice as long; a later retry could be done again
-local POLL_S = 5          -- the length of one long poll; a silent node is noticed after this time
+-- by default a cluster keeps a key at least twice as long; a later retry could be done again
+local COMMAND_S_MAX = 150
+local POLL_S = 5 -- the length of one long poll; a silent node is noticed after this time
 local POLLS_FAILED_MAX = 3
 
 ---@class moonclave_client
@@ -23,14 +32,23 @@ local function is_text(value) return type(value) == "string" and value:find "^[!
 
 -- For each option: what it must be, and the test of that.
 local OPTIONS = {
-  addresses = { "a list of URLs", function(value) return type(value) == "table" and #value > 0 end },
+  addresses = {
+    "a list of URLs",
+    function(value) return type(value) == "table" and #value > 0 end,
+  },
   ca_file = { "the path of a file", function(value) return type(value) == "string" end },
-  consistency = { '"linearizable", "lease" or "stale"',
-    function(value) return value == "linearizable" or value == "lease" or value == "stale" end },
-  key = { "1 to 255 characters of ASCII, without spaces or quotes",
-    function(value) return is_text(value) and #value <= 255 and not value:find '"' end },
-  timeout = { "a number of seconds, more than 0 and at most a day",
-    function(value) return type(value) == "number" and value > 0 and value <= 86400 end },
+  consistency = {
+    '"linearizable", "lease" or "stale"',
+    function(value) return value == "linearizable" or value == "lease" or value == "stale" end,
+  },
+  key = {
+    "1 to 255 characters of ASCII, without spaces or quotes",
+    function(value) return is_text(value) and #value <= 255 and not value:find '"' end,
+  },
+  timeout = {
+    "a number of seconds, more than 0 and at most a day",
+    function(value) return type(value) == "number" and value > 0 and value <= 86400 end,
+  },
   token = { "a token, without spaces or line ends", is_text },
 }
 
@@ -41,43 +59,76 @@ local function wrong_option(options, known)
     if not OPTIONS[name] or not known:find(name, 1, true) then
       return ("there is no option %s: the options are %s"):format(tostring(name), known)
     end
-    if not OPTIONS[name][2](value) then return ("the option %s must be %s"):format(name, OPTIONS[name][1]) end
+    if not OPTIONS[name][2](value) then
+      return ("the option %s must be %s"):format(name, OPTIONS[name][1])
+    end
   end
 end
 
 local function escaped(text)
-  return (text:gsub("[^A-Za-z0-9_.~-]", function(byte) return ("%%%02X"):format(byte:byte()) end))
+  return (
+    text:gsub("[^A-Za-z0-9_.~-]", function(byte) return ("%%%02X"):format(byte:byte()) end)
+  )
 end
 
 -- Checks the arguments of a method, and returns the call that retry.lua sends.
 local function new_call(self, kind, name, arguments, options, known)
-  if getmetatable(self) ~= client then error("call the client's methods with a colon: client:query(...)", 3) end
-  if type(name) ~= "string" or name == "" then error(("the name of the %s must be a string"):format(kind), 3) end
+  if getmetatable(self) ~= client then
+    error("call the client's methods with a colon: client:query(...)", 3)
+  end
+  if type(name) ~= "string" or name == "" then
+    error(("the name of the %s must be a string"):format(kind), 3)
+  end
   local wrong = wrong_option(options, known)
   if wrong then error(wrong, 3) end
   local fine, body = true, ""
-  if type(arguments) ~= "nil" then fine, body = pcall(json.encode, arguments, "arguments") end
+  if type(arguments) ~= "nil" then
+    fine, body = pcall(json.encode, arguments, "arguments")
+  end
   if not fine then error(body, 3) end
-  return { name = name, path = "/v1/" .. kind .. "/" .. escaped(name), headers = self.headers, body = body, wait_s = 0,
-    parameters = options.consistency and "&consistency=" .. options.consistency or "" }
+  return {
+    name = name,
+    path = "/v1/" .. kind .. "/" .. escaped(name),
+    headers = self.headers,
+    body = body,
+    wait_s = 0,
+    parameters = options.consistency and "&consistency=" .. options.consistency or "",
+  }
 end
 
 -- Returns the node at a URL, or nil if the URL is malformed.
 local function node_at(address, ca_file)
-  local scheme, authority, prefix = (is_text(address) and address or ""):match "^(https?)://([^/?#@]+)([^?#]-)/?$"
+  local scheme, authority, prefix = (is_text(address) and address or ""):match(
+    "^(https?)://([^/?#@]+)([^?#]-)/?$"
+  )
   if not scheme or prefix:find "^[^/]" then return nil end
   local name, port = authority:match "^%[([%x:.]+)%]:?(%d*)$"
-  if not name then name, port = authority:match "^([^:]+):?(%d*)$" end
+  if not name then
+    name, port = authority:match "^([^:]+):?(%d*)$"
+  end
   port = tonumber(port or "0") or scheme == "https" and 443 or 80
-  return port > 0 and port < 65536 and { url = scheme .. "://" .. authority .. prefix, authority = authority,
-    prefix = prefix, name = name, port = port, tls = scheme == "https", ca_file = ca_file, idle = {} } or nil
+  return port > 0
+      and port < 65536
+      and {
+        url = scheme .. "://" .. authority .. prefix,
+        authority = authority,
+        prefix = prefix,
+        name = name,
+        port = port,
+        tls = scheme == "https",
+        ca_file = ca_file,
+        idle = {},
+      }
+    or nil
 end
 
--- math.random would not do: LuaJIT and Lua before 5.4 begin with the same numbers at every start. The file is
--- opened each time, so that forked processes share no buffer.
+-- math.random would not do: LuaJIT and Lua before 5.4 begin with the same numbers at every start.
+-- The file is opened each time, so that forked processes share no buffer.
 local function random_bytes(count)
   local file = io.open("/dev/urandom", "rb")
-  if not file then error("this system has no /dev/urandom: give each command a random `key` of its own", 0) end
+  if not file then
+    error("this system has no /dev/urandom: give each command a random `key` of its own", 0)
+  end
   file:setvbuf "no"
   local bytes = assert(file:read(count))
   file:close()
@@ -85,7 +136,12 @@ local function random_bytes(count)
 end
 
 local function new_key()
-  return ((host.random_bytes or random_bytes)(16):gsub(".", function(byte) return ("%02x"):format(byte:byte()) end))
+  return (
+    (host.random_bytes or random_bytes)(16):gsub(
+      ".",
+      function(byte) return ("%02x"):format(byte:byte()) end
+    )
+  )
 end
 
 local function without_null(result, err)
@@ -96,8 +152,8 @@ end
 
 -- ---- the interface ----
 
----Makes a client. It connects at its first call, so it can be made anywhere, also in nginx's init_by_lua. Any number of
----coroutines or requests can share it.
+---Makes a client. It connects at its first call, so it can be made anywhere, also in nginx's
+---init_by_lua. Any number of coroutines or requests can share it.
 ---@param options { addresses: string[], token?: string, timeout?: number, ca_file?: string }
 ---  addresses: the URLs of the nodes' HTTP ports, in the order in which they are tried
 ---  token: by default the variable MOONCLAVE_TOKEN
@@ -109,32 +165,48 @@ function M.new(options)
     or not options.addresses and "the option addresses is missing"
   if wrong then error(wrong, 2) end
   local token = options.token or os.getenv "MOONCLAVE_TOKEN" or ""
-  if token ~= "" and not is_text(token) then error("MOONCLAVE_TOKEN must be " .. OPTIONS.token[1], 2) end
+  if token ~= "" and not is_text(token) then
+    error("MOONCLAVE_TOKEN must be " .. OPTIONS.token[1], 2)
+  end
   local nodes = {}
   for i, address in ipairs(options.addresses) do
     nodes[i] = node_at(address, options.ca_file)
-      or error(("address %d must be the URL of a node's HTTP port, like http://127.0.0.1:9091"):format(i), 2)
+      or error(
+        ("address %d must be the URL of a node's HTTP port, like http://127.0.0.1:9091"):format(
+          i
+        ),
+        2
+      )
     wrong = nodes[i].tls and host.tls_problem(nodes[i])
     if wrong then error(wrong, 2) end
   end
   local authorization = token ~= "" and "authorization: Bearer " .. token .. "\r\n" or ""
-  return setmetatable({ host = host, nodes = nodes, current = 1, timeout = options.timeout or TIMEOUT_S,
-    headers = "content-type: application/json\r\n" .. authorization }, client)
+  return setmetatable({
+    host = host,
+    nodes = nodes,
+    current = 1,
+    timeout = options.timeout or TIMEOUT_S,
+    headers = "content-type: application/json\r\n" .. authorization,
+  }, client)
 end
 
----Sends a command. It is done at most once, however often it has to be sent, and exactly once if there is a result.
+---Sends a command. It is done at most once, however often it has to be sent, and exactly once if
+---there is a result.
 ---@param name string
 ---@param arguments? any   plain data
----@param options? { timeout?: number, key?: string }  key: the idempotency key; by default a new random one
+---@param options? { timeout?: number, key?: string } key: the idempotency key; by default a new
+---  random one
 ---@return any result      may be nil without an error
----@return table? err      `code`, `message`, and the app's own fields. After the code "timeout" the command may have
----  been done: send it again with `err.key` to learn its outcome
+---@return table? err `code`, `message`, and the app's own fields. After the code "timeout" the
+---  command may have been done: send it again with `err.key` to learn its outcome
 function client:propose(name, arguments, options)
   options = options or {}
   local call = new_call(self, "command", name, arguments, options, "timeout, key")
   call.key = options.key or new_key()
   call.headers = call.headers .. "idempotency-key: " .. call.key .. "\r\n"
-  return without_null(retry.ask(self, call, math.min(options.timeout or self.timeout, COMMAND_S_MAX)))
+  return without_null(
+    retry.ask(self, call, math.min(options.timeout or self.timeout, COMMAND_S_MAX))
+  )
 end
 
 ---Asks a query.
@@ -149,12 +221,14 @@ function client:query(name, arguments, options)
   return without_null(retry.ask(self, call, options.timeout or self.timeout))
 end
 
----Iterates over the results of a query: for top in client:live("top", { n = 10 }) do ... end. The first result comes
----at once, then each that differs. If a node fails, another one goes on, never with an older result.
+---Iterates over the results of a query: for top in client:live("top", { n = 10 }) do ... end. The
+---first result comes at once, then each that differs. If a node fails, another one goes on, never
+---with an older result.
 ---A nil result is `null`; a refusal by the query is `null, err`. Any other error is raised.
 ---@param name string
 ---@param arguments? any
----@param options? { timeout?: number, consistency?: string }  timeout: the loop ends after so long without a new result
+---@param options? { timeout?: number, consistency?: string } timeout: the loop ends after so long
+---  without a new result
 ---@return fun(): any, table?
 function client:live(name, arguments, options)
   options = options or {}
@@ -164,14 +238,24 @@ function client:live(name, arguments, options)
     local deadline, failures = host.now() + (options.timeout or math.huge), 0
     repeat
       call.wait_s = after and math.min(math.max(deadline - host.now(), 0), POLL_S) or 0
-      call.parameters = ("%s&wait=%dms%s"):format(parameters, math.ceil(call.wait_s * 1000), after or "")
+      call.parameters = ("%s&wait=%dms%s"):format(
+        parameters,
+        math.ceil(call.wait_s * 1000),
+        after or ""
+      )
       local answer, err = retry.ask(self, call, self.timeout)
       failures = err and failures + 1 or 0
       if err then
-        if failures == POLLS_FAILED_MAX or err.code ~= "unavailable" and err.code ~= "timeout" then error(err) end
+        if
+          failures == POLLS_FAILED_MAX or err.code ~= "unavailable" and err.code ~= "timeout"
+        then
+          error(err)
+        end
       else
         after = "&after=" .. escaped(answer.tag)
-        if answer.error and answer.error.code == "command_failed" then error(retry.error(answer.error)) end
+        if answer.error and answer.error.code == "command_failed" then
+          error(retry.error(answer.error))
+        end
         if answer.error then return json.null, retry.error(answer.error) end
         if answer.changed then return answer.result end
       end
@@ -179,11 +263,13 @@ function client:live(name, arguments, options)
   end
 end
 
----Closes the connections that wait for another call. The client stays usable. In nginx and Tarantool, they belong to
----the host's pool, and stay open.
+---Closes the connections that wait for another call. The client stays usable. In nginx and
+---Tarantool, they belong to the host's pool, and stay open.
 function client:close()
   for _, node in ipairs(self.nodes) do
-    while #node.idle > 0 do table.remove(node.idle):close() end
+    while #node.idle > 0 do
+      table.remove(node.idle):close()
+    end
   end
 end
 

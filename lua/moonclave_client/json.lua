@@ -1,13 +1,16 @@
--- The JSON of the HTTP interface, with {"$bytes": BASE64} and {"$float": "inf"}. A value is passed on exactly, or an
--- error is raised. The stock libraries round numbers silently (spec/lua/plain/surroundings_spec.lua), so none is used.
+-- The JSON of the HTTP interface, with {"$bytes": BASE64} and {"$float": "inf"}. A value is passed
+-- on exactly, or an error is raised. The stock libraries round numbers silently
+-- (spec/lua/plain/surroundings_spec.lua), so none is used.
 local M = {}
 
 -- The null of nginx or Neovim, if there is one, so that their own libraries understand it.
 local host = package.loaded.ngx or rawget(_G, "vim") or {}
-M.null = rawget(host, "null") or rawget(host, "NIL") or setmetatable({}, { __tostring = function() return "null" end })
+M.null = rawget(host, "null")
+  or rawget(host, "NIL")
+  or setmetatable({}, { __tostring = function() return "null" end })
 
-local DEPTH_MAX = 24   -- of tables within tables, as in the node
-local EXACT = 2 ^ 53   -- from here on, a float does not tell neighbouring integers apart
+local DEPTH_MAX = 24 -- of tables within tables, as in the node
+local EXACT = 2 ^ 53 -- from here on, a float does not tell neighbouring integers apart
 local number_type = math.type -- nil before Lua 5.3, where every number is a float
 local ffi = package.loaded.jit and require "ffi"
 local int64 = ffi and ffi.typeof "int64_t"
@@ -22,27 +25,41 @@ for value = 0, 63 do
 end
 
 local function to_base64(bytes)
-  return (bytes:gsub("..?.?", function(group)
-    local a, b, c = group:byte(1, 3)
-    local bits = a * 65536 + (b or 0) * 256 + (c or 0)
-    return digit_of[math.floor(bits / 262144)] .. digit_of[math.floor(bits / 4096) % 64]
-      .. (b and digit_of[math.floor(bits / 64) % 64] or "=") .. (c and digit_of[bits % 64] or "=")
-  end))
+  return (
+    bytes:gsub("..?.?", function(group)
+      local a, b, c = group:byte(1, 3)
+      local bits = a * 65536 + (b or 0) * 256 + (c or 0)
+      return digit_of[math.floor(bits / 262144)]
+        .. digit_of[math.floor(bits / 4096) % 64]
+        .. (b and digit_of[math.floor(bits / 64) % 64] or "=")
+        .. (c and digit_of[bits % 64] or "=")
+    end)
+  )
 end
 
 local function from_base64(text)
-  return (text:gsub("....", function(group)
-    local a, b, c, d = group:byte(1, 4)
-    local bits = value_of[a] * 262144 + value_of[b] * 4096 + (value_of[c] or 0) * 64 + (value_of[d] or 0)
-    return string.char(math.floor(bits / 65536), math.floor(bits / 256) % 256, bits % 256)
-      :sub(1, value_of[d] and 3 or value_of[c] and 2 or 1)
-  end))
+  return (
+    text:gsub("....", function(group)
+      local a, b, c, d = group:byte(1, 4)
+      local bits = value_of[a] * 262144
+        + value_of[b] * 4096
+        + (value_of[c] or 0) * 64
+        + (value_of[d] or 0)
+      return string
+        .char(math.floor(bits / 65536), math.floor(bits / 256) % 256, bits % 256)
+        :sub(1, value_of[d] and 3 or value_of[c] and 2 or 1)
+    end)
+  )
 end
 
 -- The characters of more than one byte (RFC 3629, section 4).
 local UTF8 = {
-  "[\194-\223][\128-\191]", "\224[\160-\191][\128-\191]", "[\225-\236\238\239][\128-\191][\128-\191]",
-  "\237[\128-\159][\128-\191]", "\240[\144-\191][\128-\191][\128-\191]", "[\241-\243][\128-\191][\128-\191][\128-\191]",
+  "[\194-\223][\128-\191]",
+  "\224[\160-\191][\128-\191]",
+  "[\225-\236\238\239][\128-\191][\128-\191]",
+  "\237[\128-\159][\128-\191]",
+  "\240[\144-\191][\128-\191][\128-\191]",
+  "[\241-\243][\128-\191][\128-\191][\128-\191]",
   "\244[\128-\143][\128-\191][\128-\191]",
 }
 
@@ -57,7 +74,9 @@ end
 -- ---- writing ----
 
 local ESCAPED = { ['"'] = '\\"', ["\\"] = "\\\\" }
-for byte = 0, 31 do ESCAPED[string.char(byte)] = ("\\u%04x"):format(byte) end
+for byte = 0, 31 do
+  ESCAPED[string.char(byte)] = ("\\u%04x"):format(byte)
+end
 
 local function quoted(text) return '"' .. text:gsub('[%c"\\]', ESCAPED) .. '"' end
 
@@ -65,15 +84,26 @@ local function refuse(path, why) error(path .. " " .. why, 0) end
 
 local function number_text(number, path)
   if number ~= number then return '{"$float":"nan"}' end
-  if math.abs(number) == math.huge then return number > 0 and '{"$float":"inf"}' or '{"$float":"-inf"}' end
+  if math.abs(number) == math.huge then
+    return number > 0 and '{"$float":"inf"}' or '{"$float":"-inf"}'
+  end
   if number_type then
     if number_type(number) == "integer" then return ("%d"):format(number) end
   elseif math.abs(number) >= EXACT and math.abs(number) <= 2 ^ 63 then
-    refuse(path, "is 2^53 or more in size, so this Lua may have rounded it: send a string, or an int64_t of LuaJIT")
-  elseif math.abs(number) < EXACT and number == math.floor(number) and 1 / number ~= -math.huge then
+    refuse(
+      path,
+      "is 2^53 or more in size, so this Lua may have rounded it: send a string, "
+        .. "or an int64_t of LuaJIT"
+    )
+  elseif
+    math.abs(number) < EXACT
+    and number == math.floor(number)
+    and 1 / number ~= -math.huge
+  then
     return ("%.0f"):format(number)
   end
-  local text = ("%.17g"):format(number):gsub("[^%de+-]+", ".") -- a locale may have another decimal point
+  -- a locale may have another decimal point
+  local text = ("%.17g"):format(number):gsub("[^%de+-]+", ".")
   return text:find "[.e]" and text or text .. ".0"
 end
 
@@ -82,27 +112,45 @@ local function encode(value, path, depth)
   if rawequal(value, M.null) then return "null" end
   if kind == "boolean" then return tostring(value) end
   if kind == "number" then return number_text(value, path) end
-  if kind == "string" then return is_utf8(value) and quoted(value) or '{"$bytes":"' .. to_base64(value) .. '"}' end
-  if kind == "cdata" and ffi.istype(int64, value) then return (tostring(value):gsub("LL$", "")) end
+  if kind == "string" then
+    return is_utf8(value) and quoted(value) or '{"$bytes":"' .. to_base64(value) .. '"}'
+  end
+  if kind == "cdata" and ffi.istype(int64, value) then
+    return (tostring(value):gsub("LL$", ""))
+  end
   if kind ~= "table" then refuse(path, "is a " .. kind .. ", which cannot be sent") end
-  if depth == DEPTH_MAX then refuse(path, ("is within %d tables, or contains itself"):format(DEPTH_MAX)) end
+  if depth == DEPTH_MAX then
+    refuse(path, ("is within %d tables, or contains itself"):format(DEPTH_MAX))
+  end
   local parts, count = {}, 0
-  for _ in pairs(value) do count = count + 1 end
+  for _ in pairs(value) do
+    count = count + 1
+  end
   while type(rawget(value, #parts + 1)) ~= "nil" do -- a null pointer of LuaJIT equals nil
     parts[#parts + 1] = encode(value[#parts + 1], path .. "[" .. #parts + 1 .. "]", depth + 1)
   end
   if #parts == count then return "[" .. table.concat(parts, ",") .. "]" end
   for key, inner in pairs(value) do
-    if type(key) ~= "string" or not is_utf8(key) or count == 1 and (key == "$bytes" or key == "$float") then
-      refuse(path, ("has the key %s, which JSON cannot carry: use a list without holes, or keys that are text")
-        :format(tostring(key)))
+    if
+      type(key) ~= "string"
+      or not is_utf8(key)
+      or count == 1 and (key == "$bytes" or key == "$float")
+    then
+      refuse(
+        path,
+        (
+          "has the key %s, which JSON cannot carry: use a list without holes, "
+          .. "or keys that are text"
+        ):format(tostring(key))
+      )
     end
     parts[#parts + 1] = quoted(key) .. ":" .. encode(inner, path .. "." .. key, depth + 1)
   end
   return "{" .. table.concat(parts, ",") .. "}"
 end
 
----Returns the JSON of a value. Raises an error that names the part, beginning with `name`, that cannot be sent exactly.
+---Returns the JSON of a value. Raises an error that names the part, beginning with `name`, that
+---cannot be sent exactly.
 ---@param value any
 ---@param name string
 ---@return string
@@ -110,11 +158,13 @@ function M.encode(value, name) return encode(value, name, 0) end
 
 -- ---- reading ----
 
-local UNESCAPED = { b = "\b", f = "\f", n = "\n", r = "\r", t = "\t", ['"'] = '"', ["\\"] = "\\", ["/"] = "/" }
+local UNESCAPED =
+  { b = "\b", f = "\f", n = "\n", r = "\r", t = "\t", ['"'] = '"', ["\\"] = "\\", ["/"] = "/" }
 local FLOATS = { inf = math.huge, ["-inf"] = -math.huge, nan = 0 / 0 }
 local WORDS = { ["true"] = true, ["false"] = false, null = M.null }
 
--- Each reader takes the text and the position of a value, and returns the value and the position after it.
+-- Each reader takes the text and the position of a value, and returns the value and the position
+-- after it.
 
 local function read_string(text, at)
   local parts = {}
@@ -124,7 +174,8 @@ local function read_string(text, at)
     parts[#parts + 1] = text:sub(at, stop - 1)
     if text:sub(stop, stop) == '"' then return table.concat(parts), stop + 1 end
     local code = text:match("^u00([0-7]%x)", stop + 1) -- a node escapes nothing beyond ASCII
-    parts[#parts + 1] = code and string.char(tonumber(code, 16)) or assert(UNESCAPED[text:sub(stop + 1, stop + 1)])
+    parts[#parts + 1] = code and string.char(tonumber(code, 16))
+      or assert(UNESCAPED[text:sub(stop + 1, stop + 1)])
     at = stop + (code and 6 or 2)
   end
 end
@@ -132,7 +183,8 @@ end
 local function number_of(word)
   local sign, digits = word:match "^(%-?)(%d+)$"
   assert(word:find "^%-?%d[%d.eE+-]*$")
-  local number = tonumber(word) or assert(tonumber((word:gsub("%.", ("%.1f"):format(0):sub(2, -2)))))
+  local number = tonumber(word)
+    or assert(tonumber((word:gsub("%.", ("%.1f"):format(0):sub(2, -2)))))
   if number_type or not digits or math.abs(number) < EXACT then return number end
   if not int64 then error({ integer = word }) end
   local exact = int64(tonumber(digits:sub(1, -10))) * 1e9 + tonumber(digits:sub(-9))
@@ -150,7 +202,8 @@ local read
 
 local function read_table(text, at, close)
   local result, count = {}, 0
-  local may_be_tag = text:find('^%s*"%$', at) -- a node escapes the $ of a table that only looks like a tag
+  -- a node escapes the $ of a table that only looks like a tag
+  local may_be_tag = text:find('^%s*"%$', at)
   local mark, after = text:match("^%s*(.)()", at)
   while mark ~= close do
     count = count + 1
@@ -172,14 +225,16 @@ end
 function read(text, at)
   local first, after = text:match("^%s*(.)()", at)
   if first == '"' then return read_string(text, at) end
-  if first == "[" or first == "{" then return read_table(text, after, first == "[" and "]" or "}") end
+  if first == "[" or first == "{" then
+    return read_table(text, after, first == "[" and "]" or "}")
+  end
   local word, rest = text:match("^%s*([%w.+-]+)()", at)
   if WORDS[word] ~= nil then return WORDS[word], rest end
   return number_of(word), rest
 end
 
----Returns the value in a node's JSON; or nil if the text is something else. For an integer that this Lua cannot hold,
----returns nil and its digits.
+---Returns the value in a node's JSON; or nil if the text is something else. For an integer that
+---this Lua cannot hold, returns nil and its digits.
 ---@param text string
 ---@return any value
 ---@return string? integer

@@ -1,5 +1,6 @@
--- The host for an ordinary Lua program: LuaSocket, and LuaSec for https. Calls block. The sockets themselves do not,
--- because a blocking one would wait until it has as many bytes as were asked for.
+-- The host for an ordinary Lua program: LuaSocket, and LuaSec for https. Calls block. The sockets
+-- themselves do not, because a blocking one would wait until it has as many bytes as were asked
+-- for.
 local http = require "moonclave_client.http"
 local pool = require "moonclave_client.pool"
 local socket = require "socket"
@@ -8,18 +9,20 @@ local M = { now = socket.gettime, sleep = socket.sleep }
 
 local PIECE_BYTES = 65536
 local SYSTEM_CERTIFICATES = "/etc/ssl/certs"
-local ALTERNATIVE_NAMES = "2.5.29.17" -- the extension of a certificate that lists its hosts (RFC 5280, 4.2.1.6)
+-- the extension of a certificate that lists its hosts (RFC 5280, 4.2.1.6)
+local ALTERNATIVE_NAMES = "2.5.29.17"
 
 local connection = { keep = pool.keep }
 connection.__index = connection
 
--- Waits until the socket is ready for what an operation has lacked: `why` is its error, and `usual` what "timeout"
--- means for it. Fails if the error is final, or the deadline has passed.
+-- Waits until the socket is ready for what an operation has lacked: `why` is its error, and `usual`
+-- what "timeout" means for it. Fails if the error is final, or the deadline has passed.
 function connection:wait(why, usual, deadline)
   if why == "timeout" then why = usual end
   if why ~= "wantread" and why ~= "wantwrite" then return nil, why end
   local sockets = { [why] = { self.socket } }
-  local _, _, problem = socket.select(sockets.wantread, sockets.wantwrite, math.max(deadline - M.now(), 0))
+  local _, _, problem =
+    socket.select(sockets.wantread, sockets.wantwrite, math.max(deadline - M.now(), 0))
   return not problem, problem
 end
 
@@ -54,17 +57,25 @@ function connection:close() self.socket:close() end
 
 function M.tls_problem(node)
   local found, ssl = pcall(require, "ssl")
-  if not found then return "https needs LuaSec: install the rock luasec, or the package lua-sec" end
+  if not found then
+    return "https needs LuaSec: install the rock luasec, or the package lua-sec"
+  end
   local why
-  node.context, why = ssl.newcontext { mode = "client", protocol = "any", verify = "peer",
-    options = { "all", "no_sslv3", "no_tlsv1", "no_tlsv1_1" }, cafile = node.ca_file,
-    capath = not node.ca_file and SYSTEM_CERTIFICATES or nil }
+  node.context, why = ssl.newcontext {
+    mode = "client",
+    protocol = "any",
+    verify = "peer",
+    options = { "all", "no_sslv3", "no_tlsv1", "no_tlsv1_1" },
+    cafile = node.ca_file,
+    capath = not node.ca_file and SYSTEM_CERTIFICATES or nil,
+  }
   return not node.context and ("%s: %s"):format(node.ca_file or SYSTEM_CERTIFICATES, why)
 end
 
 local function is_numeric(name) return name:find "^[%d.]+$" or name:find ":" end
 
--- LuaSec verifies who has signed a certificate, but not whose it is. A wildcard stands for one label (RFC 9525, 6.3).
+-- LuaSec verifies who has signed a certificate, but not whose it is. A wildcard stands for one
+-- label (RFC 9525, 6.3).
 local function is_for(certificate, name)
   local names = certificate:extensions()[ALTERNATIVE_NAMES] or {}
   local wildcard = not is_numeric(name) and name:gsub("^[^.]+", "*")
@@ -96,7 +107,10 @@ function connection:open(address, deadline)
   local fine, why = self.socket:connect(address, self.node.port)
   if why == "timeout" then
     fine, why = self:wait(why, "wantwrite", deadline)
-    if fine then fine, why = self.socket:connect(address, self.node.port) end -- this tells how the first has ended
+    -- this tells how the first has ended
+    if fine then
+      fine, why = self.socket:connect(address, self.node.port)
+    end
   end
   if not fine and why ~= "already connected" then return nil, why end
   self.socket:setoption("tcp-nodelay", true)

@@ -1,8 +1,9 @@
--- The host for Neovim: its own libuv. A call in a coroutine yields, and is resumed where all of Neovim's API may be
--- used. Any other call waits in vim.wait, which serves events but not the keyboard.
+-- The host for Neovim: its own libuv. A call in a coroutine yields, and is resumed where all of
+-- Neovim's API may be used. Any other call waits in vim.wait, which serves events but not the
+-- keyboard.
 --
--- libuv has no TLS. LuaSec needs LuaSocket, which has crashed Debian's Neovim 0.7.2. So https runs curl for each
--- request, as Neovim's own vim.net does.
+-- libuv has no TLS. LuaSec needs LuaSocket, which has crashed Debian's Neovim 0.7.2. So https runs
+-- curl for each request, as Neovim's own vim.net does.
 local http = require "moonclave_client.http"
 local pool = require "moonclave_client.pool"
 local uv = vim.uv or vim.loop
@@ -13,11 +14,14 @@ function M.now() return uv.hrtime() / 1e9 end
 
 function M.random_bytes(count) return assert(uv.random(count)) end
 
--- Calls `begin` with a callback, and returns the first two arguments of that; or "timeout" after `seconds`.
+-- Calls `begin` with a callback, and returns the first two arguments of that; or "timeout" after
+-- `seconds`.
 local function await(seconds, begin)
   local thread, is_main = coroutine.running()
   if is_main then thread = nil end
-  if not thread and vim.in_fast_event() then error("a callback of libuv cannot wait: call from a coroutine", 0) end
+  if not thread and vim.in_fast_event() then
+    error("a callback of libuv cannot wait: call from a coroutine", 0)
+  end
   local timer, results = uv.new_timer(), nil
   local function finish(...)
     if results then return end
@@ -53,11 +57,14 @@ local function call(deadline, start, ...)
   end)
 end
 
-function M.sleep(seconds) await(seconds, function() end) end
+function M.sleep(seconds)
+  await(seconds, function() end)
+end
 
 -- ---- http ----
 
--- A connection always reads: `pieces` has the bytes that have come, and `ended` the reason why no more will.
+-- A connection always reads: `pieces` has the bytes that have come, and `ended` the reason why no
+-- more will.
 local connection = { keep = pool.keep }
 connection.__index = connection
 
@@ -111,13 +118,16 @@ end
 -- ---- https ----
 
 function M.tls_problem(node)
-  if vim.fn.executable "curl" == 0 then return "https in Neovim needs the program curl: install it" end
+  if vim.fn.executable "curl" == 0 then
+    return "https in Neovim needs the program curl: install it"
+  end
   return node.ca_file and select(2, uv.fs_stat(node.ca_file))
 end
 
 -- Runs curl with this input, and returns its output and its errors; or nil and the reason.
 local function run_curl(arguments, input, deadline)
-  local pipes, texts, running = { uv.new_pipe(), uv.new_pipe(), uv.new_pipe() }, { {}, {}, {} }, 3
+  local pipes, texts, running =
+    { uv.new_pipe(), uv.new_pipe(), uv.new_pipe() }, { {}, {}, {} }, 3
   local process, problem
   local why = await(deadline - M.now(), function(finish)
     local function one_ended() -- the process, or one of its two outputs
@@ -133,12 +143,18 @@ local function run_curl(arguments, input, deadline)
     pipes[1]:shutdown(function() pipes[1]:close() end)
     for i = 2, 3 do
       pipes[i]:read_start(function(_, bytes)
-        if bytes then table.insert(texts[i], bytes) else one_ended() end
+        if bytes then
+          table.insert(texts[i], bytes)
+        else
+          one_ended()
+        end
       end)
     end
   end)
   if process and not process:is_closing() then process:kill "sigterm" end
-  for i = process and 2 or 1, 3 do pipes[i]:close() end
+  for i = process and 2 or 1, 3 do
+    pipes[i]:close()
+  end
   if why then return nil, why end
   return table.concat(texts[2]), table.concat(texts[3])
 end
@@ -150,10 +166,28 @@ local function post_with_curl(node, request, deadline)
   uv.fs_close(descriptor)
   local fine, output, errors = true, nil, why or "the request could not be written to " .. path
   if written == #request.body then
-    fine, output, errors = pcall(run_curl, { "--disable", "--silent", "--show-error", "--globoff", "--noproxy", "*",
-      "--header", "@-", "--data-binary", "@" .. path, "--write-out", " %{http_code} %{size_request}",
-      node.url .. request.path, node.ca_file and "--cacert", node.ca_file,
-    }, request.headers, deadline)
+    fine, output, errors = pcall(
+      run_curl,
+      {
+        "--disable",
+        "--silent",
+        "--show-error",
+        "--globoff",
+        "--noproxy",
+        "*",
+        "--header",
+        "@-",
+        "--data-binary",
+        "@" .. path,
+        "--write-out",
+        " %{http_code} %{size_request}",
+        node.url .. request.path,
+        node.ca_file and "--cacert",
+        node.ca_file,
+      },
+      request.headers,
+      deadline
+    )
   end
   uv.fs_unlink(path)
   if not fine then error(output, 0) end

@@ -1,4 +1,5 @@
--- The host for nginx's Lua module: cosockets, which suspend only their own request, in the worker's pool.
+-- The host for nginx's Lua module: cosockets, which suspend only their own request, in the worker's
+-- pool.
 local http = require "moonclave_client.http"
 
 local M = {}
@@ -14,13 +15,15 @@ end
 function M.sleep(seconds) ngx.sleep(seconds) end
 
 function M.tls_problem(node)
-  return node.ca_file and "nginx does not take ca_file: name the file in lua_ssl_trusted_certificate"
+  return node.ca_file
+    and "nginx does not take ca_file: name the file in lua_ssl_trusted_certificate"
 end
 
 local connection = {}
 connection.__index = connection
 
--- Returns the socket, with a timeout that ends at the deadline. A timeout of 0 would mean nginx's default.
+-- Returns the socket, with a timeout that ends at the deadline. A timeout of 0 would mean nginx's
+-- default.
 function connection:before(deadline)
   self.socket:settimeout(math.max(math.ceil((deadline - M.now()) * 1000), 1))
   return self.socket
@@ -40,12 +43,17 @@ function connection:close() self.socket:close() end
 local function connect(node, deadline)
   local self = setmetatable({ socket = ngx.socket.tcp() }, connection)
   local name = node.name:find ":" and "[" .. node.name .. "]" or node.name
-  -- The pool has its own name, so that it holds no connection whose certificate other code has left unverified.
-  local fine, why = self:before(deadline):connect(name, node.port, { pool = "moonclave " .. node.url })
+  -- The pool has its own name, so that it holds no connection whose certificate other code has left
+  -- unverified.
+  local fine, why =
+    self:before(deadline):connect(name, node.port, { pool = "moonclave " .. node.url })
   if fine and node.tls and self.socket:getreusedtimes() == 0 then
     fine, why = self:before(deadline):sslhandshake(false, node.name, true)
-    -- lua-nginx-module 0.10.23 may close the socket for a refused certificate without returning an error.
-    if fine and not self.socket:getreusedtimes() then fine, why = nil, "its certificate was refused" end
+    -- lua-nginx-module 0.10.23 may close the socket for a refused certificate without returning an
+    -- error.
+    if fine and not self.socket:getreusedtimes() then
+      fine, why = nil, "its certificate was refused"
+    end
   end
   if fine then return self end
   self:close()

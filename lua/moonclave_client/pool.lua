@@ -6,7 +6,11 @@ local IDLE_MAX = 16
 ---Keeps a connection for a later request, or closes it if there are enough.
 function M.keep(connection)
   local idle = connection.node.idle
-  if #idle < IDLE_MAX then idle[#idle + 1] = connection else connection:close() end
+  if #idle < IDLE_MAX then
+    idle[#idle + 1] = connection
+  else
+    connection:close()
+  end
 end
 
 ---Returns an idle connection that the node has not closed in the meantime, or nil.

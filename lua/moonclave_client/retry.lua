@@ -1,50 +1,79 @@
--- Sends one call until it has an outcome: decides which node to ask, how long to wait, and whether to ask again. Every
--- call is safe to repeat, because a command always has an idempotency key. The guide's page on HTTP lists the errors.
+-- Sends one call until it has an outcome: decides which node to ask, how long to wait, and whether
+-- to ask again. Every call is safe to repeat, because a command always has an idempotency key. The
+-- guide's page on HTTP lists the errors.
 local json = require "moonclave_client.json"
 
 local M = {}
 
--- A silent node gets a quarter of the whole time, within these limits, before another node is asked. After a timeout
--- the next attempt gets twice as long, for requests that are slow on every node.
+-- A silent node gets a quarter of the whole time, within these limits, before another node is
+-- asked. After a timeout the next attempt gets twice as long, for requests that are slow on every
+-- node.
 local ATTEMPT_S_MIN, ATTEMPT_S_MAX = 1, 3
 local PAUSE_S, PAUSE_S_MAX = 0.02, 0.5 -- between rounds over all nodes; it doubles, with jitter
-local NODE_SHARE = 0.9                 -- a node gives up before the client does, so that its reason still arrives
+-- a node gives up before the client does, so that its reason still arrives
+local NODE_SHARE = 0.9
 
--- A node's errors by status and code. After "again" the request was not done, and after "unknown" it may have been;
--- both are retried. "refused" is final, but says nothing about earlier attempts.
+-- A node's errors by status and code. After "again" the request was not done, and after "unknown"
+-- it may have been; both are retried. "refused" is final, but says nothing about earlier attempts.
 local MEANINGS = {
-  ["503 unavailable"] = "again", ["503 not_leader"] = "again", ["503 shutting_down"] = "again",
-  ["503 overloaded"] = "again", ["429 overloaded"] = "again", ["507 disk_full"] = "again",
-  ["504 timeout"] = "unknown", ["507 commit_unknown"] = "unknown", ["500 internal"] = "unknown",
-  ["401 unauthorized"] = "refused", ["403 forbidden"] = "refused", ["413 too_large"] = "refused",
+  ["503 unavailable"] = "again",
+  ["503 not_leader"] = "again",
+  ["503 shutting_down"] = "again",
+  ["503 overloaded"] = "again",
+  ["429 overloaded"] = "again",
+  ["507 disk_full"] = "again",
+  ["504 timeout"] = "unknown",
+  ["507 commit_unknown"] = "unknown",
+  ["500 internal"] = "unknown",
+  ["401 unauthorized"] = "refused",
+  ["403 forbidden"] = "refused",
+  ["413 too_large"] = "refused",
   ["500 script_error"] = "refused",
 }
 
--- Any other error is the call's outcome, unless its status is one that the cluster does not keep under a key.
+-- Any other error is the call's outcome, unless its status is one that the cluster does not keep
+-- under a key.
 local function meaning_of(err)
   return MEANINGS[err.status .. " " .. err.code]
-    or (err.status == 408 or err.status == 429 or err.status > 500) and "refused" or "outcome"
+    or (err.status == 408 or err.status == 429 or err.status > 500) and "refused"
+    or "outcome"
 end
 
-local error_type = { __tostring = function(err)
-  return err.message and tostring(err.code) .. ": " .. tostring(err.message) or tostring(err.code)
-end }
+local error_type = {
+  __tostring = function(err)
+    return err.message and tostring(err.code) .. ": " .. tostring(err.message)
+      or tostring(err.code)
+  end,
+}
 
 ---Makes an error of a table with `code` and `message`, so that tostring gives a text for people.
 function M.error(fields) return setmetatable(fields, error_type) end
 
--- Asks one node. Returns a meaning as above, and the result or error; or "again" or "unknown", and a text.
+-- Asks one node. Returns a meaning as above, and the result or error; or "again" or "unknown", and
+-- a text.
 local function attempt(client, call, node, seconds)
   local host = client.host
   -- The timeout has no decimal point, which would depend on the locale.
-  local path = ("%s?timeout=%de-3%s"):format(call.path, math.ceil(seconds * NODE_SHARE * 1000), call.parameters)
-  local status, body, sent = host.post(node, { path = path, headers = call.headers, body = call.body },
-    host.now() + seconds + call.wait_s)
+  local path = ("%s?timeout=%de-3%s"):format(
+    call.path,
+    math.ceil(seconds * NODE_SHARE * 1000),
+    call.parameters
+  )
+  local status, body, sent = host.post(
+    node,
+    { path = path, headers = call.headers, body = call.body },
+    host.now() + seconds + call.wait_s
+  )
   if not status then return sent and "unknown" or "again", body end
   local value, integer = json.decode(body)
   if integer then
-    error(("%s was answered, but the answer has the integer %s, which %s cannot hold: "
-      .. "let the app return it as a string"):format(call.name, integer, _VERSION), 0)
+    error(
+      (
+        "%s was answered, but the answer has the integer %s, which %s cannot hold: "
+        .. "let the app return it as a string"
+      ):format(call.name, integer, _VERSION),
+      0
+    )
   end
   if status == 200 and type(value) ~= "nil" then return "result", value end
   local err = type(value) == "table" and value.error
@@ -57,30 +86,41 @@ end
 
 local function give_up(call, reasons, maybe_done)
   local list = {}
-  for address, why in pairs(reasons) do list[#list + 1] = address .. ": " .. tostring(why) end
+  for address, why in pairs(reasons) do
+    list[#list + 1] = address .. ": " .. tostring(why)
+  end
   table.sort(list)
   local what = not maybe_done and "was not done: no node accepted it in time"
-    or call.key and "may or may not have been done" or "was not answered in time"
-  return nil, M.error { code = maybe_done and "timeout" or "unavailable", key = call.key,
-    message = ("%s %s (%s)"):format(call.name, what, table.concat(list, "; ")) }
+    or call.key and "may or may not have been done"
+    or "was not answered in time"
+  return nil,
+    M.error {
+      code = maybe_done and "timeout" or "unavailable",
+      key = call.key,
+      message = ("%s %s (%s)"):format(call.name, what, table.concat(list, "; ")),
+    }
 end
 
----Returns the result of a call, or nil and an error. The client's coroutines share only `client.current`: the number of
----the node to ask first.
----@param call { name: string, path: string, parameters: string, headers: string, body: string, key: string?,
+---Returns the result of a call, or nil and an error. The client's coroutines share only
+---`client.current`: the number of the node to ask first.
+---@param call { name: string, path: string, parameters: string, headers: string, body: string, key:
+---  string?,
 ---  wait_s: number }        `wait_s`: how long the node may hold its answer back
 ---@param timeout_s number  for all attempts together, besides `wait_s`
 function M.ask(client, call, timeout_s)
   local host, nodes = client.host, client.nodes
   local deadline, last_s = host.now() + timeout_s, math.min(0.05, timeout_s / 10)
-  local attempt_s, pause_s = math.min(math.max(timeout_s / 4, ATTEMPT_S_MIN), ATTEMPT_S_MAX), PAUSE_S
+  local attempt_s, pause_s =
+    math.min(math.max(timeout_s / 4, ATTEMPT_S_MIN), ATTEMPT_S_MAX), PAUSE_S
   local number, reasons, maybe_done, left_s = client.current, {}, false, timeout_s
   local first = number
   repeat
     local began, seconds = host.now(), math.min(attempt_s, left_s)
     local meaning, value = attempt(client, call, nodes[number], seconds)
     if meaning == "result" then return value end
-    if meaning == "outcome" or meaning == "refused" and not (maybe_done and call.key) then return nil, value end
+    if meaning == "outcome" or meaning == "refused" and not (maybe_done and call.key) then
+      return nil, value
+    end
     -- The last attempt may be cut short, which says less than the reason of an earlier one.
     local address = nodes[number].url
     reasons[address] = meaning == "again" and value == "timeout" and reasons[address] or value
@@ -90,7 +130,9 @@ function M.ask(client, call, timeout_s)
     if client.current == number then client.current = number % #nodes + 1 end
     number = number % #nodes + 1
     if number == first then
-      host.sleep(math.min(pause_s * (0.5 + math.random() / 2), math.max(deadline - host.now(), 0)))
+      host.sleep(
+        math.min(pause_s * (0.5 + math.random() / 2), math.max(deadline - host.now(), 0))
+      )
       pause_s = math.min(pause_s * 2, PAUSE_S_MAX)
     end
     left_s = deadline - host.now()

@@ -1,4 +1,5 @@
--- `make bench WHAT=builds ARGS=--against=PROGRAM`: compares two builds of Moonclave side by side (README.md).
+-- `make bench WHAT=builds ARGS=--against=PROGRAM`: compares two builds of Moonclave side by side
+-- (README.md).
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.kit"
 local systems = require "scripts.bench.systems"
@@ -13,12 +14,24 @@ if options.against == "" then
   os.exit(2)
 end
 local KEYS, SIZE = kit.shrunk(10000), 256
-local rows = { { "", "other, per second", "this, per second", "ratio", "min to max", "ratio of processor time" } }
+local rows = {
+  {
+    "",
+    "other, per second",
+    "this, per second",
+    "ratio",
+    "min to max",
+    "ratio of processor time",
+  },
+}
 
 -- Three nodes of the program, filled with keys. setup: { secret, handler, redis, script }.
 local function start(name, program, setup)
-  local c = (setup.redis and systems.redis_app or systems.moonclave) { flags = kit.split(options.flags),
-    secret = setup.secret, program = program }
+  local c = (setup.redis and systems.redis_app or systems.moonclave) {
+    flags = kit.split(options.flags),
+    secret = setup.secret,
+    program = program,
+  }
   c.name, c.title = name, program
   local ok, problem = pcall(function() kit.fill(c:start(), KEYS, SIZE) end)
   if not ok then
@@ -34,29 +47,59 @@ end
 
 local function section(name, title, work, setup)
   work.keys, work.size = KEYS, SIZE
-  return { name, function()
-    local other <close> = start("other", options.against, setup or {})
-    local this <close> = start("this", options.program, setup or {})
-    local results = kit.alternate({ other, this }, function(c) return kit.measure(c, work) end)
-    local ratio, min, max = kit.median(results.this, "rate", results.other)
-    rows[#rows + 1] = { title, kit.median(results.other, "rate"), kit.median(results.this, "rate"), ratio,
-      kit.number(min) .. " to " .. kit.number(max), (kit.median(results.this, "server_us", results.other)) }
-  end }
+  return {
+    name,
+    function()
+      local other <close> = start("other", options.against, setup or {})
+      local this <close> = start("this", options.program, setup or {})
+      local results = kit.alternate(
+        { other, this },
+        function(c) return kit.measure(c, work) end
+      )
+      local ratio, min, max = kit.median(results.this, "rate", results.other)
+      rows[#rows + 1] = {
+        title,
+        kit.median(results.other, "rate"),
+        kit.median(results.this, "rate"),
+        ratio,
+        kit.number(min) .. " to " .. kit.number(max),
+        (kit.median(results.this, "server_us", results.other)),
+      }
+    end,
+  }
 end
 
 -- A script in Lua 5.1 that visits the keys of a table, and encodes it.
-local SCRIPT = "local t = {} for i = 1, 20 do t['f' .. i] = i end for k, v in pairs(t) do t[k] = v + 1 end " ..
-  "return redis.call('SET', KEYS[1], cjson.encode(t))"
+local SCRIPT = "local t = {} for i = 1, 20 do t['f' .. i] = i end for k, "
+  .. "v in pairs(t) do t[k] = v + 1 end "
+  .. "return redis.call('SET', KEYS[1], cjson.encode(t))"
 
 kit.main({
   section("puts", "puts, 64 clients", { clients = 64 }),
   section("gets", "gets, 64 clients", { clients = 64, gets = true }),
   section("pipelined", "puts, 64 clients, 16 deep", { clients = 64, pipeline = 16 }),
   section("secret", "puts with a secret, 64 clients", { clients = 64 }, { secret = true }),
-  section("handler", "GET through a handler, 1 client", { clients = 1, gets = true }, { handler = true }),
-  section("handlers", "GET through a handler, 64 clients", { clients = 64, gets = true }, { handler = true }),
-  section("script", "Redis' EVAL, 64 clients", { clients = 64 }, { redis = true, script = SCRIPT }),
+  section(
+    "handler",
+    "GET through a handler, 1 client",
+    { clients = 1, gets = true },
+    { handler = true }
+  ),
+  section(
+    "handlers",
+    "GET through a handler, 64 clients",
+    { clients = 64, gets = true },
+    { handler = true }
+  ),
+  section(
+    "script",
+    "Redis' EVAL, 64 clients",
+    { clients = 64 },
+    { redis = true, script = SCRIPT }
+  ),
 }, function()
-  print(("%s. Medians of %d rounds of %g s."):format(kit.machine(), options.rounds, options.seconds))
+  print(
+    ("%s. Medians of %d rounds of %g s."):format(kit.machine(), options.rounds, options.seconds)
+  )
   kit.markdown(rows)
 end)

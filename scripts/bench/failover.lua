@@ -1,10 +1,11 @@
--- Measures how long writes are not acknowledged: after a transfer of leadership, after the leader is stopped (SIGTERM),
--- and after it is killed. There are three local nodes, and clients that write all the time through the other nodes.
+-- Measures how long writes are not acknowledged: after a transfer of leadership, after the leader
+-- is stopped (SIGTERM), and after it is killed. There are three local nodes, and clients that write
+-- all the time through the other nodes.
 --   make bench WHAT=failover ARGS="[TRIALS] [FLAGS]"
--- Each write has an idempotency key, so that a node can send it again to the next leader. Without a key it would have
--- to wait until its timeout. Prints the longest gap between two acknowledged writes: the min, median and max of all
--- trials. The default is 30 trials of each kind with default settings. FLAGS are passed to every node, as in
--- --election-timeout-ms=300.
+-- Each write has an idempotency key, so that a node can send it again to the next leader. Without a
+-- key it would have to wait until its timeout. Prints the longest gap between two acknowledged
+-- writes: the min, median and max of all trials. The default is 30 trials of each kind with default
+-- settings. FLAGS are passed to every node, as in --election-timeout-ms=300.
 local cluster = require "support.cluster"
 local uv = require "luv"
 
@@ -29,8 +30,12 @@ local function write(c, state, acknowledged)
           else
             serial = serial + 1
             local key = { ["Idempotency-Key"] = run .. "-" .. serial }
-            local answer = connection:request("PUT", ("/kv/%s-%d"):format(name, i), tostring(serial),
-              { limit_ms = 10000, headers = key })
+            local answer = connection:request(
+              "PUT",
+              ("/kv/%s-%d"):format(name, i),
+              tostring(serial),
+              { limit_ms = 10000, headers = key }
+            )
             if answer and answer.status == 200 then acknowledged(now_ms()) end
             if not answer or answer.status ~= 200 then cluster.sleep(2) end
           end
@@ -43,10 +48,13 @@ local function write(c, state, acknowledged)
 end
 
 local events = {
-  { "transferred on request", function(c, leader)
-    local answer = c:http(leader, "POST", "/v1/leader/transfer", "{}")
-    assert(answer and answer.status == 200, answer and answer.body)
-  end },
+  {
+    "transferred on request",
+    function(c, leader)
+      local answer = c:http(leader, "POST", "/v1/leader/transfer", "{}")
+      assert(answer and answer.status == 200, answer and answer.body)
+    end,
+  },
   { "leader told to stop", function(c, leader) c:signal(leader, "sigterm") end, true },
   { "leader killed", function(c, leader) c:signal(leader, "sigkill") end, true },
 }
@@ -85,9 +93,18 @@ cluster.run(function()
     local c <close> = cluster.new { nodes = 3, flags = flags }
     c:start()
     local gaps = {}
-    for i = 1, trials do gaps[i] = trial(c, event[2], event[3]) end
+    for i = 1, trials do
+      gaps[i] = trial(c, event[2], event[3])
+    end
     table.sort(gaps)
-    print(("%-24s %d trials: %6.1f ms min, %6.1f median, %6.1f max"):format(event[1], trials, gaps[1],
-      gaps[(trials + 1) // 2], gaps[trials]))
+    print(
+      ("%-24s %d trials: %6.1f ms min, %6.1f median, %6.1f max"):format(
+        event[1],
+        trials,
+        gaps[1],
+        gaps[(trials + 1) // 2],
+        gaps[trials]
+      )
+    )
   end
 end)

@@ -30,7 +30,11 @@ function M.options(own)
     { "only", "", "run only these sections: A,B" },
     { "seconds", 1, "the length of one measurement" },
     { "shrink", 1, "divide the numbers of items by this, for a quick try" },
-    { "leader", false, "connect all clients to the leader, instead of spreading them over the nodes" },
+    {
+      "leader",
+      false,
+      "connect all clients to the leader, instead of spreading them over the nodes",
+    },
     { "flags", "", "more flags for the nodes of this build: --A=1,--B=2" },
     { "folder", M.folder, "where the nodes keep their data; use a real disk" },
     table.unpack(own),
@@ -46,8 +50,12 @@ function M.options(own)
       os.exit(0)
     end
     local name, text = word:match "^%-%-(%a+)=?(.*)"
-    local value = ({ string = text, number = tonumber(text), boolean = text == "" })[type(options[name])]
-    if not value or type(value) == "number" and value <= 0 then refuse("%s is not a valid option: see --help", word) end
+    local value = ({ string = text, number = tonumber(text), boolean = text == "" })[type(
+      options[name]
+    )]
+    if not value or type(value) == "number" and value <= 0 then
+      refuse("%s is not a valid option: see --help", word)
+    end
     options[name] = value
   end
   return options
@@ -55,19 +63,26 @@ end
 
 function M.split(text)
   local list = {}
-  for word in text:gmatch "[^,]+" do list[#list + 1] = word end
+  for word in text:gmatch "[^,]+" do
+    list[#list + 1] = word
+  end
   return list
 end
 
 function M.shrunk(count) return math.ceil(count / options.shrink) end
 
--- Runs the chosen sections, each { name, body }, then `report`, and exits. A failed section does not end the others.
+-- Runs the chosen sections, each { name, body }, then `report`, and exits. A failed section does
+-- not end the others.
 function M.main(sections, report)
   local names, bodies = {}, {}
-  for i, section in ipairs(sections) do names[i], bodies[section[1]] = section[1], section[2] end
+  for i, section in ipairs(sections) do
+    names[i], bodies[section[1]] = section[1], section[2]
+  end
   local chosen = options.only == "" and names or M.split(options.only)
   for _, name in ipairs(chosen) do
-    if not bodies[name] then refuse("there is no section %s: choose from %s", name, table.concat(names, ", ")) end
+    if not bodies[name] then
+      refuse("there is no section %s: choose from %s", name, table.concat(names, ", "))
+    end
   end
   shell.must("mkdir -p %s", shell.quote(options.folder))
   uv.os_setenv("TMPDIR", uv.fs_realpath(options.folder))
@@ -80,7 +95,9 @@ function M.main(sections, report)
     M.say("%s %s after %.0f s", name, ok and "ended" or "failed", M.now() - began)
   end
   report()
-  for _, problem in ipairs(problems) do print("\nError: " .. problem) end
+  for _, problem in ipairs(problems) do
+    print("\nError: " .. problem)
+  end
   os.exit(#problems == 0)
 end
 
@@ -110,10 +127,14 @@ function M.resident(c)
   return max
 end
 
--- Bytes that all processes have written to the disk of the nodes, or nil if their folder is not on a block device.
+-- Bytes that all processes have written to the disk of the nodes, or nil if their folder is not on
+-- a block device.
 local function disk_bytes(c)
   local device = uv.fs_stat(c.folder).dev
-  local path = ("/sys/dev/block/%d:%d/stat"):format(device >> 8 & 0xfff, device & 0xff | device >> 12 & 0xfff00)
+  local path = ("/sys/dev/block/%d:%d/stat"):format(
+    device >> 8 & 0xfff,
+    device & 0xff | device >> 12 & 0xfff00
+  )
   local sectors = cluster.read_file(path):match(("%s*%d+%s"):rep(6) .. "%s*(%d+)")
   return sectors and sectors * 512
 end
@@ -127,8 +148,8 @@ function M.settle(c)
   end, LIMIT_S * 1000)
 end
 
--- Waits for a condition, and returns the seconds since `began`. Asks less often as time passes, because asking costs
--- processor time: the result is at most 2 ms and 2% too long.
+-- Waits for a condition, and returns the seconds since `began`. Asks less often as time passes,
+-- because asking costs processor time: the result is at most 2 ms and 2% too long.
 function M.time_until(what, began, condition)
   while not condition() do
     assert(M.now() - began < LIMIT_S, "never happened: " .. what)
@@ -150,39 +171,65 @@ end
 -- Where clients connect: a list of { host, port }.
 function M.servers(c, clients)
   local servers = {}
-  for i, name in ipairs((options.leader or c.only_leader or clients == 1) and { c:leader() } or c.names) do
+  for i, name in
+    ipairs((options.leader or c.only_leader or clients == 1) and { c:leader() } or c.names)
+  do
     local node = c.nodes[name]
-    servers[i] = { node.redis_host or "127.0.0.1", c.redis_port or node[c.over_http and "http_port" or "port"] }
+    servers[i] = {
+      node.redis_host or "127.0.0.1",
+      c.redis_port or node[c.over_http and "http_port" or "port"],
+    }
   end
   return servers
 end
 
 local function connect(c, work)
   local digits = {}
-  for i = 1, work.size // 16 + 1 do digits[i] = ("%016x"):format(math.random(0)) end
+  for i = 1, work.size // 16 + 1 do
+    digits[i] = ("%016x"):format(math.random(0))
+  end
   local put, get = c.requests(M.KEY, table.concat(digits):sub(1, work.size))
-  local load = engine.open { servers = M.servers(c, work.clients), protocol = c.protocol, token = c.token, put = put,
-    get = get or put, http = c.over_http, job = c.job, take = c.take, ack = c.ack,
-    clients = work.clients, pipeline = work.pipeline or 1, keys = work.keys, reads = work.gets and 100 or 0 }
-  assert(run(load, "connect", 60), "not all clients could connect: raise the limit of open files")
+  local load = engine.open {
+    servers = M.servers(c, work.clients),
+    protocol = c.protocol,
+    token = c.token,
+    put = put,
+    get = get or put,
+    http = c.over_http,
+    job = c.job,
+    take = c.take,
+    ack = c.ack,
+    clients = work.clients,
+    pipeline = work.pipeline or 1,
+    keys = work.keys,
+    reads = work.gets and 100 or 0,
+  }
+  assert(
+    run(load, "connect", 60),
+    "not all clients could connect: raise the limit of open files"
+  )
   return load
 end
 
 -- Writes each of so many keys once.
 function M.fill(c, keys, size)
   local deep = c.protocol ~= native.grpc and size <= 4096
-  local load <close> = connect(c, { keys = keys, size = size, clients = 24, pipeline = deep and 64 or 1 })
+  local load <close> =
+    connect(c, { keys = keys, size = size, clients = 24, pipeline = deep and 64 or 1 })
   local filled = 0
   repeat
     local over, state = run(load, "fill", 30)
-    assert(state.filled > filled, ("only %d of %d keys were written: %s"):format(filled, keys, state.why))
+    assert(
+      state.filled > filled,
+      ("only %d of %d keys were written: %s"):format(filled, keys, state.why)
+    )
     filled = state.filled
   until over
   M.settle(c)
 end
 
--- work: { clients, keys, size, pipeline, gets, seconds }. Returns { count, rate, p50_ms, p99_ms, max_ms, server_us,
--- client_us, resident, disk_bytes }; the processor times are per operation.
+-- work: { clients, keys, size, pipeline, gets, seconds }. Returns { count, rate, p50_ms, p99_ms,
+-- max_ms, server_us, client_us, resident, disk_bytes }; the processor times are per operation.
 function M.measure(c, work)
   local load <close> = connect(c, work)
   local seconds, operation = work.seconds or options.seconds, work.gets and "get" or "put"
@@ -200,15 +247,30 @@ function M.measure(c, work)
   local state = load:close()
   c.jobs = (c.jobs or 0) + state.jobs
   for _, row in ipairs(state.errors) do
-    M.problem("%s, %d clients: %d %ss failed with %s", c.title, work.clients, row.count, operation, row.code)
+    M.problem(
+      "%s, %d clients: %d %ss failed with %s",
+      c.title,
+      work.clients,
+      row.count,
+      operation,
+      row.code
+    )
   end
   M.settle(c)
   local figures = state[operation]
   local count = figures.succeeded
   assert(count > 0, "no request succeeded")
-  return { count = count, rate = count / seconds, p50_ms = figures.p50_ms, p99_ms = figures.p99_ms,
-    max_ms = figures.max_ms, server_us = server * 1e6 / count, client_us = client * 1e6 / count, resident = resident,
-    disk_bytes = disk and disk_bytes(c) - disk }
+  return {
+    count = count,
+    rate = count / seconds,
+    p50_ms = figures.p50_ms,
+    p99_ms = figures.p99_ms,
+    max_ms = figures.max_ms,
+    server_us = server * 1e6 / count,
+    client_us = client * 1e6 / count,
+    resident = resident,
+    disk_bytes = disk and disk_bytes(c) - disk,
+  }
 end
 
 -- Waits for a process of spec/support/cluster.lua to succeed, and returns what it printed.
@@ -228,16 +290,22 @@ function M.nodejs(arguments) return M.output(cluster.nodejs(arguments)) end
 
 -- Returns an empty list that closes its clusters when it is closed.
 function M.group()
-  return setmetatable({}, { __close = function(group)
-    for _, c in ipairs(group) do c:close() end
-  end })
+  return setmetatable({}, {
+    __close = function(group)
+      for _, c in ipairs(group) do
+        c:close()
+      end
+    end,
+  })
 end
 
--- Calls body(subject) for each subject in each round, beginning with another subject each time. Returns a list of
--- results for each subject's `name`.
+-- Calls body(subject) for each subject in each round, beginning with another subject each time.
+-- Returns a list of results for each subject's `name`.
 function M.alternate(subjects, body)
   local results = {}
-  for _, subject in ipairs(subjects) do results[subject.name] = {} end
+  for _, subject in ipairs(subjects) do
+    results[subject.name] = {}
+  end
   for round = 1, options.rounds do
     for turn = 1, #subjects do
       local subject = subjects[(turn + round) % #subjects + 1]
@@ -250,7 +318,9 @@ end
 -- The median, min and max of a field. With `others`: of its ratio to theirs in the same round.
 function M.median(results, field, others)
   local list = {}
-  for i, result in ipairs(results) do list[i] = result[field] / (others and others[i][field] or 1) end
+  for i, result in ipairs(results) do
+    list[i] = result[field] / (others and others[i][field] or 1)
+  end
   table.sort(list)
   return (list[(#list + 1) // 2] + list[#list // 2 + 1]) / 2, list[1], list[#list]
 end
@@ -265,8 +335,13 @@ end
 
 function M.machine()
   local processors = uv.cpu_info()
-  return ("%s, %d cores, %.0f GiB, Linux %s, %s"):format(processors[1].model, #processors,
-    uv.get_total_memory() / 2 ^ 30, uv.os_uname().release:match "^%d+%.%d+", os.date "!%Y-%m-%d")
+  return ("%s, %d cores, %.0f GiB, Linux %s, %s"):format(
+    processors[1].model,
+    #processors,
+    uv.get_total_memory() / 2 ^ 30,
+    uv.os_uname().release:match "^%d+%.%d+",
+    os.date "!%Y-%m-%d"
+  )
 end
 
 -- The first row is the head. A table without other rows is not printed.
@@ -283,7 +358,9 @@ function M.markdown(rows)
   table.insert(rows, 2, rule)
   print()
   for _, row in ipairs(rows) do
-    for i, cell in ipairs(row) do io.write("| ", cell, (" "):rep(widths[i] - utf8.len(cell) + 1)) end
+    for i, cell in ipairs(row) do
+      io.write("| ", cell, (" "):rep(widths[i] - utf8.len(cell) + 1))
+    end
     print "|"
   end
 end

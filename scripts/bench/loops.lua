@@ -1,14 +1,18 @@
 -- Processor time of loops over the state, and of the same Lua text on plain tables in lua5.4.
 --
 --   local loops = require "scripts.bench.loops"
---   local times = loops(program, records) -- in a coroutine of cluster.run; about 15 s for 500,000 records
+--   local times = loops(program, records) -- in a coroutine of cluster.run; about 15 s for 500,000
+--   records
 --
--- Starts one node of `program`, which may be any build, and runs each loop once. Returns { [name] = { state_s,
--- plain_s } }. state_s is the time of the whole node for the request, with the commit. plain_s is the time of the loop
--- alone. The names are:
---   sum, add, read, append                          the loops over `records` records, which have strings as keys
---   sum_list                                        the sum over a list of records, where plain Lua misses no cache
---   remove_long, insert_long, clear_long            one operation at the front of a list of `records` numbers
+-- Starts one node of `program`, which may be any build, and runs each loop once. Returns { [name] =
+-- { state_s, plain_s } }. state_s is the time of the whole node for the request, with the commit.
+-- plain_s is the time of the loop alone. The names are:
+--   sum, add, read, append                          the loops over `records` records, which have
+--                                                   strings as keys
+--   sum_list                                        the sum over a list of records, where plain Lua
+--                                                   misses no cache
+--   remove_long, insert_long, clear_long            one operation at the front of a list of
+--                                                   `records` numbers
 --   remove_short, insert_short, clear_short         the same for a hundredth of that length
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.kit"
@@ -64,8 +68,8 @@ local function init() return { accounts = {}, rows = {}, long = {}, short = {} }
 return { commands = commands, queries = queries, init = init }
 ]]
 
--- Prints the time and the result of each call. It needs a new process, because plain tables are much slower in a heap
--- that earlier work has fragmented.
+-- Prints the time and the result of each call. It needs a new process, because plain tables are
+-- much slower in a heap that earlier work has fragmented.
 local PLAIN = [[
 local app = dofile(%q)
 local state = app.init()
@@ -76,8 +80,8 @@ for _, call in ipairs { %s } do
   print(os.clock() - before, result or "")
 end]]
 
--- Returns the calls in their order, each { name, arguments, figure, share, settles }. A call's time, multiplied by its
--- share, is added to its figure.
+-- Returns the calls in their order, each { name, arguments, figure, share, settles }. A call's
+-- time, multiplied by its share, is added to its figure.
 local function plan(records)
   local calls = {}
   local function add(call) calls[#calls + 1] = call end
@@ -87,16 +91,29 @@ local function plan(records)
     end
   end
   local function loop(name)
-    add { name = name, arguments = { list = "long", count = records }, figure = name, share = 1, settles = true }
+    add {
+      name = name,
+      arguments = { list = "long", count = records },
+      figure = name,
+      share = 1,
+      settles = true,
+    }
   end
   add { name = "append", arguments = { list = "short", count = records // 100 } }
   loop "append" -- before the records exist, which would double plain Lua's time
   fill "fill"
-  for _, name in ipairs { "sum", "add", "read" } do loop(name) end
+  for _, name in ipairs { "sum", "add", "read" } do
+    loop(name)
+  end
   for _, list in ipairs { "long", "short" } do
     for _ = 1, REPEATS do
       for _, name in ipairs { "remove", "insert", "clear" } do
-        add { name = name, arguments = { list = list }, figure = name .. "_" .. list, share = 1 / REPEATS }
+        add {
+          name = name,
+          arguments = { list = list },
+          figure = name .. "_" .. list,
+          share = 1 / REPEATS,
+        }
       end
       add { name = "refill", arguments = { list = list } }
     end
@@ -108,7 +125,9 @@ end
 
 local function arguments_of(call, format)
   local fields = {}
-  for key, value in pairs(call.arguments) do fields[#fields + 1] = format:format(key, value) end
+  for key, value in pairs(call.arguments) do
+    fields[#fields + 1] = format:format(key, value)
+  end
   return "{" .. table.concat(fields, ",") .. "}"
 end
 
@@ -116,8 +135,11 @@ end
 local function run_plain(c, calls)
   local texts, path = {}, c.folder .. "/plain.lua"
   for i, call in ipairs(calls) do
-    texts[i] = ("{ name = %q, settles = %s, arguments = %s }"):format(call.name, call.settles,
-      arguments_of(call, "%s=%q"))
+    texts[i] = ("{ name = %q, settles = %s, arguments = %s }"):format(
+      call.name,
+      call.settles,
+      arguments_of(call, "%s=%q")
+    )
   end
   cluster.write_file(path, PLAIN:format(c.app, table.concat(texts, ",")))
   local code, text = cluster.execute("lua5.4", { path }, { limit_ms = LIMIT_S * 1000 })
@@ -130,8 +152,12 @@ local function run_in_node(c, call)
   local kind = APP:find("queries." .. call.name .. "(", 1, true) and "query" or "command"
   if call.settles then kit.settle(c) end
   local before = kit.processor_seconds(c)
-  local answer, why = c:http("n1", "POST", ("/v1/%s/%s?timeout=%d"):format(kind, call.name, LIMIT_S),
-    arguments_of(call, "%q:%q"))
+  local answer, why = c:http(
+    "n1",
+    "POST",
+    ("/v1/%s/%s?timeout=%d"):format(kind, call.name, LIMIT_S),
+    arguments_of(call, "%q:%q")
+  )
   assert(answer and answer.status == 200, answer and answer.body or why)
   return kit.processor_seconds(c) - before, answer.body
 end
@@ -149,7 +175,8 @@ return function(program, records)
     assert(answer:find(result, 1, true), "the state and plain tables give different results")
     if call.figure then
       local sum = times[call.figure] or { state_s = 0, plain_s = 0 }
-      sum.state_s, sum.plain_s = sum.state_s + state_s * call.share, sum.plain_s + plain_s * call.share
+      sum.state_s, sum.plain_s =
+        sum.state_s + state_s * call.share, sum.plain_s + plain_s * call.share
       times[call.figure] = sum
     end
   end

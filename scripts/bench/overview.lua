@@ -1,4 +1,5 @@
--- `make bench WHAT=overview`: throughput, memory, restarts and failover, beside etcd and Redis (README.md).
+-- `make bench WHAT=overview`: throughput, memory, restarts and failover, beside etcd and Redis
+-- (README.md).
 local cluster = require "support.cluster"
 local faults = require "support.faults"
 local kit = require "scripts.bench.kit"
@@ -10,7 +11,11 @@ local uv = require "luv"
 
 local options = kit.options {
   { "rounds", 5, "how often each figure is measured" },
-  { "kills", 30, "how many leaders of this build are killed; the others get one kill per round" },
+  {
+    "kills",
+    30,
+    "how many leaders of this build are killed; the others get one kill per round",
+  },
   { "without", "", "leave these out: etcd,redis" },
   { "slow", false, "run all kills for the others too" },
   { "plot", kit.folder .. "/puts.svg", "where the plot is written" },
@@ -42,12 +47,18 @@ local function start(names, nodes, flag, app)
       local variant = VARIANTS[name]
       if variant then
         local other = systems[variant.system or name]
-        local c = other and other() or systems.moonclave { nodes = variant.nodes or nodes, secret = variant.secret,
-          app = app, flags = kit.split(variant.flags .. "," .. (flag or "")) }
+        local c = other and other()
+          or systems.moonclave {
+            nodes = variant.nodes or nodes,
+            secret = variant.secret,
+            app = app,
+            flags = kit.split(variant.flags .. "," .. (flag or "")),
+          }
         c.name, c.title, group[#group + 1] = name, variant.title, c
         starts[#group] = function()
           c:start()
-          variant.uses = variant.version and "version " .. shell.output(variant.version):match "%d[%d.]+"
+          variant.uses = variant.version
+            and "version " .. shell.output(variant.version):match "%d[%d.]+"
         end
       end
     end
@@ -61,14 +72,18 @@ end
 -- ---- the tables ----
 
 local targets = { { "", "measured", "min to max", "target", "reached" } }
-local details = { { "", "system", "per second", "p50 ms", "p99 ms", "servers' µs each", "clients' µs each" } }
+local details = {
+  { "", "system", "per second", "p50 ms", "p99 ms", "servers' µs each", "clients' µs each" },
+}
 
 -- Adds a row for this build. goal: { min = n } or { max = n }.
 local function row(title, unit, goal, median, min, max)
   local function show(n) return kit.number(n) .. unit end
   local reached = goal and median >= (goal.min or median) and median <= (goal.max or median)
   targets[#targets + 1] = {
-    title, show(median), min < max and kit.number(min) .. " to " .. kit.number(max) or "",
+    title,
+    show(median),
+    min < max and kit.number(min) .. " to " .. kit.number(max) or "",
     goal and (goal.min and "≥ " or "≤ ") .. show(goal.min or goal.max) or "",
     goal and (reached and "yes" or "no") or "",
   }
@@ -82,7 +97,12 @@ end
 local function plain_row(title, unit, goal, results, field)
   for name, peer in pairs { etcd = "etcd", redis = "Redis" } do
     if results[name] then
-      title = ("%s (%s: %s%s)"):format(title, peer, kit.number(kit.median(results[name], field)), unit)
+      title = ("%s (%s: %s%s)"):format(
+        title,
+        peer,
+        kit.number(kit.median(results[name], field)),
+        unit
+      )
     end
   end
   row(title, unit, goal, kit.median(results.now, field))
@@ -113,17 +133,32 @@ local function puts()
   local list = {}
   for _, clients in ipairs { 1, 4, 16, 64, 256 } do
     local title = ("puts, %d client%s"):format(clients, clients > 1 and "s" or "")
-    local results = compare(title, group,
-      { clients = clients, size = SIZE, seconds = clients < 64 and options.seconds / 3 })
+    local results = compare(
+      title,
+      group,
+      { clients = clients, size = SIZE, seconds = clients < 64 and options.seconds / 3 }
+    )
     for i, c in ipairs(group) do
       list[i] = list[i] or { title = c.name == "now" and "Moonclave, 3 nodes" or c.title }
-      table.insert(list[i], { label = tostring(clients), rate = kit.median(results[c.name], "rate"),
-        ms = kit.median(results[c.name], "p50_ms") })
+      table.insert(
+        list[i],
+        {
+          label = tostring(clients),
+          rate = kit.median(results[c.name], "rate"),
+          ms = kit.median(results[c.name], "p50_ms"),
+        }
+      )
     end
   end
   shell.must('mkdir -p "$(dirname %s)"', shell.quote(options.plot))
-  cluster.write_file(options.plot, plot(list, "Durable puts of 256 bytes from 1, 4, 16, 64 and 256 clients",
-    "All nodes and clients on one machine: " .. kit.machine()))
+  cluster.write_file(
+    options.plot,
+    plot(
+      list,
+      "Durable puts of 256 bytes from 1, 4, 16, 64 and 256 clients",
+      "All nodes and clients on one machine: " .. kit.machine()
+    )
+  )
   kit.say("the plot is in %s", options.plot)
 end
 
@@ -133,13 +168,25 @@ local function safeguards()
   for _, clients in ipairs { 64, 256 } do
     local title = ("puts, %d clients"):format(clients)
     local results = compare(title, group, { clients = clients, size = SIZE })
-    ratio_row(title .. ", comparing states against not", { min = 0.98 }, results, "rate", "blind")
-    ratio_row(title .. ", with a secret against without", nil, { now = results.secret, plain = results.now }, "rate",
-      "plain")
+    ratio_row(
+      title .. ", comparing states against not",
+      { min = 0.98 },
+      results,
+      "rate",
+      "blind"
+    )
+    ratio_row(
+      title .. ", with a secret against without",
+      nil,
+      { now = results.secret, plain = results.now },
+      "rate",
+      "plain"
+    )
   end
 end
 
--- Redis asks no other node and no disk for a get. So it shows what the sockets of this machine allow.
+-- Redis asks no other node and no disk for a get. So it shows what the sockets of this machine
+-- allow.
 local function gets()
   local group <close> = start "now,etcd,redis"
   fill(group, KEYS, SIZE)
@@ -158,10 +205,23 @@ local function keys()
   fill(many, kit.shrunk(1000000), 32)
   local all = { few[1], many[1] }
   few[1].name = "few now"
-  for _, c in ipairs(all) do c.title = ("%s, %s keys"):format(c.title, kit.number(c.keys)) end
-  local results = compare("puts, 64 clients, 16 deep, 32 bytes", all, { clients = 64, pipeline = 16, size = 32 })
-  row(("pipelined puts at %s keys against %s"):format(kit.number(many[1].keys), kit.number(few[1].keys)), "x",
-    { min = 0.9 }, kit.median(results.now, "rate", results["few now"]))
+  for _, c in ipairs(all) do
+    c.title = ("%s, %s keys"):format(c.title, kit.number(c.keys))
+  end
+  local results = compare(
+    "puts, 64 clients, 16 deep, 32 bytes",
+    all,
+    { clients = 64, pipeline = 16, size = 32 }
+  )
+  row(
+    ("pipelined puts at %s keys against %s"):format(
+      kit.number(many[1].keys),
+      kit.number(few[1].keys)
+    ),
+    "x",
+    { min = 0.9 },
+    kit.median(results.now, "rate", results["few now"])
+  )
 end
 
 local function queue()
@@ -173,11 +233,31 @@ local function queue()
   for _, clients in ipairs { 64, 256 } do
     local title = ("jobs, %d clients"):format(clients)
     local results = compare(title, group, { clients = clients, size = SIZE })
-    for _, c in ipairs(group) do c:verify() end
-    ratio_row(title .. ", against one Redis with the same work", { min = 0.8 }, results, "rate", "redis")
-    ratio_row("… with one node", nil, { now = results.single, redis = results.redis }, "rate", "redis")
+    for _, c in ipairs(group) do
+      c:verify()
+    end
+    ratio_row(
+      title .. ", against one Redis with the same work",
+      { min = 0.8 },
+      results,
+      "rate",
+      "redis"
+    )
+    ratio_row(
+      "… with one node",
+      nil,
+      { now = results.single, redis = results.redis },
+      "rate",
+      "redis"
+    )
     ratio_row(title .. ", against bare LPUSH, LMOVE and LREM", nil, results, "rate", "lists")
-    ratio_row("… with one node", nil, { now = results.single, lists = results.lists }, "rate", "lists")
+    ratio_row(
+      "… with one node",
+      nil,
+      { now = results.single, lists = results.lists },
+      "rate",
+      "lists"
+    )
   end
 end
 
@@ -186,16 +266,23 @@ end
 local function handlers()
   local group <close> = start "now"
   fill(group, KEYS, SIZE)
-  for _, c in ipairs(group) do systems.use_handlers(c) end
+  for _, c in ipairs(group) do
+    systems.use_handlers(c)
+  end
   for _, clients in ipairs { 1, 64, 256 } do
     for _, verb in ipairs { "PUT", "GET" } do
-      local title = ("%s through a handler, %d client%s"):format(verb, clients, clients > 1 and "s" or "")
+      local title = ("%s through a handler, %d client%s"):format(
+        verb,
+        clients,
+        clients > 1 and "s" or ""
+      )
       compare(title, group, { clients = clients, size = SIZE, gets = verb == "GET" })
     end
   end
 end
 
--- Odd clients write through a handler, even clients directly. Each fault is watched for as long as a stall lasts.
+-- Odd clients write through a handler, even clients directly. Each fault is watched for as long as
+-- a stall lasts.
 local function bad_handlers()
   local stall_ms = math.max(kit.shrunk(5000), 1000)
   local flags = { "--api-stall-ms=" .. stall_ms, table.unpack(kit.split(options.flags)) }
@@ -206,9 +293,16 @@ local function bad_handlers()
     cluster.with_clients(8, function(i, going)
       local client = c:client(leader)
       while going() do
-        local answer = assert(client:request("POST", i % 2 == 1 and "/add/a" or "/v1/command/add", '{"key":"a"}'))
-        assert(answer.status == 200 or fault.code and i % 2 == 1 and answer.status == 500, answer.body)
-        if answer.status == 200 then gap, last = math.max(gap, kit.now() - last), kit.now() end
+        local answer = assert(
+          client:request("POST", i % 2 == 1 and "/add/a" or "/v1/command/add", '{"key":"a"}')
+        )
+        assert(
+          answer.status == 200 or fault.code and i % 2 == 1 and answer.status == 500,
+          answer.body
+        )
+        if answer.status == 200 then
+          gap, last = math.max(gap, kit.now() - last), kit.now()
+        end
       end
       client:close()
     end, function()
@@ -219,15 +313,19 @@ local function bad_handlers()
       cluster.sleep(math.max(0, math.floor(kit.shrunk(5500) - took * 1000)))
     end)
     assert(term == c:status(leader):match '"term":%d+', "there was an election")
-    local title, results = "a handler's fault, " .. fault.name, { now = { { gap = gap * 1000, took = took } } }
+    local title, results =
+      "a handler's fault, " .. fault.name, { now = { { gap = gap * 1000, took = took } } }
     plain_row(title .. ": longest gap between commits", " ms", nil, results, "gap")
-    if fault.code then plain_row(title .. ": until its answer", " s", { max = 5 }, results, "took") end
+    if fault.code then
+      plain_row(title .. ": until its answer", " s", { max = 5 }, results, "took")
+    end
   end
 end
 
 -- ---- memory ----
 
--- Buffers and the log's cache do not grow with the items. So the cache is small, and puts to one key fill both first.
+-- Buffers and the log's cache do not grow with the items. So the cache is small, and puts to one
+-- key fill both first.
 local function memory()
   local group <close> = start("now,redis", 1, "--log-cache-bytes-max=4MiB")
   local results, items = {}, kit.shrunk(1000000)
@@ -255,7 +353,11 @@ local function restart(c)
   began = kit.now()
   c:launch()
   for _, name in ipairs(c.names) do
-    result.start = kit.time_until(name .. " is ready", began, function() return c:ready(name) end)
+    result.start = kit.time_until(
+      name .. " is ready",
+      began,
+      function() return c:ready(name) end
+    )
   end
   kit.settle(c)
   return result
@@ -263,11 +365,17 @@ end
 
 -- Returns the seconds until a new node is ready and has the state. Then removes that node.
 local function join(c)
-  local function applied(name) return tonumber((c:status(name) or ""):match '"applied":(%d+)' or 0) end
+  local function applied(name)
+    return tonumber((c:status(name) or ""):match '"applied":(%d+)' or 0)
+  end
   c.joined = (c.joined or 3) + 1
   local name, wanted, began = "n" .. c.joined, applied(c:leader()), kit.now()
   c:join(name, table.unpack(c.names))
-  local took = kit.time_until(name .. " joins", began, function() return c:ready(name) and applied(name) >= wanted end)
+  local took = kit.time_until(
+    name .. " joins",
+    began,
+    function() return c:ready(name) and applied(name) >= wanted end
+  )
   c:kill(name)
   cluster.remove(c.nodes[table.remove(c.names)].data)
   cluster.eventually(name .. " is removed", function()
@@ -277,7 +385,8 @@ local function join(c)
   return took
 end
 
--- Clients write before each stop: otherwise the snapshot of the round before would leave nothing to do.
+-- Clients write before each stop: otherwise the snapshot of the round before would leave nothing to
+-- do.
 local function restarts(items, goals)
   local group <close> = start "now"
   fill(group, kit.shrunk(items), 16)
@@ -289,22 +398,35 @@ local function restarts(items, goals)
   end)
   local title = kit.number(group[1].keys) .. " items: "
   plain_row(title .. "start until three nodes are ready", " s", goals.start, results, "start")
-  plain_row(title .. "SIGTERM to all until a node has ended", " s", goals.stop, results, "first")
+  plain_row(
+    title .. "SIGTERM to all until a node has ended",
+    " s",
+    goals.stop,
+    results,
+    "first"
+  )
   plain_row(title .. "SIGTERM to all until all have ended", " s", nil, results, "last")
-  if goals.join then plain_row(title .. "a fourth node joins", " s", goals.join, results, "join") end
+  if goals.join then
+    plain_row(title .. "a fourth node joins", " s", goals.join, results, "join")
+  end
 end
 
 local function small()
   local group <close> = start "now"
   fill(group, 100, 16)
-  plain_row("100 items: start until three nodes are ready", " s", { max = 0.3 }, kit.alternate(group, restart),
-    "start")
+  plain_row(
+    "100 items: start until three nodes are ready",
+    " s",
+    { max = 0.3 },
+    kit.alternate(group, restart),
+    "start"
+  )
 end
 
 -- ---- failover ----
 
--- After the kill, new writes go to the other nodes in turn. No write waits for the one before, so the result does not
--- depend on a client's timeout.
+-- After the kill, new writes go to the other nodes in turn. No write waits for the one before, so
+-- the result does not depend on a client's timeout.
 local function kill_leader(c)
   cluster.sleep(math.random(200, 300)) -- any moment between two heartbeats
   local leader, connections, took = c:leader(), {}, nil
@@ -319,7 +441,9 @@ local function kill_leader(c)
       if answer and answer.status == 200 then took = took or kit.now() - began end
     end)
   end)
-  for _, connection in ipairs(connections) do connection:close() end
+  for _, connection in ipairs(connections) do
+    connection:close()
+  end
   c:start(leader)
   return { seconds = took }
 end
@@ -330,26 +454,50 @@ local function failover()
   for kill = 1, options.kills do
     for _, c in ipairs(group) do
       results[c.name] = results[c.name] or {}
-      if c.name == "now" or options.slow or kill <= options.rounds then results[c.name][kill] = kill_leader(c) end
+      if c.name == "now" or options.slow or kill <= options.rounds then
+        results[c.name][kill] = kill_leader(c)
+      end
     end
   end
-  plain_row("kill -9 of the leader until a write is acknowledged", " s", { max = 0.1 }, results, "seconds")
+  plain_row(
+    "kill -9 of the leader until a write is acknowledged",
+    " s",
+    { max = 0.1 },
+    results,
+    "seconds"
+  )
 end
 
 kit.main({
-  { "puts", puts }, { "safeguards", safeguards }, { "gets", gets }, { "keys", keys }, { "memory", memory },
+  { "puts", puts },
+  { "safeguards", safeguards },
+  { "gets", gets },
+  { "keys", keys },
+  { "memory", memory },
   { "small", small },
   { "restart", function() restarts(900000, { start = { max = 1 } }) end },
-  { "large", function() restarts(5000000, { start = { max = 4 }, join = { max = 8 }, stop = { max = 1 } }) end },
-  { "failover", failover }, { "handlers", handlers }, { "faults", bad_handlers }, { "queue", queue },
+  {
+    "large",
+    function()
+      restarts(5000000, { start = { max = 4 }, join = { max = 8 }, stop = { max = 1 } })
+    end,
+  },
+  { "failover", failover },
+  { "handlers", handlers },
+  { "faults", bad_handlers },
+  { "queue", queue },
 }, function()
-  print(("%s. Medians of %d rounds of %g s. Clients are %s.\n"):format(kit.machine(), options.rounds, options.seconds,
-    options.leader and "connected to the leader" or "spread over the nodes"))
+  print(
+    ("%s. Medians of %d rounds of %g s. Clients are %s.\n"):format(
+      kit.machine(),
+      options.rounds,
+      options.seconds,
+      options.leader and "connected to the leader" or "spread over the nodes"
+    )
+  )
   for _, name in ipairs(kit.split "etcd,redis") do
     local variant = VARIANTS[name]
-    if variant and variant.uses then
-      print(("- %s: %s"):format(variant.title, variant.uses))
-    end
+    if variant and variant.uses then print(("- %s: %s"):format(variant.title, variant.uses)) end
   end
   kit.markdown(targets)
   kit.markdown(details)

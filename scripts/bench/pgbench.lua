@@ -1,5 +1,5 @@
--- pgbench's TPC-B-like transaction on Moonclave and on Postgres. Each system is a cluster of spec/support/cluster.lua,
--- not yet started, with these additions:
+-- pgbench's TPC-B-like transaction on Moonclave and on Postgres. Each system is a cluster of
+-- spec/support/cluster.lua, not yet started, with these additions:
 --   load()                       starts the nodes, and fills the tables
 --   transact(clients, seconds)   runs transactions, and returns { count, rate }
 --   sum(table, column)           returns the sum of a column, and the number of rows
@@ -13,11 +13,19 @@ local uv = require "luv"
 local M = {}
 local ACCOUNTS, TELLERS = 100000, 10 -- for each unit of the scale
 
--- Raises unless all accounts exist, the history has at least `count` rows, and all balances agree with the history.
+-- Raises unless all accounts exist, the history has at least `count` rows, and all balances agree
+-- with the history.
 function M.verify(c, scale, count)
   local total, transactions = c.sum("history", "delta")
-  assert(transactions >= count, ("the history has %d rows after %d transactions"):format(transactions, count))
-  for name, wanted in pairs { accounts = ACCOUNTS * scale, tellers = TELLERS * scale, branches = scale } do
+  assert(
+    transactions >= count,
+    ("the history has %d rows after %d transactions"):format(transactions, count)
+  )
+  for name, wanted in pairs {
+    accounts = ACCOUNTS * scale,
+    tellers = TELLERS * scale,
+    branches = scale,
+  } do
     local sum, rows = c.sum(name, "balance")
     assert(rows == wanted, ("there are %d %s instead of %d"):format(rows, name, wanted))
     assert(sum == total, ("the %s have %d, but the history has %d"):format(name, sum, total))
@@ -28,12 +36,21 @@ end
 
 -- options: flags, program, and history, which replaces HISTORY in the app.
 function M.moonclave(scale, options)
-  local c = systems.moonclave { app = "scripts/bench/tpcb", program = options.program,
-    flags = { "--state-bytes-max=0", table.unpack(options.flags) } }
+  local c = systems.moonclave {
+    app = "scripts/bench/tpcb",
+    program = options.program,
+    flags = { "--state-bytes-max=0", table.unpack(options.flags) },
+  }
   if options.history then
     c.app = c.folder .. "/tpcb.lua"
-    cluster.write_file(c.app, (cluster.read_file "scripts/bench/tpcb/fsm.lua":gsub('HISTORY = "state"',
-      ("HISTORY = %q"):format(options.history))))
+    cluster.write_file(
+      c.app,
+      (
+        cluster
+          .read_file "scripts/bench/tpcb/fsm.lua"
+          :gsub('HISTORY = "state"', ("HISTORY = %q"):format(options.history))
+      )
+    )
   end
   local function call(path, body)
     local answer = assert(c:http(c:leader(), "POST", path .. "?timeout=60", body))
@@ -42,13 +59,18 @@ function M.moonclave(scale, options)
   end
   c.protocol, c.over_http = native.random_json, true
   function c.requests(key)
-    local body = ('{"account":<1 %d>,"teller":<1 %d>,"branch":<1 %d>,"delta":<-5000 5000>}'):format(ACCOUNTS * scale,
-      TELLERS * scale, scale)
+    local body = ('{"account":<1 %d>,"teller":<1 %d>,"branch":<1 %d>,"delta":<-5000 5000>}'):format(
+      ACCOUNTS * scale,
+      TELLERS * scale,
+      scale
+    )
     return systems.keyed_post("/v1/command/transact", body, key)
   end
   function c.load()
     c:start()
-    for _ = 1, scale do call("/v1/command/add_branch", "{}") end
+    for _ = 1, scale do
+      call("/v1/command/add_branch", "{}")
+    end
     kit.settle(c)
   end
   function c.transact(clients, seconds)
@@ -56,15 +78,19 @@ function M.moonclave(scale, options)
   end
   function c.sum(name, column)
     if name == "history" and options.history == "sql" then
-      local sum, rows = call("/v1/sql", '{"sql":"SELECT sum(delta) AS a, count(*) AS b FROM history"}')
-        :match '"a":(%-?%d+),"b":(%d+)'
+      local sum, rows = call(
+        "/v1/sql",
+        '{"sql":"SELECT sum(delta) AS a, count(*) AS b FROM history"}'
+      ):match '"a":(%-?%d+),"b":(%d+)'
       return tonumber(sum), tonumber(rows)
     end
     local total, rows = 0, 0
     repeat
       local after = rows
-      local sum, last = call("/v1/query/sum", ('{"table":"%s","column":"%s","after":%d}'):format(name, column, after))
-        :match "^%[(%-?%d+),(%d+)%]"
+      local sum, last = call(
+        "/v1/query/sum",
+        ('{"table":"%s","column":"%s","after":%d}'):format(name, column, after)
+      ):match "^%[(%-?%d+),(%d+)%]"
       total, rows = total + sum, tonumber(last)
     until rows == after
     return total, rows
@@ -74,7 +100,8 @@ end
 
 -- ---- Postgres ----
 
--- The buffers hold all data, and no checkpoint begins during the run. A commit waits for the faster standby's disk.
+-- The buffers hold all data, and no checkpoint begins during the run. A commit waits for the faster
+-- standby's disk.
 local SETTINGS = [[
 listen_addresses = '127.0.0.1'
 unix_socket_directories = ''
@@ -102,11 +129,15 @@ CALL transact(:account, :teller, :branch, :delta, NULL);
 ]]
 
 -- The folder of the newest programs of Debian's packages, or nil.
-M.programs = shell.output "ls -dv /usr/lib/postgresql/*/bin/postgres 2>/dev/null":match "([^\n]+/)postgres\n$"
+M.programs = shell
+  .output "ls -dv /usr/lib/postgresql/*/bin/postgres 2>/dev/null"
+  :match "([^\n]+/)postgres\n$"
 
--- Returns the program and the arguments that run a program of Postgres. The server refuses to run as root.
+-- Returns the program and the arguments that run a program of Postgres. The server refuses to run
+-- as root.
 local function command(name, ...)
-  local program = assert(M.programs, "Postgres is not installed: run scripts/deps --bench") .. name
+  local program = assert(M.programs, "Postgres is not installed: run scripts/deps --bench")
+    .. name
   if uv.getuid() ~= 0 then return program, { ... } end
   return "setpriv", { "--reuid=nobody", "--regid=nogroup", "--clear-groups", program, ... }
 end
@@ -118,15 +149,26 @@ end
 
 -- n1 is the primary, and the other two nodes are its standbys.
 function M.postgres(scale)
-  local c = cluster.new { wrap = function(c, name)
-    return command("postgres", "-D", c.nodes[name].data, "-p", tostring(c.nodes[name].port))
-  end }
-  local function address(name) return ("host=127.0.0.1 port=%d user=postgres"):format(c.nodes[name].port) end
+  local c = cluster.new {
+    wrap = function(c, name)
+      return command("postgres", "-D", c.nodes[name].data, "-p", tostring(c.nodes[name].port))
+    end,
+  }
+  local function address(name)
+    return ("host=127.0.0.1 port=%d user=postgres"):format(c.nodes[name].port)
+  end
   local function sql(text, name) return run("psql", "-XAtc", text, address(name or "n1")) end
   local function wait_for_standbys()
-    kit.time_until("both standbys have caught up", kit.now(), function()
-      return sql "SELECT count(*) FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn()" == "2\n"
-    end)
+    kit.time_until(
+      "both standbys have caught up",
+      kit.now(),
+      function()
+        return sql(
+          "SELECT count(*) FROM pg_stat_replication WHERE replay_lsn >= "
+            .. "pg_current_wal_flush_lsn()"
+        ) == "2\n"
+      end
+    )
     kit.settle(c)
   end
   local script, close = c.folder .. "/transact.sql", c.close
@@ -138,8 +180,12 @@ function M.postgres(scale)
   function c.load()
     if uv.getuid() == 0 then
       shell.must("chown nobody %s", shell.quote(c.folder))
-      assert(shell.run("runuser -u nobody -- test -w %s", shell.quote(c.folder)) == 0,
-        "Postgres runs as the user nobody, who cannot reach " .. c.folder .. ": choose another --folder")
+      assert(
+        shell.run("runuser -u nobody -- test -w %s", shell.quote(c.folder)) == 0,
+        "Postgres runs as the user nobody, who cannot reach "
+          .. c.folder
+          .. ": choose another --folder"
+      )
     end
     local data = c.nodes.n1.data
     run("initdb", "--username=postgres", "--auth=trust", "--locale=C", "--no-sync", data)
@@ -148,26 +194,52 @@ function M.postgres(scale)
     shell.must("chmod a+r %s", shell.quote(script))
     c:start "n1"
     for _, name in ipairs(c:others "n1") do
-      run("pg_basebackup", "-d", address "n1", "-D", c.nodes[name].data, "--write-recovery-conf", "--checkpoint=fast",
-        "--create-slot", "--slot=" .. name, "--no-sync")
+      run(
+        "pg_basebackup",
+        "-d",
+        address "n1",
+        "-D",
+        c.nodes[name].data,
+        "--write-recovery-conf",
+        "--checkpoint=fast",
+        "--create-slot",
+        "--slot=" .. name,
+        "--no-sync"
+      )
       c:start(name)
     end
     run("pgbench", "--initialize", "--quiet", "--scale=" .. scale, address "n1")
     sql(PROCEDURE)
-    sql "CREATE EXTENSION pg_prewarm; SELECT pg_prewarm('pgbench_accounts'), pg_prewarm('pgbench_accounts_pkey')"
+    sql(
+      "CREATE EXTENSION pg_prewarm; SELECT pg_prewarm('pgbench_accounts'), "
+        .. "pg_prewarm('pgbench_accounts_pkey')"
+    )
     wait_for_standbys()
     shell.must "sync"
   end
   function c.transact(clients, seconds)
-    local text = run("pgbench", "--no-vacuum", "--protocol=prepared", "--file=" .. script, "--scale=" .. scale,
-      "--client=" .. clients, "--time=" .. math.ceil(seconds), address "n1")
+    local text = run(
+      "pgbench",
+      "--no-vacuum",
+      "--protocol=prepared",
+      "--file=" .. script,
+      "--scale=" .. scale,
+      "--client=" .. clients,
+      "--time=" .. math.ceil(seconds),
+      address "n1"
+    )
     wait_for_standbys()
-    return { count = tonumber(text:match "actually processed: (%d+)"), rate = tonumber(text:match "tps = ([%d.]+)") }
+    return {
+      count = tonumber(text:match "actually processed: (%d+)"),
+      rate = tonumber(text:match "tps = ([%d.]+)"),
+    }
   end
   function c.sum(name, column) -- pgbench calls the balances abalance, tbalance and bbalance
     local prefix = column == "balance" and name:sub(1, 1) or ""
-    local sum, rows = sql(("SELECT sum(%s%s), count(*) FROM pgbench_%s"):format(prefix, column, name), "n2")
-      :match "^(%-?%d+)|(%d+)"
+    local sum, rows = sql(
+      ("SELECT sum(%s%s), count(*) FROM pgbench_%s"):format(prefix, column, name),
+      "n2"
+    ):match "^(%-?%d+)|(%d+)"
     return tonumber(sum), tonumber(rows)
   end
   function c:close() -- SIGKILL would leave shared memory behind

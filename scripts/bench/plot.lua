@@ -1,4 +1,5 @@
--- Draws throughput against latency as SVG. There is no background: the colours are legible on white and on black.
+-- Draws throughput against latency as SVG. There is no background: the colours are legible on white
+-- and on black.
 local WIDTH, HEIGHT, LEFT, RIGHT, TOP, BOTTOM = 720, 390, 64, 690, 66, 320
 local GREY, COLOURS = "#78808a", { "#2f81f7", "#d9730d", "#1f9d55" }
 
@@ -15,7 +16,8 @@ return function(curves, title, footer)
   local max, low, high = 0, math.huge, 0
   for _, curve in ipairs(curves) do
     for _, point in ipairs(curve) do
-      max, low, high = math.max(max, point.rate * 1.03), math.min(low, point.ms), math.max(high, point.ms)
+      max, low, high =
+        math.max(max, point.rate * 1.03), math.min(low, point.ms), math.max(high, point.ms)
     end
   end
   low, high = low / 1.3, high * 1.3
@@ -25,17 +27,34 @@ return function(curves, title, footer)
   local lines = {}
   local function add(format, ...) lines[#lines + 1] = format:format(...) end
   local function text(at_x, at_y, words, attributes)
-    add('<text x="%.0f" y="%.0f" %s>\n%s</text>', at_x, at_y, attributes,
-      (words:gsub("[&<]", { ["&"] = "&amp;", ["<"] = "&lt;" })))
+    add(
+      '<text x="%.0f" y="%.0f" %s>\n%s</text>',
+      at_x,
+      at_y,
+      attributes,
+      (words:gsub("[&<]", { ["&"] = "&amp;", ["<"] = "&lt;" }))
+    )
   end
-  local function grid(path, ...) add('<path d="%s" stroke="%s" opacity=".25"/>', path:format(...), GREY) end
+  local function grid(path, ...)
+    add('<path d="%s" stroke="%s" opacity=".25"/>', path:format(...), GREY)
+  end
 
-  add('<svg xmlns="http://www.w3.org/2000/svg" width="%d" viewBox="0 0 %d %d"', WIDTH, WIDTH, HEIGHT)
+  add(
+    '<svg xmlns="http://www.w3.org/2000/svg" width="%d" viewBox="0 0 %d %d"',
+    WIDTH,
+    WIDTH,
+    HEIGHT
+  )
   add(' font-family="sans-serif" font-size="13" fill="%s">', GREY)
   text(LEFT, 20, title, 'font-weight="bold"')
   text(RIGHT, HEIGHT - 8, footer, 'text-anchor="end" font-size="11"')
   text((LEFT + RIGHT) / 2, BOTTOM + 38, "thousand puts per second", 'text-anchor="middle"')
-  text(-(TOP + BOTTOM) / 2, 18, "median latency, ms", 'text-anchor="middle" transform="rotate(-90)"')
+  text(
+    -(TOP + BOTTOM) / 2,
+    18,
+    "median latency, ms",
+    'text-anchor="middle" transform="rotate(-90)"'
+  )
   for rate = 0, max, round_up(max / 9) do
     grid("M%.0f %dV%d", x(rate), TOP, BOTTOM)
     text(x(rate), BOTTOM + 18, ("%g"):format(rate / 1000), 'text-anchor="middle"')
@@ -55,7 +74,9 @@ return function(curves, title, footer)
     for j, point in ipairs(curve) do
       path[j] = ("%.0f,%.0f"):format(x(point.rate), y(point.ms))
       add('<circle cx="%.0f" cy="%.0f" r="3.5"/>', x(point.rate), y(point.ms))
-      if i == 1 or j == #curve then text(x(point.rate) + 6, y(point.ms) + 13, point.label, 'font-size="11"') end
+      if i == 1 or j == #curve then
+        text(x(point.rate) + 6, y(point.ms) + 13, point.label, 'font-size="11"')
+      end
     end
     add('<polyline points="%s" fill="none"', table.concat(path, " "))
     add(' stroke="%s" stroke-width="%g"/></g>', COLOURS[i], i == 1 and 3 or 1.5)

@@ -1,5 +1,6 @@
--- A job queue in each system. Each function prepares a running cluster of systems.lua, so that a put of kit.measure is
--- a whole job. c:verify() raises unless the system agrees with the clients that all jobs are done.
+-- A job queue in each system. Each function prepares a running cluster of systems.lua, so that a
+-- put of kit.measure is a whole job. c:verify() raises unless the system agrees with the clients
+-- that all jobs are done.
 local native = require "native.bench"
 local shell = require "support.shell"
 local systems = require "scripts.bench.systems"
@@ -11,18 +12,26 @@ local function body(key, value) return key .. value:sub(#key + 1) end
 
 local function expect(c, found, form)
   local wanted = form:gsub("N", c.jobs)
-  assert(found:match "%S.*%S" == wanted, ("%s has the counts %s instead of %s"):format(c.title, found, wanted))
+  assert(
+    found:match "%S.*%S" == wanted,
+    ("%s has the counts %s instead of %s"):format(c.title, found, wanted)
+  )
 end
 
 function M.moonclave(c)
   function c.requests(key, value) return rpc("queue.push", { body = body(key, value) }) end
   c.job, c.take, c.ack = native.rpc_job, rpc("queue.take", {}), rpc("queue.ack", {}):sub(1, -2)
   function c.verify()
-    expect(c, c:http("n1", "GET", "/v1/query/queue.counts").body, '{"dead":0,"done":N,"pushed":N,"ready":0}')
+    expect(
+      c,
+      c:http("n1", "GET", "/v1/query/queue.counts").body,
+      '{"dead":0,"done":N,"pushed":N,"ready":0}'
+    )
   end
 end
 
--- What examples/queue stores and checks. Nothing looks for deadlines that have passed, which favours Redis.
+-- What examples/queue stores and checks. Nothing looks for deadlines that have passed, which
+-- favours Redis.
 local PUSH = [[
 local id = redis.call('INCR', 'pushed') .. ''
 redis.call('HSET', 'job:' .. id, 'body', ARGV[1], 'attempts', '3', 'retry_ms', '1000')
@@ -44,7 +53,8 @@ local function ask(c, command)
   return shell.output(("redis-cli -p %d %s"):format(c.nodes.n1.port, command))
 end
 
--- A request without its empty arguments: the load generator appends those from the answer to the take.
+-- A request without its empty arguments: the load generator appends those from the answer to the
+-- take.
 local function unfinished(...) return (resp(...):gsub("$0\r\n\r\n", "")) end
 
 function M.redis(c)
@@ -60,7 +70,9 @@ function M.lists(c)
   function c.requests(key, value) return resp("LPUSH", "ready", body(key, value)) end
   c.job, c.take = native.resp_job, resp("LMOVE", "ready", "taken", "RIGHT", "LEFT")
   c.ack = unfinished("LREM", "taken", "-1", "")
-  function c.verify() expect(c, ask(c, "DBSIZE") .. ask(c, "INFO commandstats"):match "lpush:calls=(%d+)", "0\nN") end
+  function c.verify()
+    expect(c, ask(c, "DBSIZE") .. ask(c, "INFO commandstats"):match "lpush:calls=(%d+)", "0\nN")
+  end
 end
 
 return M

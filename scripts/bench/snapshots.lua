@@ -1,9 +1,10 @@
--- Measures what snapshots cost while clients write, and how much time they save at a start. There are three local nodes
--- with many keys.
+-- Measures what snapshots cost while clients write, and how much time they save at a start. There
+-- are three local nodes with many keys.
 --   make bench WHAT=snapshots ARGS="[KEYS] [FLAGS]"
--- The default is 1,000,000 keys; FLAGS are passed to every node. It prints throughput, latencies and the longest turn
--- of any node's event loop: without snapshots, with one node at a time taking snapshots, and with all nodes taking them
--- all the time. Then it prints how long a node needs until it is ready: from a snapshot, and from the log alone.
+-- The default is 1,000,000 keys; FLAGS are passed to every node. It prints throughput, latencies
+-- and the longest turn of any node's event loop: without snapshots, with one node at a time taking
+-- snapshots, and with all nodes taking them all the time. Then it prints how long a node needs
+-- until it is ready: from a snapshot, and from the log alone.
 local cluster = require "support.cluster"
 local uv = require "luv"
 
@@ -15,9 +16,22 @@ local function number(status, key) return tonumber(status:match('"' .. key .. '"
 
 local function bench(c, ...)
   local addresses = {}
-  for i, name in ipairs(c.names) do addresses[i] = "127.0.0.1:" .. c.nodes[name].port end
-  local code, text = cluster.execute(cluster.program, { "bench", "--addr", table.concat(addresses, ","),
-    "--size=64", "--keys=" .. keys, "--json", ... }, { limit_ms = 3600000 })
+  for i, name in ipairs(c.names) do
+    addresses[i] = "127.0.0.1:" .. c.nodes[name].port
+  end
+  local code, text = cluster.execute(
+    cluster.program,
+    {
+      "bench",
+      "--addr",
+      table.concat(addresses, ","),
+      "--size=64",
+      "--keys=" .. keys,
+      "--json",
+      ...,
+    },
+    { limit_ms = 3600000 }
+  )
   assert(code == 0, text)
   return text
 end
@@ -37,17 +51,22 @@ end
 local function snapshot(c, name)
   local answer, why = c:http(name, "POST", "/v1/snapshot", "{}", { limit_ms = 120000 })
   -- 504: the snapshot takes longer than the request's timeout, and goes on
-  assert(answer and (answer.status == 200 or answer.status == 504), answer and answer.body or why)
+  assert(
+    answer and (answer.status == 200 or answer.status == 504),
+    answer and answer.body or why
+  )
 end
 
 -- `ways`: lists of nodes; the nodes of a list take snapshots in turn, all the time.
 local function load(c, title, ways)
   local over, text = false, nil
   local _, before = turns(c)
-  local bodies = { function()
-    text = bench(c, "--clients=16", "--pipeline=4", "--seconds=" .. SECONDS)
-    over = true
-  end }
+  local bodies = {
+    function()
+      text = bench(c, "--clients=16", "--pipeline=4", "--seconds=" .. SECONDS)
+      over = true
+    end,
+  }
   for _, names in ipairs(ways) do
     bodies[#bodies + 1] = function()
       local at = 0
@@ -59,8 +78,14 @@ local function load(c, title, ways)
   end
   cluster.all(bodies)
   local longest, after = turns(c)
-  print(("%-22s longest turns %s; %d snapshots; load: %s"):format(title, longest, after - before,
-    text:gsub("%s+$", "")))
+  print(
+    ("%-22s longest turns %s; %d snapshots; load: %s"):format(
+      title,
+      longest,
+      after - before,
+      text:gsub("%s+$", "")
+    )
+  )
 end
 
 local function restart(c, title)
@@ -70,14 +95,24 @@ local function restart(c, title)
   local from = uv.hrtime()
   c:start(name)
   local status = c:status(name)
-  print(("%-22s %.2f s until ready; %d entries applied, snapshot of %d bytes"):format(title,
-    (uv.hrtime() - from) / 1e9, number(status, "applied"), number(status, "size") or 0))
+  print(
+    ("%-22s %.2f s until ready; %d entries applied, snapshot of %d bytes"):format(
+      title,
+      (uv.hrtime() - from) / 1e9,
+      number(status, "applied"),
+      number(status, "size") or 0
+    )
+  )
 end
 
 cluster.run(function()
-  local c <close> = cluster.new { nodes = 3, flags = { "--snapshot-log-bytes=1099511627776", table.unpack(flags) } }
+  local c <close> = cluster.new {
+    nodes = 3,
+    flags = { "--snapshot-log-bytes=1099511627776", table.unpack(flags) },
+  }
   c:start()
-  bench(c, "--clients=16", "--pipeline=64", "--reads=1", "--seconds=1", "--warmup=0") -- writes every key
+  -- writes every key
+  bench(c, "--clients=16", "--pipeline=64", "--reads=1", "--seconds=1", "--warmup=0")
   restart(c, "start from the log")
   cluster.sleep(21000) -- what the loop's window remembers is over
   load(c, "no snapshot", {})

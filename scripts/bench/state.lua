@@ -1,5 +1,6 @@
--- `make bench WHAT=state ARGS=[ITEMS]`: measures how fast a snapshot of kv's items is written and restored, the longest
--- step, and the cost of a write meanwhile. Then it measures rank, at and count in a query.
+-- `make bench WHAT=state ARGS=[ITEMS]`: measures how fast a snapshot of kv's items is written and
+-- restored, the longest step, and the cost of a write meanwhile. Then it measures rank, at and
+-- count in a query.
 local state = require "native.state"
 
 local items = tonumber(arg[1] or "1000000")
@@ -31,8 +32,14 @@ for first = 1, items, 10000 do
   tree:commit()
 end
 local built = resident_kib()
-print(("%d items: %.1f MiB, %.1f bytes each; the longest put took %d us"):format(items, (built - before) / 1024,
-  (built - before) * 1024 / items, longest_put))
+print(
+  ("%d items: %.1f MiB, %.1f bytes each; the longest put took %d us"):format(
+    items,
+    (built - before) / 1024,
+    (built - before) * 1024 / items,
+    longest_put
+  )
+)
 
 -- Writes in random order, each in its own transaction.
 local function writes(count, offset)
@@ -62,9 +69,19 @@ local function write_all(meanwhile)
   snapshot:finish()
   local encoded = table.concat(pieces)
   table.sort(times)
-  local form = "written: %.1f MiB in %.0f ms (%.0f MiB/s), %d steps: p50 %d us, p99 %d us, the longest %d us"
-  print(form:format(#encoded / 1048576, total / 1000, #encoded / 1.048576 / total, #times, times[#times // 2],
-    times[#times * 99 // 100], times[#times]))
+  local form =
+    "written: %.1f MiB in %.0f ms (%.0f MiB/s), %d steps: p50 %d us, p99 %d us, the longest %d us"
+  print(
+    form:format(
+      #encoded / 1048576,
+      total / 1000,
+      #encoded / 1.048576 / total,
+      #times,
+      times[#times // 2],
+      times[#times * 99 // 100],
+      times[#times]
+    )
+  )
   return encoded, hash
 end
 
@@ -77,14 +94,21 @@ write_all(function(snapshot)
   max = math.max(max, snapshot:saved())
   if max == snapshot:saved() then grown = resident_kib() end
 end)
-print(("a write beside it: %.0f ns; at most %d keys saved, %.1f MiB more in use"):format(spent / (count / 100), max,
-  (grown - built) / 1024))
+print(
+  ("a write beside it: %.0f ns; at most %d keys saved, %.1f MiB more in use"):format(
+    spent / (count / 100),
+    max,
+    (grown - built) / 1024
+  )
+)
 
 for round = 1, 3 do
   collectgarbage()
   local restore, fresh, longest = state.restore(), state.new(), 0
   local pieces = {}
-  for at = 1, #encoded, PIECE do pieces[#pieces + 1] = encoded:sub(at, at + PIECE - 1) end
+  for at = 1, #encoded, PIECE do
+    pieces[#pieces + 1] = encoded:sub(at, at + PIECE - 1)
+  end
   local started = now()
   for _, piece in ipairs(pieces) do
     local begun = now()
@@ -93,8 +117,12 @@ for round = 1, 3 do
   end
   assert(restore:finish(hash, fresh))
   local took = now() - started
-  print(("read back in pieces of 1 MiB, round %d: %.0f ms (%.0f MiB/s), the longest piece %d us"):format(round,
-    took / 1000, #encoded / 1.048576 / took, longest))
+  print(
+    (
+      "read back in pieces of 1 MiB, round %d: %.0f ms (%.0f MiB/s), "
+      .. "the longest piece %d us"
+    ):format(round, took / 1000, #encoded / 1.048576 / took, longest)
+  )
 end
 
 local fsm = require "moonclave.fsm"
@@ -116,10 +144,14 @@ return { commands = { fill = fill }, queries = { run = run } }]]
 for _, size in ipairs { 1000, items } do
   local machine = fsm.new()
   assert(machine:load(fsm.bundle { ["fsm.lua"] = APP }) == "ok")
-  for first = 1, size, 1000 do assert(machine:apply({ index = first + 1, term = 1 }, "fill", first) == "ok") end
+  for first = 1, size, 1000 do
+    assert(machine:apply({ index = first + 1, term = 1 }, "fill", first) == "ok")
+  end
   for _, call in ipairs { "get", "rank", "at", "count" } do
     local started = now()
-    for first = 1, 100000, 1000 do assert(machine:query("run", { call = call, first = first }) == "ok") end
+    for first = 1, 100000, 1000 do
+      assert(machine:query("run", { call = call, first = first }) == "ok")
+    end
     print(("%s in a query, %d keys: %.0f ns"):format(call, size, (now() - started) / 100))
   end
 end

@@ -1,8 +1,9 @@
--- The systems that are measured: Moonclave, etcd and Redis. Each is a cluster of spec/support/cluster.lua, not yet
--- started, with these additions:
+-- The systems that are measured: Moonclave, etcd and Redis. Each is a cluster of
+-- spec/support/cluster.lua, not yet started, with these additions:
 --   protocol, token          for moonclave.load
 --   requests(key, value)     a put and a get, as bytes
---   listen(node, key)        a port, the bytes that ask for the changes of a key, and bytes of the confirmation
+--   listen(node, key)        a port, the bytes that ask for the changes of a key, and bytes of the
+--                            confirmation
 --   acknowledgement          a pattern that occurs once in the answer to a put
 --   write                    method, path and body of one put over HTTP
 local channel = require "moonclave.channel"
@@ -17,11 +18,18 @@ local function rpc(method, arguments)
   return "\x94\0\xce\0\0\0\0" .. channel.pack(method) .. channel.pack { arguments }
 end
 
--- options: nodes, flags, secret, app (default: the built-in kv), redis, program (default: this build).
+-- options: nodes, flags, secret, app (default: the built-in kv), redis, program (default: this
+-- build).
 function M.moonclave(options)
-  local c = cluster.new { nodes = options.nodes, app = options.app or false, patient = true, redis = options.redis,
+  local c = cluster.new {
+    nodes = options.nodes,
+    app = options.app or false,
+    patient = true,
+    redis = options.redis,
     flags = { table.unpack(options.flags) },
-    wrap = options.program and function(_, _, _, arguments) return options.program, arguments end }
+    wrap = options.program
+      and function(_, _, _, arguments) return options.program, arguments end,
+  }
   if options.secret then
     local path = c.folder .. "/secret"
     cluster.write_file(path, secret.make())
@@ -31,20 +39,30 @@ function M.moonclave(options)
     c.headers = { authorization = "Bearer " .. c.token }
   end
   function c.listen(node, key)
-    return node.http_port, ("GET /v1/query/get?key=%s&live HTTP/1.1\r\nhost: localhost\r\n\r\n"):format(key), "data: "
+    return node.http_port,
+      ("GET /v1/query/get?key=%s&live HTTP/1.1\r\nhost: localhost\r\n\r\n"):format(key),
+      "data: "
   end
   c.write, c.acknowledgement = { "PUT", "/kv/a", "1" }, "revision"
-  function c.requests(key, value) return rpc("put", { key = key, value = value }), rpc("get", { key = key }) end
+  function c.requests(key, value)
+    return rpc("put", { key = key, value = value }), rpc("get", { key = key })
+  end
   return c
 end
 
 -- Returns the bytes of an HTTP request.
 function M.http(method, path, body)
   local length = body and ("content-length: %d\r\n"):format(#body) or ""
-  return ("%s %s HTTP/1.1\r\nhost: 127.0.0.1\r\n%s\r\n%s"):format(method, path, length, body or "")
+  return ("%s %s HTTP/1.1\r\nhost: 127.0.0.1\r\n%s\r\n%s"):format(
+    method,
+    path,
+    length,
+    body or ""
+  )
 end
 
--- Returns a POST for the load generator, which needs a key in each request. The node ignores the header that has it.
+-- Returns a POST for the load generator, which needs a key in each request. The node ignores the
+-- header that has it.
 function M.keyed_post(path, body, key)
   return (M.http("POST", path, body):gsub("\r\n", "\r\nx-key: " .. key .. "\r\n", 1))
 end
@@ -61,35 +79,65 @@ end
 -- Makes the load go through the handlers of examples/kv/api.lua, over HTTP.
 function M.use_handlers(c)
   c.over_http = true
-  function c.requests(key, value) return M.http("PUT", "/kv/" .. key, value), M.http("GET", "/kv/" .. key) end
+  function c.requests(key, value)
+    return M.http("PUT", "/kv/" .. key, value), M.http("GET", "/kv/" .. key)
+  end
 end
 
-local function varint(n) return n < 128 and string.char(n) or string.char(n & 127 | 128) .. varint(n >> 7) end
+local function varint(n)
+  return n < 128 and string.char(n) or string.char(n & 127 | 128) .. varint(n >> 7)
+end
 local function field(number, bytes) return varint(number << 3 | 2) .. varint(#bytes) .. bytes end
-local function frame(kind, flags, bytes, id) return (">I3BBI4"):pack(#bytes, kind, flags, id or 0) .. bytes end
+local function frame(kind, flags, bytes, id)
+  return (">I3BBI4"):pack(#bytes, kind, flags, id or 0) .. bytes
+end
 
 -- Settings and a window that never hold the server back.
-local PREFACE = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" .. frame(4, 0, "\0\4\x7f\0\0\0") .. frame(4, 1, "") ..
-  frame(8, 0, "\x7f\0\0\0")
+local PREFACE = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+  .. frame(4, 0, "\0\4\x7f\0\0\0")
+  .. frame(4, 1, "")
+  .. frame(8, 0, "\x7f\0\0\0")
 
--- The headers use HPACK's static table (RFC 7541): POST, http, :path, content-type. `serial` counts the calls of a
--- connection from 0.
+-- The headers use HPACK's static table (RFC 7541): POST, http, :path, content-type. `serial` counts
+-- the calls of a connection from 0.
 local function grpc(method, message, serial, stays_open)
   local id = serial and 2 * serial + 1
-  local headers = ("c3s1c2s1"):pack("\x83\x86\x04", "/etcdserverpb." .. method, "\x0f\x10", "application/grpc")
-  return frame(1, 4, headers, id) .. frame(0, stays_open and 0 or 1, (">Bs4"):pack(0, message), id)
+  local headers = ("c3s1c2s1"):pack(
+    "\x83\x86\x04",
+    "/etcdserverpb." .. method,
+    "\x0f\x10",
+    "application/grpc"
+  )
+  return frame(1, 4, headers, id)
+    .. frame(0, stays_open and 0 or 1, (">Bs4"):pack(0, message), id)
 end
 
 -- etcd serves gRPC and HTTP at `port`, so `http_port` is free for the other members.
 function M.etcd()
   local function url(port) return "http://127.0.0.1:" .. port end
   local members = {}
-  local c = cluster.new { wrap = function(c, name)
-    local node = c.nodes[name]
-    return "etcd", { "--name", name, "--data-dir", node.data, "--initial-cluster", table.concat(members, ","),
-      "--listen-client-urls", url(node.port), "--advertise-client-urls", url(node.port),
-      "--listen-peer-urls", node.peer, "--initial-advertise-peer-urls", node.peer }
-  end }
+  local c = cluster.new {
+    wrap = function(c, name)
+      local node = c.nodes[name]
+      return "etcd",
+        {
+          "--name",
+          name,
+          "--data-dir",
+          node.data,
+          "--initial-cluster",
+          table.concat(members, ","),
+          "--listen-client-urls",
+          url(node.port),
+          "--advertise-client-urls",
+          url(node.port),
+          "--listen-peer-urls",
+          node.peer,
+          "--initial-advertise-peer-urls",
+          node.peer,
+        }
+    end,
+  }
   for i, name in ipairs(c.names) do
     local node = c.nodes[name]
     node.peer, node.http_port = url(node.http_port), node.port
@@ -97,9 +145,11 @@ function M.etcd()
   end
   c.protocol, c.write = native.grpc, { "POST", "/v3/kv/put", '{"key":"YQ==","value":"MQ=="}' }
   function c.requests(key, value, serial)
-    return grpc("KV/Put", field(1, key) .. field(2, value), serial), grpc("KV/Range", field(1, key))
+    return grpc("KV/Put", field(1, key) .. field(2, value), serial),
+      grpc("KV/Range", field(1, key))
   end
-  c.greeting, c.acknowledgement = PREFACE, "\0\0\0\0.\n.\8" -- a message that begins with a ResponseHeader
+  -- a message that begins with a ResponseHeader
+  c.greeting, c.acknowledgement = PREFACE, "\0\0\0\0.\n.\8"
   function c.listen(node, key) -- the confirmation is the field `created`
     return node.port, PREFACE .. grpc("Watch/Watch", field(1, field(1, key)), 0, true), "\x18\1"
   end
@@ -117,7 +167,9 @@ end
 
 local function resp(...)
   local text = ("*%d\r\n"):format(select("#", ...))
-  for _, word in ipairs { ... } do text = ("%s$%d\r\n%s\r\n"):format(text, #word, word) end
+  for _, word in ipairs { ... } do
+    text = ("%s$%d\r\n%s\r\n"):format(text, #word, word)
+  end
   return text
 end
 
@@ -125,8 +177,13 @@ local function set_and_get(key, value) return resp("SET", key, value), resp("GET
 
 -- Moonclave with examples/redis. options: nodes, flags, program.
 function M.redis_app(options)
-  local c = M.moonclave { nodes = options.nodes, flags = options.flags, app = "examples/redis", redis = true,
-    program = options.program }
+  local c = M.moonclave {
+    nodes = options.nodes,
+    flags = options.flags,
+    app = "examples/redis",
+    redis = true,
+    program = options.program,
+  }
   c.protocol, c.requests = native.resp, set_and_get
   return c
 end
@@ -135,13 +192,31 @@ local PUBLISH = "redis.call('PUBLISH',KEYS[1],ARGV[1]) return redis.call('SET',K
 
 -- options.publish: a put also publishes its value.
 function M.redis(options)
-  local c = cluster.new { nodes = 1, wrap = function(c, name)
-    return "redis-server", { "--bind", "127.0.0.1", "--port", tostring(c.nodes[name].port), "--dir", c.folder,
-      "--appendonly", "yes", "--appendfsync", "always", "--save", "" }
-  end }
+  local c = cluster.new {
+    nodes = 1,
+    wrap = function(c, name)
+      return "redis-server",
+        {
+          "--bind",
+          "127.0.0.1",
+          "--port",
+          tostring(c.nodes[name].port),
+          "--dir",
+          c.folder,
+          "--appendonly",
+          "yes",
+          "--appendfsync",
+          "always",
+          "--save",
+          "",
+        }
+    end,
+  }
   c.protocol, c.requests = native.resp, set_and_get
   if options and options.publish then
-    function c.requests(key, value) return resp("EVAL", PUBLISH, "1", key, value), resp("GET", key) end
+    function c.requests(key, value)
+      return resp("EVAL", PUBLISH, "1", key, value), resp("GET", key)
+    end
   end
   c.acknowledgement = "\r\n"
   function c.listen(node, key) return node.port, resp("SUBSCRIBE", key), "subscribe" end

@@ -1,4 +1,5 @@
--- `make bench WHAT=tables`: a large SQL table beside an empty one, and pgbench's history in such a table (README.md).
+-- `make bench WHAT=tables`: a large SQL table beside an empty one, and pgbench's history in such a
+-- table (README.md).
 local cluster = require "support.cluster"
 local json = require "moonclave_client.json"
 local kit = require "scripts.bench.kit"
@@ -16,15 +17,23 @@ local options = kit.options {
 }
 local ACCOUNTS, PAGE = 10000, 50 -- as in entries/fsm.lua
 local FILL_ROWS, FILL_CLIENTS = 2500, 4
-local LONG = 5 -- A round of writes takes so many times --seconds, so that the tables' writer cannot stay behind.
+-- A round of writes takes so many times --seconds, so that the tables' writer cannot stay behind.
+local LONG = 5
 local HOUR_MS = 3600000
 
 local rows = { { "what", "measured", "target", "reached" } }
 
 local function row(title, value, unit, sign, target)
-  local reached = sign and ((sign == "≥" and value >= target or sign == "≤" and value <= target) and "yes" or "no")
-  rows[#rows + 1] = { title, kit.number(value) .. unit, sign and ("%s %s%s"):format(sign, target, unit) or "",
-    reached or "" }
+  local reached = sign
+    and (
+      (sign == "≥" and value >= target or sign == "≤" and value <= target) and "yes" or "no"
+    )
+  rows[#rows + 1] = {
+    title,
+    kit.number(value) .. unit,
+    sign and ("%s %s%s"):format(sign, target, unit) or "",
+    reached or "",
+  }
   kit.say("%s: %s", title, rows[#rows][2])
 end
 
@@ -38,14 +47,25 @@ local function status_of(c, name) return json.decode(c:status(name)) end
 
 -- ---- a large table ----
 
--- The load writes to all accounts. It reads full pages of the first `c.accounts`, which have `c.each` rows or more.
+-- The load writes to all accounts. It reads full pages of the first `c.accounts`, which have
+-- `c.each` rows or more.
 local function entries(name)
-  local c = systems.moonclave { app = "scripts/bench/entries", flags = kit.split(options.flags) }
-  c.name, c.title, c.protocol, c.over_http = name, "the " .. name .. " table", native.random_json, true
+  local c =
+    systems.moonclave { app = "scripts/bench/entries", flags = kit.split(options.flags) }
+  c.name, c.title, c.protocol, c.over_http =
+    name, "the " .. name .. " table", native.random_json, true
   c.accounts, c.each = 1, PAGE
   function c.requests(key)
-    return systems.keyed_post("/v1/command/pay", ('{"account":<1 %d>,"cents":<-5000 5000>}'):format(ACCOUNTS), key),
-      systems.keyed_post("/v1/query/page", ('{"account":<1 %d>,"last":<%d %d>}'):format(c.accounts, PAGE, c.each), key)
+    return systems.keyed_post(
+      "/v1/command/pay",
+      ('{"account":<1 %d>,"cents":<-5000 5000>}'):format(ACCOUNTS),
+      key
+    ),
+      systems.keyed_post(
+        "/v1/query/page",
+        ('{"account":<1 %d>,"last":<%d %d>}'):format(c.accounts, PAGE, c.each),
+        key
+      )
   end
   return c
 end
@@ -58,8 +78,15 @@ local function fill(c, count)
     bodies[first] = function()
       for account = first, c.accounts, FILL_CLIENTS do
         for done = 0, c.each - 1, FILL_ROWS do
-          call(c, leader, "/v1/command/pay?timeout=60",
-            ('{"account":%d,"cents":100,"times":%d}'):format(account, math.min(FILL_ROWS, c.each - done)))
+          call(
+            c,
+            leader,
+            "/v1/command/pay?timeout=60",
+            ('{"account":%d,"cents":100,"times":%d}'):format(
+              account,
+              math.min(FILL_ROWS, c.each - done)
+            )
+          )
         end
         if account % 1000 == 0 then kit.say("%s rows", kit.number(account * c.each)) end
       end
@@ -72,7 +99,10 @@ end
 
 -- A stale query is answered from the node's own file.
 local function serves_rows(c, name)
-  local path = ("/v1/query/page?account=%d&last=%d&consistency=stale"):format(c.accounts, c.each)
+  local path = ("/v1/query/page?account=%d&last=%d&consistency=stale"):format(
+    c.accounts,
+    c.each
+  )
   local answer = c:ready(name) and c:http(name, "GET", path)
   return answer and answer.status == 200 and select(2, answer.body:gsub('"memo"', "")) == PAGE
 end
@@ -99,7 +129,11 @@ local function restart(c)
   local began, result = kit.now(), {}
   c:launch()
   for _, name in ipairs(c.names) do
-    result.seconds = kit.time_until(name .. " serves rows", began, function() return serves_rows(c, name) end)
+    result.seconds = kit.time_until(
+      name .. " serves rows",
+      began,
+      function() return serves_rows(c, name) end
+    )
   end
   kit.settle(c)
   return result
@@ -111,8 +145,11 @@ local function join(c)
   local function write(_, going)
     local client = c:client(leader)
     while going() do
-      local answer, why = client:request("POST", "/v1/command/pay",
-        ('{"account":%d,"cents":1}'):format(math.random(ACCOUNTS)))
+      local answer, why = client:request(
+        "POST",
+        "/v1/command/pay",
+        ('{"account":%d,"cents":1}'):format(math.random(ACCOUNTS))
+      )
       assert(answer and answer.status == 200, answer and answer.body or why)
     end
     client:close()
@@ -121,7 +158,11 @@ local function join(c)
     c:join("n4", table.unpack(c.names))
     cluster.eventually("n4 serves rows", function() return serves_rows(c, "n4") end, HOUR_MS)
   end)
-  row("a fourth node joins while 16 clients write, until it serves rows", kit.now() - began, " s")
+  row(
+    "a fourth node joins while 16 clients write, until it serves rows",
+    kit.now() - began,
+    " s"
+  )
   row("elections meanwhile", status_of(c, leader).term - term, "", "≤", 0)
 end
 
@@ -129,8 +170,16 @@ local function verify(c)
   kit.settle(c)
   local wanted = call(c, c:leader(), "/v1/query/rows"):match "%d+"
   for _, name in ipairs(c.names) do
-    local found = call(c, name, "/v1/sql?timeout=60&consistency=stale", '{"sql":"SELECT count(*) AS n FROM entries"}')
-    assert(found:match "%d+" == wanted, ("%s has %s instead of %s rows"):format(name, found, wanted))
+    local found = call(
+      c,
+      name,
+      "/v1/sql?timeout=60&consistency=stale",
+      '{"sql":"SELECT count(*) AS n FROM entries"}'
+    )
+    assert(
+      found:match "%d+" == wanted,
+      ("%s has %s instead of %s rows"):format(name, found, wanted)
+    )
   end
 end
 
@@ -144,25 +193,57 @@ local function large()
   fill(c, kit.shrunk(options.rows))
   row("rows", c.accounts * c.each, "")
   local file = c.nodes.n1.data .. "/tables.db"
-  row("size of a node's file, with its WAL", (uv.fs_stat(file).size + uv.fs_stat(file .. "-wal").size) / 1e6, " MB")
+  row(
+    "size of a node's file, with its WAL",
+    (uv.fs_stat(file).size + uv.fs_stat(file .. "-wal").size) / 1e6,
+    " MB"
+  )
 
-  local writes = kit.alternate(group, function(one)
-    return kit.measure(one, { clients = 64, keys = 1, size = 0, seconds = LONG * options.seconds })
-  end)
+  local writes = kit.alternate(
+    group,
+    function(one)
+      return kit.measure(
+        one,
+        { clients = 64, keys = 1, size = 0, seconds = LONG * options.seconds }
+      )
+    end
+  )
   row("writes/s, 64 clients", kit.median(writes.large, "rate"), "")
-  row("the same against an empty table", kit.median(writes.large, "rate", writes.empty), "x", "≥", 0.7)
-  local pages = kit.alternate({ c }, function()
-    return kit.measure(c, { clients = 4, keys = 1, size = 0, gets = true })
-  end)
-  row("p99 of a page of 50 rows by key, 4 clients", kit.median(pages.large, "p99_ms"), " ms", "≤", 5)
+  row(
+    "the same against an empty table",
+    kit.median(writes.large, "rate", writes.empty),
+    "x",
+    "≥",
+    0.7
+  )
+  local pages = kit.alternate(
+    { c },
+    function() return kit.measure(c, { clients = 4, keys = 1, size = 0, gets = true }) end
+  )
+  row(
+    "p99 of a page of 50 rows by key, 4 clients",
+    kit.median(pages.large, "p99_ms"),
+    " ms",
+    "≤",
+    5
+  )
   local snapshots = kit.alternate(group, snapshot)
   row("a snapshot", kit.median(snapshots.large, "ms"), " ms")
   row("the same with an empty table", kit.median(snapshots.empty, "ms"), " ms")
-  row("its size against that with an empty table", kit.median(snapshots.large, "bytes", snapshots.empty), "x")
+  row(
+    "its size against that with an empty table",
+    kit.median(snapshots.large, "bytes", snapshots.empty),
+    "x"
+  )
 
   local peak = peak_mb(c)
-  row("start of three nodes, until each serves rows", kit.median(kit.alternate({ c }, restart).large, "seconds"), " s",
-    "≤", 2)
+  row(
+    "start of three nodes, until each serves rows",
+    kit.median(kit.alternate({ c }, restart).large, "seconds"),
+    " s",
+    "≤",
+    2
+  )
   join(c)
   verify(c)
   row("the most memory that a node has had", math.max(peak, peak_mb(c)), " MB", "≤", 200)
@@ -171,21 +252,32 @@ end
 -- ---- pgbench ----
 
 -- Reads the history up to an id so many times.
-local REPORT = [[WITH RECURSIVE passes(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM passes WHERE n < %d)
+local REPORT =
+  [[WITH RECURSIVE passes(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM passes WHERE n < %d)
 SELECT sum(abs(delta + n)) AS total FROM passes CROSS JOIN history WHERE id <= %d]]
 
--- Starts a report at the leader, in another process, because the load blocks this one. Returns a function that waits
--- for the report, and returns its seconds.
+-- Starts a report at the leader, in another process, because the load blocks this one. Returns a
+-- function that waits for the report, and returns its seconds.
 local function begin_report(c, passes, last_id)
-  local process = cluster.process("sh", { "-ec", ("date +%%s.%%N; %s sql --addr %s %s; date +%%s.%%N"):format(
-    shell.quote(cluster.program), c:address(c:leader()), shell.quote(REPORT:format(passes, last_id))) })
+  local process = cluster.process(
+    "sh",
+    {
+      "-ec",
+      ("date +%%s.%%N; %s sql --addr %s %s; date +%%s.%%N"):format(
+        shell.quote(cluster.program),
+        c:address(c:leader()),
+        shell.quote(REPORT:format(passes, last_id))
+      ),
+    }
+  )
   return function()
     local began, ended = kit.output(process):match "^(%S+).*\n(%S+)\n$"
     return ended - began
   end
 end
 
--- Returns a subject that runs the transactions of `c` during a report, which takes longer than they do.
+-- Returns a subject that runs the transactions of `c` during a report, which takes longer than they
+-- do.
 local function with_report(c, seconds)
   c.transact(64, seconds)
   local last_id, passes, wanted = status_of(c, c:leader()).applied_index, 1, 1.5 * seconds + 0.5
@@ -194,12 +286,15 @@ local function with_report(c, seconds)
     passes = math.ceil(passes * math.min(1.2 * wanted / took, 20))
     took = begin_report(c, passes, last_id)()
   end
-  return { name = "report", transact = function(...)
-    local finish = begin_report(c, passes, last_id)
-    local result = c.transact(...)
-    result.report_s = finish()
-    return result
-  end }
+  return {
+    name = "report",
+    transact = function(...)
+      local finish = begin_report(c, passes, last_id)
+      local result = c.transact(...)
+      result.report_s = finish()
+      return result
+    end,
+  }
 end
 
 local function transactions()
@@ -208,30 +303,64 @@ local function transactions()
   for i, name in ipairs { "sql", "none", options.without ~= "postgres" and "postgres" or nil } do
     group[i] = name == "postgres" and pgbench.postgres(scale)
       or pgbench.moonclave(scale, { flags = kit.split(options.flags), history = name })
-    group[i].name, group[i].title = name, name == "postgres" and name or "pgbench with the history: " .. name
+    group[i].name, group[i].title =
+      name, name == "postgres" and name or "pgbench with the history: " .. name
     group[i].load()
   end
-  local results = kit.alternate({ with_report(group[1], seconds), table.unpack(group) },
-    function(subject) return subject.transact(64, seconds) end)
+  local results = kit.alternate(
+    { with_report(group[1], seconds), table.unpack(group) },
+    function(subject) return subject.transact(64, seconds) end
+  )
   local counts = {}
   for name, list in pairs(results) do
-    for _, result in ipairs(list) do counts[name] = (counts[name] or 0) + result.count end
+    for _, result in ipairs(list) do
+      counts[name] = (counts[name] or 0) + result.count
+    end
   end
   pgbench.verify(group[1], scale, counts.sql + counts.report)
   if group[3] then pgbench.verify(group[3], scale, counts.postgres) end
 
-  row(("pgbench's transactions/s with the history in SQL, scale %d, 64 clients"):format(scale),
-    kit.median(results.sql, "rate"), "")
-  row("the same against no history", kit.median(results.sql, "rate", results.none), "x", "≥", 0.7)
-  if group[3] then row("the same against Postgres", kit.median(results.sql, "rate", results.postgres), "x", "≥", 12) end
+  row(
+    ("pgbench's transactions/s with the history in SQL, scale %d, 64 clients"):format(scale),
+    kit.median(results.sql, "rate"),
+    ""
+  )
+  row(
+    "the same against no history",
+    kit.median(results.sql, "rate", results.none),
+    "x",
+    "≥",
+    0.7
+  )
+  if group[3] then
+    row(
+      "the same against Postgres",
+      kit.median(results.sql, "rate", results.postgres),
+      "x",
+      "≥",
+      12
+    )
+  end
   row("p99 of a transaction", kit.median(results.sql, "p99_ms"), " ms")
   row("a report that runs meanwhile", kit.median(results.report, "report_s"), " s")
-  row("transactions/s during the report, against without", kit.median(results.report, "rate", results.sql), "x")
+  row(
+    "transactions/s during the report, against without",
+    kit.median(results.report, "rate", results.sql),
+    "x"
+  )
   if group[3] then
-    row("the same against Postgres without a report", kit.median(results.report, "rate", results.postgres), "x")
+    row(
+      "the same against Postgres without a report",
+      kit.median(results.report, "rate", results.postgres),
+      "x"
+    )
   end
   row("p99 of a transaction during the report", kit.median(results.report, "p99_ms"), " ms")
-  row("the longest transaction during any report", select(3, kit.median(results.report, "max_ms")), " ms")
+  row(
+    "the longest transaction during any report",
+    select(3, kit.median(results.report, "max_ms")),
+    " ms"
+  )
 end
 
 kit.main({ { "large", large }, { "pgbench", transactions } }, function()

@@ -1,4 +1,5 @@
--- Draws panels over one time axis as SVG. There is no background: the colours are legible on white and on black.
+-- Draws panels over one time axis as SVG. There is no background: the colours are legible on white
+-- and on black.
 local WIDTH, LEFT, RIGHT, TOP, PANEL, GAP = 720, 52, 706, 46, 100, 38
 local GREY, COLOURS = "#78808a", { "#2f81f7", "#d9730d", "#1f9d55" }
 
@@ -10,8 +11,9 @@ local function round_up(n)
   end
 end
 
--- panels: { { title = text, { title = text or nil, { time, value }, ... }, ... }, ... }, with up to three series each.
--- marks: { { time, text }, ... }, drawn as lines through all panels. The axis runs from 0 to `duration`.
+-- panels: { { title = text, { title = text or nil, { time, value }, ... }, ... }, ... }, with up to
+-- three series each. marks: { { time, text }, ... }, drawn as lines through all panels. The axis
+-- runs from 0 to `duration`.
 return function(panels, duration, marks, footer)
   local bottom = TOP + #panels * (PANEL + GAP) - GAP
   local lines = {}
@@ -21,9 +23,16 @@ return function(panels, duration, marks, footer)
   end
   local function x(time) return LEFT + (RIGHT - LEFT) * time / duration end
 
-  add('<svg xmlns="http://www.w3.org/2000/svg" width="%d" viewBox="0 0 %d %d"', WIDTH, WIDTH, bottom + 46)
+  add(
+    '<svg xmlns="http://www.w3.org/2000/svg" width="%d" viewBox="0 0 %d %d"',
+    WIDTH,
+    WIDTH,
+    bottom + 46
+  )
   add(' font-family="sans-serif" font-size="12" fill="%s">', GREY)
-  for _, mark in ipairs(marks) do text(x(mark[1]), 16, mark[2], 'text-anchor="middle"') end
+  for _, mark in ipairs(marks) do
+    text(x(mark[1]), 16, mark[2], 'text-anchor="middle"')
+  end
   for time = 0, duration, round_up(duration / 12) do
     text(x(time), bottom + 18, ("%g"):format(time), 'text-anchor="middle"')
   end
@@ -31,7 +40,9 @@ return function(panels, duration, marks, footer)
   for number, panel in ipairs(panels) do
     local top, max = TOP + (number - 1) * (PANEL + GAP), 1
     for _, series in ipairs(panel) do
-      for _, point in ipairs(series) do max = math.max(max, point[2]) end
+      for _, point in ipairs(series) do
+        max = math.max(max, point[2])
+      end
     end
     local step = round_up(max / 4)
     max = math.ceil(max / step) * step
@@ -42,15 +53,27 @@ return function(panels, duration, marks, footer)
       text(LEFT - 8, y(value) + 4, ("%g"):format(value), 'text-anchor="end"')
     end
     for _, mark in ipairs(marks) do
-      add('<path d="M%.0f %dv%d" stroke="%s" opacity=".4" stroke-dasharray="2"/>', x(mark[1]), top, PANEL, GREY)
+      add(
+        '<path d="M%.0f %dv%d" stroke="%s" opacity=".4" stroke-dasharray="2"/>',
+        x(mark[1]),
+        top,
+        PANEL,
+        GREY
+      )
     end
     for i, series in ipairs(panel) do
       local legend = ('fill="%s" text-anchor="end"'):format(COLOURS[i])
-      if series.title then text(RIGHT - 70 * (#panel - i), top - 10, "● " .. series.title, legend) end
+      if series.title then
+        text(RIGHT - 70 * (#panel - i), top - 10, "● " .. series.title, legend)
+      end
       add('<polyline fill="none" stroke="%s" points="', COLOURS[i])
       for j, point in ipairs(series) do
         local pair = ("%.1f,%.0f"):format(x(point[1]), y(point[2]))
-        if j % 10 == 1 then add("%s", pair) else lines[#lines] = lines[#lines] .. " " .. pair end
+        if j % 10 == 1 then
+          add("%s", pair)
+        else
+          lines[#lines] = lines[#lines] .. " " .. pair
+        end
       end
       add '"/>'
     end

@@ -13,21 +13,35 @@ local streams = { { "live query", "users", "bytes for each", "runs for each writ
 local rates = { { "credentials", "commands/s", "of the token's", "min", "max", "target" } }
 
 local function request(method, path, token, body)
-  return (systems.http(method, path, body):gsub("\r\n", "\r\nauthorization: Bearer " .. token .. "\r\n", 1))
+  return (
+    systems
+      .http(method, path, body)
+      :gsub("\r\n", "\r\nauthorization: Bearer " .. token .. "\r\n", 1)
+  )
 end
 
 -- ---- live queries: each user has a connection to one node ----
 
 local function follow(title, query, write)
   local flags = kit.split(options.flags .. ",--clients-max=20000")
-  local c <close> = systems.moonclave { nodes = 1, secret = true, app = uv.cwd() .. "/spec/support/inboxes",
-    flags = flags }
+  local c <close> = systems.moonclave {
+    nodes = 1,
+    secret = true,
+    app = uv.cwd() .. "/spec/support/inboxes",
+    flags = flags,
+  }
   c:start()
   kit.settle(c)
-  local function runs() return c:http("n1", "GET", "/metrics").body:match "\nmoonclave_live_runs_total (%d+)" end
+  local function runs()
+    return c:http("n1", "GET", "/metrics").body:match "\nmoonclave_live_runs_total (%d+)"
+  end
   local wishes, ready, before = {}, false, kit.resident(c)
   for i = 1, USERS do
-    wishes[i] = { c.nodes.n1.http_port, request("GET", "/v1/query/" .. query .. "?live", "u" .. i), "data: " }
+    wishes[i] = {
+      c.nodes.n1.http_port,
+      request("GET", "/v1/query/" .. query .. "?live", "u" .. i),
+      "data: ",
+    }
   end
   local listeners <close> = listen(wishes, function() ready = true end, true)
   cluster.eventually("all users listen", function() return ready end, 300000)
@@ -46,12 +60,18 @@ local function follow(title, query, write)
 end
 
 local function live()
-  follow("reads ctx.user", "inbox", function(number)
-    return "say", ('{"to":"u%d","text":"<#%d>"}'):format(number * 37 % USERS + 1, number), 1
-  end)
-  follow("is the same for all", "notice", function(number)
-    return "set", ('{"key":"notice","value":"<#%d>"}'):format(number), USERS
-  end)
+  follow(
+    "reads ctx.user",
+    "inbox",
+    function(number)
+      return "say", ('{"to":"u%d","text":"<#%d>"}'):format(number * 37 % USERS + 1, number), 1
+    end
+  )
+  follow(
+    "is the same for all",
+    "notice",
+    function(number) return "set", ('{"key":"notice","value":"<#%d>"}'):format(number), USERS end
+  )
 end
 
 -- ---- commands: the puts of examples/kv, over HTTP, on three nodes with a secret ----
@@ -71,7 +91,8 @@ return {
 }]]
 
 local function commands()
-  local c <close> = systems.moonclave { nodes = 3, secret = true, flags = kit.split(options.flags) }
+  local c <close> =
+    systems.moonclave { nodes = 3, secret = true, flags = kit.split(options.flags) }
   c.app, c.title, c.over_http, c.token = c.folder .. "/app", "moonclave", true, nil
   shell.must("mkdir '%s' && cp examples/kv/fsm.lua '%s'", c.app, c.app)
   cluster.write_file(c.app .. "/api.lua", API)
@@ -85,14 +106,20 @@ local function commands()
   }
   local results = kit.alternate(subjects, function(subject)
     function c.requests(key, value)
-      return request("POST", "/v1/command/put", subject.token, ('{"key":"%s","value":"%s"}'):format(key, value))
+      return request(
+        "POST",
+        "/v1/command/put",
+        subject.token,
+        ('{"key":"%s","value":"%s"}'):format(key, value)
+      )
     end
     return kit.measure(c, { clients = 64, keys = USERS, size = 16 })
   end)
   for i, subject in ipairs(subjects) do
     local own = results[subject.name]
     local ratio, min, max = kit.median(own, "rate", results[subjects[1].name])
-    rates[i + 1] = { subject.name, kit.median(own, "rate"), ratio, min, max, i > 1 and "≥ 0.85" or "" }
+    rates[i + 1] =
+      { subject.name, kit.median(own, "rate"), ratio, min, max, i > 1 and "≥ 0.85" or "" }
   end
 end
 

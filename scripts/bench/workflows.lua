@@ -1,5 +1,5 @@
--- `make bench WHAT=workflows`: orders while leaders are killed, three steps beside Restate, and sleeping workflows
--- (README.md).
+-- `make bench WHAT=workflows`: orders while leaders are killed, three steps beside Restate, and
+-- sleeping workflows (README.md).
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.kit"
 local restate_cluster = require "scripts.bench.workflows.restate"
@@ -21,14 +21,21 @@ local function note(title, figure) table.insert(targets, { title, figure, "", ""
 
 local function judge(title, figure, sign, target)
   local reached = sign == "≥" and figure >= target or sign == "≤" and figure <= target
-  table.insert(targets, { title, figure, sign .. " " .. kit.number(target), reached and "yes" or "no" })
+  table.insert(
+    targets,
+    { title, figure, sign .. " " .. kit.number(target), reached and "yes" or "no" }
+  )
 end
 
-local function moonclave(app) return systems.moonclave { app = app, flags = kit.split(options.flags) } end
+local function moonclave(app)
+  return systems.moonclave { app = app, flags = kit.split(options.flags) }
+end
 
 local function in_parallel(count, body)
   local bodies = {}
-  for i = 1, count do bodies[i] = function() body(i) end end
+  for i = 1, count do
+    bodies[i] = function() body(i) end
+  end
   cluster.all(bodies)
 end
 
@@ -47,7 +54,9 @@ local function orders()
   local s <close> = shop.open(c)
   c:start()
   s:stock(count)
-  for i, name in ipairs { "Lua", "Python", "Node" } do s:hire(name, c.names[i]) end
+  for i, name in ipairs { "Lua", "Python", "Node" } do
+    s:hire(name, c.names[i])
+  end
 
   local function place_until(last)
     in_parallel(options.clients, function()
@@ -59,12 +68,19 @@ local function orders()
   end
   for kill = 1, options.kills do
     local leader, middle = c:leader(), count * (2 * kill - 1) // (2 * options.kills)
-    cluster.all { function() place_until(count * kill // options.kills) end, function()
-      kit.time_until("half of the share is placed", kit.now(), function() return placed >= middle end)
-      c:kill(leader)
-      c:leader()
-      c:start(leader)
-    end }
+    cluster.all {
+      function() place_until(count * kill // options.kills) end,
+      function()
+        kit.time_until(
+          "half of the share is placed",
+          kit.now(),
+          function() return placed >= middle end
+        )
+        c:kill(leader)
+        c:leader()
+        c:start(leader)
+      end,
+    }
     s:check_workers()
     kit.say("%d kills, %d orders, %.0f s", kill, placed, kit.now() - began)
   end
@@ -87,20 +103,32 @@ local JSON = { headers = { ["content-type"] = "application/json" }, limit_ms = 2
 
 local function post(connection, path, body)
   local answer, why = connection:request("POST", path, body, JSON)
-  if not answer or answer.status ~= 200 then error(("%s: %s"):format(path, why or answer.body)) end
+  if not answer or answer.status ~= 200 then
+    error(("%s: %s"):format(path, why or answer.body))
+  end
   return answer.body
 end
 
--- A way to run a workflow is a function of a connection and an id. It returns when the client has the result, which
--- must be 3.
-local function on_restate(connection, id) assert(post(connection, "/steps/" .. id .. "/run", "0") == "3") end
+-- A way to run a workflow is a function of a connection and an id. It returns when the client has
+-- the result, which must be 3.
+local function on_restate(connection, id)
+  assert(post(connection, "/steps/" .. id .. "/run", "0") == "3")
+end
 
 local function on_moonclave(name)
   return function(connection, id)
     local tag = ""
-    local body = post(connection, "/v1/command/flows.start", ('{"id":"%s","name":"%s","input":0}'):format(id, name))
+    local body = post(
+      connection,
+      "/v1/command/flows.start",
+      ('{"id":"%s","name":"%s","input":0}'):format(id, name)
+    )
     while not body:find('"ended":', 1, true) do
-      body = post(connection, "/v1/query/flows.result?wait=30s&after=" .. tag, ('{"id":"%s"}'):format(id))
+      body = post(
+        connection,
+        "/v1/query/flows.result?wait=30s&after=" .. tag,
+        ('{"id":"%s"}'):format(id)
+      )
       tag = body:match '"tag":"([^"]*)"'
     end
     assert(body:find '"result":3,"started"', body)
@@ -123,14 +151,19 @@ local function drive(c, run, clients, seconds)
     until kit.now() - began >= seconds
   end)
   table.sort(times)
-  return { rate = #times / (kit.now() - began), times = times,
-    server_us = (kit.processor_seconds(c) - server) * 1e6 / #times }
+  return {
+    rate = #times / (kit.now() - began),
+    times = times,
+    server_us = (kit.processor_seconds(c) - server) * 1e6 / #times,
+  }
 end
 
 -- At low load, a client runs a workflow every 50 ms, at each node in turn.
 local function latencies(c, run, seconds)
   local times, connections = {}, {}
-  for i, name in ipairs(c.names) do connections[i] = c:client(name) end
+  for i, name in ipairs(c.names) do
+    connections[i] = c:client(name)
+  end
   for i = 1, math.ceil(seconds * 20) do
     local sent = kit.now()
     serial = serial + 1
@@ -138,7 +171,9 @@ local function latencies(c, run, seconds)
     times[i] = (kit.now() - sent) * 1000
     cluster.sleep(math.ceil(math.max(50 - times[i], 0)))
   end
-  for _, connection in ipairs(connections) do connection:close() end
+  for _, connection in ipairs(connections) do
+    connection:close()
+  end
   table.sort(times)
   return times[(#times + 1) // 2], times[math.ceil(#times * 0.9)]
 end
@@ -155,7 +190,9 @@ local function resident(c)
   local max = 0
   for _, name in ipairs(c.names) do
     local pid, sum = c.nodes[name].process.pid, 0
-    for one in (pid .. " " .. cluster.read_file(("/proc/%d/task/%d/children"):format(pid, pid))):gmatch "%d+" do
+    for one in
+      (pid .. " " .. cluster.read_file(("/proc/%d/task/%d/children"):format(pid, pid))):gmatch "%d+"
+    do
       sum = sum + cluster.read_file("/proc/" .. one .. "/status"):match "VmRSS:%s*(%d+)" * 1024
     end
     max = math.max(max, sum)
@@ -169,32 +206,54 @@ local function idle(c)
 end
 
 local function steps_in_node(c, system, port)
-  local process = cluster.process("env", { "NODE_PATH=" .. PACKAGES, "RESTATE_LOGGING=WARN", NODE, APP .. "/steps.js",
-    system, tostring(port) }, { log = c.folder .. "/steps.log" })
-  return setmetatable({}, { __close = function()
-    if process.exited then kit.problem("steps.js has ended: %s", cluster.read_file(process.log)) end
-    cluster.signal(process, "sigkill")
-    cluster.wait(process)
-  end })
+  local process = cluster.process(
+    "env",
+    {
+      "NODE_PATH=" .. PACKAGES,
+      "RESTATE_LOGGING=WARN",
+      NODE,
+      APP .. "/steps.js",
+      system,
+      tostring(port),
+    },
+    { log = c.folder .. "/steps.log" }
+  )
+  return setmetatable({}, {
+    __close = function()
+      if process.exited then
+        kit.problem("steps.js has ended: %s", cluster.read_file(process.log))
+      end
+      cluster.signal(process, "sigkill")
+      cluster.wait(process)
+    end,
+  })
 end
 
 local function round_of_restate()
   local c <close> = restate_cluster(PACKAGES)
-  assert(tonumber(shell.must("%s --version", shell.quote(NODE)):match "%d+") >= 22, "Restate's SDK needs Node.js 22")
+  assert(
+    tonumber(shell.must("%s --version", shell.quote(NODE)):match "%d+") >= 22,
+    "Restate's SDK needs Node.js 22"
+  )
   local port = cluster.free_port(c.claims)
   local _ <close> = steps_in_node(c, "restate", port)
   c:start():register(port)
-  cluster.eventually("each node runs workflows on all partitions", function()
-    return pcall(drive, c, on_restate, 96, 0)
-  end, 120000)
-  return { idle = idle(c), run = measure(c, on_restate, 4 * options.seconds) } -- Node.js compiles while it warms up
+  cluster.eventually(
+    "each node runs workflows on all partitions",
+    function() return pcall(drive, c, on_restate, 96, 0) end,
+    120000
+  )
+  -- Node.js compiles while it warms up
+  return { idle = idle(c), run = measure(c, on_restate, 4 * options.seconds) }
 end
 
 local function round_of_moonclave()
   local c <close> = moonclave(APP)
   drive(c:start(), on_moonclave "in_lua", 96, 0)
   local figures = { idle = idle(c) }
-  for _, name in ipairs { "in_lua", "commands" } do figures[name] = measure(c, on_moonclave(name), options.seconds) end
+  for _, name in ipairs { "in_lua", "commands" } do
+    figures[name] = measure(c, on_moonclave(name), options.seconds)
+  end
   local _ <close> = steps_in_node(c, "moonclave", c.nodes.n1.http_port)
   figures.in_node = measure(c, on_moonclave "in_node", options.seconds)
   return figures
@@ -202,16 +261,33 @@ end
 
 -- Only one system runs at a time, because Restate takes processor time when it is idle.
 local function restate()
-  local rounds = kit.alternate({ { name = "theirs", round = round_of_restate },
-    { name = "ours", round = round_of_moonclave } }, function(system) return system.round() end)
+  local rounds = kit.alternate(
+    {
+      { name = "theirs", round = round_of_restate },
+      { name = "ours", round = round_of_moonclave },
+    },
+    function(system) return system.round() end
+  )
   local function part(system, name)
     local list = {}
-    for i, figures in ipairs(rounds[system]) do list[i] = figures[name] end
+    for i, figures in ipairs(rounds[system]) do
+      list[i] = figures[name]
+    end
     return list
   end
   local theirs = part("theirs", "run")
-  details = { { "three steps", "a second", "times Restate", "min", "max", "nodes' µs each", "low load: p50 ms",
-    "p90 ms" } }
+  details = {
+    {
+      "three steps",
+      "a second",
+      "times Restate",
+      "min",
+      "max",
+      "nodes' µs each",
+      "low load: p50 ms",
+      "p90 ms",
+    },
+  }
   for i, row in ipairs {
     { "Restate: ctx.run in Node.js", theirs },
     { "Moonclave: flow:call, in api.lua", part("ours", "in_lua") },
@@ -220,14 +296,30 @@ local function restate()
   } do
     local function median(field) return (kit.median(row[2], field)) end
     local ratio, min, max = kit.median(row[2], "rate", theirs)
-    details[i + 1] = { row[1], median "rate", ratio, min, max, median "server_us", median "p50_ms", median "p90_ms" }
+    details[i + 1] = {
+      row[1],
+      median "rate",
+      ratio,
+      min,
+      max,
+      median "server_us",
+      median "p50_ms",
+      median "p90_ms",
+    }
   end
   judge("three calls in api.lua: workflows a second, times Restate's", details[3][3], "≥", 10)
-  judge("idle: memory of a node, as a share of Restate's",
-    kit.median(part("ours", "idle"), "mib", part("theirs", "idle")), "≤", 0.1)
+  judge(
+    "idle: memory of a node, as a share of Restate's",
+    kit.median(part("ours", "idle"), "mib", part("theirs", "idle")),
+    "≤",
+    0.1
+  )
   for _, row in ipairs { { "Moonclave", "ours" }, { "Restate", "theirs" } } do
     note("idle: MiB of a node of " .. row[1], kit.median(part(row[2], "idle"), "mib"))
-    note("idle: % of a core for a node of " .. row[1], kit.median(part(row[2], "idle"), "percent"))
+    note(
+      "idle: % of a core for a node of " .. row[1],
+      kit.median(part(row[2], "idle"), "percent")
+    )
   end
 end
 
@@ -239,33 +331,58 @@ local function sleeping()
   local function state_bytes() return tonumber(c:status(c:leader()):match '"state_bytes":(%d+)') end
   c.over_http = true
   function c.requests(key)
-    return systems.http("POST", "/v1/command/flows.start",
-      ('{"id":"%s","name":"reminder","input":{"user":"ann@example.com"}}'):format(key))
+    return systems.http(
+      "POST",
+      "/v1/command/flows.start",
+      ('{"id":"%s","name":"reminder","input":{"user":"ann@example.com"}}'):format(key)
+    )
   end
   kit.settle(c:start())
-  local empty = { percent = idle_percent(c, 5 * options.seconds), resident = kit.resident(c), state = state_bytes() }
+  local empty = {
+    percent = idle_percent(c, 5 * options.seconds),
+    resident = kit.resident(c),
+    state = state_bytes(),
+  }
   local began = kit.now()
   kit.fill(c, count, 0)
   note("sleeping: workflows", count)
   note("sleeping: started in a second", count / (kit.now() - began))
   local counts = c:http(c:leader(), "GET", "/v1/query/flows.counts").body
   assert(counts:find('"running":' .. count .. ","), counts)
-  cluster.sleep(math.ceil(options.seconds * 11000)) -- a node that has become idle takes a snapshot within 10 s
+  -- a node that has become idle takes a snapshot within 10 s
+  cluster.sleep(math.ceil(options.seconds * 11000))
   kit.settle(c)
-  judge("sleeping: resident bytes each", (kit.resident(c) - empty.resident) / count, "≤", 1000)
+  judge(
+    "sleeping: resident bytes each",
+    (kit.resident(c) - empty.resident) / count,
+    "≤",
+    1000
+  )
   note("sleeping: state_bytes each", (state_bytes() - empty.state) / count)
   note("sleeping: % of a core for a node without them", empty.percent)
-  judge("sleeping: % of a core more with them", idle_percent(c, 5 * options.seconds) - empty.percent, "≤", 0.1)
+  judge(
+    "sleeping: % of a core more with them",
+    idle_percent(c, 5 * options.seconds) - empty.percent,
+    "≤",
+    0.1
+  )
 end
 
--- Restate calls its makers. So the script starts again in a network namespace that has only the loopback interface.
+-- Restate calls its makers. So the script starts again in a network namespace that has only the
+-- loopback interface.
 local function isolate()
   local interfaces = uv.interface_addresses()
   if interfaces.lo and next(interfaces) == "lo" and not next(interfaces, "lo") then return end
   local words = { shell.quote(arg[-1]), shell.quote(arg[0]) }
-  for i, word in ipairs(arg) do words[i + 2] = shell.quote(word) end
-  os.exit(os.execute([[unshare -rn sh -c 'PATH=$PATH:/usr/sbin ip link set lo up && exec "$@"' sh ]] ..
-    table.concat(words, " ")) == true)
+  for i, word in ipairs(arg) do
+    words[i + 2] = shell.quote(word)
+  end
+  os.exit(
+    os.execute(
+      [[unshare -rn sh -c 'PATH=$PATH:/usr/sbin ip link set lo up && exec "$@"' sh ]]
+        .. table.concat(words, " ")
+    ) == true
+  )
 end
 
 if options.only == "" or options.only:find "restate" then isolate() end

@@ -1,5 +1,6 @@
--- Records the README's picture from a real cluster, on the default ports: lua5.4 scripts/docs/record.lua
--- The text is what the commands printed. The pace is set for reading, and is not measured.
+-- Records the README's picture from a real cluster, on the default ports: lua5.4
+-- scripts/docs/record.lua The text is what the commands printed. The pace is set for reading, and
+-- is not measured.
 package.path = "spec/?.lua;" .. package.path
 local cluster = require "support.cluster"
 
@@ -13,19 +14,27 @@ end
 
 -- Repeats the command until its output has the pattern. Returns the pattern's capture.
 local function run(command, pattern)
-  local script = ("PATH='%s':$PATH; no_proxy='*' %s"):format(cluster.program:match "^(.*)/", command)
+  local script = ("PATH='%s':$PATH; no_proxy='*' %s"):format(
+    cluster.program:match "^(.*)/",
+    command
+  )
   local text = cluster.eventually(command, function()
     local _, printed = cluster.execute("sh", { "-c", script })
     return printed:find(pattern) and printed, printed
   end)
   show("typed", "$ " .. command, 0.8)
-  for line in text:gmatch "[^\n]+" do show(line:find " leader " and "leader" or "printed", line, 0) end
+  for line in text:gmatch "[^\n]+" do
+    show(line:find " leader " and "leader" or "printed", line, 0)
+  end
   clock = clock + 1.2
   return text:match(pattern)
 end
 
 local function story(nodes)
-  cluster.eventually("the cluster is ready", function() return cluster.read_file(nodes.log):find "cluster is ready" end)
+  cluster.eventually(
+    "the cluster is ready",
+    function() return cluster.read_file(nodes.log):find "cluster is ready" end
+  )
   show("note", "# A counter on three nodes", 0)
   local leader = run("moonclave member list", "n(%d) [^\n]* leader ")
   local other = tonumber(leader) % 3 + 1
@@ -33,10 +42,16 @@ local function story(nodes)
   run(add:format(41, leader), "^41%s*$")
   show("printed", "", 0)
   show("note", "# Kill the leader", 0.6)
-  local _, pid = cluster.execute("pgrep", { "-P", tostring(nodes.pid), "-f", "addr=127.0.0.1:500" .. leader })
+  local _, pid = cluster.execute(
+    "pgrep",
+    { "-P", tostring(nodes.pid), "-f", "addr=127.0.0.1:500" .. leader }
+  )
   run("kill -9 " .. pid:match "%d+", "^$")
   run("moonclave health --addr 127.0.0.1:500" .. other, "^degraded: 2 of 3[^\n]*%s*$")
-  run(("moonclave status --addr 127.0.0.1:500%d | head -1"):format(other), "leader n[^" .. leader .. "]")
+  run(
+    ("moonclave status --addr 127.0.0.1:500%d | head -1"):format(other),
+    "leader n[^" .. leader .. "]"
+  )
   show("printed", "", 0)
   show("note", "# Another node leads, and nothing is lost", 0.6)
   run(add:format(1, other), "^42%s*$")
@@ -46,9 +61,16 @@ end
 local function picture()
   local total, rules, texts = clock + REST_S, {}, {}
   for i, line in ipairs(lines) do
-    rules[i] = ("@keyframes l%d { 0%% { opacity: 0 } %.1f%% { opacity: 1 } }"):format(i, 100 * line.at / total)
-    texts[i] = ('<text x="20" y="%d" class="%s" style="animation-name: l%d"\n>%s</text>')
-      :format(12 + i * ROW, line.class, i, (line.text:gsub("[&<]", { ["&"] = "&amp;", ["<"] = "&lt;" })))
+    rules[i] = ("@keyframes l%d { 0%% { opacity: 0 } %.1f%% { opacity: 1 } }"):format(
+      i,
+      100 * line.at / total
+    )
+    texts[i] = ('<text x="20" y="%d" class="%s" style="animation-name: l%d"\n>%s</text>'):format(
+      12 + i * ROW,
+      line.class,
+      i,
+      (line.text:gsub("[&<]", { ["&"] = "&amp;", ["<"] = "&lt;" }))
+    )
   end
   local height = 32 + #lines * ROW
   return ([[
@@ -64,7 +86,16 @@ text { animation: %.1fs step-end -%.1fs infinite }
 <rect width="100%%" height="100%%" rx="8" fill="#171c28"/>
 %s
 </svg>
-]]):format(WIDTH, height, WIDTH, height, total, total - 3, table.concat(rules, "\n"), table.concat(texts, "\n"))
+]]):format(
+    WIDTH,
+    height,
+    WIDTH,
+    height,
+    total,
+    total - 3,
+    table.concat(rules, "\n"),
+    table.concat(texts, "\n")
+  )
 end
 
 cluster.run(function()

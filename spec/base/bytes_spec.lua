@@ -97,7 +97,8 @@ describe("bytes", function()
 end)
 
 describe("random numbers", function()
-  -- From a second implementation, below: what a seed means is frozen, the simulator's seeds depend on it.
+  -- From a second implementation, below: what a seed means is frozen, the simulator's seeds depend
+  -- on it.
   local function reference(seed, count)
     local function splitmix()
       seed = seed + 0x9e3779b97f4a7c15
@@ -132,16 +133,23 @@ describe("random numbers", function()
 
   it("below a limit stay below it, reach everything, and favour nothing", function()
     for _, limit in ipairs { 1, 2, 3, 7, 1000, math.maxinteger } do
-      for _, drawn in ipairs(base.random(9, 500, limit)) do assert.is_true(drawn >= 0 and drawn < limit) end
+      for _, drawn in ipairs(base.random(9, 500, limit)) do
+        assert.is_true(drawn >= 0 and drawn < limit)
+      end
     end
-    local low = 0 -- a limit of 3/4 of 2^64: a bare remainder would draw its lowest third half of the time
+    -- a limit of 3/4 of 2^64: a bare remainder would draw its lowest third half of the time
+    local low = 0
     for _, drawn in ipairs(base.random(5, 9000, 3 << 62)) do
       if drawn >= 0 and drawn < 1 << 62 then low = low + 1 end
     end
     assert.is_true(low > 2700 and low < 3300, low .. " of 9000")
     local counts = { 0, 0, 0, 0, 0, 0 }
-    for _, drawn in ipairs(base.random(11, 60000, 6)) do counts[drawn + 1] = counts[drawn + 1] + 1 end
-    for face, count in ipairs(counts) do assert.is_true(count > 9500 and count < 10500, face .. ": " .. count) end
+    for _, drawn in ipairs(base.random(11, 60000, 6)) do
+      counts[drawn + 1] = counts[drawn + 1] + 1
+    end
+    for face, count in ipairs(counts) do
+      assert.is_true(count > 9500 and count < 10500, face .. ": " .. count)
+    end
   end)
 
   it("in the unit interval never reach 1 and have their middle in the middle", function()
@@ -167,7 +175,10 @@ end)
 
 describe("a log line", function()
   it("reaches the sink from its level on", function()
-    assert.same({ "info raft became leader" }, base.log("info", "info", "raft", "became leader"))
+    assert.same(
+      { "info raft became leader" },
+      base.log("info", "info", "raft", "became leader")
+    )
     assert.same({ "error store gone" }, base.log("warn", "error", "store", "gone"))
     assert.same({}, base.log("warn", "info", "raft", "became leader"))
     assert.same({}, base.log("error", "warn", "raft", "careful"))
@@ -175,8 +186,13 @@ describe("a log line", function()
   end)
 
   it("cannot be forged by what a stranger sent", function()
-    local line = base.log("info", "info", "net", "refused \"a\n2026-01-01T00:00:00.000Z ERROR fake\"\27[31m\n\n")[1]
-    assert.equal("info net refused \"a 2026-01-01T00:00:00.000Z ERROR fake\" [31m", line)
+    local line = base.log(
+      "info",
+      "info",
+      "net",
+      'refused "a\n2026-01-01T00:00:00.000Z ERROR fake"\27[31m\n\n'
+    )[1]
+    assert.equal('info net refused "a 2026-01-01T00:00:00.000Z ERROR fake" [31m', line)
   end)
 
   it("is cut when it is too long, and says so", function()
@@ -186,8 +202,11 @@ describe("a log line", function()
   end)
 
   local function in_another_process(code)
-    local command = string.format("LUA_CPATH=%s lua5.4 -e %s 2>&1; echo \"status $?\"", "'" .. package.cpath .. "'",
-      "'local base = require \"native.base\" " .. code .. "'")
+    local command = string.format(
+      'LUA_CPATH=%s lua5.4 -e %s 2>&1; echo "status $?"',
+      "'" .. package.cpath .. "'",
+      '\'local base = require "native.base" ' .. code .. "'"
+    )
     return shell.output(command)
   end
 
@@ -216,10 +235,16 @@ describe("hex, which the specs of formats stand on", function()
     assert.equal("00ff10", hex "\0\xff\x10")
     assert.equal("\0\xff\x10", bytes.unhex "00 ff\n10")
     local prefixes, flips = 0, {}
-    for _ in bytes.prefixes "abc" do prefixes = prefixes + 1 end
-    for _, changed in bytes.flips "ab" do flips[changed] = true end
+    for _ in bytes.prefixes "abc" do
+      prefixes = prefixes + 1
+    end
+    for _, changed in bytes.flips "ab" do
+      flips[changed] = true
+    end
     local count = 0
-    for _ in pairs(flips) do count = count + 1 end
+    for _ in pairs(flips) do
+      count = count + 1
+    end
     assert.same({ 3, 16, nil }, { prefixes, count, flips.ab })
   end)
 end)

@@ -8,7 +8,13 @@ describe("errors", function()
   it("numbers and codes are frozen, in this order", function()
     local seen = {}
     for i, row in ipairs(rows) do
-      seen[i] = string.format("%d %s %d %s", row.number, row.code, row.http, row.definite and "definite" or "unknown")
+      seen[i] = string.format(
+        "%d %s %d %s",
+        row.number,
+        row.code,
+        row.http,
+        row.definite and "definite" or "unknown"
+      )
     end
     assert.same({
       "0 ok 200 definite",
@@ -52,24 +58,38 @@ describe("errors", function()
       assert.same({ code = row.for_client, message = row.help }, body)
       if body.code ~= row.code then replaced[row.code] = body.code end
     end
-    assert.same({ io_error = "internal", corrupt = "internal", version = "bad_request", usage = "bad_request",
-      wiped = "unavailable", removed = "unavailable" }, replaced)
+    assert.same({
+      io_error = "internal",
+      corrupt = "internal",
+      version = "bad_request",
+      usage = "bad_request",
+      wiped = "unavailable",
+      removed = "unavailable",
+    }, replaced)
   end)
 
-  it("the guide lists exactly the codes that clients see, and the Lua client knows no others", function()
-    local function read(path)
-      local file <close> = assert(io.open(path))
-      return file:read "a"
+  it(
+    "the guide lists exactly the codes that clients see, and the Lua client knows no others",
+    function()
+      local function read(path)
+        local file <close> = assert(io.open(path))
+        return file:read "a"
+      end
+      local guide, client =
+        read "lua/moonclave/guide/http.md", read "lua/moonclave/client/errors.lua"
+      local listed, public = {}, {}
+      for status, code in guide:gmatch "\n| (%d%d%d) | `([%l_]+)` |" do
+        listed[code] = tonumber(status)
+      end
+      for _, row in ipairs(rows) do
+        if row.code == row.for_client and row.code ~= "ok" then public[row.code] = row.http end
+      end
+      assert.same(public, listed)
+      for code in client:gmatch "([%l_]+) = true" do
+        assert.truthy(public[code], code)
+      end
     end
-    local guide, client = read "lua/moonclave/guide/http.md", read "lua/moonclave/client/errors.lua"
-    local listed, public = {}, {}
-    for status, code in guide:gmatch "\n| (%d%d%d) | `([%l_]+)` |" do listed[code] = tonumber(status) end
-    for _, row in ipairs(rows) do
-      if row.code == row.for_client and row.code ~= "ok" then public[row.code] = row.http end
-    end
-    assert.same(public, listed)
-    for code in client:gmatch "([%l_]+) = true" do assert.truthy(public[code], code) end
-  end)
+  )
 
   it("no number and no code stands twice, and each has a sentence for people", function()
     local numbers, codes = {}, {}
@@ -84,21 +104,31 @@ describe("errors", function()
     end
   end)
 
-  it("what is not a row is not found, and is treated as the worst: internal, outcome unknown", function()
-    assert.is_nil(base.error_named(9999))
-    assert.is_nil(base.error_named "nonsense")
-    assert.is_nil(base.error_named "not_leade")
-    assert.is_nil(base.error_named "")
-    assert.same({ "internal", 500, false }, { base.error_of(9999) })
-  end)
+  it(
+    "what is not a row is not found, and is treated as the worst: internal, outcome unknown",
+    function()
+      assert.is_nil(base.error_named(9999))
+      assert.is_nil(base.error_named "nonsense")
+      assert.is_nil(base.error_named "not_leade")
+      assert.is_nil(base.error_named "")
+      assert.same({ "internal", 500, false }, { base.error_of(9999) })
+    end
+  )
 
-  it("a text that is too long is cut, not spilled", function()
-    assert.equal(511, #base.error_text(("x"):rep(5000)))
-  end)
+  it(
+    "a text that is too long is cut, not spilled",
+    function() assert.equal(511, #base.error_text(("x"):rep(5000))) end
+  )
 
   it("the body of an error reply has a code and a message", function()
-    assert.same({ code = "overloaded", message = "busy" }, (base.unpack(base.reply_error(5, "busy"))))
-    assert.same({ code = "not_leader", message = rows[3].help }, (base.unpack(base.reply_error(2))))
+    assert.same(
+      { code = "overloaded", message = "busy" },
+      (base.unpack(base.reply_error(5, "busy")))
+    )
+    assert.same(
+      { code = "not_leader", message = rows[3].help },
+      (base.unpack(base.reply_error(2)))
+    )
   end)
 end)
 
@@ -106,120 +136,270 @@ describe("settings", function()
   local rows = base.settings_table()
   local defaults = base.settings {}
 
-  it("each has a sound default, limits, a unit at the end of its name or help, and one name", function()
-    local names = {}
-    for _, row in ipairs(rows) do
-      assert.is_nil(names[row.name])
-      names[row.name] = true
-      assert.is_true(row.min <= row.initial and row.initial <= row.max, row.name)
-      assert.equal(row.initial, defaults[row.name])
-      assert.is_true(#row.help > 10 and #row.unit > 0)
-      if row.unit == "ms" then assert.matches("_ms$", row.name) end
+  it(
+    "each has a sound default, limits, a unit at the end of its name or help, and one name",
+    function()
+      local names = {}
+      for _, row in ipairs(rows) do
+        assert.is_nil(names[row.name])
+        names[row.name] = true
+        assert.is_true(row.min <= row.initial and row.initial <= row.max, row.name)
+        assert.equal(row.initial, defaults[row.name])
+        assert.is_true(#row.help > 10 and #row.unit > 0)
+        if row.unit == "ms" then assert.matches("_ms$", row.name) end
+      end
+      assert.is_true(#rows >= 22)
     end
-    assert.is_true(#rows >= 22)
-  end)
+  )
 
-  it("the defaults together are safe, and so are the limits of each alone where nothing depends on it", function()
-    assert.is_not_nil(defaults)
-    assert.is_not_nil(base.settings { clients_max = 1, http_idle_ms = 100 })
-  end)
+  it(
+    "the defaults together are safe, and so are the limits of each alone where "
+      .. "nothing depends on it",
+    function()
+      assert.is_not_nil(defaults)
+      assert.is_not_nil(base.settings { clients_max = 1, http_idle_ms = 100 })
+    end
+  )
 
-  it("both limits of each are accepted and one past them is refused, with the limits in the text", function()
-    local dependent = { heartbeat_ms = true, election_timeout_ms = true, append_bytes_max = true,
-      entry_bytes_max = true, frame_bytes_max = true, peer_queue_bytes_max = true, uncommitted_bytes_max = true,
-      client_memory_max = true, command_memory_max = true, block_bytes_max = true, session_timeout_ms = true }
-    for _, row in ipairs(rows) do
-      for _, value in ipairs { row.min, row.max } do
-        local made, code, text = base.settings { [row.name] = value }
-        if not dependent[row.name] then
-          assert.equal(value, made and made[row.name], text)
-        elseif not made then
+  it(
+    "both limits of each are accepted and one past them is refused, with the limits in the text",
+    function()
+      local dependent = {
+        heartbeat_ms = true,
+        election_timeout_ms = true,
+        append_bytes_max = true,
+        entry_bytes_max = true,
+        frame_bytes_max = true,
+        peer_queue_bytes_max = true,
+        uncommitted_bytes_max = true,
+        client_memory_max = true,
+        command_memory_max = true,
+        block_bytes_max = true,
+        session_timeout_ms = true,
+      }
+      for _, row in ipairs(rows) do
+        for _, value in ipairs { row.min, row.max } do
+          local made, code, text = base.settings { [row.name] = value }
+          if not dependent[row.name] then
+            assert.equal(value, made and made[row.name], text)
+          elseif not made then
+            assert.equal("usage", code)
+            assert.is_nil(
+              text:find("must be from", 1, true),
+              "refused by its limits, not by a combination"
+            )
+          end
+        end
+        for _, value in ipairs { row.min - 1, row.max + 1 } do
+          local made, code, text = base.settings { [row.name] = value }
+          assert.is_nil(made, row.name)
           assert.equal("usage", code)
-          assert.is_nil(text:find("must be from", 1, true), "refused by its limits, not by a combination")
-        end
-      end
-      for _, value in ipairs { row.min - 1, row.max + 1 } do
-        local made, code, text = base.settings { [row.name] = value }
-        assert.is_nil(made, row.name)
-        assert.equal("usage", code)
-        if value >= 0 then
-          assert.equal(string.format("%s is %d %s: it must be from %d to %d", row.name, value, row.unit, row.min,
-            row.max), text)
+          if value >= 0 then
+            assert.equal(
+              string.format(
+                "%s is %d %s: it must be from %d to %d",
+                row.name,
+                value,
+                row.unit,
+                row.min,
+                row.max
+              ),
+              text
+            )
+          end
         end
       end
     end
-  end)
+  )
 
   it("a dash is as good as an underscore, and a wrong name is named", function()
     assert.equal(2000, base.settings { ["election-timeout-ms"] = 2000 }.election_timeout_ms)
-    for name, meant in pairs { election_timeout = "election_timeout_ms", election_timeout_ms_ = "election_timeout_ms",
-      [""] = false, Election_timeout_ms = "election_timeout_ms", comand_steps_max = "command_steps_max",
-      ["session-windw"] = "session_window", colour = false, heart = "heartbeat_ms", [("x"):rep(300)] = false } do
+    for name, meant in pairs {
+      election_timeout = "election_timeout_ms",
+      election_timeout_ms_ = "election_timeout_ms",
+      [""] = false,
+      Election_timeout_ms = "election_timeout_ms",
+      comand_steps_max = "command_steps_max",
+      ["session-windw"] = "session_window",
+      colour = false,
+      heart = "heartbeat_ms",
+      [("x"):rep(300)] = false,
+    } do
       local text = expect.failure("usage", base.settings { [name] = 1 })
       local hint = meant and ": did you mean " .. meant .. "?" or ""
       assert.equal("there is no setting " .. name:sub(1, 64) .. hint, text)
     end
   end)
 
-  it("texts are whole decimal numbers, with a unit of theirs or without, and nothing else", function()
-    assert.equal(1234, base.settings { election_timeout_ms = "1234" }.election_timeout_ms)
-    for text, number in pairs { ["1500ms"] = 1500, ["5s"] = 5000, ["2min"] = 120000, ["007s"] = 7000,
-      default = 5000 } do
-      assert.equal(number, base.settings { request_timeout_ms = text }.request_timeout_ms, text)
-    end
-    assert.equal(3600000 * 24 * 30, base.settings { session_timeout_ms = "30d" }.session_timeout_ms)
-    assert.equal(3600000 * 2, base.settings { session_timeout_ms = "2h" }.session_timeout_ms)
-    for text, number in pairs { ["64MiB"] = 64 << 20, ["70000KiB"] = 70000 << 10, ["100000000B"] = 100000000,
-      ["3GiB"] = 3 << 30 } do
-      assert.equal(number, base.settings { client_memory_max = text }.client_memory_max, text)
-    end
-    assert.equal(1 << 40, base.settings { snapshot_log_bytes = "1TiB" }.snapshot_log_bytes)
-    for text, number in pairs { ["true"] = 1, on = 1, ["1"] = 1, ["false"] = 0, off = 0, default = 0 } do
-      assert.equal(number, base.settings { follower_reads = text }.follower_reads, text)
-    end
-    -- what could be two things, or a unit of something else, is refused and says which there are
-    for name, texts in pairs {
-      client_memory_max = { "64MB", "64M", "64mib", "64 MiB", "64k", "1s", "on", "MiB", "0.5GiB" },
-      request_timeout_ms = { "5m", "5 s", "5S", "5sec", "1KiB", "true", "s", "1s1", "18446744073709551616",
-        "18446744073709551615s", "Default" },
-      waiting_requests_max = { "5k", "5s", "5B", "true" }, follower_reads = { "yes", "True", "1s" } } do
-      for _, text in ipairs(texts) do
-        local made, code, why = base.settings { [name] = text }
+  it(
+    "texts are whole decimal numbers, with a unit of theirs or without, and nothing else",
+    function()
+      assert.equal(1234, base.settings { election_timeout_ms = "1234" }.election_timeout_ms)
+      for text, number in pairs {
+        ["1500ms"] = 1500,
+        ["5s"] = 5000,
+        ["2min"] = 120000,
+        ["007s"] = 7000,
+        default = 5000,
+      } do
+        assert.equal(
+          number,
+          base.settings { request_timeout_ms = text }.request_timeout_ms,
+          text
+        )
+      end
+      assert.equal(
+        3600000 * 24 * 30,
+        base.settings { session_timeout_ms = "30d" }.session_timeout_ms
+      )
+      assert.equal(3600000 * 2, base.settings { session_timeout_ms = "2h" }.session_timeout_ms)
+      for text, number in pairs {
+        ["64MiB"] = 64 << 20,
+        ["70000KiB"] = 70000 << 10,
+        ["100000000B"] = 100000000,
+        ["3GiB"] = 3 << 30,
+      } do
+        assert.equal(number, base.settings { client_memory_max = text }.client_memory_max, text)
+      end
+      assert.equal(1 << 40, base.settings { snapshot_log_bytes = "1TiB" }.snapshot_log_bytes)
+      for text, number in pairs {
+        ["true"] = 1,
+        on = 1,
+        ["1"] = 1,
+        ["false"] = 0,
+        off = 0,
+        default = 0,
+      } do
+        assert.equal(number, base.settings { follower_reads = text }.follower_reads, text)
+      end
+      -- what could be two things, or a unit of something else, is refused and says which there are
+      for name, texts in pairs {
+        client_memory_max = {
+          "64MB",
+          "64M",
+          "64mib",
+          "64 MiB",
+          "64k",
+          "1s",
+          "on",
+          "MiB",
+          "0.5GiB",
+        },
+        request_timeout_ms = {
+          "5m",
+          "5 s",
+          "5S",
+          "5sec",
+          "1KiB",
+          "true",
+          "s",
+          "1s1",
+          "18446744073709551616",
+          "18446744073709551615s",
+          "Default",
+        },
+        waiting_requests_max = { "5k", "5s", "5B", "true" },
+        follower_reads = { "yes", "True", "1s" },
+      } do
+        for _, text in ipairs(texts) do
+          local made, code, why = base.settings { [name] = text }
+          assert.is_nil(made, text)
+          assert.equal("usage", code)
+          assert.matches(
+            ('%s is "%s": it must be a whole number'):format(name, text),
+            why,
+            1,
+            true
+          )
+        end
+      end
+      assert.matches(
+        "or with a unit: ms, s, min, h, d$",
+        select(3, base.settings { request_timeout_ms = "5m" })
+      )
+      assert.matches(
+        "or with a unit: B, KiB, MiB, GiB, TiB$",
+        select(3, base.settings { client_memory_max = "5M" })
+      )
+      for _, text in ipairs {
+        "",
+        " 1",
+        "1 ",
+        "-1",
+        "+1",
+        "0x10",
+        "1e3",
+        "1.5",
+        "ten",
+        "99999999999999999999999",
+      } do
+        local made, code, why = base.settings { election_timeout_ms = text }
         assert.is_nil(made, text)
         assert.equal("usage", code)
-        assert.matches(('%s is "%s": it must be a whole number'):format(name, text), why, 1, true)
+        assert.matches('election_timeout_ms is "' .. text .. '"', why, 1, true)
+        assert.matches("from 20 to 600000 (ms)", why, 1, true)
       end
     end
-    assert.matches("or with a unit: ms, s, min, h, d$", select(3, base.settings { request_timeout_ms = "5m" }))
-    assert.matches("or with a unit: B, KiB, MiB, GiB, TiB$", select(3, base.settings { client_memory_max = "5M" }))
-    for _, text in ipairs { "", " 1", "1 ", "-1", "+1", "0x10", "1e3", "1.5", "ten", "99999999999999999999999" } do
-      local made, code, why = base.settings { election_timeout_ms = text }
-      assert.is_nil(made, text)
-      assert.equal("usage", code)
-      assert.matches('election_timeout_ms is "' .. text .. '"', why, 1, true)
-      assert.matches("from 20 to 600000 (ms)", why, 1, true)
-    end
-  end)
+  )
 
   -- settings, what the refusal names, and the nearest safe choice
   local unsafe = {
-    { { heartbeat_ms = 334 }, "heartbeat_ms is 334 and election_timeout_ms 1000", { heartbeat_ms = 333 } },
+    {
+      { heartbeat_ms = 334 },
+      "heartbeat_ms is 334 and election_timeout_ms 1000",
+      { heartbeat_ms = 333 },
+    },
     { { election_timeout_ms = 299 }, "election_timeout_ms 299", { election_timeout_ms = 300 } },
-    { { frame_bytes_max = 65536 }, "frame_bytes_max is 65536", { frame_bytes_max = 2097152 + 4096 } },
-    { { append_bytes_max = 16777216 }, "one append of append_bytes_max", { append_bytes_max = 16777216 - 4096 } },
-    { { entry_bytes_max = 15728640, frame_bytes_max = 15728640 }, "one entry of entry_bytes_max",
-      { entry_bytes_max = 15728640, frame_bytes_max = 15728640 + 4096 } },
-    { { snapshot_chunk_bytes = 8388608, frame_bytes_max = 8388608 }, "one piece of a snapshot of snapshot_chunk_bytes",
-      { snapshot_chunk_bytes = 8388608, frame_bytes_max = 8388608 + 32768 } },
-    { { snapshot_chunk_bytes = 8388608, peer_queue_bytes_max = 8388608 }, "peer_queue_bytes_max is 8388608",
-      { snapshot_chunk_bytes = 8388608, peer_queue_bytes_max = 8388608 + 32768 } },
-    { { peer_queue_bytes_max = 2097152 }, "peer_queue_bytes_max is 2097152",
-      { peer_queue_bytes_max = 2097152 + 4096 } },
-    { { uncommitted_bytes_max = 4096 }, "uncommitted_bytes_max is 4096", { uncommitted_bytes_max = 2097152 + 4096 } },
-    { { client_memory_max = 65536 }, "client_memory_max is 65536", { client_memory_max = 2097152 + 4096 } },
-    { { command_memory_max = 1048576 }, "command_memory_max is 1048576", { command_memory_max = 16777216 } },
-    { { session_timeout_ms = 4999 }, "session_timeout_ms is 4999: it must be at least 5000",
-      { session_timeout_ms = 5000 } },
+    {
+      { frame_bytes_max = 65536 },
+      "frame_bytes_max is 65536",
+      { frame_bytes_max = 2097152 + 4096 },
+    },
+    {
+      { append_bytes_max = 16777216 },
+      "one append of append_bytes_max",
+      { append_bytes_max = 16777216 - 4096 },
+    },
+    {
+      { entry_bytes_max = 15728640, frame_bytes_max = 15728640 },
+      "one entry of entry_bytes_max",
+      { entry_bytes_max = 15728640, frame_bytes_max = 15728640 + 4096 },
+    },
+    {
+      { snapshot_chunk_bytes = 8388608, frame_bytes_max = 8388608 },
+      "one piece of a snapshot of snapshot_chunk_bytes",
+      { snapshot_chunk_bytes = 8388608, frame_bytes_max = 8388608 + 32768 },
+    },
+    {
+      { snapshot_chunk_bytes = 8388608, peer_queue_bytes_max = 8388608 },
+      "peer_queue_bytes_max is 8388608",
+      { snapshot_chunk_bytes = 8388608, peer_queue_bytes_max = 8388608 + 32768 },
+    },
+    {
+      { peer_queue_bytes_max = 2097152 },
+      "peer_queue_bytes_max is 2097152",
+      { peer_queue_bytes_max = 2097152 + 4096 },
+    },
+    {
+      { uncommitted_bytes_max = 4096 },
+      "uncommitted_bytes_max is 4096",
+      { uncommitted_bytes_max = 2097152 + 4096 },
+    },
+    {
+      { client_memory_max = 65536 },
+      "client_memory_max is 65536",
+      { client_memory_max = 2097152 + 4096 },
+    },
+    {
+      { command_memory_max = 1048576 },
+      "command_memory_max is 1048576",
+      { command_memory_max = 16777216 },
+    },
+    {
+      { session_timeout_ms = 4999 },
+      "session_timeout_ms is 4999: it must be at least 5000",
+      { session_timeout_ms = 5000 },
+    },
   }
   for _, row in ipairs(unsafe) do
     it("unsafe together: " .. row[2], function()
@@ -239,8 +419,15 @@ describe("settings", function()
     assert.equal("1d", base.setting_text("session_timeout_ms", 86400000))
     assert.equal("0", base.setting_text("trailing_bytes", 0))
     assert.equal("50000000", base.setting_text("command_steps_max", 50000000))
-    local free = { snapshot_log_bytes = true, trailing_bytes = true, http_idle_ms = true, stop_timeout_ms = true,
-      command_steps_max = true, waiting_requests_max = true, session_bytes_max = true }
+    local free = {
+      snapshot_log_bytes = true,
+      trailing_bytes = true,
+      http_idle_ms = true,
+      stop_timeout_ms = true,
+      command_steps_max = true,
+      waiting_requests_max = true,
+      session_bytes_max = true,
+    }
     for _, row in ipairs(rows) do
       if free[row.name] then
         local value = row.min
@@ -266,16 +453,38 @@ describe("settings", function()
       return ok and "ok" or code .. ": " .. text
     end
     assert.equal("ok", change({}, { request_timeout_ms = 7000 }))
-    assert.matches("session_timeout_ms is 6000", change({ session_timeout_ms = 6000 },
-      { session_timeout_ms = 6000, request_timeout_ms = 6001 }), 1, true)
+    assert.matches(
+      "session_timeout_ms is 6000",
+      change(
+        { session_timeout_ms = 6000 },
+        { session_timeout_ms = 6000, request_timeout_ms = 6001 }
+      ),
+      1,
+      true
+    )
     -- unsafe before: what does not touch it goes on, what touches it has to mend it
     local bad = { session_timeout_ms = 1000 }
     assert.equal("ok", change(bad, { session_timeout_ms = 1000, snapshot_window = 3 }))
-    assert.matches("session_timeout_ms is 1001", change(bad, { session_timeout_ms = 1001 }), 1, true)
+    assert.matches(
+      "session_timeout_ms is 1001",
+      change(bad, { session_timeout_ms = 1001 }),
+      1,
+      true
+    )
     assert.equal("ok", change(bad, { session_timeout_ms = 5000 }))
     -- what all nodes decide alike knows nothing of a node's own settings
     assert.equal("ok", change({}, { session_timeout_ms = 1000 }, true))
-    assert.matches("command_memory_max is 1048576", change({}, { command_memory_max = 1048576 }, true), 1, true)
-    assert.matches("block_bytes_max", change({}, { block_bytes_max = 268435457 }, true), 1, true)
+    assert.matches(
+      "command_memory_max is 1048576",
+      change({}, { command_memory_max = 1048576 }, true),
+      1,
+      true
+    )
+    assert.matches(
+      "block_bytes_max",
+      change({}, { block_bytes_max = 268435457 }, true),
+      1,
+      true
+    )
   end)
 end)

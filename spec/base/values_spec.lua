@@ -1,5 +1,5 @@
--- Values between folders are msgpack in canonical form: equal values give equal bytes, and foreign bytes are walked
--- against limits before anyone believes them.
+-- Values between folders are msgpack in canonical form: equal values give equal bytes, and foreign
+-- bytes are walked against limits before anyone believes them.
 local base = require "native.base"
 local bytes = require "support.bytes"
 local expect = require "support.expect"
@@ -51,8 +51,11 @@ describe("writing values", function()
     { "an empty object", base.object {}, "80" },
     { "an array", { 1, "a", false }, "9301a161c2" },
     { "an array with nil within", { 1, base.null, 2 }, "9301c002" },
-    { "a map: integers ascending, then strings bytewise", { b = 1, a = 2, [10] = 3, [-1] = 4, aa = 5 },
-      "85ff040a03a16102a2616105a16201" },
+    {
+      "a map: integers ascending, then strings bytewise",
+      { b = 1, a = 2, [10] = 3, [-1] = 4, aa = 5 },
+      "85ff040a03a16102a2616105a16201",
+    },
     { "an object with the keys of an array", base.object { "x" }, "8101a178" },
     { "nested", { { {} }, { k = { 1 } } }, "929190" .. "81a16b9101" },
   }
@@ -62,7 +65,9 @@ describe("writing values", function()
 
   it("containers of 15, 16 and 65536 have longer and longer heads", function()
     local list = {}
-    for i = 1, 65536 do list[i] = 0 end
+    for i = 1, 65536 do
+      list[i] = 0
+    end
     assert.equal("9f00", packed({ table.unpack(list, 1, 15) }):sub(1, 4))
     assert.equal("dc001000", packed({ table.unpack(list, 1, 16) }):sub(1, 8))
     assert.equal("dd0001000000", packed(list):sub(1, 12))
@@ -71,14 +76,17 @@ describe("writing values", function()
     assert.equal("df000100000100", packed(base.object(list)):sub(1, 14))
   end)
 
-  it("a number above the greatest integer is written as unsigned, and read as such only", function()
-    assert.equal("cfffffffffffffffff", hex(base.pack_u64(-1)))
-    assert.equal("unsigned -1", base.unpack(base.pack_u64(-1)))
-    assert.equal(-1, base.read_u64(base.pack_u64(-1)))
-    assert.equal(5, base.read_u64(base.pack(5)))
-    assert.is_nil(base.read_u64(base.pack(-5)))
-    assert.is_nil(base.read_u64(base.pack("5")))
-  end)
+  it(
+    "a number above the greatest integer is written as unsigned, and read as such only",
+    function()
+      assert.equal("cfffffffffffffffff", hex(base.pack_u64(-1)))
+      assert.equal("unsigned -1", base.unpack(base.pack_u64(-1)))
+      assert.equal(-1, base.read_u64(base.pack_u64(-1)))
+      assert.equal(5, base.read_u64(base.pack(5)))
+      assert.is_nil(base.read_u64(base.pack(-5)))
+      assert.is_nil(base.read_u64(base.pack("5")))
+    end
+  )
 end)
 
 -- A random value of everything there is, from a list of random numbers.
@@ -90,7 +98,9 @@ local function maker(seed)
   end
   local function text()
     local parts = {}
-    for i = 1, draw(12) do parts[i] = draw(4) > 0 and utf8.char(draw(0x3ff) + 1) or string.char(draw(256)) end
+    for i = 1, draw(12) do
+      parts[i] = draw(4) > 0 and utf8.char(draw(0x3ff) + 1) or string.char(draw(256))
+    end
     return table.concat(parts)
   end
   local function value(depth)
@@ -103,45 +113,63 @@ local function maker(seed)
     if kind == 5 then return text() end
     local made = {}
     if kind == 6 then
-      for i = 1, draw(6) do made[i] = value(depth + 1) end
+      for i = 1, draw(6) do
+        made[i] = value(depth + 1)
+      end
     else
       base.object(made)
-      for _ = 1, draw(6) do made[draw(2) == 1 and text() or draw(100) - 50] = value(depth + 1) end
+      for _ = 1, draw(6) do
+        made[draw(2) == 1 and text() or draw(100) - 50] = value(depth + 1)
+      end
     end
     return made
   end
   return value, draw
 end
 
--- Returns an equal map whose keys were inserted in another order, so that Lua's own order of them differs.
+-- Returns an equal map whose keys were inserted in another order, so that Lua's own order of them
+-- differs.
 local function shuffled(value, draw)
   if type(value) ~= "table" then return value end
   local keys, copy = {}, setmetatable({}, getmetatable(value))
-  for key in pairs(value) do table.insert(keys, draw(#keys + 1) + 1, key) end
-  for _, key in ipairs(keys) do copy[key .. "\0gone"] = true end
-  for _, key in ipairs(keys) do copy[key] = shuffled(value[key], draw) end
-  for _, key in ipairs(keys) do copy[key .. "\0gone"] = nil end
+  for key in pairs(value) do
+    table.insert(keys, draw(#keys + 1) + 1, key)
+  end
+  for _, key in ipairs(keys) do
+    copy[key .. "\0gone"] = true
+  end
+  for _, key in ipairs(keys) do
+    copy[key] = shuffled(value[key], draw)
+  end
+  for _, key in ipairs(keys) do
+    copy[key .. "\0gone"] = nil
+  end
   return copy
 end
 
 describe("canonical form", function()
-  it("values come back, and give the same bytes again, whatever the order their keys were put in", function()
-    local distinct = {}
-    for seed = 1, 300 do
-      local value, draw = maker(seed)
-      local made = { value(0), value(0), value(0) }
-      local once = base.pack(made)
-      local back, size = base.unpack(once)
-      assert.equal(#once, size)
-      assert.equal(hex(once), packed(back))
-      assert.equal(hex(once), packed(shuffled(made, draw)))
-      assert.is_true(base.check(once))
-      distinct[once] = true
+  it(
+    "values come back, and give the same bytes again, whatever the order their keys were put in",
+    function()
+      local distinct = {}
+      for seed = 1, 300 do
+        local value, draw = maker(seed)
+        local made = { value(0), value(0), value(0) }
+        local once = base.pack(made)
+        local back, size = base.unpack(once)
+        assert.equal(#once, size)
+        assert.equal(hex(once), packed(back))
+        assert.equal(hex(once), packed(shuffled(made, draw)))
+        assert.is_true(base.check(once))
+        distinct[once] = true
+      end
+      local count = 0
+      for _ in pairs(distinct) do
+        count = count + 1
+      end
+      assert.is_true(count > 200, "the values were not various")
     end
-    local count = 0
-    for _ in pairs(distinct) do count = count + 1 end
-    assert.is_true(count > 200, "the values were not various")
-  end)
+  )
 
   it("Lua's values have it too, with few keys and with many", function()
     local pack = require("moonclave.channel").pack
@@ -157,18 +185,21 @@ describe("canonical form", function()
     end
   end)
 
-  it("every value ends where skip and measure say it ends, and no prefix of it is one", function()
-    for seed = 400, 440 do
-      local one = base.pack(maker(seed)(0))
-      assert.equal(#one, base.measure(one .. "\x01\x02"))
-      assert.equal(hex(one), hex(base.skip(one .. "\x01\x02")))
-      for size, prefix in bytes.prefixes(one) do
-        assert.equal(0, base.measure(prefix), "cut at " .. size)
-        assert.is_nil(base.skip(prefix))
-        expect.failure("bad_request", base.check(prefix))
+  it(
+    "every value ends where skip and measure say it ends, and no prefix of it is one",
+    function()
+      for seed = 400, 440 do
+        local one = base.pack(maker(seed)(0))
+        assert.equal(#one, base.measure(one .. "\x01\x02"))
+        assert.equal(hex(one), hex(base.skip(one .. "\x01\x02")))
+        for size, prefix in bytes.prefixes(one) do
+          assert.equal(0, base.measure(prefix), "cut at " .. size)
+          assert.is_nil(base.skip(prefix))
+          expect.failure("bad_request", base.check(prefix))
+        end
       end
     end
-  end)
+  )
 
   it("a scan that gets the bytes in pieces finds the same end", function()
     for seed = 500, 560 do
@@ -184,10 +215,24 @@ end)
 
 describe("reading untrusted bytes", function()
   it("other forms of the same values are read too", function()
-    local forms = { ["cc05"] = 5, ["cd0005"] = 5, ["d305ffffffffffffff"] = 0x05ffffffffffffff, ["d0ff"] = -1,
-      ["d1ffff"] = -1, ["d2ffffffff"] = -1, ["d3ffffffffffffffff"] = -1, ["d90161"] = "a", ["da000161"] = "a",
-      ["db0000000161"] = "a", ["c40161"] = "a", ["c6" .. "0000000161"] = "a", ["ca3fc00000"] = 1.5 }
-    for form, value in pairs(forms) do assert.equal(value, (base.unpack(unhex(form))), form) end
+    local forms = {
+      ["cc05"] = 5,
+      ["cd0005"] = 5,
+      ["d305ffffffffffffff"] = 0x05ffffffffffffff,
+      ["d0ff"] = -1,
+      ["d1ffff"] = -1,
+      ["d2ffffffff"] = -1,
+      ["d3ffffffffffffffff"] = -1,
+      ["d90161"] = "a",
+      ["da000161"] = "a",
+      ["db0000000161"] = "a",
+      ["c40161"] = "a",
+      ["c6" .. "0000000161"] = "a",
+      ["ca3fc00000"] = 1.5,
+    }
+    for form, value in pairs(forms) do
+      assert.equal(value, (base.unpack(unhex(form))), form)
+    end
     assert.same({ 1 }, (base.unpack(unhex "dd0000000101")))
     assert.same({ a = 1 }, (base.unpack(unhex "df00000001a16101")))
   end)
@@ -206,8 +251,15 @@ describe("reading untrusted bytes", function()
 
   it("five hostile bytes are refused at their first head, whatever they claim", function()
     local limits = { elements = 1000, bytes = 10000 }
-    for _, bomb in ipairs { "ddffffffff", "dfffffffff", "dbffffffff", "c6ffffffff", "dd00000400", "de0400",
-      "da4000" } do
+    for _, bomb in ipairs {
+      "ddffffffff",
+      "dfffffffff",
+      "dbffffffff",
+      "c6ffffffff",
+      "dd00000400",
+      "de0400",
+      "da4000",
+    } do
       for _, walk in ipairs { base.check, base.measure } do
         local fine, code, text = walk(unhex(bomb), limits)
         assert.is_nil(fine, bomb)
@@ -221,7 +273,10 @@ describe("reading untrusted bytes", function()
   it("many small containers add up against the limit on elements", function()
     local fine, code = base.check(base.pack { { 1, 2 }, { 3, 4 }, { 5 } }, { elements = 9 })
     assert.is_true(fine, code)
-    expect.failure("too_large", base.check(base.pack { { 1, 2 }, { 3, 4 }, { 5 } }, { elements = 8 }))
+    expect.failure(
+      "too_large",
+      base.check(base.pack { { 1, 2 }, { 3, 4 }, { 5 } }, { elements = 8 })
+    )
   end)
 
   it("depth is limited, and a deep bomb is not recursed into", function()
@@ -242,7 +297,9 @@ describe("reading untrusted bytes", function()
     assert.same({ 1, { 2 } }, (base.unpack(base.map_get(map, "list"))))
     assert.is_nil(base.map_get(map, "none"))
     assert.is_nil(base.map_get(base.pack { 1, 2 }, "name"))
-    for _, prefix in bytes.prefixes(map) do assert.is_nil(base.map_get(prefix, "none")) end
+    for _, prefix in bytes.prefixes(map) do
+      assert.is_nil(base.map_get(prefix, "none"))
+    end
   end)
 
   it("one turned bit anywhere is read or refused, never run past", function()
@@ -273,22 +330,49 @@ describe("UTF-8", function()
   local function valid(text) return base.utf8_valid(unhex(text)) end
 
   it("is what Unicode says it is", function()
-    for _, good in ipairs { "", "00", "7f", "c280", "dfbf", "e0a080", "ed9fbf", "ee8080", "efbfbf", "f0908080",
-      "f48fbfbf" } do
+    for _, good in ipairs {
+      "",
+      "00",
+      "7f",
+      "c280",
+      "dfbf",
+      "e0a080",
+      "ed9fbf",
+      "ee8080",
+      "efbfbf",
+      "f0908080",
+      "f48fbfbf",
+    } do
       assert.is_true(valid(good), good)
     end
     local bad = {
-      lone = { "80", "bf" }, overlong = { "c080", "c1bf", "e08080", "e09fbf", "f0808080", "f08fbfbf" },
-      surrogates = { "eda080", "edbfbf" }, beyond = { "f4908080", "f5808080", "ff" },
-      cut = { "c3", "e282", "e2", "f09f98", "f09f", "f0" }, broken = { "c341", "e28241", "f09f9841", "e24182" },
+      lone = { "80", "bf" },
+      overlong = { "c080", "c1bf", "e08080", "e09fbf", "f0808080", "f08fbfbf" },
+      surrogates = { "eda080", "edbfbf" },
+      beyond = { "f4908080", "f5808080", "ff" },
+      cut = { "c3", "e282", "e2", "f09f98", "f09f", "f0" },
+      broken = { "c341", "e28241", "f09f9841", "e24182" },
     }
     for why, list in pairs(bad) do
-      for _, text in ipairs(list) do assert.is_false(valid(text), why .. " " .. text) end
+      for _, text in ipairs(list) do
+        assert.is_false(valid(text), why .. " " .. text)
+      end
     end
   end)
 
   it("agrees with Lua on every code point, and at every offset in a long string", function()
-    for _, point in ipairs { 0, 0x7f, 0x80, 0x7ff, 0x800, 0xd7ff, 0xe000, 0xffff, 0x10000, 0x10ffff } do
+    for _, point in ipairs {
+      0,
+      0x7f,
+      0x80,
+      0x7ff,
+      0x800,
+      0xd7ff,
+      0xe000,
+      0xffff,
+      0x10000,
+      0x10ffff,
+    } do
       assert.is_true(base.utf8_valid(utf8.char(point)))
     end
     for at = 0, 40 do

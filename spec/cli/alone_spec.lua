@@ -1,14 +1,17 @@
--- The program needs no other file: copied alone into an empty folder, it does everything. The program of `make static`
--- needs no library either (scripts/package/release runs this spec with MOONCLAVE_BUILD=build/static). That one runs
--- with the folder as its root, if the system allows users to change their root.
+-- The program needs no other file: copied alone into an empty folder, it does everything. The
+-- program of `make static` needs no library either (scripts/package/release runs this spec with
+-- MOONCLAVE_BUILD=build/static). That one runs with the folder as its root, if the system allows
+-- users to change their root.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
 
 local IN_FOLDER = [[cd "$0" && exec env -i TERM=xterm ./moonclave "$@"]]
-local AS_ROOT = [[mkdir -p "$0/proc" "$0/dev" && mount --rbind /proc "$0/proc" && mount --rbind /dev "$0/dev" &&
+local AS_ROOT =
+  [[mkdir -p "$0/proc" "$0/dev" && mount --rbind /proc "$0/proc" && mount --rbind /dev "$0/dev" &&
   exec env -i TERM=xterm "$(PATH=$PATH:/usr/sbin command -v chroot)" "$0" /moonclave "$@"]]
-local rooted = not shell.must("readelf -d '%s'", shell.program):find "NEEDED" and shell.run "unshare -rm true" == 0
+local rooted = not shell.must("readelf -d '%s'", shell.program):find "NEEDED"
+  and shell.run "unshare -rm true" == 0
 
 describe("the program alone in an empty " .. (rooted and "root" or "folder"), function()
   local folder
@@ -20,7 +23,9 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
 
   -- Returns the command that runs the program in that folder, and its arguments.
   local function command(arguments)
-    if rooted then return "unshare", { "-rm", "sh", "-c", AS_ROOT, folder.path, table.unpack(arguments) } end
+    if rooted then
+      return "unshare", { "-rm", "sh", "-c", AS_ROOT, folder.path, table.unpack(arguments) }
+    end
     return "sh", { "-c", IN_FOLDER, folder.path, table.unpack(arguments) }
   end
 
@@ -38,11 +43,21 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
 
   cluster.it("writes an app, checks it, simulates it and runs a cluster of it", function()
     assert.matches("^created shop:\n", alone("new", "shop"))
-    assert.equal("check: 2 files, 0 findings; 200 entries applied alike by three machines\n",
-      alone("check", "shop", "--entries=200"))
+    assert.equal(
+      "check: 2 files, 0 findings; 200 entries applied alike by three machines\n",
+      alone("check", "shop", "--entries=200")
+    )
     assert.matches("sim: 2 seeds, 0 violations", alone("sim", "shop", "--seeds=2"), 1, true)
-    local process = cluster.process(command { "cluster", "shop", "--nodes=1", "--data=nodes",
-      "--port=" .. cluster.free_port(), "--http-port=" .. cluster.free_port() })
+    local process = cluster.process(
+      command {
+        "cluster",
+        "shop",
+        "--nodes=1",
+        "--data=nodes",
+        "--port=" .. cluster.free_port(),
+        "--http-port=" .. cluster.free_port(),
+      }
+    )
     cluster.eventually("the cluster is ready", function()
       local text = cluster.read_file(process.log)
       return process.exited or text:find("The cluster is ready", 1, true), text
@@ -58,26 +73,40 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
     assert.equal('"1"\n', alone("repl", address, "--json", "-e", "get{ key = 'a' }.value"))
     -- Each file that is compiled into the program equals the file in the source tree.
     local files = shell.must "cd lua && find moonclave -type f ! -name README.md | sort"
-    local read = { "repl", address, "--json", "-e", ([[
+    local read = {
+      "repl",
+      address,
+      "--json",
+      "-e",
+      ([[
       local all = {}
       for file in ('%s'):gmatch '%%S+' do all[#all + 1] = file .. require('moonclave.library').read(file) end
-      return table.concat(all)]]):format(files:gsub("\n", " ")) }
+      return table.concat(all)]]):format(files:gsub("\n", " ")),
+    }
     local text = alone(table.unpack(read))
     assert.is_true(#text > 400000, text:sub(1, 1000))
     assert.is_true(text == select(2, cluster.execute(cluster.program, read)))
   end)
 
   cluster.it("gives the numbers of a client's script their text in Lua 5.1", function()
-    shell.write(folder.path .. "/client.lua", [[
+    shell.write(
+      folder.path .. "/client.lua",
+      [[
       local lua51 = require "moonclave.lua51"
       local _, text = lua51.call({ globals = lua51.globals {}, name = "@s" }, "return ('%.14g'):format(5) .. 10 / 2")
       assert(text == "55", text)
-      return { commands = { nothing = function() end } }]])
+      return { commands = { nothing = function() end } }]]
+    )
     alone("check", "client.lua", "--entries=1")
   end)
 
   cluster.it("says to other Lua programs that they need more", function()
     local text = expect.exit(1, cluster.execute(command { "env" }))
-    assert.matches("moonclave.sim is not found: other Lua programs need the library as files", text, 1, true)
+    assert.matches(
+      "moonclave.sim is not found: other Lua programs need the library as files",
+      text,
+      1,
+      true
+    )
   end)
 end)

@@ -1,4 +1,5 @@
--- `backup --follow` and `restore --to` on real nodes. The specs of each group go on with the same cluster and archive.
+-- `backup --follow` and `restore --to` on real nodes. The specs of each group go on with the same
+-- cluster and archive.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local files = require "moonclave.cli.archive.files"
@@ -25,8 +26,9 @@ end
 --fsm.sql = { tables = { items = { key = { "n" }, columns = { n = "integer", time = "integer" } } } }
 return fsm]]
 
--- It has rclone's verbs, for places that begin with "far:". It fails while there is a file "down", and hangs once
--- for a file "hang". With a file "full" it stores no entries and no snapshots until something is deleted.
+-- It has rclone's verbs, for places that begin with "far:". It fails while there is a file "down",
+-- and hangs once for a file "hang". With a file "full" it stores no entries and no snapshots until
+-- something is deleted.
 local COMMAND = [[
 cd "$(dirname "$0")" || exit
 [ ! -e down ] || { echo "the store is down"; exit 5; }
@@ -48,7 +50,9 @@ local function hash(text, key) return text:match('"' .. (key or "state_hash") ..
 
 local function addresses()
   local list = {}
-  for i, name in ipairs(c.names) do list[i] = c:address(name) end
+  for i, name in ipairs(c.names) do
+    list[i] = c:address(name)
+  end
   return "--addr=" .. table.concat(list, ",")
 end
 
@@ -71,26 +75,34 @@ local function call(name)
   keys = keys + 1
   local options = { headers = { ["idempotency-key"] = "k" .. keys } }
   return cluster.eventually(name .. " is done", function()
-    local answer, why = c:http(c.names[math.random(#c.names)], "POST", "/v1/command/" .. name, "{}", options)
+    local answer, why =
+      c:http(c.names[math.random(#c.names)], "POST", "/v1/command/" .. name, "{}", options)
     return answer and answer.status == 200 and answer.body, answer and answer.body or why
   end)
 end
 
 local function add(count)
-  for _ = 2, count do call "add" end
+  for _ = 2, count do
+    call "add"
+  end
   return number(call "add", "count")
 end
 
 local function metric(name, node)
-  return tonumber(c:http(node or c:leader(), "GET", "/metrics").body:match("\nmoonclave_" .. name .. " (%S+)"))
+  return tonumber(
+    c:http(node or c:leader(), "GET", "/metrics").body:match("\nmoonclave_" .. name .. " (%S+)")
+  )
 end
 
 local function said() return cluster.read_file(archiver.log) end
 
 local function follow(...)
   os.remove(path "archiver.log")
-  archiver = cluster.process(cluster.program, { "backup", "--follow", place, addresses(), ... },
-    { log = path "archiver.log" })
+  archiver = cluster.process(
+    cluster.program,
+    { "backup", "--follow", place, addresses(), ... },
+    { log = path "archiver.log" }
+  )
 end
 
 local function end_archiver(signal)
@@ -104,7 +116,9 @@ local function wait_for_archive()
   for _, name in ipairs(c.names) do
     cluster.eventually(name .. " has a complete archive", function()
       local waited_s = (uv.hrtime() - began) / 1e9
-      return metric("archive_index", name) >= index and metric("archive_age_seconds", name) < waited_s, said()
+      return metric("archive_index", name) >= index
+        and metric("archive_age_seconds", name) < waited_s,
+        said()
     end)
   end
 end
@@ -114,18 +128,23 @@ local function compact()
   for _ = 1, 3 do
     add(2)
     for _, name in ipairs(c.names) do
-      cluster.eventually(name .. " takes a snapshot", function()
-        return c:http(name, "POST", "/v1/snapshot", "{}").status == 200
-      end)
+      cluster.eventually(
+        name .. " takes a snapshot",
+        function() return c:http(name, "POST", "/v1/snapshot", "{}").status == 200 end
+      )
     end
   end
 end
 
-local function moment(to, from, ...) return must("restore", from or place, "--to", to, "--verify", "--json", ...) end
+local function moment(to, from, ...)
+  return must("restore", from or place, "--to", to, "--verify", "--json", ...)
+end
 
 local function names(kind, of)
   local list = {}
-  for name in shell.output("ls " .. shell.quote(of or place)):gmatch("%d[^\n]*%." .. kind) do list[#list + 1] = name end
+  for name in shell.output("ls " .. shell.quote(of or place)):gmatch("%d[^\n]*%." .. kind) do
+    list[#list + 1] = name
+  end
   return list
 end
 
@@ -136,7 +155,10 @@ end
 
 local function flip(file, at)
   local bytes = shell.read(file)
-  shell.write(file, bytes:sub(1, at - 1) .. string.char(bytes:byte(at) ~ 1) .. bytes:sub(at + 1))
+  shell.write(
+    file,
+    bytes:sub(1, at - 1) .. string.char(bytes:byte(at) ~ 1) .. bytes:sub(at + 1)
+  )
 end
 
 local function set_up(nodes, wrap)
@@ -145,9 +167,16 @@ local function set_up(nodes, wrap)
     place = path "archive"
     shell.write(path "app.lua", APP)
     shell.write(path "next.lua", (APP:gsub("%-%-", "")))
-    cluster.run(function()
-      c = cluster.started { nodes = nodes, wrap = wrap, app = path "app.lua", flags = { "--trailing-entries=0" } }
-    end)
+    cluster.run(
+      function()
+        c = cluster.started {
+          nodes = nodes,
+          wrap = wrap,
+          app = path "app.lua",
+          flags = { "--trailing-entries=0" },
+        }
+      end
+    )
   end)
   lazy_teardown(function()
     local _ <close> = folder
@@ -162,88 +191,138 @@ describe("an archive of three nodes", function()
   local before_tables, backup, wipe, wanted
   set_up(3)
 
-  cluster.it("gets every entry under load, through a deploy, two failovers, its own death and compaction", function()
-    follow()
-    wait_for_archive()
-    cluster.with_clients(2, function(_, going)
-      while going() do
-        call "add"
-        cluster.sleep(5)
-      end
-    end, function()
-      add(5)
-      ask("deploy", path "next.lua", "--yes")
-      for _ = 1, 2 do
-        local leader = c:leader()
-        c:kill(leader)
-        add(5)
-        c:start(leader)
-      end
-      wait_for_archive()
-      end_archiver "sigkill"
-      compact()
-      backup = ask("backup", path "node.backup", "--json")
+  cluster.it(
+    "gets every entry under load, through a deploy, two failovers, its own death and compaction",
+    function()
       follow()
-      add(5)
-      wipe = call "wipe"
-      add(5)
-    end)
-    local index = number(wipe, "index") - 1
-    wanted = ask("inspect", "replay", "--from=" .. index, "--to=" .. index):match "state hash (%x+)"
-    wait_for_archive()
-    assert.equal(1, #names "backup")
-    assert.matches("all checksums match\n  restores  index %d+ %b() to index %d+ %b()\n$",
-      must("restore", "--verify", place))
-    before_tables = tonumber(must("inspect", "log", place, "--type=deploy", "--first=1"):match "\n *(%d+) ") - 1
-  end)
+      wait_for_archive()
+      cluster.with_clients(2, function(_, going)
+        while going() do
+          call "add"
+          cluster.sleep(5)
+        end
+      end, function()
+        add(5)
+        ask("deploy", path "next.lua", "--yes")
+        for _ = 1, 2 do
+          local leader = c:leader()
+          c:kill(leader)
+          add(5)
+          c:start(leader)
+        end
+        wait_for_archive()
+        end_archiver "sigkill"
+        compact()
+        backup = ask("backup", path "node.backup", "--json")
+        follow()
+        add(5)
+        wipe = call "wipe"
+        add(5)
+      end)
+      local index = number(wipe, "index") - 1
+      wanted =
+        ask("inspect", "replay", "--from=" .. index, "--to=" .. index):match "state hash (%x+)"
+      wait_for_archive()
+      assert.equal(1, #names "backup")
+      assert.matches(
+        "all checksums match\n  restores  index %d+ %b() to index %d+ %b()\n$",
+        must("restore", "--verify", place)
+      )
+      before_tables = tonumber(
+        must("inspect", "log", place, "--type=deploy", "--first=1"):match "\n *(%d+) "
+      ) - 1
+    end
+  )
 
   cluster.it("makes the backup that a node has made at the same index", function()
     local made = moment(number(backup, "index"))
-    assert.equal(hash(backup, "checksum"), hash(made, "checksum")) -- It covers both trees and the members.
+    -- It covers both trees and the members.
+    assert.equal(hash(backup, "checksum"), hash(made, "checksum"))
     assert.is_nil(number(moment(before_tables), "tables"))
   end)
 
-  cluster.it("shows which command has deleted a key, and finds the moment before it by its time", function()
-    local index, time = number(wipe, "index"), files.time_text(number(wipe, "time"))
-    assert.equal(index, number(must("inspect", "log", place, "--grep=wipe", "--last=1", "--json"), "index"))
-    assert.matches(index .. " [^\n]* wipe .*: %d+ %-> %(none%)", must("inspect", "replay", place, "--key=[2]"))
-    local earlier = moment(time)
-    assert.is_true(number(earlier, "time_ms") < number(wipe, "time"))
-    local following = must("inspect", "log", place, "--first=1", "--json", "--from=" .. number(earlier, "index") + 1)
-    assert.equal(number(wipe, "time"), number(following, "time_ms"))
-  end)
-
-  cluster.it("restores the state and the rows before a command that has deleted everything", function()
-    assert.matches("state hash " .. wanted, ask("restore", place, "--to=" .. number(wipe, "index") - 1, "--yes"))
-    for _, name in ipairs(c.names) do
-      cluster.eventually(name .. " has the state", function() return hash(c:status(name)) == wanted, c:status(name) end)
+  cluster.it(
+    "shows which command has deleted a key, and finds the moment before it by its time",
+    function()
+      local index, time = number(wipe, "index"), files.time_text(number(wipe, "time"))
+      assert.equal(
+        index,
+        number(must("inspect", "log", place, "--grep=wipe", "--last=1", "--json"), "index")
+      )
+      assert.matches(
+        index .. " [^\n]* wipe .*: %d+ %-> %(none%)",
+        must("inspect", "replay", place, "--key=[2]")
+      )
+      local earlier = moment(time)
+      assert.is_true(number(earlier, "time_ms") < number(wipe, "time"))
+      local following = must(
+        "inspect",
+        "log",
+        place,
+        "--first=1",
+        "--json",
+        "--from=" .. number(earlier, "index") + 1
+      )
+      assert.equal(number(wipe, "time"), number(following, "time_ms"))
     end
-    local rows = ask("sql", "--json", "SELECT count(*) AS rows, min(n) AS low, max(n) AS high FROM items")
-    local low = number(moment(before_tables), "items") -- the count, and one item for each command
-    assert.same({ low, number(wipe, "count"), number(wipe, "count") - low + 1 },
-      { number(rows, "low"), number(rows, "high"), number(rows, "rows") })
-  end)
+  )
 
-  cluster.it("goes on after that restore, and still has the moments that were undone", function()
-    assert.equal(number(wipe, "count") + 1, add(1))
-    wait_for_archive()
-    assert.matches("archived up to index", expect.exit(0, end_archiver "sigterm"))
-    assert.equal(hash(c:status(c:leader())), hash(moment "latest"))
-    assert.equal(0, number(moment(number(wipe, "index")), "items"))
-    local without = copy "without"
-    for i, name in ipairs(names "backup") do assert(i == 1 or os.remove(without .. "/" .. name)) end
-    assert.matches("entry %d+ restores a backup, whose SQL tables are not in the log. The last whole moment",
-      expect.exit(1, cluster.moonclave("restore", without, "--to=latest", "--verify")))
-  end)
+  cluster.it(
+    "restores the state and the rows before a command that has deleted everything",
+    function()
+      assert.matches(
+        "state hash " .. wanted,
+        ask("restore", place, "--to=" .. number(wipe, "index") - 1, "--yes")
+      )
+      for _, name in ipairs(c.names) do
+        cluster.eventually(
+          name .. " has the state",
+          function() return hash(c:status(name)) == wanted, c:status(name) end
+        )
+      end
+      local rows = ask(
+        "sql",
+        "--json",
+        "SELECT count(*) AS rows, min(n) AS low, max(n) AS high FROM items"
+      )
+      local low = number(moment(before_tables), "items") -- the count, and one item for each command
+      assert.same(
+        { low, number(wipe, "count"), number(wipe, "count") - low + 1 },
+        { number(rows, "low"), number(rows, "high"), number(rows, "rows") }
+      )
+    end
+  )
+
+  cluster.it(
+    "goes on after that restore, and still has the moments that were undone",
+    function()
+      assert.equal(number(wipe, "count") + 1, add(1))
+      wait_for_archive()
+      assert.matches("archived up to index", expect.exit(0, end_archiver "sigterm"))
+      assert.equal(hash(c:status(c:leader())), hash(moment "latest"))
+      assert.equal(0, number(moment(number(wipe, "index")), "items"))
+      local without = copy "without"
+      for i, name in ipairs(names "backup") do
+        assert(i == 1 or os.remove(without .. "/" .. name))
+      end
+      assert.matches(
+        "entry %d+ restores a backup, whose SQL tables are not in the log. The last whole moment",
+        expect.exit(1, cluster.moonclave("restore", without, "--to=latest", "--verify"))
+      )
+    end
+  )
 
   cluster.it("names a damaged or missing file, and offers the last whole moment", function()
     local logs, to = names "log", "--to=" .. number(wipe, "index")
     local first, second = tonumber(logs[1]:match "%d+"), tonumber(logs[2]:match "%d+")
     local function offered(status, pattern, damaged)
-      local text = expect.exit(status, cluster.moonclave("restore", damaged, to, "--yes", addresses()))
+      local text =
+        expect.exit(status, cluster.moonclave("restore", damaged, to, "--yes", addresses()))
       assert.matches(pattern, text)
-      assert.matches("problem   [^\n]*" .. pattern,
-        expect.exit(status, cluster.moonclave("restore", "--verify", damaged)))
+      assert.matches(
+        "problem   [^\n]*" .. pattern,
+        expect.exit(status, cluster.moonclave("restore", "--verify", damaged))
+      )
       local index = text:match "The last whole moment is index %d+ %b(): %-%-to (%d+)"
       assert.equal(hash(moment(index), "checksum"), hash(moment(index, damaged), "checksum"))
       return tonumber(index)
@@ -251,15 +330,26 @@ describe("an archive of three nodes", function()
     local flipped, cut, gap = copy "flipped", copy "cut", copy "gap"
     local bytes = shell.read(place .. "/" .. logs[1])
     flip(flipped .. "/" .. logs[1], #bytes)
-    assert.is_true(offered(70, logs[1] .. " is damaged: entry %d+: its checksum", flipped) >= second - 2)
+    assert.is_true(
+      offered(70, logs[1] .. " is damaged: entry %d+: its checksum", flipped) >= second - 2
+    )
     shell.write(cut .. "/" .. logs[2], "")
     offered(70, logs[2] .. " is damaged in its head", cut)
     os.remove(gap .. "/" .. logs[1])
-    assert.is_true(offered(1, ("entries %%d+ to %d are not in the archive"):format(second - 1), gap) >= first)
-    assert.matches("ends before that moment. The last whole",
-      expect.exit(1, cluster.moonclave("restore", place, "--to=2999-01-01 00:00", "--verify")))
-    assert.matches("begins later: its oldest moment is index",
-      expect.exit(1, cluster.moonclave("restore", place, "--to=2001-01-01T00:00:00Z", "--verify")))
+    assert.is_true(
+      offered(1, ("entries %%d+ to %d are not in the archive"):format(second - 1), gap) >= first
+    )
+    assert.matches(
+      "ends before that moment. The last whole",
+      expect.exit(1, cluster.moonclave("restore", place, "--to=2999-01-01 00:00", "--verify"))
+    )
+    assert.matches(
+      "begins later: its oldest moment is index",
+      expect.exit(
+        1,
+        cluster.moonclave("restore", place, "--to=2001-01-01T00:00:00Z", "--verify")
+      )
+    )
   end)
 end)
 
@@ -272,11 +362,16 @@ describe("an archive of one node #extra", function()
     add(2)
     wait_for_archive()
     wait_for_archive() -- Nothing is written meanwhile.
-    assert.matches("another `backup %-%-follow` is writing",
-      expect.exit(1, cluster.moonclave("backup", "--follow", place, addresses())))
+    assert.matches(
+      "another `backup %-%-follow` is writing",
+      expect.exit(1, cluster.moonclave("backup", "--follow", place, addresses()))
+    )
     expect.exit(0, end_archiver "sigterm")
     local age = metric "archive_age_seconds"
-    cluster.eventually("the age grows", function() return metric "archive_age_seconds" > age + 0.1 end)
+    cluster.eventually(
+      "the age grows",
+      function() return metric "archive_age_seconds" > age + 0.1 end
+    )
   end)
 
   cluster.it("does not go on without a snapshot when its folder is emptied", function()
@@ -310,71 +405,115 @@ describe("an archive of one node #extra", function()
     follow()
     wait_for_archive()
     assert.matches("no node has entry " .. last + 1, expect.exit(0, end_archiver "sigterm"))
-    assert.matches(("not in the archive. The last whole moment is index %d .* The next snapshot"):format(last),
-      expect.exit(1, cluster.moonclave("restore", place, "--to=" .. last + 2, "--verify")))
-    assert.matches("damaged: entries " .. last + 1, expect.exit(70, cluster.moonclave("inspect", "log", place)))
+    assert.matches(
+      ("not in the archive. The last whole moment is index %d .* The next snapshot"):format(
+        last
+      ),
+      expect.exit(1, cluster.moonclave("restore", place, "--to=" .. last + 2, "--verify"))
+    )
+    assert.matches(
+      "damaged: entries " .. last + 1,
+      expect.exit(70, cluster.moonclave("inspect", "log", place))
+    )
     assert.equal(hash(c:status "n1"), hash(moment "latest"))
   end)
 
-  cluster.it("takes nothing from a cluster whose disk was set back, or from another cluster", function()
-    local before = shell.tree(place)
-    c:stop "n1"
-    shell.must("rm -r %s && mv %s %s", shell.quote(c.nodes.n1.data), shell.quote(path "old-disk"),
-      shell.quote(c.nodes.n1.data))
-    c:start "n1"
-    add(20)
-    assert.matches("does not continue the log",
-      expect.exit(1, cluster.moonclave("backup", "--follow", place, addresses())))
-    local other <close> = cluster.started { nodes = 1 }
-    assert.matches("is the archive of cluster %x+, and this is cluster",
-      expect.exit(1, cluster.moonclave("backup", "--follow", place, "--addr=" .. other:address "n1")))
-    assert.same(before, shell.tree(place))
-    local foreign = copy "foreign"
-    must("backup", foreign .. "/" .. table.remove(names "backup"), "--addr=" .. other:address "n1")
-    assert.matches("is of another cluster",
-      expect.exit(70, cluster.moonclave("restore", "--verify", foreign)))
-  end)
-
-  cluster.it("is kept through a command that fails for a while, and loses only what is too old", function()
-    local via, far = "--via=sh " .. shell.quote(path "command"), path "far"
-    shell.write(path "command", COMMAND)
-    place = "far:far"
-    local oldest
-    for round = 1, 3 do -- Each archiver begins a file of the log, and takes a snapshot.
-      add(1)
-      follow(via, "--every=0s", round < 3 and "--keep=1d" or "--keep=0s")
-      cluster.eventually("a snapshot", function() return said():find "snapshot at", said() end)
-      if round == 2 then
-        shell.write(path "down", "")
-        add(1)
-        assert.matches("the store is down", expect.exit(74, end_archiver "sigterm"))
-        os.remove(path "down")
-        local index = number(moment("latest", nil, via), "index")
-        flip(far .. "/" .. table.remove(names("backup", far)), 200)
-        assert.equal(index, number(moment("latest", nil, via), "index")) -- from the older snapshot
-      elseif round == 1 then
-        oldest = { names("backup", far)[1], names("log", far)[1] }
-        expect.exit(0, end_archiver "sigterm")
-      end
+  cluster.it(
+    "takes nothing from a cluster whose disk was set back, or from another cluster",
+    function()
+      local before = shell.tree(place)
+      c:stop "n1"
+      shell.must(
+        "rm -r %s && mv %s %s",
+        shell.quote(c.nodes.n1.data),
+        shell.quote(path "old-disk"),
+        shell.quote(c.nodes.n1.data)
+      )
+      c:start "n1"
+      add(20)
+      assert.matches(
+        "does not continue the log",
+        expect.exit(1, cluster.moonclave("backup", "--follow", place, addresses()))
+      )
+      local other <close> = cluster.started { nodes = 1 }
+      assert.matches(
+        "is the archive of cluster %x+, and this is cluster",
+        expect.exit(
+          1,
+          cluster.moonclave("backup", "--follow", place, "--addr=" .. other:address "n1")
+        )
+      )
+      assert.same(before, shell.tree(place))
+      local foreign = copy "foreign"
+      must(
+        "backup",
+        foreign .. "/" .. table.remove(names "backup"),
+        "--addr=" .. other:address "n1"
+      )
+      assert.matches(
+        "is of another cluster",
+        expect.exit(70, cluster.moonclave("restore", "--verify", foreign))
+      )
     end
-    cluster.eventually("old files are deleted", function()
-      add(1) -- Files are deleted after a snapshot, which needs a new entry.
-      return names("backup", far)[1] ~= oldest[1] and names("log", far)[1] ~= oldest[2], said()
-    end)
-    wait_for_archive()
-    expect.exit(0, end_archiver "sigterm")
-    must("restore", place, via, "--to=latest", "--output", path "latest.backup")
-    assert.equal(hash(c:status "n1"), hash(must("backup", "--verify", "--json", path "latest.backup")))
-  end)
+  )
+
+  cluster.it(
+    "is kept through a command that fails for a while, and loses only what is too old",
+    function()
+      local via, far = "--via=sh " .. shell.quote(path "command"), path "far"
+      shell.write(path "command", COMMAND)
+      place = "far:far"
+      local oldest
+      for round = 1, 3 do -- Each archiver begins a file of the log, and takes a snapshot.
+        add(1)
+        follow(via, "--every=0s", round < 3 and "--keep=1d" or "--keep=0s")
+        cluster.eventually(
+          "a snapshot",
+          function() return said():find "snapshot at", said() end
+        )
+        if round == 2 then
+          shell.write(path "down", "")
+          add(1)
+          assert.matches("the store is down", expect.exit(74, end_archiver "sigterm"))
+          os.remove(path "down")
+          local index = number(moment("latest", nil, via), "index")
+          flip(far .. "/" .. table.remove(names("backup", far)), 200)
+          -- from the older snapshot
+          assert.equal(index, number(moment("latest", nil, via), "index"))
+        elseif round == 1 then
+          oldest = { names("backup", far)[1], names("log", far)[1] }
+          expect.exit(0, end_archiver "sigterm")
+        end
+      end
+      cluster.eventually("old files are deleted", function()
+        add(1) -- Files are deleted after a snapshot, which needs a new entry.
+        return names("backup", far)[1] ~= oldest[1] and names("log", far)[1] ~= oldest[2],
+          said()
+      end)
+      wait_for_archive()
+      expect.exit(0, end_archiver "sigterm")
+      must("restore", place, via, "--to=latest", "--output", path "latest.backup")
+      assert.equal(
+        hash(c:status "n1"),
+        hash(must("backup", "--verify", "--json", path "latest.backup"))
+      )
+    end
+  )
 
   cluster.it("makes room in a full store when its retention is shortened", function()
     local via = "--via=sh " .. shell.quote(path "command")
     add(1)
     follow(via, "--every=0s")
-    cluster.eventually("a second snapshot", function() return said():find "snapshot at", said() end)
+    cluster.eventually(
+      "a second snapshot",
+      function() return said():find "snapshot at", said() end
+    )
     end_archiver "sigkill"
     local taken_ms = number(moment("latest", nil, via), "time_ms")
-    cluster.eventually("that snapshot is in the past", function() return os.time() * 1000 > taken_ms end)
+    cluster.eventually(
+      "that snapshot is in the past",
+      function() return os.time() * 1000 > taken_ms end
+    )
     shell.write(path "full", "")
     add(1)
     follow(via, "--keep=0s")
@@ -390,14 +529,23 @@ describe("an archive of one node #extra", function()
     add(1)
     wait_for_archive()
     local stat = "/proc/" .. shell.read(path "hung"):match "%d+" .. "/stat"
-    cluster.eventually("the child has ended", function() return not cluster.read_file(stat):find "%(sleep%) [^Z]" end)
+    cluster.eventually(
+      "the child has ended",
+      function() return not cluster.read_file(stat):find "%(sleep%) [^Z]" end
+    )
   end)
 
   cluster.it("lets a second archiver take over a place that cannot be locked", function()
     local first, via = archiver, "--via=sh " .. shell.quote(path "command")
-    local _ <close> = setmetatable({}, { __close = function() cluster.signal(first, "sigkill") end })
+    local _ <close> = setmetatable(
+      {},
+      { __close = function() cluster.signal(first, "sigkill") end }
+    )
     follow(via)
-    cluster.eventually("the second archiver runs", function() return said():find "archiving", said() end)
+    cluster.eventually(
+      "the second archiver runs",
+      function() return said():find "archiving", said() end
+    )
     add(1)
     assert.equal(1, cluster.wait(first))
     wait_for_archive()
@@ -405,7 +553,10 @@ describe("an archive of one node #extra", function()
   end)
 
   cluster.it("does not print the command, which may contain a password", function()
-    local text = expect.exit(74, cluster.moonclave("restore", place, "--verify", "--via=PASSWORD=tulip false"))
+    local text = expect.exit(
+      74,
+      cluster.moonclave("restore", place, "--verify", "--via=PASSWORD=tulip false")
+    )
     assert.matches("failed at `lsf far:far`: exit code 1", text)
     assert.not_matches("tulip", text)
   end)
@@ -415,27 +566,33 @@ describe("an archive of a cluster whose time was ahead #extra", function()
   if not shim.library() then return pending "needs a C compiler and LD_PRELOAD" end
   set_up(1, shim.wrap)
 
-  cluster.it("finds a time after `repair time`, although the log has later times before it", function()
-    follow()
-    wait_for_archive()
-    end_archiver "sigterm"
-    c:stop "n1"
-    shim.set(c, "n1", { clock_ms = 86400000 })
-    c:start "n1"
-    add(1)
-    follow "--every=0s"
-    cluster.eventually("a snapshot", function() return said():find "snapshot at", said() end)
-    end_archiver "sigterm"
-    shim.set(c, "n1", {})
-    cluster.eventually("the time is set back", function() return ask("repair", "time", "--yes"):find "set back" end)
-    local count = add(2)
-    cluster.sleep(20) -- The next command gets a later time.
-    local wipe = call "wipe"
-    follow()
-    wait_for_archive()
-    end_archiver "sigterm"
-    assert.equal(count + 1, number(moment(files.time_text(number(wipe, "time"))), "items"))
-  end)
+  cluster.it(
+    "finds a time after `repair time`, although the log has later times before it",
+    function()
+      follow()
+      wait_for_archive()
+      end_archiver "sigterm"
+      c:stop "n1"
+      shim.set(c, "n1", { clock_ms = 86400000 })
+      c:start "n1"
+      add(1)
+      follow "--every=0s"
+      cluster.eventually("a snapshot", function() return said():find "snapshot at", said() end)
+      end_archiver "sigterm"
+      shim.set(c, "n1", {})
+      cluster.eventually(
+        "the time is set back",
+        function() return ask("repair", "time", "--yes"):find "set back" end
+      )
+      local count = add(2)
+      cluster.sleep(20) -- The next command gets a later time.
+      local wipe = call "wipe"
+      follow()
+      wait_for_archive()
+      end_archiver "sigterm"
+      assert.equal(count + 1, number(moment(files.time_text(number(wipe, "time"))), "items"))
+    end
+  )
 
   cluster.it("deletes a snapshot whose time is ahead, once a later one is too old", function()
     local ahead = place .. "/" .. names "backup"[2]
@@ -450,13 +607,24 @@ end)
 describe("the command line of an archive", function()
   it("reads times of ISO 8601, and no impossible ones", function()
     for text, ms in pairs {
-      ["2026-12-26T14:30:05Z"] = 0, ["2026-12-26 14:30:05.25"] = 250, ["20261226T143005.007Z"] = 7,
-      ["2026-12-26T15:30:05+01:00"] = 0, ["2026-12-26T11:00:05-0330"] = 0, ["2026-12-26 14:30 UTC"] = -5000,
+      ["2026-12-26T14:30:05Z"] = 0,
+      ["2026-12-26 14:30:05.25"] = 250,
+      ["20261226T143005.007Z"] = 7,
+      ["2026-12-26T15:30:05+01:00"] = 0,
+      ["2026-12-26T11:00:05-0330"] = 0,
+      ["2026-12-26 14:30 UTC"] = -5000,
     } do
       assert.equal(1798295405000 + ms, files.parse_time(text), text)
     end
-    for _, text in ipairs { "14:30", "2026-02-30T00:00", "2026-12-26T24:00", "2026-12-26T14:30:61",
-      "2026-12-26 14:30 CET", "2026-12-26T14:30:5", "2026-12-26T14:30.5" } do
+    for _, text in ipairs {
+      "14:30",
+      "2026-02-30T00:00",
+      "2026-12-26T24:00",
+      "2026-12-26T14:30:61",
+      "2026-12-26 14:30 CET",
+      "2026-12-26T14:30:5",
+      "2026-12-26T14:30.5",
+    } do
       assert.is_nil(files.parse_time(text), text)
     end
   end)

@@ -1,5 +1,5 @@
--- `moonclave backup` and `restore`: the exact bytes of the file, the damage that is detected in it, and both commands
--- on clusters of real processes, while clients write and while nodes are killed.
+-- `moonclave backup` and `restore`: the exact bytes of the file, the damage that is detected in it,
+-- and both commands on clusters of real processes, while clients write and while nodes are killed.
 local base = require "native.base"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
@@ -59,7 +59,9 @@ local function verify(bytes, ...)
   local code, text
   local more = { ... }
   cluster.run(function()
-    with_file(bytes, function(path) code, text = moonclave("backup", "--verify", path, table.unpack(more)) end)
+    with_file(bytes, function(path)
+      code, text = moonclave("backup", "--verify", path, table.unpack(more))
+    end)
   end)
   return code, text
 end
@@ -85,7 +87,13 @@ local function by_the_page(file)
   end
   local ends, zero, last = string.unpack("<c4I4i8", file, at)
   assert.same({ "mcBE", 0, sum, #file }, { ends, zero, last, at + 15 })
-  return { meta = decoded, data = table.concat(data), time_ms = time_ms, app = app, cluster = cluster_id }
+  return {
+    meta = decoded,
+    data = table.concat(data),
+    time_ms = time_ms,
+    app = app,
+    cluster = cluster_id,
+  }
 end
 
 local function number(text, key) return tonumber(text:match('"' .. key .. '":(%d+)')) end
@@ -97,10 +105,21 @@ describe("a backup's bytes", function()
     assert.equal(1798284672461, found.time_ms)
     assert.equal("\x82\xa1a\x01\xa1b\x92\xc3\xa4text", found.data:sub(-13))
     local text = expect.exit(0, verify(GOLDEN, "--json"))
-    for _, field in ipairs { '"app":"f920868b257a8937"', '"bytes":1010', '"checksum":"dc4a56c9934bf3fd"',
-      '"cluster":"859182e394bfa751"', '"index":5', '"items":3', '"keys":1', '"sessions":1', '"term":1',
-      '"members":[{"address":"127.0.0.1:22201","id":"n1","role":"voter"}]', '"session_window":128',
-      '"state_hash":"eca0231a361535e7"', '"time_ms":1798284672461' } do
+    for _, field in ipairs {
+      '"app":"f920868b257a8937"',
+      '"bytes":1010',
+      '"checksum":"dc4a56c9934bf3fd"',
+      '"cluster":"859182e394bfa751"',
+      '"index":5',
+      '"items":3',
+      '"keys":1',
+      '"sessions":1',
+      '"term":1',
+      '"members":[{"address":"127.0.0.1:22201","id":"n1","role":"voter"}]',
+      '"session_window":128',
+      '"state_hash":"eca0231a361535e7"',
+      '"time_ms":1798284672461',
+    } do
       assert.matches(field, text, 1, true)
     end
     text = expect.exit(0, verify(GOLDEN))
@@ -111,8 +130,12 @@ describe("a backup's bytes", function()
 
   it("of a lower or higher format level are refused with both levels", function()
     for _, level in ipairs { 0, 2 } do
-      local text = expect.exit(1, verify(GOLDEN:sub(1, 4) .. string.char(level) .. GOLDEN:sub(6)))
-      assert.matches("format level " .. level .. ", but this program %(moonclave [%d.]+%) reads only level 1", text)
+      local text =
+        expect.exit(1, verify(GOLDEN:sub(1, 4) .. string.char(level) .. GOLDEN:sub(6)))
+      assert.matches(
+        "format level " .. level .. ", but this program %(moonclave [%d.]+%) reads only level 1",
+        text
+      )
     end
   end)
 
@@ -133,12 +156,18 @@ describe("a backup's bytes", function()
   it("are damaged where they end early or late", function()
     for _, size in ipairs { 0, 1, 47, 48, 100, 300, #GOLDEN - 17, #GOLDEN - 1 } do
       local text = expect.exit(70, verify(GOLDEN:sub(1, size)))
-      assert.matches(size == 0 and "damaged: it is empty" or "damaged: at byte " .. size .. ": it ends in the middle",
-        text)
+      assert.matches(
+        size == 0 and "damaged: it is empty"
+          or "damaged: at byte " .. size .. ": it ends in the middle",
+        text
+      )
     end
     local text = expect.exit(70, verify(GOLDEN .. "\0"))
     assert.matches("there are bytes after its end", text)
-    text = expect.exit(70, verify("-- this is no backup, it is a Lua file that somebody has named by mistake\n"))
+    text = expect.exit(
+      70,
+      verify("-- this is no backup, it is a Lua file that somebody has named by mistake\n")
+    )
     assert.matches("at byte 0: this is not a backup of Moonclave", text)
   end)
 
@@ -152,8 +181,13 @@ describe("a backup's bytes", function()
       local fixed = GOLDEN:sub(1, 40)
       local checksum = base.hash(bytes, base.hash(fixed))
       local sum = base.hash_pair(checksum, string.unpack("<i8", rest))
-      local code, text =
-        verify(fixed .. string.pack("<i8", checksum) .. bytes .. rest:sub(1, -9) .. string.pack("<i8", sum))
+      local code, text = verify(
+        fixed
+          .. string.pack("<i8", checksum)
+          .. bytes
+          .. rest:sub(1, -9)
+          .. string.pack("<i8", sum)
+      )
       assert.equal(70, code)
       assert.matches("its hash is another", text)
       meta[change] = meta[change] ~ 1
@@ -165,7 +199,9 @@ local FAST = { "--election-timeout-ms=400", "--heartbeat-ms=60", "--log-level=in
 
 local function flags(...)
   local list = { table.unpack(FAST) }
-  for _, flag in ipairs { ... } do list[#list + 1] = flag end
+  for _, flag in ipairs { ... } do
+    list[#list + 1] = flag
+  end
   return list
 end
 
@@ -185,7 +221,9 @@ local function field(c, name, key)
 end
 
 local function follower_of(c, leader)
-  for _, name in ipairs(c.names) do if name ~= leader then return name end end
+  for _, name in ipairs(c.names) do
+    if name ~= leader then return name end
+  end
 end
 
 local function one_state(c)
@@ -201,257 +239,375 @@ local function one_state(c)
 end
 
 describe("backup and restore", function()
-  cluster.it("of a follower while others write: all that was acknowledged before is in it, and comes back elsewhere",
-      function()
-    local c <close> = cluster.started { flags = flags() }
-    local leader = c:leader()
-    local follower = follower_of(c, leader)
-    local stop, done, begun, acknowledged = false, 0, 0, {}
-    for i = 1, 2 do
-      cluster.spawn(function()
-        while not stop do
-          begun = begun + 1
-          local key = "w" .. begun
-          if put(c, c.names[i], key, "1") then acknowledged[#acknowledged + 1] = key end
+  cluster.it(
+    "of a follower while others write: all that was acknowledged before is in it, "
+      .. "and comes back elsewhere",
+    function()
+      local c <close> = cluster.started { flags = flags() }
+      local leader = c:leader()
+      local follower = follower_of(c, leader)
+      local stop, done, begun, acknowledged = false, 0, 0, {}
+      for i = 1, 2 do
+        cluster.spawn(function()
+          while not stop do
+            begun = begun + 1
+            local key = "w" .. begun
+            if put(c, c.names[i], key, "1") then acknowledged[#acknowledged + 1] = key end
+          end
+          done = done + 1
+        end)
+      end
+      cluster.eventually("some writes", function() return #acknowledged >= 20 end)
+      local path = c.folder .. "/kv.backup"
+      local floor = #acknowledged
+      local code, text = moonclave("backup", path, "--addr", c:address(follower))
+      assert(code == 0, text)
+      assert.is_nil(uv.fs_stat(path .. ".partial"))
+      local before = #acknowledged
+      cluster.eventually("writes go on", function() return #acknowledged > before + 5 end)
+      stop = true
+      cluster.eventually("the writers end", function() return done == 2 end)
+      by_the_page(cluster.read_file(path))
+
+      -- HTTP gives the same file. At one index, every node gives the same bytes.
+      local answer = c:http(follower, "GET", "/v1/backup")
+      assert.equal(200, answer.status)
+      local parts = by_the_page(answer.body)
+      assert.equal(tostring(parts.meta.index), answer.headers["moonclave-index"])
+      assert.matches("^%x+$", answer.headers["moonclave-checksum"])
+      local other = c:http(leader, "GET", "/v1/backup?consistency=stale")
+      assert.equal(answer.body, other.body)
+      assert.equal(400, c:http(leader, "GET", "/v1/backup?consistency=any").status)
+
+      local d <close> = cluster.started { nodes = 1, flags = flags() }
+      put(d, "n1", "own", "1")
+      code, text = moonclave("restore", path, "--addr", d:address "n1")
+      assert.equal(2, code)
+      assert.matches("replaces: cluster %x+ at index %d+", text)
+      assert.matches("not done", text)
+      assert.equal("1", get(d, "n1", "own"))
+      code, text = moonclave("restore", path, "--addr", d:address "n1", "--yes")
+      assert(code == 0, text)
+      assert.matches("restored at index %d+: %d+ items", text)
+      assert.is_nil(get(d, "n1", "own"))
+      for i = 1, floor do
+        assert(get(d, "n1", acknowledged[i]), acknowledged[i] .. " was acknowledged before")
+      end
+    end
+  )
+
+  cluster.it(
+    "into the cluster that runs; sessions end, and what is damaged changes nothing",
+    function()
+      local c <close> = cluster.started { flags = flags() }
+      put(c, "n1", "a", "1")
+      local path = c.folder .. "/kv.backup"
+      assert.equal(0, (moonclave("backup", path, "--addr", c:address "n2")))
+      put(c, "n1", "a", "2")
+      put(c, "n1", "b", "3")
+      local session = c:http("n1", "POST", "/v1/sessions").body:match '"session":(%d+)'
+
+      local sound = cluster.read_file(path)
+      local damaged = path .. ".damaged"
+      cluster.write_file(
+        damaged,
+        sound:sub(1, 600) .. string.char(sound:byte(601) ~ 1) .. sound:sub(602)
+      )
+      local index = field(c, "n1", "last_index")
+      local code, text = moonclave("restore", damaged, "--addr", c:address "n1", "--yes")
+      assert.equal(70, code)
+      assert.matches("damaged: at byte %d+: a block of its data is damaged", text)
+      assert.equal(index, field(c, "n1", "last_index"))
+      assert.equal("2", get(c, "n1", "a"))
+
+      code, text = moonclave("restore", path, "--addr", c:address "n3", "--yes", "--json")
+      assert(code == 0, text)
+      local at = number(text, "index")
+      assert.is_true(at > tonumber(index))
+      assert.equal("1", get(c, "n1", "a"))
+      assert.is_nil(get(c, "n2", "b"))
+      local answer = c:http(
+        "n1",
+        "POST",
+        "/v1/command/put",
+        '{"key":"c","value":1}',
+        { headers = { ["moonclave-session"] = session, ["moonclave-sequence"] = "1" } }
+      )
+      assert.equal(409, answer.status)
+      assert.matches("session_expired", answer.body)
+      assert.is_true(put(c, "n2", "b", "4"))
+      one_state(c)
+      c:kill("n1", "n2", "n3")
+      c:start()
+      assert.equal("1", get(c, "n1", "a"))
+      assert.equal("4", get(c, "n3", "b"))
+      one_state(c)
+    end
+  )
+
+  cluster.it(
+    "is all or nothing when the leader is killed in the middle, and goes on with the next one",
+    function()
+      local c <close> = cluster.started {
+        flags = flags("--entry-bytes-max=2048", "--snapshot-log-bytes=300000"),
+      }
+      for i = 1, 200 do
+        put(c, "n1", "k" .. i, ("x"):rep(1800))
+      end
+      local path = c.folder .. "/kv.backup"
+      assert.equal(0, (moonclave("backup", path, "--addr", c:address "n2")))
+      put(c, "n1", "late", "1")
+      local function begun()
+        return cluster.eventually("a part of it is there", function()
+          local staged = tonumber(field(c, follower_of(c, c:leader()), "staged"))
+          return staged and staged > 20000
+        end)
+      end
+
+      -- The client of the restore dies. Nothing has changed, snapshots wait, and another restore is
+      -- refused until this one is cancelled.
+      local process =
+        cluster.process(cluster.program, { "restore", path, "--addr", c:address "n2", "--yes" })
+      begun()
+      cluster.signal(process, "sigkill")
+      cluster.wait(process)
+      os.remove(process.log)
+      assert.equal("1", get(c, "n1", "late"))
+      local text = expect.exit(1, moonclave("restore", path, "--addr", c:address "n1", "--yes"))
+      assert.matches("another restore is under way", text)
+      text = expect.exit(1, moonclave("backup", c.folder .. "/other", "--addr", c:address "n1"))
+      assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
+      assert.is_nil(uv.fs_stat(c.folder .. "/other.partial"))
+      text = expect.exit(1, moonclave("snapshot", "--addr", c:address "n1"))
+      assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
+      text = expect.exit(0, moonclave("restore", "--abort", "--addr", c:address "n1"))
+      assert.matches("is cancelled: nothing has changed", text)
+      assert.equal(1, (moonclave("restore", "--abort", "--addr", c:address "n1")))
+
+      -- The leader dies: the client does not even notice.
+      local follower = follower_of(c, c:leader())
+      process = cluster.process(
+        cluster.program,
+        { "restore", path, "--addr", c:address(follower), "--yes" }
+      )
+      begun()
+      local leader = c:leader()
+      c:kill(leader)
+      assert.equal(0, (cluster.wait(process)), cluster.read_file(process.log))
+      os.remove(process.log)
+      local rest = follower_of(c, leader)
+      assert.is_nil(get(c, rest, "late"))
+      assert.equal(("x"):rep(1800), get(c, rest, "k200"))
+      c:start(leader)
+      one_state(c)
+      cluster.eventually(
+        "a snapshot",
+        function() return tonumber(field(c, leader, "taken") or "0") end
+      )
+      assert.equal(("x"):rep(1800), get(c, leader, "k1"))
+    end
+  )
+
+  cluster.it(
+    "keeps a snapshot for as long as somebody reads it, however many newer ones there are",
+    function()
+      local c <close> = cluster.started {
+        nodes = 1,
+        flags = flags("--snapshot-log-bytes=1000", "--trailing-entries=0"),
+      }
+      for i = 1, 14 do
+        assert.is_true(put(c, "n1", "big" .. i, '"' .. ("y"):rep(900000) .. '"'))
+      end
+      local function slow_reader()
+        local made = uv.new_tcp "inet"
+        uv.recv_buffer_size(made, 65536) -- the system is not to take it all
+        cluster.await(
+          function(resume) made:connect("127.0.0.1", c.nodes.n1.http_port, resume) end
+        )
+        made:write "GET /v1/backup HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n\r\n"
+        return made
+      end
+      local socket = slow_reader()
+      local chunks, size, ended = {}, 0, false
+      local function read()
+        socket:read_start(function(_, bytes)
+          if not bytes then
+            ended = true
+            return
+          end
+          chunks[#chunks + 1] = bytes
+          size = size + #bytes
+        end)
+      end
+      read()
+      cluster.eventually("it begins", function() return size > 0 end)
+      socket:read_stop()
+      for i = 1, 3 do -- each of these deletes what nobody needs
+        assert.is_true(put(c, "n1", "small", tostring(i)))
+        assert.equal(200, c:http("n1", "POST", "/v1/snapshot").status)
+      end
+      assert.is_false(ended)
+
+      -- A node makes at most two backups at once. When a client leaves, another backup can begin.
+      local other, code, text = slow_reader(), nil, nil
+      cluster.eventually("a third is refused", function()
+        code, text = moonclave("backup", c.folder .. "/third", "--addr", c:address "n1")
+        return code == 1 and text:find "two backups of this node are being made already"
+      end)
+      other:close()
+      cluster.eventually(
+        "another backup can begin",
+        function()
+          return moonclave("backup", c.folder .. "/third", "--addr", c:address "n1") == 0
         end
-        done = done + 1
-      end)
+      )
+      read()
+      cluster.eventually("all of it", function() return ended end)
+      socket:close()
+      assert.equal(
+        14,
+        select(
+          2,
+          by_the_page(table.concat(chunks):match "\r\n\r\n(.*)$").data:gsub("big%d+", "")
+        )
+      )
+
+      -- Pieces are freed after they are read: five backups of thirteen megabytes do not stay in
+      -- memory.
+      local function resident() -- in kB
+        return tonumber(
+          cluster
+            .read_file("/proc/" .. c.nodes.n1.process.pid .. "/status")
+            :match "VmRSS:%s+(%d+)"
+        )
+      end
+      chunks = nil
+      local held = resident()
+      for _ = 1, 5 do
+        assert.equal(0, (cluster.execute("/bin/sh", {
+          "-c",
+          '"$0" "$@" >/dev/null',
+          cluster.program,
+          "backup",
+          "-",
+          "--addr",
+          c:address "n1",
+        })))
+      end
+      assert.is_true(resident() < held + 40000, resident() - held)
     end
-    cluster.eventually("some writes", function() return #acknowledged >= 20 end)
-    local path = c.folder .. "/kv.backup"
-    local floor = #acknowledged
-    local code, text = moonclave("backup", path, "--addr", c:address(follower))
-    assert(code == 0, text)
-    assert.is_nil(uv.fs_stat(path .. ".partial"))
-    local before = #acknowledged
-    cluster.eventually("writes go on", function() return #acknowledged > before + 5 end)
-    stop = true
-    cluster.eventually("the writers end", function() return done == 2 end)
-    by_the_page(cluster.read_file(path))
+  )
 
-    -- HTTP gives the same file. At one index, every node gives the same bytes.
-    local answer = c:http(follower, "GET", "/v1/backup")
-    assert.equal(200, answer.status)
-    local parts = by_the_page(answer.body)
-    assert.equal(tostring(parts.meta.index), answer.headers["moonclave-index"])
-    assert.matches("^%x+$", answer.headers["moonclave-checksum"])
-    local other = c:http(leader, "GET", "/v1/backup?consistency=stale")
-    assert.equal(answer.body, other.body)
-    assert.equal(400, c:http(leader, "GET", "/v1/backup?consistency=any").status)
-
-    local d <close> = cluster.started { nodes = 1, flags = flags() }
-    put(d, "n1", "own", "1")
-    code, text = moonclave("restore", path, "--addr", d:address "n1")
-    assert.equal(2, code)
-    assert.matches("replaces: cluster %x+ at index %d+", text)
-    assert.matches("not done", text)
-    assert.equal("1", get(d, "n1", "own"))
-    code, text = moonclave("restore", path, "--addr", d:address "n1", "--yes")
-    assert(code == 0, text)
-    assert.matches("restored at index %d+: %d+ items", text)
-    assert.is_nil(get(d, "n1", "own"))
-    for i = 1, floor do assert(get(d, "n1", acknowledged[i]), acknowledged[i] .. " was acknowledged before") end
-  end)
-
-  cluster.it("into the cluster that runs; sessions end, and what is damaged changes nothing", function()
-    local c <close> = cluster.started { flags = flags() }
-    put(c, "n1", "a", "1")
-    local path = c.folder .. "/kv.backup"
-    assert.equal(0, (moonclave("backup", path, "--addr", c:address "n2")))
-    put(c, "n1", "a", "2")
-    put(c, "n1", "b", "3")
-    local session = c:http("n1", "POST", "/v1/sessions").body:match '"session":(%d+)'
-
-    local sound = cluster.read_file(path)
-    local damaged = path .. ".damaged"
-    cluster.write_file(damaged, sound:sub(1, 600) .. string.char(sound:byte(601) ~ 1) .. sound:sub(602))
-    local index = field(c, "n1", "last_index")
-    local code, text = moonclave("restore", damaged, "--addr", c:address "n1", "--yes")
-    assert.equal(70, code)
-    assert.matches("damaged: at byte %d+: a block of its data is damaged", text)
-    assert.equal(index, field(c, "n1", "last_index"))
-    assert.equal("2", get(c, "n1", "a"))
-
-    code, text = moonclave("restore", path, "--addr", c:address "n3", "--yes", "--json")
-    assert(code == 0, text)
-    local at = number(text, "index")
-    assert.is_true(at > tonumber(index))
-    assert.equal("1", get(c, "n1", "a"))
-    assert.is_nil(get(c, "n2", "b"))
-    local answer = c:http("n1", "POST", "/v1/command/put", '{"key":"c","value":1}',
-      { headers = { ["moonclave-session"] = session, ["moonclave-sequence"] = "1" } })
-    assert.equal(409, answer.status)
-    assert.matches("session_expired", answer.body)
-    assert.is_true(put(c, "n2", "b", "4"))
-    one_state(c)
-    c:kill("n1", "n2", "n3")
-    c:start()
-    assert.equal("1", get(c, "n1", "a"))
-    assert.equal("4", get(c, "n3", "b"))
-    one_state(c)
-  end)
-
-  cluster.it("is all or nothing when the leader is killed in the middle, and goes on with the next one", function()
-    local c <close> = cluster.started { flags = flags("--entry-bytes-max=2048", "--snapshot-log-bytes=300000") }
-    for i = 1, 200 do put(c, "n1", "k" .. i, ("x"):rep(1800)) end
-    local path = c.folder .. "/kv.backup"
-    assert.equal(0, (moonclave("backup", path, "--addr", c:address "n2")))
-    put(c, "n1", "late", "1")
-    local function begun()
-      return cluster.eventually("a part of it is there", function()
-        local staged = tonumber(field(c, follower_of(c, c:leader()), "staged"))
-        return staged and staged > 20000
-      end)
-    end
-
-    -- The client of the restore dies. Nothing has changed, snapshots wait, and another restore is refused until this
-    -- one is cancelled.
-    local process = cluster.process(cluster.program, { "restore", path, "--addr", c:address "n2", "--yes" })
-    begun()
-    cluster.signal(process, "sigkill")
-    cluster.wait(process)
-    os.remove(process.log)
-    assert.equal("1", get(c, "n1", "late"))
-    local text = expect.exit(1, moonclave("restore", path, "--addr", c:address "n1", "--yes"))
-    assert.matches("another restore is under way", text)
-    text = expect.exit(1, moonclave("backup", c.folder .. "/other", "--addr", c:address "n1"))
-    assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
-    assert.is_nil(uv.fs_stat(c.folder .. "/other.partial"))
-    text = expect.exit(1, moonclave("snapshot", "--addr", c:address "n1"))
-    assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
-    text = expect.exit(0, moonclave("restore", "--abort", "--addr", c:address "n1"))
-    assert.matches("is cancelled: nothing has changed", text)
-    assert.equal(1, (moonclave("restore", "--abort", "--addr", c:address "n1")))
-
-    -- The leader dies: the client does not even notice.
-    local follower = follower_of(c, c:leader())
-    process = cluster.process(cluster.program, { "restore", path, "--addr", c:address(follower), "--yes" })
-    begun()
-    local leader = c:leader()
-    c:kill(leader)
-    assert.equal(0, (cluster.wait(process)), cluster.read_file(process.log))
-    os.remove(process.log)
-    local rest = follower_of(c, leader)
-    assert.is_nil(get(c, rest, "late"))
-    assert.equal(("x"):rep(1800), get(c, rest, "k200"))
-    c:start(leader)
-    one_state(c)
-    cluster.eventually("a snapshot", function() return tonumber(field(c, leader, "taken") or "0") end)
-    assert.equal(("x"):rep(1800), get(c, leader, "k1"))
-  end)
-
-  cluster.it("keeps a snapshot for as long as somebody reads it, however many newer ones there are", function()
-    local c <close> = cluster.started { nodes = 1, flags = flags("--snapshot-log-bytes=1000", "--trailing-entries=0") }
-    for i = 1, 14 do assert.is_true(put(c, "n1", "big" .. i, '"' .. ("y"):rep(900000) .. '"')) end
-    local function slow_reader()
-      local made = uv.new_tcp "inet"
-      uv.recv_buffer_size(made, 65536) -- the system is not to take it all
-      cluster.await(function(resume) made:connect("127.0.0.1", c.nodes.n1.http_port, resume) end)
-      made:write "GET /v1/backup HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n\r\n"
-      return made
-    end
-    local socket = slow_reader()
-    local chunks, size, ended = {}, 0, false
-    local function read()
-      socket:read_start(function(_, bytes)
-        if not bytes then ended = true return end
-        chunks[#chunks + 1] = bytes
-        size = size + #bytes
-      end)
-    end
-    read()
-    cluster.eventually("it begins", function() return size > 0 end)
-    socket:read_stop()
-    for i = 1, 3 do -- each of these deletes what nobody needs
-      assert.is_true(put(c, "n1", "small", tostring(i)))
+  cluster.it(
+    "of a node that has restarted with a full disk fails, instead of holding only its snapshot",
+    function()
+      if not shim.library() then
+        return pending "no C compiler to make the preloaded library with"
+      end
+      local c <close> = cluster.started { nodes = 1, flags = flags(), wrap = shim.wrap }
       assert.equal(200, c:http("n1", "POST", "/v1/snapshot").status)
+      for i = 1, 20 do
+        assert.is_true(put(c, "n1", "k" .. i, "v"))
+      end
+      c:kill "n1"
+      shim.set(c, "n1", { full = true })
+      c:launch "n1"
+      cluster.eventually("it answers", function() return c:status "n1" end)
+      local path = c.folder .. "/kv.backup"
+      local text = expect.exit(
+        1,
+        moonclave("backup", path, "--consistency=stale", "--addr", c:address "n1")
+      )
+      assert.matches(
+        "would lack entries 3 to 22 of its log, which it cannot apply while its disk is full",
+        text
+      )
+      assert.is_nil(uv.fs_stat(path))
+      shim.set(c, "n1", {})
+      cluster.eventually("it is ready", function() return c:ready "n1" end)
+      text = expect.exit(
+        0,
+        moonclave("backup", path, "--consistency=stale", "--json", "--addr", c:address "n1")
+      )
+      assert.is_true(number(text, "index") >= 22)
     end
-    assert.is_false(ended)
+  )
 
-    -- A node makes at most two backups at once. When a client leaves, another backup can begin.
-    local other, code, text = slow_reader(), nil, nil
-    cluster.eventually("a third is refused", function()
-      code, text = moonclave("backup", c.folder .. "/third", "--addr", c:address "n1")
-      return code == 1 and text:find "two backups of this node are being made already"
-    end)
-    other:close()
-    cluster.eventually("another backup can begin", function()
-      return moonclave("backup", c.folder .. "/third", "--addr", c:address "n1") == 0
-    end)
-    read()
-    cluster.eventually("all of it", function() return ended end)
-    socket:close()
-    assert.equal(14, select(2, by_the_page(table.concat(chunks):match "\r\n\r\n(.*)$").data:gsub("big%d+", "")))
-
-    -- Pieces are freed after they are read: five backups of thirteen megabytes do not stay in memory.
-    local function resident() -- in kB
-      return tonumber(cluster.read_file("/proc/" .. c.nodes.n1.process.pid .. "/status"):match "VmRSS:%s+(%d+)")
+  cluster.it(
+    "refuses a folder as the file, and a consistency that there is not, before it asks anybody",
+    function()
+      local folder = cluster.folder()
+      local code, text = moonclave("backup", folder, "--addr", "127.0.0.1:1")
+      local expected = string.format(
+        "moonclave: backup: %s is a folder: name a file, as in %s/kv.backup\n",
+        folder,
+        folder
+      )
+      assert.same({ 2, expected }, { code, text })
+      code, text =
+        moonclave("backup", folder .. "/kv", "--consistency", "foo", "--addr", "127.0.0.1:1")
+      assert.same(
+        { 2, "moonclave: backup: --consistency foo: must be linearizable or stale\n" },
+        { code, text }
+      )
+      assert.is_nil(uv.fs_scandir_next(uv.fs_scandir(folder)))
+      cluster.remove(folder)
     end
-    chunks = nil
-    local held = resident()
-    for _ = 1, 5 do
-      assert.equal(0, (cluster.execute("/bin/sh", { "-c", '"$0" "$@" >/dev/null', cluster.program, "backup", "-",
-        "--addr", c:address "n1" })))
-    end
-    assert.is_true(resident() < held + 40000, resident() - held)
-  end)
-
-  cluster.it("of a node that has restarted with a full disk fails, instead of holding only its snapshot", function()
-    if not shim.library() then return pending "no C compiler to make the preloaded library with" end
-    local c <close> = cluster.started { nodes = 1, flags = flags(), wrap = shim.wrap }
-    assert.equal(200, c:http("n1", "POST", "/v1/snapshot").status)
-    for i = 1, 20 do assert.is_true(put(c, "n1", "k" .. i, "v")) end
-    c:kill "n1"
-    shim.set(c, "n1", { full = true })
-    c:launch "n1"
-    cluster.eventually("it answers", function() return c:status "n1" end)
-    local path = c.folder .. "/kv.backup"
-    local text = expect.exit(1, moonclave("backup", path, "--consistency=stale", "--addr", c:address "n1"))
-    assert.matches("would lack entries 3 to 22 of its log, which it cannot apply while its disk is full", text)
-    assert.is_nil(uv.fs_stat(path))
-    shim.set(c, "n1", {})
-    cluster.eventually("it is ready", function() return c:ready "n1" end)
-    text = expect.exit(0, moonclave("backup", path, "--consistency=stale", "--json", "--addr", c:address "n1"))
-    assert.is_true(number(text, "index") >= 22)
-  end)
-
-  cluster.it("refuses a folder as the file, and a consistency that there is not, before it asks anybody", function()
-    local folder = cluster.folder()
-    local code, text = moonclave("backup", folder, "--addr", "127.0.0.1:1")
-    local expected = ("moonclave: backup: %s is a folder: name a file, as in %s/kv.backup\n"):format(folder, folder)
-    assert.same({ 2, expected }, { code, text })
-    code, text = moonclave("backup", folder .. "/kv", "--consistency", "foo", "--addr", "127.0.0.1:1")
-    assert.same({ 2, "moonclave: backup: --consistency foo: must be linearizable or stale\n" }, { code, text })
-    assert.is_nil(uv.fs_scandir_next(uv.fs_scandir(folder)))
-    cluster.remove(folder)
-  end)
+  )
 
   cluster.it("leaves no half file where it cannot be written", function()
     local c <close> = cluster.started { nodes = 1, flags = flags() }
-    for i = 1, 8 do put(c, "n1", "k" .. i, ("z"):rep(60000)) end
+    for i = 1, 8 do
+      put(c, "n1", "k" .. i, ("z"):rep(60000))
+    end
     local path = c.folder .. "/kv.backup"
     cluster.write_file(path, "the one of yesterday")
-    local code, text = cluster.execute("/bin/sh", { "-c", 'ulimit -f 100; exec "$0" "$@"', cluster.program, "backup",
-      path, "--addr", c:address "n1" })
+    local code, text = cluster.execute("/bin/sh", {
+      "-c",
+      'ulimit -f 100; exec "$0" "$@"',
+      cluster.program,
+      "backup",
+      path,
+      "--addr",
+      c:address "n1",
+    })
     assert.equal(1, code)
     assert.matches("kv.backup.partial cannot be written: .*: the partial file is removed", text)
     assert.is_nil(uv.fs_stat(path .. ".partial"))
     assert.equal("the one of yesterday", cluster.read_file(path))
-    code, text = cluster.execute("/bin/sh", { "-c", '"$0" "$@" > /dev/full', cluster.program, "backup", "-",
-      "--addr", c:address "n1" })
+    code, text = cluster.execute("/bin/sh", {
+      "-c",
+      '"$0" "$@" > /dev/full',
+      cluster.program,
+      "backup",
+      "-",
+      "--addr",
+      c:address "n1",
+    })
     assert.equal(1, code)
     assert.matches("stdout cannot be written: No space left on device\n", text)
-    text = expect.exit(74, moonclave("backup", c.folder .. "/no/such/folder", "--addr", c:address "n1"))
+    text = expect.exit(
+      74,
+      moonclave("backup", c.folder .. "/no/such/folder", "--addr", c:address "n1")
+    )
     assert.matches("No such file or directory", text)
-    assert.equal(0, (cluster.execute("/bin/sh", { "-c", '"$0" "$@" > ' .. path, cluster.program, "backup", "-",
-      "--addr", c:address "n1" })))
+    assert.equal(0, (cluster.execute("/bin/sh", {
+      "-c",
+      '"$0" "$@" > ' .. path,
+      cluster.program,
+      "backup",
+      "-",
+      "--addr",
+      c:address "n1",
+    })))
     assert.equal(0, (moonclave("backup", "--verify", path)))
   end)
 end)
 
 describe("Ctrl-C", function()
-  -- Runs the command against a node that answers by `answers[method or step]`. The answer "silence" interrupts the
-  -- command there, and any other answer to `at` comes after that. Returns the exit code and the output.
+  -- Runs the command against a node that answers by `answers[method or step]`. The answer "silence"
+  -- interrupts the command there, and any other answer to `at` comes after that. Returns the exit
+  -- code and the output.
   local function interrupted(at, answers, ...)
     local words, code, text, asked = { ... }, nil, nil, {}
     cluster.run(function()
@@ -467,7 +623,8 @@ describe("Ctrl-C", function()
         end
         local answer = answers[name]
         if answer == nil then return nil end
-        return answer == "silence" and { lose = true } or { bytes = wire.rpc_result(request.id, base.pack(answer)) }
+        return answer == "silence" and { lose = true }
+          or { bytes = wire.rpc_result(request.id, base.pack(answer)) }
       end
       words[#words + 1] = "--addr=" .. nodes[1].address
       process = cluster.process(cluster.program, words)
@@ -479,10 +636,18 @@ describe("Ctrl-C", function()
   end
 
   local function restore(at, changes)
-    local answers = merged({ status = {}, config = { settings = {} }, begin = { id = 7 }, chunk = { bytes = 1 },
-      commit = { index = 9 }, abort = { id = 7 } }, changes)
+    local answers = merged({
+      status = {},
+      config = { settings = {} },
+      begin = { id = 7 },
+      chunk = { bytes = 1 },
+      commit = { index = 9 },
+      abort = { id = 7 },
+    }, changes)
     local code, text, asked
-    with_file(GOLDEN, function(path) code, text, asked = interrupted(at, answers, "restore", path, "--yes") end)
+    with_file(GOLDEN, function(path)
+      code, text, asked = interrupted(at, answers, "restore", path, "--yes")
+    end)
     return code, text, asked
   end
 

@@ -1,4 +1,5 @@
--- `moonclave cluster` at a terminal: three nodes that one signal ends, and the faults that its prompt causes.
+-- `moonclave cluster` at a terminal: three nodes that one signal ends, and the faults that its
+-- prompt causes.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
 local screens = require "support.screen"
@@ -16,76 +17,122 @@ end
 
 describe("moonclave cluster --no-repl", function()
   for _, signal in ipairs { "sigint", "sigterm" } do
-    cluster.it("starts nodes that answer, and leaves nothing behind after " .. signal, function()
-      local folder = cluster.folder() -- the nodes' data are in a temporary folder within this one
-      local screen <close> = screens.open({ cluster.program, "cluster", "examples/counter.lua", "--no-repl" },
-        { columns = 200, rows = 100, environment = { TMPDIR = folder } })
-      screen:expect("\nCtrl%-C ends it%.", 60000)
+    cluster.it(
+      "starts nodes that answer, and leaves nothing behind after " .. signal,
+      function()
+        local folder = cluster.folder() -- the nodes' data are in a temporary folder within this one
+        local screen <close> = screens.open(
+          { cluster.program, "cluster", "examples/counter.lua", "--no-repl" },
+          { columns = 200, rows = 100, environment = { TMPDIR = folder } }
+        )
+        screen:expect("\nCtrl%-C ends it%.", 60000)
 
-      local ids, parent, data_flag = {}, nil, "\0--data=" .. folder .. "/"
-      for pid, line in pairs(processes_with(data_flag)) do
-        local address = line:match "%-%-addr=([%d.:]+)"
-        local client <close> = assert(moonclave.connect { addresses = { address }, session = false })
-        ids[#ids + 1] = assert(client:status { address = address }).id
-        parent = math.tointeger(tonumber(cluster.read_file("/proc/" .. pid .. "/stat"):match "^%d+ %b() %a (%d+)"))
+        local ids, parent, data_flag = {}, nil, "\0--data=" .. folder .. "/"
+        for pid, line in pairs(processes_with(data_flag)) do
+          local address = line:match "%-%-addr=([%d.:]+)"
+          local client <close> =
+            assert(moonclave.connect { addresses = { address }, session = false })
+          ids[#ids + 1] = assert(client:status { address = address }).id
+          parent = math.tointeger(
+            tonumber(cluster.read_file("/proc/" .. pid .. "/stat"):match "^%d+ %b() %a (%d+)")
+          )
+        end
+        table.sort(ids)
+        assert.same({ "n1", "n2", "n3" }, ids)
+        assert.is_nil(screen:text():find "#%d+>%s*$") -- no prompt
+
+        uv.kill(parent, signal)
+        assert.equal(0, screen:ended())
+        assert.same({}, processes_with(data_flag))
+        assert.is_nil(uv.fs_scandir_next(uv.fs_scandir(folder)))
+        cluster.remove(folder)
       end
-      table.sort(ids)
-      assert.same({ "n1", "n2", "n3" }, ids)
-      assert.is_nil(screen:text():find "#%d+>%s*$") -- no prompt
-
-      uv.kill(parent, signal)
-      assert.equal(0, screen:ended())
-      assert.same({}, processes_with(data_flag))
-      assert.is_nil(uv.fs_scandir_next(uv.fs_scandir(folder)))
-      cluster.remove(folder)
-    end)
+    )
   end
 end)
 
 describe("moonclave cluster", function()
-  cluster.it("has a prompt that pages the state, and kills, pauses and partitions nodes that have a secret", function()
-    cluster.in_folder(function(folder)
-      cluster.write_file(folder .. "/secret", select(2, cluster.moonclave "secret"))
-      uv.fs_chmod(folder .. "/secret", tonumber("600", 8))
-      cluster.write_file(folder .. "/node.lua", ("return { secret_file = %q }"):format(folder .. "/secret"))
-      local screen <close> = screens.open({ cluster.program, "cluster", "examples/kv", "--config=" .. folder ..
-        "/node.lua" }, { columns = 200, rows = 100, environment = { TMPDIR = folder, MOONCLAVE_HISTORY = "" } })
-      local function ask(text, pattern)
-        screen:type(text .. "\n")
-        return screen:expect(pattern):match(pattern)
-      end
-      local first = screen:expect("(n%d) leader t%d+ #%d+>$", 60000):match "(n%d) leader t%d+ #%d+>$"
-      local hints = screen:text():match "on any node:\n(.- status %-%-addr [^\n]*)"
-      local code, said = cluster.execute("sh", { "-ec", "export no_proxy='*'\n" .. hints })
-      assert.equal(0, code, said)
-      assert.matches('{"revision":%d+}', said)
-      ask('delete{ key = "greeting" } return "de" .. "leted"', "deleted")
-      local function other_leads(id) return ("n[%s] leader t%%d+ #%%d+>$"):format(("123"):gsub(id:sub(2), "")) end
-      ask('for i = 10, 39 do put{ key = "k" .. i, value = "v" } end return state.items', "keys 1 to 20 of 30; `more`")
-      ask("more", "k39 = {[^\n]*\n}\n%-%- keys 21 to 30 of 30\n")
-      ask('function stale(id) return get({ key = "k10" }, { node = id, consistency = "stale" }) or {} end', ">$")
-      ask('function await(id, v) repeat sleep(0.01) until stale(id).value == v print(id .. " has " .. v) end', ">$")
+  cluster.it(
+    "has a prompt that pages the state, and kills, pauses and partitions nodes that have a secret",
+    function()
+      cluster.in_folder(function(folder)
+        cluster.write_file(folder .. "/secret", select(2, cluster.moonclave "secret"))
+        uv.fs_chmod(folder .. "/secret", tonumber("600", 8))
+        cluster.write_file(
+          folder .. "/node.lua",
+          ("return { secret_file = %q }"):format(folder .. "/secret")
+        )
+        local screen <close> = screens.open(
+          { cluster.program, "cluster", "examples/kv", "--config=" .. folder .. "/node.lua" },
+          {
+            columns = 200,
+            rows = 100,
+            environment = { TMPDIR = folder, MOONCLAVE_HISTORY = "" },
+          }
+        )
+        local function ask(text, pattern)
+          screen:type(text .. "\n")
+          return screen:expect(pattern):match(pattern)
+        end
+        local first =
+          screen:expect("(n%d) leader t%d+ #%d+>$", 60000):match "(n%d) leader t%d+ #%d+>$"
+        local hints = screen:text():match "on any node:\n(.- status %-%-addr [^\n]*)"
+        local code, said = cluster.execute("sh", { "-ec", "export no_proxy='*'\n" .. hints })
+        assert.equal(0, code, said)
+        assert.matches('{"revision":%d+}', said)
+        ask('delete{ key = "greeting" } return "de" .. "leted"', "deleted")
+        local function other_leads(id)
+          return ("n[%s] leader t%%d+ #%%d+>$"):format(("123"):gsub(id:sub(2), ""))
+        end
+        ask(
+          'for i = 10, 39 do put{ key = "k" .. i, value = "v" } end return state.items',
+          "keys 1 to 20 of 30; `more`"
+        )
+        ask("more", "k39 = {[^\n]*\n}\n%-%- keys 21 to 30 of 30\n")
+        ask(
+          'function stale(id) return get({ key = "k10" }, { node = id, '
+            .. 'consistency = "stale" }) or {} end',
+          ">$"
+        )
+        ask(
+          "function await(id, v) repeat sleep(0.01) until stale(id).value == v print(id "
+            .. '.. " has " .. v) end',
+          ">$"
+        )
 
-      -- The node that is cut off stays so after a restart, and still answers clients.
-      ask(('old = %q; partition(old)'):format(first), other_leads(first))
-      ask('kill(old) start(old) put{ key = "k10", value = "new" } sleep(0.5)', first .. " ended by signal 9; start")
-      assert.equal("", ask('print("it follows <" .. on(old, status).leader .. ">")', "it follows <(%w*)>"))
-      ask('heal() await(old, "new")', first .. " has new")
+        -- The node that is cut off stays so after a restart, and still answers clients.
+        ask(("old = %q; partition(old)"):format(first), other_leads(first))
+        ask(
+          'kill(old) start(old) put{ key = "k10", value = "new" } sleep(0.5)',
+          first .. " ended by signal 9; start"
+        )
+        assert.equal(
+          "",
+          ask('print("it follows <" .. on(old, status).leader .. ">")', "it follows <(%w*)>")
+        )
+        ask('heal() await(old, "new")', first .. " has new")
 
-      local paused = ask("paused = leader() pause(paused)", "paused (n%d)")
-      screen:expect(other_leads(paused))
-      ask('put{ key = "k10", value = "newer" } start(paused) await(paused, "newer")', paused .. " has newer")
-      ask('kill "n7"', "there is no node n7")
+        local paused = ask("paused = leader() pause(paused)", "paused (n%d)")
+        screen:expect(other_leads(paused))
+        ask(
+          'put{ key = "k10", value = "newer" } start(paused) await(paused, "newer")',
+          paused .. " has newer"
+        )
+        ask('kill "n7"', "there is no node n7")
 
-      screen:type "members(" -- a node's end is shown above an unfinished input
-      local pid, line = next(processes_with("\0--data=" .. folder .. "/"))
-      uv.kill(pid, "sigterm")
-      screen:expect(line:match "%-%-id=(n%d)" .. " ended with exit code 0;.*> members%($")
-      screen:keys "C-c"
-      ask(('pause "n%d"'):format(line:match "%-%-id=n(%d)" % 3 + 1), "paused n%d[^\n]*\n[^\n]*>$")
-      screen:keys "C-d"
-      assert.equal(0, screen:ended())
-      assert.same({}, processes_with(folder .. "/moonclave-cluster-"))
-    end)
-  end)
+        screen:type "members(" -- a node's end is shown above an unfinished input
+        local pid, line = next(processes_with("\0--data=" .. folder .. "/"))
+        uv.kill(pid, "sigterm")
+        screen:expect(line:match "%-%-id=(n%d)" .. " ended with exit code 0;.*> members%($")
+        screen:keys "C-c"
+        ask(
+          ('pause "n%d"'):format(line:match "%-%-id=n(%d)" % 3 + 1),
+          "paused n%d[^\n]*\n[^\n]*>$"
+        )
+        screen:keys "C-d"
+        assert.equal(0, screen:ended())
+        assert.same({}, processes_with(folder .. "/moonclave-cluster-"))
+      end)
+    end
+  )
 end)

@@ -1,5 +1,5 @@
--- The program as a person meets it: help, mistakes in the command line, and the commands that talk to a node, against a
--- node that the spec plays itself.
+-- The program as a person meets it: help, mistakes in the command line, and the commands that talk
+-- to a node, against a node that the spec plays itself.
 local expect = require "support.expect"
 local uv = require "luv"
 local base = require "native.base"
@@ -7,8 +7,9 @@ local wire = require "native.wire"
 local cluster = require "support.cluster"
 local run = cluster.moonclave
 
--- A node that answers each RPC request with what `answer(method, params, number)` gives: a result, or nil and the
--- number of an error; "close" closes the connection. `raw` answers with bytes of its own instead.
+-- A node that answers each RPC request with what `answer(method, params, number)` gives: a result,
+-- or nil and the number of an error; "close" closes the connection. `raw` answers with bytes of its
+-- own instead.
 local function fake_node(answer, raw)
   local server, open, number = uv.new_tcp(), {}, 0
   assert(server:bind("127.0.0.1", 0))
@@ -33,7 +34,8 @@ local function fake_node(answer, raw)
           open[client] = nil
           return client:close()
         end
-        out[#out + 1] = code and wire.rpc_error_code(request.id, code) or wire.rpc_result(request.id, base.pack(result))
+        out[#out + 1] = code and wire.rpc_error_code(request.id, code)
+          or wire.rpc_result(request.id, base.pack(result))
       end
       client:write(out)
     end)
@@ -49,23 +51,42 @@ local function fake_node(answer, raw)
 end
 
 describe("the command line", function()
-  cluster.it("says which argument a change of members lacks, and where no node answers", function()
-    for name, missing in pairs { add = "ID", remove = "ID", promote = "ID", demote = "ID", priority = "ID",
-      address = "ID" } do
-      local text = expect.exit(2, run("member", name))
-      assert.is_truthy(text:find("member " .. name .. ": " .. missing .. " is missing", 1, true), text)
+  cluster.it(
+    "says which argument a change of members lacks, and where no node answers",
+    function()
+      for name, missing in pairs {
+        add = "ID",
+        remove = "ID",
+        promote = "ID",
+        demote = "ID",
+        priority = "ID",
+        address = "ID",
+      } do
+        local text = expect.exit(2, run("member", name))
+        assert.is_truthy(
+          text:find("member " .. name .. ": " .. missing .. " is missing", 1, true),
+          text
+        )
+      end
+      local code, text = run("member", "sett", "n1")
+      assert.are_not.equal(0, code)
+      assert.is_truthy(text:find("member sett", 1, true), text)
+      text = expect.exit(1, run("member", "transfer", "n2", "--addr", "127.0.0.1:1"))
+      assert.is_truthy(text:find("transfer: ", 1, true), text)
     end
-    local code, text = run("member", "sett", "n1")
-    assert.are_not.equal(0, code)
-    assert.is_truthy(text:find("member sett", 1, true), text)
-    text = expect.exit(1, run("member", "transfer", "n2", "--addr", "127.0.0.1:1"))
-    assert.is_truthy(text:find("transfer: ", 1, true), text)
-  end)
+  )
 
   cluster.it("explains itself", function()
     local text = expect.exit(0, run "help")
     for _, name in ipairs {
-      "start", "cluster", "status", "export", "bench", "member", "inspect", "repair",
+      "start",
+      "cluster",
+      "status",
+      "export",
+      "bench",
+      "member",
+      "inspect",
+      "repair",
     } do
       assert.is_truthy(text:find("\n  " .. name .. " ", 1, true), text)
       local help_code, help = run("help", name)
@@ -89,30 +110,67 @@ describe("the command line", function()
     { { "docter" }, 'there is no command "docter": did you mean repair doctor?' },
     { { "member", "ad" }, 'there is no command "member ad": did you mean member add?' },
     { { "repair", "log" }, 'there is no command "repair log": did you mean inspect log?' },
-    { { "member", "zzzzzzzz" }, 'there is no command "member zzzzzzzz": `PROGRAM help member` lists them' },
-    { { "help", "member", "nope" },
-      'help: there is no command or topic "member nope": `PROGRAM help member` lists them' },
-    { { "help", "member", "promotte" },
-      'help: there is no command or topic "member promotte": did you mean member promote?' },
-    { { "member", "--json", "list" }, "flags go after the command: PROGRAM member list [flags]" },
-    { { "member", "list", "n1" }, 'member list: unexpected argument "n1": see `PROGRAM help member list`' },
+    {
+      { "member", "zzzzzzzz" },
+      'there is no command "member zzzzzzzz": `PROGRAM help member` lists them',
+    },
+    {
+      { "help", "member", "nope" },
+      'help: there is no command or topic "member nope": `PROGRAM help member` lists them',
+    },
+    {
+      { "help", "member", "promotte" },
+      'help: there is no command or topic "member promotte": did you mean member promote?',
+    },
+    {
+      { "member", "--json", "list" },
+      "flags go after the command: PROGRAM member list [flags]",
+    },
+    {
+      { "member", "list", "n1" },
+      'member list: unexpected argument "n1": see `PROGRAM help member list`',
+    },
     { { "member", "add", "n4", "nowhere" }, "member add: nowhere: an address is HOST:PORT" },
-    { { "member", "address", "n4", "nowhere" }, "member address: nowhere: an address is HOST:PORT" },
+    {
+      { "member", "address", "n4", "nowhere" },
+      "member address: nowhere: an address is HOST:PORT",
+    },
     { { "bench", "--sise", "3" }, "bench: there is no flag --sise: did you mean --size?" },
-    { { "bench", "--qqqqqqqq" }, "bench: there is no flag --qqqqqqqq: see `PROGRAM help bench`" },
+    {
+      { "bench", "--qqqqqqqq" },
+      "bench: there is no flag --qqqqqqqq: see `PROGRAM help bench`",
+    },
     { { "bench", "-c", "3" }, "bench: there is no flag -c: see `PROGRAM help bench`" },
     { { "bench", "--clients" }, "bench: --clients needs a value: --clients N" },
     { { "bench", "--clients", "many" }, "bench: --clients many: not a whole number" },
     { { "bench", "--clients", "-1" }, "bench: --clients -1: not a whole number" },
     { { "bench", "--clients=0" }, "bench: --clients 0: must be 1 to 20000" },
     { { "bench", "--clients=99999999999999999999" }, "not a whole number" },
-    { { "bench", "--json=perhaps" }, "bench: --json=perhaps: must be true or false, or have no value" },
+    {
+      { "bench", "--json=perhaps" },
+      "bench: --json=perhaps: must be true or false, or have no value",
+    },
     { { "bench", "extra" }, 'bench: unexpected argument "extra": see `PROGRAM help bench`' },
     { { "bench", "--addr", "nowhere" }, "bench: --addr nowhere: an address is HOST:PORT" },
     { { "bench", "--addr", "," }, "bench: --addr: no address given" },
-    { { "start", "--id", "n1", "--addr", "127.0.0.1:1", "--label", "zone=a" }, "start: --label goes with --join" },
-    { { "start", "--id", "n1", "--addr", "127.0.0.1:1", "--join", "127.0.0.1:2", "--label", "zone" },
-      "start: --label zone: labels are NAME=TEXT" },
+    {
+      { "start", "--id", "n1", "--addr", "127.0.0.1:1", "--label", "zone=a" },
+      "start: --label goes with --join",
+    },
+    {
+      {
+        "start",
+        "--id",
+        "n1",
+        "--addr",
+        "127.0.0.1:1",
+        "--join",
+        "127.0.0.1:2",
+        "--label",
+        "zone",
+      },
+      "start: --label zone: labels are NAME=TEXT",
+    },
     { { "status", "--addr", "nowhere" }, "status: nowhere: an address is" },
     { { "cluster", "--nods", "3" }, "cluster: there is no flag --nods: did you mean --nodes?" },
     { { "cluster", "--election-timeut-ms", "3" }, "did you mean --election-timeout-ms?" },
@@ -121,7 +179,8 @@ describe("the command line", function()
   for _, mistake in ipairs(mistakes) do
     cluster.it("answers to: moonclave " .. table.concat(mistake[1], " "), function()
       local text = expect.exit(2, run(table.unpack(mistake[1])))
-      local expected = mistake[2]:gsub("PROGRAM", (cluster.program:gsub("%%", "%%%%"))) -- as it was called
+      -- as it was called
+      local expected = mistake[2]:gsub("PROGRAM", (cluster.program:gsub("%%", "%%%%")))
       assert.is_truthy(text:find(expected, 1, true), text)
       if #mistake[1] > 0 then assert.is_truthy(text:match "^moonclave: [^\n]+\n$", text) end
     end)
@@ -135,10 +194,18 @@ describe("the program's name", function()
     local path = folder.path .. "/a place"
     shell.must("mkdir '%s' && ln -s '%s' '%s/moonclave'", path, cluster.program, path)
     for _, row in ipairs {
-      { "'%s/moonclave' bench extra", { path }, ": see `'" .. path .. "/moonclave' help bench`\n" },
+      {
+        "'%s/moonclave' bench extra",
+        { path },
+        ": see `'" .. path .. "/moonclave' help bench`\n",
+      },
       { "cd '%s' && ./moonclave bench extra", { path }, ": see `./moonclave help bench`\n" },
       { "PATH='%s':$PATH; moonclave bench extra", { path }, ": see `moonclave help bench`\n" },
-      { "cd '%s' && ./moonclave new shop", { path }, "\nNext: ./moonclave dev shop    (its README" },
+      {
+        "cd '%s' && ./moonclave new shop",
+        { path },
+        "\nNext: ./moonclave dev shop    (its README",
+      },
       { "cd '%s' && ./moonclave sim", { path }, "which app? `./moonclave sim APP`" },
     } do
       local _, text = shell.run(row[1], table.unpack(row[2]))
@@ -156,23 +223,40 @@ describe("commands of the operator's own", function()
       local file = assert(io.open(folder.path .. "/" .. name .. ".lua", "w"))
       assert(file:write(text):close())
     end
-    write("greet", 'return { summary = "greets", arguments = { "NAME" }, flags = { { "loud", "louder" } },\n' ..
-      '  run = function(options) return nil, "hello " .. options[1] .. (options.loud and "!" or "") end }')
+    write(
+      "greet",
+      'return { summary = "greets", arguments = { "NAME" }, flags = { { "loud", "louder" } },\n'
+        .. '  run = function(options) return nil, "hello " .. options[1] .. '
+        .. '(options.loud and "!" or "") end }'
+    )
     write("version", 'return { run = function() return nil, "planted" end }')
     write("broken", "return 5")
     local function run_own(words)
-      return shell.run("cd '%s' && MOONCLAVE_COMMANDS='%s' '%s' %s", folder.path, folder.path, cluster.program, words)
+      return shell.run(
+        "cd '%s' && MOONCLAVE_COMMANDS='%s' '%s' %s",
+        folder.path,
+        folder.path,
+        cluster.program,
+        words
+      )
     end
     assert.same({ 0, "hello you!\n" }, { run_own "greet you --loud" })
     assert.matches("\n  greet +greets\n", select(2, run_own "help"))
     assert.matches("  %-%-loud +louder", select(2, run_own "greet --help"))
     assert.matches("^moonclave %d", select(2, run_own "version"))
-    assert.same({ 2, ("moonclave: broken: %s/broken.lua: it must return a table with a function `run`\n"):format(
-      folder.path) }, { run_own "broken" })
+    assert.same({
+      2,
+      ("moonclave: broken: %s/broken.lua: it must return a table with a function `run`\n"):format(
+        folder.path
+      ),
+    }, { run_own "broken" })
     local code, text = shell.run("cd '%s' && '%s' greet you", folder.path, cluster.program)
     assert.same({ 2, true }, { code, text:find('there is no command "greet"', 1, true) ~= nil })
     code, text = shell.run("MOONCLAVE_COMMANDS=/nowhere '%s' greet", cluster.program)
-    assert.same({ 2, "moonclave: MOONCLAVE_COMMANDS: /nowhere: No such file or directory\n" }, { code, text })
+    assert.same(
+      { 2, "moonclave: MOONCLAVE_COMMANDS: /nowhere: No such file or directory\n" },
+      { code, text }
+    )
   end)
 end)
 
@@ -203,19 +287,28 @@ describe("snapshot", function()
 end)
 
 describe("a change of voters", function()
-  -- The cluster has five members, and the leader knows that n5 is dead. The program connects to these addresses, so
-  -- they must not be those of the demo.
+  -- The cluster has five members, and the leader knows that n5 is dead. The program connects to
+  -- these addresses, so they must not be those of the demo.
   local function members(silent)
     local list = {}
     for i = 1, 5 do
       local id = "n" .. i
-      list[i] = { id = id, address = "127.9.9.9:" .. 5000 + i, role = "voter",
-        state = i == 1 and "leader" or "follower", match = 42, lag = 0, heard = not silent:find(id), contact_ms = 500 }
+      list[i] = {
+        id = id,
+        address = "127.9.9.9:" .. 5000 + i,
+        role = "voter",
+        state = i == 1 and "leader" or "follower",
+        match = 42,
+        lag = 0,
+        heard = not silent:find(id),
+        contact_ms = 500,
+      }
     end
     return list
   end
 
-  -- Runs the program against such a cluster. Returns the exit code, the output, and the request that it has sent.
+  -- Runs the program against such a cluster. Returns the exit code, the output, and the request
+  -- that it has sent.
   local function change_members(silent, ...)
     local asked
     local node <close> = fake_node(function(method, params)
@@ -231,32 +324,52 @@ describe("a change of voters", function()
     return code, text, asked
   end
 
-  cluster.it("says which failures the cluster will survive, counting the servers that answer", function()
-    local code, text, asked = change_members("n5", "member", "remove", "n4", "--yes")
-    assert.are.same({ 0, "removing n4 leaves 4 voters: n5 does not answer, so the cluster will not survive a " ..
-      "failure\nn4 is removed\n" }, { code, text })
-    assert.are.same({ "admin/remove", { id = "n4", force = false } }, asked)
-    code, text = change_members("", "member", "demote", "n4", "--yes")
-    assert.are.same({ 0, "demoting n4 leaves 4 voters: the cluster will survive one failure\nn4 is a learner\n" },
-      { code, text })
-  end)
+  cluster.it(
+    "says which failures the cluster will survive, counting the servers that answer",
+    function()
+      local code, text, asked = change_members("n5", "member", "remove", "n4", "--yes")
+      assert.are.same({
+        0,
+        "removing n4 leaves 4 voters: n5 does not answer, so the cluster will not survive a "
+          .. "failure\nn4 is removed\n",
+      }, { code, text })
+      assert.are.same({ "admin/remove", { id = "n4", force = false } }, asked)
+      code, text = change_members("", "member", "demote", "n4", "--yes")
+      assert.are.same({
+        0,
+        "demoting n4 leaves 4 voters: the cluster will survive one failure\nn4 is a learner\n",
+      }, { code, text })
+    end
+  )
 
   cluster.it("is refused if a voter is named twice", function()
-    local text, asked = expect.exit(2, change_members("", "member", "set-voters", "n1", "n1", "n2", "--yes"))
+    local text, asked =
+      expect.exit(2, change_members("", "member", "set-voters", "n1", "n1", "n2", "--yes"))
     assert.are.equal("moonclave: member set-voters: n1 is named twice\n", text)
     assert.is_nil(asked)
   end)
 
   cluster.it("says whom it waits for", function()
-    local code, text, asked = change_members("", "member", "add", "n9", "127.0.0.1:1", "--learner")
-    assert.are.same({ 0, "n9 does not answer yet. Waiting for it; start it with\n  " .. cluster.program ..
-      " start --join 127.9.9.9:5001 --id n9 \\\n    --addr 127.0.0.1:1 --data DIR    (an empty folder)\n" ..
-      "n9 is a learner\n", "admin/add" }, { code, text, asked[1] })
+    local code, text, asked =
+      change_members("", "member", "add", "n9", "127.0.0.1:1", "--learner")
+    assert.are.same({
+      0,
+      "n9 does not answer yet. Waiting for it; start it with\n  "
+        .. cluster.program
+        .. " start --join 127.9.9.9:5001 --id n9 \\\n    --addr 127.0.0.1:1 --data DIR    "
+        .. "(an empty folder)\n"
+        .. "n9 is a learner\n",
+      "admin/add",
+    }, { code, text, asked[1] })
   end)
 
   cluster.it("is not made where nobody can be asked, without --yes", function()
-    for _, words in ipairs { { "member", "remove", "n4" }, { "member", "demote", "n4" },
-      { "member", "set-voters", "n1", "n2", "n3" }, { "member", "remove", "n4", "--json" } } do
+    for _, words in ipairs {
+      { "member", "remove", "n4" },
+      { "member", "demote", "n4" },
+      { "member", "set-voters", "n1", "n2", "n3" },
+      { "member", "remove", "n4", "--json" },
+    } do
       local text, asked = expect.exit(2, change_members("n5", table.unpack(words)))
       assert.is_truthy(text:find("; add --yes to confirm\n", 1, true), text)
       assert.is_nil(asked)
@@ -265,13 +378,16 @@ describe("a change of voters", function()
 
   cluster.it("is asked of a member, not of a node that hangs or has not joined yet", function()
     local unjoined <close> = fake_node(function(method)
-      if method == "health" then return { state = "unavailable", servers = {}, voters = 0, leader = "" } end
+      if method == "health" then
+        return { state = "unavailable", servers = {}, voters = 0, leader = "" }
+      end
       return method == "members" and {} or { id = "n9", role = "uninitialized", leader = "" }
     end)
     local node <close> = fake_node(function(method)
       if method == "members" then return members "" end
       if method == "health" then return { state = "healthy" } end
-      return method == "status" and { id = "n1", role = "leader", leader = "n1" } or { index = 43 }
+      return method == "status" and { id = "n1", role = "leader", leader = "n1" }
+        or { index = 43 }
     end)
     local hangs <close> = fake_node(nil, "")
     local addresses = table.concat({ hangs.address, unjoined.address, node.address }, ",")
@@ -281,20 +397,35 @@ describe("a change of voters", function()
     for _, words in ipairs { { "member", "list" }, { "member", "remove", "n4", "--yes" } } do
       table.insert(words, "--addr=" .. unjoined.address .. "," .. unjoined.address)
       code, text = run(table.unpack(words))
-      assert.are.same({ 1, "moonclave: member " .. words[2] .. ": n9 has not joined a cluster yet: ask a member, " ..
-        "with --addr HOST:PORT\n" }, { code, text })
+      assert.are.same({
+        1,
+        "moonclave: member "
+          .. words[2]
+          .. ": n9 has not joined a cluster yet: ask a member, "
+          .. "with --addr HOST:PORT\n",
+      }, { code, text })
     end
   end)
 
   cluster.it("that leaves no majority is forced by --force only", function()
     for _, force in ipairs { false, true } do
       local flag = force and "--force" or "--timeout=60"
-      local text, asked = expect.exit(0, change_members("n4 n5", "member", "remove", "n3", "--yes", flag))
-      assert.is_truthy(text:find("n4, n5 do not answer, and 3 of them are needed: the cluster will have no " ..
-        "quorum\n", 1, true), text)
-      assert.are.same({ "admin/remove", { id = "n3", force = force } }, asked) -- the leader refuses the one
+      local text, asked =
+        expect.exit(0, change_members("n4 n5", "member", "remove", "n3", "--yes", flag))
+      assert.is_truthy(
+        text:find(
+          "n4, n5 do not answer, and 3 of them are needed: the cluster will have no "
+            .. "quorum\n",
+          1,
+          true
+        ),
+        text
+      )
+      -- the leader refuses the one
+      assert.are.same({ "admin/remove", { id = "n3", force = force } }, asked)
     end
-    local text, asked = expect.exit(0, change_members("n4 n5", "member", "set-voters", "n1", "n4", "--yes"))
+    local text, asked =
+      expect.exit(0, change_members("n4 n5", "member", "set-voters", "n1", "n4", "--yes"))
     local meaning = "only n1, n4 will vote, 2 voters: n4 does not answer, and 2"
     assert.is_truthy(text:find(meaning, 1, true), text)
     assert.are.same({ "admin/set", { force = false, voters = { "n1", "n4" } } }, asked)
@@ -303,32 +434,63 @@ end)
 
 describe("status", function()
   local members = {
-    { id = "n1", address = "127.9.9.9:5001", role = "voter", state = "leader", match = 42, lag = 0 },
-    { id = "node-2", address = "127.0.0.1:15002", role = "voter", state = "follower", match = 39, lag = 3,
-      contact_ms = 12 },
+    {
+      id = "n1",
+      address = "127.9.9.9:5001",
+      role = "voter",
+      state = "leader",
+      match = 42,
+      lag = 0,
+    },
+    {
+      id = "node-2",
+      address = "127.0.0.1:15002",
+      role = "voter",
+      state = "follower",
+      match = 39,
+      lag = 3,
+      contact_ms = 12,
+    },
   }
   local function answer(method)
     if method == "members" then return members end
-    return { id = "n1", leader = "n1", leader_address = "127.9.9.9:5001", term = 7, commit_index = 42, cluster = "00ab",
-      role = "leader" }
+    return {
+      id = "n1",
+      leader = "n1",
+      leader_address = "127.9.9.9:5001",
+      term = 7,
+      commit_index = 42,
+      cluster = "00ab",
+      role = "leader",
+    }
   end
 
   cluster.it("is a line about the cluster and an aligned row for each member", function()
     local node <close> = fake_node(answer)
     local text = expect.exit(0, run("status", "--addr", node.address))
-    assert.are.equal([[
+    assert.are.equal(
+      [[
 cluster 00ab: leader n1 (127.9.9.9:5001), term 7, commit 42
 id      address          role   state     match  lag  contact
 n1      127.9.9.9:5001   voter  leader       42    0        -
 node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
-]], text)
+]],
+      text
+    )
   end)
 
   it("calls a member silent that has not answered the leader for seconds", function()
-    local rows = require("moonclave.cli.shell.view").member_rows { { state = "follower", heard = false },
-      { state = "follower", heard = false, contact_ms = 3000 }, { state = "follower", heard = false, contact_ms = 5 },
-      { state = "follower", heard = true, contact_ms = 3000 }, { state = "follower" }, { state = "leader" } }
-    for i = 1, 5 do assert.are.equal(i <= 2 and "silent" or "follower", rows[i].state) end
+    local rows = require("moonclave.cli.shell.view").member_rows {
+      { state = "follower", heard = false },
+      { state = "follower", heard = false, contact_ms = 3000 },
+      { state = "follower", heard = false, contact_ms = 5 },
+      { state = "follower", heard = true, contact_ms = 3000 },
+      { state = "follower" },
+      { state = "leader" },
+    }
+    for i = 1, 5 do
+      assert.are.equal(i <= 2 and "silent" or "follower", rows[i].state)
+    end
   end)
 
   cluster.it("says how long commits take, as the leader knows it", function()
@@ -341,12 +503,21 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
     end)
     local node <close> = fake_node(function(method)
       if method == "members" then return {} end
-      return { id = "node-2", leader = "n1", leader_address = leader.address, term = 7, commit_index = 42,
-        commit_latency = { count = 1, p50_us = 1, p99_us = 1 } } -- of when it led itself
+      return {
+        id = "node-2",
+        leader = "n1",
+        leader_address = leader.address,
+        term = 7,
+        commit_index = 42,
+        commit_latency = { count = 1, p50_us = 1, p99_us = 1 },
+      } -- of when it led itself
     end)
     for _, address in ipairs { leader.address, node.address } do
       local text = expect.exit(0, run("status", "--addr", address))
-      assert.are.equal("commits of the last seconds: p50 1.2 ms, p99 46 ms\n", text:match "\n(.*)$")
+      assert.are.equal(
+        "commits of the last seconds: p50 1.2 ms, p99 46 ms\n",
+        text:match "\n(.*)$"
+      )
     end
     latency = nil
     local _, text = run("status", "--addr", leader.address)
@@ -362,43 +533,79 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
       return status
     end)
     for _, row in ipairs {
-      { { index = 40, term = 7, size = 1234, taken_ms = 3, taking = false },
-        "n1: snapshot at index 40, 1234 bytes; its log begins at 31\n" },
-      { { index = 40, term = 7, size = 1234, taken_ms = 3, taking = true },
-        "n1: snapshot at index 40, 1234 bytes; its log begins at 31; taking a new snapshot now\n" },
-      { { index = 0, term = 0, size = 0, taken_ms = 0, taking = true }, "n1 takes a snapshot now\n" },
+      {
+        { index = 40, term = 7, size = 1234, taken_ms = 3, taking = false },
+        "n1: snapshot at index 40, 1234 bytes; its log begins at 31\n",
+      },
+      {
+        { index = 40, term = 7, size = 1234, taken_ms = 3, taking = true },
+        "n1: snapshot at index 40, 1234 bytes; its log begins at 31; taking a new snapshot now\n",
+      },
+      {
+        { index = 0, term = 0, size = 0, taken_ms = 0, taking = true },
+        "n1 takes a snapshot now\n",
+      },
       { { index = 0, term = 0, size = 0, taken_ms = 0, taking = false }, "" },
     } do
       snapshot = row[1]
       local text = expect.exit(0, run("status", "--addr", node.address))
-      assert.are.equal("cluster 00ab: leader n1 (127.9.9.9:5001), term 7, commit 42\n" .. row[2], text)
+      assert.are.equal(
+        "cluster 00ab: leader n1 (127.9.9.9:5001), term 7, commit 42\n" .. row[2],
+        text
+      )
     end
   end)
 
   cluster.it("asks the leader how far the members are, when another node was asked", function()
     local leader <close> = fake_node(answer)
     local node <close> = fake_node(function(method)
-      if method == "members" then return { { id = "n1", address = "a:1", role = "voter", state = "leader" } } end
-      return { id = "node-2", leader = "n1", leader_address = leader.address, term = 7, commit_index = 42 }
+      if method == "members" then
+        return { { id = "n1", address = "a:1", role = "voter", state = "leader" } }
+      end
+      return {
+        id = "node-2",
+        leader = "n1",
+        leader_address = leader.address,
+        term = 7,
+        commit_index = 42,
+      }
     end)
     local text = expect.exit(0, run("status", "--addr=" .. node.address))
-    assert.is_truthy(text:find("node-2  127.0.0.1:15002  voter  follower     39    3    12 ms", 1, true), text)
+    assert.is_truthy(
+      text:find("node-2  127.0.0.1:15002  voter  follower     39    3    12 ms", 1, true),
+      text
+    )
   end)
 
   cluster.it("says that there is no leader", function()
-    local node <close> = fake_node(function(method)
-      return method == "members" and {}
-        or { id = "n3", leader = "", term = 0, commit_index = 0, cluster = "", role = "uninitialized" }
-    end)
+    local node <close> = fake_node(
+      function(method)
+        return method == "members" and {}
+          or {
+            id = "n3",
+            leader = "",
+            term = 0,
+            commit_index = 0,
+            cluster = "",
+            role = "uninitialized",
+          }
+      end
+    )
     local text = expect.exit(0, run("status", "--addr", node.address))
     assert.is_truthy(text:find("no leader is known to n3", 1, true), text)
-    assert.is_truthy(text:find("n3 waits until every node of its --peers has answered", 1, true), text)
+    assert.is_truthy(
+      text:find("n3 waits until every node of its --peers has answered", 1, true),
+      text
+    )
   end)
 
   cluster.it("is JSON with --json", function()
     local node <close> = fake_node(answer)
     local text = expect.exit(0, run("status", "--json", "--addr", node.address))
-    assert.is_truthy(text:match '^{"members":%[{.*"match":42.*"contact_ms":12.*%],"status":{.*"term":7.*}}\n$', text)
+    assert.is_truthy(
+      text:match '^{"members":%[{.*"match":42.*"contact_ms":12.*%],"status":{.*"term":7.*}}\n$',
+      text
+    )
   end)
 
   cluster.it("fails in one line where no node answers, and where no node does", function()
@@ -417,7 +624,16 @@ end)
 
 describe("bench", function()
   local function bench(node, ...)
-    return run("bench", "--addr", node.address, "--seconds=1", "--warmup=0", "--clients=4", "--keys=50", ...)
+    return run(
+      "bench",
+      "--addr",
+      node.address,
+      "--seconds=1",
+      "--warmup=0",
+      "--clients=4",
+      "--keys=50",
+      ...
+    )
   end
 
   cluster.it("puts values of the size asked for under the number of keys asked for", function()
@@ -433,7 +649,8 @@ describe("bench", function()
     local text = expect.exit(0, bench(node, "--size=100", "--pipeline", "3"))
     assert.are.same({ 0, 50 }, { wrong, seen })
     local row = text:match "\n(put [^\n]+)\n$"
-    local clients, pipeline, size, throughput, _, _, _, _, errors = row:match("put" .. ("%s+([%d.]+)"):rep(9))
+    local clients, pipeline, size, throughput, _, _, _, _, errors =
+      row:match("put" .. ("%s+([%d.]+)"):rep(9))
     assert.are.same({ "4", "3", "100", "0" }, { clients, pipeline, size, errors })
     assert.is_true(tonumber(throughput) > 10, row)
     assert.matches("\noperation ", "\n" .. text)
@@ -441,22 +658,25 @@ describe("bench", function()
     assert.is_nil(text:find("operation", 1, true), text)
   end)
 
-  cluster.it("writes every key before it reads any, and tells reads and writes apart", function()
-    local written, early = {}, 0
-    local node <close> = fake_node(function(method, params)
-      local key = params[1].key
-      if method == "put" then
-        written[key] = params[1].value
-        return { revision = 1 }
-      end
-      if not written[key] then early = early + 1 end
-      return written[key]
-    end)
-    local text = expect.exit(0, bench(node, "--reads=50", "--json"))
-    assert.are.equal(0, early)
-    assert.is_truthy(text:match '"operation":"put".*\n.*"operation":"get".*\n$', text)
-    assert.is_truthy(text:match '"errors":0', text)
-  end)
+  cluster.it(
+    "writes every key before it reads any, and tells reads and writes apart",
+    function()
+      local written, early = {}, 0
+      local node <close> = fake_node(function(method, params)
+        local key = params[1].key
+        if method == "put" then
+          written[key] = params[1].value
+          return { revision = 1 }
+        end
+        if not written[key] then early = early + 1 end
+        return written[key]
+      end)
+      local text = expect.exit(0, bench(node, "--reads=50", "--json"))
+      assert.are.equal(0, early)
+      assert.is_truthy(text:match '"operation":"put".*\n.*"operation":"get".*\n$', text)
+      assert.is_truthy(text:match '"errors":0', text)
+    end
+  )
 
   cluster.it("counts errors by their code and fails", function()
     local node <close> = fake_node(function(_, _, number)
@@ -470,9 +690,9 @@ describe("bench", function()
   end)
 
   cluster.it("takes an absent key for an error: all were written", function()
-    local node <close> = fake_node(function(method)
-      return method == "put" and { revision = 1 } or base.null
-    end)
+    local node <close> = fake_node(
+      function(method) return method == "put" and { revision = 1 } or base.null end
+    )
     local text = expect.exit(1, bench(node, "--reads", "100"))
     assert.is_truthy(text:match "errors: not_found: %d+", text)
     assert.is_truthy(text:find("no request succeeded", 1, true), text)
@@ -485,6 +705,9 @@ describe("bench", function()
     local web <close> = fake_node(nil, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n")
     code, text = bench(web)
     assert.is_true(code ~= 0)
-    assert.is_truthy(text:find("does not speak msgpack-RPC: HTTP addresses need --http", 1, true), text)
+    assert.is_truthy(
+      text:find("does not speak msgpack-RPC: HTTP addresses need --http", 1, true),
+      text
+    )
   end)
 end)

@@ -1,4 +1,5 @@
--- `moonclave config` and /v1/config, against real nodes: what people type and see, what lasts and what does not.
+-- `moonclave config` and /v1/config, against real nodes: what people type and see, what lasts and
+-- what does not.
 local base = require "native.base"
 local expect = require "support.expect"
 local http = require "native.http"
@@ -20,9 +21,7 @@ end
 
 local function json(text) return (base.unpack(assert(http.json_to_value(text)))) end
 
-local function value(c, node, name)
-  return json(done(c, node, "get", name, "--json")).value
-end
+local function value(c, node, name) return json(done(c, node, "get", name, "--json")).value end
 
 local function everywhere(c, name, wanted)
   for _, node in ipairs(c.names) do
@@ -35,130 +34,194 @@ end
 
 describe("moonclave config", function()
   cluster.it("without a node, or with what cannot be, says so in a line", function()
-    for words, part in pairs { ["frob"] = '"frob" is not list, get or set', ["get"] = "name the settings",
-      ["set"] = "name the settings", ["list x"] = "list takes no names", ["set x"] = "set x: must be NAME=VALUE",
-      ["set =5"] = "must be NAME=VALUE", ["set waiting_requests_max="] = "must be NAME=VALUE",
-      ["--frob"] = "no flag --frob" } do
+    for words, part in pairs {
+      ["frob"] = '"frob" is not list, get or set',
+      ["get"] = "name the settings",
+      ["set"] = "name the settings",
+      ["list x"] = "list takes no names",
+      ["set x"] = "set x: must be NAME=VALUE",
+      ["set =5"] = "must be NAME=VALUE",
+      ["set waiting_requests_max="] = "must be NAME=VALUE",
+      ["--frob"] = "no flag --frob",
+    } do
       local list = { "config" }
-      for word in words:gmatch "%S+" do list[#list + 1] = word end
+      for word in words:gmatch "%S+" do
+        list[#list + 1] = word
+      end
       local text = expect.exit(2, cluster.execute(cluster.program, list))
       assert.is_truthy(text:find(part, 1, true), text)
       assert.are.equal(1, select(2, text:gsub("\n", "")))
     end
-    local text = expect.exit(1, cluster.execute(cluster.program, { "config", "--addr=127.0.0.1:1" }))
+    local text =
+      expect.exit(1, cluster.execute(cluster.program, { "config", "--addr=127.0.0.1:1" }))
     assert.is_truthy(text:find("config: 127.0.0.1:1: no node answers", 1, true), text)
     text = expect.exit(0, cluster.execute(cluster.program, { "help", "config" }))
     assert.is_truthy(text:find("moonclave config set command_steps_max=1000000", 1, true), text)
   end)
 
-  cluster.it("changes the cluster's through any node for all of them, for good; and a node's own there, for now",
-      function()
-    local c <close> = cluster.new { flags = FAST }
-    c:launch("n1", "n3")
-    local file = c.folder .. "/n2.lua"
-    cluster.write_file(file, 'return { http_idle_ms = "30s", client_memory_max = "1GiB", session_window = 99 }')
-    local ordinary = c.arguments
-    function c:arguments(name, extra) -- n2 alone has a file, and a flag that is the cluster's
-      if name ~= "n2" then return ordinary(self, name, extra) end
-      return ordinary(self, name, { "--config=" .. file, "--request-timeout-ms", "3s", "--command-steps-max=77000" })
+  cluster.it(
+    "changes the cluster's through any node for all of them, for good; "
+      .. "and a node's own there, for now",
+    function()
+      local c <close> = cluster.new { flags = FAST }
+      c:launch("n1", "n3")
+      local file = c.folder .. "/n2.lua"
+      cluster.write_file(
+        file,
+        'return { http_idle_ms = "30s", client_memory_max = "1GiB", session_window = 99 }'
+      )
+      local ordinary = c.arguments
+      function c:arguments(name, extra) -- n2 alone has a file, and a flag that is the cluster's
+        if name ~= "n2" then return ordinary(self, name, extra) end
+        return ordinary(
+          self,
+          name,
+          { "--config=" .. file, "--request-timeout-ms", "3s", "--command-steps-max=77000" }
+        )
+      end
+      c:launch "n2"
+      for _, name in ipairs(c.names) do
+        cluster.eventually(name .. " is ready", function() return c:ready(name) end)
+      end
+      local cluster_has = value(c, "n1", "command_steps_max") -- the first leader has said so
+
+      -- The tables have this form.
+      local text = done(c, "n2", "list")
+      for line in text:gmatch "[^\n]+" do
+        assert.is_true(#line <= 80 or line:find("no effect", 1, true) ~= nil, line)
+        assert.is_nil(line:find " $", line)
+      end
+      assert.is_truthy(text:find "settings of the cluster, as n2 has them at index %d+\n")
+      assert.is_truthy(text:find "\nname +value +default +limits +from\n")
+      assert.is_truthy(text:find "\nblock_bytes_max +16MiB +16MiB +64KiB%.%.1GiB +cluster\n")
+      assert.is_truthy(text:find "\nheartbeat_ms +60ms +100ms +1ms%.%.1min +flag +restart\n")
+      assert.is_truthy(text:find "\nrequest_timeout_ms +3s +5s +1ms%.%.10min +flag\n")
+      assert.is_truthy(text:find "\nhttp_idle_ms +30s +1min +100ms%.%.1h +file\n")
+      assert.is_truthy(text:find "\nclients_max +20000 +20000 +1%.%.1000000 +default\n")
+      local changed = done(c, "n2", "list", "--changed")
+      assert.is_truthy(changed:find "\nclient_memory_max +1GiB +%d+MiB")
+      assert.is_nil(changed:find("clients_max", 1, true))
+      local all = json(done(c, "n1", "list", "--json"))
+      assert.are.equal("n1", all.id)
+      assert.are.same(
+        { "cluster", "node" },
+        { all.settings.session_window.scope, all.settings.waiting_requests_max.scope }
+      )
+
+      -- A setting of the cluster can be changed through a follower or the leader.
+      local told = done(c, "n3", "set", "command_steps_max=1000000", "command-memory-max=64MiB")
+      local index = tonumber(
+        told:match "^command_steps_max is 1000000 in the cluster, from index (%d+) on\n"
+      )
+      assert.is_truthy(index, told)
+      assert.is_truthy(
+        told:find("command_memory_max is 64MiB in the cluster, from index " .. index, 1, true),
+        told
+      )
+      everywhere(c, "command_steps_max", 1000000)
+      text = done(c, "n2", "get", "command_steps_max")
+      assert.is_truthy(
+        text:find("command_steps_max = 1000000 (VM instructions)", 1, true),
+        text
+      )
+      assert.is_truthy(text:find("the cluster's, changed at index " .. index, 1, true), text)
+      assert.is_truthy(
+        text:find("n2 was started with 77000, which has no effect", 1, true),
+        text
+      )
+      assert.is_truthy(
+        done(c, "n2", "list"):find("n2 was started with command_steps_max = 77000", 1, true)
+      )
+      if cluster_has ~= 77000 then
+        assert.is_truthy(
+          c:log("n2"):find("started with command_steps_max=77000, the cluster has", 1, true)
+        )
+      end
+      assert.is_truthy(c:log("n1"):find("command_steps_max is 1000000, was ", 1, true))
+
+      -- A node's own setting changes on that node only.
+      told = done(c, "n2", "set", "http_body_bytes_max=2000", "follower_reads=on")
+      assert.is_truthy(
+        told:find(
+          "http_body_bytes_max is 2000 on n2 until it is restarted; to keep it",
+          1,
+          true
+        ),
+        told
+      )
+      assert.is_truthy(told:find("\n  follower_reads = 1\n", 1, true), told)
+      assert.are.equal(413, assert(c:http("n2", "PUT", "/kv/a", ("x"):rep(2500))).status)
+      assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/a", ("x"):rep(2500))).status)
+
+      -- A refused change prints one line, and changes nothing.
+      local before = done(c, "n1", "list", "--json")
+      for words, part in pairs {
+        ["comand_steps_max=5"] = "did you mean command_steps_max?",
+        ["heartbeat_ms=50"] = "start with --heartbeat-ms=50",
+        ["waiting_requests_max=5k"] = 'waiting_requests_max is "5k"',
+        ["command_memory_max=1MiB"] = "it must be at least 16777216",
+        ["request_timeout_ms=9min,session_timeout_ms=1min"] = "one after the other",
+      } do
+        local list = { "set" }
+        for word in words:gmatch "[^,]+" do
+          list[#list + 1] = word
+        end
+        local out = expect.exit(1, config(c, "n1", table.unpack(list)))
+        assert.is_truthy(out:find(part, 1, true), out)
+        assert.are.equal(1, select(2, out:gsub("\n", "")))
+      end
+      local out = expect.exit(2, config(c, "n1", "get", "waiting_requests_mx"))
+      assert.is_truthy(out:find("did you mean waiting_requests_max?", 1, true), out)
+      assert.are.equal(before, done(c, "n1", "list", "--json"))
+
+      -- HTTP
+      local answer = c:http("n2", "PATCH", "/v1/config", '{"session_window": 7}')
+      assert.are.equal(200, answer.status)
+      assert.is_truthy(json(answer.body).index > index)
+      everywhere(c, "session_window", 7)
+      answer = c:http("n3", "PUT", "/v1/config", '{"waiting_requests_max": "77"}')
+      assert.are.same({ 200, { id = "n3" } }, { answer.status, json(answer.body) })
+      assert.are.equal(
+        77,
+        json(c:http("n3", "GET", "/v1/config").body).settings.waiting_requests_max.value
+      )
+      answer = c:http("n3", "PUT", "/v1/config", '{"waiting_requests_max": 0}')
+      assert.are.same({ 400, "bad_request" }, { answer.status, json(answer.body).error.code })
+      answer = c:http("n3", "DELETE", "/v1/config")
+      assert.are.same({ 405, "GET, HEAD, PATCH, PUT" }, { answer.status, answer.headers.allow })
+
+      -- A restarted node has the cluster's settings again, and its own as they are given at its
+      -- start. So does a node that starts from a snapshot.
+      assert.are.equal(
+        0,
+        (
+          cluster.execute(
+            cluster.program,
+            { "snapshot", "--addr=127.0.0.1:" .. c.nodes.n2.port }
+          )
+        )
+      )
+      c:kill "n2"
+      c:launch "n2"
+      cluster.eventually("n2 is ready", function() return c:ready "n2" end)
+      assert.are.same({ 1000000, 7, 64 << 20, 0, 3000 }, {
+        value(c, "n2", "command_steps_max"),
+        value(c, "n2", "session_window"),
+        value(c, "n2", "command_memory_max"),
+        value(c, "n2", "follower_reads"),
+        value(c, "n2", "request_timeout_ms"),
+      })
+      assert.are.equal("changed", json(done(c, "n2", "get", "session_window", "--json")).source)
     end
-    c:launch "n2"
-    for _, name in ipairs(c.names) do
-      cluster.eventually(name .. " is ready", function() return c:ready(name) end)
-    end
-    local cluster_has = value(c, "n1", "command_steps_max") -- the first leader has said so
-
-    -- The tables have this form.
-    local text = done(c, "n2", "list")
-    for line in text:gmatch "[^\n]+" do
-      assert.is_true(#line <= 80 or line:find("no effect", 1, true) ~= nil, line)
-      assert.is_nil(line:find " $", line)
-    end
-    assert.is_truthy(text:find "settings of the cluster, as n2 has them at index %d+\n")
-    assert.is_truthy(text:find "\nname +value +default +limits +from\n")
-    assert.is_truthy(text:find "\nblock_bytes_max +16MiB +16MiB +64KiB%.%.1GiB +cluster\n")
-    assert.is_truthy(text:find "\nheartbeat_ms +60ms +100ms +1ms%.%.1min +flag +restart\n")
-    assert.is_truthy(text:find "\nrequest_timeout_ms +3s +5s +1ms%.%.10min +flag\n")
-    assert.is_truthy(text:find "\nhttp_idle_ms +30s +1min +100ms%.%.1h +file\n")
-    assert.is_truthy(text:find "\nclients_max +20000 +20000 +1%.%.1000000 +default\n")
-    local changed = done(c, "n2", "list", "--changed")
-    assert.is_truthy(changed:find "\nclient_memory_max +1GiB +%d+MiB")
-    assert.is_nil(changed:find("clients_max", 1, true))
-    local all = json(done(c, "n1", "list", "--json"))
-    assert.are.equal("n1", all.id)
-    assert.are.same({ "cluster", "node" },
-      { all.settings.session_window.scope, all.settings.waiting_requests_max.scope })
-
-    -- A setting of the cluster can be changed through a follower or the leader.
-    local told = done(c, "n3", "set", "command_steps_max=1000000", "command-memory-max=64MiB")
-    local index = tonumber(told:match "^command_steps_max is 1000000 in the cluster, from index (%d+) on\n")
-    assert.is_truthy(index, told)
-    assert.is_truthy(told:find("command_memory_max is 64MiB in the cluster, from index " .. index, 1, true), told)
-    everywhere(c, "command_steps_max", 1000000)
-    text = done(c, "n2", "get", "command_steps_max")
-    assert.is_truthy(text:find("command_steps_max = 1000000 (VM instructions)", 1, true), text)
-    assert.is_truthy(text:find("the cluster's, changed at index " .. index, 1, true), text)
-    assert.is_truthy(text:find("n2 was started with 77000, which has no effect", 1, true), text)
-    assert.is_truthy(done(c, "n2", "list"):find("n2 was started with command_steps_max = 77000", 1, true))
-    if cluster_has ~= 77000 then
-      assert.is_truthy(c:log("n2"):find("started with command_steps_max=77000, the cluster has", 1, true))
-    end
-    assert.is_truthy(c:log("n1"):find("command_steps_max is 1000000, was ", 1, true))
-
-    -- A node's own setting changes on that node only.
-    told = done(c, "n2", "set", "http_body_bytes_max=2000", "follower_reads=on")
-    assert.is_truthy(told:find("http_body_bytes_max is 2000 on n2 until it is restarted; to keep it", 1, true), told)
-    assert.is_truthy(told:find("\n  follower_reads = 1\n", 1, true), told)
-    assert.are.equal(413, assert(c:http("n2", "PUT", "/kv/a", ("x"):rep(2500))).status)
-    assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/a", ("x"):rep(2500))).status)
-
-    -- A refused change prints one line, and changes nothing.
-    local before = done(c, "n1", "list", "--json")
-    for words, part in pairs { ["comand_steps_max=5"] = "did you mean command_steps_max?",
-      ["heartbeat_ms=50"] = "start with --heartbeat-ms=50",
-      ["waiting_requests_max=5k"] = 'waiting_requests_max is "5k"',
-      ["command_memory_max=1MiB"] = "it must be at least 16777216",
-      ["request_timeout_ms=9min,session_timeout_ms=1min"] = "one after the other" } do
-      local list = { "set" }
-      for word in words:gmatch "[^,]+" do list[#list + 1] = word end
-      local out = expect.exit(1, config(c, "n1", table.unpack(list)))
-      assert.is_truthy(out:find(part, 1, true), out)
-      assert.are.equal(1, select(2, out:gsub("\n", "")))
-    end
-    local out = expect.exit(2, config(c, "n1", "get", "waiting_requests_mx"))
-    assert.is_truthy(out:find("did you mean waiting_requests_max?", 1, true), out)
-    assert.are.equal(before, done(c, "n1", "list", "--json"))
-
-    -- HTTP
-    local answer = c:http("n2", "PATCH", "/v1/config", '{"session_window": 7}')
-    assert.are.equal(200, answer.status)
-    assert.is_truthy(json(answer.body).index > index)
-    everywhere(c, "session_window", 7)
-    answer = c:http("n3", "PUT", "/v1/config", '{"waiting_requests_max": "77"}')
-    assert.are.same({ 200, { id = "n3" } }, { answer.status, json(answer.body) })
-    assert.are.equal(77, json(c:http("n3", "GET", "/v1/config").body).settings.waiting_requests_max.value)
-    answer = c:http("n3", "PUT", "/v1/config", '{"waiting_requests_max": 0}')
-    assert.are.same({ 400, "bad_request" }, { answer.status, json(answer.body).error.code })
-    answer = c:http("n3", "DELETE", "/v1/config")
-    assert.are.same({ 405, "GET, HEAD, PATCH, PUT" }, { answer.status, answer.headers.allow })
-
-    -- A restarted node has the cluster's settings again, and its own as they are given at its start. So does a node
-    -- that starts from a snapshot.
-    assert.are.equal(0, (cluster.execute(cluster.program, { "snapshot", "--addr=127.0.0.1:" .. c.nodes.n2.port })))
-    c:kill "n2"
-    c:launch "n2"
-    cluster.eventually("n2 is ready", function() return c:ready "n2" end)
-    assert.are.same({ 1000000, 7, 64 << 20, 0, 3000 }, { value(c, "n2", "command_steps_max"),
-      value(c, "n2", "session_window"), value(c, "n2", "command_memory_max"), value(c, "n2", "follower_reads"),
-      value(c, "n2", "request_timeout_ms") })
-    assert.are.equal("changed", json(done(c, "n2", "get", "session_window", "--json")).source)
-  end)
+  )
 
   cluster.it("is there for control scripts", function()
     local removed = { __close = function(f) cluster.remove(f.path) end }
     local folder <close> = setmetatable({ path = cluster.folder() }, removed)
     cluster.write_file(folder.path .. "/fsm.lua", "return { commands = {} }")
-    cluster.write_file(folder.path .. "/api.lua", [[
+    cluster.write_file(
+      folder.path .. "/api.lua",
+      [[
       local cluster = require "moonclave.cluster"
       local api = { routes = {} }
       api.routes["PUT /window/:n"] = function(request)
@@ -166,7 +229,8 @@ describe("moonclave config", function()
         if not told then return cluster.http_status(err), { error = err } end
         return 200, { index = told.index, value = cluster.config().settings.session_window.value }
       end
-      return api]])
+      return api]]
+    )
     local c <close> = cluster.started { nodes = 1, app = folder.path, flags = FAST }
     local answer = c:http("n1", "PUT", "/window/5")
     assert.are.equal(200, answer.status, answer.body)
@@ -178,23 +242,43 @@ describe("moonclave config", function()
 end)
 
 describe("flags and files", function()
-  cluster.it("leave a setting to the node where a flag says default, also if the file sets it", function()
-    local c <close> = cluster.new { nodes = 1 }
-    cluster.write_file(c.folder .. "/node.lua", "return { client_memory_max = '1GiB' }")
-    c.flags = { "--config=" .. c.folder .. "/node.lua", "--client-memory-max=default" }
-    c:start()
-    local setting = json(done(c, "n1", "get", "client_memory_max", "--json"))
-    assert.are.same({ "default", setting.default }, { setting.source, setting.value })
-  end)
+  cluster.it(
+    "leave a setting to the node where a flag says default, also if the file sets it",
+    function()
+      local c <close> = cluster.new { nodes = 1 }
+      cluster.write_file(c.folder .. "/node.lua", "return { client_memory_max = '1GiB' }")
+      c.flags = { "--config=" .. c.folder .. "/node.lua", "--client-memory-max=default" }
+      c:start()
+      local setting = json(done(c, "n1", "get", "client_memory_max", "--json"))
+      assert.are.same({ "default", setting.default }, { setting.source, setting.value })
+    end
+  )
 
   cluster.it("take values with a unit, and refuse what could be two things", function()
-    local c <close> = cluster.started { nodes = 1, flags = { "--election-timeout-ms=400ms", "--heartbeat-ms=60ms",
-      "--http-body-bytes-max=1KiB", "--follower-reads=on", "--snapshot-log-bytes=default" } }
+    local c <close> = cluster.started {
+      nodes = 1,
+      flags = {
+        "--election-timeout-ms=400ms",
+        "--heartbeat-ms=60ms",
+        "--http-body-bytes-max=1KiB",
+        "--follower-reads=on",
+        "--snapshot-log-bytes=default",
+      },
+    }
     assert.are.equal(413, assert(c:http("n1", "PUT", "/kv/a", ("x"):rep(1025))).status)
-    assert.are.same({ 400, 1024, 1 }, { value(c, "n1", "election_timeout_ms"), value(c, "n1", "http_body_bytes_max"),
-      value(c, "n1", "follower_reads") })
-    assert.are.equal("default", json(done(c, "n1", "get", "snapshot_log_bytes", "--json")).source)
-    local text = expect.exit(2, cluster.execute(cluster.program, { "start", "--id=n1", "--client-memory-max=64MB" }))
+    assert.are.same({ 400, 1024, 1 }, {
+      value(c, "n1", "election_timeout_ms"),
+      value(c, "n1", "http_body_bytes_max"),
+      value(c, "n1", "follower_reads"),
+    })
+    assert.are.equal(
+      "default",
+      json(done(c, "n1", "get", "snapshot_log_bytes", "--json")).source
+    )
+    local text = expect.exit(
+      2,
+      cluster.execute(cluster.program, { "start", "--id=n1", "--client-memory-max=64MB" })
+    )
     assert.is_truthy(text:find("or with a unit: B, KiB, MiB, GiB, TiB", 1, true), text)
   end)
 end)

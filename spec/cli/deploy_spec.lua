@@ -1,5 +1,5 @@
--- `moonclave deploy` as a person types it, against one real node: what it shows before anything is sent, what it
--- refuses, JSON, and the prompt's deploy.
+-- `moonclave deploy` as a person types it, against one real node: what it shows before anything is
+-- sent, what it refuses, JSON, and the prompt's deploy.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
@@ -15,7 +15,8 @@ function fsm.commands.put(state, command) if state.items[command.key] then retur
 %s
 return fsm
 ]]
-local API = 'local api = { routes = {} }\napi.routes["GET /old"] = function() return 200, "old" end\n%s\nreturn api\n'
+local API = 'local api = { routes = {} }\napi.routes["GET /old"] = function() return 200, '
+  .. '"old" end\n%s\nreturn api\n'
 
 local folder, count = nil, 0
 
@@ -27,7 +28,9 @@ local function app(version, body, files)
   files = files or {}
   files["fsm.lua"] = FSM:format(version, body or "")
   files["api.lua"] = files["api.lua"] or API:format ""
-  for name, text in pairs(files) do cluster.write_file(path .. "/" .. name, text) end
+  for name, text in pairs(files) do
+    cluster.write_file(path .. "/" .. name, text)
+  end
   return path
 end
 
@@ -56,7 +59,9 @@ describe("deploy", function()
       c = cluster.new { nodes = 1, app = app(1) }
       c:start()
       address = "127.0.0.1:" .. c.nodes.n1.port
-      for i = 1, 12 do c:http("n1", "POST", "/v1/command/put", ('{"key":"k%02d","value":"v%d"}'):format(i, i)) end
+      for i = 1, 12 do
+        c:http("n1", "POST", "/v1/command/put", ('{"key":"k%02d","value":"v%d"}'):format(i, i))
+      end
       c:signal("n1", "sigterm") -- what is tried is on the disk
       cluster.wait(c.nodes.n1.process)
       c:start "n1"
@@ -94,46 +99,71 @@ describe("deploy", function()
   it("has nothing to do where the same app runs", function()
     local code, printed, complaint = deploy(c.app)
     assert.same({ 0, "" }, { code, complaint })
-    assert.matches("^the cluster runs this app already %(app %x+, since index %d+%): there is nothing to do\n$",
-      printed)
+    assert.matches(
+      "^the cluster runs this app already %(app %x+, since index %d+%): there is nothing to do\n$",
+      printed
+    )
     assert.matches('"deployed":false.*"same":true', select(2, deploy(c.app, "--json", "--yes")))
   end)
 
   it("shows a table whose JSON type changes, and warns of lost expiries", function()
     local fsm, report = require "moonclave.fsm", require "moonclave.cli.deploy.report"
     local function machine(body)
-      local made = require("script.fsm.support").machine(("return { commands = { run = function(state) %s end } }")
-        :format(body))
+      local made = require("script.fsm.support").machine(
+        ("return { commands = { run = function(state) %s end } }"):format(body)
+      )
       made:apply({ index = 2 }, "run")
       return made
     end
     local old = machine "state.ids = moonclave.object { 1, 2 } expire(state.ids, 1, 10)"
-    local changes = require "moonclave.cli.deploy.changes".between(old, machine "state.ids = { 1, 2 }")
+    local changes =
+      require "moonclave.cli.deploy.changes".between(old, machine "state.ids = { 1, 2 }")
     local bundle = fsm.bundle { ["fsm.lua"] = "" }
-    local found = { report = { warnings = {} }, app = { bundle = bundle }, contents = fsm.files(bundle), about = {},
-      trial = { changes = changes, before = old:names(), after = old:names(), commands = {},
-        sql = { adds = {}, drops = {} } } }
+    local found = {
+      report = { warnings = {} },
+      app = { bundle = bundle },
+      contents = fsm.files(bundle),
+      about = {},
+      trial = {
+        changes = changes,
+        before = old:names(),
+        after = old:names(),
+        commands = {},
+        sql = { adds = {}, drops = {} },
+      },
+    }
     report.complete(found)
-    assert.same({ { change = "changed", path = "ids", before = "a JSON object", after = "a JSON array" } },
-      found.report.state.first)
+    assert.same(
+      { { change = "changed", path = "ids", before = "a JSON object", after = "a JSON array" } },
+      found.report.state.first
+    )
     assert.matches("^keys that will expire: 1 now, 0 after migrate", found.report.warnings[1])
   end)
 
   it("shows what would change, and sends nothing", function()
     local before = hash()
-    local next_version = app(2, MIGRATE, { ["more.lua"] = "return 1\nlocal x = os.time()\n",
-      ["api.lua"] = API:format 'api.routes["GET /new"] = function() return 200, "new" end' })
+    local next_version = app(2, MIGRATE, {
+      ["more.lua"] = "return 1\nlocal x = os.time()\n",
+      ["api.lua"] = API:format 'api.routes["GET /new"] = function() return 200, "new" end',
+    })
     local code, printed, complaint = deploy(next_version, "--dry-run")
     assert.same({ 0, "" }, { code, complaint })
     assert.equal(before, hash())
     for _, line in ipairs {
-      "version   1 -> 2\n", "files     ~ api.lua  +1 -1\n", "          ~ fsm.lua  +10 -2\n",
+      "version   1 -> 2\n",
+      "files     ~ api.lua  +1 -1\n",
+      "          ~ fsm.lua  +10 -2\n",
       "          + more.lua  +2\n",
       "commands  + touch\n          - put\n",
       "state     items: 1 added, 2 removed, 14 changed; ",
-      "          ~ flat.two  2 -> 2.0\n", "          - gone  \"text\"\n", "          + flat.three  { \"new\" }\n",
-      "          ~ items.k01  { value = \"v1\" } -> { ttl = 0, value = \"v1\" }\n", "            ... and more\n",
-      "it logs   from 1\n", "warning   more.lua:2: ", "dry run: nothing was sent\n",
+      "          ~ flat.two  2 -> 2.0\n",
+      '          - gone  "text"\n',
+      '          + flat.three  { "new" }\n',
+      '          ~ items.k01  { value = "v1" } -> { ttl = 0, value = "v1" }\n',
+      "            ... and more\n",
+      "it logs   from 1\n",
+      "warning   more.lua:2: ",
+      "dry run: nothing was sent\n",
     } do
       assert.is_truthy(printed:find(line, 1, true), line .. "in:\n" .. printed)
     end
@@ -141,17 +171,26 @@ describe("deploy", function()
     assert.is_nil(printed:find "queries ")
 
     printed = expect.exit(0, deploy(next_version, "--dry-run", "--json"))
-    for _, field in ipairs { '"deployed":false', '"version":{"from":1,"to":2}', '"path":"more.lua"',
+    for _, field in ipairs {
+      '"deployed":false',
+      '"version":{"from":1,"to":2}',
+      '"path":"more.lua"',
       '"added":["touch"]',
-      '"removed":["put"]', '"change":"changed","path":"items.k01"', '"logged":["from 1"]', '"problems":[]',
-      '"replaces":"' .. before .. '"', '"takes_ms":' } do
+      '"removed":["put"]',
+      '"change":"changed","path":"items.k01"',
+      '"logged":["from 1"]',
+      '"problems":[]',
+      '"replaces":"' .. before .. '"',
+      '"takes_ms":',
+    } do
       assert.is_truthy(printed:find(field, 1, true), field .. " in " .. printed)
     end
     assert.is_nil(printed:find('"refused"', 1, true))
   end)
 
   it("shortens long values in its text, but not in JSON", function()
-    local long = app(2, 'function fsm.migrate(state) state.gone = ("x"):rep(300) .. "!" return state end')
+    local long =
+      app(2, 'function fsm.migrate(state) state.gone = ("x"):rep(300) .. "!" return state end')
     assert.matches('gone  "text" %-> "x+ %.%.%.\n', (expect.exit(0, deploy(long, "--dry-run"))))
     local printed = expect.exit(0, deploy(long, "--dry-run", "--json"))
     assert.matches(("x"):rep(300) .. '!.*"more":false', printed)
@@ -160,76 +199,137 @@ describe("deploy", function()
   it("says how long commands will wait, where that is long", function()
     local slow = app(2, "function fsm.migrate(state) for _ = 1, 6e7 do end return state end")
     local printed = expect.exit(0, deploy(slow, "--dry-run"))
-    assert.matches("\ntakes     %d%d%d+%.%d ms here: commands and queries wait for about as long\n", printed)
+    assert.matches(
+      "\ntakes     %d%d%d+%.%d ms here: commands and queries wait for about as long\n",
+      printed
+    )
   end)
 
-  it("tells what the cluster would refuse, with the reason and where, and does not send it", function()
-    local before = hash()
-    for _, row in ipairs {
-      { app(2, "function fsm.migrate(state)\n  state.items = nil\n  error 'half way'\nend"),
-        "migrate from version 1: fsm.lua:7: half way", "fsm.lua:7: in function <fsm.lua:5>" },
-      { app(0), "version 0 cannot follow version 1: an older version needs a migrate" },
-      { app(2, "function fsm.migrate() end"), "it must return the state, or a table to take its place" },
-      { app(2, "require 'moonclave.app'(fsm).on_deploy = function() return nil, 'not today' end"), "not today" },
-      { app(2, "x = = 1"), "fsm.lua:5: unexpected symbol near '='" },
-      { app(2, "function fsm.migrate(state) while true do end end"), "migrate_steps_max" },
-      { app(2, nil, { ["api.lua"] = "error 'no api'" }),
-        "nothing was sent: api.lua:1: no api: nodes that cannot load this file run without it; " ..
-        "--force sends it anyway" },
-      { app(2, nil, { ["policy.lua"] = "return 7" }), "policy.lua" },
-    } do
-      if row[2] == "migrate_steps_max" then eval("config{ migrate_steps_max = 100000 }", "-y") end
-      local _, complaint = expect.exit(1, deploy(row[1], "-y"))
-      assert.is_truthy(complaint:find(row[2], 1, true), complaint)
-      assert.is_truthy(complaint:find("nothing was sent", 1, true), complaint)
-      if row[3] then assert.is_truthy(complaint:find(row[3], 1, true), complaint) end
-      assert.is_nil(complaint:find("^%[C%]: in %?"), complaint) -- a trace that names no line
-      assert.not_matches("moonclave/app.lua", complaint, 1, true)
-      local printed = expect.exit(1, deploy(row[1], "--dry-run", "--json"))
-      assert.matches('"deployed":false', printed, 1, true)
+  it(
+    "tells what the cluster would refuse, with the reason and where, and does not send it",
+    function()
+      local before = hash()
+      for _, row in ipairs {
+        {
+          app(2, "function fsm.migrate(state)\n  state.items = nil\n  error 'half way'\nend"),
+          "migrate from version 1: fsm.lua:7: half way",
+          "fsm.lua:7: in function <fsm.lua:5>",
+        },
+        { app(0), "version 0 cannot follow version 1: an older version needs a migrate" },
+        {
+          app(2, "function fsm.migrate() end"),
+          "it must return the state, or a table to take its place",
+        },
+        {
+          app(
+            2,
+            "require 'moonclave.app'(fsm).on_deploy = function() return nil, 'not today' end"
+          ),
+          "not today",
+        },
+        { app(2, "x = = 1"), "fsm.lua:5: unexpected symbol near '='" },
+        { app(2, "function fsm.migrate(state) while true do end end"), "migrate_steps_max" },
+        {
+          app(2, nil, { ["api.lua"] = "error 'no api'" }),
+          "nothing was sent: api.lua:1: no api: nodes that cannot load this file run without it; "
+            .. "--force sends it anyway",
+        },
+        { app(2, nil, { ["policy.lua"] = "return 7" }), "policy.lua" },
+      } do
+        if row[2] == "migrate_steps_max" then
+          eval("config{ migrate_steps_max = 100000 }", "-y")
+        end
+        local _, complaint = expect.exit(1, deploy(row[1], "-y"))
+        assert.is_truthy(complaint:find(row[2], 1, true), complaint)
+        assert.is_truthy(complaint:find("nothing was sent", 1, true), complaint)
+        if row[3] then assert.is_truthy(complaint:find(row[3], 1, true), complaint) end
+        assert.is_nil(complaint:find("^%[C%]: in %?"), complaint) -- a trace that names no line
+        assert.not_matches("moonclave/app.lua", complaint, 1, true)
+        local printed = expect.exit(1, deploy(row[1], "--dry-run", "--json"))
+        assert.matches('"deployed":false', printed, 1, true)
+      end
+      eval("config{ migrate_steps_max = 2000000000 }", "-y")
+      assert.equal(before, hash())
     end
-    eval("config{ migrate_steps_max = 2000000000 }", "-y")
-    assert.equal(before, hash())
-  end)
+  )
 
-  it("refuses a version with which commands fail that did their work: it tries the log's last ones", function()
-    local before = hash()
-    local function put(body) return "function fsm.commands.put(state, command)\n  " .. body .. "\nend" end
-    local forgotten = app(2, put "state.totals.puts = state.totals.puts + 1") -- init makes it, and there is no migrate
-    local code, printed, complaint = deploy(forgotten, "-y")
-    assert.equal(1, code)
-    assert.is_truthy(printed:find("\ntried     the log's last 12 commands: 12 fail, and 0 with the version that " ..
-      "runs\n          ! put  12 of 12: fsm.lua:6: attempt to index a nil value (field 'totals')\n", 1, true), printed)
-    assert.is_truthy(complaint:find("nothing was sent: every put fails with the new version, 12 of 12, and 0 with " ..
-      "the one that runs: fsm.lua:6: ", 1, true), complaint)
-    assert.matches('"tried":{"commands":12,"error":"fsm.lua:6: .-","failed_after":12,"failed_before":0}',
-      select(2, deploy(forgotten, "--dry-run", "--json")))
-    assert.equal(0, (deploy(forgotten, "--dry-run", "--force")))
-    code, printed = deploy(app(2, put "assert(command.key > 'k03') return state.items.k01.value"), "--dry-run")
-    assert.equal(0, code)
-    assert.matches("\ntried     the log's last 12 commands: 3 fail, and 0 with", printed)
-    assert.matches("\ntried     the log's last 12 commands: none fails\n", select(2, deploy(app(2), "--dry-run")))
-    assert.equal(before, hash())
-  end)
+  it(
+    "refuses a version with which commands fail that did their work: it tries the log's last ones",
+    function()
+      local before = hash()
+      local function put(body)
+        return "function fsm.commands.put(state, command)\n  " .. body .. "\nend"
+      end
+      -- init makes it, and there is no migrate
+      local forgotten = app(2, put "state.totals.puts = state.totals.puts + 1")
+      local code, printed, complaint = deploy(forgotten, "-y")
+      assert.equal(1, code)
+      assert.is_truthy(
+        printed:find(
+          "\ntried     the log's last 12 commands: 12 fail, and 0 with the version that "
+            .. "runs\n          ! put  12 of 12: fsm.lua:6: attempt to index a nil value "
+            .. "(field 'totals')\n",
+          1,
+          true
+        ),
+        printed
+      )
+      assert.is_truthy(
+        complaint:find(
+          "nothing was sent: every put fails with the new version, 12 of 12, and 0 with "
+            .. "the one that runs: fsm.lua:6: ",
+          1,
+          true
+        ),
+        complaint
+      )
+      assert.matches(
+        '"tried":{"commands":12,"error":"fsm.lua:6: .-","failed_after":12,"failed_before":0}',
+        select(2, deploy(forgotten, "--dry-run", "--json"))
+      )
+      assert.equal(0, (deploy(forgotten, "--dry-run", "--force")))
+      code, printed = deploy(
+        app(2, put "assert(command.key > 'k03') return state.items.k01.value"),
+        "--dry-run"
+      )
+      assert.equal(0, code)
+      assert.matches("\ntried     the log's last 12 commands: 3 fail, and 0 with", printed)
+      assert.matches(
+        "\ntried     the log's last 12 commands: none fails\n",
+        select(2, deploy(app(2), "--dry-run"))
+      )
+      assert.equal(before, hash())
+    end
+  )
 
   it("asks, and where nobody can be asked it does nothing", function()
     local before = hash()
     local printed, complaint = expect.exit(2, deploy(app(2)))
     assert.matches("version   1 %-> 2\n.*state     stays as it is", printed)
-    assert.matches("not done: it changes the app of the whole cluster; add %-%-yes to confirm", complaint)
+    assert.matches(
+      "not done: it changes the app of the whole cluster; add %-%-yes to confirm",
+      complaint
+    )
     local nobody, _, unconfirmed = eval(("deploy %q"):format(c.app))
     assert.equal(1, nobody)
-    assert.matches("unconfirmed: all nodes will switch to the app in .* without a terminal: add %-y", unconfirmed)
+    assert.matches(
+      "unconfirmed: all nodes will switch to the app in .* without a terminal: add %-y",
+      unconfirmed
+    )
     assert.equal(before, hash())
   end)
 
   it("deploys: the state is made over, the routes are the new ones, the names too", function()
-    local path = app(2, MIGRATE, { ["api.lua"] = 'local api = { routes = {} }\n' ..
-      'api.routes["GET /new"] = function() return 200, "new" end\nreturn api\n' })
+    local path = app(2, MIGRATE, {
+      ["api.lua"] = "local api = { routes = {} }\n"
+        .. 'api.routes["GET /new"] = function() return 200, "new" end\nreturn api\n',
+    })
     local printed = expect.exit(0, deploy(path, "-y"))
     assert.matches("\ndeployed at index %d+: version 1 %-> 2 %(app %x+%)\n$", printed)
-    assert.same({ 0, "{ ttl = 0, value = \"v1\" }\n" }, { (eval 'get{ key = "k01" }'),
-      (select(2, eval 'get{ key = "k01" }')) })
+    assert.same(
+      { 0, '{ ttl = 0, value = "v1" }\n' },
+      { (eval 'get{ key = "k01" }'), (select(2, eval 'get{ key = "k01" }')) }
+    )
     cluster.run(function()
       assert.equal("new", c:http("n1", "GET", "/new").body)
       assert.equal(404, c:http("n1", "GET", "/old").status)
@@ -238,26 +338,34 @@ describe("deploy", function()
     assert.matches("there is nothing to do", select(2, deploy(path, "-y")))
   end)
 
-  it("goes without the state where it is told so, and back where migrate knows the way", function()
-    local back = app(1, "function fsm.migrate(state, from) state.came_from = from return state end")
-    local broken = app(3, "nonsense(")
-    local code, _, complaint = deploy(broken, "--no-dry-run", "-y")
-    assert.equal(1, code)
-    assert.matches("the app does not load, nothing was sent: fsm%.lua:6: ", complaint)
-    local raises = app(3, "function fsm.migrate() error 'not here' end")
-    code, _, complaint = deploy(raises, "--no-dry-run", "-y") -- found by the cluster itself
-    assert.equal(1, code)
-    assert.matches("the app is refused, nothing has changed: migrate from version 2: fsm%.lua:5: not here", complaint)
-    local done, printed = deploy(back, "--no-dry-run", "--yes", "--json")
-    assert.equal(0, done)
-    assert.matches('"deployed":true.*"index":%d+.*"version":{"from":2,"to":1}', printed)
-  end)
+  it(
+    "goes without the state where it is told so, and back where migrate knows the way",
+    function()
+      local back =
+        app(1, "function fsm.migrate(state, from) state.came_from = from return state end")
+      local broken = app(3, "nonsense(")
+      local code, _, complaint = deploy(broken, "--no-dry-run", "-y")
+      assert.equal(1, code)
+      assert.matches("the app does not load, nothing was sent: fsm%.lua:6: ", complaint)
+      local raises = app(3, "function fsm.migrate() error 'not here' end")
+      code, _, complaint = deploy(raises, "--no-dry-run", "-y") -- found by the cluster itself
+      assert.equal(1, code)
+      assert.matches(
+        "the app is refused, nothing has changed: migrate from version 2: fsm%.lua:5: not here",
+        complaint
+      )
+      local done, printed = deploy(back, "--no-dry-run", "--yes", "--json")
+      assert.equal(0, done)
+      assert.matches('"deployed":true.*"index":%d+.*"version":{"from":2,"to":1}', printed)
+    end
+  )
 
   it("is refused where somebody else has deployed since the dry run", function()
     local bundle = require "moonclave.fsm".bundle(app(7))
     local before = hash()
     local client = require "moonclave".connect { addresses = { address } }
-    local result, err = client:admin("deploy", { bundle = bundle, replaces = ("%016x"):format(12) })
+    local result, err =
+      client:admin("deploy", { bundle = bundle, replaces = ("%016x"):format(12) })
     client:close()
     assert.is_nil(result)
     assert.equal("conflict", err.code)
@@ -266,21 +374,39 @@ describe("deploy", function()
   end)
 
   it("asks for api.lua's force, and is `deploy` at the prompt", function()
-    local code, printed = deploy(app(8, nil, { ["api.lua"] = "error 'no api'" }), "--force", "-y")
+    local code, printed =
+      deploy(app(8, nil, { ["api.lua"] = "error 'no api'" }), "--force", "-y")
     assert.equal(0, code, printed)
     local path = app(9, "function fsm.commands.fresh() return 'yes' end")
-    code, printed = run("repl", address, "-y", "-e", ("deploy(%q, { dry_run = true })"):format(path), "-e",
-      ("deploy %q"):format(path), "-e", "fresh{}")
+    code, printed = run(
+      "repl",
+      address,
+      "-y",
+      "-e",
+      ("deploy(%q, { dry_run = true })"):format(path),
+      "-e",
+      ("deploy %q"):format(path),
+      "-e",
+      "fresh{}"
+    )
     assert.equal(0, code)
-    assert.matches("dry run: nothing was sent\n.*deployed at index %d+: version 8 %-> 9 %(app %x+%)\n.*yes\n", printed)
+    assert.matches(
+      "dry run: nothing was sent\n.*deployed at index %d+: version 8 %-> 9 %(app %x+%)\n.*yes\n",
+      printed
+    )
     code, printed = run("repl", address, "-y", "--json", "-e", ("deploy %q"):format(c.app))
     assert.equal(1, code) -- version 1 does not follow 9
     assert.matches('"deployed":false', printed, 1, true)
   end)
 
-  -- luv calls back, while its state closes, on the thread that has loaded it: a handler's, which is collected by then.
-  it("outlives what a handler has opened with luv: timers, sockets, closed by one deploy after the other", function()
-    local files = { ["api.lua"] = [[
+  -- luv calls back, while its state closes, on the thread that has loaded it: a handler's, which is
+  -- collected by then.
+  it(
+    "outlives what a handler has opened with luv: timers, sockets, "
+      .. "closed by one deploy after the other",
+    function()
+      local files = {
+        ["api.lua"] = [[
       local api, kept = { routes = {} }, {}
       api.routes["GET /open"] = function()
         local uv = require "luv"
@@ -296,15 +422,17 @@ describe("deploy", function()
         for i = 1, 3000 do kept[i] = ("\255"):rep(100 + i % 200) .. i end
         return 200, #kept
       end
-      return api]] }
-    cluster.run(function()
-      for version = 20, 22 do
-        local code, _, complaint = deploy(app(version, nil, files), "-y")
-        assert.same({ 0, "" }, { code, complaint })
-        assert.equal(500, c:http("n1", "GET", "/open").status)
-        assert.equal("3000", c:http("n1", "GET", "/reuse").body)
-      end
-      assert.matches("^" .. c.nodes.n1.id, (select(2, eval "status().id"):gsub('"', "")))
-    end)
-  end)
+      return api]],
+      }
+      cluster.run(function()
+        for version = 20, 22 do
+          local code, _, complaint = deploy(app(version, nil, files), "-y")
+          assert.same({ 0, "" }, { code, complaint })
+          assert.equal(500, c:http("n1", "GET", "/open").status)
+          assert.equal("3000", c:http("n1", "GET", "/reuse").body)
+        end
+        assert.matches("^" .. c.nodes.n1.id, (select(2, eval "status().id"):gsub('"', "")))
+      end)
+    end
+  )
 end)

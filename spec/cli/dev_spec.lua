@@ -10,22 +10,47 @@ local function session(story)
   local folder <close> = shell.folder()
   local claims, author, seen = {}, {}, ""
   local port, app = cluster.free_port(claims, 6), folder.path .. "/shop/"
-  local _ <close> = setmetatable({}, { __close = function()
-    if author.screen then author.screen:close() end
-    for _, claim in ipairs(claims) do claim:close() end
-  end })
-  shell.must("cd '%s' && '%s' new shop && mkdir tmp && echo 'echo $1 >>opened' >browser", folder.path, shell.program)
+  local _ <close> = setmetatable({}, {
+    __close = function()
+      if author.screen then author.screen:close() end
+      for _, claim in ipairs(claims) do
+        claim:close()
+      end
+    end,
+  })
+  shell.must(
+    "cd '%s' && '%s' new shop && mkdir tmp && echo 'echo $1 >>opened' >browser",
+    folder.path,
+    shell.program
+  )
   author.folder, author.url = folder.path, "http://127.0.0.1:" .. port + 3
   function author.start(...)
-    author.screen = screens.open({ "env", "-C", folder.path, shell.program, "dev", "shop", "--port=" .. port,
-      "--http-port=" .. port + 3, ... },
-      { columns = 250, rows = 150, environment = { BROWSER = "sh browser", TMPDIR = folder.path .. "/tmp" } })
+    author.screen = screens.open(
+      {
+        "env",
+        "-C",
+        folder.path,
+        shell.program,
+        "dev",
+        "shop",
+        "--port=" .. port,
+        "--http-port=" .. port + 3,
+        ...,
+      },
+      {
+        columns = 250,
+        rows = 150,
+        environment = { BROWSER = "sh browser", TMPDIR = folder.path .. "/tmp" },
+      }
+    )
   end
   function author.save(file, text) -- by renaming, as many editors do
     shell.write(app .. ".new", text)
     assert(os.rename(app .. ".new", app .. file))
   end
-  function author.edit(file, old, new) author.save(file, (shell.read(app .. file):gsub(literal(old), new, 1))) end
+  function author.edit(file, old, new)
+    author.save(file, (shell.read(app .. file):gsub(literal(old), new, 1)))
+  end
   function author.sees(text) -- below what was seen before
     seen = cluster.eventually(text, function()
       local all = author.screen:text()
@@ -38,8 +63,12 @@ local function session(story)
     author.screen:type(text .. "\n")
   end
   function author.asks(path, body)
-    return shell.must("LD_PRELOAD= curl -s --noproxy '*' %s %s%s",
-      body and "-d " .. shell.quote(body) or "", author.url, path)
+    return shell.must(
+      "LD_PRELOAD= curl -s --noproxy '*' %s %s%s",
+      body and "-d " .. shell.quote(body) or "",
+      author.url,
+      path
+    )
   end
   story(author)
   author.types "exit"
@@ -60,13 +89,24 @@ describe("moonclave dev", function()
       assert.matches('"count":4', author.asks("/items/fig/add", '{"count":1}'))
       author.edit("fsm.lua", "= = count", "= count + 0")
       author.sees "state kept"
-      author.edit("fsm.lua", "= 1,", "= 2,\nmigrate = function(s) s.items.fig = s.fig * 2 return s end,")
+      author.edit(
+        "fsm.lua",
+        "= 1,",
+        "= 2,\nmigrate = function(s) s.items.fig = s.fig * 2 return s end,"
+      )
       author.sees "(field 'fig') shop/fsm.lua:7: migrate = function(s)"
       author.edit("fsm.lua", "s.fig * 2", "s.items.fig * 2")
       author.sees "1 changed"
       assert.matches('"count":8', author.asks "/items/fig")
-      for line in shell.read "lua/moonclave/guide/developing.md":match "```text\n(.-)```":gmatch "[^\n]+" do
-        assert.matches(line:sub(10):gsub("http.*9091", author.url), author.screen:text(), 1, true)
+      for line in
+        shell.read "lua/moonclave/guide/developing.md":match "```text\n(.-)```":gmatch "[^\n]+"
+      do
+        assert.matches(
+          line:sub(10):gsub("http.*9091", author.url),
+          author.screen:text(),
+          1,
+          true
+        )
       end
       author.types "reset"
       author.sees(author.url)
@@ -77,10 +117,14 @@ describe("moonclave dev", function()
 
   cluster.it("shows each kind of error with its source line", function()
     session(function(author)
-      author.edit("fsm.lua", "return fsm", [[
+      author.edit(
+        "fsm.lua",
+        "return fsm",
+        [[
         fsm.commands.odd = require "odd"
         function fsm.commands.later(_, c, ctx) ctx.after(1, c.name, { why = "late" }) end
-        return fsm]])
+        return fsm]]
+      )
       author.start("--nodes=1", "--no-open")
       author.sees 'shop/fsm.lua:NUMBER: fsm.commands.odd = require "odd"'
       author.save("odd.lua", "return function(_, c)\n  error(c.why or os.time())\nend")
@@ -93,7 +137,10 @@ describe("moonclave dev", function()
       author.sees "(add) failed at index NUMBER: bad_request"
       author.save("api.lua", "error 'early'")
       author.sees "early shop/api.lua:1: error 'early'"
-      author.save("api.lua", "return { routes = { ['GET /x'] = function(r)\nprint 'hello'\nreturn r.a.b end } }")
+      author.save(
+        "api.lua",
+        "return { routes = { ['GET /x'] = function(r)\nprint 'hello'\nreturn r.a.b end } }"
+      )
       author.sees "reloaded api.lua"
       author.asks "/x"
       author.sees "log hello"
@@ -104,35 +151,50 @@ describe("moonclave dev", function()
     end)
   end)
 
-  cluster.it("starts and reloads with a secret in its config, and has a prompt that kills nodes", function()
-    session(function(author)
-      shell.must("cd '%s' && umask 077 && '%s' secret >secret", author.folder, shell.program)
-      shell.write(author.folder .. "/node.lua", 'return { secret_file = "secret" }')
-      author.start("--nodes=1", "--no-open", "--config=node.lua")
-      author.sees(author.url .. "/ui/")
-      author.sees "need a token"
-      author.edit("fsm.lua", "return fsm", "function fsm.queries.fresh() return 6 * 7 end\n" ..
-        "function fsm.commands.say(_, c) print('said', c.n) end return fsm")
-      author.sees "state kept"
-      author.types "say{ n = 1 }"
-      author.sees "said 1"
-      author.types 'fresh{}, kill "n1"'
-      author.sees 'n1 ended by signal 9; start "n1" starts it again 42'
-      author.screen:type 'start "n1"\n'
-      cluster.eventually("a new line is shown", function()
-        author.types "say{ n = 2 }"
-        return author.screen:text():find "said 2"
+  cluster.it(
+    "starts and reloads with a secret in its config, and has a prompt that kills nodes",
+    function()
+      session(function(author)
+        shell.must("cd '%s' && umask 077 && '%s' secret >secret", author.folder, shell.program)
+        shell.write(author.folder .. "/node.lua", 'return { secret_file = "secret" }')
+        author.start("--nodes=1", "--no-open", "--config=node.lua")
+        author.sees(author.url .. "/ui/")
+        author.sees "need a token"
+        author.edit(
+          "fsm.lua",
+          "return fsm",
+          "function fsm.queries.fresh() return 6 * 7 end\n"
+            .. "function fsm.commands.say(_, c) print('said', c.n) end return fsm"
+        )
+        author.sees "state kept"
+        author.types "say{ n = 1 }"
+        author.sees "said 1"
+        author.types 'fresh{}, kill "n1"'
+        author.sees 'n1 ended by signal 9; start "n1" starts it again 42'
+        author.screen:type 'start "n1"\n'
+        cluster.eventually("a new line is shown", function()
+          author.types "say{ n = 2 }"
+          return author.screen:text():find "said 2"
+        end)
+        assert.equal(
+          1,
+          select(2, author.screen:text():gsub("said 1", "")),
+          "the restart shows an old line"
+        )
       end)
-      assert.equal(1, select(2, author.screen:text():gsub("said 1", "")), "the restart shows an old line")
-    end)
-  end)
+    end
+  )
 
   it("shows once what every node logs, and an error at most every two seconds", function()
     local show, output = require "moonclave.cli.dev.show".new "shop", {}
     function show.say(_, label) output[#output + 1] = label end
     for _, now in ipairs { 10, 11, 13 } do
       for node = 1, 3 do
-        for _, line in ipairs { "INFO  fsm    hello", "DEBUG fsm    add failed: no", "INFO  raft   leads" } do
+        for _, line in ipairs {
+          "INFO  fsm    hello",
+          "DEBUG fsm    add failed: no",
+          "INFO  raft   leads",
+        } do
           show:log(node, "2026-11-23T10:04:53.123Z " .. line, nil, now)
         end
       end

@@ -1,4 +1,5 @@
--- `moonclave export` and `import`, and the state and the shell's commands at the prompt, on one real cluster.
+-- `moonclave export` and `import`, and the state and the shell's commands at the prompt, on one
+-- real cluster.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local secret = require "moonclave.secret"
@@ -69,12 +70,20 @@ local folder, c
 
 local function path(name) return folder.path .. "/" .. name end
 
--- Runs a command with a token of that role. Returns its exit code, its standard output and its standard error.
+-- Runs a command with a token of that role. Returns its exit code, its standard output and its
+-- standard error.
 local function as(role, ...)
   local words = { ... }
-  for i, word in ipairs(words) do words[i] = shell.quote(word) end
-  return shell.run_apart(("MOONCLAVE_TOKEN=%s %s %s"):format(secret.token(path "secret", role, role, 4102444800),
-    shell.quote(shell.program), table.concat(words, " ")))
+  for i, word in ipairs(words) do
+    words[i] = shell.quote(word)
+  end
+  return shell.run_apart(
+    ("MOONCLAVE_TOKEN=%s %s %s"):format(
+      secret.token(path "secret", role, role, 4102444800),
+      shell.quote(shell.program),
+      table.concat(words, " ")
+    )
+  )
 end
 
 local function run(command, ...) return as("admin", command, "--addr=" .. c:address "n1", ...) end
@@ -86,13 +95,17 @@ end
 
 local function repl(...)
   local words = { "repl", c:address "n1", "-y" }
-  for _, text in ipairs { ... } do table.move({ "-e", text }, 1, 2, #words + 1, words) end
+  for _, text in ipairs { ... } do
+    table.move({ "-e", text }, 1, 2, #words + 1, words)
+  end
   return as("admin", table.unpack(words))
 end
 
 local function eval(...) return (must(repl(...)):gsub("\n$", "")) end
 
-local function export(...) return (must(run("export", ...)):gsub('^{"export":{"index":%d+}}\n', "")) end
+local function export(...)
+  return (must(run("export", ...)):gsub('^{"export":{"index":%d+}}\n', ""))
+end
 
 local function import(text, ...)
   shell.write(path "lines", text)
@@ -107,7 +120,9 @@ end
 
 local function records(from, to)
   local lines = {}
-  for i = from, to do lines[#lines + 1] = ('{"path":["items","k%05d"],"value":{"n":%d}}\n'):format(i, i) end
+  for i = from, to do
+    lines[#lines + 1] = ('{"path":["items","k%05d"],"value":{"n":%d}}\n'):format(i, i)
+  end
   return table.concat(lines)
 end
 
@@ -116,9 +131,15 @@ describe("a cluster's state", function()
     folder = shell.folder()
     shell.write(path "app.lua", APP)
     shell.must("umask 077 && echo %s >'%s'", secret.make(), path "secret")
-    cluster.run(function()
-      c = cluster.started { nodes = 1, app = path "app.lua", flags = { "--secret-file=" .. path "secret" } }
-    end)
+    cluster.run(
+      function()
+        c = cluster.started {
+          nodes = 1,
+          app = path "app.lua",
+          flags = { "--secret-file=" .. path "secret" },
+        }
+      end
+    )
   end)
   lazy_teardown(function()
     local _ <close> = folder
@@ -143,7 +164,10 @@ describe("a cluster's state", function()
     local timer = eval "remind{}"
     local lines = must(run "export")
     eval(("forget{ timer = %s }"):format(timer), "fill{ count = 1 }")
-    assert.matches("pending timers %(1%).*%-%-without%-timers. Nothing was imported", complaint(1, import(lines)))
+    assert.matches(
+      "pending timers %(1%).*%-%-without%-timers. Nothing was imported",
+      complaint(1, import(lines))
+    )
     assert.equal("1", eval "count(state.items)")
     must(import(lines, "--without-timers"))
     assert.equal("0", eval "count(state.items)")
@@ -163,14 +187,27 @@ describe("a cluster's state", function()
 
   it("is exported and imported one table at a time", function()
     eval("odd{}", "fill{ count = 2 }")
-    assert.equal('{"path":["items"],"value":{}}\n' .. records(1, 2) .. '{"end":true}\n', export "--table=items")
-    assert.equal('{"path":["odd","keys",7],"value":[]}\n{"path":["odd","keys",7,1],"value":{"$table":"undecided"}}\n' ..
-      '{"path":["odd","keys",7],"expires":4102444800000}\n{"end":true}\n', export "--table=odd.keys[7]")
+    assert.equal(
+      '{"path":["items"],"value":{}}\n' .. records(1, 2) .. '{"end":true}\n',
+      export "--table=items"
+    )
+    assert.equal(
+      '{"path":["odd","keys",7],"value":[]}\n'
+        .. '{"path":["odd","keys",7,1],"value":{"$table":"undecided"}}\n'
+        .. '{"path":["odd","keys",7],"expires":4102444800000}\n{"end":true}\n',
+      export "--table=odd.keys[7]"
+    )
     local lines = must(run "export")
     eval("wipe{}", "fill{ count = 3 }")
-    assert.equal("replaces: state.items, which has 3 keys\n", complaint(0, import(lines, "--table=items")))
+    assert.equal(
+      "replaces: state.items, which has 3 keys\n",
+      complaint(0, import(lines, "--table=items"))
+    )
     assert.equal('{"items":{"k00001":{"n":1},"k00002":{"n":2}}}', eval "json(state)")
-    assert.matches("the state has no itmes", complaint(1, run("export", path "none", "--table=itmes")))
+    assert.matches(
+      "the state has no itmes",
+      complaint(1, run("export", path "none", "--table=itmes"))
+    )
     assert.is_nil(io.open(path "none") or io.open(path "none.partial") or nil)
     assert.matches("write the path as in Lua", complaint(2, run("export", "--table=my-table")))
   end)
@@ -187,80 +224,130 @@ describe("a cluster's state", function()
     eval "odd{}"
     local wanted = export "--table=odd.keys[7]"
     must(import '{"path":["odd","keys"],"value":{"$pairs":[[7,["changed"]],[8,"kept"]]}}')
-    assert.equal("replaces: state.odd.keys[7], which has 1 key\n", complaint(0, import(ODD, "--table=odd.keys[7]")))
+    assert.equal(
+      "replaces: state.odd.keys[7], which has 1 key\n",
+      complaint(0, import(ODD, "--table=odd.keys[7]"))
+    )
     assert.equal(wanted, export "--table=odd.keys[7]")
     assert.equal("kept\nnil", eval "state.odd.keys[8], state.odd.keys[-1]")
     assert.matches("has no lines to import", complaint(1, import(ODD, "--table=odd.keys[8]")))
   end)
 
   it("is not replaced without a word if an import has many tables", function()
-    local lines = ("abcdefghij"):gsub(".", '{"path":["%0"],"value":1}\n') .. '{"path":["items"],"value":{}}'
+    local lines = ("abcdefghij"):gsub(".", '{"path":["%0"],"value":1}\n')
+      .. '{"path":["items"],"value":{}}'
     assert.equal("may replace: 1 more at the top of the state\n", complaint(0, import(lines)))
   end)
 
   it("is exported as of one moment while commands go on", function()
     eval "fill{ count = 9000 }"
-    local pipe = assert(io.popen(("'%s' export --addr=%s --secret-file='%s' 2>/dev/null"):format(shell.program,
-      c:address "n1", path "secret")))
+    local pipe = assert(
+      io.popen(
+        ("'%s' export --addr=%s --secret-file='%s' 2>/dev/null"):format(
+          shell.program,
+          c:address "n1",
+          path "secret"
+        )
+      )
+    )
     local first = pipe:read "l" -- the command now waits, since the pipe is full
     eval "turn{ n = 0 }"
-    assert.equal('{"path":["items"],"value":{}}\n' .. records(1, 9000) .. '{"end":true}\n', pipe:read "a")
+    assert.equal(
+      '{"path":["items"],"value":{}}\n' .. records(1, 9000) .. '{"end":true}\n',
+      pipe:read "a"
+    )
     assert.matches('^{"export"', first)
     assert(pipe:close())
   end)
 
   it("stays as it is if any line is bad, and the line is named", function()
     for line, why in pairs {
-      ['{"path":["a"],"value":'] = "this is not JSON: column 22", ["[1]"] = "a line must be an object",
-      ['{"path":"a","value":1}'] = '"path" must be a list', ['{"path":["a",1.5],"value":1}'] = "key 2 of",
-      ['{"path":["\\"99999999999999999999"],"value":[-9223372036854775808,0.99999999999999999999,9223372036854775808]}']
-        = "the integer 9223372036854775808 does not fit",
+      ['{"path":["a"],"value":'] = "this is not JSON: column 22",
+      ["[1]"] = "a line must be an object",
+      ['{"path":"a","value":1}'] = '"path" must be a list',
+      ['{"path":["a",1.5],"value":1}'] = "key 2 of",
+      ['{"path":["\\"99999999999999999999"],"value":[-9223372036854775808,0.99999999999999999999,9223372036854775808]}'] = "the integer 9223372036854775808 does not fit",
       ['{"path":["a"]}'] = '"value" or "expires" is missing',
       ['{"path":["a"],"vaule":1}'] = 'there is no field "vaule"',
-      ['{"path":["a"],"expires":"soon"}'] = '"expires" must be', ['{"path":[],"value":1}'] = '"path" must be a list',
+      ['{"path":["a"],"expires":"soon"}'] = '"expires" must be',
+      ['{"path":[],"value":1}'] = '"path" must be a list',
       ['{"path":["a"],"value":{"$pairs":[[1,2],[1,3]]}}'] = '"$pairs" has the key 1 twice',
-      ['{"path":["a"],"value":{"$pairs":[[1,2],["1",3]]}}'] = "value: the key 1 is there as an integer and as a string",
+      ['{"path":["a"],"value":{"$pairs":[[1,2],["1",3]]}}'] = "value: the key 1 is there as an integer "
+        .. "and as a string",
       ['{"path":["a"],"value":"' .. ("x"):rep(2200000) .. '"}'] = "it takes 2200",
     } do
       local text = complaint(1, import(records(1, 1) .. "\n" .. line .. "\n"))
       assert.matches("lines: line 3: " .. why, text, 1, true)
       assert.matches("Nothing was imported\n$", text)
     end
-    assert.matches("is cut short", complaint(1, import('{"export":{"index":1}}\n' .. records(1, 1))))
+    assert.matches(
+      "is cut short",
+      complaint(1, import('{"export":{"index":1}}\n' .. records(1, 1)))
+    )
     assert.matches("add %-%-yes", complaint(2, run("import", path "lines")))
     assert.equal("0", eval "count(state.items)")
   end)
 
   it("has exactly the lines before one that the cluster refuses, and --from goes on", function()
     local lines = records(1, 3000) .. '{"path":["none","a"],"value":1}\n' .. records(3001, 3010)
-    assert.matches("line 3001: the state has no table at key 1 of the path. The lines before line 3001 are " ..
-      "imported, and no others. To go on, add --from 3001", complaint(1, import(lines)), 1, true)
+    assert.matches(
+      "line 3001: the state has no table at key 1 of the path. The lines before line 3001 are "
+        .. "imported, and no others. To go on, add --from 3001",
+      complaint(1, import(lines)),
+      1,
+      true
+    )
     assert.equal("3000", eval "count(state.items)")
     assert.matches("^imported 10 lines", must(import(lines, "--from=3002")))
     assert.equal("3010", eval "count(state.items)")
   end)
 
   it("loses imported keys whose time has passed, with what is in them", function()
-    assert.matches("deletes: 2 keys whose expiry has passed, first in line 3", complaint(0, import(records(1, 2) ..
-      '{"path":["items","k00001"],"expires":1}\n{"path":["items","k00001","n"],"expires":2}')))
+    assert.matches(
+      "deletes: 2 keys whose expiry has passed, first in line 3",
+      complaint(
+        0,
+        import(
+          records(1, 2)
+            .. '{"path":["items","k00001"],"expires":1}\n'
+            .. '{"path":["items","k00001","n"],"expires":2}'
+        )
+      )
+    )
     assert.equal('{"k00002":{"n":2}}', eval "json(state.items)")
   end)
 
   it("is not imported beyond its limit", function()
     local limit = eval "status().state_bytes_max"
     eval "config{ state_bytes_max = 1048576 }"
-    local code, _, text = import(('{"path":["items","a"],"value":"%s"}'):format(("x"):rep(1500000)))
+    local code, _, text =
+      import(('{"path":["items","a"],"value":"%s"}'):format(("x"):rep(1500000)))
     eval(("config{ state_bytes_max = %s }"):format(limit))
-    assert.matches("line 1: .*state_bytes_max.*Nothing was imported", complaint(1, code, nil, text))
+    assert.matches(
+      "line 1: .*state_bytes_max.*Nothing was imported",
+      complaint(1, code, nil, text)
+    )
     assert.equal("0", eval "count(state.items)")
   end)
 
   it("has a log that shows what an import wrote", function()
     must(import '{"path":["items","fig"],"value":7}')
     local index = eval "status().applied_index"
-    local function replay(...) return must(as("admin", "inspect", "replay", "--addr", c:address "n1", ...)) end
-    assert.matches('$import { { path = { "items", "fig" }, value = 7 } }', replay("--from", index), 1, true)
-    assert.matches('"arguments":[{"path":["items","fig"],"value":7}]', replay("--from", index, "--json"), 1, true)
+    local function replay(...)
+      return must(as("admin", "inspect", "replay", "--addr", c:address "n1", ...))
+    end
+    assert.matches(
+      '$import { { path = { "items", "fig" }, value = 7 } }',
+      replay("--from", index),
+      1,
+      true
+    )
+    assert.matches(
+      '"arguments":[{"path":["items","fig"],"value":7}]',
+      replay("--from", index, "--json"),
+      1,
+      true
+    )
   end)
 
   it("is written through a link, and never in place of a pipe or a device", function()
@@ -268,7 +355,10 @@ describe("a cluster's state", function()
     for _, command in ipairs { "export", "backup" } do
       assert.matches("pipe is not a regular file", complaint(2, run(command, path "pipe")))
       must(run(command, path "link"))
-      shell.must("cd '%s' && test -p pipe && test -L link && test -s target && : >target", folder.path)
+      shell.must(
+        "cd '%s' && test -p pipe && test -L link && test -s target && : >target",
+        folder.path
+      )
     end
   end)
 
@@ -278,18 +368,35 @@ describe("a cluster's state", function()
     assert.matches("operate", complaint(1, as("write", "export", "--addr=" .. address)))
     assert.matches("operate", complaint(1, as("write", "repl", address, "-e", "state.items")))
     must(as("operate", "export", "--addr=" .. address))
-    assert.matches("admin.*Nothing was imported", complaint(1, as("operate", "import", path "lines", "-y", "--addr",
-      address)))
+    assert.matches(
+      "admin.*Nothing was imported",
+      complaint(1, as("operate", "import", path "lines", "-y", "--addr", address))
+    )
     assert.matches("no_such_command", complaint(1, repl 'call("command/$import", { "\\x90" })'))
   end)
 
   it("is not changed by a batch that `import` would never send", function()
     local hash = eval "status().state_hash"
-    for _, batch in ipairs { "1", '"\\xc1"', "pack{ 1 }", "pack{ { path = {} } }", "pack{ { path = 1 } }",
+    for _, batch in ipairs {
+      "1",
+      '"\\xc1"',
+      "pack{ 1 }",
+      "pack{ { path = {} } }",
+      "pack{ { path = 1 } }",
       'pack{ { path = { "a" }, value = 1 }, { path = { "a", "b" }, value = 1 } }',
-      'pack{ { path = { "a" }, value = 1, expires = "soon" } }', "pack{ { path = { true }, value = 1 } }" } do
-      assert.matches("repl: command_failed: ",
-        complaint(1, repl('pack = require "moonclave.channel".pack', ('call("state/import", { %s })'):format(batch))))
+      'pack{ { path = { "a" }, value = 1, expires = "soon" } }',
+      "pack{ { path = { true }, value = 1 } }",
+    } do
+      assert.matches(
+        "repl: command_failed: ",
+        complaint(
+          1,
+          repl(
+            'pack = require "moonclave.channel".pack',
+            ('call("state/import", { %s })'):format(batch)
+          )
+        )
+      )
     end
     assert.equal(hash, eval "status().state_hash")
   end)
@@ -297,12 +404,10 @@ describe("a cluster's state", function()
   it("is `state` at the prompt, with the functions of fsm.lua", function()
     eval("odd{}", "large{}", "fill{ count = 1200 }")
     for text, wanted in pairs {
-      ["state.items.k00700.n, state.items.none, state.odd.keys[-1], #state.list, #state.large.text"] =
-        "700\nnil\nfalse\n2\n300000",
+      ["state.items.k00700.n, state.items.none, state.odd.keys[-1], #state.list, #state.large.text"] = "700\nnil\nfalse\n2\n300000",
       ["local sum = 0 for _, item in pairs(state.items) do sum = sum + item.n end return sum"] = "720600",
       ["count(state.items), count(state.items, { prefix = 'k011' }), rank(state.items, 'k00003')"] = "1200\n100\n3",
-      ["for k in range(state.items, { reverse = true, after = 'k00900', limit = 2 }) do print(k) end"] =
-        "k00899\nk00898",
+      ["for k in range(state.items, { reverse = true, after = 'k00900', limit = 2 }) do print(k) end"] = "k00899\nk00898",
       ["for k in range(state.items, { from = 'k01199', after = 'k00001' }) do print(k) end"] = "k01199\nk01200",
       ["(at(state.items, 2)), (next(state.items, 'k00004')), table.concat(state.list)"] = "k00002\nk00005\nab",
       ["require 'moonclave.json'.encode(state.odd.empty)"] = "[{},[],{}]",
@@ -313,7 +418,10 @@ describe("a cluster's state", function()
       assert.equal(wanted, eval(text), text)
     end
     assert.matches("state.items cannot be written here", complaint(1, repl "state.items.a = 1"))
-    assert.matches("state.list no longer exists", complaint(1, repl("list = state.list", "wipe{}", "#list")))
+    assert.matches(
+      "state.list no longer exists",
+      complaint(1, repl("list = state.list", "wipe{}", "#list"))
+    )
   end)
 
   it("keeps its nulls at the prompt, here and on the node", function()
@@ -322,42 +430,77 @@ describe("a cluster's state", function()
     assert.equal(wanted .. "\ntrue", eval "json(state.items), state.items.a == null")
     local shown = "{ a = null, b = { c = null, d = { 1, null } } }"
     assert.equal(shown, eval "state.items")
-    assert.equal("nil\nnull\nnull\n" .. shown .. "\n",
-      shell.must("'%s' repl '%s' -e 'nil, null, state.items.a, state.items'", shell.program, c.nodes.n1.data))
+    assert.equal(
+      "nil\nnull\nnull\n" .. shown .. "\n",
+      shell.must(
+        "'%s' repl '%s' -e 'nil, null, state.items.a, state.items'",
+        shell.program,
+        c.nodes.n1.data
+      )
+    )
   end)
 
   it("is tried by a deploy with the nulls that its commands had", function()
     eval "echo{ inner = { a = null } }"
-    shell.write(path "next.lua", (APP:gsub("return c end", "assert(not (c.inner and c.inner.a), 'has a null') end")))
+    shell.write(
+      path "next.lua",
+      (APP:gsub("return c end", "assert(not (c.inner and c.inner.a), 'has a null') end"))
+    )
     local _, printed, text = run("deploy", path "next.lua", "--dry-run")
     assert.matches("has a null", printed .. text)
   end)
 
   it("is not confused with a mistyped name, here or on the node", function()
-    assert.matches("there is no name stat: did you mean state%?", complaint(1, repl "stat.items"))
-    assert.matches("there is no name stauts: did you mean status%?", complaint(1, repl "stauts"))
+    assert.matches(
+      "there is no name stat: did you mean state%?",
+      complaint(1, repl "stat.items")
+    )
+    assert.matches(
+      "there is no name stauts: did you mean status%?",
+      complaint(1, repl "stauts")
+    )
     assert.matches("`export` shows expiry times", complaint(1, repl "expires(state, 'items')"))
     assert.matches("only the prompt of `moonclave cluster`", complaint(1, repl 'kill "n1"'))
     assert.equal("nil", eval("x = nil", "x"))
-    assert.matches("there is no name stat: did you mean state%?",
-      expect.exit(1, shell.run("'%s' repl '%s' -e stat", shell.program, c.nodes.n1.data)))
+    assert.matches(
+      "there is no name stat: did you mean state%?",
+      expect.exit(1, shell.run("'%s' repl '%s' -e stat", shell.program, c.nodes.n1.data))
+    )
   end)
 
   it("is exported and imported at the prompt, which has every command of the shell", function()
     local file = ("%q"):format(path "it's.jsonl")
-    assert.matches("imported 3 lines.*\n2$", eval("fill{ count = 2 }", ("export(%s, { table = 'items' })"):format(file),
-      "wipe{}", "import " .. file, "count(state.items)"))
-    assert.matches("\na$", eval('member.label("n1", "zone=a")', "shell.member.list{ json = true }[1].labels.zone"))
+    assert.matches(
+      "imported 3 lines.*\n2$",
+      eval(
+        "fill{ count = 2 }",
+        ("export(%s, { table = 'items' })"):format(file),
+        "wipe{}",
+        "import " .. file,
+        "count(state.items)"
+      )
+    )
+    assert.matches(
+      "\na$",
+      eval('member.label("n1", "zone=a")', "shell.member.list{ json = true }[1].labels.zone")
+    )
     for name in must(as("read", "help", "--commands")):gmatch "[^\n]+" do
       file = file .. ", assert(shell." .. name:gsub(" ", "."):gsub("-", "_") .. ")"
     end
     eval("local _ = " .. file)
-    assert.matches("no flag %-%-tabel.*export ended with exit code 2", complaint(1, repl "export{ tabel = 'items' }"))
+    assert.matches(
+      "no flag %-%-tabel.*export ended with exit code 2",
+      complaint(1, repl "export{ tabel = 'items' }")
+    )
   end)
 
   it("is explained by the prompt's help, which also searches", function()
-    for word, wanted in pairs { restore = "usage: moonclave restore", propose = "client:propose(name, arguments",
-      undecided = 'help "backup/export-and-import"', ["dry-run"] = 'help "deploy"' } do
+    for word, wanted in pairs {
+      restore = "usage: moonclave restore",
+      propose = "client:propose(name, arguments",
+      undecided = 'help "backup/export-and-import"',
+      ["dry-run"] = 'help "deploy"',
+    } do
       assert.matches(wanted, eval(("help %q"):format(word)), 1, true)
     end
     for _, name in ipairs { "status", "fill", "state" } do
@@ -367,33 +510,50 @@ describe("a cluster's state", function()
 end)
 
 describe("an import #extra", function()
-  cluster.it("is done exactly once while the leader is killed, and says where it stopped after Ctrl-C", function()
-    local nodes <close> = cluster.started { nodes = 3 }
-    local file, leader = nodes.folder .. "/lines", nodes:leader()
-    local other = nodes:others(leader)[1]
-    local function count()
-      local answer = nodes:http(other, "POST", "/v1/state", '{"path":["items"],"limit":1}')
-      return answer and tonumber(answer.body:match '"count":(%d+)') or 0
+  cluster.it(
+    "is done exactly once while the leader is killed, and says where it stopped after Ctrl-C",
+    function()
+      local nodes <close> = cluster.started { nodes = 3 }
+      local file, leader = nodes.folder .. "/lines", nodes:leader()
+      local other = nodes:others(leader)[1]
+      local function count()
+        local answer = nodes:http(other, "POST", "/v1/state", '{"path":["items"],"limit":1}')
+        return answer and tonumber(answer.body:match '"count":(%d+)') or 0
+      end
+      local function begin(from)
+        return cluster.process(
+          cluster.program,
+          { "import", file, "-y", "--from=" .. from, "--addr=" .. nodes:address(other) },
+          { log = nodes.folder .. "/log" .. from }
+        )
+      end
+      cluster.write_file(file, records(1, 60000))
+      local process = begin(1)
+      cluster.eventually("a batch is imported", function() return count() > 0 end)
+      cluster.signal(process, "sigint")
+      cluster.wait(process)
+      local from = tonumber(cluster.read_file(process.log):match "interrupted.*%-%-from (%d+)")
+        or 60001
+      cluster.eventually(
+        "the named lines are imported",
+        function() return count() == from - 1 end
+      )
+      process = begin(math.min(from, 60000))
+      cluster.eventually("it goes on", function() return count() >= math.min(from, 60000) end)
+      local killed = nodes:leader()
+      nodes:kill(killed)
+      cluster.wait(process)
+      assert.equal(0, process.code, cluster.read_file(process.log))
+      local text = expect.exit(
+        0,
+        cluster.moonclave(
+          "export",
+          "--table=items",
+          "--addr",
+          nodes:address(nodes:others(killed)[1])
+        )
+      )
+      assert.truthy(text:find(records(1, 60000) .. '{"end":true}', 1, true))
     end
-    local function begin(from)
-      return cluster.process(cluster.program, { "import", file, "-y", "--from=" .. from,
-        "--addr=" .. nodes:address(other) }, { log = nodes.folder .. "/log" .. from })
-    end
-    cluster.write_file(file, records(1, 60000))
-    local process = begin(1)
-    cluster.eventually("a batch is imported", function() return count() > 0 end)
-    cluster.signal(process, "sigint")
-    cluster.wait(process)
-    local from = tonumber(cluster.read_file(process.log):match "interrupted.*%-%-from (%d+)") or 60001
-    cluster.eventually("the named lines are imported", function() return count() == from - 1 end)
-    process = begin(math.min(from, 60000))
-    cluster.eventually("it goes on", function() return count() >= math.min(from, 60000) end)
-    local killed = nodes:leader()
-    nodes:kill(killed)
-    cluster.wait(process)
-    assert.equal(0, process.code, cluster.read_file(process.log))
-    local text = expect.exit(0, cluster.moonclave("export", "--table=items", "--addr",
-      nodes:address(nodes:others(killed)[1])))
-    assert.truthy(text:find(records(1, 60000) .. '{"end":true}', 1, true))
-  end)
+  )
 end)

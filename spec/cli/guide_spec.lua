@@ -1,4 +1,5 @@
--- The guide in a terminal, at the prompt, as manual pages and at /docs; and that its HTTP page lacks nothing.
+-- The guide in a terminal, at the prompt, as manual pages and at /docs; and that its HTTP page
+-- lacks nothing.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local reader = require "support.reader"
@@ -16,7 +17,9 @@ local function has(text, part) assert.matches(part, text, 1, true) end
 
 local function sorted(text, pattern)
   local list = {}
-  for match in text:gmatch(pattern) do list[#list + 1] = match end
+  for match in text:gmatch(pattern) do
+    list[#list + 1] = match
+  end
   table.sort(list)
   return list
 end
@@ -25,7 +28,8 @@ local TOPICS = sorted(shell.must("ls %s", GUIDE), "(%l+)%.md")
 
 describe("moonclave help", function()
   it("lists and completes every topic, and shows it within the terminal's width", function()
-    local names, list, completion = help "--topics", help "guide", help "--completion bash":match "'help 1'[^\n]*"
+    local names, list, completion =
+      help "--topics", help "guide", help "--completion bash":match "'help 1'[^\n]*"
     local overview = help ""
     assert.same(TOPICS, sorted(names, "(%l+)\n"))
     for name in names:gmatch "%S+" do
@@ -33,16 +37,23 @@ describe("moonclave help", function()
       has(completion, " " .. name)
       assert.matches("%s" .. name .. "%s", overview)
       local text = help(name, 72)
-      assert.equal(shell.read(GUIDE .. name:match "%l+$" .. ".md"):match "[^\n]*", text:match "[^\n]*")
+      assert.equal(
+        shell.read(GUIDE .. name:match "%l+$" .. ".md"):match "[^\n]*",
+        text:match "[^\n]*"
+      )
       for line in text:gmatch "[^\n]+" do
-        assert(utf8.len(line) <= 72 or line:find "^    " or not line:find "%S %S", line) -- code, or one long word
+        -- code, or one long word
+        assert(utf8.len(line) <= 72 or line:find "^    " or not line:find "%S %S", line)
       end
     end
   end)
 
-  it("prefers a command, which points to the topic of its name", function()
-    assert.matches("^usage: moonclave backup.*moonclave help guide/backup", help "backup")
-  end)
+  it(
+    "prefers a command, which points to the topic of its name",
+    function()
+      assert.matches("^usage: moonclave backup.*moonclave help guide/backup", help "backup")
+    end
+  )
 
   it("finds the section for a word, and names sections that it can show", function()
     local text = help "503"
@@ -52,16 +63,29 @@ describe("moonclave help", function()
     assert.matches("^## Making a backup\n", help "how do I back up")
     has(help "guide", "add a server?")
     has(help "expire", "expire(table, key, time)")
-    has(expect.exit(2, shell.run("'%s' help tutorail", shell.program)), "did you mean tutorial?")
+    has(
+      expect.exit(2, shell.run("'%s' help tutorail", shell.program)),
+      "did you mean tutorial?"
+    )
     for _, words in ipairs { "'%[('", "http/nothing", "guide/../README", "''", "--man 503" } do
-      has(expect.exit(2, shell.run("'%s' help %s", shell.program, words)), "there is no command or topic")
+      has(
+        expect.exit(2, shell.run("'%s' help %s", shell.program, words)),
+        "there is no command or topic"
+      )
     end
   end)
 
   it("finds words of the guide, of the annotations and of the commands", function()
-    for words, wanted in pairs { cookie = "cookie", cors = "cors", profile = "--profile", export = "JSON lines",
-      ["client:propose"] = "client:propose(name", connect = "moonclave.connect(options)",
-      ["no-open"] = "help dev\n", kill = 'kill "n2"' } do
+    for words, wanted in pairs {
+      cookie = "cookie",
+      cors = "cors",
+      profile = "--profile",
+      export = "JSON lines",
+      ["client:propose"] = "client:propose(name",
+      connect = "moonclave.connect(options)",
+      ["no-open"] = "help dev\n",
+      kill = 'kill "n2"',
+    } do
       has(help(words), wanted)
     end
   end)
@@ -69,7 +93,10 @@ describe("moonclave help", function()
   it("makes a manual page of each topic", function()
     has(help "--man reference", ".SS\nexpire\n.RS\n.EX\nexpire(table, key, time)\n.EE")
     for _, name in ipairs(shell.has "mandoc" and TOPICS or {}) do
-      assert.equal("", help("--man guide/" .. name .. " | mandoc -T lint -W warning | sed '/missing date/d'"))
+      assert.equal(
+        "",
+        help("--man guide/" .. name .. " | mandoc -T lint -W warning | sed '/missing date/d'")
+      )
     end
   end)
 end)
@@ -77,90 +104,160 @@ end)
 describe("a node", function()
   -- Returns the text and structure of a page, without attributes, links and the space between tags.
   local function skeleton(html)
-    return (html:gsub("<small>.-</small>", ""):gsub('<img [^>]*alt="(.-)" />', "%1"):gsub("(<%w+) [^>]*", "%1")
-      :gsub("</?[abp]>", ""):gsub("</?t[hb]%l+>", ""):gsub("%s+", " "):gsub(" ?(%b<>) ?", "%1"):gsub(" $", ""))
+    return (
+      html
+        :gsub("<small>.-</small>", "")
+        :gsub('<img [^>]*alt="(.-)" />', "%1")
+        :gsub("(<%w+) [^>]*", "%1")
+        :gsub("</?[abp]>", "")
+        :gsub("</?t[hb]%l+>", "")
+        :gsub("%s+", " ")
+        :gsub(" ?(%b<>) ?", "%1")
+        :gsub(" $", "")
+    )
   end
 
   cluster.it("serves the guide as cmark-gfm reads it, and no link is dead", function()
     local c <close> = cluster.started { nodes = 1 }
-    local pages = setmetatable({}, { __index = function(pages, name)
-      local answer = c:http("n1", "GET", name:find "^/" and name or "/docs/" .. name:gsub("^%./", ""))
-      assert.equal(200, answer.status, name)
-      has(answer.headers["content-security-policy"], "default-src 'none'")
-      pages[name] = answer.body
-      return answer.body
-    end })
+    local pages = setmetatable({}, {
+      __index = function(pages, name)
+        local answer =
+          c:http("n1", "GET", name:find "^/" and name or "/docs/" .. name:gsub("^%./", ""))
+        assert.equal(200, answer.status, name)
+        has(answer.headers["content-security-policy"], "default-src 'none'")
+        pages[name] = answer.body
+        return answer.body
+      end,
+    })
     for _, name in ipairs(TOPICS) do
       local ours = skeleton(pages[name]:match "<main.->(.*)</main>")
-      local theirs = skeleton(shell.must("cmark-gfm -e table -e strikethrough %s%s.md", GUIDE, name))
-      for at = 1, #theirs + 1, 200 do assert.equal(theirs:sub(at, at + 199), ours:sub(at, at + 199), name) end
+      local theirs =
+        skeleton(shell.must("cmark-gfm -e table -e strikethrough %s%s.md", GUIDE, name))
+      for at = 1, #theirs + 1, 200 do
+        assert.equal(theirs:sub(at, at + 199), ours:sub(at, at + 199), name)
+      end
     end
     for _, name in ipairs { "", table.unpack(TOPICS) } do
-      for page, id in pages[name]:gsub('<img src="', ' href="'):gmatch ' href="([^":#]*)#?([^":]*)"' do
+      for page, id in
+        pages[name]:gsub('<img src="', ' href="'):gmatch ' href="([^":#]*)#?([^":]*)"'
+      do
         local target = pages[page == "" and name or page]
-        assert(id == "" or target:find(' id="' .. id .. '"', 1, true), ("%s links to %s#%s"):format(name, page, id))
+        assert(
+          id == "" or target:find(' id="' .. id .. '"', 1, true),
+          ("%s links to %s#%s"):format(name, page, id)
+        )
       end
     end
     assert.equal(pages.http, pages["/ui/docs/http"])
     assert.equal("docs/", c:http("n1", "GET", "/docs").headers.location)
-    for _, path in ipairs { "/docs/nothing", "/ui/../guide/style.css", "/ui/..", "/docsx", "/ui/" .. ("x"):rep(99) } do
+    for _, path in ipairs {
+      "/docs/nothing",
+      "/ui/../guide/style.css",
+      "/ui/..",
+      "/docsx",
+      "/ui/" .. ("x"):rep(99),
+    } do
       assert.equal(404, c:http("n1", "GET", path).status, path)
     end
-    has(expect.exit(0, cluster.moonclave("repl", c:address "n1", "-e", 'help "after"')), "ctx.after(ms, command")
+    has(
+      expect.exit(0, cluster.moonclave("repl", c:address "n1", "-e", 'help "after"')),
+      "ctx.after(ms, command"
+    )
   end)
 
-  cluster.it("needs no token for the guide, and leaves / and /docs to an app that wants them", function()
-    cluster.in_folder(function(folder)
-      shell.must("cd '%s' && mkdir app && umask 077 && echo %s >secret", folder, secret.make())
-      cluster.write_file(folder .. "/app/fsm.lua", "return { commands = {} }")
-      cluster.write_file(folder .. "/app/api.lua",
-        'return { routes = { ["GET /*rest"] = function() return 200, "mine" end } }')
-      local c <close> = cluster.new { nodes = 1, app = folder .. "/app",
-        flags = { "--secret-file=" .. folder .. "/secret" } }
-      c.headers = { authorization = "Bearer " .. secret.token(folder .. "/secret", "read", "me", 4102444800) }
-      c:start()
-      for _, path in ipairs { "/", "/docs", "/docs/http" } do
-        assert.equal("mine", c:http("n1", "GET", path).body)
-        assert.equal(401, c:http("n1", "GET", path, nil, { headers = {} }).status)
-      end
-      has(c:http("n1", "GET", "/ui/docs/http", nil, { headers = {} }).body, '<h2 id="errors">')
-    end)
-  end)
+  cluster.it(
+    "needs no token for the guide, and leaves / and /docs to an app that wants them",
+    function()
+      cluster.in_folder(function(folder)
+        shell.must(
+          "cd '%s' && mkdir app && umask 077 && echo %s >secret",
+          folder,
+          secret.make()
+        )
+        cluster.write_file(folder .. "/app/fsm.lua", "return { commands = {} }")
+        cluster.write_file(
+          folder .. "/app/api.lua",
+          'return { routes = { ["GET /*rest"] = function() return 200, "mine" end } }'
+        )
+        local c <close> = cluster.new {
+          nodes = 1,
+          app = folder .. "/app",
+          flags = { "--secret-file=" .. folder .. "/secret" },
+        }
+        c.headers = {
+          authorization = "Bearer "
+            .. secret.token(folder .. "/secret", "read", "me", 4102444800),
+        }
+        c:start()
+        for _, path in ipairs { "/", "/docs", "/docs/http" } do
+          assert.equal("mine", c:http("n1", "GET", path).body)
+          assert.equal(401, c:http("n1", "GET", path, nil, { headers = {} }).status)
+        end
+        has(
+          c:http("n1", "GET", "/ui/docs/http", nil, { headers = {} }).body,
+          '<h2 id="errors">'
+        )
+      end)
+    end
+  )
 end)
 
 describe("the page about HTTP", function()
   local page = shell.read(GUIDE .. "http.md")
 
-  -- The rows of a table in C, each written by `row`, are exactly the matches of `pattern` in a section.
+  -- The rows of a table in C, each written by `row`, are exactly the matches of `pattern` in a
+  -- section.
   local function assert_lists(section, pattern, file, in_c, row)
     local rows = {}
     local _, count = shell.read(file):gsub(in_c, function(...) rows[#rows + 1] = row(...) end)
     assert.is_true(count > 10)
-    local written = page:match("\n## " .. section .. "\n.-\n## "):gsub("/%u+`", "/`")
+    local written = page
+      :match("\n## " .. section .. "\n.-\n## ")
+      :gsub("/%u+`", "/`")
       :gsub("(\n| `[^|]*| %l+ )|[^|\n]*", "%1") -- without what a route does
-    for _, one in ipairs(rows) do assert(written:find("\n" .. one, 1, true), "http.md lacks " .. one) end
+    for _, one in ipairs(rows) do
+      assert(written:find("\n" .. one, 1, true), "http.md lacks " .. one)
+    end
     assert.equal(#rows, #sorted(written, pattern))
   end
 
   it("has each operation, with its verbs, role and RPC method", function()
-    assert_lists("Routes", "\n| `", "src/server/operations.c", "{ROLE_(%u+), (%S+), (.-), %.", function(role, rpc, http)
-      local verbs, path = http:gsub(", HEAD", ""):match '"(.-)", "(.-)"'
-      local method = rpc:gsub('"(.*)"', "`%1` "):gsub("NULL", "")
-      if not path then return ("| %s| %s |"):format(method, role:lower()) end
-      return ("| `%s %s` | %s | %s|"):format(verbs, path, role:lower(), method)
-    end)
+    assert_lists(
+      "Routes",
+      "\n| `",
+      "src/server/operations.c",
+      "{ROLE_(%u+), (%S+), (.-), %.",
+      function(role, rpc, http)
+        local verbs, path = http:gsub(", HEAD", ""):match '"(.-)", "(.-)"'
+        local method = rpc:gsub('"(.*)"', "`%1` "):gsub("NULL", "")
+        if not path then return ("| %s| %s |"):format(method, role:lower()) end
+        return ("| `%s %s` | %s | %s|"):format(verbs, path, role:lower(), method)
+      end
+    )
   end)
 
   it("has each error, with its status and outcome", function()
-    assert_lists("Errors", "\n| %d", "src/base/error.h", '"([%l_]+)", +([45]%d%d), (%u+)', function(code, status, done)
-      return ("| %s | `%s` | %s |"):format(status, code, done == "DEFINITE" and "no" or "maybe")
-    end)
+    assert_lists(
+      "Errors",
+      "\n| %d",
+      "src/base/error.h",
+      '"([%l_]+)", +([45]%d%d), (%u+)',
+      function(code, status, done)
+        return ("| %s | `%s` | %s |"):format(
+          status,
+          code,
+          done == "DEFINITE" and "no" or "maybe"
+        )
+      end
+    )
   end)
 
   it("has each action", function()
     local actions = sorted(shell.read "src/host/members/admin.c", '\n    {"(%l+)",')
     assert.is_true(#actions > 10)
-    for _, name in ipairs(actions) do assert.matches("\n|[^|]*`" .. name .. "`", page:match "\n## Actions\n.-\n## ") end
+    for _, name in ipairs(actions) do
+      assert.matches("\n|[^|]*`" .. name .. "`", page:match "\n## Actions\n.-\n## ")
+    end
   end)
 
   cluster.it("shows what its commands print", function()

@@ -8,76 +8,106 @@ local moonclave = cluster.moonclave
 
 local function health(c, ...)
   local list = {}
-  for i, name in ipairs { ... } do list[i] = c:address(name) end
+  for i, name in ipairs { ... } do
+    list[i] = c:address(name)
+  end
   return moonclave("health", "--addr", table.concat(list, ","))
 end
 
 local function others(c, leader) return table.unpack(c:others(leader)) end
 
 describe("moonclave health", function()
-  cluster.it("says whether the cluster can lose a server, and why not, whomever it asks", function()
-    local c <close> = cluster.started()
-    local leader = c:leader()
-    local one, two = others(c, leader)
-    for _, name in ipairs(c.names) do
-      local code, text = health(c, name)
-      assert.same({ 0, "healthy: 3 of 3 voters, survives the loss of 1\n" }, { code, text })
-    end
-    local answer = c:http(one, "GET", "/v1/health")
-    assert.equal(200, answer.status)
-    assert.matches('"text":"healthy: as far as ' .. one .. " can tell; " .. leader .. ' leads', answer.body)
-    assert.matches('"survives":1', c:http(leader, "GET", "/v1/health").body)
+  cluster.it(
+    "says whether the cluster can lose a server, and why not, whomever it asks",
+    function()
+      local c <close> = cluster.started()
+      local leader = c:leader()
+      local one, two = others(c, leader)
+      for _, name in ipairs(c.names) do
+        local code, text = health(c, name)
+        assert.same({ 0, "healthy: 3 of 3 voters, survives the loss of 1\n" }, { code, text })
+      end
+      local answer = c:http(one, "GET", "/v1/health")
+      assert.equal(200, answer.status)
+      assert.matches(
+        '"text":"healthy: as far as ' .. one .. " can tell; " .. leader .. " leads",
+        answer.body
+      )
+      assert.matches('"survives":1', c:http(leader, "GET", "/v1/health").body)
 
-    c:kill(one)
-    for _, name in ipairs { leader, two } do -- the first answer after the kill
-      assert.matches('"state":"degraded"', c:http(name, "GET", "/v1/health").body, 1, true)
-    end
-    assert.matches("^degraded: 2 of 3 voters", expect.exit(1, health(c, two)))
-    cluster.eventually("degraded", function()
-      local code, text = health(c, one, two) -- the first does not answer, the second does
-      return code == 1 and text:match("^degraded: 2 of 3 voters, no further failure can be survived: " .. one ..
-        " silent for %d+%.%d s\n$"), text
-    end)
-    local text = expect.exit(1, moonclave("health", "--json", "--addr", c:address(leader)))
-    local value = base.unpack(assert(http.json_to_value(text)))
-    assert.same({ "degraded", 0, 3, 2, "silent" },
-      { value.state, value.survives, value.voters, value.voters_good, value.why })
-    assert.same({ one, "silent", true }, { value.problems[1].id, value.problems[1].code, value.problems[1].disables })
-    for _, server in ipairs(value.servers) do assert.equal(server.id ~= one, server.good) end
+      c:kill(one)
+      for _, name in ipairs { leader, two } do -- the first answer after the kill
+        assert.matches('"state":"degraded"', c:http(name, "GET", "/v1/health").body, 1, true)
+      end
+      assert.matches("^degraded: 2 of 3 voters", expect.exit(1, health(c, two)))
+      cluster.eventually("degraded", function()
+        local code, text = health(c, one, two) -- the first does not answer, the second does
+        return code == 1 and text:match(
+          "^degraded: 2 of 3 voters, no further failure can be survived: "
+            .. one
+            .. " silent for %d+%.%d s\n$"
+        ),
+          text
+      end)
+      local text = expect.exit(1, moonclave("health", "--json", "--addr", c:address(leader)))
+      local value = base.unpack(assert(http.json_to_value(text)))
+      assert.same(
+        { "degraded", 0, 3, 2, "silent" },
+        { value.state, value.survives, value.voters, value.voters_good, value.why }
+      )
+      assert.same(
+        { one, "silent", true },
+        { value.problems[1].id, value.problems[1].code, value.problems[1].disables }
+      )
+      for _, server in ipairs(value.servers) do
+        assert.equal(server.id ~= one, server.good)
+      end
 
-    c:kill(two)
-    for _, words in ipairs { { "remove", one, "--yes" }, { "priority", leader, "1" } } do
-      text = select(2, moonclave("member", words[1], words[2], words[3], "--addr", c:address(leader)))
-      assert.matches("nothing was changed: n%d, n%d of the 3 voters do not answer.*help repair recover`", text)
-    end
-    cluster.eventually("unavailable", function()
-      local status, output = health(c, leader)
-      return status == 3 and output:match "^unavailable: no leader for %d+%.%d s", output
-    end)
-    text = expect.exit(0, moonclave("status", "--json", "--addr", c:address(leader)))
-    local states = {}
-    for _, member in ipairs(base.unpack(assert(http.json_to_value(text))).members) do
-      states[member.id] = member.state
-    end
-    assert.same({ [leader] = "follower", [one] = "unknown", [two] = "unknown" }, states)
-    assert.equal(503, c:http(leader, "GET", "/v1/health").status)
-    assert.equal(200, c:http(leader, "GET", "/healthz").status)
-    c:kill(leader)
-    text = expect.exit(3, health(c, one, two))
-    assert.matches("^unavailable: no node answers: ", text)
+      c:kill(two)
+      for _, words in ipairs { { "remove", one, "--yes" }, { "priority", leader, "1" } } do
+        text = select(
+          2,
+          moonclave("member", words[1], words[2], words[3], "--addr", c:address(leader))
+        )
+        assert.matches(
+          "nothing was changed: n%d, n%d of the 3 voters do not answer.*help repair recover`",
+          text
+        )
+      end
+      cluster.eventually("unavailable", function()
+        local status, output = health(c, leader)
+        return status == 3 and output:match "^unavailable: no leader for %d+%.%d s", output
+      end)
+      text = expect.exit(0, moonclave("status", "--json", "--addr", c:address(leader)))
+      local states = {}
+      for _, member in ipairs(base.unpack(assert(http.json_to_value(text))).members) do
+        states[member.id] = member.state
+      end
+      assert.same({ [leader] = "follower", [one] = "unknown", [two] = "unknown" }, states)
+      assert.equal(503, c:http(leader, "GET", "/v1/health").status)
+      assert.equal(200, c:http(leader, "GET", "/healthz").status)
+      c:kill(leader)
+      text = expect.exit(3, health(c, one, two))
+      assert.matches("^unavailable: no node answers: ", text)
 
-    c:start()
-    cluster.eventually("healthy again", function()
-      local now, output = health(c, "n1", "n2", "n3")
-      return now == 0, output
-    end)
-  end)
+      c:start()
+      cluster.eventually("healthy again", function()
+        local now, output = health(c, "n1", "n2", "n3")
+        return now == 0, output
+      end)
+    end
+  )
 
   cluster.it("notes a learner, and calls a lone voter what it is", function()
     local c <close> = cluster.started { nodes = 1 }
     local code, text = health(c, "n1")
-    assert.same({ 1, "degraded: 1 of 1 voters, no failure can be survived: that takes at least three voters\n" },
-      { code, text })
+    assert.same(
+      {
+        1,
+        "degraded: 1 of 1 voters, no failure can be survived: that takes at least three voters\n",
+      },
+      { code, text }
+    )
     c:join("n2", "n1")
     cluster.eventually("n2 votes", function() -- first it has to be let in
       local done, output = moonclave("member", "promote", "n2", "--addr", c:address "n1")
@@ -90,18 +120,27 @@ describe("moonclave health", function()
     end)
   end)
 
-  cluster.it("passes over a process that hangs, and ends in order where nobody else answers", function()
-    local port, hangs = cluster.free_port(), uv.new_tcp()
-    assert(hangs:bind("127.0.0.1", port) and hangs:listen(1, function() end))
-    local code, text = moonclave("health", "--addr", ("127.0.0.1:%d,127.0.0.1:1"):format(port))
-    hangs:close()
-    assert.equal(3, code, text)
-    assert.matches("^unavailable: no node answers: ", text)
-  end)
+  cluster.it(
+    "passes over a process that hangs, and ends in order where nobody else answers",
+    function()
+      local port, hangs = cluster.free_port(), uv.new_tcp()
+      assert(hangs:bind("127.0.0.1", port) and hangs:listen(1, function() end))
+      local code, text =
+        moonclave("health", "--addr", ("127.0.0.1:%d,127.0.0.1:1"):format(port))
+      hangs:close()
+      assert.equal(3, code, text)
+      assert.matches("^unavailable: no node answers: ", text)
+    end
+  )
 
   cluster.it("refuses what it does not understand with exit code 2", function()
-    for _, row in ipairs { { "health", "--addr", "nowhere" }, { "health", "--what" }, { "events", "--type", "x" },
-      { "events", "--once", "--new" }, { "events", "--addr", ":x" } } do
+    for _, row in ipairs {
+      { "health", "--addr", "nowhere" },
+      { "health", "--what" },
+      { "events", "--type", "x" },
+      { "events", "--once", "--new" },
+      { "events", "--addr", ":x" },
+    } do
       local text = expect.exit(2, moonclave(table.unpack(row)))
       assert.matches("^moonclave: ", text)
     end
@@ -120,46 +159,67 @@ describe("moonclave events", function()
     end
   end)
 
-  cluster.it("prints what was and then what happens, and goes on when the node comes back", function()
-    local c <close> = cluster.started()
-    local leader = c:leader()
-    local watched, other = others(c, leader)
-    local text = expect.exit(0, moonclave("events", "--once", "--addr", c:address(watched)))
-    assert.matches("^%d%d%d%d%-%d%d%-%d%dT[%d:.]+Z " .. watched .. " started address=" .. c:address(watched), text)
-    assert.matches(" leader leader=" .. leader .. " role=follower term=%d+\n", text)
-    assert.matches(' configuration index=0 learners=%[%] voters=%["n1","n2","n3"%]\n', text)
+  cluster.it(
+    "prints what was and then what happens, and goes on when the node comes back",
+    function()
+      local c <close> = cluster.started()
+      local leader = c:leader()
+      local watched, other = others(c, leader)
+      local text = expect.exit(0, moonclave("events", "--once", "--addr", c:address(watched)))
+      assert.matches(
+        "^%d%d%d%d%-%d%d%-%d%dT[%d:.]+Z "
+          .. watched
+          .. " started address="
+          .. c:address(watched),
+        text
+      )
+      assert.matches(" leader leader=" .. leader .. " role=follower term=%d+\n", text)
+      assert.matches(' configuration index=0 learners=%[%] voters=%["n1","n2","n3"%]\n', text)
 
-    local follower = cluster.process(cluster.program, { "events", "--type", "leader,started", "--json", "--addr",
-      c:address(watched) })
-    local new = cluster.process(cluster.program, { "events", "--new", "--addr", c:address(watched) })
-    cluster.eventually("what was", function() return cluster.read_file(follower.log):match '"leader":"n' end)
-    cluster.eventually("--new listens", function() -- a failover can be over before the command has connected
-      c:http(watched, "PUT", "/kv/a", "1")
-      c:http(watched, "POST", "/v1/snapshot")
-      return cluster.read_file(new.log):find "snapshot_taken"
-    end)
-    c:kill(leader)
-    cluster.eventually("what happens", function()
-      local output = cluster.read_file(follower.log)
-      return output:match('"leader":"' .. watched) or output:match('"leader":"' .. other), output
-    end)
-    cluster.eventually("what is new", function() return cluster.read_file(new.log):match " leader leader=n" end)
-    assert.is_nil(cluster.read_file(new.log):find("started", 1, true))
-    c:start(leader)
-    c:kill(watched)
-    cluster.eventually("that it is gone", function()
-      return cluster.read_file(follower.log):find(": retrying", 1, true)
-    end)
-    c:start(watched)
-    cluster.eventually("that it is back", function()
-      local output = cluster.read_file(follower.log)
-      local starts = select(2, output:gsub('"type":"started"', ""))
-      return output:find("the node has restarted", 1, true) and starts == 2, output
-    end)
-    for _, process in ipairs { follower, new } do
-      cluster.signal(process, "sigterm")
-      cluster.wait(process)
-      os.remove(process.log)
+      local follower = cluster.process(
+        cluster.program,
+        { "events", "--type", "leader,started", "--json", "--addr", c:address(watched) }
+      )
+      local new =
+        cluster.process(cluster.program, { "events", "--new", "--addr", c:address(watched) })
+      cluster.eventually(
+        "what was",
+        function() return cluster.read_file(follower.log):match '"leader":"n' end
+      )
+      cluster.eventually("--new listens", function()
+        -- a failover can be over before the command has connected
+        c:http(watched, "PUT", "/kv/a", "1")
+        c:http(watched, "POST", "/v1/snapshot")
+        return cluster.read_file(new.log):find "snapshot_taken"
+      end)
+      c:kill(leader)
+      cluster.eventually("what happens", function()
+        local output = cluster.read_file(follower.log)
+        return output:match('"leader":"' .. watched) or output:match('"leader":"' .. other),
+          output
+      end)
+      cluster.eventually(
+        "what is new",
+        function() return cluster.read_file(new.log):match " leader leader=n" end
+      )
+      assert.is_nil(cluster.read_file(new.log):find("started", 1, true))
+      c:start(leader)
+      c:kill(watched)
+      cluster.eventually(
+        "that it is gone",
+        function() return cluster.read_file(follower.log):find(": retrying", 1, true) end
+      )
+      c:start(watched)
+      cluster.eventually("that it is back", function()
+        local output = cluster.read_file(follower.log)
+        local starts = select(2, output:gsub('"type":"started"', ""))
+        return output:find("the node has restarted", 1, true) and starts == 2, output
+      end)
+      for _, process in ipairs { follower, new } do
+        cluster.signal(process, "sigterm")
+        cluster.wait(process)
+        os.remove(process.log)
+      end
     end
-  end)
+  )
 end)

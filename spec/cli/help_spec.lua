@@ -1,5 +1,5 @@
--- Every command of the program has a complete and correct help. Manual pages and completion come from the same table. A
--- new command is tested without a change here.
+-- Every command of the program has a complete and correct help. Manual pages and completion come
+-- from the same table. A new command is tested without a change here.
 local expect = require "support.expect"
 local shell = require "support.shell"
 
@@ -10,7 +10,8 @@ local sh, has = shell.run, shell.has
 
 local function run(arguments) return sh("'%s' %s", program, arguments) end
 
--- The full names of everything that has a help; the commands among them that run; the subcommands of each group.
+-- The full names of everything that has a help; the commands among them that run; the subcommands
+-- of each group.
 local names, commands, groups = shell.lines(select(2, run "help --commands")), {}, {}
 for _, name in ipairs(names) do
   local group, subcommand = name:match "^(%S+) (%S+)$"
@@ -25,14 +26,16 @@ end
 
 local function setting_flags()
   local list = {}
-  for i, row in ipairs(require "moonclave.program".settings()) do list[i] = row.name:gsub("_", "-") end
+  for i, row in ipairs(require "moonclave.program".settings()) do
+    list[i] = row.name:gsub("_", "-")
+  end
   return list
 end
 
 local function takes_settings(help) return help.whole:find "help settings` lists them" ~= nil end
 
--- Parses a command's help into `usage`, `text` (everything above the flags) and `flags`, which has { value, help } by
--- name.
+-- Parses a command's help into `usage`, `text` (everything above the flags) and `flags`, which has
+-- { value, help } by name.
 local known = {}
 local function help_of(name)
   if known[name] then return known[name] end
@@ -44,7 +47,9 @@ local function help_of(name)
     local flag, rest = line:match "^  %-%-([%w-]+)(.*)$"
     if flag then
       local value, about = rest:match "^ (%S+)%s*(.*)$"
-      if rest:match "^  " then value, about = nil, rest:match "^%s*(.*)$" end
+      if rest:match "^  " then
+        value, about = nil, rest:match "^%s*(.*)$"
+      end
       last = { value = value, help = about or "" }
       help.flags[flag] = last
     elseif last and line:match "^%s%s%s%s" and last.help == "" then
@@ -68,35 +73,50 @@ describe("the commands", function()
       last = (last or name):gsub("%-", "%%-")
       assert(list:find("\n  " .. last .. "  +[^\n]+") or list:find("`" .. last .. "[ `]"), name)
     end
-    local exits = { [0] = "done", [1] = "failed", [2] = "wrong usage", [70] = "damaged", [74] = "disk" }
+    local exits =
+      { [0] = "done", [1] = "failed", [2] = "wrong usage", [70] = "damaged", [74] = "disk" }
     for status, meaning in pairs(exits) do
       assert.matches(("\n  %d +[^\n]*%s"):format(status, meaning), text)
     end
   end)
 
-  it("of a group are shown if none is named, and each has its help under its short name, too", function()
-    assert.is_truthy(groups.member and groups.repair)
-    for group, subcommands in pairs(groups) do
-      assert.same({ 0, help_of(group).whole }, { run(group .. " --help") })
-      assert.same({ 0, help_of(group).whole }, { run(group .. " help") })
-      assert.same({ 2, help_of(group).whole }, { run(group) })
-      assert.same({ 2, help_of(group).whole }, { run(group .. " --json") })
-      for _, name in ipairs(subcommands) do
-        assert.same({ 0, help_of(group .. " " .. name).whole }, { run("help " .. name) })
+  it(
+    "of a group are shown if none is named, and each has its help under its short name, too",
+    function()
+      assert.is_truthy(groups.member and groups.repair)
+      for group, subcommands in pairs(groups) do
+        assert.same({ 0, help_of(group).whole }, { run(group .. " --help") })
+        assert.same({ 0, help_of(group).whole }, { run(group .. " help") })
+        assert.same({ 2, help_of(group).whole }, { run(group) })
+        assert.same({ 2, help_of(group).whole }, { run(group .. " --json") })
+        for _, name in ipairs(subcommands) do
+          assert.same({ 0, help_of(group .. " " .. name).whole }, { run("help " .. name) })
+        end
       end
     end
-  end)
+  )
 
-  it("leave the settings to `help settings`, which has each once, and the internal limits last", function()
-    local text, page = expect.exit(0, run "help settings"), expect.exit(0, run "help --man settings")
-    for _, flag in ipairs(setting_flags()) do
-      assert.equal(1, select(2, text:gsub("\n  %-%-" .. flag:gsub("%-", "%%-") .. " N", "")), flag)
-      assert.matches("\n.B \\-\\-" .. flag:gsub("-", "\\-"), page, 1, true)
-      assert.is_nil(help_of "start".flags[flag] or help_of "dev".flags[flag], flag)
+  it(
+    "leave the settings to `help settings`, which has each once, and the internal limits last",
+    function()
+      local text, page =
+        expect.exit(0, run "help settings"), expect.exit(0, run "help --man settings")
+      for _, flag in ipairs(setting_flags()) do
+        assert.equal(
+          1,
+          select(2, text:gsub("\n  %-%-" .. flag:gsub("%-", "%%-") .. " N", "")),
+          flag
+        )
+        assert.matches("\n.B \\-\\-" .. flag:gsub("-", "\\-"), page, 1, true)
+        assert.is_nil(help_of "start".flags[flag] or help_of "dev".flags[flag], flag)
+      end
+      assert.matches(
+        "election%-timeout%-ms.*policy%-dead%-ms.*\nInternal limits.*append%-window",
+        text
+      )
+      assert.is_true(takes_settings(help_of "start") and takes_settings(help_of "dev"))
     end
-    assert.matches("election%-timeout%-ms.*policy%-dead%-ms.*\nInternal limits.*append%-window", text)
-    assert.is_true(takes_settings(help_of "start") and takes_settings(help_of "dev"))
-  end)
+  )
 
   for _, name in ipairs(commands) do
     describe(name, function()
@@ -105,39 +125,60 @@ describe("the commands", function()
       it("has usage, text and an example of itself", function()
         assert.matches("^" .. name:gsub("%-", "%%-") .. "%f[%s\0]", help.usage)
         assert.is_true(#help.text > 20, help.text)
-        local example = ("\n" .. help.text):find(("\n  [^\n]*moonclave %s%%f[%%W]"):format(name:gsub("%-", "%%-")))
-        assert.is_truthy(example, "no line like:\n  moonclave " .. name .. " ...\nin:\n" .. help.text)
+        local example = ("\n" .. help.text):find(
+          ("\n  [^\n]*moonclave %s%%f[%%W]"):format(name:gsub("%-", "%%-"))
+        )
+        assert.is_truthy(
+          example,
+          "no line like:\n  moonclave " .. name .. " ...\nin:\n" .. help.text
+        )
       end)
 
       it("documents each flag, and its usage and examples name none that it has not", function()
-        for flag, row in pairs(help.flags) do assert.is_true(#row.help > 3, "--" .. flag .. " has no help") end
+        for flag, row in pairs(help.flags) do
+          assert.is_true(#row.help > 3, "--" .. flag .. " has no help")
+        end
         local own = { help.usage }
         for line in help.text:gmatch "[^\n]+" do
-          if line:find("  moonclave " .. name:gsub("%-", "%%-") .. "%f[%W]") then own[#own + 1] = line end
+          if line:find("  moonclave " .. name:gsub("%-", "%%-") .. "%f[%W]") then
+            own[#own + 1] = line
+          end
         end
         for _, line in ipairs(own) do
           for flag in line:gmatch "%f[%S%(%[]%-%-([%w-]+)" do
-            assert.is_truthy(help.flags[flag] or flag == "help", ("--%s in: %s"):format(flag, line))
+            assert.is_truthy(
+              help.flags[flag] or flag == "help",
+              ("--%s in: %s"):format(flag, line)
+            )
           end
         end
       end)
 
-      it("says the same to --help", function()
-        assert.same({ 0, help.whole }, { run(name .. " --help") })
-      end)
+      it(
+        "says the same to --help",
+        function() assert.same({ 0, help.whole }, { run(name .. " --help") }) end
+      )
 
-      it("refuses a flag that it has not in one line with 2, and suggests the one that was meant", function()
-        local text = expect.exit(2, run(name .. " --zzzzzzzzzzzz"))
-        assert.matches("^moonclave: [^\n]+\n$", text)
-        assert.matches("there is no flag --zzzzzzzzzzzz", text, 1, true)
-        for flag, row in pairs(help.flags) do
-          if #flag >= 5 and row.help:find "%S" then
-            text = expect.exit(2, run(("%s --%sq"):format(name, flag)))
-            assert.matches(("there is no flag --%sq: did you mean --%s?"):format(flag, flag), text, 1, true)
-            break
+      it(
+        "refuses a flag that it has not in one line with 2, and suggests the one that was meant",
+        function()
+          local text = expect.exit(2, run(name .. " --zzzzzzzzzzzz"))
+          assert.matches("^moonclave: [^\n]+\n$", text)
+          assert.matches("there is no flag --zzzzzzzzzzzz", text, 1, true)
+          for flag, row in pairs(help.flags) do
+            if #flag >= 5 and row.help:find "%S" then
+              text = expect.exit(2, run(("%s --%sq"):format(name, flag)))
+              assert.matches(
+                ("there is no flag --%sq: did you mean --%s?"):format(flag, flag),
+                text,
+                1,
+                true
+              )
+              break
+            end
           end
         end
-      end)
+      )
 
       it("complains of a flag's missing value", function()
         for flag, row in pairs(help.flags) do
@@ -155,12 +196,25 @@ describe("the commands", function()
     for _, name in ipairs(names) do
       if #name > 3 then
         local text = expect.exit(2, run(name .. "q"))
-        assert.matches(("there is no command \"%sq\": did you mean %s?"):format(name, name), text, 1, true)
+        assert.matches(
+          ('there is no command "%sq": did you mean %s?'):format(name, name),
+          text,
+          1,
+          true
+        )
       end
     end
     -- Each row has a mistyped name, and the command that is suggested.
-    for _, row in ipairs { { "tpo", "top" }, { "membr", "member" }, { "strat", "start" }, { "cnofig", "config" },
-      { "ransfer", "member transfer" }, { "list", "member list" }, { "foo", nil }, { "settings", nil } } do
+    for _, row in ipairs {
+      { "tpo", "top" },
+      { "membr", "member" },
+      { "strat", "start" },
+      { "cnofig", "config" },
+      { "ransfer", "member transfer" },
+      { "list", "member list" },
+      { "foo", nil },
+      { "settings", nil },
+    } do
       local _, text = run(row[1])
       assert.equal(row[2], text:match "did you mean ([%w ]+)%?", text)
     end
@@ -170,41 +224,63 @@ end)
 describe("manual pages", function()
   local mandoc = has "mandoc"
 
-  it("are made for the program and each command, with every flag, and are well-formed", function()
-    local folder = os.tmpname()
-    os.remove(folder)
-    assert.equal(0, (sh(("mkdir '%s'"):format(folder))))
-    for _, name in ipairs { "", table.unpack(names) } do
-      local file = ("%s/moonclave%s.1"):format(folder, name ~= "" and "-" .. name:gsub(" ", "-") or "")
-      assert.equal(0, (sh(("'%s' help --man %s >'%s'"):format(program, name, file))))
-      local text = assert(io.open(file)):read "a"
-      for _, section in ipairs { "NAME", "SYNOPSIS", "DESCRIPTION", '"EXIT STATUS"' } do
-        assert.matches("\n.SH " .. section .. "\n", text, 1, true)
-      end
-      for _, command in ipairs(names) do
-        if (command:match "^(%S+) " or "") == name then
-          assert.matches("moonclave\\-" .. command:gsub("[- ]", "\\-") .. " (1)\n", text, 1, true)
+  it(
+    "are made for the program and each command, with every flag, and are well-formed",
+    function()
+      local folder = os.tmpname()
+      os.remove(folder)
+      assert.equal(0, (sh(("mkdir '%s'"):format(folder))))
+      for _, name in ipairs { "", table.unpack(names) } do
+        local file = ("%s/moonclave%s.1"):format(
+          folder,
+          name ~= "" and "-" .. name:gsub(" ", "-") or ""
+        )
+        assert.equal(0, (sh(("'%s' help --man %s >'%s'"):format(program, name, file))))
+        local text = assert(io.open(file)):read "a"
+        for _, section in ipairs { "NAME", "SYNOPSIS", "DESCRIPTION", '"EXIT STATUS"' } do
+          assert.matches("\n.SH " .. section .. "\n", text, 1, true)
+        end
+        for _, command in ipairs(names) do
+          if (command:match "^(%S+) " or "") == name then
+            assert.matches(
+              "moonclave\\-" .. command:gsub("[- ]", "\\-") .. " (1)\n",
+              text,
+              1,
+              true
+            )
+          end
+        end
+        if name ~= "" then
+          for flag in pairs(help_of(name).flags) do
+            assert.matches("\n.B \\-\\-" .. flag:gsub("-", "\\-"), text, 1, true)
+          end
         end
       end
-      if name ~= "" then
-        for flag in pairs(help_of(name).flags) do
-          assert.matches("\n.B \\-\\-" .. flag:gsub("-", "\\-"), text, 1, true)
-        end
+      assert.equal(
+        0,
+        (sh(("'%s' help --man settings >'%s/moonclave-settings.7'"):format(program, folder)))
+      )
+      if mandoc then -- a page has no date: it is that of a version
+        local _, text =
+          sh(("mandoc -T lint -W warning '%s'/* | grep -v 'missing date'"):format(folder))
+        assert.equal("", text)
       end
+      sh(("rm -rf '%s'"):format(folder))
     end
-    assert.equal(0, (sh(("'%s' help --man settings >'%s/moonclave-settings.7'"):format(program, folder))))
-    if mandoc then -- a page has no date: it is that of a version
-      local _, text = sh(("mandoc -T lint -W warning '%s'/* | grep -v 'missing date'"):format(folder))
-      assert.equal("", text)
-    end
-    sh(("rm -rf '%s'"):format(folder))
-  end)
+  )
 
   it("keep an example as it is typed, and what man(7) would obey", function()
     if not has "man" then return pending "man is not installed" end
-    local _, text = sh(("'%s' help --man start | LD_PRELOAD= MANWIDTH=120 man -l - | col -b"):format(program))
-    assert.matches("moonclave start --join 127.0.0.1:5001 --id n4 --addr 127.0.0.1:5004", text, 1, true)
-    local file = 'return { id = "n1", addr = "127.0.0.1:5001", http_port = 9091, app = "examples/kv" }'
+    local _, text =
+      sh(("'%s' help --man start | LD_PRELOAD= MANWIDTH=120 man -l - | col -b"):format(program))
+    assert.matches(
+      "moonclave start --join 127.0.0.1:5001 --id n4 --addr 127.0.0.1:5004",
+      text,
+      1,
+      true
+    )
+    local file =
+      'return { id = "n1", addr = "127.0.0.1:5001", http_port = 9091, app = "examples/kv" }'
     assert.matches(file, text, 1, true)
     assert.matches("`peers` may be a list", text, 1, true)
   end)
@@ -214,8 +290,12 @@ describe("completion of bash", function()
   local folder = os.tmpname()
   os.remove(folder)
   setup(function()
-    sh(([[mkdir -p '%s/an app' '%s/data' && cd '%s' && touch one.lua two.txt 'an app/fsm.lua']]):format(folder, folder,
-      folder))
+    sh(
+      (
+        [[mkdir -p '%s/an app' '%s/data' && cd '%s' && touch one.lua two.txt ]]
+        .. [['an app/fsm.lua']]
+      ):format(folder, folder, folder)
+    )
     sh(("'%s' help --completion bash >'%s/completion'"):format(program, folder))
   end)
   teardown(function() sh(("rm -rf '%s'"):format(folder)) end)
@@ -223,7 +303,9 @@ describe("completion of bash", function()
   -- Returns the completions after these words. Readline makes `:` and `=` words of their own.
   local function offered(...)
     local words = {}
-    for i, word in ipairs { ... } do words[i] = "'" .. word .. "'" end
+    for i, word in ipairs { ... } do
+      words[i] = "'" .. word .. "'"
+    end
     local file = assert(io.open(folder .. "/ask", "w"))
     file:write(([[
 source ./completion
@@ -235,7 +317,9 @@ _moonclave
     file:close()
     local text = expect.exit(0, sh(("cd '%s' && bash ask"):format(folder)))
     local list = {}
-    for line in text:gmatch "[^\n]+" do list[#list + 1] = line end
+    for line in text:gmatch "[^\n]+" do
+      list[#list + 1] = line
+    end
     table.sort(list)
     return list
   end
@@ -252,7 +336,9 @@ _moonclave
     assert.same(all, offered "")
     for _, name in ipairs(commands) do
       local flags = { "--help" }
-      for flag in pairs(help_of(name).flags) do flags[#flags + 1] = "--" .. flag end
+      for flag in pairs(help_of(name).flags) do
+        flags[#flags + 1] = "--" .. flag
+      end
       for _, flag in ipairs(takes_settings(help_of(name)) and setting_flags() or {}) do
         flags[#flags + 1] = "--" .. flag
       end
@@ -285,7 +371,10 @@ _moonclave
     assert.same({ "one.lua" }, offered("start", "--config", "on"))
     assert.same({ "an app", "data", "one.lua" }, offered("sim", ""))
     assert.same({ "an app", "data", "one.lua" }, offered("sim", "--json", "--seeds", "5", ""))
-    assert.same({ "an app" }, offered("start", "--addr", "127.0.0.1", ":", "5001", "--id", "=", "n1", "an"))
+    assert.same(
+      { "an app" },
+      offered("start", "--addr", "127.0.0.1", ":", "5001", "--id", "=", "n1", "an")
+    )
     assert.same({}, offered("sim", "one.lua", ""))
     assert.same({ "get", "list", "set" }, offered("config", ""))
     assert.same({ "an app", "data" }, offered("repair", "doctor", "--json", ""))
@@ -294,11 +383,14 @@ _moonclave
     assert.same({ "one.lua" }, offered("sim", "--", "on"))
   end)
 
-  it("has nothing to say after a command that there is not, nor for values it cannot know", function()
-    assert.same({}, offered("zzz", ""))
-    assert.same({}, offered("start", "--id", ""))
-    assert.same({}, offered("bench", "--addr", "127.0.0.1", ":", "50"))
-  end)
+  it(
+    "has nothing to say after a command that there is not, nor for values it cannot know",
+    function()
+      assert.same({}, offered("zzz", ""))
+      assert.same({}, offered("start", "--id", ""))
+      assert.same({}, offered("bench", "--addr", "127.0.0.1", ":", "50"))
+    end
+  )
 end)
 
 describe("completion of zsh", function()
@@ -306,7 +398,9 @@ describe("completion of zsh", function()
     local code, text = run "help --completion zsh"
     assert.equal(0, code)
     assert.matches("^#compdef moonclave\n", text)
-    for _, name in ipairs(commands) do assert.matches("\n        '" .. name .. "') _arguments", text, 1, true) end
+    for _, name in ipairs(commands) do
+      assert.matches("\n        '" .. name .. "') _arguments", text, 1, true)
+    end
     if not has "zsh" then return end
     code, text = sh(("'%s' help --completion zsh | zsh -n"):format(program))
     assert.same({ 0, "" }, { code, text })
@@ -314,7 +408,10 @@ describe("completion of zsh", function()
 
   it("is for no other shell", function()
     local code, text = run "help --completion fish"
-    assert.same({ 2, "moonclave: help: --completion fish: must be bash or zsh\n" }, { code, text })
+    assert.same(
+      { 2, "moonclave: help: --completion fish: must be bash or zsh\n" },
+      { code, text }
+    )
   end)
 end)
 
@@ -328,15 +425,28 @@ end)
 
 describe("env", function()
   it("lets lua5.4 find the library, where it would not", function()
-    local code, text = sh(("cd / && eval \"$(LUA_PATH= LUA_CPATH= '%s' env)\" && lua5.4 -e '%s'"):format(
-      program:match "^/" and program or os.getenv "PWD" .. "/" .. program,
-      'print(type(require("moonclave.sim").cluster), package.path:find("/usr", 1, true) ~= nil)'))
+    local code, text = sh(
+      ("cd / && eval \"$(LUA_PATH= LUA_CPATH= '%s' env)\" && lua5.4 -e '%s'"):format(
+        program:match "^/" and program or os.getenv "PWD" .. "/" .. program,
+        'print(type(require("moonclave.sim").cluster), package.path:find("/usr", 1, true) ~= nil)'
+      )
+    )
     assert.same({ 0, "function\ttrue\n" }, { code, text })
   end)
 
-  it("keeps the paths that Lua 5.4 has, and leaves the variables of other versions alone", function()
-    local show = ("eval \"$('%s' env)\" && echo \"$LUA_PATH $LUA_CPATH\" && lua5.4 -e '%s'"):format(program,
-      'print(package.path:match "[^;]*$", package.cpath:match "[^;]*$")')
-    assert.same({ 0, "a b\na\tc\n" }, { sh("export LUA_PATH=a LUA_CPATH=b LUA_CPATH_5_4=c && " .. show) })
-  end)
+  it(
+    "keeps the paths that Lua 5.4 has, and leaves the variables of other versions alone",
+    function()
+      local show = (
+        'eval "$(\'%s\' env)" && echo "$LUA_PATH $LUA_CPATH" ' .. "&& lua5.4 -e '%s'"
+      ):format(
+        program,
+        'print(package.path:match "[^;]*$", package.cpath:match "[^;]*$")'
+      )
+      assert.same(
+        { 0, "a b\na\tc\n" },
+        { sh("export LUA_PATH=a LUA_CPATH=b LUA_CPATH_5_4=c && " .. show) }
+      )
+    end
+  )
 end)

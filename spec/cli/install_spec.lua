@@ -38,43 +38,70 @@ describe("make install", function()
     moved.remove()
   end)
 
-  it("puts the program, the library, its modules, examples, manual pages, completion and the unit", function()
-    local tree = shell.tree(prefix)
-    for _, path in ipairs { "bin/moonclave", "share/lua/5.4/moonclave/sim.lua",
-      "share/lua/5.4/moonclave/cli/new/fsm.lua",
-      "lib/lua/5.4/moonclave/simcore.so", "lib/lua/5.4/moonclave/workers.so", "share/moonclave/examples/kv/fsm.lua",
-      "share/moonclave/examples/counter.lua", "share/man/man1/moonclave.1", "share/man/man1/moonclave-start.1",
-      "share/bash-completion/completions/moonclave", "share/zsh/site-functions/_moonclave",
-      "share/doc/moonclave/LICENSE", "lib/systemd/system/moonclave@.service" } do
-      assert.is_true(contains(tree, path), path .. " is not in:\n" .. table.concat(tree, "\n"))
+  it(
+    "puts the program, the library, its modules, examples, manual pages, completion and the unit",
+    function()
+      local tree = shell.tree(prefix)
+      for _, path in ipairs {
+        "bin/moonclave",
+        "share/lua/5.4/moonclave/sim.lua",
+        "share/lua/5.4/moonclave/cli/new/fsm.lua",
+        "lib/lua/5.4/moonclave/simcore.so",
+        "lib/lua/5.4/moonclave/workers.so",
+        "share/moonclave/examples/kv/fsm.lua",
+        "share/moonclave/examples/counter.lua",
+        "share/man/man1/moonclave.1",
+        "share/man/man1/moonclave-start.1",
+        "share/bash-completion/completions/moonclave",
+        "share/zsh/site-functions/_moonclave",
+        "share/doc/moonclave/LICENSE",
+        "lib/systemd/system/moonclave@.service",
+      } do
+        assert.is_true(
+          contains(tree, path),
+          path .. " is not in:\n" .. table.concat(tree, "\n")
+        )
+      end
+      for _, name in ipairs(shell.lines(shell.must("'%s' help --commands", shell.program))) do
+        assert.is_true(
+          contains(tree, "share/man/man1/moonclave-" .. name:gsub(" ", "-") .. ".1"),
+          name
+        )
+      end
     end
-    for _, name in ipairs(shell.lines(shell.must("'%s' help --commands", shell.program))) do
-      assert.is_true(contains(tree, "share/man/man1/moonclave-" .. name:gsub(" ", "-") .. ".1"), name)
-    end
-  end)
+  )
 
-  it("puts all of the library, and of the modules in C those that it requires and no others", function()
-    local tree = shell.tree(prefix)
-    local wanted = {}
-    for _, path in ipairs(shell.lines(shell.must "find lua/moonclave -type f -name '*.lua'")) do
-      local installed = "share/lua/5.4/" .. path:match "^lua/(.*)$"
-      assert.is_true(contains(tree, installed), installed)
-      for name in shell.read(path):gmatch "[\"']moonclave%.([%a_]+)[\"']" do
-        if io.open("src/bindings/" .. name .. ".c") then wanted["lib/lua/5.4/moonclave/" .. name .. ".so"] = true end
+  it(
+    "puts all of the library, and of the modules in C those that it requires and no others",
+    function()
+      local tree = shell.tree(prefix)
+      local wanted = {}
+      for _, path in ipairs(shell.lines(shell.must "find lua/moonclave -type f -name '*.lua'")) do
+        local installed = "share/lua/5.4/" .. path:match "^lua/(.*)$"
+        assert.is_true(contains(tree, installed), installed)
+        for name in shell.read(path):gmatch "[\"']moonclave%.([%a_]+)[\"']" do
+          if io.open("src/bindings/" .. name .. ".c") then
+            wanted["lib/lua/5.4/moonclave/" .. name .. ".so"] = true
+          end
+        end
+      end
+      for _, path in ipairs(tree) do
+        if path:match "%.so$" then
+          assert.is_true(wanted[path], path .. " is for our own specs")
+          wanted[path] = nil
+        end
+      end
+      assert.is_nil(next(wanted))
+      for _, path in ipairs(tree) do
+        assert.is_nil(path:match "%.md$" and path:match "share/lua", path)
       end
     end
-    for _, path in ipairs(tree) do
-      if path:match "%.so$" then
-        assert.is_true(wanted[path], path .. " is for our own specs")
-        wanted[path] = nil
-      end
-    end
-    assert.is_nil(next(wanted))
-    for _, path in ipairs(tree) do assert.is_nil(path:match "%.md$" and path:match "share/lua", path) end
-  end)
+  )
 
   it("leaves programs that run and files that are read", function()
-    for _, line in ipairs(shell.lines(shell.must("cd '%s' && find . -type f -printf '%%m %%P\\n'", prefix))) do
+    for _, line in
+      ipairs(shell.lines(shell.must("cd '%s' && find . -type f -printf '%%m %%P\\n'", prefix)))
+    do
       local mode, path = line:match "^(%d+) (.*)$"
       if path ~= "share/lua/5.4/other/x.lua" and path ~= "share/moonclave/installed.list" then
         assert.equal((path:match "^bin/" or path:match "%.so$") and "755" or "644", mode, path)
@@ -83,20 +110,27 @@ describe("make install", function()
   end)
 
   it("lets a stock lua5.4 require every module of the library", function()
-    local script = { ("local tree = '%s'\n"):format(prefix), [[
+    local script = {
+      ("local tree = '%s'\n"):format(prefix),
+      [[
       package.path = tree .. "/share/lua/5.4/?.lua;" .. tree .. "/share/lua/5.4/?/init.lua"
       package.cpath = tree .. "/lib/lua/5.4/?.so"
       -- The modules of fsm.use run in a node, which provides these.
       moonclave = {}
       for _, name in ipairs { "http", "cluster", "sha256" } do package.loaded["moonclave." .. name] = {} end
-    ]] }
+    ]],
+    }
     for _, path in ipairs(shell.tree(prefix .. "/share/lua/5.4/moonclave")) do
       local name = path:match "^(.*)%.lua$"
       -- A chunk that the node calls with arguments is not a module.
       if name and shell.read("lua/moonclave/" .. path):find "\nlocal [%w_, ]+ = %.%.%." then
-        script[#script + 1] = ("assert(loadfile(tree .. '/share/lua/5.4/moonclave/%s'))\n"):format(path)
+        script[#script + 1] = ("assert(loadfile(tree .. '/share/lua/5.4/moonclave/%s'))\n"):format(
+          path
+        )
       elseif name and not name:match "^meta/" and not name:match "^cli/new/" then
-        script[#script + 1] = ("require 'moonclave.%s'\n"):format((name:gsub("/init$", ""):gsub("/", ".")))
+        script[#script + 1] = ("require 'moonclave.%s'\n"):format(
+          (name:gsub("/init$", ""):gsub("/", "."))
+        )
       end
     end
     assert.is_true(#script > 10)
@@ -105,7 +139,12 @@ describe("make install", function()
 
   it("makes a unit that systemd takes, and that leaves the service little", function()
     local unit = prefix .. "/lib/systemd/system/moonclave@.service"
-    assert.matches(('\nExecStart="%s/bin/moonclave" start --config'):format(prefix), shell.read(unit), 1, true)
+    assert.matches(
+      ('\nExecStart="%s/bin/moonclave" start --config'):format(prefix),
+      shell.read(unit),
+      1,
+      true
+    )
     if not shell.has "systemd-analyze" then return pending "there is no systemd-analyze" end
     local code, text = shell.run("systemd-analyze verify --man=no '%s'", unit)
     assert.same({ 0, "" }, { code, text })
@@ -113,33 +152,48 @@ describe("make install", function()
     assert.is_true(tonumber(text:match "exposure level for [^:]+: ([%d.]+)") <= 2, text)
   end)
 
-  it("takes away again what it put there and nothing else; what is not there cannot be", function()
-    assert.same({ 0, "" }, { make("uninstall", "PREFIX='%s'", prefix) })
-    assert.same(folder.before, shell.tree(folder.path))
-    local code, text = make("uninstall", "PREFIX='%s'", prefix)
-    assert.is_true(code ~= 0)
-    assert.matches("installed.list is not there: nothing is installed with this PREFIX and DESTDIR", text, 1, true)
-  end)
+  it(
+    "takes away again what it put there and nothing else; what is not there cannot be",
+    function()
+      assert.same({ 0, "" }, { make("uninstall", "PREFIX='%s'", prefix) })
+      assert.same(folder.before, shell.tree(folder.path))
+      local code, text = make("uninstall", "PREFIX='%s'", prefix)
+      assert.is_true(code ~= 0)
+      assert.matches(
+        "installed.list is not there: nothing is installed with this PREFIX and DESTDIR",
+        text,
+        1,
+        true
+      )
+    end
+  )
 
-  it("leaves a tree that works where it is moved to: sim, env, and kv where no app is named", function()
-    local tree = moved.path
-    local program = tree .. "/bin/moonclave"
-    local clean = "cd / && LUA_PATH= LUA_CPATH= "
-    local text = shell.must(clean .. "'%s' sim '%s/share/moonclave/examples/kv' --seeds 1 --jobs 1", program, tree)
-    assert.matches("1 seed, 0 violations", text, 1, true)
-    text = shell.must(clean .. "'%s' env", program)
-    assert.matches(("'%s/share/lua/5.4/?.lua;"):format(tree), text, 1, true)
-    cluster.run(function()
-      local one <close> = cluster.new { nodes = 1, app = false }
-      local spec_program = cluster.program
-      cluster.program = program
-      local launched, problem = pcall(one.start, one)
-      cluster.program = spec_program
-      assert(launched, problem)
-      assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
-      assert.equal("1", one:http("n1", "GET", "/kv/a").body)
-    end)
-  end)
+  it(
+    "leaves a tree that works where it is moved to: sim, env, and kv where no app is named",
+    function()
+      local tree = moved.path
+      local program = tree .. "/bin/moonclave"
+      local clean = "cd / && LUA_PATH= LUA_CPATH= "
+      local text = shell.must(
+        clean .. "'%s' sim '%s/share/moonclave/examples/kv' --seeds 1 --jobs 1",
+        program,
+        tree
+      )
+      assert.matches("1 seed, 0 violations", text, 1, true)
+      text = shell.must(clean .. "'%s' env", program)
+      assert.matches(("'%s/share/lua/5.4/?.lua;"):format(tree), text, 1, true)
+      cluster.run(function()
+        local one <close> = cluster.new { nodes = 1, app = false }
+        local spec_program = cluster.program
+        cluster.program = program
+        local launched, problem = pcall(one.start, one)
+        cluster.program = spec_program
+        assert(launched, problem)
+        assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
+        assert.equal("1", one:http("n1", "GET", "/kv/a").body)
+      end)
+    end
+  )
 end)
 
 describe("make install with DESTDIR", function()
@@ -173,9 +227,21 @@ describe("the guide's commands install", function()
   after_each(function() home.remove() end)
 
   local function types(start, before)
-    return expect.exit(0, reader.command("install", start, function(line)
-      return ("export HOME='%s' BUILD='%s'; %s; %s"):format(home.path, shell.build, before or "cd", line)
-    end))
+    return expect.exit(
+      0,
+      reader.command(
+        "install",
+        start,
+        function(line)
+          return ("export HOME='%s' BUILD='%s'; %s; %s"):format(
+            home.path,
+            shell.build,
+            before or "cd",
+            line
+          )
+        end
+      )
+    )
   end
 
   cluster.it("from source", function()
@@ -183,29 +249,41 @@ describe("the guide's commands install", function()
     types "eval"
   end)
 
-  -- The page names the files of Debian on x86-64. A program with sanitizers cannot be linked statically.
+  -- The page names the files of Debian on x86-64. A program with sanitizers cannot be linked
+  -- statically.
   local sanitized = shell.must("readelf -Ws '%s'", shell.program):find "__asan_init"
   if sanitized or select(2, shell.run "dpkg --print-architecture") ~= "amd64\n" then
     return pending "the packages (they need Debian on x86-64, and no sanitizers)"
   end
 
   cluster.it("one file", function()
-    expect.exit(0, cluster.execute("env", { "BUILD=" .. shell.build, "scripts/package/package", "tar", home.path },
-      { limit_ms = 120000 }))
-    for _, start in ipairs { "tar", "install", "~/.local/bin/moonclave" } do types(start) end
+    expect.exit(
+      0,
+      cluster.execute(
+        "env",
+        { "BUILD=" .. shell.build, "scripts/package/package", "tar", home.path },
+        { limit_ms = 120000 }
+      )
+    )
+    for _, start in ipairs { "tar", "install", "~/.local/bin/moonclave" } do
+      types(start)
+    end
   end)
 
   -- The other packages are slow to make. scripts/package/release has them, and names their folder.
   if not os.getenv "MOONCLAVE_RELEASE" then return end
 
   cluster.it("the .deb, of which apt only resolves the dependencies", function()
-    local text = types("sudo apt", 'cd "$MOONCLAVE_RELEASE"; sudo() { "$@" --simulate --reinstall; }')
+    local text =
+      types("sudo apt", 'cd "$MOONCLAVE_RELEASE"; sudo() { "$@" --simulate --reinstall; }')
     assert.matches("\nInst moonclave ", text)
     shell.must([[dpkg-deb -x "$MOONCLAVE_RELEASE"/*.deb '%s']], home)
     assert.matches("^moonclave %d", shell.must("'%s/usr/bin/moonclave' version", home))
   end)
 
-  if shell.run "unshare -r true" ~= 0 then return pending "the .rpm (there are no user namespaces)" end
+  if shell.run "unshare -r true" ~= 0 then
+    return pending "the .rpm (there are no user namespaces)"
+  end
   cluster.it("the .rpm, into an empty root", function()
     types("sudo rpm", 'cd "$MOONCLAVE_RELEASE"; sudo() { unshare -r "$@" --root "$HOME"; }')
     assert.matches("^moonclave %d", shell.must("'%s/usr/bin/moonclave' version", home))
@@ -213,57 +291,84 @@ describe("the guide's commands install", function()
 end)
 
 describe("the commit of `moonclave --version`", function()
-  it("is right in a clone, a changed clone and an archive, and is never that of a repository around it", function()
-    local folder <close> = shell.folder()
-    local function run(line) return shell.must("cd '%s' && %s", folder.path, line) end
-    shell.must("cp scripts/package/commit scripts/package/.gitattributes '%s'", folder.path)
-    run "git init -q && git add . && git -c user.name=a -c user.email=a@localhost commit -qm one"
-    local commit = run "git rev-parse HEAD":sub(1, 8)
-    assert.equal(commit .. "\n", run "./commit")
-    assert.equal(commit .. ", modified\n", run "echo >>commit && ./commit")
-    assert.equal(commit .. "\n", run "git archive --prefix=archive/ HEAD | tar x && cd archive && ./commit")
-    assert.equal("unknown\n", run "mkdir copy && cp commit copy && cd copy && ./commit")
-  end)
+  it(
+    "is right in a clone, a changed clone and an archive, and is never that of a "
+      .. "repository around it",
+    function()
+      local folder <close> = shell.folder()
+      local function run(line) return shell.must("cd '%s' && %s", folder.path, line) end
+      shell.must("cp scripts/package/commit scripts/package/.gitattributes '%s'", folder.path)
+      run "git init -q && git add . && git -c user.name=a -c user.email=a@localhost commit -qm one"
+      local commit = run "git rev-parse HEAD":sub(1, 8)
+      assert.equal(commit .. "\n", run "./commit")
+      assert.equal(commit .. ", modified\n", run "echo >>commit && ./commit")
+      assert.equal(
+        commit .. "\n",
+        run "git archive --prefix=archive/ HEAD | tar x && cd archive && ./commit"
+      )
+      assert.equal("unknown\n", run "mkdir copy && cp commit copy && cd copy && ./commit")
+    end
+  )
 end)
 
 describe("make", function()
   it("says in one line, before it compiles, that the Lua it finds is not 5.4", function()
     local folder <close> = shell.folder()
-    shell.write(folder.path .. "/lua.h", "#define LUA_VERSION_MAJOR_N 5\n#define LUA_VERSION_MINOR_N 5\n"
-      .. "#define LUA_VERSION_NUM (LUA_VERSION_MAJOR_N * 100 + LUA_VERSION_MINOR_N)\n") -- as in Lua 5.5.0
+    shell.write(
+      folder.path .. "/lua.h",
+      "#define LUA_VERSION_MAJOR_N 5\n#define LUA_VERSION_MINOR_N 5\n"
+        -- as in Lua 5.5.0
+        .. "#define LUA_VERSION_NUM (LUA_VERSION_MAJOR_N * 100 + LUA_VERSION_MINOR_N)\n"
+    )
     local build = cluster.folder() -- make takes no spaces in its name
-    local text = expect.exit(2, shell.run([[make -s BUILD=%s PKG_CFLAGS="-I'%s'"]], build, folder.path))
+    local text =
+      expect.exit(2, shell.run([[make -s BUILD=%s PKG_CFLAGS="-I'%s'"]], build, folder.path))
     local made = shell.run("ls %s/*/*.o", build) == 0
     cluster.remove(build)
-    assert.matches("^[^\n]*needs Lua 5.4, but the compiler finds Lua 5.5: run scripts/deps[^\n]*\n$", text)
+    assert.matches(
+      "^[^\n]*needs Lua 5.4, but the compiler finds Lua 5.5: run scripts/deps[^\n]*\n$",
+      text
+    )
     assert.is_false(made)
   end)
 end)
 
 describe("scripts/deps", function()
   -- The system has no packages, and its package lists are locked the first two times.
-  it("waits for apt's locks, also for that of the package lists, which apt itself does not wait for", function()
-    local folder = shell.folder()
-    local stubs = folder.path
-    for _, tool in ipairs { "sh", "cat", "grep", "mktemp", "rm", "id" } do
-      shell.must("ln -s \"$(command -v %s)\" '%s/%s'", tool, stubs, tool)
-    end
-    local function stub(name, text)
-      shell.write(stubs .. "/" .. name, "#!/bin/sh\n" .. text .. "\n")
-      shell.must("chmod +x '%s/%s'", stubs, name)
-    end
-    stub("sudo", 'exec "$@"')
-    stub("sleep", 'echo "slept" >>"$0.log"')
-    stub("apt-get", [[echo "$1 $2 $3" >>"$0.log"
+  it(
+    "waits for apt's locks, also for that of the package lists, which apt itself does not wait for",
+    function()
+      local folder = shell.folder()
+      local stubs = folder.path
+      for _, tool in ipairs { "sh", "cat", "grep", "mktemp", "rm", "id" } do
+        shell.must("ln -s \"$(command -v %s)\" '%s/%s'", tool, stubs, tool)
+      end
+      local function stub(name, text)
+        shell.write(stubs .. "/" .. name, "#!/bin/sh\n" .. text .. "\n")
+        shell.must("chmod +x '%s/%s'", stubs, name)
+      end
+      stub("sudo", 'exec "$@"')
+      stub("sleep", 'echo "slept" >>"$0.log"')
+      stub(
+        "apt-get",
+        [[echo "$1 $2 $3" >>"$0.log"
 case $3-$(grep -c update "$0.log") in
 update-[12]) echo "E: Could not get lock /var/lib/apt/lists/lock. It is held by process 7" >&2; exit 100;;
-esac]])
-    local text = expect.exit(1, shell.run("env PATH='%s' sh scripts/deps", stubs))
-    assert.truthy(text:find("another program is using apt: waiting up to 300 s", 1, true), text)
-    assert.truthy(text:find("is still missing after installing", 1, true), text)
-    local wait = "-o DPkg::Lock::Timeout=300 "
-    assert.equal((wait .. "update\n"):rep(3) .. wait .. "install\n", shell.must("cat '%s/apt-get.log'", stubs))
-    assert.equal("slept\nslept\n", shell.must("cat '%s/sleep.log'", stubs))
-    folder.remove()
-  end)
+esac]]
+      )
+      local text = expect.exit(1, shell.run("env PATH='%s' sh scripts/deps", stubs))
+      assert.truthy(
+        text:find("another program is using apt: waiting up to 300 s", 1, true),
+        text
+      )
+      assert.truthy(text:find("is still missing after installing", 1, true), text)
+      local wait = "-o DPkg::Lock::Timeout=300 "
+      assert.equal(
+        (wait .. "update\n"):rep(3) .. wait .. "install\n",
+        shell.must("cat '%s/apt-get.log'", stubs)
+      )
+      assert.equal("slept\nslept\n", shell.must("cat '%s/sleep.log'", stubs))
+      folder.remove()
+    end
+  )
 end)

@@ -6,7 +6,8 @@ local reader = require "support.reader"
 local shell = require "support.shell"
 
 local SLOW = "disk_persist_duration_seconds_bucket"
--- A healthy node: each series, a value a minute. Then the values that make one alert fire, and no other.
+-- A healthy node: each series, a value a minute. Then the values that make one alert fire, and no
+-- other.
 local SERIES = {
   { 'role{role="leader"}', "1x4 0 1x14", NoLeader = "0x20" },
   { 'role{role="follower"}', "0x20" },
@@ -31,18 +32,32 @@ local SERIES = {
   { "timers_failed_total", "3x20", TimersFail = "3x15 4x4" },
 }
 
--- Returns a unit test for promtool: within twenty minutes only this alert fires, or none if it is nil.
+-- Returns a unit test for promtool: within twenty minutes only this alert fires, or none if it is
+-- nil.
 local function scene(alert)
   local input = { { series = 'up{job="other"}', values = "0x20" } }
   for _, row in ipairs(SERIES) do
     local name, labels = row[1]:match "^([%l_]+){?(.-)}?$"
-    local series = ('%s%s{job="shop",instance="n1",%s}'):format(name == "up" and "" or "moonclave_", name, labels)
+    local series = ('%s%s{job="shop",instance="n1",%s}'):format(
+      name == "up" and "" or "moonclave_",
+      name,
+      labels
+    )
     input[#input + 1] = { series = series, values = row[alert] or row[2] }
   end
-  return { interval = "1m", input_series = input, promql_expr_test = { {
-    expr = 'count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[1h]))', eval_time = "20m",
-    exp_samples = { alert and { labels = ('{alertname="Moonclave%s"}'):format(alert), value = 1 } },
-  } } }
+  return {
+    interval = "1m",
+    input_series = input,
+    promql_expr_test = {
+      {
+        expr = 'count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[1h]))',
+        eval_time = "20m",
+        exp_samples = {
+          alert and { labels = ('{alertname="Moonclave%s"}'):format(alert), value = 1 },
+        },
+      },
+    },
+  }
 end
 
 describe("moonclave monitor", function()
@@ -53,42 +68,70 @@ describe("moonclave monitor", function()
     local folder <close> = shell.folder()
     shell.write(folder.path .. "/rules.yml", rules)
     shell.write(folder.path .. "/input.yml", json(input))
-    return expect.exit(0, shell.run("cd '%s' && env -u LD_PRELOAD promtool %s rules input.yml", folder.path, verb))
+    return expect.exit(
+      0,
+      shell.run("cd '%s' && env -u LD_PRELOAD promtool %s rules input.yml", folder.path, verb)
+    )
   end
 
-  it("has alerts that each fire for their own fault, and stay quiet through a restart #extra", function()
-    local tests = { scene() }
-    for alert in rules:gmatch "alert: Moonclave(%a+)" do tests[#tests + 1] = scene(alert) end
-    assert.equal(17, #tests)
-    promtool("test", { rule_files = { "rules.yml" }, tests = tests })
-  end)
+  it(
+    "has alerts that each fire for their own fault, and stay quiet through a restart #extra",
+    function()
+      local tests = { scene() }
+      for alert in rules:gmatch "alert: Moonclave(%a+)" do
+        tests[#tests + 1] = scene(alert)
+      end
+      assert.equal(17, #tests)
+      promtool("test", { rule_files = { "rules.yml" }, tests = tests })
+    end
+  )
 
   it("has a board whose expressions parse #extra", function()
     local list = {}
     for expression in board:gmatch '"expr":"(.-[^\\])"' do
-      list[#list + 1] = { record = "r" .. #list, expr = expression:gsub("\\", ""):gsub("%$__rate_interval", "1m") }
+      list[#list + 1] = {
+        record = "r" .. #list,
+        expr = expression:gsub("\\", ""):gsub("%$__rate_interval", "1m"),
+      }
     end
-    assert.matches("SUCCESS: 1%d%d rules", promtool("check", { groups = { { name = "board", rules = list } } }))
+    assert.matches(
+      "SUCCESS: 1%d%d rules",
+      promtool("check", { groups = { { name = "board", rules = list } } })
+    )
   end)
 
-  cluster.it("works as the guide says, names only series that nodes serve, and draws them all #extra", function()
-    cluster.in_folder(function(folder)
-      local someone <close> = reader.new(folder)
-      assert.equal(9, someone:follow "lua/moonclave/guide/monitoring.md")
-      cluster.eventually("the leader knows its peers", function()
-        local served = shell.must("LD_PRELOAD= curl -s --noproxy '*' 'http://127.0.0.1:[%d-%d]/metrics'",
-          someone.port + 3, someone.port + 5)
-        for name in served:gmatch "# TYPE (%S+)" do assert(board:find(name .. "[_bucket]*{"), name) end
-        for name in (board .. rules):gmatch "moonclave_[%w_]+" do
-          if not served:find("\n" .. name .. "[ {]") then return false, name end
-        end
-        return true
+  cluster.it(
+    "works as the guide says, names only series that nodes serve, and draws them all #extra",
+    function()
+      cluster.in_folder(function(folder)
+        local someone <close> = reader.new(folder)
+        assert.equal(9, someone:follow "lua/moonclave/guide/monitoring.md")
+        cluster.eventually("the leader knows its peers", function()
+          local served = shell.must(
+            "LD_PRELOAD= curl -s --noproxy '*' 'http://127.0.0.1:[%d-%d]/metrics'",
+            someone.port + 3,
+            someone.port + 5
+          )
+          for name in served:gmatch "# TYPE (%S+)" do
+            assert(board:find(name .. "[_bucket]*{"), name)
+          end
+          for name in (board .. rules):gmatch "moonclave_[%w_]+" do
+            if not served:find("\n" .. name .. "[ {]") then return false, name end
+          end
+          return true
+        end)
       end)
-    end)
-  end)
+    end
+  )
 
   it("refuses what it cannot print", function()
-    assert.matches("say what to print", expect.exit(2, shell.run("'%s' monitor bored", shell.program)))
-    assert.matches("use only letters", expect.exit(2, shell.run("'%s' monitor alerts --job 'a: b'", shell.program)))
+    assert.matches(
+      "say what to print",
+      expect.exit(2, shell.run("'%s' monitor bored", shell.program))
+    )
+    assert.matches(
+      "use only letters",
+      expect.exit(2, shell.run("'%s' monitor alerts --job 'a: b'", shell.program))
+    )
   end)
 end)

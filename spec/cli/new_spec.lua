@@ -13,12 +13,30 @@ describe("moonclave new", function()
   end)
   teardown(function() folder.remove() end)
 
-  local function in_shop(command) return shell.run("cd '%s/shop' && %s%s", folder.path, environment, command) end
+  local function in_shop(command)
+    return shell.run("cd '%s/shop' && %s%s", folder.path, environment, command)
+  end
 
   it("writes an app, tells what it wrote, and puts its name in", function()
-    local tree = shell.lines((table.concat(shell.tree(folder.path .. "/shop"), "\n"):gsub("%.types/%S+", "")))
-    assert.same({ ".busted", ".editorconfig", ".luacheckrc", ".luarc.json", ".types/", "README.md", "api.lua",
-      "fsm.lua", "sim.lua", "spec/", "spec/app_spec.lua" }, tree)
+    local tree = shell.lines(
+      (table.concat(shell.tree(folder.path .. "/shop"), "\n"):gsub("%.types/%S+", ""))
+    )
+    assert.same(
+      {
+        ".busted",
+        ".editorconfig",
+        ".luacheckrc",
+        ".luarc.json",
+        ".types/",
+        "README.md",
+        "api.lua",
+        "fsm.lua",
+        "sim.lua",
+        "spec/",
+        "spec/app_spec.lua",
+      },
+      tree
+    )
     for _, path in ipairs(tree) do
       if not path:match "/$" then
         assert.matches("\n  shop/" .. path .. "\n", folder.said, 1, true)
@@ -30,17 +48,27 @@ describe("moonclave new", function()
       end
     end
     assert.matches("^# shop\n", shell.read(folder.path .. "/shop/README.md"))
-    assert.matches("describe(\"shop\"", shell.read(folder.path .. "/shop/spec/app_spec.lua"), 1, true)
+    assert.matches(
+      'describe("shop"',
+      shell.read(folder.path .. "/shop/spec/app_spec.lua"),
+      1,
+      true
+    )
   end)
 
   it("declares each type that its files name, and the test kit's functions", function()
     local all = shell.must("cd '%s/shop' && cat *.lua .types/*", folder.path)
     for name in all:gmatch "%-%-%-@[tpfr]%l+ %S* ?(moonclave%.[%l_.]*%l)" do
-      assert(all:find("@class " .. name .. "[%s:]") or all:find("@alias " .. name .. "%s"), name)
+      assert(
+        all:find("@class " .. name .. "[%s:]") or all:find("@alias " .. name .. "%s"),
+        name
+      )
     end
     assert.matches(":crash%b() end\n", all)
     local types = folder.path .. "/shop/.types/"
-    for _, name in ipairs(shell.tree(types)) do assert(loadfile(types .. name)) end
+    for _, name in ipairs(shell.tree(types)) do
+      assert(loadfile(types .. name))
+    end
   end)
 
   it("has a README that names every file, and commands that there are", function()
@@ -55,30 +83,54 @@ describe("moonclave new", function()
 
   it("has a spec that passes by `busted`, whatever Lua that is", function()
     local unset = "unset LUA_PATH LUA_CPATH LUA_PATH_5_4 LUA_CPATH_5_4"
-    local text = expect.exit(0, shell.run("cd '%s/shop' && %s && busted -o plainTerminal", folder.path, unset))
+    local text = expect.exit(
+      0,
+      shell.run("cd '%s/shop' && %s && busted -o plainTerminal", folder.path, unset)
+    )
     assert.matches("\n6 successes / 0 failures / 0 errors / 0 pending", text, 1, true)
   end)
 
   it("lets specs and sim.lua require its rocks, JSON, base64 and SHA-256", function()
     local copy <close> = shell.folder()
-    shell.must("cp -R '%s/shop/.' '%s' && mkdir -p '%s/lua_modules/share/lua/5.4/rock'", folder.path, copy.path,
-      copy.path)
-    shell.write(copy.path .. "/lua_modules/share/lua/5.4/rock/init.lua", [[
+    shell.must(
+      "cp -R '%s/shop/.' '%s' && mkdir -p '%s/lua_modules/share/lua/5.4/rock'",
+      folder.path,
+      copy.path,
+      copy.path
+    )
+    shell.write(
+      copy.path .. "/lua_modules/share/lua/5.4/rock/init.lua",
+      [[
       local json, base64, sha256 = require "moonclave.json", require "moonclave.base64", require "moonclave.sha256"
       local text = '{"a":[9007199254740993,null,[],{}]}'
       assert(json.encode(json.decode(text)) == text and base64.decode(base64.encode "\255") == "\255")
-      print(sha256.hex "abc")]])
-    shell.write(copy.path .. "/sim.lua", 'require "rock" return { settings = { duration = 1, nodes = 1 } }')
-    shell.write(copy.path .. "/spec/app_spec.lua", 'it("has a rock", function() require "rock" end)')
-    for _, command in ipairs { ("cd '%s' && busted"):format(copy.path),
-      ("'%s' sim '%s' --seeds 1"):format(shell.program, copy.path) } do
-      assert.matches("ba7816bf8f01cfea414140de5dae2223", expect.exit(0, shell.run("%s", command)))
+      print(sha256.hex "abc")]]
+    )
+    shell.write(
+      copy.path .. "/sim.lua",
+      'require "rock" return { settings = { duration = 1, nodes = 1 } }'
+    )
+    shell.write(
+      copy.path .. "/spec/app_spec.lua",
+      'it("has a rock", function() require "rock" end)'
+    )
+    for _, command in ipairs {
+      ("cd '%s' && busted"):format(copy.path),
+      ("'%s' sim '%s' --seeds 1"):format(shell.program, copy.path),
+    } do
+      assert.matches(
+        "ba7816bf8f01cfea414140de5dae2223",
+        expect.exit(0, shell.run("%s", command))
+      )
     end
   end)
 
   it("has nothing for `moonclave check` to say", function()
     local code, text = in_shop "moonclave check . --entries 500"
-    assert.same({ 0, "check: 2 files, 0 findings; 500 entries applied alike by three machines\n" }, { code, text })
+    assert.same(
+      { 0, "check: 2 files, 0 findings; 500 entries applied alike by three machines\n" },
+      { code, text }
+    )
   end)
 
   it("survives `moonclave sim .`, which sees when it is broken", function()
@@ -89,23 +141,35 @@ describe("moonclave new", function()
     shell.must("cp -R '%s/shop/.' '%s'", folder.path, broken.path)
     local fsm = shell.read(broken.path .. "/fsm.lua")
     local from, to = fsm:find("if count < 0 then", 1, true)
-    shell.write(broken.path .. "/fsm.lua", fsm:sub(1, from - 1) .. "if count < -2 then" .. fsm:sub(to + 1))
-    text = expect.exit(1, shell.run("'%s' sim '%s' --seeds 3 --no-shrink", shell.program, close.path))
+    shell.write(
+      broken.path .. "/fsm.lua",
+      fsm:sub(1, from - 1) .. "if count < -2 then" .. fsm:sub(to + 1)
+    )
+    text = expect.exit(
+      1,
+      shell.run("'%s' sim '%s' --seeds 3 --no-shrink", shell.program, close.path)
+    )
     assert.matches("take ", text, 1, true)
   end)
 
-  it("has nothing for luacheck to say, which says what a state machine may not touch", function()
-    if not shell.has "luacheck" then return pending "luacheck is not installed" end
-    local code, text = in_shop "luacheck --no-color ."
-    assert.equal(0, code, text)
-    shell.write(folder.path .. "/shop/bad.lua", "print(debug.traceback())\nreturn os.clock()\n")
-    shell.must("cd '%s/shop' && mv fsm.lua kept && mv bad.lua fsm.lua", folder.path)
-    code, text = in_shop "luacheck --no-color ."
-    shell.must("cd '%s/shop' && mv kept fsm.lua", folder.path)
-    assert.equal(1, code, text)
-    assert.matches("accessing undefined field 'clock' of global 'os'", text, 1, true)
-    assert.matches("Total: 1 warning ", text, 1, true)
-  end)
+  it(
+    "has nothing for luacheck to say, which says what a state machine may not touch",
+    function()
+      if not shell.has "luacheck" then return pending "luacheck is not installed" end
+      local code, text = in_shop "luacheck --no-color ."
+      assert.equal(0, code, text)
+      shell.write(
+        folder.path .. "/shop/bad.lua",
+        "print(debug.traceback())\nreturn os.clock()\n"
+      )
+      shell.must("cd '%s/shop' && mv fsm.lua kept && mv bad.lua fsm.lua", folder.path)
+      code, text = in_shop "luacheck --no-color ."
+      shell.must("cd '%s/shop' && mv kept fsm.lua", folder.path)
+      assert.equal(1, code, text)
+      assert.matches("accessing undefined field 'clock' of global 'os'", text, 1, true)
+      assert.matches("Total: 1 warning ", text, 1, true)
+    end
+  )
 
   it("is served by nodes, and answers what its README says", function()
     cluster.run(function()
@@ -114,8 +178,14 @@ describe("moonclave new", function()
         local answer = one:http("n1", method, path, body)
         return { answer.status, answer.body }
       end
-      assert.same({ 200, '{"count":3,"name":"apple"}' }, ask("POST", "/items/apple/add", '{"count":3}'))
-      assert.same({ 200, '{"count":1,"name":"apple"}' }, ask("POST", "/items/apple/take", '{"count":2}'))
+      assert.same(
+        { 200, '{"count":3,"name":"apple"}' },
+        ask("POST", "/items/apple/add", '{"count":3}')
+      )
+      assert.same(
+        { 200, '{"count":1,"name":"apple"}' },
+        ask("POST", "/items/apple/take", '{"count":2}')
+      )
       assert.same({ 200, '[{"count":1,"name":"apple"}]' }, ask("GET", "/items"))
       assert.equal(409, ask("POST", "/items/apple/take", '{"count":2}')[1])
       assert.equal(400, ask("POST", "/items/apple/take", "[]")[1])
@@ -131,8 +201,12 @@ describe("moonclave new", function()
   it("writes nothing over", function()
     local before = shell.read(folder.path .. "/shop/fsm.lua")
     for _, name in ipairs { "shop", "./shop" } do
-      local text = expect.exit(2, shell.run("cd '%s' && '%s' new %s", folder.path, shell.program, name))
-      assert.equal(("moonclave: new: %s exists already: choose another name, or remove it\n"):format(name), text)
+      local text =
+        expect.exit(2, shell.run("cd '%s' && '%s' new %s", folder.path, shell.program, name))
+      assert.equal(
+        ("moonclave: new: %s exists already: choose another name, or remove it\n"):format(name),
+        text
+      )
     end
     shell.write(folder.path .. "/file", "x")
     assert.equal(2, (shell.run("cd '%s' && '%s' new file", folder.path, shell.program)))
@@ -145,7 +219,11 @@ describe("moonclave new", function()
   for _, row in ipairs {
     { "new", 2, "new: NAME is missing: " },
     { "new ''", 2, 'new: "": a name is 1 to 64 letters' },
-    { "new 9shop", 2, 'new: "9shop": a name is 1 to 64 letters, digits, - and _, and begins with a letter' },
+    {
+      "new 9shop",
+      2,
+      'new: "9shop": a name is 1 to 64 letters, digits, - and _, and begins with a letter',
+    },
     { "new .", 2, "begins with a letter" },
     { "new ..", 2, "begins with a letter" },
     { "new shop/", 2, "begins with a letter" },
@@ -154,7 +232,11 @@ describe("moonclave new", function()
     { "new 'a;b'", 2, "begins with a letter" },
     { "new " .. long .. "x", 2, "1 to 64" },
     { "new a b", 2, 'new: unexpected argument "b"' },
-    { "new nowhere/shop", 74, "new: nowhere/shop cannot be created: No such file or directory" },
+    {
+      "new nowhere/shop",
+      74,
+      "new: nowhere/shop cannot be created: No such file or directory",
+    },
     { "new /proc/shop", 74, "new: /proc/shop cannot be created: " },
   } do
     it("refuses `" .. row[1] .. "`", function()
@@ -171,16 +253,29 @@ describe("moonclave new", function()
     shell.must("cd '%s' && mkdir -p apps && '%s' new apps/%s", folder.path, shell.program, long)
     local text = shell.read(("%s/apps/%s/fsm.lua"):format(folder.path, long))
     assert.matches("^%-%- " .. long .. ": ", text)
-    for line in text:gmatch "[^\n]+" do assert.is_true(#line <= 120) end
+    for line in text:gmatch "[^\n]+" do
+      assert.is_true(#line <= 120)
+    end
   end)
 
   it("leaves nothing where the disk is full", function()
     if not shell.has "unshare" then return pending "there is no unshare" end
-    local code, text = shell.run([[unshare -rm sh -c 'mkdir "%s/small" && mount -t tmpfs -o size=8k none "%s/small" &&
-      cd "%s/small" && "%s" new shop; echo "code $?"; find "%s/small" -mindepth 1']], folder.path, folder.path,
-      folder.path, shell.program, folder.path)
-    if text:find("Operation not permitted", 1, true) then return pending "no namespaces here" end
+    local code, text = shell.run(
+      [[unshare -rm sh -c 'mkdir "%s/small" && mount -t tmpfs -o size=8k none "%s/small" &&
+      cd "%s/small" && "%s" new shop; echo "code $?"; find "%s/small" -mindepth 1']],
+      folder.path,
+      folder.path,
+      folder.path,
+      shell.program,
+      folder.path
+    )
+    if text:find("Operation not permitted", 1, true) then
+      return pending "no namespaces here"
+    end
     assert.equal(0, code, text)
-    assert.matches("^moonclave: new: shop/[^\n]+ cannot be written: No space left on device\ncode 74\n$", text)
+    assert.matches(
+      "^moonclave: new: shop/[^\n]+ cannot be written: No space left on device\ncode 74\n$",
+      text
+    )
   end)
 end)

@@ -13,7 +13,11 @@ local store = require "native.store"
 
 local run = cluster.moonclave
 
-local function has(text, ...) for _, part in ipairs { ... } do assert.is_truthy(text:find(part, 1, true), text) end end
+local function has(text, ...)
+  for _, part in ipairs { ... } do
+    assert.is_truthy(text:find(part, 1, true), text)
+  end
+end
 
 local FSM = [[
 local fsm = { version = %d, commands = {}, queries = {} }
@@ -60,14 +64,24 @@ describe("replay", function()
   -- Makes a stopped node with a history. Returns its cluster and its state hash.
   local function history(backup, flags)
     local node = cluster.started { nodes = 1, app = app(1, 1000), flags = flags }
-    local function ask(command, ...) expect.exit(0, run(command, "--addr", node:address "n1", ...)) end
+    local function ask(command, ...)
+      expect.exit(0, run(command, "--addr", node:address "n1", ...))
+    end
     local function send(name, body, key)
-      node:http("n1", "POST", "/v1/command/" .. name, body or "{}", { headers = { ["Idempotency-Key"] = key } })
+      node:http(
+        "n1",
+        "POST",
+        "/v1/command/" .. name,
+        body or "{}",
+        { headers = { ["Idempotency-Key"] = key } }
+      )
     end
     send("add", '{"id":7,"by":10}', "once")
     ask("backup", folder .. backup)
     send("add", '{"id":7,"by":10}', "once")
-    for _, name in ipairs { "mix", "deep", "refuse" } do send(name) end
+    for _, name in ipairs { "mix", "deep", "refuse" } do
+      send(name)
+    end
     ask("deploy", app(2, 1000), "--yes", "--no-dry-run")
     send("add", '{"id":7,"by":90}')
     ask("restore", folder .. backup, "--yes")
@@ -94,49 +108,101 @@ describe("replay", function()
     end)
   end)
 
-  cluster.it("reaches the node's state through a duplicate, a deploy and a restore, and writes nothing", function()
-    local files = shell.must("cksum %s/*", data)
-    local text = expect.exit(0, replay(data))
-    has(text, "state hash " .. hash, "matches the node's snapshot", "=> 10  (not run", "prices[7]: 10 -> 100",
-      "list[1]: 3 -> 1", "box: { inner = { n = 1 } } -> (none)", "moved.inner.n: 2 -> 2.0", "from: (none) -> 1",
-      "prices[7]: 100 -> 10", "=> rejected")
-    assert.is_nil(text:find "undone")
-    assert.are.equal(files, (shell.must("cksum %s/*", data)))
-  end)
+  cluster.it(
+    "reaches the node's state through a duplicate, a deploy and a restore, and writes nothing",
+    function()
+      local files = shell.must("cksum %s/*", data)
+      local text = expect.exit(0, replay(data))
+      has(
+        text,
+        "state hash " .. hash,
+        "matches the node's snapshot",
+        "=> 10  (not run",
+        "prices[7]: 10 -> 100",
+        "list[1]: 3 -> 1",
+        "box: { inner = { n = 1 } } -> (none)",
+        "moved.inner.n: 2 -> 2.0",
+        "from: (none) -> 1",
+        "prices[7]: 100 -> 10",
+        "=> rejected"
+      )
+      assert.is_nil(text:find "undone")
+      assert.are.equal(files, (shell.must("cksum %s/*", data)))
+    end
+  )
 
   cluster.it("prints long values whole where its output is not a terminal", function()
     local node <close> = cluster.started { nodes = 1 }
     node:http("n1", "PUT", "/kv/a", ("x"):rep(300) .. "!")
     node:stop "n1"
-    has(expect.exit(0, replay(node.nodes.n1.data)), '-> { revision = 3, value = "' .. ("x"):rep(300) .. '!" }')
+    has(
+      expect.exit(0, replay(node.nodes.n1.data)),
+      '-> { revision = 3, value = "' .. ("x"):rep(300) .. '!" }'
+    )
   end)
 
   cluster.it("selects by key and by index", function()
     has(expect.exit(0, replay(data, "--key", "prices.7")), ", 3 shown")
     has(expect.exit(0, replay(data, "--key", "box.inner.n")), "box.inner.n: 1 -> (none)")
     local index = expect.exit(0, replay(data)):match "\n(%d+) [^\n]*by = 90"
-    has(expect.exit(0, replay(data, "--from", index, "--to", index, "--json")), ", 1 shown",
-      '"changes":[{"after":100,"before":10,"keys":["prices",7],"path":"prices[7]"}]')
+    has(
+      expect.exit(0, replay(data, "--from", index, "--to", index, "--json")),
+      ", 1 shown",
+      '"changes":[{"after":100,"before":10,"keys":["prices",7],"path":"prices[7]"}]'
+    )
     has(expect.exit(2, replay(data, "--key", "a..b")), "is not a path")
   end)
 
-  cluster.it("shows what differs with the next app", function()
-    has(expect.exit(0, replay(data, "--app", app(3, 50))), "(version 1 to 3)", "=> 100, next app: 50",
-      "prices[7]: 100, next app: 50", ", 1 with differences")
-  end)
+  cluster.it(
+    "shows what differs with the next app",
+    function()
+      has(
+        expect.exit(0, replay(data, "--app", app(3, 50))),
+        "(version 1 to 3)",
+        "=> 100, next app: 50",
+        "prices[7]: 100, next app: 50",
+        ", 1 with differences"
+      )
+    end
+  )
 
   cluster.it("starts from a backup, with its idempotency keys", function()
-    has(expect.exit(0, replay(data, "--backup", folder .. "/backup")), "from the backup", "10  (not run", hash)
+    has(
+      expect.exit(0, replay(data, "--backup", folder .. "/backup")),
+      "from the backup",
+      "10  (not run",
+      hash
+    )
     has(expect.exit(2, replay(folder .. "/backup")), "no entries", "--history")
   end)
 
   -- Makes a folder whose log has an INIT, and then these entries: { type, payload }.
   local function forged(name, list)
-    table.insert(list, 1, { 2, { bundle = fsm.bundle(app(1, 1000)), config = {}, format_level = 1,
-      settings = { session_window = 128 } } })
+    table.insert(
+      list,
+      1,
+      {
+        2,
+        {
+          bundle = fsm.bundle(app(1, 1000)),
+          config = {},
+          format_level = 1,
+          settings = { session_window = 128 },
+        },
+      }
+    )
     for i, given in ipairs(list) do
-      list[i] = { type = given[1], payload = base.pack(given[2]), flags = 0, term = 1, index = i, time_ms = i, seed = i,
-        session = 0, sequence = 0 }
+      list[i] = {
+        type = given[1],
+        payload = base.pack(given[2]),
+        flags = 0,
+        term = 1,
+        index = i,
+        time_ms = i,
+        seed = i,
+        session = 0,
+        sequence = 0,
+      }
       list[i].chain = formats.entry_chain(list[i], i > 1 and list[i - 1].chain or 0)
     end
     local s = assert(store.open { folder = folder .. name, id = "n1", incarnation = 1 })
@@ -145,16 +211,22 @@ describe("replay", function()
     return folder .. name
   end
 
-  cluster.it("skips what a later entry skips, and marks entries that may not be committed", function()
-    local add = { 4, { "add", { id = 1, by = 5 } } }
-    local text = expect.exit(0, replay(forged("/skip", { add, add, { 7, { index = 2 } } }), "--to", "3"))
-    has(text, "had it skipped", "prices[1]: (none) -> 5", "does not tell whether")
-    assert.is_nil(text:find "5 %-> 10")
-  end)
+  cluster.it(
+    "skips what a later entry skips, and marks entries that may not be committed",
+    function()
+      local add = { 4, { "add", { id = 1, by = 5 } } }
+      local text =
+        expect.exit(0, replay(forged("/skip", { add, add, { 7, { index = 2 } } }), "--to", "3"))
+      has(text, "had it skipped", "prices[1]: (none) -> 5", "does not tell whether")
+      assert.is_nil(text:find "5 %-> 10")
+    end
+  )
 
   cluster.it("misses no change of random writes, moves and shifts", function()
     local list, replica, count = {}, replicas.new(), 0
-    for i = 1, 400 do list[i] = { 4, { "shake", {} } } end
+    for i = 1, 400 do
+      list[i] = { 4, { "shake", {} } }
+    end
     local log <close>, copy = folders.open(forged("/random", list)), mirror.new(replica)
     log:entries(1, #list, function(entry)
       local outcome = replica:apply(entry.bytes)
@@ -164,14 +236,23 @@ describe("replay", function()
     assert.is_true(count > 1000, count)
   end)
 
-  cluster.it("starts from the snapshot of a shortened log, and refuses backups that do not fit", function()
-    local other <close>, its_hash = history("/other", { "--trailing-entries=2" })
-    local short = other.nodes.n1.data
-    has(expect.exit(0, replay(short)), "from the snapshot", "prices[7]: 10 -> 100", "matches the node's",
-      "prices[8]: (none) -> 1", its_hash)
-    has(expect.exit(1, replay(short, "--from", "1")), "cannot be replayed")
-    has(expect.exit(70, replay(data, "--backup", folder .. "/other")), "another history")
-  end)
+  cluster.it(
+    "starts from the snapshot of a shortened log, and refuses backups that do not fit",
+    function()
+      local other <close>, its_hash = history("/other", { "--trailing-entries=2" })
+      local short = other.nodes.n1.data
+      has(
+        expect.exit(0, replay(short)),
+        "from the snapshot",
+        "prices[7]: 10 -> 100",
+        "matches the node's",
+        "prices[8]: (none) -> 1",
+        its_hash
+      )
+      has(expect.exit(1, replay(short, "--from", "1")), "cannot be replayed")
+      has(expect.exit(70, replay(data, "--backup", folder .. "/other")), "another history")
+    end
+  )
 
   describe("of the history", function()
     local node
@@ -179,18 +260,27 @@ describe("replay", function()
     local function ask(command, ...) return run(command, "--addr", node:address "n1", ...) end
     local function eval(text) return run("repl", node:address "n1", "-e", text) end
     local function applied() return tonumber(node:status "n1":match '"applied_index":(%d+)') end
-    local function files() return tonumber((shell.must("ls %s | grep -c snapshot-", node.nodes.n1.data))) end
+    local function files()
+      return tonumber((shell.must("ls %s | grep -c snapshot-", node.nodes.n1.data)))
+    end
 
-    -- Adds 1 so many times, with entries that are large enough for several reads and for the journal.
+    -- Adds 1 so many times, with entries that are large enough for several reads and for the
+    -- journal.
     local function add(count)
       local body = ('{"id":1,"by":1,"pad":"%s"}'):format(("x"):rep(20000))
-      for _ = 1, count do assert.are.equal(200, node:http("n1", "POST", "/v1/command/add", body).status) end
+      for _ = 1, count do
+        assert.are.equal(200, node:http("n1", "POST", "/v1/command/add", body).status)
+      end
     end
 
     -- Takes a snapshot after each count. Returns the index at which the price was 0.
     local function start(counts, ...)
-      node = cluster.started { nodes = 1, app = app(1, 1000), wrap = shim.library() and shim.wrap or nil,
-        flags = { "--trailing-entries=5", ... } }
+      node = cluster.started {
+        nodes = 1,
+        app = app(1, 1000),
+        wrap = shim.library() and shim.wrap or nil,
+        flags = { "--trailing-entries=5", ... },
+      }
       local sum = 0
       for _, count in ipairs(counts) do
         add(count)
@@ -205,43 +295,69 @@ describe("replay", function()
       expect.exit(0, eval "command.add{ id = 2, by = 1 }")
     end
 
-    cluster.it("outlasts a stop with a snapshot, a start and a kill, and Raft does not load it", function()
-      local zero, _ <close> = start { 10, 10 }, node
-      add(30)
-      expect.exit(0, ask("config", "set", "snapshot_idle_entries=20"))
-      node:stop "n1"
-      has(expect.exit(0, replay(node.nodes.n1.data)), "prices[1]: 20 -> 21", ", 30 shown",
-        ("index %d matches"):format(zero + 50))
-      restart()
-      has(node:status "n1", ('"first_index":%d,'):format(zero + 46))
-      add(60)
-      expect.exit(0, ask "snapshot")
-      node:kill "n1"
-      restart()
-      has(expect.exit(0, eval(("at(%d).prices[1] == 50"):format(zero + 50))), "true")
-      has(expect.exit(1, eval "at(1)"), ("from %d to %d"):format(zero + 50, applied()))
-      cluster.eventually("two snapshots are left", function() return files() == 2 end)
-    end)
+    cluster.it(
+      "outlasts a stop with a snapshot, a start and a kill, and Raft does not load it",
+      function()
+        local zero, _ <close> = start { 10, 10 }, node
+        add(30)
+        expect.exit(0, ask("config", "set", "snapshot_idle_entries=20"))
+        node:stop "n1"
+        has(
+          expect.exit(0, replay(node.nodes.n1.data)),
+          "prices[1]: 20 -> 21",
+          ", 30 shown",
+          ("index %d matches"):format(zero + 50)
+        )
+        restart()
+        has(node:status "n1", ('"first_index":%d,'):format(zero + 46))
+        add(60)
+        expect.exit(0, ask "snapshot")
+        node:kill "n1"
+        restart()
+        has(expect.exit(0, eval(("at(%d).prices[1] == 50"):format(zero + 50))), "true")
+        has(expect.exit(1, eval "at(1)"), ("from %d to %d"):format(zero + 50, applied()))
+        cluster.eventually("two snapshots are left", function() return files() == 2 end)
+      end
+    )
 
-    cluster.it("begins at the newest snapshot once the log after that is longer than history_bytes", function()
-      -- With this election timeout, the node does not count as idle during the spec.
-      local zero, _ <close> = start({ 10, 10 }, "--history-bytes=400KiB", "--election-timeout-ms=60000"), node
-      add(10)
-      has(expect.exit(1, eval "at(1)"), ("from %d to"):format(zero + 10))
-      add(15)
-      cluster.eventually("one snapshot is left", function() return files() == 1 end)
-      has(expect.exit(1, eval "at(1)"), ("from %d to"):format(zero + 20))
-    end)
+    cluster.it(
+      "begins at the newest snapshot once the log after that is longer than history_bytes",
+      function()
+        -- With this election timeout, the node does not count as idle during the spec.
+        local zero, _ <close> =
+          start({ 10, 10 }, "--history-bytes=400KiB", "--election-timeout-ms=60000"), node
+        add(10)
+        has(expect.exit(1, eval "at(1)"), ("from %d to"):format(zero + 10))
+        add(15)
+        cluster.eventually("one snapshot is left", function() return files() == 1 end)
+        has(expect.exit(1, eval "at(1)"), ("from %d to"):format(zero + 20))
+      end
+    )
 
     cluster.it("gives every state to at(), however often snapshots are taken", function()
       local zero, _ <close> = start { 10, 1, 1, 1, 1 }, node
       local every = "for i = %d, %d do assert(at(%d + i).prices[1] == i) end"
-      expect.exit(0, eval(every:format(1, 14, zero) .. " command.add{ id = 1, by = 1 } snapshot() " ..
-        every:format(1, 15, zero)))
-      has(expect.exit(1, eval(("at(%d)"):format(zero + 16))), ("from %d to %d"):format(zero + 10, zero + 15))
+      expect.exit(
+        0,
+        eval(
+          every:format(1, 14, zero)
+            .. " command.add{ id = 1, by = 1 } snapshot() "
+            .. every:format(1, 15, zero)
+        )
+      )
+      has(
+        expect.exit(1, eval(("at(%d)"):format(zero + 16))),
+        ("from %d to %d"):format(zero + 10, zero + 15)
+      )
       cluster.eventually("three snapshots are left", function() return files() == 3 end)
       has(select(2, eval "at(1.5)"), "takes an index")
-      has(expect.exit(0, run("repl", node.nodes.n1.data, "-e", ("at(%d).prices[1] == 12"):format(zero + 12))), "true")
+      has(
+        expect.exit(
+          0,
+          run("repl", node.nodes.n1.data, "-e", ("at(%d).prices[1] == 12"):format(zero + 12))
+        ),
+        "true"
+      )
     end)
 
     cluster.it("is in a backup, which is checked and restored like any other", function()
@@ -250,7 +366,13 @@ describe("replay", function()
       local range = ("entries %d to %d"):format(zero + 11, zero + 30)
       has(expect.exit(0, ask("backup", path, "--history")), range)
       has(expect.exit(0, run("backup", "--verify", path)), range)
-      has(expect.exit(0, replay(path)), range, "prices[1]: 29 -> 30", ", 20 shown", "matches the node's")
+      has(
+        expect.exit(0, replay(path)),
+        range,
+        "prices[1]: 29 -> 30",
+        ", 20 shown",
+        "matches the node's"
+      )
       has(expect.exit(0, replay(path, "--app", app(3, 29))), "=> 30, next app: 29")
       add(1)
       expect.exit(0, ask("restore", path, "--yes"))
@@ -266,26 +388,38 @@ describe("replay", function()
       end
     end)
 
-    for what, faults in pairs { ["is nearly full"] = { free_mib = 400 }, ["refuses a write"] = { full = true } } do
-      (shim.library() and cluster.it or pending)("is given up when the disk " .. what, function()
-        local zero, _ <close> = start { 10 }, node
-        expect.exit(0, ask("backup", folder .. "/early"))
-        add(10)
-        expect.exit(0, ask "snapshot")
-        add(1)
-        assert.are.equal(2, files())
-        shim.set(node, "n1", faults)
-        if faults.full then assert.are_not.equal(0, (ask "snapshot")) end
-        cluster.eventually("one snapshot is left", function() return files() == 1 end)
-        shim.set(node, "n1", {})
-        cluster.eventually("the log is cut", function()
-          return tonumber(node:status "n1":match '"disk_rows_trimmed":(%d+)') == zero + 15
-        end)
-        node:stop "n1"
-        local its = node.nodes.n1.data
-        has(expect.exit(0, replay(its)), "give --backup", ", 1 shown")
-        has(expect.exit(2, replay(its, "--backup", folder .. "/early")), "use a backup of index")
-      end)
+    for what, faults in pairs {
+      ["is nearly full"] = { free_mib = 400 },
+      ["refuses a write"] = { full = true },
+    } do
+      (shim.library() and cluster.it or pending)(
+        "is given up when the disk " .. what,
+        function()
+          local zero, _ <close> = start { 10 }, node
+          expect.exit(0, ask("backup", folder .. "/early"))
+          add(10)
+          expect.exit(0, ask "snapshot")
+          add(1)
+          assert.are.equal(2, files())
+          shim.set(node, "n1", faults)
+          if faults.full then assert.are_not.equal(0, (ask "snapshot")) end
+          cluster.eventually("one snapshot is left", function() return files() == 1 end)
+          shim.set(node, "n1", {})
+          cluster.eventually(
+            "the log is cut",
+            function()
+              return tonumber(node:status "n1":match '"disk_rows_trimmed":(%d+)') == zero + 15
+            end
+          )
+          node:stop "n1"
+          local its = node.nodes.n1.data
+          has(expect.exit(0, replay(its)), "give --backup", ", 1 shown")
+          has(
+            expect.exit(2, replay(its, "--backup", folder .. "/early")),
+            "use a backup of index"
+          )
+        end
+      )
     end
   end)
 end)

@@ -1,5 +1,5 @@
--- The rock: what its rockspec says is true of the source, and it puts down what `make install` does. A whole build by
--- luarocks takes minutes: scripts/package/release --check goes that round.
+-- The rock: what its rockspec says is true of the source, and it puts down what `make install`
+-- does. A whole build by luarocks takes minutes: scripts/package/release --check goes that round.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
@@ -10,7 +10,9 @@ assert(loadfile(path, "t", rockspec))()
 
 -- Returns the libraries' headers and folders of headers, from the tables in spec/layers_spec.lua.
 local function library_headers()
-  local text = shell.read("spec/layers_spec.lua"):match "local LIBRARIES = (%b{}.-local LIBRARY_FOLDERS = %b{})"
+  local text = shell
+    .read("spec/layers_spec.lua")
+    :match "local LIBRARIES = (%b{}.-local LIBRARY_FOLDERS = %b{})"
   local list = {}
   for name in text:gmatch '%["([^"]+)"%] = {' do
     if not name:match "^lua" and not name:match "^lauxlib" then list[#list + 1] = name end
@@ -41,32 +43,50 @@ describe("the rockspec", function()
     assert.equal(path, ("%s-%s.rockspec"):format(rockspec.package, rockspec.version))
   end)
 
-  it("names the license that the tree has", function()
-    assert.matches("^" .. rockspec.description.license .. " License\n", shell.read "LICENSE")
-  end)
+  it(
+    "names the license that the tree has",
+    function()
+      assert.matches("^" .. rockspec.description.license .. " License\n", shell.read "LICENSE")
+    end
+  )
 
   it("has nothing for `luarocks lint` to say", function()
     if not shell.has "luarocks" then return pending "luarocks is not installed" end
     assert.same({ 0, "" }, { shell.run("luarocks --lua-version 5.4 lint %s", path) })
   end)
 
-  it("names the header of every C library that the source includes, and none that it does not", function()
-    local files, named = libraries_included(), {}
-    for name, one in pairs(rockspec.external_dependencies) do
-      local header = name == "CURL" and "curl/curl.h" or one.header
-      assert.is_truthy(files[header], ("%s: %s is not included in src"):format(name, header))
-      named[header:match "^[^/]+/" or header] = true
-    end
-    for header, file in pairs(files) do
-      -- make asks for llhttp or http-parser, whichever is there; msgpack.h brings its folder along
-      if header == "curl/curl.h" then -- LuaRocks would not find it on Debian, so the build itself asks for it
-        assert.matches('#error "curl/curl.h is missing: install', shell.read(file), 1, true)
-      elseif header ~= "llhttp.h" and header ~= "http_parser.h" and not header:match "^msgpack/" then
-        assert.is_true(named[header:match "^[^/]+/" or header] == true,
-          ("%s, which %s includes, is in no external dependency of %s"):format(header, file, path))
+  it(
+    "names the header of every C library that the source includes, and none that it does not",
+    function()
+      local files, named = libraries_included(), {}
+      for name, one in pairs(rockspec.external_dependencies) do
+        local header = name == "CURL" and "curl/curl.h" or one.header
+        assert.is_truthy(files[header], ("%s: %s is not included in src"):format(name, header))
+        named[header:match "^[^/]+/" or header] = true
+      end
+      for header, file in pairs(files) do
+        -- make asks for llhttp or http-parser, whichever is there; msgpack.h brings its folder
+        -- along
+        if header == "curl/curl.h" then
+          -- LuaRocks would not find it on Debian, so the build itself asks for it
+          assert.matches('#error "curl/curl.h is missing: install', shell.read(file), 1, true)
+        elseif
+          header ~= "llhttp.h"
+          and header ~= "http_parser.h"
+          and not header:match "^msgpack/"
+        then
+          assert.is_true(
+            named[header:match "^[^/]+/" or header] == true,
+            ("%s, which %s includes, is in no external dependency of %s"):format(
+              header,
+              file,
+              path
+            )
+          )
+        end
       end
     end
-  end)
+  )
 
   it("names every library that the program is linked with", function()
     local known = { llhttp = true, http_parser = true } -- make asks for one of these
@@ -76,8 +96,17 @@ describe("the rockspec", function()
     local text = shell.must("readelf -d '%s'", shell.program)
     local count = 0
     for name in text:gmatch "%(NEEDED%)[^\n]*%[lib([^%]]+)%.so" do
-      local of_system = name:match "^lua" or ({ c = true, m = true, dl = true, pthread = true, rt = true, gcc_s = true,
-        asan = true, ubsan = true })[name]
+      local of_system = name:match "^lua"
+        or ({
+          c = true,
+          m = true,
+          dl = true,
+          pthread = true,
+          rt = true,
+          gcc_s = true,
+          asan = true,
+          ubsan = true,
+        })[name]
       assert.is_true(of_system ~= nil or known[name] == true, "lib" .. name)
       if known[name] then count = count + 1 end
     end
@@ -97,38 +126,63 @@ end)
 
 describe("the rock", function()
   local folder, stage, tree
-  -- luarocks installs into a folder of the rock, and then moves bin, lua and lib to where they are found.
+  -- luarocks installs into a folder of the rock, and then moves bin, lua and lib to where they are
+  -- found.
   setup(function()
     folder = shell.folder()
     tree = folder.path .. "/a tree"
     stage = tree .. "/lib/luarocks/rocks-5.4/moonclave/scm-1"
-    local variables = { PREFIX = stage, BINDIR = stage .. "/bin", LUADIR = stage .. "/lua", LIBDIR = stage .. "/lib" }
+    local variables = {
+      PREFIX = stage,
+      BINDIR = stage .. "/bin",
+      LUADIR = stage .. "/lua",
+      LIBDIR = stage .. "/lib",
+    }
     local words = {}
     for name, value in pairs(rockspec.build.install_variables) do
       words[#words + 1] = ("'%s=%s'"):format(name, (value:gsub("%$%(([%w_]+)%)", variables)))
     end
-    shell.must("mkdir -p '%s' && make -s BUILD='%s' install %s", stage, shell.build, table.concat(words, " "))
+    shell.must(
+      "mkdir -p '%s' && make -s BUILD='%s' install %s",
+      stage,
+      shell.build,
+      table.concat(words, " ")
+    )
     shell.must("make -s BUILD='%s' install PREFIX='%s/usr'", shell.build, folder.path)
     folder.staged = shell.tree(stage)
-    shell.must([[cd '%s' && mkdir -p share/lua lib/lua bin && cp '%s/bin/moonclave' bin/ &&
-      mv '%s/lua' share/lua/5.4 && mv '%s/lib' lib/lua/5.4]], tree, stage, stage, stage)
+    shell.must(
+      [[cd '%s' && mkdir -p share/lua lib/lua bin && cp '%s/bin/moonclave' bin/ &&
+      mv '%s/lua' share/lua/5.4 && mv '%s/lib' lib/lua/5.4]],
+      tree,
+      stage,
+      stage,
+      stage
+    )
   end)
   teardown(function() folder.remove() end)
 
-  it("puts down the program, library, modules and examples that `make install` does, and no more", function()
-    local folders = { bin = "bin", lua = "share/lua/5.4", lib = "lib/lua/5.4", examples = "share/moonclave/examples",
-      doc = "share/doc/moonclave" }
-    local wanted = {}
-    for staged, installed in pairs(folders) do
-      wanted[#wanted + 1] = staged .. "/"
-      for _, one in ipairs(shell.tree(folder.path .. "/usr/" .. installed)) do
-        wanted[#wanted + 1] = staged .. "/" .. one
+  it(
+    "puts down the program, library, modules and examples that `make install` does, and no more",
+    function()
+      local folders = {
+        bin = "bin",
+        lua = "share/lua/5.4",
+        lib = "lib/lua/5.4",
+        examples = "share/moonclave/examples",
+        doc = "share/doc/moonclave",
+      }
+      local wanted = {}
+      for staged, installed in pairs(folders) do
+        wanted[#wanted + 1] = staged .. "/"
+        for _, one in ipairs(shell.tree(folder.path .. "/usr/" .. installed)) do
+          wanted[#wanted + 1] = staged .. "/" .. one
+        end
       end
+      table.sort(wanted)
+      assert.is_true(#wanted > 50)
+      assert.same(wanted, folder.staged)
     end
-    table.sort(wanted)
-    assert.is_true(#wanted > 50)
-    assert.same(wanted, folder.staged)
-  end)
+  )
 
   it("gives the same files, to the byte, and none knows where it was staged", function()
     shell.must("diff -r '%s/share/lua/5.4' '%s/usr/share/lua/5.4'", tree, folder.path)
@@ -137,16 +191,32 @@ describe("the rock", function()
     assert.same({ 1, "" }, { code, text })
   end)
 
-  it("works in its tree: another Lua program requires moonclave.sim, and a new app passes its simulation", function()
-    local clean = ("cd '%s' && LUA_PATH= LUA_CPATH= && eval \"$('%s/bin/moonclave' env)\" && "):format(
-      folder.path, tree)
-    shell.write(folder.path .. "/elsewhere.lua", [[
+  it(
+    "works in its tree: another Lua program requires moonclave.sim, "
+      .. "and a new app passes its simulation",
+    function()
+      local clean = (
+        "cd '%s' && LUA_PATH= LUA_CPATH= && eval " .. "\"$('%s/bin/moonclave' env)\" && "
+      ):format(folder.path, tree)
+      shell.write(
+        folder.path .. "/elsewhere.lua",
+        [[
       local sim = require "moonclave.sim"
       local cluster <close> = sim.cluster { app = "shop", nodes = 3, seed = 7 }
-      io.write(cluster:propose("add", { name = "apple", count = 3 }).count)]])
-    assert.equal("3", shell.must(clean .. "moonclave new shop >/dev/null && lua5.4 elsewhere.lua"))
-    assert.matches("sim: 3 seeds, 0 violations", shell.must(clean .. "moonclave sim shop --seeds 3"), 1, true)
-  end)
+      io.write(cluster:propose("add", { name = "apple", count = 3 }).count)]]
+      )
+      assert.equal(
+        "3",
+        shell.must(clean .. "moonclave new shop >/dev/null && lua5.4 elsewhere.lua")
+      )
+      assert.matches(
+        "sim: 3 seeds, 0 violations",
+        shell.must(clean .. "moonclave sim shop --seeds 3"),
+        1,
+        true
+      )
+    end
+  )
 
   cluster.it("finds the key-value example where no app is named", function()
     local one <close> = cluster.new { nodes = 1, app = false }
@@ -162,21 +232,51 @@ end)
 describe("scripts/package/release", function()
   it("refuses words that it does not know", function()
     local code, text = shell.run "./scripts/package/release --upload"
-    assert.same({ 1, "scripts/package/release: usage: scripts/package/release [--check] [--url URL]\n" },
-      { code, text })
+    assert.same(
+      { 1, "scripts/package/release: usage: scripts/package/release [--check] [--url URL]\n" },
+      { code, text }
+    )
   end)
 
   it("leaves a tree that is not clean, and one whose version is taken, alone", function()
     local folder <close> = shell.folder()
     local git = "git -c user.name=a -c user.email=a@localhost -c init.defaultBranch=main"
     shell.must("cd '%s' && mkdir -p scripts/package", folder.path)
-    shell.must("cp scripts/package/release '%s/scripts/package' && cp Makefile %s '%s'", folder.path, path, folder.path)
-    shell.must("cd '%s' && %s init -q && git add . && %s commit -qm one && echo >more", folder.path, git, git)
-    local text = expect.exit(1, shell.run("cd '%s' && ./scripts/package/release --check", folder.path))
-    assert.matches("scripts/package/release: the tree is not clean: commit first", text, 1, true)
+    shell.must(
+      "cp scripts/package/release '%s/scripts/package' && cp Makefile %s '%s'",
+      folder.path,
+      path,
+      folder.path
+    )
+    shell.must(
+      "cd '%s' && %s init -q && git add . && %s commit -qm one && echo >more",
+      folder.path,
+      git,
+      git
+    )
+    local text =
+      expect.exit(1, shell.run("cd '%s' && ./scripts/package/release --check", folder.path))
+    assert.matches(
+      "scripts/package/release: the tree is not clean: commit first",
+      text,
+      1,
+      true
+    )
     local tag = "v" .. shell.read "Makefile":match "\nVERSION +%?= (%S+)"
-    shell.must("cd '%s' && %s tag %s && git add . && %s commit -qm two", folder.path, git, tag, git)
-    text = expect.exit(1, shell.run("cd '%s' && ./scripts/package/release --check", folder.path))
-    assert.matches(tag .. " is tagged already, at another commit: raise VERSION in the Makefile", text, 1, true)
+    shell.must(
+      "cd '%s' && %s tag %s && git add . && %s commit -qm two",
+      folder.path,
+      git,
+      tag,
+      git
+    )
+    text =
+      expect.exit(1, shell.run("cd '%s' && ./scripts/package/release --check", folder.path))
+    assert.matches(
+      tag .. " is tagged already, at another commit: raise VERSION in the Makefile",
+      text,
+      1,
+      true
+    )
   end)
 end)

@@ -5,12 +5,16 @@ local shell = require "support.shell"
 local folder = shell.folder()
 local file = folder.path .. "/cluster.secret"
 
-local function run(format, ...) return shell.run("cd '%s' && '%s' " .. format, folder.path, shell.program, ...) end
+local function run(format, ...)
+  return shell.run("cd '%s' && '%s' " .. format, folder.path, shell.program, ...)
+end
 
 -- Runs `start` with these flags, which must end at once with a usage error. Returns its output.
 local function refused(format, ...)
   local text = expect.exit(2, run("start --id n1 --data '%s/n1' " .. format, folder.path, ...))
-  return (text:gsub(shell.program:gsub("%p", "%%%0"), "moonclave"):gsub("^moonclave: start: ", ""))
+  return (
+    text:gsub(shell.program:gsub("%p", "%%%0"), "moonclave"):gsub("^moonclave: start: ", "")
+  )
 end
 
 teardown(function() folder.remove() end)
@@ -23,14 +27,21 @@ describe("secrets in a shell", function()
   end)
 
   it("make tokens", function()
-    assert.matches("^mct1%.read%.grafana%.%d+%." .. ("%x"):rep(64) .. "\n$",
-      select(2, run "token --name grafana --secret-file cluster.secret"))
-    assert.matches("^mct1%.admin%.", select(2, run "token --name x --role admin --days 1 --secret-file cluster.secret"))
+    assert.matches(
+      "^mct1%.read%.grafana%.%d+%." .. ("%x"):rep(64) .. "\n$",
+      select(2, run "token --name grafana --secret-file cluster.secret")
+    )
+    assert.matches(
+      "^mct1%.admin%.",
+      select(2, run "token --name x --role admin --days 1 --secret-file cluster.secret")
+    )
     for flags, why in pairs {
-      ["--secret-file cluster.secret"] = "--name is missing", ["--name x"] = "--secret-file is missing",
+      ["--secret-file cluster.secret"] = "--name is missing",
+      ["--name x"] = "--secret-file is missing",
       ["--name x --role root --secret-file cluster.secret"] = "must be read or write or operate or admin",
       ["--name a.b --secret-file cluster.secret"] = "a name is 1 to 64 letters, digits, - and _",
-      ["--name x --secret-file none"] = "cannot read the secret file none: No such file or directory",
+      ["--name x --secret-file none"] = "cannot read the secret file none: "
+        .. "No such file or directory",
     } do
       local code, text = run("token " .. flags)
       assert.are_not.equal(0, code)
@@ -45,17 +56,30 @@ describe("a secret, token or key in the wrong place", function()
   setup(function()
     shell.write(folder.path .. "/s", "mcs1." .. KEY .. "\n")
     shell.write(folder.path .. "/t", "mct1.read.ann.1805241600." .. KEY .. "\n")
-    shell.write(folder.path .. "/k", "-----BEGIN PRIVATE KEY-----\nM\nM" .. KEY .. "\n-----END PRIVATE KEY-----\n")
+    shell.write(
+      folder.path .. "/k",
+      "-----BEGIN PRIVATE KEY-----\nM\nM" .. KEY .. "\n-----END PRIVATE KEY-----\n"
+    )
     shell.write(folder.path .. "/c.lua", "return { secret_file = os.getenv 'S' }")
   end)
 
   for _, line in ipairs {
-    '$M status --secret-file "$(cat s)"', '$M status --secret-file "$(cat t)"', '$M status "--secret=$(cat s)"',
-    '$M status "$(cat t)"', '$M status "--token=$(cat t)"', '$M "$(cat s)"', "$M status --config s",
-    "$M status --config k", 'MOONCLAVE_SECRET_FILE="$(cat s)" $M status', '$M token --name a --secret-file "$(cat s)"',
-    'S="$(cat s)" $M status --config c.lua', "$M " .. START .. '--secret-file "$(cat s)"',
-    'MOONCLAVE_SECRET_FILE="$(cat s)" $M ' .. START, "$M " .. START .. '--tls-cert "$(cat k)" --tls-key "$(cat k)"',
-    "$M " .. START .. '--tls-cert "$(cat t)" --tls-key k', "$M " .. START .. "--config s",
+    '$M status --secret-file "$(cat s)"',
+    '$M status --secret-file "$(cat t)"',
+    '$M status "--secret=$(cat s)"',
+    '$M status "$(cat t)"',
+    '$M status "--token=$(cat t)"',
+    '$M "$(cat s)"',
+    "$M status --config s",
+    "$M status --config k",
+    'MOONCLAVE_SECRET_FILE="$(cat s)" $M status',
+    '$M token --name a --secret-file "$(cat s)"',
+    'S="$(cat s)" $M status --config c.lua',
+    "$M " .. START .. '--secret-file "$(cat s)"',
+    'MOONCLAVE_SECRET_FILE="$(cat s)" $M ' .. START,
+    "$M " .. START .. '--tls-cert "$(cat k)" --tls-key "$(cat k)"',
+    "$M " .. START .. '--tls-cert "$(cat t)" --tls-key k',
+    "$M " .. START .. "--config s",
   } do
     it("is not printed: " .. line, function()
       local code, text = shell.run("cd '%s' && M='%s' && %s", folder.path, shell.program, line)
@@ -67,11 +91,25 @@ describe("a secret, token or key in the wrong place", function()
 end)
 
 describe("an empty MOONCLAVE_SECRET_FILE", function()
-  for _, words in ipairs { "status", "token --name a", "start --id n1 --data n1 --addr 127.0.0.1:5001" } do
+  for _, words in ipairs {
+    "status",
+    "token --name a",
+    "start --id n1 --data n1 --addr 127.0.0.1:5001",
+  } do
     it("is refused by name: " .. words, function()
-      local code, text = shell.run("cd '%s' && MOONCLAVE_SECRET_FILE= '%s' %s", folder.path, shell.program, words)
+      local code, text = shell.run(
+        "cd '%s' && MOONCLAVE_SECRET_FILE= '%s' %s",
+        folder.path,
+        shell.program,
+        words
+      )
       assert.are_not.equal(0, code)
-      assert.matches("MOONCLAVE_SECRET_FILE or --secret-file is empty: name a file, or unset it", text, 1, true)
+      assert.matches(
+        "MOONCLAVE_SECRET_FILE or --secret-file is empty: name a file, or unset it",
+        text,
+        1,
+        true
+      )
     end)
   end
 end)
@@ -85,26 +123,49 @@ describe("start", function()
 ]]
 
   it("asks for a secret where other machines reach the node", function()
-    assert.are.equal("other machines can reach --addr 0.0.0.0:5001," .. cure,
-      refused "--addr 0.0.0.0:5001 --advertise 10.0.0.1:5001")
-    assert.are.equal("other machines can reach --http 0.0.0.0:9091," .. cure,
-      refused "--addr 127.0.0.1:5001 --http 0.0.0.0:9091")
-    assert.are.equal("other machines can reach --addr [::]:5001," .. cure, refused "--addr '[::]:5001' --advertise a:1")
+    assert.are.equal(
+      "other machines can reach --addr 0.0.0.0:5001," .. cure,
+      refused "--addr 0.0.0.0:5001 --advertise 10.0.0.1:5001"
+    )
+    assert.are.equal(
+      "other machines can reach --http 0.0.0.0:9091," .. cure,
+      refused "--addr 127.0.0.1:5001 --http 0.0.0.0:9091"
+    )
+    assert.are.equal(
+      "other machines can reach --addr [::]:5001," .. cure,
+      refused "--addr '[::]:5001' --advertise a:1"
+    )
   end)
 
   it("asks for an address that others can connect to", function()
-    for _, flags in ipairs { "--addr 0.0.0.0:5001", "--addr '[::]:5001'",
-      "--addr 127.0.0.1:5001 --advertise 0.0.0.0:5001", "--addr 0.0.0.0:5001 --insecure" } do
-      assert.matches("stands for all addresses of this machine, and no other node can connect to it: " ..
-        "add %-%-advertise HOST:PORT, the address at which others reach this node", refused(flags))
+    for _, flags in ipairs {
+      "--addr 0.0.0.0:5001",
+      "--addr '[::]:5001'",
+      "--addr 127.0.0.1:5001 --advertise 0.0.0.0:5001",
+      "--addr 0.0.0.0:5001 --insecure",
+    } do
+      assert.matches(
+        "stands for all addresses of this machine, and no other node can connect to it: "
+          .. "add %-%-advertise HOST:PORT, the address at which others reach this node",
+        refused(flags)
+      )
     end
   end)
 
   it("takes no secret that others can read, and no certificate without its key", function()
     shell.must("cd '%s' && cp cluster.secret open.secret && chmod 644 open.secret", folder.path)
-    assert.matches("the secret file open.secret is accessible to other users %(mode 644%): " ..
-      "chmod 600 open.secret", refused "--addr 127.0.0.1:5001 --secret-file open.secret")
-    assert.matches("%-%-tls%-cert and %-%-tls%-key go together", refused "--addr 127.0.0.1:5001 --tls-cert x.pem")
-    assert.matches("x.pem cannot be used for TLS", refused "--addr 127.0.0.1:5001 --tls-cert x.pem --tls-key x.key")
+    assert.matches(
+      "the secret file open.secret is accessible to other users %(mode 644%): "
+        .. "chmod 600 open.secret",
+      refused "--addr 127.0.0.1:5001 --secret-file open.secret"
+    )
+    assert.matches(
+      "%-%-tls%-cert and %-%-tls%-key go together",
+      refused "--addr 127.0.0.1:5001 --tls-cert x.pem"
+    )
+    assert.matches(
+      "x.pem cannot be used for TLS",
+      refused "--addr 127.0.0.1:5001 --tls-cert x.pem --tls-key x.key"
+    )
   end)
 end)

@@ -1,4 +1,5 @@
--- `moonclave sim` as a person meets it: its help, mistakes in the command line, what it prints when all is well.
+-- `moonclave sim` as a person meets it: its help, mistakes in the command line, what it prints when
+-- all is well.
 local expect = require "support.expect"
 local shell = require "support.shell"
 local program = (os.getenv "MOONCLAVE_BUILD" or "build") .. "/moonclave"
@@ -9,8 +10,23 @@ local function run(arguments) return shell.run_apart(("'%s' %s"):format(program,
 describe("moonclave sim", function()
   it("explains itself: every flag, and examples", function()
     local text = expect.exit(0, run "help sim")
-    for _, name in ipairs { "seeds", "nodes", "faults", "seed", "minutes", "jobs", "disk", "trace", "coverage",
-      "no-shrink", "shrink-seconds", "replay", "deploy", "all", "json" } do
+    for _, name in ipairs {
+      "seeds",
+      "nodes",
+      "faults",
+      "seed",
+      "minutes",
+      "jobs",
+      "disk",
+      "trace",
+      "coverage",
+      "no-shrink",
+      "shrink-seconds",
+      "replay",
+      "deploy",
+      "all",
+      "json",
+    } do
       assert.is_truthy(text:find("\n  --" .. name, 1, true), name)
     end
     assert.is_nil(text:find("mutant", 1, true))
@@ -25,14 +41,26 @@ describe("moonclave sim", function()
     { "sim examples/kv --seeds none", 2, "not a whole number" },
     { "sim examples/kv --nodes 8", 2, "must be 1 to 7" },
     { "sim examples/kv --disk tape", 2, "sim: --disk tape: must be model or sqlite" },
-    { "sim examples/kv --faults crsh", 2, "sim: --faults: there is no fault crsh: did you mean crash?" },
+    {
+      "sim examples/kv --faults crsh",
+      2,
+      "sim: --faults: there is no fault crsh: did you mean crash?",
+    },
     { "sim examples/kv --faults=-crash,wpie", 2, "there is no fault wpie: did you mean wipe?" },
     { "sim examples/kv --replay faults=1", 2, "--replay needs the --seed" },
-    { "sim examples/kv --seed 1 --replay fautls=1", 2, "there is no fautls=1 in a replay: did you mean faults?" },
+    {
+      "sim examples/kv --seed 1 --replay fautls=1",
+      2,
+      "there is no fautls=1 in a replay: did you mean faults?",
+    },
     { "sim examples/kv --seed 1 --replay faults=3,1", 2, "the numbers must ascend" },
     { "sim examples/kv --seed 1 --replay faults=x", 2, "numbers and ranges" },
     { "sim examples/kv --seed 1 --replay nodes=9", 2, "from 1 to 7" },
-    { "sim examples/kv --seed 1 --replay calm=drips", 2, "there is no drips: did you mean drops?" },
+    {
+      "sim examples/kv --seed 1 --replay calm=drips",
+      2,
+      "there is no drips: did you mean drops?",
+    },
     { "sim /nowhere", 1, "sim: there is no app at /nowhere" },
     { "sim examples", 1, "has no fsm.lua" },
   }
@@ -57,13 +85,20 @@ describe("moonclave sim", function()
     local code, text, complaint = run "sim examples/kv --seeds 6 --nodes 3 --jobs 2"
     assert.equal(0, code, complaint)
     assert.equal("", complaint)
-    assert.matches("^%d+ raft steps, %d+ requests; on each of 2 cores %d+ events/s; %d+ times real time\n", text)
-    assert.matches("\nsim: 6 seeds, 0 violations, [%d.]+ simulated hours, [%d.]+ s, %d+ events/s\n$", text)
+    assert.matches(
+      "^%d+ raft steps, %d+ requests; on each of 2 cores %d+ events/s; %d+ times real time\n",
+      text
+    )
+    assert.matches(
+      "\nsim: 6 seeds, 0 violations, [%d.]+ simulated hours, [%d.]+ s, %d+ events/s\n$",
+      text
+    )
   end)
 
   it("runs the same whatever the number of processes", function()
     local function steps(jobs)
-      return select(2, run("sim examples/kv --seeds 5 --seed 40 --jobs " .. jobs)):match "^%d+ raft steps, %d+ requests"
+      local _, output = run("sim examples/kv --seeds 5 --seed 40 --jobs " .. jobs)
+      return output:match "^%d+ raft steps, %d+ requests"
     end
     local one = steps(1)
     assert.is_truthy(one)
@@ -81,23 +116,33 @@ describe("moonclave sim", function()
     assert.matches('^{.*"seeds":3,.*"violations":0}\n$', json)
   end)
 
-  it("counts the lines that ran in all processes, in runs that are the same as without counting", function()
-    local path = os.tmpname()
-    local function lcov(jobs)
-      local text = expect.exit(0, run("sim examples/counter.lua --seeds 2 --jobs " .. jobs .. " --coverage " .. path))
-      local file <close> = assert(io.open(path))
-      return file:read "a", text
+  it(
+    "counts the lines that ran in all processes, in runs that are the same as without counting",
+    function()
+      local path = os.tmpname()
+      local function lcov(jobs)
+        local text = expect.exit(
+          0,
+          run("sim examples/counter.lua --seeds 2 --jobs " .. jobs .. " --coverage " .. path)
+        )
+        local file <close> = assert(io.open(path))
+        return file:read "a", text
+      end
+      local counts, text = lcov(2)
+      assert.matches("^TN:\nSF:examples/counter.lua\n", counts)
+      assert.equal(counts, (lcov(1)))
+      os.remove(path)
+      assert.matches("examples/counter.lua: %d+ of %d+ lines ran", text)
+      assert.matches(
+        text:match "\n(%d+ raft steps)",
+        expect.exit(0, run "sim examples/counter.lua --seeds 2")
+      )
     end
-    local counts, text = lcov(2)
-    assert.matches("^TN:\nSF:examples/counter.lua\n", counts)
-    assert.equal(counts, (lcov(1)))
-    os.remove(path)
-    assert.matches("examples/counter.lua: %d+ of %d+ lines ran", text)
-    assert.matches(text:match "\n(%d+ raft steps)", expect.exit(0, run "sim examples/counter.lua --seeds 2"))
-  end)
+  )
 
   it("refuses a file for the coverage before it runs a seed", function()
-    local code, text, complaint = run "sim examples/counter.lua --seeds 1 --coverage /none/lcov.info"
+    local code, text, complaint =
+      run "sim examples/counter.lua --seeds 1 --coverage /none/lcov.info"
     assert.same({ 74, "" }, { code, text })
     assert.matches("--coverage: /none/lcov.info: ", complaint, 1, true)
   end)
@@ -105,14 +150,21 @@ describe("moonclave sim", function()
   it("names what fails every time", function()
     local app = os.tmpname()
     local file <close> = assert(io.open(app .. ".lua", "w"))
-    file:write "return { commands = { put = function(state) state.totals.n = 1 end, ok = function() end } }"
+    file:write(
+      "return { commands = { put = function(state) state.totals.n = 1 end, "
+        .. "ok = function() end } }"
+    )
     file:flush()
     local code, text = run("sim " .. app .. ".lua --seeds 1 --nodes 3")
     os.remove(app)
     os.remove(app .. ".lua")
     assert.equal(0, code)
-    assert.matches(": every command put fails, (%d+) of %1: fsm.lua:1: attempt to index a nil value " ..
-      "%(field 'totals'%)%. Its arguments are made up: write real ones in a sim.lua\n%d+ raft steps", text)
+    assert.matches(
+      ": every command put fails, (%d+) of %1: fsm.lua:1: attempt to index a nil value "
+        .. "%(field 'totals'%)%. Its arguments are made up: write real ones in a "
+        .. "sim.lua\n%d+ raft steps",
+      text
+    )
   end)
 
   it("one seed, one run: --seed alone is that seed", function()

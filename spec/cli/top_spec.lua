@@ -5,7 +5,9 @@ local shell = require "support.shell"
 local uv = require "luv"
 
 local socket = ("moonclave-spec-%d"):format(uv.os_getpid())
-local function tmux(format, ...) return shell.must("tmux -L " .. socket .. " -f /dev/null " .. format, ...) end
+local function tmux(format, ...)
+  return shell.must("tmux -L " .. socket .. " -f /dev/null " .. format, ...)
+end
 
 local function screen() return tmux "capture-pane -p -t top" end
 local function keys(text) tmux("send-keys -t top %s", text) end
@@ -37,66 +39,86 @@ describe("moonclave top", function()
   end)
 
   local function start(flags)
-    keys(("\"clear; '%s' top --addr 127.0.0.1:%d --interval 200 %s; echo ended \\$?\" Enter"):format(shell.program,
-      c.nodes.n1.port, flags or ""))
+    keys(
+      ("\"clear; '%s' top --addr 127.0.0.1:%d --interval 200 %s; echo ended \\$?\" Enter"):format(
+        shell.program,
+        c.nodes.n1.port,
+        flags or ""
+      )
+    )
   end
 
-  cluster.it("shows who leads, each member with its log, and what the member chosen is like", function()
-    start()
-    local leader = c:leader()
-    local text = sees("leader " .. leader)
-    for i = 1, 3 do
-      local state = "n" .. i == leader and "leader" or "follower"
-      local row = "\n[> ] n%d +voter %s +%%d+ +%%d+ ############ +%%d+ +[%%d.]+ k?B +[%%d.]+ ms\n"
-      text = sees(row:format(i, state))
+  cluster.it(
+    "shows who leads, each member with its log, and what the member chosen is like",
+    function()
+      start()
+      local leader = c:leader()
+      local text = sees("leader " .. leader)
+      for i = 1, 3 do
+        local state = "n" .. i == leader and "leader" or "follower"
+        local row =
+          "\n[> ] n%d +voter %s +%%d+ +%%d+ ############ +%%d+ +[%%d.]+ k?B +[%%d.]+ ms\n"
+        text = sees(row:format(i, state))
+      end
+      local lines = shell.lines(text)
+      assert.matches("^cluster %x+   leader n%d   term %d+   %d+ elections? seen$", lines[1])
+      assert.matches("^commit %d+   [%d.]+ commits/s   latency ", lines[2])
+      assert.matches("\n> n1 ", text)
+      assert.matches(
+        ("\nn1   127.0.0.1:%d\n  commit %%d+   applied %%d+"):format(c.nodes.n1.port),
+        text
+      )
+      assert.matches("\n  memory [%d.]+ MB   processor %d+%%   up ", text)
+      assert.matches("x remove   q quit$", lines[#lines])
+      for _, line in ipairs(lines) do
+        assert.is_true(#line <= 80, line)
+      end
     end
-    local lines = shell.lines(text)
-    assert.matches("^cluster %x+   leader n%d   term %d+   %d+ elections? seen$", lines[1])
-    assert.matches("^commit %d+   [%d.]+ commits/s   latency ", lines[2])
-    assert.matches("\n> n1 ", text)
-    assert.matches(("\nn1   127.0.0.1:%d\n  commit %%d+   applied %%d+"):format(c.nodes.n1.port), text)
-    assert.matches("\n  memory [%d.]+ MB   processor %d+%%   up ", text)
-    assert.matches("x remove   q quit$", lines[#lines])
-    for _, line in ipairs(lines) do assert.is_true(#line <= 80, line) end
-  end)
+  )
 
-  cluster.it("follows what happens: writes, a transfer by a key, a node that is killed and comes back", function()
-    assert.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
-    local text = sees "\ncommit [3-9]%d*   [%d.]+ commits/s   latency p50 [%d.]+ m?s, p99 [%d.]+ m?s\n"
-    assert.is_true(tonumber(text:match "p99 ([%d.]+)") > 0)
-    assert.equal(404, c:http("n2", "GET", "/kv/none").status)
-    assert.equal(200, c:http("n3", "GET", "/kv/a").status)
-    sees "\n  tables: items %d+ B\n"
-    tmux "resize-window -t top -x 80 -y 30"
-    sees "\nput +1 +[%d.]+ +0 +0 +[%d.]+ [um]s +[%d.]+ [um]s +%d+%%\n" -- three nodes have run it
-    sees "\nGET /kv/%S+ +2 +[%d.]+ +0 +1 " -- two nodes have served one each
-    tmux "resize-window -t top -x 80 -y 24"
-    local chosen = tonumber(text:match "\n> n(%d)")
-    local target = c:leader() == "n3" and 2 or 3
-    for _ = chosen, target - 1 do keys "Down" end
-    sees("\n> n" .. target .. " ")
-    keys "t"
-    sees(("\ntransfer leadership to n%d%%? %%[y/N%%]"):format(target))
-    keys "n"
-    sees "x remove   q quit"
-    keys "t"
-    sees "transfer leadership to"
-    keys "y"
-    text = sees(("leader n%d "):format(target))
-    assert.matches("1 election seen", text)
-    sees(("transfer leadership to n%d: done"):format(target))
-    assert.equal("n" .. target, c:leader())
-    keys "x"
-    sees(("\nremove n%d%%? 2 voters stay, 2 answer, 2 must %%[y/N%%]"):format(target))
-    keys "n"
-    sees "x remove   q quit"
-    c:kill "n1"
-    sees "\n[> ] n1 +voter +does not answer   127"
-    sees "%d%d:%d%d:%d%d  n1 does not answer\n" -- tmux may have shown only the top of that frame
-    c:start "n1"
-    sees "  n1 answers again\n"
-    sees "\n[> ] n1 +voter follower "
-  end)
+  cluster.it(
+    "follows what happens: writes, a transfer by a key, a node that is killed and comes back",
+    function()
+      assert.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
+      local text =
+        sees "\ncommit [3-9]%d*   [%d.]+ commits/s   latency p50 [%d.]+ m?s, p99 [%d.]+ m?s\n"
+      assert.is_true(tonumber(text:match "p99 ([%d.]+)") > 0)
+      assert.equal(404, c:http("n2", "GET", "/kv/none").status)
+      assert.equal(200, c:http("n3", "GET", "/kv/a").status)
+      sees "\n  tables: items %d+ B\n"
+      tmux "resize-window -t top -x 80 -y 30"
+      sees "\nput +1 +[%d.]+ +0 +0 +[%d.]+ [um]s +[%d.]+ [um]s +%d+%%\n" -- three nodes have run it
+      sees "\nGET /kv/%S+ +2 +[%d.]+ +0 +1 " -- two nodes have served one each
+      tmux "resize-window -t top -x 80 -y 24"
+      local chosen = tonumber(text:match "\n> n(%d)")
+      local target = c:leader() == "n3" and 2 or 3
+      for _ = chosen, target - 1 do
+        keys "Down"
+      end
+      sees("\n> n" .. target .. " ")
+      keys "t"
+      sees(("\ntransfer leadership to n%d%%? %%[y/N%%]"):format(target))
+      keys "n"
+      sees "x remove   q quit"
+      keys "t"
+      sees "transfer leadership to"
+      keys "y"
+      text = sees(("leader n%d "):format(target))
+      assert.matches("1 election seen", text)
+      sees(("transfer leadership to n%d: done"):format(target))
+      assert.equal("n" .. target, c:leader())
+      keys "x"
+      sees(("\nremove n%d%%? 2 voters stay, 2 answer, 2 must %%[y/N%%]"):format(target))
+      keys "n"
+      sees "x remove   q quit"
+      c:kill "n1"
+      sees "\n[> ] n1 +voter +does not answer   127"
+      sees "%d%d:%d%d:%d%d  n1 does not answer\n" -- tmux may have shown only the top of that frame
+      c:start "n1"
+      sees "  n1 answers again\n"
+      sees "\n[> ] n1 +voter follower "
+    end
+  )
 
   cluster.it("says why a change is refused, and adds by name and address", function()
     keys "a"
@@ -117,8 +139,13 @@ describe("moonclave top", function()
       cluster.eventually("it is drawn anew", function()
         local text = screen()
         local lines = shell.lines(text)
-        local last = (size[1] < 80 and " q quit  t transfer" or " arrows choose   t transfer"):sub(1, size[1])
-        local fits = #lines <= size[2] and text:match "^cluster %x+" and text:find(last, 1, true)
+        local last = (size[1] < 80 and " q quit  t transfer" or " arrows choose   t transfer"):sub(
+          1,
+          size[1]
+        )
+        local fits = #lines <= size[2]
+          and text:match "^cluster %x+"
+          and text:find(last, 1, true)
         local bar = text:match "(#+) "
         return fits and (size[1] < 100 or #(bar or "") == size[1] - 68), text
       end, 20000)
@@ -143,18 +170,30 @@ describe("moonclave top", function()
     assert.matches(" echo ", text)
   end)
 
-  cluster.it("has a neighbour, bench, that shows where it is while it runs, and then its table alone", function()
-    keys(("\"clear; '%s' bench --addr 127.0.0.1:%d --clients 2 --seconds 2 --warmup 0\" Enter"):format(shell.program,
-      c.nodes.n1.port))
-    sees "%[#+%.*%] %d of 2 s, %d+/s"
-    local text = sees "\nput +2 "
-    assert.is_nil(text:find("of 2 s", 1, true))
-  end)
+  cluster.it(
+    "has a neighbour, bench, that shows where it is while it runs, and then its table alone",
+    function()
+      keys(
+        (
+          "\"clear; '%s' bench --addr 127.0.0.1:%d --clients 2 --seconds 2 "
+          .. '--warmup 0" Enter'
+        ):format(shell.program, c.nodes.n1.port)
+      )
+      sees "%[#+%.*%] %d of 2 s, %d+/s"
+      local text = sees "\nput +2 "
+      assert.is_nil(text:find("of 2 s", 1, true))
+    end
+  )
 
   cluster.it("has no colours with NO_COLOR, and some without", function()
     for _, row in ipairs { { "NO_COLOR=1", false }, { "NO_COLOR=", true } } do
-      keys(("\"clear; %s '%s' top --addr 127.0.0.1:%d; echo ended\" Enter"):format(row[1], shell.program,
-        c.nodes.n1.port))
+      keys(
+        ("\"clear; %s '%s' top --addr 127.0.0.1:%d; echo ended\" Enter"):format(
+          row[1],
+          shell.program,
+          c.nodes.n1.port
+        )
+      )
       sees "leader n"
       assert.equal(row[2], tmux("capture-pane -e -p -t top"):find "\27%[3[1-7]m" ~= nil)
       keys "q"
@@ -163,8 +202,12 @@ describe("moonclave top", function()
   end)
 
   cluster.it("needs a terminal, and a node that answers", function()
-    local code, text = cluster.execute(shell.program, { "top", "--addr", "127.0.0.1:" .. c.nodes.n1.port })
-    local expected = ("moonclave: top: stdout and stdin must be a terminal: use `%s status`\n"):format(shell.program)
+    local code, text =
+      cluster.execute(shell.program, { "top", "--addr", "127.0.0.1:" .. c.nodes.n1.port })
+    local expected = string.format(
+      "moonclave: top: stdout and stdin must be a terminal: use `%s status`\n",
+      shell.program
+    )
     assert.same({ 2, expected }, { code, text })
     text = expect.exit(1, cluster.execute(shell.program, { "top", "--addr", "127.0.0.1:1" }))
     assert.matches("^moonclave: top: 127.0.0.1:1: no node answers", text)

@@ -1,5 +1,6 @@
--- Runs a whole app in one process, without a cluster: its api in an API VM, connected to its fsm. Requests and
--- responses are JSON and bytes, as clients see them. `fail_next` plays the failures that a real cluster adds.
+-- Runs a whole app in one process, without a cluster: its api in an API VM, connected to its fsm.
+-- Requests and responses are JSON and bytes, as clients see them. `fail_next` plays the failures
+-- that a real cluster adds.
 local base = require "native.base"
 local fsm = require "native.machine"
 local http = require "native.http"
@@ -26,7 +27,8 @@ function M:serve()
     local request = table.remove(self.node.waiting, 1)
     local code, _, bytes
     if self.failure then
-      code, bytes = self.failure, base.pack { code = self.failure, message = "as the spec wants it" }
+      code, bytes =
+        self.failure, base.pack { code = self.failure, message = "as the spec wants it" }
       self.failure = nil
     elseif request.kind == "command" then
       self.index = self.index + 1
@@ -50,7 +52,9 @@ function M:request(line, body)
   local exchange = assert(self.node:request(line, body), "no route: " .. line)
   self:serve()
   local answer = assert(self.node.answers[exchange], "no answer")
-  if answer.kind == "value" then return answer.status, assert(http.json_from_value(answer.body)), answer.headers end
+  if answer.kind == "value" then
+    return answer.status, assert(http.json_from_value(answer.body)), answer.headers
+  end
   return answer.status, answer.body, answer.headers
 end
 

@@ -1,5 +1,5 @@
--- examples/chat in Chromium, against three nodes with a secret. Each of three people has a browser. Those of Ann and
--- Eve reach the nodes through taps, which record the bytes that the nodes send.
+-- examples/chat in Chromium, against three nodes with a secret. Each of three people has a browser.
+-- Those of Ann and Eve reach the nodes through taps, which record the bytes that the nodes send.
 local chromium = require "support.browser"
 local cluster = require "support.cluster"
 local oidc = require "support.oidc"
@@ -7,7 +7,8 @@ local secret = require "moonclave.secret"
 local shell = require "support.shell"
 local uv = require "luv"
 
-local PRIVATE = "hush" -- a part of the title, the names and each message of the room that Eve is not in
+-- a part of the title, the names and each message of the room that Eve is not in
+local PRIVATE = "hush"
 local c, app, site, ann, bob, eve
 local sockets, browsers = {}, {}
 
@@ -34,8 +35,9 @@ local function listen(serve)
   return port
 end
 
--- Returns the port of a tap in front of a node. wire[i] is the list of what connection i has received. If wire.lose is
--- set, it is called with the node's name in place of passing on the next confirmation of a message.
+-- Returns the port of a tap in front of a node. wire[i] is the list of what connection i has
+-- received. If wire.lose is set, it is called with the node's name in place of passing on the next
+-- confirmation of a message.
 local function tap(wire, name)
   return listen(function(browser)
     local node, received, says = new_socket(), {}, false
@@ -60,13 +62,17 @@ end
 
 local function received(person)
   local connections = {}
-  for i, pieces in ipairs(person.wire) do connections[i] = table.concat(pieces) end
+  for i, pieces in ipairs(person.wire) do
+    connections[i] = table.concat(pieces)
+  end
   return table.concat(connections, "\n")
 end
 
 local function new_browser(name, tapped)
   local wire, detours = {}, {}
-  for _, node in ipairs(tapped and c.names or {}) do detours[c.nodes[node].http_port] = tap(wire, node) end
+  for _, node in ipairs(tapped and c.names or {}) do
+    detours[c.nodes[node].http_port] = tap(wire, node)
+  end
   shell.must("mkdir '%s/%s'", c.folder, name)
   local browser = chromium.open(c.folder .. "/" .. name, "about:blank", detours)
   browser.wire, browsers[#browsers + 1] = wire, browser
@@ -78,20 +84,35 @@ local function origin(name) return ("http://%s.test:%d"):format(name, c.nodes[na
 -- Another site, which has only index.html. As README.md says, its two links lead to a node.
 local function new_site()
   local self = {}
-  self.origin = "http://127.0.0.1:" .. listen(function(browser)
-    browser:read_start(function(_, bytes)
-      if not bytes then return close(browser) end
-      local page = cluster.read_file(app .. "/public/index.html"):gsub('"(%l+%.[cj]ss?)"', '"' .. self.node .. '/%1"')
-      browser:write(("HTTP/1.1 200 OK\r\ncontent-type: text/html\r\ncontent-length: %d\r\n\r\n%s"):format(#page, page))
+  self.origin = "http://127.0.0.1:"
+    .. listen(function(browser)
+      browser:read_start(function(_, bytes)
+        if not bytes then return close(browser) end
+        local page = cluster
+          .read_file(app .. "/public/index.html")
+          :gsub('"(%l+%.[cj]ss?)"', '"' .. self.node .. '/%1"')
+        browser:write(
+          ("HTTP/1.1 200 OK\r\ncontent-type: text/html\r\ncontent-length: %d\r\n\r\n%s"):format(
+            #page,
+            page
+          )
+        )
+      end)
     end)
-  end)
   return self
 end
 
 local function configure(provider)
   local nodes = ("%q, %q, %q"):format(origin "n1", origin "n2", origin "n3")
-  cluster.write_file(app .. "/config.lua", ("return { nodes = { %s }, origins = { %s, %q }, provider = %s }")
-    :format(nodes, nodes, site.origin, provider))
+  cluster.write_file(
+    app .. "/config.lua",
+    ("return { nodes = { %s }, origins = { %s, %q }, provider = %s }"):format(
+      nodes,
+      nodes,
+      site.origin,
+      provider
+    )
+  )
 end
 
 local function enter(person, label, text)
@@ -121,12 +142,19 @@ local function open_room(host, title, guest, guest_name)
   guest:sees("#members", "online.*online")
 end
 
--- Runs the body of an async function in the page. `app` is a client of its own there, with the page's token.
+-- Runs the body of an async function in the page. `app` is a client of its own there, with the
+-- page's token.
 local function script(person, body)
-  assert(person:eval(([[void (window.outcome = undefined, (async () => {
+  assert(
+    person:eval(
+      ([[void (window.outcome = undefined, (async () => {
     const node = new URL(document.querySelector("script").src).origin, { config } = await import(node + "/login.js")
     const app = (await import(node + "/v1/client.js")).connect({ addresses: config.nodes, token: sessionStorage.token })
-    %s })().then(value => outcome = String(value ?? "done"), error => outcome = error.stack))]]):format(body)))
+    %s })().then(value => outcome = String(value ?? "done"), error => outcome = error.stack))]]):format(
+        body
+      )
+    )
+  )
   return cluster.eventually("the script ends", function()
     local outcome = person:eval "outcome"
     return outcome ~= "undefined" and outcome
@@ -140,8 +168,10 @@ local function becomes(person, expression, wanted)
   end)
 end
 
--- Sends five numbered messages through the page's form whenever the page shows all earlier ones of both people.
-local TALK = [[void (window.sent = 0, window.last = Infinity, window.talker = setInterval(() => {
+-- Sends five numbered messages through the page's form whenever the page shows all earlier ones of
+-- both people.
+local TALK =
+  [[void (window.sent = 0, window.last = Infinity, window.talker = setInterval(() => {
   if (sent >= last || document.querySelectorAll("#messages li").length < 2 * sent) return
   for (let i = 0; i < 5; i++) {
     document.querySelector("#say input").value = "%s " + ++sent
@@ -154,12 +184,16 @@ local function sent(person) return tonumber(person:eval "sent") end
 
 local function talk_goes_on()
   local before = sent(ann)
-  cluster.eventually("the talk goes on", function()
-    return sent(ann) >= before + 15, ann:eval "document.querySelector('#error').textContent"
-  end)
+  cluster.eventually(
+    "the talk goes on",
+    function()
+      return sent(ann) >= before + 15, ann:eval "document.querySelector('#error').textContent"
+    end
+  )
 end
 
--- Kills the leader, then the node that has just done a message of Ann, before she learns that, and then any other node.
+-- Kills the leader, then the node that has just done a message of Ann, before she learns that, and
+-- then any other node.
 local function kill_each_node()
   local killed = {}
   local function survive(name)
@@ -171,20 +205,29 @@ local function kill_each_node()
   talk_goes_on()
   survive(c:leader())
   local own
-  function ann.wire.lose(name) own, ann.wire.lose = name, nil end
+  function ann.wire.lose(name)
+    own, ann.wire.lose = name, nil
+  end
   survive(cluster.eventually("a node confirms a message", function() return own end))
   for _, name in ipairs(c.names) do
     if not killed[name] then survive(name) end
   end
 end
 
--- Ends the talk. Both pages must show the same: each message once, and each person's messages in their order.
+-- Ends the talk. Both pages must show the same: each message once, and each person's messages in
+-- their order.
 local function each_message_is_shown_once()
-  for _, person in ipairs { ann, bob } do person:eval "last = 0" end
-  local last = math.max(sent(ann), sent(bob))
-  for _, person in ipairs { ann, bob } do person:eval("last = " .. last) end
   for _, person in ipairs { ann, bob } do
-    for _, name in ipairs { "ann", "bob" } do person:sees("#messages", ("%s %d%%f[%%D]"):format(name, last)) end
+    person:eval "last = 0"
+  end
+  local last = math.max(sent(ann), sent(bob))
+  for _, person in ipairs { ann, bob } do
+    person:eval("last = " .. last)
+  end
+  for _, person in ipairs { ann, bob } do
+    for _, name in ipairs { "ann", "bob" } do
+      person:sees("#messages", ("%s %d%%f[%%D]"):format(name, last))
+    end
   end
   local shown, counts = ann:eval(MESSAGES), { ann = 0, bob = 0 }
   for name, number in shown:gmatch(PRIVATE .. " (%l+) (%d+)") do
@@ -205,10 +248,13 @@ local function talk_through_kills(url, suffix)
   -- Until the next room exists, `room` does not read ctx.user, so Ann and Eve share its runs.
   local room = tonumber(eve:eval "document.querySelector('#rooms button').value") + 1
   for _, person in ipairs { ann, eve } do
-    script(person, ([[window.seen = new Set()
+    script(
+      person,
+      ([[window.seen = new Set()
       await Promise.all(["messages", "room"].map(name => new Promise(answered => app.live(name, { room: %d },
         result => answered(seen.add(result.length === 0 ? "empty" : name)),
-        error => answered(seen.add(error.code))))))]]):format(room))
+        error => answered(seen.add(error.code))))))]]):format(room)
+    )
   end
   open_room(ann, PRIVATE .. " room", bob, PRIVATE .. "bob" .. suffix)
   ann:eval(TALK:format(PRIVATE .. " ann"))
@@ -216,10 +262,16 @@ local function talk_through_kills(url, suffix)
   kill_each_node()
   each_message_is_shown_once()
 
-  assert.equal("[],no_room,no_room,no_room", script(eve, ([[const room = %d
+  assert.equal(
+    "[],no_room,no_room,no_room",
+    script(
+      eve,
+      ([[const room = %d
     return Promise.all([app.query("messages", { room }).then(JSON.stringify), app.query("room", { room }),
       app.command("say", { room, text: "hello" }), app.command("invite", { room, name: "eve%s" })]
-      .map(call => call.catch(error => error.code)))]]):format(room, suffix)))
+      .map(call => call.catch(error => error.code)))]]):format(room, suffix)
+    )
+  )
   enter(eve, "Message", "anybody there " .. suffix)
   eve:sees("#messages", "anybody there")
   becomes(ann, "[...seen].sort()", "empty,messages,no_room,room")
@@ -228,7 +280,10 @@ local function talk_through_kills(url, suffix)
   assert.matches("anybody there " .. suffix, received(eve))
   assert.is_nil(received(eve):match(".?.?.?" .. PRIVATE .. "[^\n]*"))
   for _, person in ipairs(browsers) do
-    assert.same({ "" }, { person:eval "document.querySelector('#error').textContent", person.errors[1] })
+    assert.same(
+      { "" },
+      { person:eval "document.querySelector('#error').textContent", person.errors[1] }
+    )
   end
 end
 
@@ -245,8 +300,10 @@ describe("the chat example in Chromium #extra", function()
       cluster.write_file(file, secret.make() .. "\n")
       shell.must("chmod 600 '%s'", file)
       configure()
-      c.app, c.flags = app, { "--secret-file=" .. file, "--app-secrets=" .. c.folder .. "/secrets" }
-      c.headers = { authorization = "Bearer " .. assert(secret.token(file, "admin", "spec", 4102444800)) }
+      c.app, c.flags =
+        app, { "--secret-file=" .. file, "--app-secrets=" .. c.folder .. "/secrets" }
+      c.headers =
+        { authorization = "Bearer " .. assert(secret.token(file, "admin", "spec", 4102444800)) }
       c:start()
       ann, bob, eve = new_browser("ann", true), new_browser "bob", new_browser("eve", true)
     end)
@@ -263,27 +320,36 @@ describe("the chat example in Chromium #extra", function()
 
   teardown(function()
     cluster.run(function()
-      for _, browser in ipairs(browsers) do browser:__close() end
+      for _, browser in ipairs(browsers) do
+        browser:__close()
+      end
       close(table.unpack(sockets))
       c:close()
     end)
   end)
 
-  cluster.it("loses, doubles and leaks no message while nodes are killed, in a page of a node", function()
-    talk_through_kills(origin(c:others(c:leader())[1]), "1")
-  end)
+  cluster.it(
+    "loses, doubles and leaks no message while nodes are killed, in a page of a node",
+    function() talk_through_kills(origin(c:others(c:leader())[1]), "1") end
+  )
 
-  cluster.it("loses, doubles and leaks no message while nodes are killed, in a page of another origin", function()
-    site.node = origin(c:others(c:leader())[1])
-    talk_through_kills(site.origin, "2")
-  end)
+  cluster.it(
+    "loses, doubles and leaks no message while nodes are killed, in a page of another origin",
+    function()
+      site.node = origin(c:others(c:leader())[1])
+      talk_through_kills(site.origin, "2")
+    end
+  )
 
   cluster.it("follows 50 live queries in one page, also after their node is killed", function()
     sign_up(bob, origin "n1", "busy")
-    script(bob, [[window.lengths = []
+    script(
+      bob,
+      [[window.lengths = []
       const rooms = await Promise.all(Array.from({ length: 50 }, () => app.command("create", { title: "one of many" })))
       rooms.forEach((room, i) => app.live("messages", { room }, messages => lengths[i] = messages.length))
-      window.sayInEach = () => rooms.forEach(room => app.command("say", { room, text: "hello" }))]])
+      window.sayInEach = () => rooms.forEach(room => app.command("say", { room, text: "hello" }))]]
+    )
     becomes(bob, "lengths.join('')", ("0"):rep(50))
     bob:eval "sayInEach()"
     becomes(bob, "lengths.join('')", ("1"):rep(50))
@@ -293,38 +359,54 @@ describe("the chat example in Chromium #extra", function()
     c:start "n1"
   end)
 
-  cluster.it("shows earlier messages on request, and runs no SELECT for a message in another room", function()
-    sign_up(bob, origin "n1", "wordy")
-    script(bob, [[const room = await app.command("create", { title: "long" })
-      await Promise.all(Array.from({ length: 103 }, () => app.command("say", { room, text: "hello" })))]])
-    local shown = "[...document.querySelectorAll('#messages li')].map(item => item.value).join()"
-    local numbers = {}
-    for i = 1, 103 do numbers[i] = i end
-    bob:sees("#rooms", "long")
-    bob:choose "long"
-    becomes(bob, shown, table.concat(numbers, ",", 4))
-    bob:choose "Earlier messages"
-    becomes(bob, shown, table.concat(numbers, ","))
-    becomes(bob, "document.querySelector('#earlier').hidden", "true")
-    local function selects()
-      local sum = 0
-      for _, name in ipairs(c.names) do
-        sum = sum + c:http(name, "GET", "/metrics").body:match 'app_calls_total{kind="query",name="messages"} (%d+)'
+  cluster.it(
+    "shows earlier messages on request, and runs no SELECT for a message in another room",
+    function()
+      sign_up(bob, origin "n1", "wordy")
+      script(
+        bob,
+        [[const room = await app.command("create", { title: "long" })
+      await Promise.all(Array.from({ length: 103 }, () => app.command("say", { room, text: "hello" })))]]
+      )
+      local shown =
+        "[...document.querySelectorAll('#messages li')].map(item => item.value).join()"
+      local numbers = {}
+      for i = 1, 103 do
+        numbers[i] = i
       end
-      return sum
-    end
-    local before = selects()
-    script(bob, [[const room = await app.command("create", { title: "other" })
+      bob:sees("#rooms", "long")
+      bob:choose "long"
+      becomes(bob, shown, table.concat(numbers, ",", 4))
+      bob:choose "Earlier messages"
+      becomes(bob, shown, table.concat(numbers, ","))
+      becomes(bob, "document.querySelector('#earlier').hidden", "true")
+      local function selects()
+        local sum = 0
+        for _, name in ipairs(c.names) do
+          sum = sum
+            + c:http(name, "GET", "/metrics").body
+              :match 'app_calls_total{kind="query",name="messages"} (%d+)'
+        end
+        return sum
+      end
+      local before = selects()
+      script(
+        bob,
+        [[const room = await app.command("create", { title: "other" })
       await app.command("say", { room, text: "hello" })
-      await app.query("messages", { room })]])
-    assert.equal(before + 1, selects())
-  end)
+      await app.query("messages", { room })]]
+      )
+      assert.equal(before + 1, selects())
+    end
+  )
 
   cluster.it("signs people in at an OpenID provider, through a change of its keys", function()
     site.node = origin "n1"
-    local provider <close> = oidc.start { audience = "chat", redirect_uris = { site.origin .. "/" } }
+    local provider <close> =
+      oidc.start { audience = "chat", redirect_uris = { site.origin .. "/" } }
     configure(("{ issuer = %q, audience = 'chat' }"):format(provider.issuer))
-    local code, text = cluster.moonclave("deploy", app, "--yes", "--addr=" .. c:address "n1", c.flags[1])
+    local code, text =
+      cluster.moonclave("deploy", app, "--yes", "--addr=" .. c:address "n1", c.flags[1])
     assert.equal(0, code, text)
     assert.equal(404, c:http("n1", "POST", "/sign-up", "{}").status)
 
@@ -336,9 +418,13 @@ describe("the chat example in Chromium #extra", function()
     end
     local function say(person, words)
       enter(person, "Message", words)
-      for _, reader in ipairs { ann, bob } do reader:sees("#messages", words) end
+      for _, reader in ipairs { ann, bob } do
+        reader:sees("#messages", words)
+      end
     end
-    for _, person in ipairs(browsers) do person:go(site.origin) end
+    for _, person in ipairs(browsers) do
+      person:go(site.origin)
+    end
     local old_key = sign_in(ann, "ann@example")
     provider:change_keys(true)
     assert.not_equal(old_key, sign_in(bob, "bob@example"))
@@ -346,20 +432,28 @@ describe("the chat example in Chromium #extra", function()
     say(ann, "with the old key")
     say(bob, "with the new key")
 
-    -- Eve's token makes the nodes fetch the keys again. Ann's next request after that leads her to the provider.
+    -- Eve's token makes the nodes fetch the keys again. Ann's next request after that leads her to
+    -- the provider.
     ann:reach "Message"
     ann:type "typed too late"
     local anns, bobs = ann:eval "sessionStorage.token", bob:eval "sessionStorage.token"
     provider:change_keys(false)
     sign_in(eve, "eve@example")
     local function status(name, token)
-      return c:http(name, "GET", "/v1/query/rooms", nil, { headers = { authorization = "Bearer " .. token } }).status
+      return c:http(
+        name,
+        "GET",
+        "/v1/query/rooms",
+        nil,
+        { headers = { authorization = "Bearer " .. token } }
+      ).status
     end
     for _, name in ipairs(c.names) do
       assert.equal(200, status(name, eve:eval "sessionStorage.token"))
-      cluster.eventually(name .. " refuses the old keys", function()
-        return status(name, anns) == 401 and status(name, bobs) == 401
-      end)
+      cluster.eventually(
+        name .. " refuses the old keys",
+        function() return status(name, anns) == 401 and status(name, bobs) == 401 end
+      )
     end
     ann:press "Enter"
     assert.not_equal(old_key, sign_in(ann, "ann@example"))

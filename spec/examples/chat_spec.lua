@@ -1,14 +1,21 @@
--- examples/chat in the test kit. chat_browser_spec.lua has its page, and seeds_spec.lua runs its sim.lua.
+-- examples/chat in the test kit. chat_browser_spec.lua has its page, and seeds_spec.lua runs its
+-- sim.lua.
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local DAY_S = 86400
 
 local function new_cluster()
-  return sim.cluster { app = "examples/chat", nodes = 1, secret = true, secrets = { LOGIN_KEY = ("k"):rep(32) } }
+  return sim.cluster {
+    app = "examples/chat",
+    nodes = 1,
+    secret = true,
+    secrets = { LOGIN_KEY = ("k"):rep(32) },
+  }
 end
 
--- Returns a function that sends this user's commands, and returns the result or the code of the refusal.
+-- Returns a function that sends this user's commands, and returns the result or the code of the
+-- refusal.
 local function person(c, name)
   local function send(command, arguments)
     local result, err = c:propose(command, arguments or {}, { user = { id = name } })
@@ -19,9 +26,15 @@ local function person(c, name)
 end
 
 describe("the chat example", function()
-  it("has under 150 lines of Lua", function()
-    assert.is_true(tonumber((shell.must "cd examples/chat && cat fsm.lua api.lua config.lua | wc -l")) < 150)
-  end)
+  it(
+    "has under 150 lines of Lua",
+    function()
+      assert.is_true(
+        tonumber((shell.must "cd examples/chat && cat fsm.lua api.lua config.lua | wc -l"))
+          < 150
+      )
+    end
+  )
 
   it("signs people up and in, and limits guesses", function()
     local c <close> = new_cluster()
@@ -33,71 +46,91 @@ describe("the chat example", function()
     assert.equal(200, post("/sign-up", "ann", "long enough").status)
     assert.equal(409, post("/sign-up", "ann", "another one").status)
     assert.equal(401, post("/sign-in", "ann", "another one").status)
-    for _ = 2, 10 do assert(c:propose("attempt", { name = "ann" })) end
+    for _ = 2, 10 do
+      assert(c:propose("attempt", { name = "ann" }))
+    end
     assert.equal(429, post("/sign-in", "ann", "long enough").status)
     c:run(61)
     local token = post("/sign-in", "ann", "long enough"):json().token
-    assert.equal("ann", c:request { path = "/v1/command/here", json = {}, token = token }:json())
+    assert.equal(
+      "ann",
+      c:request { path = "/v1/command/here", json = {}, token = token }:json()
+    )
     assert.equal(401, c:request { path = "/v1/command/here", json = {} }.status)
     for _, name in ipairs { "attempt", "sign_up", "forget" } do
-      assert.equal(403, c:request { path = "/v1/command/" .. name, json = { name = "ann" }, token = token }.status)
+      assert.equal(
+        403,
+        c:request { path = "/v1/command/" .. name, json = { name = "ann" }, token = token }.status
+      )
     end
   end)
 
-  it("shows who is online, and ends a live query's results when its user leaves the room", function()
-    local c <close> = new_cluster()
-    local ann, bob = person(c, "ann"), person(c, "bob")
-    local room = ann("create", { title = "tea" })
-    assert.equal("no_person", ann("invite", { room = room, name = "nobody" }))
-    ann("invite", { room = room, name = "bob" })
-    local follow = c:live("room", { room = room }, { user = { id = "bob" } })
-    assert.same({ ann = true, bob = true }, follow().members)
-    c:run(60)
-    bob "here"
-    c:run(31)
-    assert.same({ ann = false, bob = true }, follow().members)
-    bob("leave", { room = room })
-    assert.equal("no_room", select(2, follow()).code)
-  end)
+  it(
+    "shows who is online, and ends a live query's results when its user leaves the room",
+    function()
+      local c <close> = new_cluster()
+      local ann, bob = person(c, "ann"), person(c, "bob")
+      local room = ann("create", { title = "tea" })
+      assert.equal("no_person", ann("invite", { room = room, name = "nobody" }))
+      ann("invite", { room = room, name = "bob" })
+      local follow = c:live("room", { room = room }, { user = { id = "bob" } })
+      assert.same({ ann = true, bob = true }, follow().members)
+      c:run(60)
+      bob "here"
+      c:run(31)
+      assert.same({ ann = false, bob = true }, follow().members)
+      bob("leave", { room = room })
+      assert.equal("no_room", select(2, follow()).code)
+    end
+  )
 
   it("limits rooms and members, and gives messages in pages", function()
     local c <close> = new_cluster()
     local ann = person(c, "ann")
-    for room = 1, 50 do assert.equal(room, ann("create", { title = "tea" })) end
+    for room = 1, 50 do
+      assert.equal(room, ann("create", { title = "tea" }))
+    end
     assert.equal("full", ann("create", { title = "tea" }))
     for i = 2, 51 do
       person(c, "guest" .. i)
       assert.equal(i == 51 and "full" or nil, ann("invite", { room = 1, name = "guest" .. i }))
     end
-    for _ = 1, 103 do ann("say", { room = 1, text = "hello" }) end
+    for _ = 1, 103 do
+      ann("say", { room = 1, text = "hello" })
+    end
     local messages = c:query("messages", { room = 1 }, { user = { id = "ann" } })
     assert.same({ 100, 103, 4 }, { #messages, messages[1].number, messages[100].number })
     messages = c:query("messages", { room = 1, before = 4 }, { user = { id = "ann" } })
     assert.same({ 3, 3, 1 }, { #messages, messages[1].number, messages[3].number })
   end)
 
-  it("shows messages only to members, and deletes them with their room or after a year", function()
-    local c <close> = new_cluster()
-    local ann, bob = person(c, "ann"), person(c, "bob")
-    local function rows() return assert(c:sql "SELECT room FROM messages ORDER BY room") end
-    for room = 1, 2 do ann("say", { room = ann("create", { title = "tea" }), text = "in " .. room }) end
-    assert.same({}, c:query("messages", { room = 1 }, { user = { id = "bob" } }))
-    assert.same({}, c:query("messages", { room = 1 }))
-    ann("invite", { room = 1, name = "bob" })
-    local messages = c:live("messages", { room = 1 }, { user = { id = "bob" } })
-    assert.equal("in 1", messages()[1].text)
-    bob("leave", { room = 1 })
-    assert.same({}, messages())
-    assert.same({ { room = 1 }, { room = 2 } }, rows())
-    ann("leave", { room = 1 })
-    assert.same({ { room = 2 } }, rows())
-    for _ = 1, 2 do
-      ann "here"
-      c:clock_jump("n1", 200 * DAY_S)
-      c:run(120)
+  it(
+    "shows messages only to members, and deletes them with their room or after a year",
+    function()
+      local c <close> = new_cluster()
+      local ann, bob = person(c, "ann"), person(c, "bob")
+      local function rows() return assert(c:sql "SELECT room FROM messages ORDER BY room") end
+      for room = 1, 2 do
+        ann("say", { room = ann("create", { title = "tea" }), text = "in " .. room })
+      end
+      assert.same({}, c:query("messages", { room = 1 }, { user = { id = "bob" } }))
+      assert.same({}, c:query("messages", { room = 1 }))
+      ann("invite", { room = 1, name = "bob" })
+      local messages = c:live("messages", { room = 1 }, { user = { id = "bob" } })
+      assert.equal("in 1", messages()[1].text)
+      bob("leave", { room = 1 })
+      assert.same({}, messages())
+      assert.same({ { room = 1 }, { room = 2 } }, rows())
+      ann("leave", { room = 1 })
+      assert.same({ { room = 2 } }, rows())
+      for _ = 1, 2 do
+        ann "here"
+        c:clock_jump("n1", 200 * DAY_S)
+        c:run(120)
+      end
+      assert.same({ { ann = true }, {} }, { c:state("n1").rooms[2].members, rows() })
     end
-    assert.same({ { ann = true }, {} }, { c:state("n1").rooms[2].members, rows() })
-  end)
+  )
 
   it("forgets people after a year away, and rooms with their last member", function()
     local c <close> = new_cluster()
@@ -111,7 +144,13 @@ describe("the chat example", function()
     after(200)
     bob "here"
     assert.same({ bob = true }, after(200).rooms[1].members)
-    assert.equal("no_room", person(c, "ann")("say", { room = 1, text = "I only have her name" }))
-    assert.same({ people = {}, rooms = {}, online = {}, attempts = {}, last_room = 1 }, after(366))
+    assert.equal(
+      "no_room",
+      person(c, "ann")("say", { room = 1, text = "I only have her name" })
+    )
+    assert.same(
+      { people = {}, rooms = {}, online = {}, attempts = {}, last_room = 1 },
+      after(366)
+    )
   end)
 end)

@@ -1,4 +1,5 @@
--- The programs of examples/clients, on real nodes. `scripts/deps --test` installs their languages and libraries.
+-- The programs of examples/clients, on real nodes. `scripts/deps --test` installs their languages
+-- and libraries.
 local cluster = require "support.cluster"
 local reader = require "support.reader"
 local secret = require "moonclave.secret"
@@ -7,7 +8,8 @@ local uv = require "luv"
 
 local GO = "GO111MODULE=off GOPATH=/usr/share/gocode go %s -tags notfastpath rpc.go"
 
--- Passes a request on to `port`, and drops the answer. The client gets `instead`. `dropped` counts answers with 200.
+-- Passes a request on to `port`, and drops the answer. The client gets `instead`. `dropped` counts
+-- answers with 200.
 local function lossy_proxy(port, instead)
   local server = uv.new_tcp()
   local proxy = setmetatable({ dropped = 0 }, { __close = function() server:close() end })
@@ -33,14 +35,25 @@ describe("clients in other languages #extra", function()
   local folder
 
   local function run(command)
-    return select(2, cluster.execute("sh", { "-c", command }, { cwd = folder, limit_ms = 300000 }))
+    return select(
+      2,
+      cluster.execute("sh", { "-c", command }, { cwd = folder, limit_ms = 300000 })
+    )
   end
 
   setup(function()
     folder = cluster.folder()
     shell.must("cd examples/clients && cp *.py *.js *.go package.json '%s'", folder)
-    assert(uv.fs_symlink(assert(uv.fs_realpath "build/clients/node_modules"), folder .. "/node_modules"))
-    cluster.run(function() assert.equal("", run(GO:format "build" .. " && go build client.go")) end) -- slow at first
+    assert(
+      uv.fs_symlink(
+        assert(uv.fs_realpath "build/clients/node_modules"),
+        folder .. "/node_modules"
+      )
+    )
+    -- slow at first
+    cluster.run(
+      function() assert.equal("", run(GO:format "build" .. " && go build client.go")) end
+    )
   end)
   teardown(function() cluster.remove(folder) end)
 
@@ -50,25 +63,37 @@ describe("clients in other languages #extra", function()
     assert.matches("limit?: number", cluster.read_file(folder .. "/Api.d.ts"), 1, true)
   end)
 
-  cluster.it("send their token, and do a command once although nodes are down and answers get lost", function()
-    local c <close> = cluster.new { nodes = 1 }
-    local file = c.folder .. "/secret"
-    cluster.write_file(file, secret.make())
-    shell.must("chmod 600 '%s'", file)
-    c.flags = { "--secret-file=" .. file }
-    c:start()
-    local token = ("MOONCLAVE_TOKEN=%s "):format(assert(secret.token(file, "write", "shop", 4102444800)))
-    local port, down = c.nodes.n1.http_port, cluster.free_port(c.claims)
-    for _, program in ipairs { "python3 client.py", "node client.js", "./client" } do
-      local cut <close> = lossy_proxy(port, "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n{")
-      local late <close> = lossy_proxy(port, 'HTTP/1.1 504 Late\r\n\r\n{"error":{"code":"timeout"}}')
-      local nodes = (" http://127.0.0.1:%d"):rep(4):format(down, cut.port, late.port, port)
-      assert.equal("query: hello\nlive: hello\nlive: hello world\nrefused: not_found\n", run(token .. program .. nodes))
-      assert.same({ 1, 1 }, { cut.dropped, late.dropped })
-      assert.matches("needs a token", run(program .. " http://127.0.0.1:" .. port))
+  cluster.it(
+    "send their token, and do a command once although nodes are down and answers get lost",
+    function()
+      local c <close> = cluster.new { nodes = 1 }
+      local file = c.folder .. "/secret"
+      cluster.write_file(file, secret.make())
+      shell.must("chmod 600 '%s'", file)
+      c.flags = { "--secret-file=" .. file }
+      c:start()
+      local token = ("MOONCLAVE_TOKEN=%s "):format(
+        assert(secret.token(file, "write", "shop", 4102444800))
+      )
+      local port, down = c.nodes.n1.http_port, cluster.free_port(c.claims)
+      for _, program in ipairs { "python3 client.py", "node client.js", "./client" } do
+        local cut <close> = lossy_proxy(port, "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n{")
+        local late <close> =
+          lossy_proxy(port, 'HTTP/1.1 504 Late\r\n\r\n{"error":{"code":"timeout"}}')
+        local nodes = (" http://127.0.0.1:%d"):rep(4):format(down, cut.port, late.port, port)
+        assert.equal(
+          "query: hello\nlive: hello\nlive: hello world\nrefused: not_found\n",
+          run(token .. program .. nodes)
+        )
+        assert.same({ 1, 1 }, { cut.dropped, late.dropped })
+        assert.matches("needs a token", run(program .. " http://127.0.0.1:" .. port))
+      end
+      for _, program in ipairs { "/usr/bin/python3 rpc.py ", "node rpc.js ", "./rpc " } do
+        assert.equal(
+          "refused: not_found\nquery: hello\nlive: hello\n",
+          run(token .. program .. c:address "n1")
+        )
+      end
     end
-    for _, program in ipairs { "/usr/bin/python3 rpc.py ", "node rpc.js ", "./rpc " } do
-      assert.equal("refused: not_found\nquery: hello\nlive: hello\n", run(token .. program .. c:address "n1"))
-    end
-  end)
+  )
 end)

@@ -27,7 +27,9 @@ describe("the kv example", function()
 
   it("takes any bytes for a value, none at all too, and any for a key", function()
     local bytes = {}
-    for byte = 0, 255 do bytes[#bytes + 1] = string.char(byte) end
+    for byte = 0, 255 do
+      bytes[#bytes + 1] = string.char(byte)
+    end
     bytes = table.concat(bytes)
     assert.equal(200, (kv:request("PUT /kv/all", bytes)))
     assert.equal(bytes, select(2, kv:request "GET /kv/all"))
@@ -66,18 +68,33 @@ describe("the kv example", function()
       return status, body
     end
     local status, body = cas '{"expected":"a","value":"b"}'
-    assert.same({ 409, '{"error":{"code":"conflict","message":"the value differs"}}' }, { status, body })
+    assert.same(
+      { 409, '{"error":{"code":"conflict","message":"the value differs"}}' },
+      { status, body }
+    )
     assert.same({ 200, '{"revision":3}' }, { cas '{"expected":null,"value":"a"}' })
     status, body = cas '{"value":"again"}'
     assert.equal(409, status)
-    assert.equal('{"error":{"code":"conflict","message":"the value differs","revision":3,"value":"a"}}', body)
+    assert.equal(
+      '{"error":{"code":"conflict","message":"the value differs","revision":3,"value":"a"}}',
+      body
+    )
     assert.equal(200, (cas '{"expected":"a","value":"b"}'))
     assert.equal(409, (cas '{"expected":"a","value":"c"}'))
     assert.equal("b", select(2, kv:request "GET /kv/k"))
     assert.equal(200, (cas '{"expected":"b","value":{"$bytes":"/w=="}}'))
     assert.equal("\xff", select(2, kv:request "GET /kv/k"))
     assert.equal(200, (cas '{"expected":{"$bytes":"/w=="},"value":""}'))
-    for _, json in ipairs { "", "{", "[", "5", "null", '"text"', '{"expected":""}', '{"expected":"","value":7}' } do
+    for _, json in ipairs {
+      "",
+      "{",
+      "[",
+      "5",
+      "null",
+      '"text"',
+      '{"expected":""}',
+      '{"expected":"","value":7}',
+    } do
       status, body = cas(json)
       assert.equal(400, status, json)
       assert.truthy(body:find('"code":"bad_request"', 1, true), body)
@@ -87,14 +104,21 @@ describe("the kv example", function()
 
   it("lists by prefix, in the order of keys, page by page", function()
     assert.same({ 200, "[]" }, kv:pair "GET /kv")
-    for _, key in ipairs { "b", "a2", "a10", "a1", "c%2F", "B" } do kv:request("PUT /kv/" .. key, "v" .. key) end
+    for _, key in ipairs { "b", "a2", "a10", "a1", "c%2F", "B" } do
+      kv:request("PUT /kv/" .. key, "v" .. key)
+    end
     local status, body = kv:request "GET /kv?prefix=a"
     assert.equal(200, status)
-    assert.equal('[{"key":"a1","revision":5,"value":"va1"},{"key":"a10","revision":4,"value":"va10"},'
-      .. '{"key":"a2","revision":3,"value":"va2"}]', body)
+    assert.equal(
+      '[{"key":"a1","revision":5,"value":"va1"},{"key":"a10","revision":4,"value":"va10"},'
+        .. '{"key":"a2","revision":3,"value":"va2"}]',
+      body
+    )
     local function keys(line)
       local list = {}
-      for key in select(2, kv:request(line)):gmatch '"key":"(.-)"' do list[#list + 1] = key end
+      for key in select(2, kv:request(line)):gmatch '"key":"(.-)"' do
+        list[#list + 1] = key
+      end
       return list
     end
     assert.same({ "B", "a1", "a10", "a2", "b", "c/" }, keys "GET /kv")
@@ -110,13 +134,17 @@ describe("the kv example", function()
   end)
 
   it("ends a page of large values early, and goes on after it", function()
-    for i = 1, 6 do kv:request("PUT /kv/k" .. i, ("x"):rep(1000000)) end
+    for i = 1, 6 do
+      kv:request("PUT /kv/k" .. i, ("x"):rep(1000000))
+    end
     local pages, after = 0, ""
     repeat
       local _, body = kv:request("GET /kv?after=" .. after)
       assert.truthy(#body < 5000000)
       local last
-      for key in body:gmatch '"key":"(.-)"' do last = key end
+      for key in body:gmatch '"key":"(.-)"' do
+        last = key
+      end
       pages, after = pages + 1, last or after
     until not last
     assert.same({ 3, "k6" }, { pages, after })
@@ -129,9 +157,17 @@ describe("the kv example", function()
     local status, body, headers = kv:request "GET /inspect"
     assert.equal(200, status)
     assert.equal("text/html; charset=utf-8", headers["content-type"])
-    assert.truthy(body:find("<td>&lt;script&gt;</td><td>&lt;b&gt;&quot;&amp;&#39;&lt;/b&gt;</td><td>2</td>", 1, true))
+    assert.truthy(
+      body:find(
+        "<td>&lt;script&gt;</td><td>&lt;b&gt;&quot;&amp;&#39;&lt;/b&gt;</td><td>2</td>",
+        1,
+        true
+      )
+    )
     assert.truthy(body:find("<i>2 bytes that are not text</i>", 1, true))
-    assert.truthy(body:find("<td>" .. ("é"):rep(200) .. "… <i>(300 characters)</i></td>", 1, true))
+    assert.truthy(
+      body:find("<td>" .. ("é"):rep(200) .. "… <i>(300 characters)</i></td>", 1, true)
+    )
     assert.is_nil(body:find("<script", 1, true))
     assert.truthy(utf8.len(body))
   end)
@@ -142,7 +178,12 @@ describe("the kv example", function()
     assert.equal(200, (kv:request("DELETE /delete", '{"key":"a"}')))
     assert.equal(404, (kv:request("DELETE /delete", '{"key":"a"}')))
     for _, json in ipairs {
-      "", "7", "{}", '{"key":"","value":"1"}', '{"key":7,"value":"1"}', '{"key":"a","value":{}}',
+      "",
+      "7",
+      "{}",
+      '{"key":"","value":"1"}',
+      '{"key":7,"value":"1"}',
+      '{"key":"a","value":{}}',
     } do
       assert.equal(400, (kv:request("POST /store", json)), json)
     end
@@ -150,22 +191,35 @@ describe("the kv example", function()
     assert.equal(404, (kv:request("DELETE /delete", '{"key":"none"}')))
   end)
 
-  it("tells what is certain: 503 was not done, 504 is unknown, and of 507 the code says it", function()
-    for code, expected in pairs {
-      not_leader = 503, unavailable = 503, shutting_down = 503, disk_full = 507, overloaded = 429, timeout = 504,
-      commit_unknown = 507,
-    } do
-      for _, line in ipairs {
-        "PUT /kv/k", "GET /kv/k", "DELETE /kv/k", "POST /kv/k/append", "GET /kv", "GET /inspect",
+  it(
+    "tells what is certain: 503 was not done, 504 is unknown, and of 507 the code says it",
+    function()
+      for code, expected in pairs {
+        not_leader = 503,
+        unavailable = 503,
+        shutting_down = 503,
+        disk_full = 507,
+        overloaded = 429,
+        timeout = 504,
+        commit_unknown = 507,
       } do
-        kv:fail_next(code)
-        local status, body = kv:request(line, "v")
-        assert.equal(expected, status, line)
-        assert.truthy(body:find('"code":"' .. code .. '"', 1, true), body)
+        for _, line in ipairs {
+          "PUT /kv/k",
+          "GET /kv/k",
+          "DELETE /kv/k",
+          "POST /kv/k/append",
+          "GET /kv",
+          "GET /inspect",
+        } do
+          kv:fail_next(code)
+          local status, body = kv:request(line, "v")
+          assert.equal(expected, status, line)
+          assert.truthy(body:find('"code":"' .. code .. '"', 1, true), body)
+        end
       end
+      assert.equal(404, (kv:request "GET /kv/k"))
     end
-    assert.equal(404, (kv:request "GET /kv/k"))
-  end)
+  )
 
   it("reads linearizably, or as the client asks", function()
     kv:request "GET /kv/k"
@@ -192,19 +246,28 @@ describe("the kv example", function()
     other:close()
   end)
 
-  it("can be followed by the second version of its README, which takes every item along", function()
-    local fsm = require "moonclave.fsm"
-    local block = shell.read "examples/kv/README.md":match "```lua\n(local fsm = .-)```"
-    local first, rest = block:match "^([^\n]*)\n%-%- %.%.%.\n(.*)$"
-    local source, changed = shell.read "examples/kv/fsm.lua":gsub("local fsm = [^\n]*", (first:gsub("%%", "%%%%")))
-    assert.equal(1, changed)
-    source = source:gsub("return fsm%s*$", function() return rest .. "return fsm\n" end)
-    kv:request("PUT /kv/a", "1")
-    kv:request("PUT /kv/b", "2")
-    local code, text, from, to = kv.machine:upgrade(fsm.bundle { ["fsm.lua"] = source },
-      { index = 50, term = 1, time = 1, seed = 1 })
-    assert.same({ "ok", nil, 1, 2 }, { code, text, from, to })
-    local items = kv.machine:state().items
-    assert.same({ { value = "1", revision = items.a.revision, ttl = 0 }, 0 }, { items.a, items.b.ttl })
-  end)
+  it(
+    "can be followed by the second version of its README, which takes every item along",
+    function()
+      local fsm = require "moonclave.fsm"
+      local block = shell.read "examples/kv/README.md":match "```lua\n(local fsm = .-)```"
+      local first, rest = block:match "^([^\n]*)\n%-%- %.%.%.\n(.*)$"
+      local source, changed =
+        shell.read "examples/kv/fsm.lua":gsub("local fsm = [^\n]*", (first:gsub("%%", "%%%%")))
+      assert.equal(1, changed)
+      source = source:gsub("return fsm%s*$", function() return rest .. "return fsm\n" end)
+      kv:request("PUT /kv/a", "1")
+      kv:request("PUT /kv/b", "2")
+      local code, text, from, to = kv.machine:upgrade(
+        fsm.bundle { ["fsm.lua"] = source },
+        { index = 50, term = 1, time = 1, seed = 1 }
+      )
+      assert.same({ "ok", nil, 1, 2 }, { code, text, from, to })
+      local items = kv.machine:state().items
+      assert.same(
+        { { value = "1", revision = items.a.revision, ttl = 0 }, 0 },
+        { items.a, items.b.ttl }
+      )
+    end
+  )
 end)

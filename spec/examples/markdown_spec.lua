@@ -3,7 +3,9 @@ local commands = require "moonclave.cli.shell.commands"
 local shell = require "support.shell"
 local uv = require "luv"
 
-local PAGES = shell.lines(shell.must "find *.md examples lua scripts spec src -name '*.md' ! -path '*/node_modules/*'")
+local PAGES = shell.lines(
+  shell.must "find *.md examples lua scripts spec src -name '*.md' ! -path '*/node_modules/*'"
+)
 
 local function prose(page) return (shell.read(page):gsub("```.-```", "")) end
 
@@ -23,11 +25,15 @@ local function has_flag(command, flag)
   return flag == "help"
 end
 
--- Checks each "`moonclave COMMAND --flags" in a text, and adds what does not exist to `wrong`. Returns their number.
+-- Checks each "`moonclave COMMAND --flags" in a text, and adds what does not exist to `wrong`.
+-- Returns their number.
 local function check_commands(file, text, wrong)
   local count = 0
-  for name, rest in text:gsub("(`moonclave %l+)\n(%l)", "%1 %2"):gmatch "`moonclave%s(%l+)([^`\n#|&;]*)" do
-    local command = name == "worker" and {} or commands.load(name) -- a node runs `moonclave worker` by itself
+  for name, rest in
+    text:gsub("(`moonclave %l+)\n(%l)", "%1 %2"):gmatch "`moonclave%s(%l+)([^`\n#|&;]*)"
+  do
+    -- a node runs `moonclave worker` by itself
+    local command = name == "worker" and {} or commands.load(name)
     local subcommand = command and command.subcommands and rest:match "^ (%l[%l-]*)"
     if subcommand then
       name = name .. " " .. subcommand
@@ -35,7 +41,9 @@ local function check_commands(file, text, wrong)
     end
     if not command then wrong[#wrong + 1] = ("%s: %s"):format(file, name) end
     for flag in rest:gmatch " %-%-([%w-]+)" do
-      if not has_flag(command or {}, flag) then wrong[#wrong + 1] = ("%s: %s --%s"):format(file, name, flag) end
+      if not has_flag(command or {}, flag) then
+        wrong[#wrong + 1] = ("%s: %s --%s"):format(file, name, flag)
+      end
     end
     count = count + 1
   end
@@ -45,13 +53,26 @@ end
 describe("the messages, help texts and comments in the source", function()
   it("name commands and flags that the program has", function()
     local wrong, count = {}, 0
-    local files = shell.must "find src lua examples -type f | grep -E '[.]([ch]|lua|js)$' | grep -v node_modules"
+    local files = shell.must(
+      "find src lua examples -type f | grep -E '[.]([ch]|lua|js)$' | grep -v node_modules"
+    )
     for _, file in ipairs(shell.lines(files)) do
-      local text = shell.read(file):gsub('"%s*\n%s*"', ""):gsub('"%s*%.%.%s*"', "") -- a string that goes on
-        :gsub("\n %* ", "\n"):gsub("\n *%-%- ", "\n"):gsub("\\\n", "") -- a comment or an example that goes on
-      if file:find "^lua/moonclave/cli/" then -- %s and $program stand for the program's name as it was called
-        text = text:gsub("\n  moonclave ", "`moonclave "):gsub("%$program", "`moonclave")
-          :gsub("`%%s (%l)", "`moonclave %1"):gsub('step%("%%s (%l[^"(]*)', "`moonclave %1`")
+      -- a string that goes on
+      local text = shell
+        .read(file)
+        :gsub('"%s*\n%s*"', "")
+        :gsub('"%s*%.%.%s*"', "")
+        -- a comment or an example that goes on
+        :gsub("\n %* ", "\n")
+        :gsub("\n *%-%- ", "\n")
+        :gsub("\\\n", "")
+      if file:find "^lua/moonclave/cli/" then
+        -- %s and $program stand for the program's name as it was called
+        text = text
+          :gsub("\n  moonclave ", "`moonclave ")
+          :gsub("%$program", "`moonclave")
+          :gsub("`%%s (%l)", "`moonclave %1")
+          :gsub('step%("%%s (%l[^"(]*)', "`moonclave %1`")
       end
       count = count + check_commands(file, text, wrong)
     end
@@ -79,14 +100,19 @@ describe("the Markdown files", function()
   it("name commands and flags that the program has", function()
     local wrong, count = {}, 0
     for _, page in ipairs(PAGES) do
-      local text = shell.read(page):gsub("\\\n", ""):gsub("[$\n] ?moonclave", "`moonclave"):gsub("build/moon", "`moon")
+      local text = shell
+        .read(page)
+        :gsub("\\\n", "")
+        :gsub("[$\n] ?moonclave", "`moonclave")
+        :gsub("build/moon", "`moon")
       count = count + check_commands(page, text, wrong)
     end
     assert.equal("", table.concat(wrong, "\n"))
     assert.is_true(count > 100)
   end)
 
-  it("begin with a README of at most 150 lines", function()
-    assert.is_true(select(2, shell.read "README.md":gsub("\n", "")) <= 150)
-  end)
+  it(
+    "begin with a README of at most 150 lines",
+    function() assert.is_true(select(2, shell.read "README.md":gsub("\n", "")) <= 150) end
+  )
 end)

@@ -1,16 +1,19 @@
--- The tutorial and the examples' READMEs, line by line: each command must print what the page shows. Only the ports are
--- replaced.
+-- The tutorial and the examples' READMEs, line by line: each command must print what the page
+-- shows. Only the ports are replaced.
 local cluster = require "support.cluster"
 local reader = require "support.reader"
 local uv = require "luv"
 
 describe("the commands of", function()
-  cluster.it("the tutorial lead from an empty folder to a service that survives a kill", function()
-    cluster.in_folder(function(folder)
-      local someone <close> = reader.new(folder)
-      assert.is_true(someone:follow "lua/moonclave/guide/tutorial.md" > 10)
-    end)
-  end)
+  cluster.it(
+    "the tutorial lead from an empty folder to a service that survives a kill",
+    function()
+      cluster.in_folder(function(folder)
+        local someone <close> = reader.new(folder)
+        assert.is_true(someone:follow "lua/moonclave/guide/tutorial.md" > 10)
+      end)
+    end
+  )
 
   cluster.it("the page on installing print the version that it describes", function()
     local someone <close> = reader.new(uv.cwd())
@@ -24,22 +27,36 @@ describe("the commands of", function()
     assert.equal(6, someone:follow "examples/chat/README.md")
   end)
 
-  cluster.it("the page on SQL tables write rows, and read them as a query, ad hoc and as a feed", function()
-    cluster.in_folder(function(folder)
-      local someone <close> = reader.new(folder)
-      assert.equal(7, someone:follow "lua/moonclave/guide/sql.md")
-    end)
-  end)
+  cluster.it(
+    "the page on SQL tables write rows, and read them as a query, ad hoc and as a feed",
+    function()
+      cluster.in_folder(function(folder)
+        local someone <close> = reader.new(folder)
+        assert.equal(7, someone:follow "lua/moonclave/guide/sql.md")
+      end)
+    end
+  )
 
-  cluster.it("the page on modules call two of them over HTTP and at the prompt, and deploy a third", function()
-    cluster.in_folder(function(folder)
-      local someone <close> = reader.new(folder)
-      assert.is_true(someone:follow "lua/moonclave/guide/modules.md" > 5)
-    end)
-  end)
+  cluster.it(
+    "the page on modules call two of them over HTTP and at the prompt, and deploy a third",
+    function()
+      cluster.in_folder(function(folder)
+        local someone <close> = reader.new(folder)
+        assert.is_true(someone:follow "lua/moonclave/guide/modules.md" > 5)
+      end)
+    end
+  )
 
   for _, name in ipairs {
-    "locks", "bank", "leaderboard", "queue", "orders", "quota", "scheduler", "mailer", "redis",
+    "locks",
+    "bank",
+    "leaderboard",
+    "queue",
+    "orders",
+    "quota",
+    "scheduler",
+    "mailer",
+    "redis",
   } do
     cluster.it(("the README of %s print what it shows"):format(name), function()
       local someone <close> = reader.new(uv.cwd())

@@ -8,34 +8,59 @@ describe("the scheduler's cron lines", function()
   local FRIDAY_NOON = 1798200000000 -- 25 December 2026
 
   for line, expected in pairs {
-    ["* * * * *"] = "Fri 2026-12-25 12:01:00", ["*/7 * * * * *"] = "Fri 2026-12-25 12:00:07",
-    ["30 6 * * 1-5"] = "Mon 2026-12-28 06:30:00", ["0 0 * * 7"] = "Sun 2026-12-27 00:00:00",
-    ["0 12 25 12 *"] = "Sat 2027-12-25 12:00:00", ["0 0 29 2 *"] = "Tue 2028-02-29 00:00:00",
-    ["0 0 13 * 5"] = "Fri 2027-01-01 00:00:00", ["5,9 1/10 * * *"] = "Fri 2026-12-25 21:05:00",
-    ["0 0 31 2-6/3 *"] = "Mon 2027-05-31 00:00:00", ["0 0 */2 * 1"] = "Mon 2027-01-11 00:00:00",
+    ["* * * * *"] = "Fri 2026-12-25 12:01:00",
+    ["*/7 * * * * *"] = "Fri 2026-12-25 12:00:07",
+    ["30 6 * * 1-5"] = "Mon 2026-12-28 06:30:00",
+    ["0 0 * * 7"] = "Sun 2026-12-27 00:00:00",
+    ["0 12 25 12 *"] = "Sat 2027-12-25 12:00:00",
+    ["0 0 29 2 *"] = "Tue 2028-02-29 00:00:00",
+    ["0 0 13 * 5"] = "Fri 2027-01-01 00:00:00",
+    ["5,9 1/10 * * *"] = "Fri 2026-12-25 21:05:00",
+    ["0 0 31 2-6/3 *"] = "Mon 2027-05-31 00:00:00",
+    ["0 0 */2 * 1"] = "Mon 2027-01-11 00:00:00",
   } do
-    it(line, function() assert.equal(expected, os.date("!%a %F %T", next_time(line, FRIDAY_NOON) // 1000)) end)
+    it(
+      line,
+      function()
+        assert.equal(expected, os.date("!%a %F %T", next_time(line, FRIDAY_NOON) // 1000))
+      end
+    )
   end
 
   it("know the first of each month for 200 years", function()
     local time = 0
     for month = 1, 2400 do
       time = next_time("0 0 1 * *", time)
-      assert.equal(("%d-%02d-01"):format(1970 + month // 12, month % 12 + 1), os.date("!%F", time // 1000))
+      assert.equal(
+        ("%d-%02d-01"):format(1970 + month // 12, month % 12 + 1),
+        os.date("!%F", time // 1000)
+      )
     end
   end)
 
   it("are refused if they name no time", function()
-    for _, line in ipairs { "", "60 * * * *", "*/0 * * * *", "5-1 * * * *", "1, * * * *", "x * * * *", "0 0 30 2 *" } do
+    for _, line in ipairs {
+      "",
+      "60 * * * *",
+      "*/0 * * * *",
+      "5-1 * * * *",
+      "1, * * * *",
+      "x * * * *",
+      "0 0 30 2 *",
+    } do
       assert.equal("bad_request", select(2, pcall(next_time, line, 0)).code, line)
     end
-    assert.matches("UTC", select(2, pcall(next_time, "CRON_TZ=Europe/Berlin 0 0 * * *", 0)).message)
+    assert.matches(
+      "UTC",
+      select(2, pcall(next_time, "CRON_TZ=Europe/Berlin 0 0 * * *", 0)).message
+    )
   end)
 end)
 
 describe("the scheduler", function()
   local function app(options)
-    return { ["fsm.lua"] = ([[
+    return {
+      ["fsm.lua"] = ([[
       local fsm = require "moonclave.app" {}
       fsm.use("s", require "moonclave.scheduler", %s)
       function fsm.commands.work(state, how)
@@ -43,34 +68,69 @@ describe("the scheduler", function()
         while how == "loops" do end
         if how == "refuses" then return nil, "not today" end
       end
-      return fsm]]):format(options) }
+      return fsm]]):format(options),
+    }
   end
 
-  it("runs only the commands that it may, and goes on after one has refused or exceeded a limit", function()
-    local machine = machines.machine(app '{ commands = { "work" } }', { settings = { command_steps_max = 100000 } })
-    local function set(name, command, url)
-      local schedule = { name = name, cron = "* * * * * *", command = command, arguments = command and name, url = url }
-      return select(2, machine:apply({ index = 2, time = 0 }, "s.set", schedule))
+  it(
+    "runs only the commands that it may, and goes on after one has refused or exceeded a limit",
+    function()
+      local machine = machines.machine(
+        app '{ commands = { "work" } }',
+        { settings = { command_steps_max = 100000 } }
+      )
+      local function set(name, command, url)
+        local schedule = {
+          name = name,
+          cron = "* * * * * *",
+          command = command,
+          arguments = command and name,
+          url = url,
+        }
+        return select(2, machine:apply({ index = 2, time = 0 }, "s.set", schedule))
+      end
+      assert.matches("no schedule may run s.remove", set("a", "s.remove").message)
+      assert.matches(
+        "needs the scheduler's option `webhooks`",
+        set("a", nil, "http://a/").message
+      )
+      for _, how in ipairs { "works", "loops", "refuses" } do
+        assert.equal(1000, set(how, "work"))
+      end
+      for i, time in ipairs { 1000, 1001, 2000, 2001 } do
+        machine:advance { index = 2 + i, time = time }
+      end
+      local state = machine:state()
+      local works, loops, refuses =
+        state.s.schedules.works, state.s.schedules.loops, state.s.schedules.refuses
+      assert.same(
+        { 2, 2, 3000, "the command has not ended", "not today" },
+        { state.runs, works.calls, loops.time, loops.failure, refuses.failure, works.failure }
+      )
+      for options, why in pairs {
+        ["{ webhooks = true }"] = "no longer allow the schedule loops",
+        ['{ commands = { "wrok" } }'] = "names wrok, which is not a command",
+        ["{}"] = "needs the option",
+        ["{ webhooks = true, zone = 1 }"] = "has no option `zone`",
+      } do
+        assert.matches(
+          why,
+          (select(2, machine:upgrade(bundle(app(options)), { index = 9, time = 2001 })))
+        )
+      end
     end
-    assert.matches("no schedule may run s.remove", set("a", "s.remove").message)
-    assert.matches("needs the scheduler's option `webhooks`", set("a", nil, "http://a/").message)
-    for _, how in ipairs { "works", "loops", "refuses" } do assert.equal(1000, set(how, "work")) end
-    for i, time in ipairs { 1000, 1001, 2000, 2001 } do machine:advance { index = 2 + i, time = time } end
-    local state = machine:state()
-    local works, loops, refuses = state.s.schedules.works, state.s.schedules.loops, state.s.schedules.refuses
-    assert.same({ 2, 2, 3000, "the command has not ended", "not today" },
-      { state.runs, works.calls, loops.time, loops.failure, refuses.failure, works.failure })
-    for options, why in pairs { ["{ webhooks = true }"] = "no longer allow the schedule loops",
-      ['{ commands = { "wrok" } }'] = "names wrok, which is not a command", ["{}"] = "needs the option",
-      ["{ webhooks = true, zone = 1 }"] = "has no option `zone`" } do
-      assert.matches(why, (select(2, machine:upgrade(bundle(app(options)), { index = 9, time = 2001 }))))
-    end
-  end)
+  )
 
   it("keeps clients from its own commands, although the app has no api.lua", function()
     local c <close> = require "moonclave.sim".cluster { app = "examples/scheduler" }
-    assert.equal(200, c:request { path = "/v1/command/scheduler.remove", json = { name = "a" } }.status)
-    assert.equal(403, c:request { path = "/v1/command/scheduler.called", json = { name = "a", time = 1 } }.status)
+    assert.equal(
+      200,
+      c:request { path = "/v1/command/scheduler.remove", json = { name = "a" } }.status
+    )
+    assert.equal(
+      403,
+      c:request { path = "/v1/command/scheduler.called", json = { name = "a", time = 1 } }.status
+    )
   end)
 
   cluster.it("repeats a call that failed, and goes on under the next leader", function()
@@ -86,12 +146,15 @@ describe("the scheduler", function()
         local time = tonumber(text:match '^POST /hook .*{"name":"tick","time":(%d+)}')
         times[#times + 1] = time
         if not time then return end
-        caller:write(("HTTP/1.0 %d X\r\ncontent-length: 0\r\n\r\n"):format(#times == 1 and 500 or 200))
+        caller:write(
+          ("HTTP/1.0 %d X\r\ncontent-length: 0\r\n\r\n"):format(#times == 1 and 500 or 200)
+        )
       end)
     end)
     local c <close> = cluster.started { app = "examples/scheduler" }
-    local body = ('{"name":"tick","cron":"* * * * * *","url":"http://127.0.0.1:%d/hook"}')
-      :format(server:getsockname().port)
+    local body = ('{"name":"tick","cron":"* * * * * *","url":"http://127.0.0.1:%d/hook"}'):format(
+      server:getsockname().port
+    )
     local first = tonumber(c:http("n1", "POST", "/v1/command/scheduler.set", body).body)
     cluster.eventually("two calls", function() return #times >= 2 end)
     assert.same({ first, first }, { times[1], times[2] })

@@ -2,31 +2,77 @@
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
--- Each row has the app, the mistake, the right text, the wrong text, what the simulator says, and the file (default:
--- fsm.lua, or else the module that the example uses).
+-- Each row has the app, the mistake, the right text, the wrong text, what the simulator says, and
+-- the file (default: fsm.lua, or else the module that the example uses).
 local MODULES = { locks = "locks", queue = "queue", quota = "limiter", scheduler = "scheduler" }
 local MISTAKES = {
   { "locks", "never expires", "expire(state.leases, name, lease.ends)", "", "model" },
   { "locks", "expires early", "name, lease.ends)", "name, ctx.time + 1)", "model" },
   { "locks", "repeats tokens", "token = state.token,", "token = 1,", "model" },
-  { "bank", "ignores a failed credit", "book(state, command.to,", "pcall(book, state, command.to,", "conserved" },
+  {
+    "bank",
+    "ignores a failed credit",
+    "book(state, command.to,",
+    "pcall(book, state, command.to,",
+    "conserved",
+  },
   { "chat", "lets everybody into a room", "room.members[me(ctx)] and ", "", "model" },
   { "chat", "keeps empty rooms", "state.rooms[room.id] = nil", "", "listed" },
   { "chat", "shows messages to everybody", "AND name = :user", "", "model" },
-  { "chat", "shows messages to former members", 'ctx.sql.delete("members", { room = room.id, name = name })', "",
-    "model" },
-  { "leaderboard", "leaves old index entries", "state.order[index_key(state, command.player)] = nil", "", "indexed" },
+  {
+    "chat",
+    "shows messages to former members",
+    'ctx.sql.delete("members", { room = room.id, name = name })',
+    "",
+    "model",
+  },
+  {
+    "leaderboard",
+    "leaves old index entries",
+    "state.order[index_key(state, command.player)] = nil",
+    "",
+    "indexed",
+  },
   { "queue", "leaves a taken job ready", "state.ready[id] = nil", "", "one_place" },
   { "queue", "accepts a late ack", ' or job.status ~= "taken"', "", "one_place" },
   { "quota", "allows one more", "used >= limit", "used > limit", "limited" },
-  { "scheduler", "calls a removed schedule", "  state.due[key(schedule.time, command.name)] = nil", "", "alive" },
-  { "redis", "hides writes from WATCH", "watched[key(database, name)] = nil", "", "model", "keyspace.lua" },
-  { "redis", "leaves old scores", "order[key(old, member)], updated = nil,", "updated =", "scores_ordered",
-    "commands/sorted_sets.lua" },
+  {
+    "scheduler",
+    "calls a removed schedule",
+    "  state.due[key(schedule.time, command.name)] = nil",
+    "",
+    "alive",
+  },
+  {
+    "redis",
+    "hides writes from WATCH",
+    "watched[key(database, name)] = nil",
+    "",
+    "model",
+    "keyspace.lua",
+  },
+  {
+    "redis",
+    "leaves old scores",
+    "order[key(old, member)], updated = nil,",
+    "updated =",
+    "scores_ordered",
+    "commands/sorted_sets.lua",
+  },
 }
 
 describe("under the simulator's faults", function()
-  for _, app in ipairs { "locks", "bank", "chat", "leaderboard", "queue", "quota", "scheduler", "mailer", "redis" } do
+  for _, app in ipairs {
+    "locks",
+    "bank",
+    "chat",
+    "leaderboard",
+    "queue",
+    "quota",
+    "scheduler",
+    "mailer",
+    "redis",
+  } do
     it(app .. " is sound", function()
       sim.check("examples/" .. app, { seeds = app == "redis" and 2 or 5 })
       local code, findings = shell.moonclave { "check", "examples/" .. app, "--entries=500" }
@@ -43,15 +89,24 @@ describe("under the simulator's faults", function()
       shell.must("cp -r examples/%s/. %s", app, shell.quote(folder))
       if MODULES[app] then -- The app's own files come before the program's.
         path = ("%s/moonclave/%s.lua"):format(folder, MODULES[app])
-        shell.must("mkdir %s/moonclave && cp lua/moonclave/%s/init.lua %s", shell.quote(folder), MODULES[app],
-          shell.quote(path))
+        shell.must(
+          "mkdir %s/moonclave && cp lua/moonclave/%s/init.lua %s",
+          shell.quote(folder),
+          MODULES[app],
+          shell.quote(path)
+        )
       end
       local text, found = shell.read(path):gsub(right:gsub("%p", "%%%0"), wrong)
       assert.equal(1, found)
       shell.write(path, text)
-      -- The chat's mistakes need no fault, and its model takes seconds to rule out all orders of unknown outcomes.
-      local options = { seeds = 100, shrink_seconds = 0, faults = app == "chat" and "none" or nil }
-      assert.error_matches(function() sim.check(folder, options) end, expected .. " does not hold")
+      -- The chat's mistakes need no fault, and its model takes seconds to rule out all orders of
+      -- unknown outcomes.
+      local options =
+        { seeds = 100, shrink_seconds = 0, faults = app == "chat" and "none" or nil }
+      assert.error_matches(
+        function() sim.check(folder, options) end,
+        expected .. " does not hold"
+      )
     end)
   end
 end)

@@ -6,21 +6,29 @@ local sim = require "moonclave.sim"
 local function refusal(_, err) return err and err.code end
 
 describe("the locks example", function()
-  it("renews a lease, frees it at its end under another leader, and then gives a higher token", function()
-    local c <close> = sim.cluster { app = "examples/locks" }
-    local function acquire(owner) return c:propose("locks.acquire", { name = "a", owner = owner, ttl_ms = 20000 }) end
-    local token = acquire "ann".token
-    c:run(15)
-    assert.equal(token, acquire "ann".token)
-    c:crash(c:leader())
-    c:run(15)
-    assert.equal("held", refusal(acquire "bob"))
-    assert.equal("not_held", refusal(c:propose("locks.release", { name = "a", owner = "bob" })))
-    c:run(5.1)
-    assert.same({}, { c:query("locks.holder", { name = "a" }) })
-    assert.is_true(acquire "bob".token > token)
-    assert.equal("bad_request", refusal(acquire(nil)))
-  end)
+  it(
+    "renews a lease, frees it at its end under another leader, and then gives a higher token",
+    function()
+      local c <close> = sim.cluster { app = "examples/locks" }
+      local function acquire(owner)
+        return c:propose("locks.acquire", { name = "a", owner = owner, ttl_ms = 20000 })
+      end
+      local token = acquire "ann".token
+      c:run(15)
+      assert.equal(token, acquire "ann".token)
+      c:crash(c:leader())
+      c:run(15)
+      assert.equal("held", refusal(acquire "bob"))
+      assert.equal(
+        "not_held",
+        refusal(c:propose("locks.release", { name = "a", owner = "bob" }))
+      )
+      c:run(5.1)
+      assert.same({}, { c:query("locks.holder", { name = "a" }) })
+      assert.is_true(acquire "bob".token > token)
+      assert.equal("bad_request", refusal(acquire(nil)))
+    end
+  )
 
   it("gives a higher token to each lease of one log entry", function()
     local machine = machines.machine(read_file "examples/locks/fsm.lua")
@@ -34,63 +42,87 @@ describe("the locks example", function()
 end)
 
 describe("the bank example", function()
-  it("refuses what would make or lose money, and keeps the statements of similar names apart", function()
-    local c <close> = sim.cluster { app = "examples/bank" }
-    local function transfer(to, amount) return c:propose("transfer", { from = "an", to = to, amount = amount }) end
-    for _, name in ipairs { "an", "ann" } do assert(c:propose("open", { account = name, amount = 10 })) end
-    assert.equal("insufficient_funds", refusal(transfer("ann", 11)))
-    assert.equal("bad_request", refusal(transfer("ann", -1)))
-    assert.equal("not_found", refusal(transfer("nobody", 1)))
-    assert.equal("bad_request", refusal(c:propose("open", { account = "rich", amount = math.maxinteger })))
-    assert.same({ 10, 0 }, { transfer("an", 10), transfer("ann", 10) })
-    local amounts = {}
-    for i, line in ipairs(c:query("statement", { account = "an" })) do amounts[i] = line.amount end
-    assert.same({ -10, 10, -10, 10 }, amounts)
-  end)
+  it(
+    "refuses what would make or lose money, and keeps the statements of similar names apart",
+    function()
+      local c <close> = sim.cluster { app = "examples/bank" }
+      local function transfer(to, amount)
+        return c:propose("transfer", { from = "an", to = to, amount = amount })
+      end
+      for _, name in ipairs { "an", "ann" } do
+        assert(c:propose("open", { account = name, amount = 10 }))
+      end
+      assert.equal("insufficient_funds", refusal(transfer("ann", 11)))
+      assert.equal("bad_request", refusal(transfer("ann", -1)))
+      assert.equal("not_found", refusal(transfer("nobody", 1)))
+      assert.equal(
+        "bad_request",
+        refusal(c:propose("open", { account = "rich", amount = math.maxinteger }))
+      )
+      assert.same({ 10, 0 }, { transfer("an", 10), transfer("ann", 10) })
+      local amounts = {}
+      for i, line in ipairs(c:query("statement", { account = "an" })) do
+        amounts[i] = line.amount
+      end
+      assert.same({ -10, 10, -10, 10 }, amounts)
+    end
+  )
 end)
 
 describe("the leaderboard example", function()
   it("ranks by score, and equal scores by name", function()
     local c <close> = sim.cluster { app = "examples/leaderboard" }
-    local function score(player, points) return c:propose("score", { player = player, points = points }).rank end
-    assert.same({ 1, 1, 2, 4, 1 },
-      { score("cy", 9), score("bob", 10), score("ann", 9), score("di", -3), score("cy", 2) })
+    local function score(player, points)
+      return c:propose("score", { player = player, points = points }).rank
+    end
+    assert.same(
+      { 1, 1, 2, 4, 1 },
+      { score("cy", 9), score("bob", 10), score("ann", 9), score("di", -3), score("cy", 2) }
+    )
     assert.equal(10, c:propose("remove", { player = "bob" }))
-    assert.same({ { rank = 2, player = "ann", score = 9 }, { rank = 3, player = "di", score = -3 } },
-      c:query("top", { from = 2 }))
+    assert.same(
+      { { rank = 2, player = "ann", score = 9 }, { rank = 3, player = "di", score = -3 } },
+      c:query("top", { from = 2 })
+    )
   end)
 end)
 
 describe("the queue example", function()
-  it("delays a job, retries it after a timeout and a failure, and keeps it as a dead letter", function()
-    local c <close> = sim.cluster { app = "examples/queue" }
-    local id = c:propose("queue.push", { body = "x", delay_ms = 10000, retry_ms = 10000 })
-    local function comes_after(seconds, attempt)
-      c:run(seconds - 1)
-      assert.same({}, { c:propose("queue.take", {}) })
-      c:run(1.1)
-      assert.same({ id = id, attempt = attempt, body = "x" }, c:propose("queue.take", {}))
+  it(
+    "delays a job, retries it after a timeout and a failure, and keeps it as a dead letter",
+    function()
+      local c <close> = sim.cluster { app = "examples/queue" }
+      local id = c:propose("queue.push", { body = "x", delay_ms = 10000, retry_ms = 10000 })
+      local function comes_after(seconds, attempt)
+        c:run(seconds - 1)
+        assert.same({}, { c:propose("queue.take", {}) })
+        c:run(1.1)
+        assert.same({ id = id, attempt = attempt, body = "x" }, c:propose("queue.take", {}))
+      end
+      comes_after(10, 1)
+      c:crash(c:leader())
+      comes_after(30 + 10, 2)
+      assert.equal("not_taken", refusal(c:propose("queue.ack", { id = id, attempt = 1 })))
+      assert.equal("bad_request", refusal(c:propose("queue.wake", id)))
+      assert.equal("delayed", c:propose("queue.fail", { id = id, attempt = 2 }))
+      comes_after(20, 3)
+      assert.equal("dead", c:propose("queue.fail", { id = id, attempt = 3, reason = "no ink" }))
+      c:run(100)
+      assert.same({ { id = id, body = "x", reason = "no ink" } }, c:query("queue.dead", {}))
+      assert(c:propose("queue.revive", { id = id }))
+      assert(c:propose("queue.ack", { id = id, attempt = c:propose("queue.take", {}).attempt }))
+      assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
     end
-    comes_after(10, 1)
-    c:crash(c:leader())
-    comes_after(30 + 10, 2)
-    assert.equal("not_taken", refusal(c:propose("queue.ack", { id = id, attempt = 1 })))
-    assert.equal("bad_request", refusal(c:propose("queue.wake", id)))
-    assert.equal("delayed", c:propose("queue.fail", { id = id, attempt = 2 }))
-    comes_after(20, 3)
-    assert.equal("dead", c:propose("queue.fail", { id = id, attempt = 3, reason = "no ink" }))
-    c:run(100)
-    assert.same({ { id = id, body = "x", reason = "no ink" } }, c:query("queue.dead", {}))
-    assert(c:propose("queue.revive", { id = id }))
-    assert(c:propose("queue.ack", { id = id, attempt = c:propose("queue.take", {}).attempt }))
-    assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
-  end)
+  )
 
   it("discards a dead letter, and no other job", function()
     local c <close> = sim.cluster { app = "examples/queue" }
     local id = c:propose("queue.push", { attempts = 1 })
     assert.equal("not_found", refusal(c:propose("queue.discard", { id = id })))
-    assert.equal("dead", c:propose("queue.fail", { id = id, attempt = c:propose("queue.take", {}).attempt }))
+    assert.equal(
+      "dead",
+      c:propose("queue.fail", { id = id, attempt = c:propose("queue.take", {}).attempt })
+    )
     assert(c:propose("queue.discard", { id = id }))
     assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
   end)
@@ -105,23 +137,35 @@ describe("the queue example", function()
       assert.equal("ok", code, name)
       return reply
     end
-    for _ = 1, 2000 do run("queue.push", { body = "x" }) end
+    for _ = 1, 2000 do
+      run("queue.push", { body = "x" })
+    end
     run("queue.ack", { id = run("queue.take", {}).id, attempt = 1 })
   end)
 end)
 
 describe("the mailer example", function()
-  it("takes from the quota and queues in one transaction, and queues a report on time under any leader", function()
-    local c <close> = sim.cluster { app = "examples/mailer" }
-    local function send(delay_ms) return c:propose("send", { from = "a", to = "b", text = "", delay_ms = delay_ms }) end
-    assert.equal("bad_request", refusal(send(-1)))
-    assert.same({ 1, 2, 3, "exhausted" }, { send(), send(), send(), refusal(send()) })
-    assert.equal("bad_request", refusal(c:propose("quota.take", { name = "a", limit = 100 })))
-    assert(c:propose("scheduler.set", { name = "daily", cron = "0 * * * * *", command = "report" }))
-    c:crash(c:leader())
-    c:run(60.5)
-    assert.equal(4, c:query("outbox.counts", {}).pushed)
-    for _ = 1, 3 do c:propose("outbox.take", {}) end
-    assert.equal("3 sent, 0 undeliverable", c:propose("outbox.take", {}).body.text)
-  end)
+  it(
+    "takes from the quota and queues in one transaction, and queues a report on time "
+      .. "under any leader",
+    function()
+      local c <close> = sim.cluster { app = "examples/mailer" }
+      local function send(delay_ms)
+        return c:propose("send", { from = "a", to = "b", text = "", delay_ms = delay_ms })
+      end
+      assert.equal("bad_request", refusal(send(-1)))
+      assert.same({ 1, 2, 3, "exhausted" }, { send(), send(), send(), refusal(send()) })
+      assert.equal("bad_request", refusal(c:propose("quota.take", { name = "a", limit = 100 })))
+      assert(
+        c:propose("scheduler.set", { name = "daily", cron = "0 * * * * *", command = "report" })
+      )
+      c:crash(c:leader())
+      c:run(60.5)
+      assert.equal(4, c:query("outbox.counts", {}).pushed)
+      for _ = 1, 3 do
+        c:propose("outbox.take", {})
+      end
+      assert.equal("3 sent, 0 undeliverable", c:propose("outbox.take", {}).body.text)
+    end
+  )
 end)

@@ -4,11 +4,14 @@ local shop = require "support.shop"
 
 describe("the workers in Lua, Python and Node #extra", function()
   cluster.it("each charge, refund and retry, and go on when their node is killed", function()
-    local c <close> = cluster.new { app = "examples/orders/fsm.lua" } -- without the actions of api.lua
+    -- without the actions of api.lua
+    local c <close> = cluster.new { app = "examples/orders/fsm.lua" }
     local s <close> = shop.open(c)
     local placed = 0
     local function serve(count)
-      for number = placed + 1, placed + count do s:order(number) end
+      for number = placed + 1, placed + count do
+        s:order(number)
+      end
       placed = placed + count
       cluster.eventually("all orders have ended", function() return s:is_quiet() end)
     end

@@ -1,4 +1,5 @@
--- Configurations: their bytes (frozen, canonical), their building, and the majorities that fall out of them.
+-- Configurations: their bytes (frozen, canonical), their building, and the majorities that fall out
+-- of them.
 local base = require "native.base"
 local expect = require "support.expect"
 local formats = require "native.formats"
@@ -10,22 +11,42 @@ local VOTER, LEARNER, LEAVING = 0, 1, 2
 local ID_MAX, ADDRESS_MAX = 64, 271
 
 local function server(id, role, more)
-  return merged({ id = id, incarnation = 1, role = role or VOTER, priority = 0, labels = {},
-    addresses = { { kind = "node", host = "h", port = 5001 } } }, more)
+  return merged(
+    {
+      id = id,
+      incarnation = 1,
+      role = role or VOTER,
+      priority = 0,
+      labels = {},
+      addresses = { { kind = "node", host = "h", port = 5001 } },
+    },
+    more
+  )
 end
 
 local function of_servers(...) return { previous = 0, servers = { ... }, outgoing = {} } end
 
 local empty = { previous = 0, servers = {}, outgoing = {} }
 
--- Everything a configuration can hold: several addresses, labels, a priority, a learner, outgoing voters.
+-- Everything a configuration can hold: several addresses, labels, a priority, a learner, outgoing
+-- voters.
 local full = {
   previous = 300,
   outgoing = { "n1", "n9" },
   servers = {
-    server("n1", VOTER, { incarnation = 2, priority = 5, labels = { { "rack", "a1" }, { "zone", "eu" } },
-      addresses = { { kind = "node", host = "::1", port = 5001 },
-        { kind = "http", host = "n1.example.org", port = 65535 } } }),
+    server(
+      "n1",
+      VOTER,
+      {
+        incarnation = 2,
+        priority = 5,
+        labels = { { "rack", "a1" }, { "zone", "eu" } },
+        addresses = {
+          { kind = "node", host = "::1", port = 5001 },
+          { kind = "http", host = "n1.example.org", port = 65535 },
+        },
+      }
+    ),
     server("n2", LEARNER, { incarnation = 0x1234567890 }),
   },
 }
@@ -49,7 +70,8 @@ local FULL = [[
           a4 726f6c65                01
      a7 76657273696f6e    01]]
 
-local EMPTY = "84 a8 6f7574676f696e67 90 a8 70726576696f7573 00 a7 73657276657273 90 a7 76657273696f6e 01"
+local EMPTY =
+  "84 a8 6f7574676f696e67 90 a8 70726576696f7573 00 a7 73657276657273 90 a7 76657273696f6e 01"
 
 describe("a configuration's bytes", function()
   it("are frozen", function()
@@ -63,7 +85,11 @@ describe("a configuration's bytes", function()
   end)
 
   it("hold a server on its way out, by its own role, while its vote is needed", function()
-    local joint = { previous = 1, outgoing = { "n1", "n2" }, servers = { server("n1", LEAVING), server("n2") } }
+    local joint = {
+      previous = 1,
+      outgoing = { "n1", "n2" },
+      servers = { server("n1", LEAVING), server("n2") },
+    }
     local encoded = formats.configuration_encode(joint)
     assert.same(joint, formats.configuration_decode(encoded))
     assert.matches("a4726f6c6502", hex(encoded), 1, true)
@@ -71,13 +97,18 @@ describe("a configuration's bytes", function()
     assert.is_false(formats.quorum_has(joint, { n1 = true }))
   end)
 
-  it("are the canonical form of the same map of values", function()
-    assert.equal(hex(unhex(FULL)), hex(base.pack((base.unpack(unhex(FULL))))))
-  end)
+  it(
+    "are the canonical form of the same map of values",
+    function() assert.equal(hex(unhex(FULL)), hex(base.pack((base.unpack(unhex(FULL)))))) end
+  )
 
   it("an incarnation may be any 64 bits", function()
     for _, incarnation in ipairs { 1, 0xffffffff, math.maxinteger, math.mininteger, -1 } do
-      local one = { previous = -1, servers = { server("n1", VOTER, { incarnation = incarnation }) }, outgoing = {} }
+      local one = {
+        previous = -1,
+        servers = { server("n1", VOTER, { incarnation = incarnation }) },
+        outgoing = {},
+      }
       assert.same(one, formats.configuration_decode(formats.configuration_encode(one)))
     end
   end)
@@ -106,13 +137,18 @@ describe("a configuration's bytes", function()
     assert.is_true(understood > 20, "a turned bit in a host is another host")
   end)
 
-  it("with bytes after them are refused", function()
-    assert.is_nil((formats.configuration_decode(unhex(FULL) .. "\0")))
-  end)
+  it(
+    "with bytes after them are refused",
+    function() assert.is_nil((formats.configuration_decode(unhex(FULL) .. "\0"))) end
+  )
 
   it("claiming four billion servers are refused by what is there", function()
     for _, key in ipairs { "servers", "outgoing" } do
-      local bomb = "\x82" .. base.pack(key) .. "\xdd\xff\xff\xff\xff" .. base.pack "version" .. "\1"
+      local bomb = "\x82"
+        .. base.pack(key)
+        .. "\xdd\xff\xff\xff\xff"
+        .. base.pack "version"
+        .. "\1"
       expect.failure("corrupt", formats.configuration_decode(bomb))
     end
   end)
@@ -128,21 +164,32 @@ end
 -- Ids by kind, for the eye: "n1 n2 / n3 / n4": voters, learners, leaving; and the outgoing.
 local function show(configuration)
   local kinds = { [VOTER] = {}, [LEARNER] = {}, [LEAVING] = {} }
-  for _, one in ipairs(configuration.servers) do table.insert(kinds[one.role], one.id) end
-  return ("%s / %s / %s"):format(table.concat(kinds[VOTER], " "), table.concat(kinds[LEARNER], " "),
-    table.concat(kinds[LEAVING], " ")), table.concat(configuration.outgoing, " ")
+  for _, one in ipairs(configuration.servers) do
+    table.insert(kinds[one.role], one.id)
+  end
+  return ("%s / %s / %s"):format(
+    table.concat(kinds[VOTER], " "),
+    table.concat(kinds[LEARNER], " "),
+    table.concat(kinds[LEAVING], " ")
+  ),
+    table.concat(configuration.outgoing, " ")
 end
 
 local function of(voters, learners)
   local servers = {}
-  for id in voters:gmatch "%S+" do servers[#servers + 1] = server(id) end
-  for id in (learners or ""):gmatch "%S+" do servers[#servers + 1] = server(id, LEARNER) end
+  for id in voters:gmatch "%S+" do
+    servers[#servers + 1] = server(id)
+  end
+  for id in (learners or ""):gmatch "%S+" do
+    servers[#servers + 1] = server(id, LEARNER)
+  end
   table.sort(servers, function(a, b) return a.id < b.id end)
   return { previous = 0, servers = servers, outgoing = {} }
 end
 
 describe("the way from one configuration to another", function()
-  -- from, wanted, what is appended, the outgoing: none where majorities overlap by themselves (Ongaro §4.1)
+  -- from, wanted, what is appended, the outgoing: none where majorities overlap by themselves
+  -- (Ongaro §4.1)
   local steps = {
     { of("n1 n2 n3"), of("n1 n2 n3 n4"), "n1 n2 n3 n4 /  / ", "" },
     { of("n1 n2 n3"), of("n1 n2"), "n1 n2 /  / ", "" },
@@ -155,13 +202,16 @@ describe("the way from one configuration to another", function()
     { of("n1 n2 n3 n4 n5"), of("n1 n2 n3"), "n1 n2 n3 /  / n4 n5", "n1 n2 n3 n4 n5" },
   }
 
-  it("is one step where at most one voter differs, else it goes through both majorities", function()
-    for i, row in ipairs(steps) do
-      local next_one = formats.configuration_next(row[1], 7, row[2])
-      local servers, outgoing = show(next_one)
-      assert.same({ i, row[3], row[4], 7 }, { i, servers, outgoing, next_one.previous })
+  it(
+    "is one step where at most one voter differs, else it goes through both majorities",
+    function()
+      for i, row in ipairs(steps) do
+        local next_one = formats.configuration_next(row[1], 7, row[2])
+        local servers, outgoing = show(next_one)
+        assert.same({ i, row[3], row[4], 7 }, { i, servers, outgoing, next_one.previous })
+      end
     end
-  end)
+  )
 
   it("ends, from both majorities, at what was wanted", function()
     for i, row in ipairs(steps) do
@@ -173,24 +223,40 @@ describe("the way from one configuration to another", function()
     end
   end)
 
-  it("keeps the address and the incarnation of who is leaving, for as long as its vote is needed", function()
-    local from = of("n1 n2 n3")
-    from.servers[3].incarnation, from.servers[3].addresses[1].port = 77, 7777
-    local joint = formats.configuration_next(from, 1, of("n1 n4"))
-    assert.same({ "n3", LEAVING, 77 }, { joint.servers[3].id, joint.servers[3].role, joint.servers[3].incarnation })
-    assert.equal("h:7777", formats.configuration_address(joint, "n3", "node"))
-  end)
+  it(
+    "keeps the address and the incarnation of who is leaving, for as long as its vote is needed",
+    function()
+      local from = of("n1 n2 n3")
+      from.servers[3].incarnation, from.servers[3].addresses[1].port = 77, 7777
+      local joint = formats.configuration_next(from, 1, of("n1 n4"))
+      assert.same(
+        { "n3", LEAVING, 77 },
+        { joint.servers[3].id, joint.servers[3].role, joint.servers[3].incarnation }
+      )
+      assert.equal("h:7777", formats.configuration_address(joint, "n3", "node"))
+    end
+  )
 
   it("is asked for as a change of one server", function()
     local changed = assert(formats.configuration_change(of("n1 n2"), "role", "n2", LEARNER))
     assert.equal("n1 / n2 / ", (show(changed)))
-    assert.equal("n2 /  / ", (show(assert(formats.configuration_change(of("n1 n2"), "remove", "n1")))))
+    assert.equal(
+      "n2 /  / ",
+      (show(assert(formats.configuration_change(of("n1 n2"), "remove", "n1"))))
+    )
     changed = assert(formats.configuration_change(of("n1 n2"), "priority", "n1", 9))
     assert.equal(9, changed.servers[1].priority)
-    changed = assert(formats.configuration_change(of("n1"), "address", "n1", "[::1]:77", "node"))
+    changed =
+      assert(formats.configuration_change(of("n1"), "address", "n1", "[::1]:77", "node"))
     changed = assert(formats.configuration_change(changed, "address", "n1", "web:80", "http"))
-    assert.same({ "[::1]:77", "web:80", 2 }, { formats.configuration_address(changed, "n1", "node"),
-      formats.configuration_address(changed, "n1", "http"), #changed.servers[1].addresses })
+    assert.same(
+      { "[::1]:77", "web:80", 2 },
+      {
+        formats.configuration_address(changed, "n1", "node"),
+        formats.configuration_address(changed, "n1", "http"),
+        #changed.servers[1].addresses,
+      }
+    )
   end)
 
   it("is not found for a server that is not there, nor to a place that is none", function()
@@ -213,57 +279,146 @@ end
 
 describe("a configuration that is not ours", function()
   it("of a newer version is called newer, whatever else is in it", function()
-    local text = refusal(function(map) map.version, map.servers = 2, "elsewhere" end)
-    assert.matches("version: configuration: format level 2, but this program", text,
-      1, true)
+    local text = refusal(function(map)
+      map.version, map.servers = 2, "elsewhere"
+    end)
+    assert.matches("version: configuration: format level 2, but this program", text, 1, true)
   end)
 
   it("with an unknown key is called newer, and the key is named", function()
-    assert.matches('version: configuration: the key "quorum" is not known',
-      refusal(function(map) map.quorum = 3 end), 1, true)
-    assert.matches('version: configuration: the server key "weight" is not known',
-      refusal(function(map) map.servers[1].weight = 3 end), 1, true)
-    assert.matches("version: configuration: server n1 has role 3",
-      refusal(function(map) map.servers[1].role = 3 end), 1, true)
+    assert.matches(
+      'version: configuration: the key "quorum" is not known',
+      refusal(function(map) map.quorum = 3 end),
+      1,
+      true
+    )
+    assert.matches(
+      'version: configuration: the server key "weight" is not known',
+      refusal(function(map) map.servers[1].weight = 3 end),
+      1,
+      true
+    )
+    assert.matches(
+      "version: configuration: server n1 has role 3",
+      refusal(function(map) map.servers[1].role = 3 end),
+      1,
+      true
+    )
   end)
 
   -- what is wrong, how it comes about, what is said
   local broken = {
     { "no version", function(map) map.version = nil end, "it has no version" },
-    { "a version that is no number", function(map) map.version = "1" end, "its version is not a number" },
+    {
+      "a version that is no number",
+      function(map) map.version = "1" end,
+      "its version is not a number",
+    },
     { "servers that are no list", function(map) map.servers = 5 end, "servers is not a list" },
-    { "outgoing that is no list", function(map) map.outgoing = "n1" end, "outgoing is not a list" },
+    {
+      "outgoing that is no list",
+      function(map) map.outgoing = "n1" end,
+      "outgoing is not a list",
+    },
     { "previous below 0", function(map) map.previous = -1 end, "previous is not an index" },
-    { "a server that is no map", function(map) map.servers[1] = 1 end, "a server is not a map" },
+    {
+      "a server that is no map",
+      function(map) map.servers[1] = 1 end,
+      "a server is not a map",
+    },
     { "a server without id", function(map) map.servers[1].id = nil end, "a server has no id" },
     { "an id with a blank", function(map) map.servers[1].id = "n 1" end, "an id is not valid" },
-    { "an id that is too long", function(map) map.servers[1].id = ("n"):rep(65) end, "an id is not valid" },
-    { "an id with a zero byte", function(map) map.servers[1].id = "n1\0" end, "an id is not valid" },
+    {
+      "an id that is too long",
+      function(map) map.servers[1].id = ("n"):rep(65) end,
+      "an id is not valid",
+    },
+    {
+      "an id with a zero byte",
+      function(map) map.servers[1].id = "n1\0" end,
+      "an id is not valid",
+    },
     { "an empty id", function(map) map.outgoing[1] = "" end, "an id is not valid" },
-    { "servers out of order", function(map) map.servers[1].id = "n3" end, "servers are not in the order of their ids" },
-    { "a server twice", function(map) map.servers[1].id = "n2" end, "servers are not in the order of their ids" },
-    { "outgoing out of order", function(map) map.outgoing[1] = "nz" end, "outgoing ids are not in order" },
-    { "an address of two", function(map) map.servers[1].addresses[1] = { "node", "h" } end, "an address is not" },
-    { "an address of four", function(map) map.servers[1].addresses[1][4] = 1 end, "an address is not" },
-    { "a port beyond 65535", function(map) map.servers[1].addresses[1][3] = 65536 end, "an address is not" },
-    { "a host with a zero byte", function(map) map.servers[1].addresses[1][2] = "a\0b" end, "an address is not" },
-    { "a label that is a number", function(map) map.servers[1].labels.rack = 1 end, "a label is not a text" },
-    { "a priority below 0", function(map) map.servers[1].priority = -1 end, "a priority is not a number" },
-    { "a priority beyond 32 bits", function(map) map.servers[1].priority = 1 << 32 end, "a priority is not a number" },
-    { "an incarnation of text", function(map) map.servers[1].incarnation = "x" end, "an incarnation is not a number" },
-    { "a missing key", function(map) map.previous = nil end, "its bytes are not in canonical form" },
-    { "a missing key of a server", function(map) map.servers[1].role = nil end, "its bytes are not in canonical form" },
+    {
+      "servers out of order",
+      function(map) map.servers[1].id = "n3" end,
+      "servers are not in the order of their ids",
+    },
+    {
+      "a server twice",
+      function(map) map.servers[1].id = "n2" end,
+      "servers are not in the order of their ids",
+    },
+    {
+      "outgoing out of order",
+      function(map) map.outgoing[1] = "nz" end,
+      "outgoing ids are not in order",
+    },
+    {
+      "an address of two",
+      function(map) map.servers[1].addresses[1] = { "node", "h" } end,
+      "an address is not",
+    },
+    {
+      "an address of four",
+      function(map) map.servers[1].addresses[1][4] = 1 end,
+      "an address is not",
+    },
+    {
+      "a port beyond 65535",
+      function(map) map.servers[1].addresses[1][3] = 65536 end,
+      "an address is not",
+    },
+    {
+      "a host with a zero byte",
+      function(map) map.servers[1].addresses[1][2] = "a\0b" end,
+      "an address is not",
+    },
+    {
+      "a label that is a number",
+      function(map) map.servers[1].labels.rack = 1 end,
+      "a label is not a text",
+    },
+    {
+      "a priority below 0",
+      function(map) map.servers[1].priority = -1 end,
+      "a priority is not a number",
+    },
+    {
+      "a priority beyond 32 bits",
+      function(map) map.servers[1].priority = 1 << 32 end,
+      "a priority is not a number",
+    },
+    {
+      "an incarnation of text",
+      function(map) map.servers[1].incarnation = "x" end,
+      "an incarnation is not a number",
+    },
+    {
+      "a missing key",
+      function(map) map.previous = nil end,
+      "its bytes are not in canonical form",
+    },
+    {
+      "a missing key of a server",
+      function(map) map.servers[1].role = nil end,
+      "its bytes are not in canonical form",
+    },
   }
   for _, row in ipairs(broken) do
-    it("is damaged: " .. row[1], function()
-      assert.matches("corrupt: configuration: " .. row[3], refusal(row[2]), 1, true)
-    end)
+    it(
+      "is damaged: " .. row[1],
+      function() assert.matches("corrupt: configuration: " .. row[3], refusal(row[2]), 1, true) end
+    )
   end
 
   it("is damaged: keys in another order, a key twice, a longer form of a number", function()
     for from, to in pairs {
       ["a87072696f7269747905" .. "a4726f6c6500"] = "a4726f6c6500" .. "a87072696f7269747905",
-      ["86" .. "a9616464726573736573" .. "91"] = "87" .. "a4726f6c6500" .. "a9616464726573736573" .. "91",
+      ["86" .. "a9616464726573736573" .. "91"] = "87"
+        .. "a4726f6c6500"
+        .. "a9616464726573736573"
+        .. "91",
       ["a87072696f7269747905"] = "a87072696f72697479cc05",
       ["a26e31ab"] = "d9026e31ab",
     } do
@@ -319,51 +474,114 @@ describe("a configuration's parts", function()
   -- A configuration of one server, made of these fields, each { key, packed value }.
   local function of_fields(fields)
     local parts = { string.char(0x80 + #fields) }
-    for _, field in ipairs(fields) do parts[#parts + 1] = base.pack(field[1]) .. field[2] end
-    return "\x84" .. base.pack "outgoing" .. "\x90" .. base.pack "previous" .. "\0" .. base.pack "servers" .. "\x91" ..
-      table.concat(parts) .. base.pack "version" .. "\1"
+    for _, field in ipairs(fields) do
+      parts[#parts + 1] = base.pack(field[1]) .. field[2]
+    end
+    return "\x84"
+      .. base.pack "outgoing"
+      .. "\x90"
+      .. base.pack "previous"
+      .. "\0"
+      .. base.pack "servers"
+      .. "\x91"
+      .. table.concat(parts)
+      .. base.pack "version"
+      .. "\1"
   end
   local function fields(change)
-    local list = { { "addresses", base.pack { { "node", "h", 1 } } }, { "id", base.pack "n1" }, { "incarnation", "\1" },
-      { "labels", "\x80" }, { "priority", "\0" }, { "role", "\0" } }
-    for _, field in ipairs(list) do field[2] = change[field[1]] or field[2] end
+    local list = {
+      { "addresses", base.pack { { "node", "h", 1 } } },
+      { "id", base.pack "n1" },
+      { "incarnation", "\1" },
+      { "labels", "\x80" },
+      { "priority", "\0" },
+      { "role", "\0" },
+    }
+    for _, field in ipairs(list) do
+      field[2] = change[field[1]] or field[2]
+    end
     return of_fields(list)
   end
 
   it("are each there once", function()
     assert.truthy(formats.configuration_decode(fields {}))
-    local joint = formats.configuration_encode { previous = 0, servers = { server "n1" }, outgoing = { "n1" } }
+    local joint = formats.configuration_encode {
+      previous = 0,
+      servers = { server "n1" },
+      outgoing = { "n1" },
+    }
     for _, key in ipairs { "outgoing", "servers" } do
       local twice = "\x85" .. joint:sub(2) .. base.pack(key) .. "\x91" .. base.pack "n1"
-      assert.matches("corrupt: configuration: " .. key .. " is not a list", decode_error(twice), 1, true)
+      assert.matches(
+        "corrupt: configuration: " .. key .. " is not a list",
+        decode_error(twice),
+        1,
+        true
+      )
     end
-    for key, what in pairs { addresses = "addresses is not a list", labels = "labels is not a map" } do
-      local value = key == "labels" and base.pack { a = "b" } or base.pack { { "node", "h", 1 } }
-      assert.matches(what,
-        decode_error(of_fields { { "id", base.pack "n1" }, { key, value }, { key, value } }), 1, true)
+    for key, what in pairs {
+      addresses = "addresses is not a list",
+      labels = "labels is not a map",
+    } do
+      local value = key == "labels" and base.pack { a = "b" }
+        or base.pack { { "node", "h", 1 } }
+      assert.matches(
+        what,
+        decode_error(of_fields { { "id", base.pack "n1" }, { key, value }, { key, value } }),
+        1,
+        true
+      )
     end
   end)
 
   it("have names that are text", function()
     assert.matches("a key is not a string", decode_error("\x85\5\5" .. plain:sub(2)), 1, true)
-    assert.matches("a server's key is not a string",
-      decode_error(of_fields { { "id", base.pack "n1" }, { 5, "\5" } }), 1, true)
-    for size = 1, #plain - 1 do assert.is_nil((formats.configuration_decode(plain:sub(1, size))), size) end
+    assert.matches(
+      "a server's key is not a string",
+      decode_error(of_fields { { "id", base.pack "n1" }, { 5, "\5" } }),
+      1,
+      true
+    )
+    for size = 1, #plain - 1 do
+      assert.is_nil((formats.configuration_decode(plain:sub(1, size))), size)
+    end
   end)
 
   it("are what they are to be", function()
-    for key, what in pairs { addresses = "addresses is not a list", labels = "labels is not a map",
-      id = "an id is not valid", incarnation = "an incarnation is not a number",
-      priority = "a priority is not a number", role = "a role is not a number" } do
-      assert.matches(what, decode_error(fields { [key] = key == "id" and "\5" or base.pack "x" }), 1, true)
+    for key, what in pairs {
+      addresses = "addresses is not a list",
+      labels = "labels is not a map",
+      id = "an id is not valid",
+      incarnation = "an incarnation is not a number",
+      priority = "a priority is not a number",
+      role = "a role is not a number",
+    } do
+      assert.matches(
+        what,
+        decode_error(fields { [key] = key == "id" and "\5" or base.pack "x" }),
+        1,
+        true
+      )
       assert.matches(what, decode_error(fields { [key] = "\xC0" }), 1, true)
     end
-    for _, address in ipairs { { 5 }, { { 5, "h", 1 } }, { { "node", 5, 1 } }, { { "node", "h", "1" } }, { "node" },
-      { { "node", "h" } }, { { "node", "h", 1, 2 } } } do
+    for _, address in ipairs {
+      { 5 },
+      { { 5, "h", 1 } },
+      { { "node", 5, 1 } },
+      { { "node", "h", "1" } },
+      { "node" },
+      { { "node", "h" } },
+      { { "node", "h", 1, 2 } },
+    } do
       local text = decode_error(fields { addresses = base.pack(address) })
       assert.matches("an address is not [kind, host, port]", text, 1, true)
     end
-    assert.matches("previous is not an index", decode_error((plain:gsub("previous%z", "previous\xC0"))), 1, true)
+    assert.matches(
+      "previous is not an index",
+      decode_error((plain:gsub("previous%z", "previous\xC0"))),
+      1,
+      true
+    )
   end)
 end)
 
@@ -374,11 +592,27 @@ describe("building a configuration", function()
       { id = "n1", incarnation = 1, address = "127.0.0.1:1" },
       { id = "n2", incarnation = 2, address = "[fe80::1%eth0]:2", role = LEARNER },
     }
-    local expected = { previous = 0, outgoing = {}, servers = {
-      server("n1", VOTER, { addresses = { { kind = "node", host = "127.0.0.1", port = 1 } } }),
-      server("n2", LEARNER, { incarnation = 2, addresses = { { kind = "node", host = "fe80::1%eth0", port = 2 } } }),
-      server("n3", VOTER, { incarnation = 3, addresses = { { kind = "node", host = "c.example", port = 3 } } }),
-    } }
+    local expected = {
+      previous = 0,
+      outgoing = {},
+      servers = {
+        server(
+          "n1",
+          VOTER,
+          { addresses = { { kind = "node", host = "127.0.0.1", port = 1 } } }
+        ),
+        server(
+          "n2",
+          LEARNER,
+          { incarnation = 2, addresses = { { kind = "node", host = "fe80::1%eth0", port = 2 } } }
+        ),
+        server(
+          "n3",
+          VOTER,
+          { incarnation = 3, addresses = { { kind = "node", host = "c.example", port = 3 } } }
+        ),
+      },
+    }
     assert.same(expected, made)
     assert.equal("127.0.0.1:1", formats.configuration_address(made, "n1", "node"))
     assert.equal("[fe80::1%eth0]:2", formats.configuration_address(made, "n2", "node"))
@@ -395,7 +629,10 @@ describe("building a configuration", function()
       { { id = "n2", address = "h" }, '"h" is not an address' },
       { { id = "n2", address = "h:0" }, '"h:0" is not an address' },
     } do
-      local text = expect.failure("bad_request", formats.configuration_make { { id = "n1", address = "h:1" }, row[1] })
+      local text = expect.failure(
+        "bad_request",
+        formats.configuration_make { { id = "n1", address = "h:1" }, row[1] }
+      )
       assert.matches(row[2], text, 1, true)
     end
   end)
@@ -404,18 +641,52 @@ end)
 describe("an address", function()
   it("splits at its last colon, brackets around what has more", function()
     local good = {
-      ["127.0.0.1:5001"] = { "127.0.0.1", 5001 }, ["n1.example.org:1"] = { "n1.example.org", 1 },
-      ["h:65535"] = { "h", 65535 }, ["h:0"] = { "h", 0 }, ["[::1]:5001"] = { "::1", 5001 }, ["[::]:80"] = { "::", 80 },
-      ["[fe80::1%lo]:9"] = { "fe80::1%lo", 9 }, ["localhost:00080"] = { "localhost", 80 },
+      ["127.0.0.1:5001"] = { "127.0.0.1", 5001 },
+      ["n1.example.org:1"] = { "n1.example.org", 1 },
+      ["h:65535"] = { "h", 65535 },
+      ["h:0"] = { "h", 0 },
+      ["[::1]:5001"] = { "::1", 5001 },
+      ["[::]:80"] = { "::", 80 },
+      ["[fe80::1%lo]:9"] = { "fe80::1%lo", 9 },
+      ["localhost:00080"] = { "localhost", 80 },
     }
-    for text, parts in pairs(good) do assert.same(parts, { formats.address_split(text) }, text) end
+    for text, parts in pairs(good) do
+      assert.same(parts, { formats.address_split(text) }, text)
+    end
   end)
 
   it("malformed is refused", function()
-    for _, text in ipairs { "", ":", ":80", "h", "h:", "h:x", "h:-1", "h:+1", "h: 1", "h:65536", "h:99999999999",
+    for _, text in ipairs {
+      "",
+      ":",
+      ":80",
+      "h",
+      "h:",
+      "h:x",
+      "h:-1",
+      "h:+1",
+      "h: 1",
+      "h:65536",
+      "h:99999999999",
       "h:1 ",
-      "a:b:1", "::1:80", "[::1]", "[::1]80", "[::1:80", "::1]:80", "[]:80", "[:80", "]:80", "h h:1", "h/x:1", "a,b:1",
-      "u@h:1", "n1=h:1", "h\n:1", "é:1", ("h"):rep(270) .. ":1" } do
+      "a:b:1",
+      "::1:80",
+      "[::1]",
+      "[::1]80",
+      "[::1:80",
+      "::1]:80",
+      "[]:80",
+      "[:80",
+      "]:80",
+      "h h:1",
+      "h/x:1",
+      "a,b:1",
+      "u@h:1",
+      "n1=h:1",
+      "h\n:1",
+      "é:1",
+      ("h"):rep(270) .. ":1",
+    } do
       assert.is_nil(formats.address_split(text), text)
     end
   end)
@@ -430,7 +701,10 @@ describe("an address", function()
 
   it("has no byte that is not printed, up to the last of them", function()
     for _, byte in ipairs { "\0", "\x1f", " ", "\x7f", "\x80", "\xff" } do
-      assert.is_nil((formats.address_split("a" .. byte .. "b:5001")), ("%02x"):format(byte:byte()))
+      assert.is_nil(
+        (formats.address_split("a" .. byte .. "b:5001")),
+        ("%02x"):format(byte:byte())
+      )
     end
     assert.truthy((formats.address_split "!~:5001"))
     for _, port in ipairs { "1/", "1:", "/1", ":1", "1 ", "\xFF" } do
@@ -442,8 +716,12 @@ end)
 describe("majorities", function()
   local function cluster(voters, outgoing, learners)
     local servers = {}
-    for _, id in ipairs(voters) do table.insert(servers, server(id)) end
-    for _, id in ipairs(learners or {}) do table.insert(servers, server(id, LEARNER)) end
+    for _, id in ipairs(voters) do
+      table.insert(servers, server(id))
+    end
+    for _, id in ipairs(learners or {}) do
+      table.insert(servers, server(id, LEARNER))
+    end
     return { previous = 0, servers = servers, outgoing = outgoing or {} }
   end
 
@@ -454,15 +732,28 @@ describe("majorities", function()
     assert.equal(0, formats.quorum_index(three, { a = 9 }))
     assert.equal(9, formats.quorum_index(cluster { "a" }, { a = 9 }))
     assert.equal(1, formats.quorum_index(cluster { "a", "b" }, { a = 9, b = 1 }))
-    assert.equal(4, formats.quorum_index(cluster { "a", "b", "c", "d" }, { a = 9, b = 8, c = 4, d = 1 }))
+    assert.equal(
+      4,
+      formats.quorum_index(cluster { "a", "b", "c", "d" }, { a = 9, b = 8, c = 4, d = 1 })
+    )
     assert.equal(0, formats.quorum_index(cluster {}, { a = 9 }))
     assert.equal(-1, formats.quorum_index(three, { a = -1, b = -1, c = 0 })) -- unsigned: 2^64 - 1
   end)
 
   it("learners do not count, wherever they are", function()
-    assert.equal(1, formats.quorum_index(cluster({ "a", "b", "c" }, nil, { "d", "e" }),
-      { a = 9, b = 1, c = 1, d = 9, e = 9 }))
-    assert.is_false(formats.quorum_has(cluster({ "a", "b", "c" }, nil, { "d", "e" }), { a = true, d = true, e = true }))
+    assert.equal(
+      1,
+      formats.quorum_index(
+        cluster({ "a", "b", "c" }, nil, { "d", "e" }),
+        { a = 9, b = 1, c = 1, d = 9, e = 9 }
+      )
+    )
+    assert.is_false(
+      formats.quorum_has(
+        cluster({ "a", "b", "c" }, nil, { "d", "e" }),
+        { a = true, d = true, e = true }
+      )
+    )
     assert.is_false(formats.configuration_is_voter(cluster({ "a" }, nil, { "d" }), "d"))
   end)
 
@@ -502,12 +793,17 @@ describe("majorities", function()
       end
       local function count(ids)
         local having = 0
-        for _, id in ipairs(ids) do if has[id] then having = having + 1 end end
+        for _, id in ipairs(ids) do
+          if has[id] then having = having + 1 end
+        end
         return having
       end
       local one, other = by_definition(incoming, reached), by_definition(outgoing, reached)
       assert.equal(one, formats.quorum_index(cluster(incoming), reached))
-      assert.equal(math.min(one, other), formats.quorum_index(cluster(incoming, outgoing), reached))
+      assert.equal(
+        math.min(one, other),
+        formats.quorum_index(cluster(incoming, outgoing), reached)
+      )
       local first, second = count(incoming) * 2 > size, count(outgoing) * 2 > size
       assert.equal(first, formats.quorum_has(cluster(incoming), has))
       assert.equal(first and second, formats.quorum_has(cluster(incoming, outgoing), has))
@@ -515,8 +811,14 @@ describe("majorities", function()
   end)
 
   it("are of voters, wherever learners stand among them", function()
-    local mixed = of_servers(server("a", LEARNER), server "b", server("c", LEARNER), server "d", server "e",
-      server("f", LEARNER))
+    local mixed = of_servers(
+      server("a", LEARNER),
+      server "b",
+      server("c", LEARNER),
+      server "d",
+      server "e",
+      server("f", LEARNER)
+    )
     local reached = { a = 9, b = 1, c = 9, d = 2, e = 3, f = 9 }
     assert.equal(2, formats.quorum_index(mixed, reached))
     assert.is_false(formats.quorum_has(mixed, { a = true, c = true, f = true, b = true }))

@@ -1,50 +1,120 @@
--- An entry's bytes are the same on disk, on the wire and for the hash chain: frozen. What fails here fails on people's
--- disks.
+-- An entry's bytes are the same on disk, on the wire and for the hash chain: frozen. What fails
+-- here fails on people's disks.
 local base = require "native.base"
 local expect = require "support.expect"
 local formats = require "native.formats"
 local bytes = require "support.bytes"
 local hex, unhex = bytes.hex, bytes.unhex
 
-local TYPES = { [0] = "noop", "configuration", "init", "deploy", "command", "session", "settings", "skip", "restore",
-  "rewind" }
+local TYPES = {
+  [0] = "noop",
+  "configuration",
+  "init",
+  "deploy",
+  "command",
+  "session",
+  "settings",
+  "skip",
+  "restore",
+  "rewind",
+}
 
 local function entry_of(type, payload, session, sequence)
-  return { type = type, flags = 0, term = 3, index = 41 + type, time_ms = 1700000000000 + type,
-    seed = 0x0123456789abcdef, session = session or 0, sequence = sequence or 0, chain = 0x1122334455667788,
-    payload = payload or "" }
+  return {
+    type = type,
+    flags = 0,
+    term = 3,
+    index = 41 + type,
+    time_ms = 1700000000000 + type,
+    seed = 0x0123456789abcdef,
+    session = session or 0,
+    sequence = sequence or 0,
+    chain = 0x1122334455667788,
+    payload = payload or "",
+  }
 end
 
--- version, type, flags, payload size | term | index | time_ms | seed | session | sequence | chain | checksum | payload
+-- version, type, flags, payload size | term | index | time_ms | seed | session | sequence | chain |
+-- checksum | payload
 local golden = {
-  { entry_of(0), [[01 00 0000 00000000 0300000000000000 2900000000000000 0068e5cf8b010000 efcdab8967452301
-    0000000000000000 0000000000000000 8877665544332211 465ad2d409c16cbe]] },
-  { entry_of(1, "cfg"), [[01 01 0000 03000000 0300000000000000 2a00000000000000 0168e5cf8b010000 efcdab8967452301
-    0000000000000000 0000000000000000 8877665544332211 c5ea5fffed29c663 636667]] },
-  { entry_of(2, "init"), [[01 02 0000 04000000 0300000000000000 2b00000000000000 0268e5cf8b010000 efcdab8967452301
-    0000000000000000 0000000000000000 8877665544332211 0e738c007ea91d1f 696e6974]] },
-  { entry_of(3), [[01 03 0000 00000000 0300000000000000 2c00000000000000 0368e5cf8b010000 efcdab8967452301
-    0000000000000000 0000000000000000 8877665544332211 3151df9cc73d685c]] },
-  { entry_of(4, "\x92\xa3put\x92\x01\x02", 7, 9), [[01 04 0000 08000000 0300000000000000 2d00000000000000
+  {
+    entry_of(0),
+    [[01 00 0000 00000000 0300000000000000 2900000000000000 0068e5cf8b010000 efcdab8967452301
+    0000000000000000 0000000000000000 8877665544332211 465ad2d409c16cbe]],
+  },
+  {
+    entry_of(1, "cfg"),
+    [[01 01 0000 03000000 0300000000000000 2a00000000000000 0168e5cf8b010000 efcdab8967452301
+    0000000000000000 0000000000000000 8877665544332211 c5ea5fffed29c663 636667]],
+  },
+  {
+    entry_of(2, "init"),
+    [[01 02 0000 04000000 0300000000000000 2b00000000000000 0268e5cf8b010000 efcdab8967452301
+    0000000000000000 0000000000000000 8877665544332211 0e738c007ea91d1f 696e6974]],
+  },
+  {
+    entry_of(3),
+    [[01 03 0000 00000000 0300000000000000 2c00000000000000 0368e5cf8b010000 efcdab8967452301
+    0000000000000000 0000000000000000 8877665544332211 3151df9cc73d685c]],
+  },
+  {
+    entry_of(4, "\x92\xa3put\x92\x01\x02", 7, 9),
+    [[01 04 0000 08000000 0300000000000000 2d00000000000000
     0468e5cf8b010000 efcdab8967452301 0700000000000000 0900000000000000 8877665544332211 55b91e888902527c
-    92a3707574920102]] },
-  { entry_of(5), [[01 05 0000 00000000 0300000000000000 2e00000000000000 0568e5cf8b010000 efcdab8967452301
-    0000000000000000 0000000000000000 8877665544332211 acd226c02a4a4e05]] },
-  { entry_of(6), [[01 06 0000 00000000 0300000000000000 2f00000000000000 0668e5cf8b010000 efcdab8967452301
-    0000000000000000 0000000000000000 8877665544332211 fbaafa0f196b7460]] },
-  { entry_of(7), [[01 07 0000 00000000 0300000000000000 3000000000000000 0768e5cf8b010000 efcdab8967452301
-    0000000000000000 0000000000000000 8877665544332211 3612101c1dc193ea]] },
-  { { type = 4, flags = 0x8001, term = -1, index = -1, time_ms = -1, seed = -1, session = -1, sequence = -1, chain = -1,
-    payload = "\0" }, "01 04 0180 01000000" .. ("ff"):rep(56) .. "19c110f1322524db 00" },
+    92a3707574920102]],
+  },
+  {
+    entry_of(5),
+    [[01 05 0000 00000000 0300000000000000 2e00000000000000 0568e5cf8b010000 efcdab8967452301
+    0000000000000000 0000000000000000 8877665544332211 acd226c02a4a4e05]],
+  },
+  {
+    entry_of(6),
+    [[01 06 0000 00000000 0300000000000000 2f00000000000000 0668e5cf8b010000 efcdab8967452301
+    0000000000000000 0000000000000000 8877665544332211 fbaafa0f196b7460]],
+  },
+  {
+    entry_of(7),
+    [[01 07 0000 00000000 0300000000000000 3000000000000000 0768e5cf8b010000 efcdab8967452301
+    0000000000000000 0000000000000000 8877665544332211 3612101c1dc193ea]],
+  },
+  {
+    {
+      type = 4,
+      flags = 0x8001,
+      term = -1,
+      index = -1,
+      time_ms = -1,
+      seed = -1,
+      session = -1,
+      sequence = -1,
+      chain = -1,
+      payload = "\0",
+    },
+    "01 04 0180 01000000" .. ("ff"):rep(56) .. "19c110f1322524db 00",
+  },
 }
 
 -- The page in entry.h, followed by hand.
 local function by_the_page(entry)
-  local fields = string.pack("<BBI2I4i8i8i8i8i8i8", 1, entry.type, entry.flags, #entry.payload, entry.term, entry.index,
-    entry.time_ms, entry.seed, entry.session, entry.sequence)
+  local fields = string.pack(
+    "<BBI2I4i8i8i8i8i8i8",
+    1,
+    entry.type,
+    entry.flags,
+    #entry.payload,
+    entry.term,
+    entry.index,
+    entry.time_ms,
+    entry.seed,
+    entry.session,
+    entry.sequence
+  )
   local covered = fields .. string.pack("<i8", entry.chain)
   local digest = string.pack("<i8", base.hash(entry.payload))
-  return covered .. string.pack("<i8", base.hash(covered .. digest)) .. entry.payload, fields, digest
+  return covered .. string.pack("<i8", base.hash(covered .. digest)) .. entry.payload,
+    fields,
+    digest
 end
 
 describe("an entry's bytes", function()
@@ -60,14 +130,18 @@ describe("an entry's bytes", function()
   end
 
   it("every type has a name", function()
-    for number = 0, 9 do assert.equal(TYPES[number], formats.entry_type_name(number)) end
+    for number = 0, 9 do
+      assert.equal(TYPES[number], formats.entry_type_name(number))
+    end
     assert.equal("?", formats.entry_type_name(10))
     assert.equal("?", formats.entry_type_name(255))
   end)
 
   it("one is read from the start of many", function()
     local stream, expected = {}, {}
-    for i, row in ipairs(golden) do stream[i], expected[i] = formats.entry_encode(row[1]), row[1] end
+    for i, row in ipairs(golden) do
+      stream[i], expected[i] = formats.entry_encode(row[1]), row[1]
+    end
     local rest, read = table.concat(stream), {}
     while #rest > 0 do
       local entry, size = formats.entry_decode(rest)
@@ -90,10 +164,17 @@ describe("an entry with a provenance", function()
 
   it("has it before the payload, and in its digest", function()
     local encoded, provenance = formats.entry_encode(entry), string.pack("<i8i8i8", -2, 5, 6)
-    local digest = string.pack("<i8", base.hash(provenance .. string.pack("<i8", base.hash "put")))
+    local digest =
+      string.pack("<i8", base.hash(provenance .. string.pack("<i8", base.hash "put")))
     assert.equal(24 + 3, string.unpack("<I4", encoded, 5))
-    assert.equal(string.pack("<i8", base.hash(encoded:sub(1, 64) .. digest)) .. provenance .. "put", encoded:sub(65))
-    assert.equal(base.hash(string.pack("<i8", 1) .. encoded:sub(1, 56) .. digest), formats.entry_chain(entry, 1))
+    assert.equal(
+      string.pack("<i8", base.hash(encoded:sub(1, 64) .. digest)) .. provenance .. "put",
+      encoded:sub(65)
+    )
+    assert.equal(
+      base.hash(string.pack("<i8", 1) .. encoded:sub(1, 56) .. digest),
+      formats.entry_chain(entry, 1)
+    )
     assert.same({ entry, #encoded }, { formats.entry_decode(encoded) })
   end)
 
@@ -140,7 +221,8 @@ describe("damage to an entry", function()
 
   it("a length of 4 GB is held against what is there", function()
     local encoded = formats.entry_encode(golden[5][1])
-    local entry, code, text = formats.entry_decode(encoded:sub(1, 4) .. "\xff\xff\xff\xff" .. encoded:sub(9))
+    local entry, code, text =
+      formats.entry_decode(encoded:sub(1, 4) .. "\xff\xff\xff\xff" .. encoded:sub(9))
     assert.is_nil(entry)
     assert.equal("corrupt", code)
     assert.matches("4294967295", text, 1, true)
@@ -150,7 +232,8 @@ end)
 describe("an entry of a newer program", function()
   it("of another format level is refused by its level, whatever follows", function()
     for _, version in ipairs { 0, 2, 255 } do
-      local text = expect.failure("version", formats.entry_decode(string.char(version) .. "whatever"))
+      local text =
+        expect.failure("version", formats.entry_decode(string.char(version) .. "whatever"))
       assert.matches("format level " .. version .. ",", text, 1, true)
       assert.matches("reads only level 1", text, 1, true)
       assert.matches("moonclave", text, 1, true)
@@ -173,14 +256,23 @@ describe("the chain", function()
     for _, row in ipairs(golden) do
       local _, fields, digest = by_the_page(row[1])
       for _, previous in ipairs { 0, 1, -1, 0x1122334455667788 } do
-        assert.equal(base.hash(string.pack("<i8", previous) .. fields .. digest), formats.entry_chain(row[1], previous))
+        assert.equal(
+          base.hash(string.pack("<i8", previous) .. fields .. digest),
+          formats.entry_chain(row[1], previous)
+        )
       end
     end
   end)
 
   it("is frozen", function()
-    assert.equal("e53033f138b0727e", string.format("%016x", formats.entry_chain(golden[1][1], 0)))
-    assert.equal("3d343f86811f92a9", string.format("%016x", formats.entry_chain(golden[5][1], -1)))
+    assert.equal(
+      "e53033f138b0727e",
+      string.format("%016x", formats.entry_chain(golden[1][1], 0))
+    )
+    assert.equal(
+      "3d343f86811f92a9",
+      string.format("%016x", formats.entry_chain(golden[5][1], -1))
+    )
   end)
 
   it("does not depend on the chain field, and depends on everything else", function()
@@ -189,7 +281,16 @@ describe("the chain", function()
     entry.chain = 99
     assert.equal(chain, formats.entry_chain(entry, 5))
     assert.are_not.equal(chain, formats.entry_chain(entry, 6))
-    for _, field in ipairs { "type", "flags", "term", "index", "time_ms", "seed", "session", "sequence" } do
+    for _, field in ipairs {
+      "type",
+      "flags",
+      "term",
+      "index",
+      "time_ms",
+      "seed",
+      "session",
+      "sequence",
+    } do
       local other = entry_of(4, "payload", 1, 2)
       other[field] = other[field] + 1
       assert.are_not.equal(chain, formats.entry_chain(other, 5), field)

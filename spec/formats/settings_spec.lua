@@ -1,4 +1,5 @@
--- The bytes of a SETTINGS entry, and the settings that it may hold, are frozen (base/types/settings.h).
+-- The bytes of a SETTINGS entry, and the settings that it may hold, are frozen
+-- (base/types/settings.h).
 local base = require "native.base"
 local formats = require "native.formats"
 
@@ -6,9 +7,11 @@ describe("the payload of a SETTINGS entry", function()
   it("has these bytes: the names in order, each with its value", function()
     for bytes, values in pairs {
       ["\x81\xAEsession_window\x07"] = { session_window = 7 },
-      ["\x83\xAFblock_bytes_max\xCE\x00\x10\x00\x00\xB1command_steps_max\xCF\x00\x00\x00\x17\x48\x76\xE8\x00"
-        .. "\xACsessions_max\xCD\x03\xE8"] = { sessions_max = 1000, command_steps_max = 100000000000,
-        block_bytes_max = 1048576 },
+      ["\x83\xAFblock_bytes_max\xCE\x00\x10\x00\x00\xB1command_steps_max\xCF\x00\x00\x00\x17\x48\x76\xE8\x00" .. "\xACsessions_max\xCD\x03\xE8"] = {
+        sessions_max = 1000,
+        command_steps_max = 100000000000,
+        block_bytes_max = 1048576,
+      },
     } do
       assert.equal(bytes, formats.settings_encode(values))
       assert.same(values, formats.settings_decode(bytes))
@@ -28,9 +31,16 @@ describe("the payload of a SETTINGS entry", function()
   end)
 
   it("of a newer program is told apart from what is damaged", function()
-    for bytes, code in pairs { ["\x81\xA3odd\x01"] = "version", ["\x81\xAEsession_window\xCD\x10\x01"] = "version",
-      ["\x81\xABclients_max\x05"] = "version", ["\x81\xAEsession_window\xFF"] = "corrupt", ["\x81"] = "corrupt",
-      ["\x81\xAEsession_window\x07\x00"] = "corrupt", ["\x91\x07"] = "corrupt", [""] = "corrupt" } do
+    for bytes, code in pairs {
+      ["\x81\xA3odd\x01"] = "version",
+      ["\x81\xAEsession_window\xCD\x10\x01"] = "version",
+      ["\x81\xABclients_max\x05"] = "version",
+      ["\x81\xAEsession_window\xFF"] = "corrupt",
+      ["\x81"] = "corrupt",
+      ["\x81\xAEsession_window\x07\x00"] = "corrupt",
+      ["\x91\x07"] = "corrupt",
+      [""] = "corrupt",
+    } do
       local found, why = formats.settings_decode(bytes)
       assert.is_nil(found)
       assert.equal(code, why, bytes)

@@ -5,15 +5,32 @@ local formats = require "native.formats"
 local bytes = require "support.bytes"
 local hex, unhex = bytes.hex, bytes.unhex
 
-local meta = { index = 1000, term = 7, chain = 0x1122334455667788, system_hash = -2,
-  state_hash = 0x0102030405060708, size = 123456789, configuration_index = 900, configuration = "CONFIG" }
+local meta = {
+  index = 1000,
+  term = 7,
+  chain = 0x1122334455667788,
+  system_hash = -2,
+  state_hash = 0x0102030405060708,
+  size = 123456789,
+  configuration_index = 900,
+  configuration = "CONFIG",
+}
 
-local empty = { index = 0, term = 0, chain = 0, system_hash = 0, state_hash = 0, size = 0,
-  configuration_index = 0, configuration = "" }
+local empty = {
+  index = 0,
+  term = 0,
+  chain = 0,
+  system_hash = 0,
+  state_hash = 0,
+  size = 0,
+  configuration_index = 0,
+  configuration = "",
+}
 
--- format level, zero | index | term | chain | system | state | size | configuration's index | its size, zero |
--- checksum | configuration
-local META = [[01000000 00000000 e803000000000000 0700000000000000 8877665544332211 feffffffffffffff 0807060504030201
+-- format level, zero | index | term | chain | system | state | size | configuration's index | its
+-- size, zero | checksum | configuration
+local META =
+  [[01000000 00000000 e803000000000000 0700000000000000 8877665544332211 feffffffffffffff 0807060504030201
   15cd5b0700000000 8403000000000000 06000000 00000000 2badc11a2f785836 434f4e464947]]
 
 describe("a snapshot meta's bytes", function()
@@ -25,10 +42,25 @@ describe("a snapshot meta's bytes", function()
   end)
 
   it("are what the page in snapshot_meta.h says", function()
-    local head = string.pack("<I4I4i8i8i8i8i8i8i8I4I4", 1, 0, meta.index, meta.term, meta.chain,
-      meta.system_hash, meta.state_hash, meta.size, meta.configuration_index, #meta.configuration, 0)
+    local head = string.pack(
+      "<I4I4i8i8i8i8i8i8i8I4I4",
+      1,
+      0,
+      meta.index,
+      meta.term,
+      meta.chain,
+      meta.system_hash,
+      meta.state_hash,
+      meta.size,
+      meta.configuration_index,
+      #meta.configuration,
+      0
+    )
     local checksum = base.hash(head .. string.pack("<i8", base.hash(meta.configuration)))
-    assert.equal(hex(head .. string.pack("<i8", checksum) .. meta.configuration), hex(formats.meta_encode(meta)))
+    assert.equal(
+      hex(head .. string.pack("<i8", checksum) .. meta.configuration),
+      hex(formats.meta_encode(meta))
+    )
   end)
 
   it("cut short anywhere, or longer, they are refused", function()
@@ -53,16 +85,23 @@ describe("a snapshot meta's bytes", function()
     for _, level in ipairs { 0, 2 } do
       local other = string.char(level) .. formats.meta_encode(meta):sub(2)
       local text = expect.failure("version", formats.meta_decode(other))
-      assert.matches("^snapshot meta: format level " .. level .. ", but this program .* reads only level 1", text)
+      assert.matches(
+        "^snapshot meta: format level " .. level .. ", but this program .* reads only level 1",
+        text
+      )
     end
   end)
 
   it("have the size that they declare, even if the checksum is right", function()
     local function made(size)
       local head = string.pack("<I4I4i8i8i8i8i8i8i8I4I4", 1, 1, 9, 2, 3, 4, 5, 6, 7, size, 0)
-      return head .. string.pack("<i8", base.hash(head .. string.pack("<i8", base.hash "CONFIG"))) .. "CONFIG"
+      return head
+        .. string.pack("<i8", base.hash(head .. string.pack("<i8", base.hash "CONFIG")))
+        .. "CONFIG"
     end
     assert.equal("CONFIG", formats.meta_decode(made(6)).configuration)
-    for _, size in ipairs { 0, 5, 7 } do assert.is_nil((formats.meta_decode(made(size))), size) end
+    for _, size in ipairs { 0, 5, 7 } do
+      assert.is_nil((formats.meta_decode(made(size))), size)
+    end
   end)
 end)

@@ -1,6 +1,8 @@
--- A corpus is one text file, spec/fuzz/TARGET.txt: a line for each input, with %XX for bytes that are not printable.
+-- A corpus is one text file, spec/fuzz/TARGET.txt: a line for each input, with %XX for bytes that
+-- are not printable.
 --   corpus.lua unpack TARGET FOLDER   writes a file for each input
---   corpus.lua pack TARGET CONTROL    keeps the inputs that reached new code, by libFuzzer's merge control file
+--   corpus.lua pack TARGET CONTROL    keeps the inputs that reached new code, by libFuzzer's merge
+--                                     control file
 local action, corpus, target = arg[1], "spec/fuzz/" .. arg[2] .. ".txt", arg[3]
 
 local function write(path, text)
@@ -9,13 +11,21 @@ local function write(path, text)
 end
 
 local lines, kept = {}, {}
-for line in io.lines(action == "unpack" and corpus or target) do lines[#lines + 1] = line end
+for line in io.lines(action == "unpack" and corpus or target) do
+  lines[#lines + 1] = line
+end
 for i, line in ipairs(lines) do
   if action == "unpack" then
-    write(("%s/%04d"):format(target, i), line:gsub("%%(%x%x)", function(hex) return string.char(tonumber(hex, 16)) end))
+    write(
+      ("%s/%04d"):format(target, i),
+      line:gsub("%%(%x%x)", function(hex) return string.char(tonumber(hex, 16)) end)
+    )
   elseif line:find "^COV %d+ %d" then -- the names of the inputs begin in the third line
     local file <close> = assert(io.open(lines[3 + line:match "%d+"], "rb"))
-    kept[#kept + 1] = file:read "a":gsub("[^!-$&-~]", function(byte) return ("%%%02x"):format(byte:byte()) end) .. "\n"
+    kept[#kept + 1] = file:read "a":gsub(
+      "[^!-$&-~]",
+      function(byte) return ("%%%02x"):format(byte:byte()) end
+    ) .. "\n"
   end
 end
 if action == "pack" then write(corpus, table.concat(kept)) end

@@ -6,11 +6,17 @@ describe("the corpus", function()
     it("of " .. target .. " does no harm", function()
       local folder <close> = shell.folder()
       shell.must("lua5.4 spec/fuzz/corpus.lua unpack %s '%s'", target, folder.path)
-      local text = shell.must("timeout 300 '%s/spec/fuzz' %s '%s' '%s'/[0-9]*", os.getenv "MOONCLAVE_BUILD" or "build",
-        target, folder.path, folder.path)
+      local text = shell.must(
+        "timeout 300 '%s/spec/fuzz' %s '%s' '%s'/[0-9]*",
+        os.getenv "MOONCLAVE_BUILD" or "build",
+        target,
+        folder.path,
+        folder.path
+      )
       local inputs, proposals = text:match "(%d+) inputs, (%d+) proposals"
       assert.is_true(tonumber(inputs) > 50, text)
-      assert.equal(target ~= "frames" and target ~= "hello", tonumber(proposals) > 10, text) -- inputs reach the log
+      -- inputs reach the log
+      assert.equal(target ~= "frames" and target ~= "hello", tonumber(proposals) > 10, text)
     end)
   end
 end)

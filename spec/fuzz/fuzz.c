@@ -1,9 +1,10 @@
 /*
- * Fuzz targets for the bytes that strangers can send: `fuzz TARGET FOLDER [ARGUMENT ...]`. README.md describes them.
+ * Fuzz targets for the bytes that strangers can send: `fuzz TARGET FOLDER [ARGUMENT ...]`.
+ * README.md describes them.
  *
- * A real node with a secret runs in this process, with its data in FOLDER. Its first call of uv_run hands the thread to
- * the fuzzer, and each input turns the loop until the node is done with it. The arguments are libFuzzer's. In a build
- * without libFuzzer they are files, each with one input.
+ * A real node with a secret runs in this process, with its data in FOLDER. Its first call of uv_run
+ * hands the thread to the fuzzer, and each input turns the loop until the node is done with it. The
+ * arguments are libFuzzer's. In a build without libFuzzer they are files, each with one input.
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -35,7 +36,8 @@ static char **arguments;
 
 /* ---- what the linker replaces (--wrap) ---- */
 
-int LLVMFuzzerRunDriver(int *count, char ***words, int (*one)(const uint8_t *, size_t)) __attribute__((weak));
+int LLVMFuzzerRunDriver(int *count, char ***words, int (*one)(const uint8_t *, size_t))
+    __attribute__((weak));
 __typeof__(uv_run) __real_uv_run, __wrap_uv_run;
 uint64_t __wrap_hash_header(void), __wrap_raft_chunk_checksum(void);
 int __wrap_uv_tcp_connect(void), __wrap_uv_getaddrinfo(void);
@@ -68,9 +70,11 @@ static void settle(int connection, struct buffer *answers)
         struct net_counters before = net_counters(node->net);
         __real_uv_run(&node->loop, UV_RUN_NOWAIT);
         struct net_counters after = net_counters(node->net);
-        bool waits = host_load(node->host).waiting > host_load(node->host).live_views /* BLPOP may wait for ever */ ||
-                     workers_report(node->workers).requests > 0;
-        bool moved = after.reads + after.writes != before.reads + before.writes || net_has_deferred(node->net);
+        bool waits = host_load(node->host).waiting >
+                         host_load(node->host).live_views /* BLPOP may wait for ever */
+                     || workers_report(node->workers).requests > 0;
+        bool moved = after.reads + after.writes != before.reads + before.writes ||
+                     net_has_deferred(node->net);
         quiet = waits || moved ? 0 : quiet + 1;
         if (waits && !moved) usleep(1); /* for the log thread, or the worker */
         for (ssize_t size = after.writes != before.writes; size > 0 && answers != NULL;) {
@@ -92,16 +96,19 @@ static void say(int connection, struct tls *tls, struct slice bytes, struct buff
     buffer_deinit(&sealed);
 }
 
-/* Sends the bytes on a new connection. A stranger must neither read nor write, nobody here may change the members, and
- * nothing of the connection may stay in the node. */
-static void visit(const struct sockaddr_in *port, uint8_t how, bool stranger, struct tls *tls, struct slice bytes)
+/* Sends the bytes on a new connection. A stranger must neither read nor write, nobody here may
+ * change the members, and nothing of the connection may stay in the node. */
+static void visit(const struct sockaddr_in *port, uint8_t how, bool stranger, struct tls *tls,
+                  struct slice bytes)
 {
     struct host_counters before = host_counters(node->host);
     struct buffer answers = {0}, plain = {0};
     int connection = socket(AF_INET, SOCK_STREAM, 0);
     setsockopt(connection, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
-    setsockopt(connection, SOL_SOCKET, SO_LINGER, &(struct linger){1, 0}, sizeof(struct linger)); /* frees the port */
-    while (connect(connection, (const struct sockaddr *)port, sizeof *port) != 0 && errno != EISCONN)
+    /* frees the port */
+    setsockopt(connection, SOL_SOCKET, SO_LINGER, &(struct linger){1, 0}, sizeof(struct linger));
+    while (connect(connection, (const struct sockaddr *)port, sizeof *port) != 0 &&
+           errno != EISCONN)
         assert(errno == EINTR || errno == EALREADY);
     while (tls != NULL && !tls_ready(tls)) {
         buffer_clear(&answers);
@@ -111,7 +118,8 @@ static void visit(const struct sockaddr_in *port, uint8_t how, bool stranger, st
     }
     for (size_t pieces = 1u + (how & PIECES); pieces > 0; pieces--) {
         size_t size = bytes.size / pieces;
-        if (pieces == 1 && tls == NULL && (how & HANG_UP) == HANG_UP) { /* before the answer has come */
+        if (pieces == 1 && tls == NULL && (how & HANG_UP) == HANG_UP) {
+            /* before the answer has come */
             send(connection, bytes.data, size, MSG_NOSIGNAL | MSG_DONTWAIT);
             __real_uv_run(&node->loop, UV_RUN_NOWAIT);
         } else {
@@ -121,10 +129,12 @@ static void visit(const struct sockaddr_in *port, uint8_t how, bool stranger, st
     }
     close(connection);
     /* If an input never ends, libFuzzer reports it. */
-    do settle(-1, NULL);
+    do
+        settle(-1, NULL);
     while (server_metrics(node->server)->clients + host_load(node->host).waiting > 0);
     struct host_counters after = host_counters(node->host);
-    uint64_t proposed = (after.proposals - after.clock_entries) - (before.proposals - before.clock_entries);
+    uint64_t proposed =
+        (after.proposals - after.clock_entries) - (before.proposals - before.clock_entries);
     assert(!stranger || (proposed == 0 && after.reads == before.reads));
     static struct raft_status status;
     raft_status(host_raft(node->host), &status);
@@ -153,10 +163,12 @@ static void check_json(struct slice text)
 static void fuzz_http(uint8_t how, struct slice bytes)
 {
     static const char version[] = "HTTP/1.1\r\n";
-    const uint8_t *at = memmem(bytes.data, bytes.size, "\r\n\r\n", 4), *end = bytes.data + bytes.size;
+    const uint8_t *at = memmem(bytes.data, bytes.size, "\r\n\r\n", 4),
+                  *end = bytes.data + bytes.size;
     struct buffer sent = {0};
     if (at != NULL) check_json(slice_of(at + 4, (size_t)(end - at - 4)));
-    while ((how & WITH_TOKEN) && (at = memmem(bytes.data, bytes.size, version, strlen(version))) != NULL) {
+    while ((how & WITH_TOKEN) &&
+           (at = memmem(bytes.data, bytes.size, version, strlen(version))) != NULL) {
         at += strlen(version);
         buffer_append(&sent, bytes.data, (size_t)(at - bytes.data));
         buffer_append_format(&sent, "Authorization: Bearer %s\r\n", token);
@@ -170,7 +182,8 @@ static void fuzz_http(uint8_t how, struct slice bytes)
 /* WITH_TOKEN: after `auth`, or OVER_TLS. */
 static void fuzz_rpc(uint8_t how, struct slice bytes)
 {
-    struct tls *tls = (how & WITH_TOKEN) && (how & OVER_TLS) == OVER_TLS ? tls_connect(&writer) : NULL;
+    struct tls *tls =
+        (how & WITH_TOKEN) && (how & OVER_TLS) == OVER_TLS ? tls_connect(&writer) : NULL;
     struct buffer sent = {0};
     if ((how & WITH_TOKEN) && tls == NULL) {
         rpc_write_request(&sent, 0, "auth", slice_text("\x91"));
@@ -192,7 +205,8 @@ static void fuzz_redis(uint8_t how, struct slice bytes)
     struct resp_command command = {0};
     if (how & WITH_TOKEN) buffer_append_format(&sent, "AUTH %s\r\n", token);
     buffer_append_slice(&sent, bytes);
-    resp_parse(&(struct resp_parser){0}, bytes, bytes.size, &command, &(size_t){0}, NULL); /* as in fuzz_rpc */
+    /* as in fuzz_rpc */
+    resp_parse(&(struct resp_parser){0}, bytes, bytes.size, &command, &(size_t){0}, NULL);
     resp_command_deinit(&command);
     visit(&redis_port, how, !(how & WITH_TOKEN), NULL, buffer_slice(&sent));
     buffer_deinit(&sent);
@@ -211,8 +225,8 @@ static void check_configuration(struct slice bytes)
     buffer_deinit(&encoded);
 }
 
-/* A frame that was decoded can be encoded, and those bytes decode to the same frame. Unless HANG_UP, the size in the
- * header is corrected first. */
+/* A frame that was decoded can be encoded, and those bytes decode to the same frame. Unless
+ * HANG_UP, the size in the header is corrected first. */
 static void check_frame(uint8_t how, struct slice bytes, bool to_host)
 {
     struct blob *blob = blob_new(bytes.data, bytes.size);
@@ -224,7 +238,8 @@ static void check_frame(uint8_t how, struct slice bytes, bool to_host)
         put_u32(blob->data, (uint32_t)(bytes.size - WIRE_HEADER_SIZE));
     if (wire_decode(blob, slice_of(blob->data, blob->size), &entries, &frame, &error) == ERROR_OK) {
         if (frame.type == WIRE_HELLO) check_configuration(frame.hello.configuration);
-        if (frame.type == WIRE_INSTALL_SNAPSHOT) check_configuration(frame.message.install_snapshot.meta.configuration);
+        if (frame.type == WIRE_INSTALL_SNAPSHOT)
+            check_configuration(frame.message.install_snapshot.meta.configuration);
         wire_encode(&frame, &first);
         assert(wire_decode(NULL, buffer_slice(&first), &entries, &frame, &error) == ERROR_OK);
         wire_encode(&frame, &second);
@@ -232,7 +247,8 @@ static void check_frame(uint8_t how, struct slice bytes, bool to_host)
         if (to_host && frame.type == WIRE_HELLO) {
             struct hello own;
             host_hello(node->host, &own);
-            if (frame.hello.identity.cluster == 1) { /* stands for this cluster, whose id is random */
+            if (frame.hello.identity.cluster == 1) {
+                /* stands for this cluster, whose id is random */
                 frame.hello.identity.cluster = own.identity.cluster;
                 frame.hello.configuration = own.configuration;
             }
@@ -251,7 +267,8 @@ static void fuzz_frames(uint8_t how, struct slice bytes)
     check_frame(how, bytes, false);
 }
 
-/* The first bytes at the node's port: TLS's hello, or a node's. WITH_TOKEN: a node's hello that has got past TLS. */
+/* The first bytes at the node's port: TLS's hello, or a node's. WITH_TOKEN: a node's hello that has
+ * got past TLS. */
 static void fuzz_hello(uint8_t how, struct slice bytes)
 {
     if (how & WITH_TOKEN)
@@ -273,10 +290,12 @@ int __wrap_uv_run(uv_loop_t *loop, uv_run_mode mode)
 {
     if (target == NULL) return __real_uv_run(loop, mode); /* in a worker */
     node = (struct node *)((char *)loop - offsetof(struct node, loop));
-    if (!server_app(node->server)->api_tried || !host_ready(node->host)) return __real_uv_run(loop, mode);
+    if (!server_app(node->server)->api_tried || !host_ready(node->host))
+        return __real_uv_run(loop, mode);
     signal(SIGINT, SIG_DFL);
     signal(SIGTERM, SIG_DFL);
-    if (LLVMFuzzerRunDriver != NULL) exit(LLVMFuzzerRunDriver(&argument_count, &arguments, one_input));
+    if (LLVMFuzzerRunDriver != NULL)
+        exit(LLVMFuzzerRunDriver(&argument_count, &arguments, one_input));
     for (int i = 1; i < argument_count; i++) {
         static uint8_t input[1 << 16];
         FILE *file = fopen(arguments[i], "rb");
@@ -285,7 +304,8 @@ int __wrap_uv_run(uv_loop_t *loop, uv_run_mode mode)
         fclose(file);
     }
     struct host_counters counters = host_counters(node->host);
-    printf("%d inputs, %llu proposals\n", argument_count - 1, (unsigned long long)counters.proposals);
+    printf("%d inputs, %llu proposals\n", argument_count - 1,
+           (unsigned long long)counters.proposals);
     exit(0);
 }
 
@@ -304,8 +324,11 @@ int main(int count, char **words)
     static const struct {
         const char *name;
         void (*run)(uint8_t how, struct slice bytes);
-    } targets[] = {
-        {"http", fuzz_http}, {"rpc", fuzz_rpc}, {"redis", fuzz_redis}, {"frames", fuzz_frames}, {"hello", fuzz_hello}};
+    } targets[] = {{"http", fuzz_http},
+                   {"rpc", fuzz_rpc},
+                   {"redis", fuzz_redis},
+                   {"frames", fuzz_frames},
+                   {"hello", fuzz_hello}};
     if (count == 2 && strcmp(words[1], "worker") == 0) {
         worker_run();
         return EXIT_USAGE;
@@ -314,11 +337,13 @@ int main(int count, char **words)
         if (strcmp(words[1], targets[i].name) == 0) target = targets[i].run;
     }
     if (target == NULL)
-        return fputs("usage: fuzz http|rpc|redis|frames|hello FOLDER [ARGUMENT ...]\n", stderr), EXIT_USAGE;
+        return fputs("usage: fuzz http|rpc|redis|frames|hello FOLDER [ARGUMENT ...]\n", stderr),
+               EXIT_USAGE;
     argument_count = count - 2;
     arguments = words + 2;
 
-    char secret[SECRET_TEXT_SIZE + 1], secret_file[4096], data[4096], address[32], http[32], redis[32];
+    char secret[SECRET_TEXT_SIZE + 1], secret_file[4096], data[4096], address[32], http[32],
+        redis[32];
     struct secrets secrets;
     snprintf(secret_file, sizeof secret_file, "%s/secret", words[2]);
     snprintf(data, sizeof data, "%s/data", words[2]);
@@ -342,7 +367,8 @@ int main(int count, char **words)
     settings_init(&options.settings);
     options.settings.snapshot_log_bytes = options.settings.log_cache_bytes_max = 1 << 20;
     options.settings.state_bytes_max = 1 << 16;
-    options.settings.http_head_bytes_max = options.settings.http_body_bytes_max = 1024; /* within an input's reach */
+    /* within an input's reach */
+    options.settings.http_head_bytes_max = options.settings.http_body_bytes_max = 1024;
     if (target == fuzz_redis) {
         options.app = "examples/redis";
         options.redis = address_of(16380, &redis_port, redis);

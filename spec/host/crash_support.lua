@@ -20,7 +20,9 @@ function M.die_twice(w)
       end
     end
     w:advance(5000)
-    for _, node in ipairs(w.nodes) do died = died or node.fatal ~= nil end
+    for _, node in ipairs(w.nodes) do
+      died = died or node.fatal ~= nil
+    end
     if not died then return end
   end
   error "they die on"

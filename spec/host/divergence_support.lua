@@ -1,11 +1,13 @@
--- One node compares states, and the spec writes the notes of the others (src/host/members/compare.c).
+-- One node compares states, and the spec writes the notes of the others
+-- (src/host/members/compare.c).
 local base = require "native.base"
 local merged = require "support.merged"
 local world = require "host.world"
 
 local M = { WRONG = 99999 }
 
--- n1 leads, and `id` has just asked about entry 5. The hash after the command "x" is its index plus 1.
+-- n1 leads, and `id` has just asked about entry 5. The hash after the command "x" is its index plus
+-- 1.
 -- Each node's notes are listed in node.notes. They are lost while node.muted is set.
 function M.cluster(id, options)
   options = options or {}
@@ -55,13 +57,19 @@ function M.last(node, key, to) return table.remove(M.notes(node, key, to)) end
 
 -- base.unpack gives a round above math.maxinteger as the text "unsigned -1".
 local function pack(note)
-  return (base.pack(note):gsub("answers.unsigned (%-%d+)", function(digits)
-    return "answers\xcf" .. string.pack(">i8", tonumber(digits))
-  end))
+  return (
+    base.pack(note):gsub(
+      "answers.unsigned (%-%d+)",
+      function(digits) return "answers\xcf" .. string.pack(">i8", tonumber(digits)) end
+    )
+  )
 end
 
 function M.hear(node, from, note)
-  node.host:receive_state_note(type(from) == "table" and from or node.world[from]:identity(), pack(note))
+  node.host:receive_state_note(
+    type(from) == "table" and from or node.world[from]:identity(),
+    pack(note)
+  )
 end
 
 function M.say(node, from, note)
@@ -77,8 +85,12 @@ end
 -- All others answer with the same other hash.
 function M.outvote(node, more)
   local note = merged({ answers = M.last(node, "round").round, answer = M.WRONG }, more)
-  for _, other in ipairs(node.world.nodes) do M.hear(node, other.id, { round = 0 }) end
-  for _, other in ipairs(node.world.nodes) do M.hear(node, other.id, note) end
+  for _, other in ipairs(node.world.nodes) do
+    M.hear(node, other.id, { round = 0 })
+  end
+  for _, other in ipairs(node.world.nodes) do
+    M.hear(node, other.id, note)
+  end
   node.world:settle()
 end
 

@@ -22,7 +22,9 @@ end
 -- "n1 voter, n2 learner": as this node knows it.
 function M.roles(node)
   local list = {}
-  for _, member in ipairs(node.host:members()) do list[#list + 1] = member.id .. " " .. member.role end
+  for _, member in ipairs(node.host:members()) do
+    list[#list + 1] = member.id .. " " .. member.role
+  end
   return table.concat(list, ", ")
 end
 

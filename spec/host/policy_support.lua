@@ -1,8 +1,8 @@
 -- What the specs of the membership policy share.
 local M = {}
 
--- One node's timer fires until it leads; it has had no turn since, and nothing of its term is on its way. `meanwhile`,
--- if given, is called each time that it has asked for votes.
+-- One node's timer fires until it leads; it has had no turn since, and nothing of its term is on
+-- its way. `meanwhile`, if given, is called each time that it has asked for votes.
 function M.elect_at_once(w, id, meanwhile)
   local node = w[id]
   for _ = 1, 50 do
@@ -14,9 +14,7 @@ function M.elect_at_once(w, id, meanwhile)
       node:turn()
       w:deliver_all(function(p) return p.to ~= id end)
       for _, other in ipairs(w.nodes) do
-        if other ~= node then
-          other:persist()
-        end
+        if other ~= node then other:persist() end
       end
       w:deliver_all(function(p) return p.to == id end)
       if node.host:is_leader() then return end

@@ -1,10 +1,14 @@
--- A world that the spec moves by hand: hosts whose disk, network, clock and machine are Lua tables. Nothing happens by
--- itself: writes wait in node.writes, packets in world.wire, and time stands still.
+-- A world that the spec moves by hand: hosts whose disk, network, clock and machine are Lua tables.
+-- Nothing happens by itself: writes wait in node.writes, packets in world.wire, and time stands
+-- still.
 --
 --   local w <close> = world.new { nodes = 3 }
---   w:bootstrap()                  -- hellos all around, first configuration stored, nobody leads yet
---   w:elect "n1"                   -- n1's timer fires until it leads; everything under way is carried out
---   local request_id = w.n1:submit "x" -- a command; w.n1.replies[request_id] is { code =, body = } once it is answered
+--   w:bootstrap()                  -- hellos all around, first configuration stored, nobody leads
+--                                  yet
+--   w:elect "n1"                   -- n1's timer fires until it leads; everything under way is
+--                                  carried out
+--   local request_id = w.n1:submit "x" -- a command; w.n1.replies[request_id] is { code =, body = }
+--   once it is answered
 --   w:settle()                     -- turns, writes and packets until there is nothing left to do
 local base = require "native.base"
 local formats = require "native.formats"
@@ -22,28 +26,42 @@ local M = { host = host }
 function M.new(options)
   options = options or {}
   local w = setmetatable({
-    now = 1000000, wall = 1700000000000, wire = {}, links = {}, nodes = {}, request_id = 0, options = options,
+    now = 1000000,
+    wall = 1700000000000,
+    wire = {},
+    links = {},
+    nodes = {},
+    request_id = 0,
+    options = options,
     cut = {},
   }, World)
   w.peers = {}
-  for i = 1, options.nodes or 1 do w.peers[i] = "127.0.0.1:" .. 5000 + i end
-  for i = 1, options.nodes or 1 do w:add("n" .. i, { address = w.peers[i] }) end
+  for i = 1, options.nodes or 1 do
+    w.peers[i] = "127.0.0.1:" .. 5000 + i
+  end
+  for i = 1, options.nodes or 1 do
+    w:add("n" .. i, { address = w.peers[i] })
+  end
   return w
 end
 
--- What the right wall clock shows, in ms. It goes on with `now`; `wall` is what it showed in the beginning.
+-- What the right wall clock shows, in ms. It goes on with `now`; `wall` is what it showed in the
+-- beginning.
 function World:time() return self.wall + (self.now - 1000000) // 1000 end
 
 -- Time passes, and no timer fires.
 function World:pass(ms) self.now = self.now + ms * 1000 end
 
 World.__close = function(self)
-  for _, node in ipairs(self.nodes) do node:crash() end
+  for _, node in ipairs(self.nodes) do
+    node:crash()
+  end
 end
 
 -- A node that is not started yet. `options` go to host.new.
 function World:add(id, options)
-  local node = setmetatable({ world = self, id = id, options = options or {}, disk = nil }, Node)
+  local node =
+    setmetatable({ world = self, id = id, options = options or {}, disk = nil }, Node)
   self.nodes[#self.nodes + 1] = node
   self[id] = node
   node:wipe()
@@ -57,16 +75,26 @@ local incarnations = 100
 -- A new, uninitialized disk.
 function Node:wipe()
   incarnations = incarnations + 1
-  self.disk = { incarnation = incarnations, cluster = 0, configuration = "", term = 0, vote = "", entries = {},
-    base = { index = 0, term = 0, chain = 0 }, snapshots = {} }
+  self.disk = {
+    incarnation = incarnations,
+    cluster = 0,
+    configuration = "",
+    term = 0,
+    vote = "",
+    entries = {},
+    base = { index = 0, term = 0, chain = 0 },
+    snapshots = {},
+  }
   self.page = { applying = 0, suspect = 0, count = 0 }
 end
 
--- Puts an entry { type, payload, time_ms } at the end of the log on the disk, unknown to the host. Returns its index.
+-- Puts an entry { type, payload, time_ms } at the end of the log on the disk, unknown to the host.
+-- Returns its index.
 function Node:plant(entry)
   local entries = self.disk.entries
   local last = formats.entry_decode(entries[#entries])
-  entry.index, entry.term, entry.time_ms = last.index + 1, last.term, entry.time_ms or last.time_ms
+  entry.index, entry.term, entry.time_ms =
+    last.index + 1, last.term, entry.time_ms or last.time_ms
   entry.chain = formats.entry_chain(entry, last.chain)
   entries[#entries + 1] = formats.entry_encode(entry)
   return entry.index
@@ -84,10 +112,13 @@ end
 local function machine_of(node)
   local machine = { commands = {}, hash_value = 0 }
   node.machine = machine
-  -- A command or query that begins with "long" runs in the background until the spec calls host:background_done().
+  -- A command or query that begins with "long" runs in the background until the spec calls
+  -- host:background_done().
   local function postponed() return machine.pace == "foreground" or node.host:interrupted() end
   return {
-    configure = not node.options.no_configure and function(settings) machine.settings = settings end or nil,
+    configure = not node.options.no_configure and function(settings)
+      machine.settings = settings
+    end or nil,
     load = function(entry, bundle, config)
       machine.load_count = (machine.load_count or 0) + 1
       machine.bundle, machine.config, machine.loaded_at = bundle, config, entry
@@ -101,7 +132,9 @@ local function machine_of(node)
       machine.hash_value = machine.hash_value * 31 + #body + entry.index
       if body:match "^exhaust" and not node.strong then return "", "internal" end
       if body:match "^reject" then return "rejected " .. body, "rejected" end
-      if body:match "^grow" and machine.settings.state_bytes_max > 0 then return "full " .. body, "state_full" end
+      if body:match "^grow" and machine.settings.state_bytes_max > 0 then
+        return "full " .. body, "state_full"
+      end
       return other or ("done %d %s"):format(#machine.commands, body)
     end,
     query = function(body)
@@ -120,7 +153,8 @@ local function machine_of(node)
     end,
     snapshot_end = function() machine.writing = nil end,
     restore_begin = function(entry, bundle)
-      machine.bundle, machine.loaded_at, machine.commands, machine.hash_value = bundle, entry, {}, 0
+      machine.bundle, machine.loaded_at, machine.commands, machine.hash_value =
+        bundle, entry, {}, 0
       machine.load_count = (machine.load_count or 0) + 1
       machine.reading, machine.damaged = "", nil
       if node.on_load and node.on_load() then return "script_error", node.on_load() end
@@ -133,26 +167,34 @@ local function machine_of(node)
       assert(not machine.staged, "an upgrade begins while a state is staged")
       local from, steps = machine.version or 1, math.tointeger(bundle:match "(%d+) steps")
       local to = math.tointeger(bundle:match "version (%d+)") or from
-      if bundle:match "BROKEN" then return "script_error", "fsm.lua:1: it is broken", from, to end
+      if bundle:match "BROKEN" then
+        return "script_error", "fsm.lua:1: it is broken", from, to
+      end
       machine.upgrade = steps and machine.pace == "foreground" and { left = steps } or nil
       if steps and postponed() then return "timeout", "it is long", from, to end
       if not steps and node.on_upgrade then node.on_upgrade() end
-      if bundle:match "EXHAUST" and not node.strong then return "internal", "no memory", from, to end
+      if bundle:match "EXHAUST" and not node.strong then
+        return "internal", "no memory", from, to
+      end
       if bundle:match "RAISES" then return "script_error", "migrate: it raises", from, to end
       machine.bundle, machine.loaded_at, machine.version = bundle, entry, to
       machine.hash_value = machine.hash_value * 31 + to
       return nil, nil, from, to
     end,
-    -- What `node.on_stage` answers, the name of an error and its text, is what feeding or taking ends with.
+    -- What `node.on_stage` answers, the name of an error and its text, is what feeding or taking
+    -- ends with.
     stage_begin = function(entry, bundle, settings)
       machine.staged_under = settings
       assert(not machine.staged, "a state is staged before the last one was ended")
       if bundle:match "BROKEN" then return "script_error", "fsm.lua:1: it is broken" end
-      machine.staged = { commands = {}, hash_value = 0, reading = "", bundle = bundle, loaded_at = entry }
+      machine.staged =
+        { commands = {}, hash_value = 0, reading = "", bundle = bundle, loaded_at = entry }
     end,
     stage_feed = function(bytes)
       local code, text
-      if node.on_stage then code, text = node.on_stage "feed" end
+      if node.on_stage then
+        code, text = node.on_stage "feed"
+      end
       return code and 0 or files.machine_feed(machine.staged, bytes), code, text
     end,
     stage_take = function(entry, bundle, last, hash, settings)
@@ -160,7 +202,10 @@ local function machine_of(node)
       if node.on_stage and node.on_stage "take" then return node.on_stage "take" end
       local staged = machine.staged
       assert(not machine.writing, "it is taken in the middle of a snapshot")
-      assert(staged.bundle == bundle and staged.loaded_at.index == entry.index, "loaded otherwise than tried")
+      assert(
+        staged.bundle == bundle and staged.loaded_at.index == entry.index,
+        "loaded otherwise than tried"
+      )
       local code, text = files.machine_finish(staged, last, hash)
       if code then return code, text end
       machine.replaced = #machine.commands
@@ -185,24 +230,28 @@ local function ports_of(node)
   end
   return {
     now_us = function() return world.now end,
-    wall_ms = function() return world:time() + (node.clock_ms or 0) end, -- `clock_ms`: how far ahead its own is
+    -- `clock_ms`: how far ahead its own is
+    wall_ms = function() return world:time() + (node.clock_ms or 0) end,
     persist = function(write) node.writes[#node.writes + 1] = write end,
     bootstrap = function(configuration, cluster)
       node.writes[#node.writes + 1] = { configuration = configuration, cluster = cluster }
     end,
     log_read = function(token, first, last, max_bytes)
-      node.log_reads[#node.log_reads + 1] = { token = token, first = first, last = last, max_bytes = max_bytes }
+      node.log_reads[#node.log_reads + 1] =
+        { token = token, first = first, last = last, max_bytes = max_bytes }
     end,
     snapshot = function(job) node.jobs[#node.jobs + 1] = job end,
     -- Only while `node.has_upload`: the disk has the SQL tables of a backup.
-    tables = node.has_upload and function(deletes_it) node.has_upload = not deletes_it end or nil,
+    tables = node.has_upload and function(deletes_it) node.has_upload = not deletes_it end
+      or nil,
     -- Only where the world has `disk_bytes`, the size of each disk. `node.disk_bytes` overrides it.
     measure_disk = world.options.disk_bytes and function(incoming)
       node.jobs[#node.jobs + 1] = { kind = "measure", incoming = incoming }
     end or nil,
     send = function(to, frame, name) packet("message", to, { frame = frame, name = name }) end,
-    forward = function(to, request_id, request) packet("forward", to,
-      { request_id = request_id, request = request }) end,
+    forward = function(to, request_id, request)
+      packet("forward", to, { request_id = request_id, request = request })
+    end,
     forward_reply = function(to, request_id, code, body)
       packet("forward_reply", to, { request_id = request_id, code = code, body = body })
     end,
@@ -215,12 +264,16 @@ local function ports_of(node)
     end,
     applying = function(index)
       local page = node.page
-      if index == 0 and page.applying >= page.suspect then page.suspect, page.count = 0, 0 end
+      if index == 0 and page.applying >= page.suspect then
+        page.suspect, page.count = 0, 0
+      end
       page.applying = index
     end,
-    store_consistency = not node.options.no_records and
-      function(consistency) node.disk.consistency = consistency end or nil,
-    evidence = not node.options.no_records and function(evidence) node.evidence = evidence end or nil,
+    store_consistency = not node.options.no_records and function(consistency)
+      node.disk.consistency = consistency
+    end or nil,
+    evidence = not node.options.no_records and function(evidence) node.evidence = evidence end
+      or nil,
     timer = function(at) node.timer = at end,
     reply = function(request_id, code, body)
       assert(not node.within_submit, "answered from within host_submit")
@@ -229,12 +282,17 @@ local function ports_of(node)
       node.replies[request_id] = { code = code, body = body }
       node.reply_order[#node.reply_order + 1] = request_id
     end,
-    role = function(role, term, leader) node.role, node.term, node.leader = role, term, leader end,
-    loaded = function(bundle, config) node.loaded[#node.loaded + 1] = { bundle = bundle, config = config } end,
+    role = function(role, term, leader)
+      node.role, node.term, node.leader = role, term, leader
+    end,
+    loaded = function(bundle, config)
+      node.loaded[#node.loaded + 1] = { bundle = bundle, config = config }
+    end,
     settings = function(settings) node.settings = settings end,
     -- Only where the world has a policy: it decides in world:settle(), or it is asked for later.
     policy = world.options.policy and function(request_id, view)
-      node.views[#node.views + 1] = { request_id = request_id, bytes = view, view = (base.unpack(view)) }
+      node.views[#node.views + 1] =
+        { request_id = request_id, bytes = view, view = (base.unpack(view)) }
     end or nil,
     stopped = function() node.stopped = node.stopped + 1 end,
     fatal = function(code, text) node.fatal = { code = code, text = text } end,
@@ -251,11 +309,19 @@ end
 function Node:start(overrides)
   assert(not self.host, self.id .. " runs")
   local world, o = self.world, {}
-  for k, v in pairs(self.options) do o[k] = v end
-  for k, v in pairs(overrides or {}) do o[k] = v end
-  local settings = merged({ election_timeout_ms = 1000, heartbeat_ms = 100 }, world.options.settings)
-  for k, v in pairs(o.settings or {}) do settings[k] = v end
-  self.writes, self.log_reads, self.replies, self.asked, self.log, self.loaded = {}, {}, {}, {}, {}, {}
+  for k, v in pairs(self.options) do
+    o[k] = v
+  end
+  for k, v in pairs(overrides or {}) do
+    o[k] = v
+  end
+  local settings =
+    merged({ election_timeout_ms = 1000, heartbeat_ms = 100 }, world.options.settings)
+  for k, v in pairs(o.settings or {}) do
+    settings[k] = v
+  end
+  self.writes, self.log_reads, self.replies, self.asked, self.log, self.loaded =
+    {}, {}, {}, {}, {}, {}
   self.jobs = files.open(self.disk)
   self.reply_order, self.events = {}, {}
   self.heard, self.stopped, self.fatal, self.timer, self.views = {}, 0, nil, 0, {}
@@ -263,32 +329,58 @@ function Node:start(overrides)
   self.role, self.term, self.leader = nil, nil, nil
   local crash_index, crashes = count_crashes(self.page)
   self.host = host.new {
-    id = self.id, crash_index = o.crash_index or crash_index, crashes = o.crashes or crashes,
-    incarnation = self.disk.incarnation, cluster = self.disk.cluster,
-    first_configuration = self.disk.configuration, consistency = self.disk.consistency, redact_state = o.redact_state,
-    address = o.address, peers = (o.auto_join or not o.join) and (o.peers or world.peers) or nil, join = o.join,
+    id = self.id,
+    crash_index = o.crash_index or crash_index,
+    crashes = o.crashes or crashes,
+    incarnation = self.disk.incarnation,
+    cluster = self.disk.cluster,
+    first_configuration = self.disk.configuration,
+    consistency = self.disk.consistency,
+    redact_state = o.redact_state,
+    address = o.address,
+    peers = (o.auto_join or not o.join) and (o.peers or world.peers) or nil,
+    join = o.join,
     was_removed = o.was_removed,
-    auto_join = o.auto_join, labels = o.labels, bundle = o.bundle or "BUNDLE", config = o.config or "\xC0",
-    lua_release = o.lua_release or "5.4.4", memory_bytes = o.memory_bytes,
+    auto_join = o.auto_join,
+    labels = o.labels,
+    bundle = o.bundle or "BUNDLE",
+    config = o.config or "\xC0",
+    lua_release = o.lua_release or "5.4.4",
+    memory_bytes = o.memory_bytes,
     seed = o.seed or #self.id * 1000 + self.disk.incarnation,
-    apply_slice_us = o.apply_slice_us or 0, settings = settings, ports = ports_of(self), machine = machine_of(self),
+    apply_slice_us = o.apply_slice_us or 0,
+    settings = settings,
+    ports = ports_of(self),
+    machine = machine_of(self),
   }
   self.host:start(merged({
-    term = self.disk.term, vote = self.disk.vote, promise_us = self.disk.promise_us,
+    term = self.disk.term,
+    vote = self.disk.vote,
+    promise_us = self.disk.promise_us,
     configuration = self.disk.configuration,
-    entries = table.move(self.disk.entries, self.disk.base.index + 1, #self.disk.entries, 1, {}),
-    base = self.disk.base, snapshot = self.disk.snapshot,
+    entries = table.move(
+      self.disk.entries,
+      self.disk.base.index + 1,
+      #self.disk.entries,
+      1,
+      {}
+    ),
+    base = self.disk.base,
+    snapshot = self.disk.snapshot,
   }, o.durable))
   return self
 end
 
--- The process is gone; what was not written is lost. The others notice when they are told (world:lose).
+-- The process is gone; what was not written is lost. The others notice when they are told
+-- (world:lose).
 function Node:crash()
   if not self.host then return end
   self.host:close()
   self.host = nil
   for link in pairs(self.world.links) do
-    if link:match("^" .. self.id .. "%-") or link:match("%-" .. self.id .. "$") then self.world.links[link] = nil end
+    if link:match("^" .. self.id .. "%-") or link:match("%-" .. self.id .. "$") then
+      self.world.links[link] = nil
+    end
   end
 end
 
@@ -298,7 +390,11 @@ function Node:restart(overrides)
 end
 
 function Node:identity()
-  return { id = self.id, incarnation = self.disk.incarnation, cluster = self.host:hello().cluster }
+  return {
+    id = self.id,
+    incarnation = self.disk.incarnation,
+    cluster = self.host:hello().cluster,
+  }
 end
 
 -- Does one step of the upgrade that is in the background. Returns false if there is none.
@@ -330,12 +426,19 @@ local function carry_out(disk, write)
     disk.configuration, disk.cluster = write.configuration, write.cluster
     return
   end
-  if write.term then disk.term, disk.vote, disk.promise_us = write.term, write.vote, write.promise_us end
+  if write.term then
+    disk.term, disk.vote, disk.promise_us = write.term, write.vote, write.promise_us
+  end
   if write.truncate_from > 0 then
-    for i = #disk.entries, write.truncate_from, -1 do disk.entries[i] = nil end
+    for i = #disk.entries, write.truncate_from, -1 do
+      disk.entries[i] = nil
+    end
   end
   for _, bytes in ipairs(write.entries) do
-    assert(formats.entry_decode(bytes).index == #disk.entries + 1, "a write that does not follow what is on the disk")
+    assert(
+      formats.entry_decode(bytes).index == #disk.entries + 1,
+      "a write that does not follow what is on the disk"
+    )
     disk.entries[#disk.entries + 1] = bytes
   end
 end
@@ -374,14 +477,17 @@ function Node:refuse()
   end
 end
 
--- Does and reports up to `max` waiting jobs on snapshots' files, after the waiting writes to the log.
+-- Does and reports up to `max` waiting jobs on snapshots' files, after the waiting writes to the
+-- log.
 function Node:work(max)
   local done = 0
   while #self.jobs > 0 and done < (max or math.huge) and not self.fatal do
     local job = table.remove(self.jobs, 1)
     if files.in_log_order[job.kind] then self:flush() end
     if job.kind == "measure" then
-      self.host:disk_measured(files.measure(self.disk, job, self.disk_bytes or self.world.options.disk_bytes))
+      self.host:disk_measured(
+        files.measure(self.disk, job, self.disk_bytes or self.world.options.disk_bytes)
+      )
     else
       local report = files.carry_out(self.disk, job)
       if report then self.host:snapshot_done(report) end
@@ -391,15 +497,17 @@ function Node:work(max)
   return done > 0
 end
 
--- The policy's answers to the views that wait: options.policy(view, node) gives a list of actions; or bytes; or nil and
--- what is wrong with it; or false: it does not answer.
+-- The policy's answers to the views that wait: options.policy(view, node) gives a list of actions;
+-- or bytes; or nil and what is wrong with it; or false: it does not answer.
 function Node:decide()
   local views = self.views
   self.views = {}
   for _, asked in ipairs(views) do
     local actions, problem = self.world.options.policy(asked.view, self, asked.bytes)
     if type(actions) == "table" then actions = base.pack(actions) end
-    if actions or problem then self.host:policy_decided(asked.request_id, actions or "", problem) end
+    if actions or problem then
+      self.host:policy_decided(asked.request_id, actions or "", problem)
+    end
   end
   return #views > 0
 end
@@ -410,7 +518,8 @@ function Node:read_log(max)
   self.log_reads = {}
   for _, read in ipairs(reads) do
     local entries = {}
-    for i = read.first, math.min(read.last, #self.disk.entries, read.first + (max or math.huge) - 1) do
+    local last = math.min(read.last, #self.disk.entries, read.first + (max or math.huge) - 1)
+    for i = read.first, last do
       if i <= self.disk.base.index then break end
       entries[#entries + 1] = self.disk.entries[i]
     end
@@ -473,14 +582,18 @@ end
 
 function Node:logged(pattern)
   local found = 0
-  for _, line in ipairs(self.log) do if line:find(pattern) then found = found + 1 end end
+  for _, line in ipairs(self.log) do
+    if line:find(pattern) then found = found + 1 end
+  end
   return found
 end
 
 -- The events of one type, their data only.
 function Node:events_of(kind)
   local found = {}
-  for _, event in ipairs(self.events) do if event.type == kind then found[#found + 1] = event.data end end
+  for _, event in ipairs(self.events) do
+    if event.type == kind then found[#found + 1] = event.data end
+  end
   return found
 end
 
@@ -494,7 +607,9 @@ local function link_name(a, b) return a < b and a .. "-" .. b or b .. "-" .. a e
 function World:hello(a, b, change)
   local from, to = self[a], self[b]
   local hello = from.host:hello()
-  for k, v in pairs(change or {}) do hello[k] = v end
+  for k, v in pairs(change or {}) do
+    hello[k] = v
+  end
   local ok, code, text = to.host:receive_hello(hello)
   if ok then
     to.heard[a] = { id = hello.id, incarnation = hello.incarnation, cluster = hello.cluster }
@@ -507,7 +622,9 @@ end
 -- Both say hello. true; or nil, code, text of the node that refused first.
 function World:connect(a, b)
   local ok, code, text = self:hello(a, b)
-  if ok then ok, code, text = self:hello(b, a) end
+  if ok then
+    ok, code, text = self:hello(b, a)
+  end
   if ok then self.links[link_name(a, b)] = true end
   return ok, code, text
 end
@@ -516,7 +633,9 @@ function World:connect_all()
   for i, a in ipairs(self.nodes) do
     for j = i + 1, #self.nodes do
       local b = self.nodes[j]
-      if a.host and b.host and not self.links[link_name(a.id, b.id)] then self:connect(a.id, b.id) end
+      if a.host and b.host and not self.links[link_name(a.id, b.id)] then
+        self:connect(a.id, b.id)
+      end
     end
   end
 end
@@ -550,7 +669,9 @@ function World:heal(id) self.cut[id] = nil end
 function World:deliver(p)
   local to = self[p.to]
   if not to or not to.host or to.fatal then return end
-  if self.cut[p.from] or self.cut[p.to] or not self.links[link_name(p.from, p.to)] then return end
+  if self.cut[p.from] or self.cut[p.to] or not self.links[link_name(p.from, p.to)] then
+    return
+  end
   local identity = to.heard[p.from]
   if p.kind == "message" then
     assert(to.host:receive(identity, p.frame))
@@ -583,7 +704,9 @@ end
 
 function World:deliver_all(wanted)
   local packets = self:take(wanted)
-  for _, p in ipairs(packets) do self:deliver(p) end
+  for _, p in ipairs(packets) do
+    self:deliver(p)
+  end
   return #packets > 0
 end
 
@@ -627,7 +750,12 @@ function World:advance(ms)
     local first
     for _, node in ipairs(self.nodes) do
       local live = node.host and not node.fatal and not node.frozen
-      if live and node.timer > 0 and node.timer <= until_us and (not first or node.timer < first.timer) then
+      if
+        live
+        and node.timer > 0
+        and node.timer <= until_us
+        and (not first or node.timer < first.timer)
+      then
         first = node
       end
     end
@@ -660,14 +788,19 @@ end
 
 -- All started, connected and members of one cluster.
 function World:bootstrap()
-  for _, node in ipairs(self.nodes) do if not node.host then node:start() end end
+  for _, node in ipairs(self.nodes) do
+    if not node.host then node:start() end
+  end
   self:connect_all()
   self:settle()
-  for _, node in ipairs(self.nodes) do assert(node.disk.cluster ~= 0, node.id .. " is uninitialized") end
+  for _, node in ipairs(self.nodes) do
+    assert(node.disk.cluster ~= 0, node.id .. " is uninitialized")
+  end
   return self
 end
 
--- A cluster (of three, where options.nodes does not say) that has just elected n1. No time has passed since.
+-- A cluster (of three, where options.nodes does not say) that has just elected n1. No time has
+-- passed since.
 function M.elected(options)
   options = options or {}
   options.nodes = options.nodes or 3
@@ -695,7 +828,9 @@ end
 -- A lone node restarted over `count` commands that are on its disk only.
 function M.restarted(count, body)
   local w = M.lone()
-  for i = 1, count do w.n1:submit(body or "c" .. i) end
+  for i = 1, count do
+    w.n1:submit(body or "c" .. i)
+  end
   w:settle()
   w.n1:restart()
   for _ = 1, 10 do

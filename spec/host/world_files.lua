@@ -1,5 +1,6 @@
 -- The part of world.lua that has snapshots: a node's files, and the machine's bytes.
---   node.disk.snapshots[index] = { meta, bytes }   complete ones; disk.snapshot is the meta that the node starts from
+--   node.disk.snapshots[index] = { meta, bytes }   complete ones; disk.snapshot is the meta that
+--                                                  the node starts from
 --   node.disk.incoming = { meta, bytes }           one that comes in, as far as it came
 -- Entries up to disk.base.index are still in disk.entries, and nobody reads them.
 local base = require "native.base"
@@ -10,7 +11,9 @@ local M = { in_log_order = { finish = true, install = true, compact = true, meas
 -- A process begins: what no pointer names is gone. Answers the empty list of jobs.
 function M.open(disk)
   local index = disk.snapshot and disk.snapshot.index
-  for other in pairs(disk.snapshots) do if other ~= index then disk.snapshots[other] = nil end end
+  for other in pairs(disk.snapshots) do
+    if other ~= index then disk.snapshots[other] = nil end
+  end
   disk.taking = nil
   return {}
 end
@@ -56,11 +59,18 @@ end
 
 function kinds.install(disk, job)
   local meta = job.meta
-  assert(disk.incoming and same(disk.incoming.meta, meta) and #disk.incoming.bytes == meta.size, "not all there")
+  assert(
+    disk.incoming and same(disk.incoming.meta, meta) and #disk.incoming.bytes == meta.size,
+    "not all there"
+  )
   disk.snapshots[meta.index], disk.snapshot, disk.incoming = disk.incoming, meta, nil
   disk.base = { index = meta.index, term = meta.term, chain = meta.chain }
-  for i = #disk.entries, meta.index + 1, -1 do disk.entries[i] = nil end
-  for i = #disk.entries + 1, meta.index do disk.entries[i] = "" end
+  for i = #disk.entries, meta.index + 1, -1 do
+    disk.entries[i] = nil
+  end
+  for i = #disk.entries + 1, meta.index do
+    disk.entries[i] = ""
+  end
   return {}
 end
 
@@ -87,16 +97,26 @@ end
 function M.measure(disk, job, size)
   if job.incoming then disk.incoming = nil end
   local log = #table.concat(disk.entries, "", disk.base.index + 1)
-  local snapshots = (disk.incoming and #disk.incoming.bytes or 0) + (disk.taking and #disk.taking.bytes or 0)
-  for _, snapshot in pairs(disk.snapshots) do snapshots = snapshots + #snapshot.bytes end
-  return { free = math.max(size - log - snapshots, 0), log = log, snapshots = snapshots, overhead = 4096 }
+  local snapshots = (disk.incoming and #disk.incoming.bytes or 0)
+    + (disk.taking and #disk.taking.bytes or 0)
+  for _, snapshot in pairs(disk.snapshots) do
+    snapshots = snapshots + #snapshot.bytes
+  end
+  return {
+    free = math.max(size - log - snapshots, 0),
+    log = log,
+    snapshots = snapshots,
+    overhead = 4096,
+  }
 end
 
 -- ---- the machine: how many bytes follow, its hash and each command's body ----
 
 local function encode(machine)
   local parts = { string.pack("<i8", machine.hash_value) }
-  for _, command in ipairs(machine.commands) do parts[#parts + 1] = string.pack("<s4", command.body) end
+  for _, command in ipairs(machine.commands) do
+    parts[#parts + 1] = string.pack("<s4", command.body)
+  end
   return string.pack("<s4", table.concat(parts))
 end
 

@@ -1,32 +1,43 @@
--- The client against nodes that the spec plays: connections that break at every byte, silence, garbage and refusals.
--- The client must never give a wrong answer, do a command twice, or go on past its timeout.
+-- The client against nodes that the spec plays: connections that break at every byte, silence,
+-- garbage and refusals. The client must never give a wrong answer, do a command twice, or go on
+-- past its timeout.
 local cluster = require "support.cluster"
 local fake = require "support.fake_nodes"
 local moonclave = require "moonclave"
 local uv = require "luv"
 
-local connect, with, strike_once, ANSWER_BYTES = fake.connect, fake.with, fake.strike_once, fake.ANSWER_BYTES
+local connect, with, strike_once, ANSWER_BYTES =
+  fake.connect, fake.with, fake.strike_once, fake.ANSWER_BYTES
 
 local function seconds() return uv.hrtime() / 1e9 end
 
 describe("a connection that breaks within an answer", function()
   for how, outcome in pairs { close = "closed the connection", reset = "reset" } do
-    it("at every byte, with a session: the command is done once, and its answer is right (" .. how .. ")", function()
-      with(2, {}, function(client, nodes)
-        local expected = 0
-        for cut = 0, ANSWER_BYTES do
-          for _, node in ipairs(nodes) do
-            strike_once(node, "command/add", { first = cut, after = how })
-            expected = expected + 1
-            local result, err = client:propose("add", { by = 1 })
-            assert.are.equal(expected, result, tostring(err))
+    it(
+      "at every byte, with a session: the command is done once, and its answer is right ("
+        .. how
+        .. ")",
+      function()
+        with(2, {}, function(client, nodes)
+          local expected = 0
+          for cut = 0, ANSWER_BYTES do
+            for _, node in ipairs(nodes) do
+              strike_once(node, "command/add", { first = cut, after = how })
+              expected = expected + 1
+              local result, err = client:propose("add", { by = 1 })
+              assert.are.equal(expected, result, tostring(err))
+            end
           end
-        end
-        assert.are.same({ expected, expected }, { nodes.machine.total, nodes.machine.done })
-      end)
-    end)
+          assert.are.same({ expected, expected }, { nodes.machine.total, nodes.machine.done })
+        end)
+      end
+    )
 
-    it("at every byte, without one: it is not sent again, and nobody says that it was or was not done (" .. how .. ")",
+    it(
+      "at every byte, without one: it is not sent again, and nobody says that it was "
+        .. "or was not done ("
+        .. how
+        .. ")",
       function()
         with(1, {}, function(client, nodes)
           local done = 0
@@ -42,7 +53,8 @@ describe("a connection that breaks within an answer", function()
           strike_once(nodes[1], "command/add", { first = ANSWER_BYTES, after = "close" })
           assert.are.equal(done + 1, client:propose("add", {}, { session = false }))
         end)
-      end)
+      end
+    )
 
     it("at every byte of a query's: it is asked again (" .. how .. ")", function()
       with(2, {}, function(client, nodes)
@@ -60,10 +72,15 @@ describe("a connection that breaks within an answer", function()
       local strikes, bodies, results = 0, {}, {}
       for _, node in ipairs(nodes) do
         node.fault = function(request)
-          if request.method ~= "command/add" or strikes == 40 or math.random() > 0.3 then return nil end
+          if request.method ~= "command/add" or strikes == 40 or math.random() > 0.3 then
+            return nil
+          end
           strikes = strikes + 1
-          return { first = math.random(0, ANSWER_BYTES), after = math.random() < 0.5 and "close" or "reset",
-            lose = math.random() < 0.3 or nil }
+          return {
+            first = math.random(0, ANSWER_BYTES),
+            after = math.random() < 0.5 and "close" or "reset",
+            lose = math.random() < 0.3 or nil,
+          }
         end
       end
       for i = 1, 100 do
@@ -75,7 +92,9 @@ describe("a connection that breaks within an answer", function()
       end
       cluster.all(bodies)
       table.sort(results)
-      for i = 1, 100 do assert.are.equal(i, results[i]) end
+      for i = 1, 100 do
+        assert.are.equal(i, results[i])
+      end
       assert.is_true(strikes > 10, strikes .. " connections were cut")
       assert.are.equal(100, nodes.machine.done)
     end)
@@ -90,7 +109,10 @@ describe("a request that never left whole", function()
       client.connections[nodes[1].address]:close "for the spec"
       local big = ("x"):rep(8 * 1024 * 1024)
       cluster.spawn(function()
-        cluster.eventually("a deaf connection", function() return next(nodes[1].connections) end)
+        cluster.eventually(
+          "a deaf connection",
+          function() return next(nodes[1].connections) end
+        )
         cluster.sleep(50)
         nodes[1]:close()
       end)
@@ -102,10 +124,14 @@ describe("a request that never left whole", function()
   it("is sent where somebody listens, when the leader's port is dead", function()
     with(3, {}, function(client, nodes)
       nodes[1]:close()
-      for i = 1, 5 do assert.are.equal(i, client:propose("add", {}, { session = false })) end
+      for i = 1, 5 do
+        assert.are.equal(i, client:propose("add", {}, { session = false }))
+      end
       assert.are.equal(5, nodes.machine.done)
       nodes[2]:close()
-      for i = 6, 8 do assert.are.equal(i, client:propose("add", {}, { session = false })) end
+      for i = 6, 8 do
+        assert.are.equal(i, client:propose("add", {}, { session = false }))
+      end
     end)
   end)
 end)
@@ -114,7 +140,9 @@ describe("silence", function()
   it("of one node costs a part of the time, and not the answer", function()
     with(2, { timeout = 4 }, function(client, nodes)
       assert.are.equal(1, client:propose "add")
-      nodes[1].fault = function(request) return request.method:find "/" and { lose = true } or nil end
+      nodes[1].fault = function(request)
+        return request.method:find "/" and { lose = true } or nil
+      end
       local began = seconds()
       assert.are.equal(2, client:propose "add")
       assert.are.equal(2, client:query "get")
@@ -123,34 +151,46 @@ describe("silence", function()
     end)
   end)
 
-  it("of all ends at the deadline: unknown for a command, also for one that is asked again", function()
-    with(2, {}, function(client, nodes)
-      assert.are.equal(1, client:propose "add")
-      for _, node in ipairs(nodes) do node.fault = function() return { lose = true } end end
-      for _, options in ipairs { {}, { session = false }, { key = "k" } } do
-        options.timeout = 0.3
-        local began = seconds()
-        local result, err = client:propose("add", {}, options)
-        local took = seconds() - began
-        assert.are.same({ nil, "timeout" }, { result, err.code })
-        assert.is_true(took > 0.25 and took < 2, took .. " s")
-      end
-      local _, err = client:query("get", nil, { timeout = 0.2 })
-      assert.are.equal("timeout", err.code)
-      assert.is_truthy(tostring(err):find("get was not answered in time", 1, true), tostring(err))
-    end)
-  end)
+  it(
+    "of all ends at the deadline: unknown for a command, also for one that is asked again",
+    function()
+      with(2, {}, function(client, nodes)
+        assert.are.equal(1, client:propose "add")
+        for _, node in ipairs(nodes) do
+          node.fault = function() return { lose = true } end
+        end
+        for _, options in ipairs { {}, { session = false }, { key = "k" } } do
+          options.timeout = 0.3
+          local began = seconds()
+          local result, err = client:propose("add", {}, options)
+          local took = seconds() - began
+          assert.are.same({ nil, "timeout" }, { result, err.code })
+          assert.is_true(took > 0.25 and took < 2, took .. " s")
+        end
+        local _, err = client:query("get", nil, { timeout = 0.2 })
+        assert.are.equal("timeout", err.code)
+        assert.is_truthy(
+          tostring(err):find("get was not answered in time", 1, true),
+          tostring(err)
+        )
+      end)
+    end
+  )
 
   it("of some takes nothing from the others, where all are asked at once", function()
     with(4, {}, function(client, nodes)
       nodes[1].fault = function() return { lose = true } end
       nodes[2].fault = nodes[1].fault
       local addresses, began = { "127.0.0.1:1" }, seconds()
-      for i, node in ipairs(nodes) do addresses[i + 1] = node.address end
+      for i, node in ipairs(nodes) do
+        addresses[i + 1] = node.address
+      end
       local answers = client:ask_each(addresses, "members", 0.3)
       assert.is_true(seconds() - began < 0.55)
       assert.matches("^127.0.0.1:1: .*refused", answers[1].err.message)
-      for i = 2, 3 do assert.equal(addresses[i] .. ": it does not answer in time", answers[i].err.message) end
+      for i = 2, 3 do
+        assert.equal(addresses[i] .. ": it does not answer in time", answers[i].err.message)
+      end
       for i = 4, 5 do
         assert.equal(4, #answers[i].result)
         assert.is_true(answers[i].seconds < 0.3 and answers[i].err == nil)
@@ -158,33 +198,45 @@ describe("silence", function()
     end)
   end)
 
-  cluster.it("before connecting is not silence after: what was held back is taken back", function()
-    local nodes <close> = fake.nodes(1)
-    -- A listener whose queue is full: to connect there takes for ever.
-    local full, fillers = uv.new_tcp(), {}
-    full:bind("127.0.0.1", 0)
-    full:listen(1, function() end)
-    local port = full:getsockname().port
-    local client <close> = connect(nodes, { addresses = { nodes[1].address, "127.0.0.1:" .. port }, timeout = 3 })
-    uv.sleep(0)
-    for i = 1, 8 do
-      fillers[i] = uv.new_tcp()
-      fillers[i]:connect("127.0.0.1", port, function() end)
+  cluster.it(
+    "before connecting is not silence after: what was held back is taken back",
+    function()
+      local nodes <close> = fake.nodes(1)
+      -- A listener whose queue is full: to connect there takes for ever.
+      local full, fillers = uv.new_tcp(), {}
+      full:bind("127.0.0.1", 0)
+      full:listen(1, function() end)
+      local port = full:getsockname().port
+      local client <close> =
+        connect(nodes, { addresses = { nodes[1].address, "127.0.0.1:" .. port }, timeout = 3 })
+      uv.sleep(0)
+      for i = 1, 8 do
+        fillers[i] = uv.new_tcp()
+        fillers[i]:connect("127.0.0.1", port, function() end)
+      end
+      local _, err = client:call(
+        "command/add",
+        {},
+        { address = "127.0.0.1:" .. port, timeout = 0.3 }
+      )
+      full:close()
+      for _, filler in ipairs(fillers) do
+        filler:close()
+      end
+      assert.is_truthy(err.code == "unavailable" or err.code == "timeout", tostring(err))
+      assert.are.equal(1, client:propose("add", {}, { session = false }))
+      assert.are.equal(1, nodes.machine.done)
     end
-    local _, err = client:call("command/add", {}, { address = "127.0.0.1:" .. port, timeout = 0.3 })
-    full:close()
-    for _, filler in ipairs(fillers) do filler:close() end
-    assert.is_truthy(err.code == "unavailable" or err.code == "timeout", tostring(err))
-    assert.are.equal(1, client:propose("add", {}, { session = false }))
-    assert.are.equal(1, nodes.machine.done)
-  end)
+  )
 end)
 
 describe("answers in pieces", function()
   it("of one byte are whole ones", function()
     with(1, {}, function(client, nodes)
       nodes[1].fault = function() return { by_byte = true } end
-      for i = 1, 5 do assert.are.equal(i, client:propose "add") end
+      for i = 1, 5 do
+        assert.are.equal(i, client:propose "add")
+      end
       assert.are.equal(5, client:query "get")
       local _, err = client:propose("add", { refuse = "conflict" })
       assert.are.same({ "conflict", "as asked" }, { err.code, err.message })
@@ -195,13 +247,24 @@ end)
 describe("garbage", function()
   local HTTP = "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n"
   local strangers = {
-    HTTP, "\x00", "\xff\xff\xff\xff", "SSH-2.0-x\r\n", "\x16\x03\x01\x00\x05",
-    "\x94\x01\xce\xff\xff\xff\xff\xc0\x01",         -- an answer to what was not asked yet
-    "\x94\x00\x01\xa3put\x90", "\x93\x02\xa3put\x90", -- a request, a notification
-    "\x93\x01\x01\x01", "\x94\x05\x01\xc0\xc0", "\x94\x01\xa1x\xc0\xc0",
-    "\x94\x01\x01\xdd\xff\xff\xff\xff", "\x94\x01\x01\xc0\xdf\xff\xff\xff\xff", "\x94\x01\x01\xc0\xc6\xff\xff\xff\xff",
-    "\x94\x01\x01\xc0" .. ("\x91"):rep(60) .. "\xc0", "\x94\x01\x01\xc0\xc1", "\x94\x01\x01\xc0\xd4\x05\x00",
-    "\x94\x01\x01\xc0\x81\xc3\x01",                 -- a key that is neither string nor integer
+    HTTP,
+    "\x00",
+    "\xff\xff\xff\xff",
+    "SSH-2.0-x\r\n",
+    "\x16\x03\x01\x00\x05",
+    "\x94\x01\xce\xff\xff\xff\xff\xc0\x01", -- an answer to what was not asked yet
+    "\x94\x00\x01\xa3put\x90",
+    "\x93\x02\xa3put\x90", -- a request, a notification
+    "\x93\x01\x01\x01",
+    "\x94\x05\x01\xc0\xc0",
+    "\x94\x01\xa1x\xc0\xc0",
+    "\x94\x01\x01\xdd\xff\xff\xff\xff",
+    "\x94\x01\x01\xc0\xdf\xff\xff\xff\xff",
+    "\x94\x01\x01\xc0\xc6\xff\xff\xff\xff",
+    "\x94\x01\x01\xc0" .. ("\x91"):rep(60) .. "\xc0",
+    "\x94\x01\x01\xc0\xc1",
+    "\x94\x01\x01\xc0\xd4\x05\x00",
+    "\x94\x01\x01\xc0\x81\xc3\x01", -- a key that is neither string nor integer
   }
 
   cluster.it("from the only node is not an answer, and says what to look at", function()
@@ -209,7 +272,8 @@ describe("garbage", function()
     for _, bytes in ipairs(strangers) do
       nodes[1].fault = function() return { bytes = bytes } end
       local began = seconds()
-      local client, err = moonclave.connect { addresses = nodes.addresses(), loop = "luv", timeout = 2 }
+      local client, err =
+        moonclave.connect { addresses = nodes.addresses(), loop = "luv", timeout = 2 }
       assert.is_nil(client, ("%q"):format(bytes))
       assert.are.equal("unavailable", err.code)
       assert.is_true(seconds() - began < 1.9, ("%q: %s"):format(bytes, err))
@@ -218,31 +282,38 @@ describe("garbage", function()
     assert.is_truthy(err.message:find("does not speak msgpack-RPC", 1, true), err.message)
   end)
 
-  it("from one node is asked about elsewhere; a plain command's outcome is unknown then", function()
-    with(2, {}, function(client, nodes)
-      local expected = 0
-      for _, bytes in ipairs(strangers) do
-        strike_once(nodes[1], "command/add", { bytes = bytes })
-        expected = expected + 1
-        assert.are.equal(expected, client:propose "add")
-        strike_once(nodes[1], "query/get", { bytes = bytes })
-        assert.are.equal(expected, client:query "get")
-      end
-      assert.are.equal(expected, nodes.machine.done)
-      client:leader()
-      nodes[2]:close()
-      nodes[1].fault = function(request) return request.method == "command/add" and { bytes = HTTP } or nil end
-      local result, err = client:propose("add", {}, { session = false })
-      assert.are.same({ nil, "timeout" }, { result, err.code })
-    end)
-  end)
+  it(
+    "from one node is asked about elsewhere; a plain command's outcome is unknown then",
+    function()
+      with(2, {}, function(client, nodes)
+        local expected = 0
+        for _, bytes in ipairs(strangers) do
+          strike_once(nodes[1], "command/add", { bytes = bytes })
+          expected = expected + 1
+          assert.are.equal(expected, client:propose "add")
+          strike_once(nodes[1], "query/get", { bytes = bytes })
+          assert.are.equal(expected, client:query "get")
+        end
+        assert.are.equal(expected, nodes.machine.done)
+        client:leader()
+        nodes[2]:close()
+        nodes[1].fault = function(request)
+          return request.method == "command/add" and { bytes = HTTP } or nil
+        end
+        local result, err = client:propose("add", {}, { session = false })
+        assert.are.same({ nil, "timeout" }, { result, err.code })
+      end)
+    end
+  )
 end)
 
 describe("large answers", function()
   it("come whole", function()
     with(1, { timeout = 30 }, function(client, nodes)
       local text, list = ("0123456789abcdef"):rep(768 * 1024), {}
-      for i = 1, 300000 do list[i] = i end
+      for i = 1, 300000 do
+        list[i] = i
+      end
       local served = nodes.machine.serve
       nodes.machine.serve = function(self, method, params)
         if method == "query/text" then return text end
@@ -260,25 +331,33 @@ end)
 describe("refusals", function()
   local AGAIN = { "not_leader", "unavailable", "shutting_down", "overloaded", "disk_full" }
 
-  it("that are definite are asked about elsewhere, or later, also for a plain command", function()
-    with(2, {}, function(client, nodes)
-      local expected = 0
-      for _, code in ipairs(AGAIN) do
-        for _, options in ipairs { { session = false }, {}, { key = code } } do
-          for _, node in ipairs(nodes) do strike_once(node, "command/add", { err = code }) end
-          expected = expected + 1
-          assert.are.equal(expected, client:propose("add", {}, options), code)
+  it(
+    "that are definite are asked about elsewhere, or later, also for a plain command",
+    function()
+      with(2, {}, function(client, nodes)
+        local expected = 0
+        for _, code in ipairs(AGAIN) do
+          for _, options in ipairs { { session = false }, {}, { key = code } } do
+            for _, node in ipairs(nodes) do
+              strike_once(node, "command/add", { err = code })
+            end
+            expected = expected + 1
+            assert.are.equal(expected, client:propose("add", {}, options), code)
+          end
         end
-      end
-      assert.are.equal(expected, nodes.machine.done)
-    end)
-  end)
+        assert.are.equal(expected, nodes.machine.done)
+      end)
+    end
+  )
 
   it("that last are told at the deadline", function()
     with(2, {}, function(client, nodes)
       for _, code in ipairs(AGAIN) do
-        for _, node in ipairs(nodes) do node.fault = function() return { err = code } end end
-        cluster.eventually("it is told " .. code, function() -- unless the last attempt was overtaken by the deadline
+        for _, node in ipairs(nodes) do
+          node.fault = function() return { err = code } end
+        end
+        cluster.eventually("it is told " .. code, function()
+          -- unless the last attempt was overtaken by the deadline
           local result, err = client:propose("add", {}, { session = false, timeout = 0.15 })
           assert.is_nil(result)
           return err.code == code, err.code
@@ -292,13 +371,19 @@ describe("refusals", function()
     with(2, {}, function(client, nodes)
       local expected = 0
       for _, code in ipairs { "timeout", "commit_unknown", "internal" } do
-        for _, node in ipairs(nodes) do strike_once(node, "command/add", { err = code }) end
+        for _, node in ipairs(nodes) do
+          strike_once(node, "command/add", { err = code })
+        end
         expected = expected + 1
         assert.are.equal(expected, client:propose "add")
-        for _, node in ipairs(nodes) do node.fault = function() return { err = code } end end
+        for _, node in ipairs(nodes) do
+          node.fault = function() return { err = code } end
+        end
         local _, err = client:propose("add", {}, { session = false })
         assert.are.equal(code, err.code)
-        for _, node in ipairs(nodes) do node.fault = nil end
+        for _, node in ipairs(nodes) do
+          node.fault = nil
+        end
       end
       assert.are.equal(expected, nodes.machine.done)
     end)
@@ -307,7 +392,12 @@ describe("refusals", function()
   it("after an attempt that may have been done are not an outcome", function()
     with(1, {}, function(client, nodes)
       assert.are.equal(1, client:propose "add")
-      for _, code in ipairs { "too_large", "sequence_too_old", "session_expired", "unauthorized" } do
+      for _, code in ipairs {
+        "too_large",
+        "sequence_too_old",
+        "session_expired",
+        "unauthorized",
+      } do
         local first = true
         nodes[1].fault = function(request)
           if request.method ~= "command/add" then return nil end
@@ -323,28 +413,44 @@ describe("refusals", function()
     end)
   end)
 
-  it("of the app that mean 'try again' are not the outcome if an earlier attempt may be done", function()
-    with(1, {}, function(client, nodes)
-      for _, case in ipairs {
-        { "limited", 429, "timeout" }, { "closed", 503, "timeout" }, { "overloaded", nil, "timeout" },
-        { "sold_out", 410, "sold_out" }, { "overloaded", 409, "overloaded" },
-      } do
-        local first = true
-        nodes[1].fault = function(request)
-          if request.method ~= "command/add" then return nil end
-          if not first then return { err = { code = case[1], status = case[2], rejected = true } } end
-          first = false
-          return { first = 0, after = "close" }
+  it(
+    "of the app that mean 'try again' are not the outcome if an earlier attempt may be done",
+    function()
+      with(1, {}, function(client, nodes)
+        for _, case in ipairs {
+          { "limited", 429, "timeout" },
+          { "closed", 503, "timeout" },
+          { "overloaded", nil, "timeout" },
+          { "sold_out", 410, "sold_out" },
+          { "overloaded", 409, "overloaded" },
+        } do
+          local first = true
+          nodes[1].fault = function(request)
+            if request.method ~= "command/add" then return nil end
+            if not first then
+              return { err = { code = case[1], status = case[2], rejected = true } }
+            end
+            first = false
+            return { first = 0, after = "close" }
+          end
+          assert.are.equal(case[3], select(2, client:propose "add").code)
+          -- its only attempt was refused
+          assert.are.equal(case[1], select(2, client:propose "add").code)
         end
-        assert.are.equal(case[3], select(2, client:propose "add").code)
-        assert.are.equal(case[1], select(2, client:propose "add").code) -- its only attempt was refused
-      end
-    end)
-  end)
+      end)
+    end
+  )
 
   it("of the app are its own, whatever they are called, and the first reply stays", function()
     with(2, {}, function(client, nodes)
-      for _, code in ipairs { "unavailable", "timeout", "not_leader", "session_expired", "overloaded", "mine" } do
+      for _, code in ipairs {
+        "unavailable",
+        "timeout",
+        "not_leader",
+        "session_expired",
+        "overloaded",
+        "mine",
+      } do
         for _, options in ipairs { {}, { session = false } } do
           local before = #nodes[1].seen + #nodes[2].seen
           local result, err = client:propose("add", { refuse = code }, options)

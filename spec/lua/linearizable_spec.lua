@@ -1,19 +1,28 @@
--- Tests the linearizability checker with known histories, and compares it with a search of all orders on small random
--- ones.
+-- Tests the linearizability checker with known histories, and compares it with a search of all
+-- orders on small random ones.
 local generator = require "support.generator"
 local linearizable = require "moonclave.linearizable"
 
--- "w1 a 0 2" is a write of "1" by client a from time 0 to 2; "r1", "r-" reads of "1" and of nothing; "c1>2", "c1>2!" a
--- cas that was done and one that did not apply ("-" for nothing); "p1" an append; "d", "d!" a delete; no end: unknown.
+-- "w1 a 0 2" is a write of "1" by client a from time 0 to 2; "r1", "r-" reads of "1" and of
+-- nothing; "c1>2", "c1>2!" a cas that was done and one that did not apply ("-" for nothing); "p1"
+-- an append; "d", "d!" a delete; no end: unknown.
 local function operation(text)
   local what, client, from, to = text:match "^(%S+) (%S+) (%S+) ?(%S*)$"
   local op = { client = client, invoked = tonumber(from), returned = tonumber(to) }
   local function value(v) return v ~= "-" and v or nil end
   local kind, rest = what:sub(1, 1), what:sub(2)
-  if kind == "w" then op.kind, op.value = "write", rest end
-  if kind == "p" then op.kind, op.value = "append", rest end
-  if kind == "r" then op.kind, op.result = "read", value(rest) end
-  if kind == "d" then op.kind, op.result = "delete", rest ~= "!" end
+  if kind == "w" then
+    op.kind, op.value = "write", rest
+  end
+  if kind == "p" then
+    op.kind, op.value = "append", rest
+  end
+  if kind == "r" then
+    op.kind, op.result = "read", value(rest)
+  end
+  if kind == "d" then
+    op.kind, op.result = "delete", rest ~= "!"
+  end
   if kind == "c" then
     local expected, new, bad = rest:match "^(.*)>(%w+)(!?)$"
     op.kind, op.expected, op.value, op.result = "cas", value(expected), new, bad == ""
@@ -23,7 +32,9 @@ end
 
 local function history(lines)
   local list = {}
-  for i, line in ipairs(lines) do list[i] = operation(line) end
+  for i, line in ipairs(lines) do
+    list[i] = operation(line)
+  end
   return list
 end
 
@@ -44,7 +55,16 @@ describe("a history", function()
     good {}
     good { "r- a 0 1" }
     good { "w1 a 0 1", "r1 a 2 3", "w2 a 4 5", "r2 b 6 7", "d a 8 9", "r- b 10 11", "d! a 12 13" }
-    good { "c->1 a 0 1", "c1>2 a 2 3", "c1>3! a 4 5", "p3 a 6 7", "r23 a 8 9", "d a 10 11", "p4 a 12 13", "r4 a 14 15" }
+    good {
+      "c->1 a 0 1",
+      "c1>2 a 2 3",
+      "c1>3! a 4 5",
+      "p3 a 6 7",
+      "r23 a 8 9",
+      "d a 10 11",
+      "p4 a 12 13",
+      "r4 a 14 15",
+    }
   end)
 
   it("with a stale read is not", function()
@@ -111,7 +131,9 @@ describe("a history", function()
   it("is judged key by key, and may begin with values", function()
     local list = history { "w1 a 0 1", "r1 a 2 3", "w2 b 0 1", "r2 b 2 3" }
     assert.is_false(linearizable.check(list))
-    for i, op in ipairs(list) do op.key = i <= 2 and "x" or "y" end
+    for i, op in ipairs(list) do
+      op.key = i <= 2 and "x" or "y"
+    end
     assert.is_true(linearizable.check(list))
     list[4].result = "1"
     local answer, text = linearizable.check(list)
@@ -124,21 +146,28 @@ describe("a history", function()
 
   it("that cannot be explained is explained", function()
     local text = bad { "w1 alice 0 1", "w2 bob 2 3", "r1 carol 4 5" }
-    assert.equal([[
+    assert.equal(
+      [[
 key "": no order of its operations explains what the clients saw
 after these:
   write "1"  (client alice, 0 to 1)
 the value is "1", and one of these would have to come next:
   write "2"  (client bob, 2 to 3)
 but this operation had yet to see that value, and nothing could write it again:
-  read -> "1"  (client carol, 4 to 5)]], text)
+  read -> "1"  (client carol, 4 to 5)]],
+      text
+    )
   end)
 
   it("that makes no sense raises", function()
     assert.has_error(function() linearizable.check { { kind = "swap", invoked = 0 } } end)
     assert.has_error(function() linearizable.check { { kind = "read", returned = 1 } } end)
-    assert.has_error(function() linearizable.check { { kind = "read", invoked = 2, returned = 1 } } end)
-    assert.has_error(function() linearizable.check { { kind = "read", invoked = 2, outcome = "ok" } } end)
+    assert.has_error(
+      function() linearizable.check { { kind = "read", invoked = 2, returned = 1 } } end
+    )
+    assert.has_error(
+      function() linearizable.check { { kind = "read", invoked = 2, outcome = "ok" } } end
+    )
   end)
 
   it("too hard for the effort allowed is undecided, which is not true", function()
@@ -149,7 +178,8 @@ but this operation had yet to see that value, and nothing could write it again:
   end)
 end)
 
--- Tries every order of the operations and every choice of the unknown ones. This is slow, and obviously right.
+-- Tries every order of the operations and every choice of the unknown ones. This is slow, and
+-- obviously right.
 local function brute_force(list)
   local used = {}
   local function apply(op, value)
@@ -203,8 +233,12 @@ describe("the search", function()
         local op = { kind = kind, invoked = from, client = i }
         if random(5) > 1 then op.returned = from + random(5) end
         op.value = op.kind ~= "read" and op.kind ~= "delete" and tostring(random(2)) or nil
-        if op.kind == "read" then op.result = ({ "1", "2", "12", "11", false })[random(5)] or nil end
-        if op.kind == "cas" then op.expected, op.result = ({ "1", "2", false })[random(3)] or nil, random(2) == 1 end
+        if op.kind == "read" then
+          op.result = ({ "1", "2", "12", "11", false })[random(5)] or nil
+        end
+        if op.kind == "cas" then
+          op.expected, op.result = ({ "1", "2", false })[random(3)] or nil, random(2) == 1
+        end
         if op.kind == "delete" then op.result = random(2) == 1 end
         list[i] = op
       end
@@ -215,7 +249,8 @@ describe("the search", function()
     assert.truthy(counts[true] > 1000 and counts[false] > 1000)
   end)
 
-  -- Makes a history of a correct store: each operation takes effect at one moment between its start and its end.
+  -- Makes a history of a correct store: each operation takes effect at one moment between its start
+  -- and its end.
   local function run_of_a_store(seed, clients, operations, unknown_percent)
     local random, list, value, time = generator(seed), {}, nil, 0
     local busy = {}
@@ -224,7 +259,11 @@ describe("the search", function()
       local client = random(clients)
       local op = busy[client]
       if not op then
-        op = { client = client, invoked = time, kind = ({ "write", "read", "cas", "append", "read" })[random(5)] }
+        op = {
+          client = client,
+          invoked = time,
+          kind = ({ "write", "read", "cas", "append", "read" })[random(5)],
+        }
         op.value = op.kind ~= "read" and time .. ";" or nil
         if op.kind == "cas" then op.expected = random(2) == 1 and value or "none" end
         busy[client], list[#list + 1] = op, op
@@ -236,7 +275,9 @@ describe("the search", function()
           if op.result then value = op.value end
         end
         if op.kind == "write" then value = op.value end
-        if op.kind == "append" then value = (#(value or "") > 40 and "" or value or "") .. op.value end
+        if op.kind == "append" then
+          value = (#(value or "") > 40 and "" or value or "") .. op.value
+        end
         if op.kind == "append" and #value <= #op.value then op.kind = "write" end
       else
         if random(100) > unknown_percent then op.returned = time end
@@ -246,17 +287,24 @@ describe("the search", function()
     return list
   end
 
-  it("accepts what a correct store does: many clients, long histories, a tenth unknown", function()
-    for seed = 1, 10 do
-      local list = run_of_a_store(seed, 8, 1000, 10)
-      local answer, text = linearizable.check(list, { steps_max = 2000000 })
-      assert.is_true(answer, text)
+  it(
+    "accepts what a correct store does: many clients, long histories, a tenth unknown",
+    function()
+      for seed = 1, 10 do
+        local list = run_of_a_store(seed, 8, 1000, 10)
+        local answer, text = linearizable.check(list, { steps_max = 2000000 })
+        assert.is_true(answer, text)
+      end
+      for seed = 11, 15 do
+        assert.is_true(
+          linearizable.check(run_of_a_store(seed, 12, 1000, 5), { steps_max = 2000000 })
+        )
+      end
+      assert.is_true(
+        linearizable.check(run_of_a_store(16, 10, 20000, 0), { steps_max = 2000000 })
+      )
     end
-    for seed = 11, 15 do
-      assert.is_true(linearizable.check(run_of_a_store(seed, 12, 1000, 5), { steps_max = 2000000 }))
-    end
-    assert.is_true(linearizable.check(run_of_a_store(16, 10, 20000, 0), { steps_max = 2000000 }))
-  end)
+  )
 
   it("finds one stale read among a thousand operations", function()
     for seed = 1, 10 do
@@ -265,7 +313,11 @@ describe("the search", function()
       for i, op in ipairs(list) do
         if op.kind == "read" and op.returned and i > 500 and not changed then
           for _, old in ipairs(seen) do
-            if old.returned and old.returned < list[i - 200].invoked and old.result ~= op.result then
+            if
+              old.returned
+              and old.returned < list[i - 200].invoked
+              and old.result ~= op.result
+            then
               op.result, changed = old.result, true
               break
             end

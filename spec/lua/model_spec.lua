@@ -1,5 +1,6 @@
--- Tests the checker for a user's model with known histories, with small random ones against a search of all orders, and
--- with long ones of a correct service and of one that gives one wrong answer.
+-- Tests the checker for a user's model with known histories, with small random ones against a
+-- search of all orders, and with long ones of a correct service and of one that gives one wrong
+-- answer.
 local checker = require "moonclave.linearizable.model"
 local generator = require "support.generator"
 
@@ -14,12 +15,20 @@ local register = {
 local function op(name, argument, from, to, fields)
   local one = { name = name, invoked = from, returned = to, client = "x" }
   one.kind = name == "get" and "query" or "command"
-  if name == "get" then one.result = argument else one.arguments = argument end
-  for key, value in pairs(fields or {}) do one[key] = value end
+  if name == "get" then
+    one.result = argument
+  else
+    one.arguments = argument
+  end
+  for key, value in pairs(fields or {}) do
+    one[key] = value
+  end
   return one
 end
 
-local function good(list, model) assert.is_true(select(1, checker.check(list, model or register))) end
+local function good(list, model)
+  assert.is_true(select(1, checker.check(list, model or register)))
+end
 
 local function bad(list, model)
   local answer, text = checker.check(list, model or register)
@@ -43,18 +52,32 @@ describe("a history judged by a model", function()
     good { op("get", 7, 0) }
   end)
 
-  it("takes the order that indexes name, and does not believe it where real time forbids it", function()
-    local list = { op("set", 1, 0, 9, { index = 5 }), op("set", 2, 0, 9, { index = 3 }),
-      op("get", 1, 10, 11, { index = 5 }) }
-    good(list)
-    list[3].result = 2 -- not in this order, but in another
-    good(list)
-    bad { op("set", 1, 0, 1, { index = 2 }), op("set", 2, 2, 3, { index = 1 }), op("get", 1, 4, 5, { index = 2 }) }
-  end)
+  it(
+    "takes the order that indexes name, and does not believe it where real time forbids it",
+    function()
+      local list = {
+        op("set", 1, 0, 9, { index = 5 }),
+        op("set", 2, 0, 9, { index = 3 }),
+        op("get", 1, 10, 11, { index = 5 }),
+      }
+      good(list)
+      list[3].result = 2 -- not in this order, but in another
+      good(list)
+      bad {
+        op("set", 1, 0, 1, { index = 2 }),
+        op("set", 2, 2, 3, { index = 1 }),
+        op("get", 1, 4, 5, { index = 2 }),
+      }
+    end
+  )
 
   it("judges stale queries by their index only", function()
     local stale = { consistency = "stale", index = 1 }
-    local list = { op("set", 1, 0, 1, { index = 1 }), op("set", 2, 2, 3, { index = 2 }), op("get", 1, 4, 5, stale) }
+    local list = {
+      op("set", 1, 0, 1, { index = 1 }),
+      op("set", 2, 2, 3, { index = 2 }),
+      op("get", 1, 4, 5, stale),
+    }
     good(list)
     stale.index = nil
     good { list[1], list[2], op("get", 9, 4, 5, stale) }
@@ -66,26 +89,33 @@ describe("a history judged by a model", function()
     bad { op("set", 1, 0, 1), refused, op("get", 2, 4, 5) }
   end)
 
-  it("gives step a state of its own to change in place, and takes one result as the state given", function()
-    local list_model = {
-      init = function() return {} end,
-      step = function(state, one)
-        if one.kind == "query" then return #state == one.result end
-        state[#state + 1] = one.arguments
-        return true
-      end,
-    }
-    good({ op("add", 1, 0, 9), op("add", 2, 0, 9), op("get", 2, 10, 11) }, list_model)
-    bad({ op("add", 1, 0, 9), op("add", 2, 0, 9), op("get", 3, 10, 11) }, list_model)
-  end)
+  it(
+    "gives step a state of its own to change in place, and takes one result as the state given",
+    function()
+      local list_model = {
+        init = function() return {} end,
+        step = function(state, one)
+          if one.kind == "query" then return #state == one.result end
+          state[#state + 1] = one.arguments
+          return true
+        end,
+      }
+      good({ op("add", 1, 0, 9), op("add", 2, 0, 9), op("get", 2, 10, 11) }, list_model)
+      bad({ op("add", 1, 0, 9), op("add", 2, 0, 9), op("get", 3, 10, 11) }, list_model)
+    end
+  )
 
   it("is divided by the model's keys; false is not judged, and no key is an error", function()
     local keyed = {
       partition = function(one) return one.key end,
       step = register.step,
     }
-    local list = { op("set", 1, 0, 1, { key = "a" }), op("get", 1, 2, 3, { key = "a" }),
-      op("set", 2, 0, 1, { key = "b" }), op("get", 2, 2, 3, { key = "b" }) }
+    local list = {
+      op("set", 1, 0, 1, { key = "a" }),
+      op("get", 1, 2, 3, { key = "a" }),
+      op("set", 2, 0, 1, { key = "b" }),
+      op("get", 2, 2, 3, { key = "b" }),
+    }
     good(list, keyed)
     list[4].result = 1
     assert.matches('key "b":', bad(list, keyed), 1, true)
@@ -108,29 +138,39 @@ describe("a history judged by a model", function()
         return a == b
       end,
     }
-    bad({ op("set", 1, 0, 9), op("set", 1, 0, 9), op("set", 2, 0, 9), op("get", 3, 10, 11) }, model)
+    bad(
+      { op("set", 1, 0, 9), op("set", 1, 0, 9), op("set", 2, 0, 9), op("get", 3, 10, 11) },
+      model
+    )
     assert.is_true(calls.hash > 0 and calls.equal > 0)
   end)
 
   it("that cannot be explained is explained", function()
-    assert.equal([[
+    assert.equal(
+      [[
 no order of its operations explains what the clients saw
 after these:
   set 1 -> nil  (client x, 0 to 1)
   set 2 -> nil  (client x, 2 to 3)
 the model's state is 2, and one of these would have to come next:
-  get {} -> 1  (client x, 4 to 5)]], bad { op("set", 1, 0, 1), op("set", 2, 2, 3), op("get", 1, 4, 5) })
-    assert.equal([[
+  get {} -> 1  (client x, 4 to 5)]],
+      bad { op("set", 1, 0, 1), op("set", 2, 2, 3), op("get", 1, 4, 5) }
+    )
+    assert.equal(
+      [[
 the model gives another answer in the order in which the service did these:
   set 1 -> nil  (client x, 0 to 1, index 1)
 the model's state is 1, which does not explain:
   get {} -> 2  (client x, 4 to 5, index 1)]],
-      bad { op("set", 1, 0, 1, { index = 1 }), op("get", 2, 4, 5, { index = 1 }) })
+      bad { op("set", 1, 0, 1, { index = 1 }), op("get", 2, 4, 5, { index = 1 }) }
+    )
   end)
 
   it("too hard for the effort allowed is undecided", function()
     local list = { op("get", 99, 100, 101) }
-    for i = 1, 8 do list[#list + 1] = op("set", i, 0, 9) end
+    for i = 1, 8 do
+      list[#list + 1] = op("set", i, 0, 9)
+    end
     local answer, text = checker.check(list, register, { steps_max = 20 })
     assert.is_nil(answer)
     assert.matches("undecided after 20 steps", text)
@@ -138,15 +178,27 @@ the model's state is 1, which does not explain:
 
   it("by a model that is invalid, or raises, is an error and not a result", function()
     assert.error_matches(function() checker.check({}, {}) end, "no step")
-    assert.error_matches(function() checker.check({}, { step = 1 }) end, "step must be a function, not a number")
-    assert.error_matches(function() checker.check({}, { step = print, steps = print }) end, 'no field "steps"')
+    assert.error_matches(
+      function() checker.check({}, { step = 1 }) end,
+      "step must be a function, not a number"
+    )
+    assert.error_matches(
+      function() checker.check({}, { step = print, steps = print }) end,
+      'no field "steps"'
+    )
     local raising = { step = function() error "what is this" end }
     local fine, text = pcall(checker.check, { op("set", 1, 0, 1) }, raising)
     assert.is_false(fine)
     assert.matches("model_spec.lua:%d+: what is this", text)
     assert.matches("step for set 1", text, 1, true)
-    assert.error_matches(function() checker.check({ { name = "set" } }, register) end, "a time at which it was invoked")
-    assert.error_matches(function() checker.check({ op("set", 1, 3, 2) }, register) end, "returned after")
+    assert.error_matches(
+      function() checker.check({ { name = "set" } }, register) end,
+      "a time at which it was invoked"
+    )
+    assert.error_matches(
+      function() checker.check({ op("set", 1, 3, 2) }, register) end,
+      "returned after"
+    )
   end)
 end)
 
@@ -176,8 +228,13 @@ local function brute_force(list)
     if complete then return true end
     for i, one in ipairs(list) do
       if not used[i] and one.invoked <= first_end then
-        local copy = { name = one.name, arguments = one.arguments, result = one.result, error = one.error,
-          unknown = not one.returned or nil }
+        local copy = {
+          name = one.name,
+          arguments = one.arguments,
+          result = one.result,
+          error = one.error,
+          unknown = not one.returned or nil,
+        }
         local ok, after = counter.step(state, copy)
         if ok then
           used[i] = true
@@ -202,11 +259,17 @@ describe("the search", function()
         local from = random(12)
         local query = random(3) == 1
         local one = { kind = "command", name = "add", invoked = from, client = i }
-        if query then one.kind, one.name = "query", "get" end
+        if query then
+          one.kind, one.name = "query", "get"
+        end
         if not query then one.arguments = random(2) end
         if query or random(5) > 1 then
           one.returned = from + random(12)
-          if not query and random(5) == 1 then one.error = "full" else one.result = random(4) - 1 end
+          if not query and random(5) == 1 then
+            one.error = "full"
+          else
+            one.result = random(4) - 1
+          end
         end
         list[i] = one
       end
@@ -217,7 +280,8 @@ describe("the search", function()
     assert.is_true(counts[true] > 300 and counts[false] > 1000)
   end)
 
-  -- Makes a history of a correct map: each operation takes effect at one moment between its start and its end.
+  -- Makes a history of a correct map: each operation takes effect at one moment between its start
+  -- and its end.
   local map = {
     partition = function(one) return one.arguments.key end,
     step = function(value, one)
@@ -236,8 +300,13 @@ describe("the search", function()
       local one = busy[client]
       if not one then
         local name = ({ "put", "get", "append", "get" })[random(4)]
-        one = { kind = name == "get" and "query" or "command", name = name, client = client, invoked = time,
-          arguments = { key = "k" .. random(6), value = name ~= "get" and time .. ";" or nil } }
+        one = {
+          kind = name == "get" and "query" or "command",
+          name = name,
+          client = client,
+          invoked = time,
+          arguments = { key = "k" .. random(6), value = name ~= "get" and time .. ";" or nil },
+        }
         busy[client], list[#list + 1] = one, one
       elseif not one.done then
         one.done = true

@@ -1,6 +1,7 @@
 /*
- * native.apivm: the API VM, for specs. The caller acts as the node: it provides the ports as functions, and the
- * replies. Values are msgpack bytes. An error in a port is raised once the API VM has returned.
+ * native.apivm: the API VM, for specs. The caller acts as the node: it provides the ports as
+ * functions, and the replies. Values are msgpack bytes. An error in a port is raised once the API
+ * VM has returned.
  */
 #include "script/api/api.h"
 
@@ -53,8 +54,8 @@ static bool call_port(struct fixture *fixture, int arguments, int results)
     return false;
 }
 
-/* submit(request_id, {kind=, consistency=, timeout_ms=, session=, sequence=, owner=, request_hash=, inputs_hash=,
- * body=}) */
+/* submit(request_id, {kind=, consistency=, timeout_ms=, session=, sequence=, owner=, request_hash=,
+ * inputs_hash=, body=}) */
 static void submit(void *context, uint64_t request_id, const struct request *request)
 {
     static const char *const kinds[] = {"command", "query", "session", "keyed", "admin"};
@@ -166,8 +167,8 @@ static int load(lua_State *L)
 
 #define SPEC_HEADERS_MAX 16
 
-/* serve(exchange, {method=, path=, query=, headers={{name=, value=}}, body=, address=, literals=}) -> has a route
- * matched, and is the path known */
+/* serve(exchange, {method=, path=, query=, headers={{name=, value=}}, body=, address=, literals=})
+ * -> has a route matched, and is the path known */
 static int serve(lua_State *L)
 {
     struct fixture *fixture = check_fixture(L);
@@ -186,11 +187,13 @@ static int serve(lua_State *L)
     lua_getfield(L, 3, "headers");
     for (lua_Integer i = 1; lua_istable(L, 4) && lua_geti(L, 4, i) == LUA_TTABLE; i++) {
         luaL_argcheck(L, i <= SPEC_HEADERS_MAX, 3, "too many headers");
-        headers[request.header_count++] = (struct http_header){field_slice(L, 5, "name"), field_slice(L, 5, "value")};
+        headers[request.header_count++] =
+            (struct http_header){field_slice(L, 5, "name"), field_slice(L, 5, "value")};
         lua_settop(L, 4);
     }
     bool path_known;
-    bool served = api_serve(fixture->api, (uint64_t)luaL_checkinteger(L, 2), &request, literals, &path_known);
+    bool served =
+        api_serve(fixture->api, (uint64_t)luaL_checkinteger(L, 2), &request, literals, &path_known);
     lua_pushboolean(L, served);
     lua_pushboolean(L, path_known);
     return leave(L, fixture, 2);
@@ -202,7 +205,8 @@ static int reply(lua_State *L)
     struct fixture *fixture = check_fixture(L);
     struct slice name = check_slice(L, 3);
     struct reply answer = {.body = check_slice(L, 4)};
-    luaL_argcheck(L, error_from_name((const char *)name.data, name.size, &answer.code), 3, "no such code");
+    luaL_argcheck(L, error_from_name((const char *)name.data, name.size, &answer.code), 3,
+                  "no such code");
     api_reply(fixture->api, (uint64_t)luaL_checkinteger(L, 2), &answer);
     return leave(L, fixture, 0);
 }

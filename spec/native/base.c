@@ -17,8 +17,8 @@
 
 #define BUFFER_METATABLE "native.base.buffer"
 
-/* histogram(durations) -> { counts =, bounds =, sum =, max =, count =, median =, p999 = }, in microseconds. No bound
- * is -1. */
+/* histogram(durations) -> { counts =, bounds =, sum =, max =, count =, median =, p999 = }, in
+ * microseconds. No bound is -1. */
 static int histogram_of(lua_State *L)
 {
     struct histogram histogram = {0};
@@ -45,15 +45,16 @@ static int histogram_of(lua_State *L)
     return 1;
 }
 
-/* histogram_recent(list, now) -> { count =, max =, median =, p99 = }: of a list of { at, duration }, as it is read at
- * `now`; medians are guesses (histogram_quantile_us). Microseconds. */
+/* histogram_recent(list, now) -> { count =, max =, median =, p99 = }: of a list of { at, duration
+ * }, as it is read at `now`; medians are guesses (histogram_quantile_us). Microseconds. */
 static int histogram_recent_of(lua_State *L)
 {
     struct histogram_recent recent = {0};
     for (lua_Integer i = 1; lua_geti(L, 1, i) == LUA_TTABLE; i++) {
         lua_geti(L, -1, 1);
         lua_geti(L, -2, 2);
-        histogram_recent_observe(&recent, (uint64_t)lua_tointeger(L, -2), (uint64_t)lua_tointeger(L, -1));
+        histogram_recent_observe(&recent, (uint64_t)lua_tointeger(L, -2),
+                                 (uint64_t)lua_tointeger(L, -1));
         lua_pop(L, 3);
     }
     struct histogram read = histogram_recent_read(&recent, (uint64_t)luaL_checkinteger(L, 2));
@@ -290,7 +291,8 @@ static int settings_table(lua_State *L)
         set_text(L, "scope", rows[i].scope == SETTING_NODE ? "node" : "replicated");
         set_boolean(L, "live", rows[i].live);
         set_text(L, "help", rows[i].help);
-        if (settings_why_fixed(&rows[i]) != NULL) set_text(L, "fixed", settings_why_fixed(&rows[i]));
+        if (settings_why_fixed(&rows[i]) != NULL)
+            set_text(L, "fixed", settings_why_fixed(&rows[i]));
         lua_seti(L, -2, (lua_Integer)i + 1);
     }
     return 1;
@@ -305,9 +307,10 @@ static int settings_with(lua_State *L)
     settings_init(&settings);
     for (lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1)) {
         const char *name = luaL_checkstring(L, -2);
-        enum error_code code = lua_type(L, -1) == LUA_TSTRING
-                                   ? settings_set_text(&settings, name, lua_tostring(L, -1), &error)
-                                   : settings_set(&settings, name, (uint64_t)luaL_checkinteger(L, -1), &error);
+        enum error_code code =
+            lua_type(L, -1) == LUA_TSTRING
+                ? settings_set_text(&settings, name, lua_tostring(L, -1), &error)
+                : settings_set(&settings, name, (uint64_t)luaL_checkinteger(L, -1), &error);
         if (code) return push_failure(L, &error);
     }
     if (settings_check(&settings, &error)) return push_failure(L, &error);
@@ -340,14 +343,16 @@ static void check_values(lua_State *L, int at, struct settings *settings)
     }
 }
 
-/* settings_change(before, after, replicated) -> true; or nil, code, text: from the defaults with these set */
+/* settings_change(before, after, replicated) -> true; or nil, code, text: from the defaults with
+ * these set */
 static int settings_change(lua_State *L)
 {
     struct settings before, after;
     struct error error;
     check_values(L, 1, &before);
     check_values(L, 2, &after);
-    if (settings_check_change(&before, &after, lua_toboolean(L, 3), &error)) return push_failure(L, &error);
+    if (settings_check_change(&before, &after, lua_toboolean(L, 3), &error))
+        return push_failure(L, &error);
     lua_pushboolean(L, true);
     return 1;
 }
@@ -363,15 +368,17 @@ static int is_id(lua_State *L)
 static int hash(lua_State *L)
 {
     struct slice bytes = check_slice(L, 1);
-    uint64_t value = lua_isnoneornil(L, 2) ? hash_bytes(bytes.data, bytes.size)
-                                           : hash_seeded(bytes.data, bytes.size, (uint64_t)luaL_checkinteger(L, 2));
+    uint64_t value = lua_isnoneornil(L, 2)
+                         ? hash_bytes(bytes.data, bytes.size)
+                         : hash_seeded(bytes.data, bytes.size, (uint64_t)luaL_checkinteger(L, 2));
     lua_pushinteger(L, (lua_Integer)value);
     return 1;
 }
 
 static int pair(lua_State *L)
 {
-    lua_pushinteger(L, (lua_Integer)hash_pair((uint64_t)luaL_checkinteger(L, 1), (uint64_t)luaL_checkinteger(L, 2)));
+    lua_pushinteger(L, (lua_Integer)hash_pair((uint64_t)luaL_checkinteger(L, 1),
+                                              (uint64_t)luaL_checkinteger(L, 2)));
     return 1;
 }
 
@@ -481,10 +488,13 @@ static int blob_story(lua_State *L)
     lua_Integer extra = luaL_checkinteger(L, 2);
     struct blob *blob = blob_new(bytes.data, bytes.size);
     lua_pushinteger(L, (lua_Integer)blob_count());
-    for (lua_Integer i = 0; i < extra; i++) blob_ref(blob);
+    for (lua_Integer i = 0; i < extra; i++)
+        blob_ref(blob);
     lua_pushinteger(L, (lua_Integer)blob_count());
-    for (lua_Integer i = 0; i < extra; i++) blob_unref(blob);
-    bool intact = blob->size == bytes.size && (bytes.size == 0 || memcmp(blob->data, bytes.data, bytes.size) == 0);
+    for (lua_Integer i = 0; i < extra; i++)
+        blob_unref(blob);
+    bool intact = blob->size == bytes.size &&
+                  (bytes.size == 0 || memcmp(blob->data, bytes.data, bytes.size) == 0);
     lua_pushinteger(L, intact ? (lua_Integer)blob_count() : -1);
     blob_unref(blob);
     blob_unref(blob_ref(NULL));
@@ -505,7 +515,8 @@ static void capture(enum log_level level, const char *component, const char *tex
 static enum log_level check_level(lua_State *L, int argument)
 {
     enum log_level level;
-    luaL_argcheck(L, log_level_from_name(luaL_checkstring(L, argument), &level), argument, "no such level");
+    luaL_argcheck(L, log_level_from_name(luaL_checkstring(L, argument), &level), argument,
+                  "no such level");
     return level;
 }
 

@@ -1,8 +1,10 @@
 /*
  * native.bench: what scripts/bench needs from C.
  *
- *   resp, grpc                 protocols for moonclave.load, so that Redis and etcd get the same load generator
- *   random_json                a protocol for moonclave.load: HTTP, with new random numbers in each body
+ *   resp, grpc                 protocols for moonclave.load, so that Redis and etcd get the same
+ *                              load generator
+ *   random_json                a protocol for moonclave.load: HTTP, with new random numbers in each
+ *                              body
  *   resp_job, rpc_job          jobs for moonclave.load
  *   processor_seconds(pid)     user and system time of a process, with all its threads
  */
@@ -20,15 +22,18 @@
 
 static ptrdiff_t resp_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
 {
-    const char *line = (const char *)bytes.data, *end = bytes.size > 0 ? memchr(line, '\r', bytes.size) : NULL;
+    const char *line = (const char *)bytes.data,
+               *end = bytes.size > 0 ? memchr(line, '\r', bytes.size) : NULL;
     if (end == NULL) return 0;
     if (strchr("+-$:*", line[0]) == NULL) return -1;
     size_t size = (size_t)(end - line) + 2;
     answer->failed = line[0] == '-';
     answer->empty = (line[0] == '$' && line[1] == '-') || (line[0] == ':' && line[1] == '0');
-    if (answer->failed) snprintf(answer->code, sizeof answer->code, "%.*s", (int)(end - line), line);
+    if (answer->failed)
+        snprintf(answer->code, sizeof answer->code, "%.*s", (int)(end - line), line);
     if (line[0] == '$' && !answer->empty) size += strtoul(line + 1, NULL, 10) + 2;
-    for (long left = line[0] == '*' ? strtol(line + 1, NULL, 10) : 0; left > 0 && size <= bytes.size; left--) {
+    for (long left = line[0] == '*' ? strtol(line + 1, NULL, 10) : 0;
+         left > 0 && size <= bytes.size; left--) {
         ptrdiff_t element = resp_scan(scan, slice_of(bytes.data + size, bytes.size - size), answer);
         if (element <= 0) return element;
         size += (size_t)element;
@@ -38,7 +43,8 @@ static ptrdiff_t resp_scan(struct mp_scan *scan, struct slice bytes, struct load
 
 /* ---- jobs ---- */
 
-/* The answer is the job itself, or an array that begins with its id and its attempt, which is one digit. */
+/* The answer is the job itself, or an array that begins with its id and its attempt, which is one
+ * digit. */
 static void resp_receipt(struct slice answer, struct buffer *out)
 {
     struct load_answer ignored;
@@ -58,7 +64,8 @@ static void rpc_receipt(struct slice answer, struct buffer *out)
     mp_write_map(out, 2);
     for (int i = 0; i < 2; i++) {
         struct slice value;
-        if (!mp_map_get(slice_of(answer.data + 4, answer.size - 4), names[i], &value)) value = slice_text("\xc0");
+        if (!mp_map_get(slice_of(answer.data + 4, answer.size - 4), names[i], &value))
+            value = slice_text("\xc0");
         mp_write_string(out, slice_text(names[i]));
         buffer_append_slice(out, value);
     }
@@ -69,9 +76,10 @@ static void rpc_receipt(struct slice answer, struct buffer *out)
 enum { FRAME_HEAD = 9, DATA = 0, HEADERS = 1, RST_STREAM = 3, GOAWAY = 7, END_STREAM = 1 };
 
 static const uint8_t preface[] = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-                                 "\0\0\0\4\0\0\0\0\0"              /* SETTINGS: the defaults */
-                                 "\0\0\0\4\1\0\0\0\0"              /* the server's settings are accepted */
-                                 "\0\0\4\x08\0\0\0\0\0\x7f\0\0\0"; /* WINDOW_UPDATE: 2 GB of answers */
+                                 "\0\0\0\4\0\0\0\0\0" /* SETTINGS: the defaults */
+                                 "\0\0\0\4\1\0\0\0\0" /* the server's settings are accepted */
+                                 /* WINDOW_UPDATE: 2 GB of answers */
+                                 "\0\0\4\x08\0\0\0\0\0\x7f\0\0\0";
 
 static size_t frame_size(const uint8_t *frame)
 {
@@ -87,8 +95,9 @@ static void grpc_stamp(uint8_t *request, uint32_t id, uint32_t serial)
     memcpy(request + frame_size(request) + 5, &stream, sizeof stream);
 }
 
-/* A failed call ends without a message. A message follows a prefix of 5 bytes, and its first field is etcd's header: a
- * tag, a length of one byte, and so many bytes. If no key was found, nothing follows. */
+/* A failed call ends without a message. A message follows a prefix of 5 bytes, and its first field
+ * is etcd's header: a tag, a length of one byte, and so many bytes. If no key was found, nothing
+ * follows. */
 static ptrdiff_t grpc_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
 {
     (void)scan;
@@ -110,7 +119,8 @@ static ptrdiff_t grpc_scan(struct mp_scan *scan, struct slice bytes, struct load
 
 static struct random numbers;
 
-/* The request ends with a flat JSON object. Each <MIN MAX> in it becomes a number of that range, padded with spaces. */
+/* The request ends with a flat JSON object. Each <MIN MAX> in it becomes a number of that range,
+ * padded with spaces. */
 static void json_stamp(uint8_t *request, uint32_t id, uint32_t serial)
 {
     (void)id;
@@ -123,7 +133,8 @@ static void json_stamp(uint8_t *request, uint32_t id, uint32_t serial)
         long number = min + (long)random_below(&numbers, (uint64_t)(max - min + 1));
         char *digit = at + 1;
         memset(start, ' ', (size_t)(digit - start));
-        for (long rest = labs(number); rest > 0 || digit > at; rest /= 10) *--digit = (char)('0' + rest % 10);
+        for (long rest = labs(number); rest > 0 || digit > at; rest /= 10)
+            *--digit = (char)('0' + rest % 10);
         if (number < 0) *--digit = '-';
     }
 }
@@ -139,7 +150,8 @@ static ptrdiff_t http_scan(struct mp_scan *scan, struct slice bytes, struct load
     if (length == NULL) return -1;
     size_t size = (size_t)(end + 4 - head) + strtoul(length + sizeof name - 1, NULL, 10);
     const char *status = head + strlen("HTTP/1.1 ");
-    *answer = (struct load_answer){.failed = status[0] != '2', .code = {status[0], status[1], status[2]}};
+    *answer =
+        (struct load_answer){.failed = status[0] != '2', .code = {status[0], status[1], status[2]}};
     return size <= bytes.size ? (ptrdiff_t)size : 0;
 }
 
@@ -149,7 +161,8 @@ static int processor_seconds(lua_State *L)
 {
     clockid_t id;
     struct timespec used;
-    if (clock_getcpuclockid((pid_t)luaL_checkinteger(L, 1), &id) != 0 || clock_gettime(id, &used) != 0)
+    if (clock_getcpuclockid((pid_t)luaL_checkinteger(L, 1), &id) != 0 ||
+        clock_gettime(id, &used) != 0)
         return luaL_error(L, "process %s has ended", lua_tostring(L, 1));
     lua_pushnumber(L, (lua_Number)used.tv_sec + (lua_Number)used.tv_nsec / 1e9);
     return 1;

@@ -12,10 +12,11 @@
  *
  * Events: {type=, now_us=} and start: durable={term, vote, snapshot={index, term, chain,
  * configuration_index, configuration}, last_index, last_chain, last_time_ms, runs={{first, term}},
- * configurations={entry}}, seed, incarnation; receive: message; propose: entries (assigned fields are written
- * back); read: context, mode ("lease" or round), ask; configure: expected, wanted (encoded), forced,
- * time_ms (index, term and refusal are written back); transfer: target; persisted, persist_refused:
- * sequence; log_read: token, entries; applied: index; unreachable: peer; snapshot_taken: snapshot (a
+ * configurations={entry}}, seed, incarnation; receive: message; propose: entries (assigned fields
+ * are written back); read: context, mode ("lease" or round), ask; configure: expected, wanted
+ * (encoded), forced, time_ms (index, term and refusal are written back); transfer: target;
+ * persisted, persist_refused: sequence; log_read: token, entries; applied: index; unreachable:
+ * peer; snapshot_taken: snapshot (a
  * meta); chunk_read: token, bytes; chunk_written: token, offset; snapshot_installed,
  * snapshot_failed: token. A durable without `base` has a log that begins after its snapshot.
  */
@@ -102,7 +103,8 @@ static int core_term(lua_State *L)
 
 static int core_entry(lua_State *L)
 {
-    const struct raft_entry *entry = raft_entry_at(check_core(L), (raft_index)luaL_checkinteger(L, 2));
+    const struct raft_entry *entry =
+        raft_entry_at(check_core(L), (raft_index)luaL_checkinteger(L, 2));
     if (!entry) return 0;
     push_entry(L, entry);
     return 1;
@@ -112,7 +114,8 @@ static int core_prepare(lua_State *L)
 {
     struct raft_snapshot_meta meta;
     struct buffer configuration = {0};
-    raft_snapshot_prepare(check_core(L), (raft_index)luaL_checkinteger(L, 2), &meta, &configuration);
+    raft_snapshot_prepare(check_core(L), (raft_index)luaL_checkinteger(L, 2), &meta,
+                          &configuration);
     push_meta(L, &meta);
     buffer_deinit(&configuration);
     return 1;
@@ -135,9 +138,10 @@ static int core_blobs(lua_State *L)
 __attribute__((visibility("default"))) int luaopen_native_core(lua_State *L);
 int luaopen_native_core(lua_State *L)
 {
-    static const luaL_Reg methods[] = {
-        {"step", core_step},   {"status", core_status},   {"term", core_term},  {"entry", core_entry},
-        {"close", core_close}, {"prepare", core_prepare}, {"__gc", core_close}, {NULL, NULL}};
+    static const luaL_Reg methods[] = {{"step", core_step},   {"status", core_status},
+                                       {"term", core_term},   {"entry", core_entry},
+                                       {"close", core_close}, {"prepare", core_prepare},
+                                       {"__gc", core_close},  {NULL, NULL}};
     static const luaL_Reg functions[] = {{"new", core_new}, {"blobs", core_blobs}, {NULL, NULL}};
     define_type(L, CORE_METATABLE, methods);
     luaL_newlib(L, functions);
@@ -181,8 +185,8 @@ static void check_snapshot(lua_State *L, int table, struct raft_durable *durable
     durable->base = (struct raft_log_base){snapshot->index, snapshot->term, snapshot->chain};
     if (lua_getfield(L, table, "base") == LUA_TNIL) return;
     int base = lua_gettop(L);
-    durable->base =
-        (struct raft_log_base){field_u64(L, base, "index"), field_u64(L, base, "term"), field_u64(L, base, "chain")};
+    durable->base = (struct raft_log_base){field_u64(L, base, "index"), field_u64(L, base, "term"),
+                                           field_u64(L, base, "chain")};
 }
 
 static void check_start(lua_State *L, int event, struct raft_event *out)
@@ -205,7 +209,8 @@ static void check_start(lua_State *L, int event, struct raft_event *out)
     durable->dropped.index = field_u64(L, table, "dropped_index");
     check_snapshot(L, table, durable);
     check_runs(L, table, durable);
-    durable->configurations = check_entries(L, table, "configurations", &durable->configuration_count);
+    durable->configurations =
+        check_entries(L, table, "configurations", &durable->configuration_count);
 }
 
 static void check_timer(lua_State *L, int table, struct raft_event *event)
@@ -240,7 +245,8 @@ static void check_propose(lua_State *L, int table, struct raft_event *event)
 static void check_read(lua_State *L, int table, struct raft_event *event)
 {
     event->read.context = field_u64(L, table, "context");
-    event->read.mode = strcmp(field_text(L, table, "mode"), "lease") == 0 ? RAFT_READ_LEASE : RAFT_READ_ROUND;
+    event->read.mode =
+        strcmp(field_text(L, table, "mode"), "lease") == 0 ? RAFT_READ_LEASE : RAFT_READ_ROUND;
     event->read.ask = field_boolean(L, table, "ask");
 }
 

@@ -97,8 +97,8 @@ static void check_server(lua_State *L, struct raft_server *server)
     lua_settop(L, table);
 }
 
-/* The caller owns the result. A malformed table raises an error and leaks what was read, which only specs can afford.
- */
+/* The caller owns the result. A malformed table raises an error and leaks what was read, which only
+ * specs can afford. */
 static struct raft_configuration check_configuration(lua_State *L, int table)
 {
     luaL_checktype(L, table, LUA_TTABLE);
@@ -106,7 +106,8 @@ static struct raft_configuration check_configuration(lua_State *L, int table)
     int top = lua_gettop(L);
     if (lua_getfield(L, table, "servers") != LUA_TNIL) {
         configuration.server_count = (size_t)luaL_len(L, -1);
-        configuration.servers = memory_zero(configuration.server_count, sizeof *configuration.servers);
+        configuration.servers =
+            memory_zero(configuration.server_count, sizeof *configuration.servers);
         for (size_t i = 0; i < configuration.server_count; i++) {
             lua_geti(L, top + 1, (lua_Integer)i + 1);
             check_server(L, &configuration.servers[i]);
@@ -115,7 +116,8 @@ static struct raft_configuration check_configuration(lua_State *L, int table)
     lua_settop(L, top);
     if (lua_getfield(L, table, "outgoing") != LUA_TNIL) {
         configuration.outgoing_count = (size_t)luaL_len(L, -1);
-        configuration.outgoing = memory_zero(configuration.outgoing_count, sizeof *configuration.outgoing);
+        configuration.outgoing =
+            memory_zero(configuration.outgoing_count, sizeof *configuration.outgoing);
         for (size_t i = 0; i < configuration.outgoing_count; i++) {
             lua_geti(L, top + 1, (lua_Integer)i + 1);
             configuration.outgoing[i] = raft_id_of(luaL_checkstring(L, -1));
@@ -208,7 +210,8 @@ static int configuration_make(lua_State *L)
         int server = lua_gettop(L);
         enum error_code code = raft_configuration_add(
             &configuration, field_text(L, server, "id"), field_u64(L, server, "incarnation"),
-            field_text(L, server, "address"), (enum raft_server_role)field_u64(L, server, "role"), &error);
+            field_text(L, server, "address"), (enum raft_server_role)field_u64(L, server, "role"),
+            &error);
         lua_pop(L, 1);
         if (code) {
             raft_configuration_deinit(&configuration);
@@ -220,8 +223,9 @@ static int configuration_make(lua_State *L)
     return 1;
 }
 
-/* configuration_change(configuration, "remove" | "role" | "priority" | "address" | "label", id, value, kind):
- * with that change, or nil, code, text. A label's kind is its name; without a value it goes. */
+/* configuration_change(configuration, "remove" | "role" | "priority" | "address" | "label", id,
+ * value, kind): with that change, or nil, code, text. A label's kind is its name; without a value
+ * it goes. */
 static int configuration_change(lua_State *L)
 {
     struct raft_configuration configuration = check_configuration(L, 1);
@@ -366,7 +370,8 @@ static int settings_encode(lua_State *L)
     struct buffer out = {0};
     struct error error;
     for (lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1)) {
-        if (settings_change_add(&change, luaL_checkstring(L, -2), NULL, (uint64_t)luaL_checkinteger(L, -1), &error))
+        if (settings_change_add(&change, luaL_checkstring(L, -2), NULL,
+                                (uint64_t)luaL_checkinteger(L, -1), &error))
             return push_failure(L, &error);
     }
     settings_payload_encode(&change, &out);

@@ -2,16 +2,17 @@
 #include "host/requests/health_report.h"
 #include "bindings/common/fields.h"
 
-/* report(report, {code=, id=, text=, disables=, note=}, ...): reads the report, adds the problems, and returns the
- * bytes of the report; nothing if it is not a report. */
+/* report(report, {code=, id=, text=, disables=, note=}, ...): reads the report, adds the problems,
+ * and returns the bytes of the report; nothing if it is not a report. */
 static int judge(lua_State *L)
 {
     struct health_report report;
     struct buffer out = {0};
     if (!health_report_read(check_slice(L, 1), &report)) return 0;
     for (int i = 2, last = lua_gettop(L); i <= last; i++) {
-        health_report_add(&report, field_text(L, i, "code"), field_text(L, i, "id"), field_boolean(L, i, "disables"),
-                          field_boolean(L, i, "note"), "%s", field_text(L, i, "text"));
+        health_report_add(&report, field_text(L, i, "code"), field_text(L, i, "id"),
+                          field_boolean(L, i, "disables"), field_boolean(L, i, "note"), "%s",
+                          field_text(L, i, "text"));
     }
     health_report_evaluate(&report);
     health_report_write(&report, &out);

@@ -1,11 +1,14 @@
 /*
  * native.host: one host over ports and a machine that the spec plays in Lua.
  *
- *   host.new{id=, incarnation=, cluster=, address=, peers=, join=, bundle=, config=, lua_release=, seed=,
- *            apply_slice_us=, settings={name=value}, ports={name=function}, machine={name=function}}
+ *   host.new{id=, incarnation=, cluster=, address=, peers=, join=, bundle=, config=, lua_release=,
+ *   seed=,
+ *            apply_slice_us=, settings={name=value}, ports={name=function},
+ *            machine={name=function}}
  *
- * Ports get plain Lua values: messages and hellos travel as frames (protocol/wire/wire.h), entries as their
- * bytes (raft/entry.h). What a port or the machine raises is raised again by the call it was in.
+ * Ports get plain Lua values: messages and hellos travel as frames (protocol/wire/wire.h), entries
+ * as their bytes (raft/entry.h). What a port or the machine raises is raised again by the call it
+ * was in.
  */
 #include "base/memory.h"
 #include "host/host.h"
@@ -37,7 +40,8 @@ static void check_settings(lua_State *L, struct settings *settings)
     if (lua_getfield(L, 1, "settings") == LUA_TTABLE) {
         for (lua_pushnil(L); lua_next(L, -2); lua_pop(L, 1)) {
             struct error error;
-            if (settings_set(settings, luaL_checkstring(L, -2), (uint64_t)luaL_checkinteger(L, -1), &error)) {
+            if (settings_set(settings, luaL_checkstring(L, -2), (uint64_t)luaL_checkinteger(L, -1),
+                             &error)) {
                 luaL_error(L, "%s", error.text);
             }
         }
@@ -170,7 +174,8 @@ static struct raft_entry *check_entries(lua_State *L, int index, size_t *count)
 
 static void drop_entries(struct raft_entry *entries, size_t count)
 {
-    for (size_t i = 0; i < count; i++) raft_entry_drop(&entries[i]);
+    for (size_t i = 0; i < count; i++)
+        raft_entry_drop(&entries[i]);
 }
 
 /* host:start{term=, vote=, configuration=, entries={bytes}, snapshot=meta, base={index=, term=,
@@ -300,9 +305,11 @@ static int bootstrapped(lua_State *L)
 static int snapshot_done(lua_State *L)
 {
     struct world *world = check_world(L);
-    struct host_snapshot_report report = {.token = field_u64(L, 2, "token"), .offset = field_u64(L, 2, "offset")};
+    struct host_snapshot_report report = {.token = field_u64(L, 2, "token"),
+                                          .offset = field_u64(L, 2, "offset")};
     const char *kind = field_text(L, 2, "kind");
-    while (report.kind < HOST_SNAPSHOT_KINDS && strcmp(kind, job_kinds[report.kind]) != 0) report.kind++;
+    while (report.kind < HOST_SNAPSHOT_KINDS && strcmp(kind, job_kinds[report.kind]) != 0)
+        report.kind++;
     luaL_argcheck(L, report.kind < HOST_SNAPSHOT_KINDS, 2, "kind");
     struct slice name = field_slice(L, 2, "code");
     if (name.size > 0) {
@@ -327,8 +334,8 @@ static int snapshot_done(lua_State *L)
 static int disk_measured(lua_State *L)
 {
     struct world *world = check_world(L);
-    const struct host_disk disk = {field_u64(L, 2, "free"), field_u64(L, 2, "log"), field_u64(L, 2, "snapshots"),
-                                   field_u64(L, 2, "overhead")};
+    const struct host_disk disk = {field_u64(L, 2, "free"), field_u64(L, 2, "log"),
+                                   field_u64(L, 2, "snapshots"), field_u64(L, 2, "overhead")};
     host_disk_measured(world->host, &disk);
     return finish(world, 0);
 }
@@ -444,7 +451,8 @@ static int receive(lua_State *L)
     struct wire_entries entries = {0};
     struct wire_frame frame;
     struct error error = {.text = ""};
-    enum error_code code = wire_decode(blob, slice_of(blob->data, blob->size), &entries, &frame, &error);
+    enum error_code code =
+        wire_decode(blob, slice_of(blob->data, blob->size), &entries, &frame, &error);
     if (code == ERROR_OK) host_receive(world->host, &from, &frame.message);
     wire_entries_deinit(&entries);
     blob_unref(blob);
@@ -546,7 +554,8 @@ static int peer_arriving(lua_State *L)
 
 /* ---- in: clients ---- */
 
-/* host:submit(request_id, {kind=, stale=, lease=, session=, sequence=, timeout_ms=, term=, body=}) */
+/* host:submit(request_id, {kind=, stale=, lease=, session=, sequence=, timeout_ms=, term=,
+ * body=}) */
 static int submit(lua_State *L)
 {
     struct world *world = check_world(L);
@@ -555,7 +564,8 @@ static int submit(lua_State *L)
     return finish(world, 0);
 }
 
-/* host:policy_decided(request_id, actions[, problem]): bytes, and a text where the policy has failed */
+/* host:policy_decided(request_id, actions[, problem]): bytes, and a text where the policy has
+ * failed */
 static int policy_decided(lua_State *L)
 {
     struct world *world = check_world(L);
@@ -563,7 +573,8 @@ static int policy_decided(lua_State *L)
     bool failed = !lua_isnoneornil(L, 4);
     if (failed) error_set(&problem, ERROR_SCRIPT, "%s", luaL_checkstring(L, 4));
     struct slice actions = check_slice(L, 3);
-    host_policy_decided(world->host, (uint64_t)luaL_checkinteger(L, 2), actions, failed ? &problem : NULL);
+    host_policy_decided(world->host, (uint64_t)luaL_checkinteger(L, 2), actions,
+                        failed ? &problem : NULL);
     return finish(world, 0);
 }
 
@@ -576,7 +587,8 @@ static int cancel(lua_State *L)
 
 /* ---- what it says of itself ---- */
 
-static int push_described(struct world *world, void (*describe)(const struct host *, struct buffer *))
+static int push_described(struct world *world,
+                          void (*describe)(const struct host *, struct buffer *))
 {
     struct buffer bytes = {0};
     describe(world->host, &bytes);
@@ -776,7 +788,8 @@ int luaopen_native_host(lua_State *L)
         {"__gc", close},
         {NULL, NULL},
     };
-    static const luaL_Reg functions[] = {{"new", new}, {"difference", difference}, {"blobs", blobs}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"new", new}, {"difference", difference}, {"blobs", blobs}, {NULL, NULL}};
     luaL_newmetatable(L, OBJECT_METATABLE);
     define_type(L, HOST_TYPE, methods);
     luaL_newlib(L, functions);

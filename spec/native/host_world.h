@@ -25,7 +25,8 @@ struct world {
     const atomic_bool *interrupt; /* of that call */
 };
 
-/* Raises the first error of a port or of the machine, if there was one. Otherwise returns `results`. */
+/* Raises the first error of a port or of the machine, if there was one. Otherwise returns
+ * `results`. */
 static inline int finish(struct world *world, int results)
 {
     if (world->problem == LUA_NOREF) return results;
@@ -122,7 +123,8 @@ static inline void port_bootstrap(void *context, struct slice configuration, uin
     call(context, 2, 0);
 }
 
-static inline void port_log_read(void *context, uint64_t token, raft_index first, raft_index last, size_t max_bytes)
+static inline void port_log_read(void *context, uint64_t token, raft_index first, raft_index last,
+                                 size_t max_bytes)
 {
     lua_State *L = begin(context, PORTS, "log_read");
     lua_pushinteger(L, (lua_Integer)token);
@@ -215,7 +217,8 @@ static inline void port_measure_disk(void *context, const struct host_release *r
 
 static inline void port_tables(void *context, const struct tables_job *job)
 {
-    lua_pushboolean(begin(context, PORTS, "tables"), job->kind == TABLES_DELETE && job->file == TABLES_OF_BACKUP);
+    lua_pushboolean(begin(context, PORTS, "tables"),
+                    job->kind == TABLES_DELETE && job->file == TABLES_OF_BACKUP);
     call(context, 1, 0);
 }
 
@@ -278,7 +281,8 @@ static inline void port_reply(void *context, uint64_t request_id, const struct r
     call(context, 3, 0);
 }
 
-static inline void port_role(void *context, enum raft_role role, raft_term term, const struct raft_id *leader)
+static inline void port_role(void *context, enum raft_role role, raft_term term,
+                             const struct raft_id *leader)
 {
     lua_State *L = begin(context, PORTS, "role");
     lua_pushstring(L, raft_role_name(role));
@@ -330,7 +334,8 @@ static inline void push_settings(lua_State *L, const struct settings *settings)
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
     lua_newtable(L);
-    for (unsigned i = 0; i < count; i++) set_u64(L, rows[i].name, settings_get(settings, &rows[i]));
+    for (unsigned i = 0; i < count; i++)
+        set_u64(L, rows[i].name, settings_get(settings, &rows[i]));
 }
 
 static inline void port_settings(void *context, const struct settings *settings)
@@ -367,8 +372,9 @@ static inline void machine_configure(void *context, const struct settings *setti
     call(context, 1, 0);
 }
 
-static inline enum error_code machine_load(void *context, const struct machine_entry *entry, struct slice bundle,
-                                           struct slice config, struct error *error)
+static inline enum error_code machine_load(void *context, const struct machine_entry *entry,
+                                           struct slice bundle, struct slice config,
+                                           struct error *error)
 {
     lua_State *L = begin(context, MACHINE, "load");
     push_stamps(L, entry);
@@ -381,7 +387,8 @@ static inline enum error_code machine_load(void *context, const struct machine_e
     return code;
 }
 
-/* The Lua function returns the reply's bytes, and the name of an error if the command has failed. */
+/* The Lua function returns the reply's bytes, and the name of an error if the command has
+ * failed. */
 static inline enum error_code take_result(struct world *world, struct buffer *reply)
 {
     lua_State *L = world->L;
@@ -395,8 +402,8 @@ static inline enum error_code take_result(struct world *world, struct buffer *re
     return code;
 }
 
-static inline enum error_code machine_apply(void *context, const struct machine_entry *entry, struct slice body,
-                                            struct buffer *reply)
+static inline enum error_code machine_apply(void *context, const struct machine_entry *entry,
+                                            struct slice body, struct buffer *reply)
 {
     lua_State *L = begin(context, MACHINE, "apply");
     push_stamps(L, entry);
@@ -431,7 +438,8 @@ static inline void machine_encode(void *context, struct buffer *out)
     (void)out; /* the host never asks */
 }
 
-/* In Lua, begin returns the hash, step returns the bytes and whether there are more, and end returns nothing. */
+/* In Lua, begin returns the hash, step returns the bytes and whether there are more, and end
+ * returns nothing. */
 static inline uint64_t machine_snapshot_begin(void *context)
 {
     begin(context, MACHINE, "snapshot_begin");
@@ -463,8 +471,8 @@ static inline void machine_snapshot_end(void *context)
     call(context, 0, 0);
 }
 
-/* Each Lua function returns nothing, or the name and text of an error. feed first returns how many bytes it has used.
- */
+/* Each Lua function returns nothing, or the name and text of an error. feed first returns how many
+ * bytes it has used. */
 static inline enum error_code take_failure(lua_State *L, struct error *error)
 {
     enum error_code code = ERROR_OK;
@@ -478,7 +486,8 @@ static inline enum error_code take_failure(lua_State *L, struct error *error)
     return code;
 }
 
-static inline enum error_code machine_restore_begin(void *context, const struct machine_entry *entry,
+static inline enum error_code machine_restore_begin(void *context,
+                                                    const struct machine_entry *entry,
                                                     struct slice bundle, struct error *error)
 {
     lua_State *L = begin(context, MACHINE, "restore_begin");
@@ -488,7 +497,8 @@ static inline enum error_code machine_restore_begin(void *context, const struct 
     return take_failure(L, error);
 }
 
-static inline enum error_code machine_restore_feed(void *context, struct slice bytes, size_t *used, struct error *error)
+static inline enum error_code machine_restore_feed(void *context, struct slice bytes, size_t *used,
+                                                   struct error *error)
 {
     lua_State *L = begin(context, MACHINE, "restore_feed");
     push_slice(L, bytes);
@@ -499,8 +509,9 @@ static inline enum error_code machine_restore_feed(void *context, struct slice b
     return code;
 }
 
-static inline enum error_code machine_restore_finish(void *context, const struct machine_entry *entry, uint64_t hash,
-                                                     struct error *error)
+static inline enum error_code machine_restore_finish(void *context,
+                                                     const struct machine_entry *entry,
+                                                     uint64_t hash, struct error *error)
 {
     lua_State *L = begin(context, MACHINE, "restore_finish");
     push_stamps(L, entry);
@@ -509,8 +520,10 @@ static inline enum error_code machine_restore_finish(void *context, const struct
     return take_failure(L, error);
 }
 
-static inline enum error_code machine_upgrade(void *context, const struct machine_entry *entry, struct slice bundle,
-                                              struct machine_versions *versions, struct error *error)
+static inline enum error_code machine_upgrade(void *context, const struct machine_entry *entry,
+                                              struct slice bundle,
+                                              struct machine_versions *versions,
+                                              struct error *error)
 {
     lua_State *L = begin(context, MACHINE, "upgrade");
     push_stamps(L, entry);
@@ -526,7 +539,8 @@ static inline void machine_pace(void *context, struct machine_pace pace)
 {
     struct world *world = context;
     world->interrupt = pace.interrupt;
-    lua_pushstring(begin(world, MACHINE, "pace"), pace.interrupt != NULL ? "background" : "foreground");
+    lua_pushstring(begin(world, MACHINE, "pace"),
+                   pace.interrupt != NULL ? "background" : "foreground");
     call(world, 1, 0);
 }
 
@@ -545,8 +559,8 @@ static inline void port_background_wait(void *context)
 }
 
 static inline enum error_code machine_stage_begin(void *context, const struct settings *settings,
-                                                  const struct machine_entry *entry, struct slice bundle,
-                                                  struct error *error)
+                                                  const struct machine_entry *entry,
+                                                  struct slice bundle, struct error *error)
 {
     lua_State *L = begin(context, MACHINE, "stage_begin");
     push_stamps(L, entry);
@@ -556,7 +570,8 @@ static inline enum error_code machine_stage_begin(void *context, const struct se
     return take_failure(L, error);
 }
 
-static inline enum error_code machine_stage_feed(void *context, struct slice bytes, size_t *used, struct error *error)
+static inline enum error_code machine_stage_feed(void *context, struct slice bytes, size_t *used,
+                                                 struct error *error)
 {
     lua_State *L = begin(context, MACHINE, "stage_feed");
     push_slice(L, bytes);
@@ -568,8 +583,10 @@ static inline enum error_code machine_stage_feed(void *context, struct slice byt
 }
 
 static inline enum error_code machine_stage_take(void *context, const struct settings *settings,
-                                                 const struct machine_entry *entry, struct slice bundle,
-                                                 const struct machine_entry *last, uint64_t hash, struct error *error)
+                                                 const struct machine_entry *entry,
+                                                 struct slice bundle,
+                                                 const struct machine_entry *last, uint64_t hash,
+                                                 struct error *error)
 {
     lua_State *L = begin(context, MACHINE, "stage_take");
     push_stamps(L, entry);

@@ -1,5 +1,6 @@
 /*
- * native.machine: moonclave.fsm and what only specs ask of a state machine. Its objects get more methods.
+ * native.machine: moonclave.fsm and what only specs ask of a state machine. Its objects get more
+ * methods.
  */
 #include "bindings/common/machine.h"
 
@@ -61,7 +62,8 @@ static int machine_has(lua_State *L)
     return 2;
 }
 
-/* machine:fail_allocation(nth): from that allocation on, the system refuses the VM memory; 0 turns that off */
+/* machine:fail_allocation(nth): from that allocation on, the system refuses the VM memory; 0 turns
+ * that off */
 static int machine_fail_allocation(lua_State *L)
 {
     fsm_fail_allocation(check_machine(L, 1)->fsm, (uint64_t)luaL_checkinteger(L, 2));
@@ -105,20 +107,22 @@ static enum error_code paced_query(void *fsm, struct slice body, struct buffer *
     return code;
 }
 
-static enum error_code paced_fire(void *fsm, const struct machine_entry *entry, bool skip, struct machine_timer *timer,
-                                  struct buffer *reply)
+static enum error_code paced_fire(void *fsm, const struct machine_entry *entry, bool skip,
+                                  struct machine_timer *timer, struct buffer *reply)
 {
     PACED(fire(fsm, entry, skip, timer, reply));
 }
 
-static enum error_code paced_upgrade(void *fsm, const struct machine_entry *entry, struct slice bundle,
-                                     struct machine_versions *versions, struct error *error)
+static enum error_code paced_upgrade(void *fsm, const struct machine_entry *entry,
+                                     struct slice bundle, struct machine_versions *versions,
+                                     struct error *error)
 {
     PACED(upgrade(fsm, entry, bundle, versions, error));
 }
 
-/* machine:pace(steps, interrupts, us) -> how many calls were repeated since the last time. From now on, calls get so
- * many steps, and microseconds, in the foreground. With `interrupts`, they are interrupted in the background. */
+/* machine:pace(steps, interrupts, us) -> how many calls were repeated since the last time. From now
+ * on, calls get so many steps, and microseconds, in the foreground. With `interrupts`, they are
+ * interrupted in the background. */
 static int machine_pace(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
@@ -136,8 +140,8 @@ static int machine_pace(lua_State *L)
     return 1;
 }
 
-/* machine:stage_begin(bundle, entry, settings), stage_feed(bytes), stage_take(bundle, entry, last, hash): as those of
- * restoring. stage_end() */
+/* machine:stage_begin(bundle, entry, settings), stage_feed(bytes), stage_take(bundle, entry, last,
+ * hash): as those of restoring. stage_end() */
 static int machine_stage_begin(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
@@ -146,7 +150,9 @@ static int machine_stage_begin(lua_State *L)
     struct error error;
     lua_settop(L, 4);
     read_settings(L, 4, &settings);
-    return push_error(L, self->machine.stage_begin(self->fsm, &settings, &entry, check_slice(L, 2), &error), &error);
+    return push_error(
+        L, self->machine.stage_begin(self->fsm, &settings, &entry, check_slice(L, 2), &error),
+        &error);
 }
 
 static int machine_stage_feed(lua_State *L)
@@ -169,7 +175,9 @@ static int machine_stage_take(lua_State *L)
     struct settings settings;
     struct error error;
     settings_init(&settings);
-    return push_error(L, self->machine.stage_take(self->fsm, &settings, &entry, check_slice(L, 2), &last, hash, &error),
+    return push_error(L,
+                      self->machine.stage_take(self->fsm, &settings, &entry, check_slice(L, 2),
+                                               &last, hash, &error),
                       &error);
 }
 

@@ -72,7 +72,8 @@ static int decide(lua_State *L)
     struct policy *policy = check_policy(L);
     struct buffer actions = {0};
     struct error error;
-    if (policy_vm_decide(policy->vm, check_slice(L, 2), &actions, &error)) return push_failure(L, &error);
+    if (policy_vm_decide(policy->vm, check_slice(L, 2), &actions, &error))
+        return push_failure(L, &error);
     return push_buffer(L, &actions);
 }
 

@@ -2,7 +2,8 @@
  * native.secure: secrets, tokens and TLS over memory (src/secure), for the specs.
  *
  *   make() -> text;  read(path) -> secrets | nil, code, text
- *   secrets:token(identity) -> text;  secrets:accept(token) -> boolean, identity | false, where it is not a token
+ *   secrets:token(identity) -> text;  secrets:accept(token) -> boolean, identity | false, where it
+ *                                     is not a token
  *   identity(text) -> { role =, name =, until_s = } | nil
  *   secrets:connect(identity) -> tls;  secrets:listen() -> tls
  *   tls:open(bytes) -> plain | nil, code, text;  tls:seal(plain) -> bytes;  tls:finish() -> bytes
@@ -171,13 +172,15 @@ int luaopen_native_secure(lua_State *L);
 __attribute__((visibility("default"))) int luaopen_native_secure(lua_State *L)
 {
     static const luaL_Reg of_secrets[] = {
-        {"token", token}, {"accept", accept_token}, {"connect", connect_to}, {"listen", listen_for}, {NULL, NULL},
+        {"token", token}, {"accept", accept_token}, {"connect", connect_to}, {"listen", listen_for},
+        {NULL, NULL},
     };
     static const luaL_Reg of_tls[] = {
         {"open", open_bytes}, {"seal", seal},         {"finish", finish}, {"ready", ready},
         {"ended", ended},     {"identity", identity}, {"__gc", free_end}, {NULL, NULL},
     };
-    static const luaL_Reg functions[] = {{"make", make}, {"read", read_file}, {"identity", identity_of}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"make", make}, {"read", read_file}, {"identity", identity_of}, {NULL, NULL}};
     define_type(L, SECRETS, of_secrets);
     define_type(L, TLS, of_tls);
     luaL_newlib(L, functions);

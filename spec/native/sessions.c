@@ -1,5 +1,6 @@
 /*
- * native.sessions: the sessions and keys of the replicated machine alone, without a host around them.
+ * native.sessions: the sessions and keys of the replicated machine alone, without a host around
+ * them.
  *
  *   sessions.new{setting = n}            -> sessions
  *   sessions.decode(bytes, {setting = n}) -> sessions; or nil, code, text
@@ -12,8 +13,8 @@
  *   s:configure{setting = n}             changes settings
  *   s:keys() -> {promised_bytes=, reach_ms=, index_bytes=, overdue=}
  *   s:tend() -> whether there was work on the index of keys; does one slice of it
- *   s:fill{from=, count=, reply=} -> how many ran, and how many were answered again: commands under numbered keys
- *   sessions.body(action[, acknowledged]) -> the body of a SESSION request
+ *   s:fill{from=, count=, reply=} -> how many ran, and how many were answered again: commands under
+ *   numbered keys sessions.body(action[, acknowledged]) -> the body of a SESSION request
  *   sessions.key(text[, nth]) -> session, sequence; or nil, code, text
  */
 #include "base/types/request.h"
@@ -40,7 +41,8 @@ static void change_settings(lua_State *L, int table, struct settings *settings)
 {
     for (lua_pushnil(L); lua_next(L, table); lua_pop(L, 1)) {
         struct error error;
-        if (settings_set(settings, luaL_checkstring(L, -2), (uint64_t)luaL_checkinteger(L, -1), &error))
+        if (settings_set(settings, luaL_checkstring(L, -2), (uint64_t)luaL_checkinteger(L, -1),
+                         &error))
             luaL_error(L, "%s", error.text);
     }
 }
@@ -96,7 +98,8 @@ static struct raft_entry check_entry(lua_State *L)
         .index = field_u64(L, 2, "index"),
         .session = field_u64(L, 2, "session"),
         .sequence = field_u64(L, 2, "sequence"),
-        .provenance = {field_u64(L, 2, "owner"), field_u64(L, 2, "request_hash"), field_u64(L, 2, "inputs_hash")},
+        .provenance = {field_u64(L, 2, "owner"), field_u64(L, 2, "request_hash"),
+                       field_u64(L, 2, "inputs_hash")},
         .payload.bytes = field_slice(L, 2, "body"),
     };
 }
@@ -131,7 +134,8 @@ static int session(lua_State *L)
     struct fixture *self = check_fixture(L);
     struct raft_entry entry = check_entry(L);
     struct buffer reply = {0};
-    return push_answer(L, sessions_apply(&self->sessions, &self->settings, &entry, 0, &reply), &reply);
+    return push_answer(L, sessions_apply(&self->sessions, &self->settings, &entry, 0, &reply),
+                       &reply);
 }
 
 static int encode(lua_State *L)
@@ -185,7 +189,8 @@ static int tend(lua_State *L)
 static int fill(lua_State *L)
 {
     struct fixture *self = check_fixture(L);
-    struct raft_entry entry = {.type = RAFT_COMMAND, .flags = RAFT_ENTRY_KEYED, .sequence = field_u64(L, 2, "from")};
+    struct raft_entry entry = {
+        .type = RAFT_COMMAND, .flags = RAFT_ENTRY_KEYED, .sequence = field_u64(L, 2, "from")};
     struct slice answer = field_slice(L, 2, "reply");
     struct buffer reply = {0};
     lua_Integer ran = 0, again = 0;

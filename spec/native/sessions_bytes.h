@@ -1,5 +1,6 @@
 /*
- * Sessions as bytes and back, in one go. A node does both in steps (sessions_snapshot, sessions_restored).
+ * Sessions as bytes and back, in one go. A node does both in steps (sessions_snapshot,
+ * sessions_restored).
  */
 #ifndef MOONCLAVE_NATIVE_SESSIONS_BYTES_H
 #define MOONCLAVE_NATIVE_SESSIONS_BYTES_H
@@ -23,9 +24,10 @@ static inline void sessions_encode(const struct sessions *sessions, struct buffe
     buffer_deinit(&head);
 }
 
-/* Decodes into newly initialised sessions, which are empty again after a failure. Fails with VERSION, or with CORRUPT
- * if the bytes are not exactly what sessions_encode writes. */
-static inline enum error_code sessions_decode(struct sessions *sessions, struct slice bytes, struct error *error)
+/* Decodes into newly initialised sessions, which are empty again after a failure. Fails with
+ * VERSION, or with CORRUPT if the bytes are not exactly what sessions_encode writes. */
+static inline enum error_code sessions_decode(struct sessions *sessions, struct slice bytes,
+                                              struct error *error)
 {
     static const struct mp_limits limits = {.depth = 5, .elements = UINT32_MAX, .bytes = SIZE_MAX};
     struct state_table *root;
@@ -43,7 +45,8 @@ static inline enum error_code sessions_decode(struct sessions *sessions, struct 
     if (same) return ERROR_OK;
     sessions_deinit(sessions);
     sessions_init(sessions);
-    return error_set(error, ERROR_CORRUPT, "the sessions are not written as this program writes them");
+    return error_set(error, ERROR_CORRUPT,
+                     "the sessions are not written as this program writes them");
 }
 
 #endif

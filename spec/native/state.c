@@ -1,13 +1,17 @@
 /*
  * native.state: the state tree for specs. A tree is a userdata with begin, commit, rollback,
- * root, put_root, hash, encode, written, bytes; a table of it is a userdata with get, put, count, length,
- * alive, scan and so on, which holds a reference. Lua tables go in through msgpack, as they do when
+ * root, put_root, hash, encode, written, bytes; a table of it is a userdata with get, put, count,
+ * length, alive, scan and so on, which holds a reference. Lua tables go in through msgpack, as they
+ * do when
  * a command brings them.
  *
- *   tree:snapshot() -> snapshot     snapshot:step(work) -> bytes, more    :hash()   :saved()   :finish()
- *   restore() -> restore            restore:feed(bytes)    :finish(hash, tree)    true, or nil and why
+ *   tree:snapshot() -> snapshot     snapshot:step(work) -> bytes, more    :hash()   :saved()
+ *   :finish()
+ *   restore() -> restore            restore:feed(bytes)    :finish(hash, tree)    true, or nil and
+ *   why
  *                                   :free()                what it holds
- *   tree:pack()                     table:release(packs)   drops the reference now, and may pack the record
+ *   tree:pack()                     table:release(packs)   drops the reference now, and may pack
+ *                                                          the record
  *   table:put_record(key, plain)    as put, through state_build_record if it is a record
  *   table:tag(new) -> old           a table that was packed has lost its tag
  *   table:slots()                   the capacity of its array
@@ -82,12 +86,14 @@ static struct state_value check_value(lua_State *L, int at, bool into_tree)
     case LUA_TNIL: return state_nil();
     case LUA_TBOOLEAN: return state_boolean(lua_toboolean(L, at));
     case LUA_TNUMBER:
-        return lua_isinteger(L, at) ? state_integer(lua_tointeger(L, at)) : state_float(lua_tonumber(L, at));
+        return lua_isinteger(L, at) ? state_integer(lua_tointeger(L, at))
+                                    : state_float(lua_tonumber(L, at));
     case LUA_TSTRING: text = lua_tolstring(L, at, &size); return state_string(slice_of(text, size));
     case LUA_TLIGHTUSERDATA: return state_null();
     case LUA_TTABLE: return state_of_table(build_table(L, at));
     default:
-        if (into_tree && state_table_may_return(to_table(L, at))) return state_of_table(to_table(L, at));
+        if (into_tree && state_table_may_return(to_table(L, at)))
+            return state_of_table(to_table(L, at));
         return state_of_table(state_copy(to_table(L, at)));
     }
 }
@@ -130,7 +136,8 @@ static int table_put_record(lua_State *L)
         if (count == STATE_FIELDS_MAX) return l_table_put(L);
         fields[count++] = (struct state_field){check_key(L, -2), tree_value(L, -1)};
     }
-    struct state_table *record = state_build_record(fields, count, value_tag_of(L, 3) == VALUE_OBJECT);
+    struct state_table *record =
+        state_build_record(fields, count, value_tag_of(L, 3) == VALUE_OBJECT);
     if (!record) return l_table_put(L);
     bool done = state_put(tree_of(L, 1), to_table(L, 1), check_key(L, 2), state_of_table(record));
     if (!done) state_discard(record);
@@ -171,7 +178,8 @@ static int l_table_permute(lua_State *L)
 /* rotate(first, count, by), with `first` from 1. Returns how many elements had to move. */
 static int table_rotate(lua_State *L)
 {
-    const struct state_rotation rotation = {(uint32_t)luaL_checkinteger(L, 2) - 1, (uint32_t)luaL_checkinteger(L, 3),
+    const struct state_rotation rotation = {(uint32_t)luaL_checkinteger(L, 2) - 1,
+                                            (uint32_t)luaL_checkinteger(L, 3),
                                             (uint32_t)luaL_checkinteger(L, 4)};
     const uint32_t moves = state_rotation_moves(to_table(L, 1), rotation);
     state_rotate(tree_of(L, 1), to_table(L, 1), rotation);
@@ -247,8 +255,8 @@ static int table_key_at(lua_State *L)
     return 1;
 }
 
-/* scan({from=, to=, prefix=, reverse=, limit=}): an iterator. The options are a user value of the cursor, which borrows
- * their strings. */
+/* scan({from=, to=, prefix=, reverse=, limit=}): an iterator. The options are a user value of the
+ * cursor, which borrows their strings. */
 struct scan {
     struct state_cursor cursor;
     struct tree_range options;
@@ -490,7 +498,8 @@ static int restore_feed(lua_State *L)
 
 static int restore_bytes(lua_State *L)
 {
-    lua_pushinteger(L, (lua_Integer)state_restore_bytes(*(struct state_restore **)luaL_checkudata(L, 1, RESTORE)));
+    lua_pushinteger(L, (lua_Integer)state_restore_bytes(
+                           *(struct state_restore **)luaL_checkudata(L, 1, RESTORE)));
     return 1;
 }
 

@@ -5,7 +5,8 @@
  *              segment_bytes=, journal_after_bytes=}                                -> a store
  *   store.disk(seed)                                                                -> a lossy disk
  *   store.now_us()                                a monotonic clock, for measuring
- *   store.inspect(folder)                         what is wrong there: a list of {part=, code=, index=, offset=, text=}
+ *   store.inspect(folder)                         what is wrong there: a list of {part=, code=,
+ *                                                 index=, offset=, text=}
  * What fails returns nil, the error's code and its text.
  */
 #include "bindings/common/fields.h"
@@ -129,7 +130,8 @@ static int disk_restore(lua_State *L)
     struct vfs_lossy *disk = check_disk(L);
     luaL_checktype(L, 2, LUA_TTABLE);
     const char *name;
-    while ((name = vfs_lossy_file_name(disk, 0))) vfs_lossy_file_remove(disk, name);
+    while ((name = vfs_lossy_file_name(disk, 0)))
+        vfs_lossy_file_remove(disk, name);
     for (lua_pushnil(L); lua_next(L, 2); lua_pop(L, 1)) {
         vfs_lossy_file_write(disk, luaL_checkstring(L, -2), check_slice(L, -1));
     }
@@ -253,7 +255,8 @@ static void check_write(lua_State *L, int table, struct raft_persist *write)
         write->has_hard_state = true;
         write->hard_state.term = field_u64(L, hard_state, "term");
         write->hard_state.promise_us = field_u64(L, hard_state, "promise_us");
-        field_copy_text(L, hard_state, "vote", write->hard_state.vote.text, sizeof write->hard_state.vote.text);
+        field_copy_text(L, hard_state, "vote", write->hard_state.vote.text,
+                        sizeof write->hard_state.vote.text);
     }
     lua_pop(L, 1);
     if (lua_getfield(L, table, "entries") == LUA_TNIL) return;
@@ -268,7 +271,8 @@ static void check_write(lua_State *L, int table, struct raft_persist *write)
     write->entries = entries;
 }
 
-/* store:persist{{hard_state = {term=, vote=, promise_us=}, truncate_from=, entries = {...}}, ...} */
+/* store:persist{{hard_state = {term=, vote=, promise_us=}, truncate_from=, entries = {...}},
+ * ...} */
 static int store_lua_persist(lua_State *L)
 {
     struct store *store = check_store(L);
@@ -314,7 +318,8 @@ static int store_lua_read(lua_State *L)
     struct error error;
     uint64_t first = (uint64_t)luaL_checkinteger(L, 2), last = (uint64_t)luaL_checkinteger(L, 3);
     size_t max_bytes = (size_t)luaL_optinteger(L, 4, INT32_MAX);
-    if (store_read(check_store(L), first, last, max_bytes, &found, &error)) return push_failure(L, &error);
+    if (store_read(check_store(L), first, last, max_bytes, &found, &error))
+        return push_failure(L, &error);
     lua_createtable(L, (int)found.count, 0);
     for (size_t i = 0; i < found.count; i++) {
         push_entry(L, &found.entries[i]);
@@ -420,7 +425,8 @@ static int incoming_begin(lua_State *L)
     struct raft_snapshot_meta meta = check_meta(L, 2);
     struct error error;
     uint64_t have;
-    if (store_incoming_begin(check_snapshots(L), &meta, &have, &error)) return push_failure(L, &error);
+    if (store_incoming_begin(check_snapshots(L), &meta, &have, &error))
+        return push_failure(L, &error);
     lua_pushinteger(L, (lua_Integer)have);
     return 1;
 }
@@ -450,7 +456,8 @@ static int snapshot_read(lua_State *L)
     raft_index index = (raft_index)luaL_checkinteger(L, 2);
     uint64_t offset = (uint64_t)luaL_checkinteger(L, 3);
     size_t max_bytes = (size_t)luaL_optinteger(L, 4, INT32_MAX);
-    if (!store_snapshot_read(check_snapshots(L), index, offset, max_bytes, &out, &error)) return push_buffer(L, &out);
+    if (!store_snapshot_read(check_snapshots(L), index, offset, max_bytes, &out, &error))
+        return push_buffer(L, &out);
     buffer_deinit(&out);
     return push_failure(L, &error);
 }
@@ -481,16 +488,19 @@ static int now_us(lua_State *L)
 
 /* ---- bytes of meta rows ---- */
 
-/* meta_bytes("identity", {id=, incarnation=, cluster=}), ("hard_state", {term=, vote=, promise_us=}) or
- * ("base", {index=, term=, chain=}) */
+/* meta_bytes("identity", {id=, incarnation=, cluster=}), ("hard_state", {term=, vote=,
+ * promise_us=}) or ("base", {index=, term=, chain=}) */
 static int store_lua_meta_bytes(lua_State *L)
 {
     static const char *const kinds[] = {"identity", "hard_state", "base", NULL};
-    static const enum store_meta_key keys[] = {STORE_META_IDENTITY, STORE_META_HARD_STATE, STORE_META_BASE};
+    static const enum store_meta_key keys[] = {STORE_META_IDENTITY, STORE_META_HARD_STATE,
+                                               STORE_META_BASE};
     struct buffer out = {0};
     struct store_meta meta = {
-        .identity = {.incarnation = field_u64(L, 2, "incarnation"), .cluster = field_u64(L, 2, "cluster")},
-        .hard_state = {.term = field_u64(L, 2, "term"), .promise_us = field_u64(L, 2, "promise_us")},
+        .identity = {.incarnation = field_u64(L, 2, "incarnation"),
+                     .cluster = field_u64(L, 2, "cluster")},
+        .hard_state = {.term = field_u64(L, 2, "term"),
+                       .promise_us = field_u64(L, 2, "promise_us")},
         .base = {field_u64(L, 2, "index"), field_u64(L, 2, "term"), field_u64(L, 2, "chain")},
     };
     field_copy_text(L, 2, "id", meta.identity.id, sizeof meta.identity.id);
@@ -500,9 +510,10 @@ static int store_lua_meta_bytes(lua_State *L)
 }
 
 static const luaL_Reg disk_methods[] = {
-    {"__gc", disk_free},     {"fail", disk_fail},       {"quota", disk_quota}, {"power_cut", disk_power_cut},
-    {"kill", disk_kill},     {"counts", disk_counts},   {"image", disk_image}, {"write", disk_write},
-    {"remove", disk_remove}, {"restore", disk_restore}, {NULL, NULL},
+    {"__gc", disk_free},           {"fail", disk_fail},   {"quota", disk_quota},
+    {"power_cut", disk_power_cut}, {"kill", disk_kill},   {"counts", disk_counts},
+    {"image", disk_image},         {"write", disk_write}, {"remove", disk_remove},
+    {"restore", disk_restore},     {NULL, NULL},
 };
 
 static const luaL_Reg store_methods[] = {
@@ -559,7 +570,8 @@ static int inspect(lua_State *L)
 }
 
 static const luaL_Reg functions[] = {
-    {"open", store_lua_open}, {"disk", disk_new}, {"inspect", inspect}, {"meta_bytes", store_lua_meta_bytes},
+    {"open", store_lua_open}, {"disk", disk_new},
+    {"inspect", inspect},     {"meta_bytes", store_lua_meta_bytes},
     {"now_us", now_us},       {NULL, NULL},
 };
 

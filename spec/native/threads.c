@@ -1,22 +1,29 @@
 /*
- * native.threads: the node's two threads around a store (node/disk/log_thread.h, node/disk/snapshot_thread.h), for the
- * specs.
+ * native.threads: the node's two threads around a store (node/disk/log_thread.h,
+ * node/disk/snapshot_thread.h), for the specs.
  *
- *   threads.open{folder=, id=, incarnation=, lossy=seed, segment_bytes=}  -> threads; without lossy the real disk
- *   t:append(count, size [, term])  hands over one write of so many entries -> its sequence, the last index, its chain
- *   t:vote(term) -> its sequence; t:read(first, last)  reported as {what="read", count=, chain= of the last}
+ *   threads.open{folder=, id=, incarnation=, lossy=seed, segment_bytes=}  -> threads; without lossy
+ *   the real disk
+ *   t:append(count, size [, term])  hands over one write of so many entries -> its sequence, the
+ *                                   last index, its chain
+ *   t:vote(term) -> its sequence; t:read(first, last)  reported as {what="read", count=, chain= of
+ *                                                      the last}
  *   t:flush()  ends a turn; so do t:collect and t:append
  *   t:snapshot{kind=, token=, meta=, offset=, max_bytes=, bytes=, up_to=}
- *   t:measure()  as when space is short; needs the option history=true; reported as {what="measured", snapshots= bytes}
- *   t:collect([seconds])  waits for something at most that long -> list of what was reported, in order:
- *     {what="persisted", sequence=, code=}, {what="snapshot", kind=, token=, code=, text=, offset=, bytes=},
- *     {what="failed", code=, text=}
+ *   t:measure()  as when space is short; needs the option history=true; reported as
+ *                {what="measured", snapshots= bytes}
+ *   t:collect([seconds])  waits for something at most that long -> list of what was reported, in
+ *                         order:
+ *     {what="persisted", sequence=, code=}, {what="snapshot", kind=, token=, code=, text=, offset=,
+ *     bytes=}, {what="failed", code=, text=}
  *   t:counters(), t:durable() (snapshot's index and meta, base's, last index; at open)
  *   t:continue(index, chain)  what the next append continues: an installed snapshot
- *   t:fail(kind, nth), t:calls()  of the lossy disk, which one thread uses at a time: with one job under way, and no
+ *   t:fail(kind, nth), t:calls()  of the lossy disk, which one thread uses at a time: with one job
+ *                                 under way, and no
  *     COMPACT
  *   t:stop()  both threads, in order; t:restart()  stops, opens again; t:close()
- *   threads.memory_allowed(root)  how much this process may use (node/memory_limit.h), with /proc and /sys below root
+ *   threads.memory_allowed(root)  how much this process may use (node/memory_limit.h), with /proc
+ *                                 and /sys below root
  * What fails returns nil, the error's code and its text.
  */
 #include "base/memory.h"
@@ -34,7 +41,8 @@
 
 #define TYPE "native.threads"
 
-static const char *const kinds[] = {"begin", "write", "finish", "abort", "read", "receive", "install", "compact", NULL};
+static const char *const kinds[] = {"begin",   "write",   "finish",  "abort", "read",
+                                    "receive", "install", "compact", NULL};
 static const char *const faults[] = {"crash", "full", "error", "read_error", NULL};
 
 /* Entries of a write: the log thread reads them until the write is reported. */
@@ -82,7 +90,8 @@ static void wake(void *context)
 
 /* ---- reports ---- */
 
-static void begin_report(struct threads *t, const char *what, enum error_code code, const struct error *error)
+static void begin_report(struct threads *t, const char *what, enum error_code code,
+                         const struct error *error)
 {
     lua_createtable(t->L, 0, 6);
     set_text(t->L, "what", what);
@@ -95,7 +104,8 @@ static void end_report(struct threads *t)
     lua_seti(t->L, -2, luaL_len(t->L, -2) + 1);
 }
 
-static void persisted(void *context, uint64_t sequence, enum error_code code, const struct error *error)
+static void persisted(void *context, uint64_t sequence, enum error_code code,
+                      const struct error *error)
 {
     struct threads *t = context;
     begin_report(t, "persisted", code, error);
@@ -181,8 +191,8 @@ static int vote(lua_State *L)
 
 static int read_log(lua_State *L)
 {
-    log_thread_read(check(L)->disk, 0, (raft_index)luaL_checkinteger(L, 2), (raft_index)luaL_checkinteger(L, 3),
-                    SIZE_MAX);
+    log_thread_read(check(L)->disk, 0, (raft_index)luaL_checkinteger(L, 2),
+                    (raft_index)luaL_checkinteger(L, 3), SIZE_MAX);
     return 0;
 }
 
@@ -205,7 +215,8 @@ static int append(lua_State *L)
     }
     held->next = t->held;
     t->held = held;
-    struct raft_persist write = {.sequence = ++t->sequence, .entries = held->entries, .entry_count = count};
+    struct raft_persist write = {
+        .sequence = ++t->sequence, .entries = held->entries, .entry_count = count};
     log_thread_persist(t->disk, &write);
     log_thread_flush(t->disk);
     lua_pushinteger(L, (lua_Integer)t->sequence);
@@ -307,7 +318,8 @@ static int durable(lua_State *L)
 
 static int start(lua_State *L, struct threads *t)
 {
-    const struct log_thread_events log_thread_events = {t, persisted, bootstrapped, log_read, failed};
+    const struct log_thread_events log_thread_events = {t, persisted, bootstrapped, log_read,
+                                                        failed};
     const struct snapshot_thread_events snapshot_thread_events = {t, done, failed};
     struct error error;
     if (store_open(&t->options, &t->store, &error)) return push_failure(L, &error);
@@ -316,8 +328,8 @@ static int start(lua_State *L, struct threads *t)
     t->chain = store_durable(t->store)->last_chain;
     t->stopped = false;
     t->disk = log_thread_start(t->store, &log_thread_events, wake, t);
-    t->files =
-        snapshot_thread_start(t->store, t->disk, t->history ? t->folder : NULL, &snapshot_thread_events, wake, t);
+    t->files = snapshot_thread_start(t->store, t->disk, t->history ? t->folder : NULL,
+                                     &snapshot_thread_events, wake, t);
     lua_pushvalue(L, 1);
     return 1;
 }
@@ -384,8 +396,8 @@ static int threads_open(lua_State *L)
     luaL_setmetatable(L, TYPE);
     t->folder = memory_copy_text(field_text(L, 1, "folder"));
     t->id = memory_copy_text(field_text(L, 1, "id"));
-    t->options =
-        (struct store_options){.folder = t->folder, .id = t->id, .incarnation = field_u64(L, 1, "incarnation")};
+    t->options = (struct store_options){
+        .folder = t->folder, .id = t->id, .incarnation = field_u64(L, 1, "incarnation")};
     t->options.segment_bytes = (uint32_t)field_u64(L, 1, "segment_bytes");
     t->history = field_boolean(L, 1, "history");
     uint64_t lossy = field_u64(L, 1, "lossy");

@@ -1,6 +1,7 @@
 /*
- * Lua values and canonical msgpack, for the specs' modules: the plain reading of base/msgpack/mp.h, made to
- * be compared with. (The values that apps see are script's, with objects and limits of their own.)
+ * Lua values and canonical msgpack, for the specs' modules: the plain reading of base/msgpack/mp.h,
+ * made to be compared with. (The values that apps see are script's, with objects and limits of
+ * their own.)
  * A table with keys 1 ... n is an array, one with the metatable given as `object` or with other
  * keys a map; a null light userdata is nil within tables.
  */
@@ -35,7 +36,8 @@ static inline void pack_map(lua_State *L, struct buffer *out)
 {
     int table = lua_gettop(L);
     size_t count = 0;
-    for (lua_pushnil(L); lua_next(L, table); lua_pop(L, 1)) count++;
+    for (lua_pushnil(L); lua_next(L, table); lua_pop(L, 1))
+        count++;
     struct map_key *keys = lua_newuserdatauv(L, count * sizeof *keys + 1, 0);
     count = 0;
     for (lua_pushnil(L); lua_next(L, table); lua_pop(L, 1)) {
@@ -70,7 +72,8 @@ static inline bool is_array(lua_State *L)
         lua_pop(L, 1);
         return false;
     }
-    for (lua_pushnil(L); lua_next(L, -2); lua_pop(L, 1)) seen++;
+    for (lua_pushnil(L); lua_next(L, -2); lua_pop(L, 1))
+        seen++;
     return seen == count;
 }
 

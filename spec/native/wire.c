@@ -45,9 +45,10 @@ static void check_payloads(lua_State *L, const struct raft_append *append, const
 {
     for (size_t i = 0; i < append->entry_count; i++) {
         const struct raft_payload *payload = &append->entries[i].payload;
-        bool inside =
-            payload->bytes.data >= blob->data && payload->bytes.data + payload->bytes.size <= blob->data + blob->size;
-        if (!inside || payload->blob != (payload->bytes.size ? blob : NULL)) luaL_error(L, "a payload left its blob");
+        bool inside = payload->bytes.data >= blob->data &&
+                      payload->bytes.data + payload->bytes.size <= blob->data + blob->size;
+        if (!inside || payload->blob != (payload->bytes.size ? blob : NULL))
+            luaL_error(L, "a payload left its blob");
     }
 }
 
@@ -62,9 +63,9 @@ static void push_frame(lua_State *L, const struct wire_frame *frame, const struc
         push_fields(L, wire_fields(frame->type), &frame->message);
 }
 
-/* decode(bytes, [offset in the blob]) -> frame, the capacity for entries. The bytes are decoded from a blob of exactly
- * their size (and offset), so that a sanitizer sees a step past either end. After a failure the capacity is the fourth
- * value. */
+/* decode(bytes, [offset in the blob]) -> frame, the capacity for entries. The bytes are decoded
+ * from a blob of exactly their size (and offset), so that a sanitizer sees a step past either end.
+ * After a failure the capacity is the fourth value. */
 static int decode(lua_State *L)
 {
     struct slice bytes = check_slice(L, 1);
@@ -75,7 +76,8 @@ static int decode(lua_State *L)
     struct wire_entries entries = {0};
     struct wire_frame frame;
     struct error error;
-    enum error_code code = wire_decode(blob, slice_of(blob->data + offset, bytes.size), &entries, &frame, &error);
+    enum error_code code =
+        wire_decode(blob, slice_of(blob->data + offset, bytes.size), &entries, &frame, &error);
     int results = 1;
     if (code) {
         results = push_failure(L, &error);
@@ -147,7 +149,8 @@ static int rpc_parse(lua_State *L)
     struct buffer received = {0};
     lua_newtable(L);
     for (size_t at = 0; at < stream.size; at += step) {
-        buffer_append(&received, stream.data + at, stream.size - at < step ? stream.size - at : step);
+        buffer_append(&received, stream.data + at,
+                      stream.size - at < step ? stream.size - at : step);
         size_t size;
         do {
             struct rpc_message message;
@@ -172,7 +175,8 @@ static int rpc_parse(lua_State *L)
 static int rpc_request(lua_State *L)
 {
     struct buffer out = {0};
-    rpc_write_request(&out, (uint32_t)luaL_checkinteger(L, 1), luaL_checkstring(L, 2), check_slice(L, 3));
+    rpc_write_request(&out, (uint32_t)luaL_checkinteger(L, 1), luaL_checkstring(L, 2),
+                      check_slice(L, 3));
     return push_buffer(L, &out);
 }
 

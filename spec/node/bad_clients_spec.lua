@@ -1,11 +1,12 @@
--- Bad clients: bytes that are not a request, requests that are too much, clients that do nothing. Each
+-- Bad clients: bytes that are not a request, requests that are too much, clients that do nothing.
+-- Each
 -- gets one clear answer or a closed connection, and the node keeps running.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local uv = require "luv"
 
--- Sends bytes to a port and reads until the other side closes, or for `limit_ms`. Returns what came, and whether
--- it was closed.
+-- Sends bytes to a port and reads until the other side closes, or for `limit_ms`. Returns what
+-- came, and whether it was closed.
 local function talk(port, bytes, limit_ms)
   local answer, closed = {}, false
   cluster.await(function(resume)
@@ -26,7 +27,9 @@ local function talk(port, bytes, limit_ms)
           answer[#answer + 1] = chunk
         end
       end)
-      for _, part in ipairs(type(bytes) == "table" and bytes or { bytes }) do socket:write(part) end
+      for _, part in ipairs(type(bytes) == "table" and bytes or { bytes }) do
+        socket:write(part)
+      end
     end)
   end)
   return table.concat(answer), closed
@@ -37,46 +40,67 @@ local function alone(flags, body)
     local c <close> = cluster.started { nodes = 1, flags = flags }
     body(c, c.nodes.n1)
     assert.is_false(c.nodes.n1.process.exited or false, c:log "n1")
-    assert.are.equal(200, assert(c:http("n1", "POST", "/v1/command/put", '{"key":"alive","value":"yes"}')).status)
+    assert.are.equal(
+      200,
+      assert(c:http("n1", "POST", "/v1/command/put", '{"key":"alive","value":"yes"}')).status
+    )
   end)
 end
 
 describe("the node's address", function()
   it("closes a client that speaks an unknown protocol, and says so in the log", function()
     alone({}, function(c, node)
-      for _, bytes in ipairs { "GET / HTTP/1.1\r\n\r\n", "\22\3\1\0\5hello", "\0\0\0\0", "\255", "SSH-2.0-x\r\n" } do
+      for _, bytes in ipairs {
+        "GET / HTTP/1.1\r\n\r\n",
+        "\22\3\1\0\5hello",
+        "\0\0\0\0",
+        "\255",
+        "SSH-2.0-x\r\n",
+      } do
         local answer, closed = talk(node.port, bytes)
         assert.are.same({ "", true }, { answer, closed })
       end
-      assert.is_truthy(c:log("n1"):find("perhaps HTTP, which has its own port", 1, true), c:log "n1")
+      assert.is_truthy(
+        c:log("n1"):find("perhaps HTTP, which has its own port", 1, true),
+        c:log "n1"
+      )
     end)
   end)
 
-  it("closes msgpack-RPC that announces gigabytes in five bytes, before it reserves them", function()
-    alone({}, function(c, node)
-      local before = tonumber(assert(c:status "n1"):match '"resident_bytes":(%d+)')
-      for _, bomb in ipairs {
-        "\x94\x00\x01\xdb\xff\xff\xff\xff",
-        "\x94\x00\x01\xa3put\xdd\xff\xff\xff\xff",
-        "\x94\x00\x01\xa3put\xdf\xff\xff\xff\xff",
-        "\x94\x00\x01\xa3put\x91\xc6\xff\xff\xff\xff",
-        "\x94\x00\x01\xa3put" .. ("\x91"):rep(100),
-        "\x94\xc1",
-        "\x93\x05\x01\x01",
-      } do
-        local _, closed = talk(node.port, bomb)
-        assert.is_true(closed, ("%q"):format(bomb))
-      end
-      local after = tonumber(assert(c:status "n1"):match '"resident_bytes":(%d+)')
-      assert.is_true(after - before < 16 * 1024 * 1024, ("grew from %d to %d"):format(before, after))
-    end)
-  end)
+  it(
+    "closes msgpack-RPC that announces gigabytes in five bytes, before it reserves them",
+    function()
+      alone({}, function(c, node)
+        local before = tonumber(assert(c:status "n1"):match '"resident_bytes":(%d+)')
+        for _, bomb in ipairs {
+          "\x94\x00\x01\xdb\xff\xff\xff\xff",
+          "\x94\x00\x01\xa3put\xdd\xff\xff\xff\xff",
+          "\x94\x00\x01\xa3put\xdf\xff\xff\xff\xff",
+          "\x94\x00\x01\xa3put\x91\xc6\xff\xff\xff\xff",
+          "\x94\x00\x01\xa3put" .. ("\x91"):rep(100),
+          "\x94\xc1",
+          "\x93\x05\x01\x01",
+        } do
+          local _, closed = talk(node.port, bomb)
+          assert.is_true(closed, ("%q"):format(bomb))
+        end
+        local after = tonumber(assert(c:status "n1"):match '"resident_bytes":(%d+)')
+        assert.is_true(
+          after - before < 16 * 1024 * 1024,
+          ("grew from %d to %d"):format(before, after)
+        )
+      end)
+    end
+  )
 
   it("closes a node that garbles its frames, or speaks before it has said who it is", function()
     alone({}, function(c, node)
       local vote = ("<I4BBI2I8"):pack(1, 1, 0, 0, 12345) .. "\x90"
       for _, bytes in ipairs {
-        "MCN0" .. vote, "MCN1" .. vote, "MCN1" .. ("\255"):rep(64), "MCN1" .. ("\0"):rep(64),
+        "MCN0" .. vote,
+        "MCN1" .. vote,
+        "MCN1" .. ("\255"):rep(64),
+        "MCN1" .. ("\0"):rep(64),
         "MCN1" .. ("<I4BBI2I8"):pack(0xfffffff0, 3, 0, 0, 0),
       } do
         local answer, closed = talk(node.port, bytes)
@@ -89,16 +113,25 @@ describe("the node's address", function()
   it("frees the part of a frame that has arrived when its connection ends", function()
     alone({}, function(c, node)
       local function blobs()
-        return tonumber(assert(c:http("n1", "GET", "/metrics")).body:match "\nmoonclave_blobs%S* (%d+)")
+        return tonumber(
+          assert(c:http("n1", "GET", "/metrics")).body:match "\nmoonclave_blobs%S* (%d+)"
+        )
       end
       local before, sockets = blobs(), {}
       for i = 1, 10 do
         sockets[i] = uv.new_tcp()
-        assert.is_nil(cluster.await(function(resume) sockets[i]:connect("127.0.0.1", node.port, resume) end))
+        assert.is_nil(
+          cluster.await(function(resume) sockets[i]:connect("127.0.0.1", node.port, resume) end)
+        )
         sockets[i]:write("MCN1" .. ("<I4BBI2I8"):pack(100000, 66, 0, 0, 0) .. "the beginning")
       end
-      cluster.eventually("the node holds the frames", function() return blobs() >= before + 10 end)
-      for _, socket in ipairs(sockets) do socket:close() end
+      cluster.eventually(
+        "the node holds the frames",
+        function() return blobs() >= before + 10 end
+      )
+      for _, socket in ipairs(sockets) do
+        socket:close()
+      end
       cluster.eventually("the node has freed them", function() return blobs() < before + 5 end)
     end)
   end)
@@ -108,7 +141,11 @@ describe("the node's address", function()
       local requests = {}
       for id = 1, 100 do
         local key = string.char(65 + id % 26)
-        requests[id] = "\x94\x00" .. string.char(id) .. "\xa3put\x91\x82\xa3key\xa1" .. key .. "\xa5value\xa1x"
+        requests[id] = "\x94\x00"
+          .. string.char(id)
+          .. "\xa3put\x91\x82\xa3key\xa1"
+          .. key
+          .. "\xa5value\xa1x"
       end
       requests[101] = "\x94\x00\x65\xa6absent\x90"
       requests[102] = "\x94\x00\x66\xa9query/get\x91\x81\xa3key\xa1A"
@@ -135,43 +172,50 @@ describe("the HTTP port", function()
     end)
   end)
 
-  it("answers 413 and 431 to what is larger than the limits, also while it is still being sent", function()
-    alone({ "--http-body-bytes-max=10000", "--http-head-bytes-max=2000" }, function(_, node)
-      local head = "PUT /kv/a HTTP/1.1\r\ncontent-length: 5000000\r\n\r\n"
-      local answer, closed = talk(node.http_port, { head, ("x"):rep(5000000) })
-      assert.are.same({ "HTTP/1.1 413", true }, { answer:sub(1, 12), closed })
-      local chunks = ("1000\r\n" .. ("y"):rep(4096) .. "\r\n"):rep(4)
-      local chunked = "PUT /kv/a HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n" .. chunks
-      assert.are.equal("HTTP/1.1 413", talk(node.http_port, chunked):sub(1, 12))
-      answer = talk(node.http_port, "GET / HTTP/1.1\r\nlong: " .. ("z"):rep(3000) .. "\r\n\r\n")
-      assert.are.equal("HTTP/1.1 431", answer:sub(1, 12))
-    end)
-  end)
+  it(
+    "answers 413 and 431 to what is larger than the limits, also while it is still being sent",
+    function()
+      alone({ "--http-body-bytes-max=10000", "--http-head-bytes-max=2000" }, function(_, node)
+        local head = "PUT /kv/a HTTP/1.1\r\ncontent-length: 5000000\r\n\r\n"
+        local answer, closed = talk(node.http_port, { head, ("x"):rep(5000000) })
+        assert.are.same({ "HTTP/1.1 413", true }, { answer:sub(1, 12), closed })
+        local chunks = ("1000\r\n" .. ("y"):rep(4096) .. "\r\n"):rep(4)
+        local chunked = "PUT /kv/a HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n" .. chunks
+        assert.are.equal("HTTP/1.1 413", talk(node.http_port, chunked):sub(1, 12))
+        answer =
+          talk(node.http_port, "GET / HTTP/1.1\r\nlong: " .. ("z"):rep(3000) .. "\r\n\r\n")
+        assert.are.equal("HTTP/1.1 431", answer:sub(1, 12))
+      end)
+    end
+  )
 
-  it("answers in JSON what is wrong with a request: the body, the path, the method, the options", function()
-    alone({}, function(c)
-      local cases = {
-        { "POST", "/v1/command/put", "{", 400, "line 1" },
-        { "POST", "/v1/command/put", "[1,2", 400, "bad_request" },
-        { "POST", "/v1/command/put", '{"key":' .. ("["):rep(200), 400, "bad_request" },
-        { "POST", "/v1/command/absent", "{}", 404, "no_such_command" },
-        { "POST", "/v1/command/%zz", "{}", 400, "bad_request" },
-        { "GET", "/v1/command/put", nil, 405, "POST" },
-        { "DELETE", "/v1/status", nil, 405, "GET" },
-        { "GET", "/v1/query/get?key=a&consistency=sometimes", nil, 400, "linearizable" },
-        { "GET", "/v1/query/get?key=a&timeout=-1", nil, 400, "timeout" },
-        { "GET", "/v1/query/absent", nil, 404, "no_such_command" },
-        { "GET", "/v1/nothing", nil, 404, "not_found" },
-      }
-      for _, case in ipairs(cases) do
-        local answer = assert(c:http("n1", case[1], case[2], case[3]))
-        local shown = { answer.status, answer.headers["content-type"] }
-        assert.are.same({ case[4], "application/json" }, shown, answer.body)
-        assert.is_truthy(answer.body:find(case[5], 1, true), answer.body)
-      end
-      assert.are.equal("POST", assert(c:http("n1", "GET", "/v1/command/put")).headers.allow)
-    end)
-  end)
+  it(
+    "answers in JSON what is wrong with a request: the body, the path, the method, the options",
+    function()
+      alone({}, function(c)
+        local cases = {
+          { "POST", "/v1/command/put", "{", 400, "line 1" },
+          { "POST", "/v1/command/put", "[1,2", 400, "bad_request" },
+          { "POST", "/v1/command/put", '{"key":' .. ("["):rep(200), 400, "bad_request" },
+          { "POST", "/v1/command/absent", "{}", 404, "no_such_command" },
+          { "POST", "/v1/command/%zz", "{}", 400, "bad_request" },
+          { "GET", "/v1/command/put", nil, 405, "POST" },
+          { "DELETE", "/v1/status", nil, 405, "GET" },
+          { "GET", "/v1/query/get?key=a&consistency=sometimes", nil, 400, "linearizable" },
+          { "GET", "/v1/query/get?key=a&timeout=-1", nil, 400, "timeout" },
+          { "GET", "/v1/query/absent", nil, 404, "no_such_command" },
+          { "GET", "/v1/nothing", nil, 404, "not_found" },
+        }
+        for _, case in ipairs(cases) do
+          local answer = assert(c:http("n1", case[1], case[2], case[3]))
+          local shown = { answer.status, answer.headers["content-type"] }
+          assert.are.same({ case[4], "application/json" }, shown, answer.body)
+          assert.is_truthy(answer.body:find(case[5], 1, true), answer.body)
+        end
+        assert.are.equal("POST", assert(c:http("n1", "GET", "/v1/command/put")).headers.allow)
+      end)
+    end
+  )
 
   it("keeps the order of pipelined requests, and a connection for many", function()
     alone({}, function(_, node)
@@ -181,7 +225,10 @@ describe("the HTTP port", function()
         local put = "POST /v1/command/put HTTP/1.1\r\ncontent-length: %d\r\n\r\n%s"
         requests[#requests + 1] = put:format(#body, body)
         local last = i == 50 and "connection: close\r\n" or ""
-        requests[#requests + 1] = ("GET /v1/query/get?key=k%d HTTP/1.1\r\n%s\r\n"):format(i, last)
+        requests[#requests + 1] = ("GET /v1/query/get?key=k%d HTTP/1.1\r\n%s\r\n"):format(
+          i,
+          last
+        )
       end
       local answer, closed = talk(node.http_port, table.concat(requests))
       assert.is_true(closed)
@@ -217,32 +264,39 @@ describe("the HTTP port", function()
     end)
   end)
 
-  it("closes those who bring no request in time, byte by byte as well, and answers the others", function()
-    alone({ "--http-idle-ms=400" }, function(c, node)
-      local sockets, closed = {}, 0
-      for i = 1, 60 do
-        local socket = uv.new_tcp()
-        sockets[i] = socket
-        socket:connect("127.0.0.1", node.http_port, function()
-          socket:read_start(function(problem, chunk)
-            if not problem and chunk or socket:is_closing() then return end
-            closed = closed + 1
-            socket:close()
+  it(
+    "closes those who bring no request in time, byte by byte as well, and answers the others",
+    function()
+      alone({ "--http-idle-ms=400" }, function(c, node)
+        local sockets, closed = {}, 0
+        for i = 1, 60 do
+          local socket = uv.new_tcp()
+          sockets[i] = socket
+          socket:connect("127.0.0.1", node.http_port, function()
+            socket:read_start(function(problem, chunk)
+              if not problem and chunk or socket:is_closing() then return end
+              closed = closed + 1
+              socket:close()
+            end)
+            if i % 2 == 0 then return end
+            socket:write "GET / HTTP/1.1\r\nx: "
+            local drip = uv.new_timer()
+            drip:start(50, 50, function()
+              if socket:is_closing() then
+                drip:close()
+              else
+                socket:write "a"
+              end
+            end)
           end)
-          if i % 2 == 0 then return end
-          socket:write "GET / HTTP/1.1\r\nx: "
-          local drip = uv.new_timer()
-          drip:start(50, 50, function()
-            if socket:is_closing() then drip:close() else socket:write "a" end
-          end)
+        end
+        cluster.eventually("all are closed", function()
+          assert.are.equal(200, assert(c:http("n1", "GET", "/healthz")).status)
+          return closed == #sockets
         end)
-      end
-      cluster.eventually("all are closed", function()
-        assert.are.equal(200, assert(c:http("n1", "GET", "/healthz")).status)
-        return closed == #sockets
       end)
-    end)
-  end)
+    end
+  )
 
   it("does not gather answers for clients that take none", function()
     alone({ "--http-idle-ms=60000" }, function(c, node)
@@ -260,9 +314,14 @@ describe("the HTTP port", function()
       end
       cluster.sleep(1500)
       local after = tonumber(assert(c:status "n1"):match '"resident_bytes":(%d+)')
-      for _, socket in ipairs(sockets) do socket:close() end
+      for _, socket in ipairs(sockets) do
+        socket:close()
+      end
       if os.getenv "LD_PRELOAD" then return end -- AddressSanitizer keeps what was freed
-      assert.is_true(after - before < 64 * 1024 * 1024, ("grew from %d to %d"):format(before, after))
+      assert.is_true(
+        after - before < 64 * 1024 * 1024,
+        ("grew from %d to %d"):format(before, after)
+      )
     end)
   end)
 
@@ -286,7 +345,10 @@ describe("the HTTP port", function()
       for _, socket in ipairs(sockets) do
         if not socket:is_closing() then socket:close() end
       end
-      cluster.eventually("it answers again", function() return c:http("n1", "GET", "/healthz") end)
+      cluster.eventually(
+        "it answers again",
+        function() return c:http("n1", "GET", "/healthz") end
+      )
     end)
   end)
 end)
@@ -307,8 +369,12 @@ describe("a node that has reached clients_max", function()
         end)
       end
       body(c, node)
-      for _, holder in ipairs(holders) do holder:close() end
-      for _, stranger in ipairs(strangers) do stranger:close() end
+      for _, holder in ipairs(holders) do
+        holder:close()
+      end
+      for _, stranger in ipairs(strangers) do
+        stranger:close()
+      end
       cluster.eventually("others are served again", function()
         local answer = c:http("n1", "PUT", "/kv/a", "1")
         return answer and answer.status == 200
@@ -325,7 +391,10 @@ describe("a node that has reached clients_max", function()
       assert.are.same({ 503, "close" }, { answer.status, answer.headers.connection })
       assert.is_truthy(answer.body:find('"code":"overloaded".*clients_max'), answer.body)
       local at = "--addr=127.0.0.1:" .. node.port
-      for _, arguments in ipairs { { "status", at }, { "config", "set", "waiting_requests_max=5000", at } } do
+      for _, arguments in ipairs {
+        { "status", at },
+        { "config", "set", "waiting_requests_max=5000", at },
+      } do
         expect.exit(0, cluster.execute(cluster.program, arguments))
       end
     end)
@@ -341,9 +410,13 @@ end)
 
 describe("a node that runs out of descriptors", function()
   cluster.it("goes on, and accepts again when there are some", function()
-    local c <close> = cluster.new { nodes = 1, wrap = function(_, _, program, arguments)
-      return "/bin/sh", { "-c", 'ulimit -n 100; exec "$0" "$@"', program, table.unpack(arguments) }
-    end }
+    local c <close> = cluster.new {
+      nodes = 1,
+      wrap = function(_, _, program, arguments)
+        return "/bin/sh",
+          { "-c", 'ulimit -n 100; exec "$0" "$@"', program, table.unpack(arguments) }
+      end,
+    }
     c:start()
     local sockets = {}
     for i = 1, 300 do
@@ -351,8 +424,13 @@ describe("a node that runs out of descriptors", function()
       sockets[i]:connect("127.0.0.1", c.nodes.n1.port, function() end)
     end
     cluster.sleep(300)
-    for _, socket in ipairs(sockets) do socket:close() end
+    for _, socket in ipairs(sockets) do
+      socket:close()
+    end
     cluster.eventually("it answers", function() return c:http("n1", "GET", "/healthz") end)
-    assert.are.equal(200, assert(c:http("n1", "POST", "/v1/command/put", '{"key":"a","value":"1"}')).status)
+    assert.are.equal(
+      200,
+      assert(c:http("n1", "POST", "/v1/command/put", '{"key":"a","value":"1"}')).status
+    )
   end)
 end)

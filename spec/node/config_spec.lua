@@ -6,9 +6,7 @@ local uv = require "luv"
 local function configured(c, text, extra)
   local path = c.folder .. "/node.lua"
   cluster.write_file(path, text)
-  function c.arguments()
-    return { "start", "--config=" .. path, table.unpack(extra or {}) }
-  end
+  function c.arguments() return { "start", "--config=" .. path, table.unpack(extra or {}) } end
 end
 
 local FILE = [[
@@ -21,7 +19,12 @@ return {
 
 local function file_of(c, http_port)
   local node = c.nodes.n1
-  return FILE:format(node.port, http_port or node.http_port, node.data, uv.cwd() .. "/examples/kv")
+  return FILE:format(
+    node.port,
+    http_port or node.http_port,
+    node.data,
+    uv.cwd() .. "/examples/kv"
+  )
 end
 
 describe("a config file", function()
@@ -39,18 +42,21 @@ describe("a config file", function()
     c:start()
   end)
 
-  cluster.it("is refused with the name that means nothing, or the value that cannot be", function()
-    local c <close> = cluster.new { nodes = 1 }
-    for text, part in pairs {
-      ['return { id = "n1", frob = 3 }'] = "frob",
-      ['return { id = "n1", peers = { {} } }'] = "peers",
-      ["return 5"] = "table",
-      ["return {"] = "node.lua:1",
-    } do
-      configured(c, text)
-      local code, out = cluster.execute(cluster.program, c:arguments())
-      assert.is_true(code == 1 or code == 2, out)
-      assert.is_truthy(out:find("node.lua", 1, true) and out:find(part, 1, true), out)
+  cluster.it(
+    "is refused with the name that means nothing, or the value that cannot be",
+    function()
+      local c <close> = cluster.new { nodes = 1 }
+      for text, part in pairs {
+        ['return { id = "n1", frob = 3 }'] = "frob",
+        ['return { id = "n1", peers = { {} } }'] = "peers",
+        ["return 5"] = "table",
+        ["return {"] = "node.lua:1",
+      } do
+        configured(c, text)
+        local code, out = cluster.execute(cluster.program, c:arguments())
+        assert.is_true(code == 1 or code == 2, out)
+        assert.is_truthy(out:find("node.lua", 1, true) and out:find(part, 1, true), out)
+      end
     end
-  end)
+  )
 end)

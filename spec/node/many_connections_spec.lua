@@ -6,10 +6,13 @@ local CLIENTS = 200
 
 -- Short values, values of a page, and some that are larger than one read.
 local function value_of(i)
-  return (("%d,"):format(i)):rep(150000):sub(1, i % 50 == 0 and 300000 or i % 2 == 0 and 3860 + i or i)
+  return (("%d,"):format(i))
+    :rep(150000)
+    :sub(1, i % 50 == 0 and 300000 or i % 2 == 0 and 3860 + i or i)
 end
 
--- All clients send while the node is stopped, so that it finds them ready at once. Every seventh hangs up.
+-- All clients send while the node is stopped, so that it finds them ready at once. Every seventh
+-- hangs up.
 local function crowd(c)
   local bodies, clients = {}, {}
   for i = 1, CLIENTS do
@@ -21,7 +24,10 @@ local function crowd(c)
         return (i % 2 == 0 and uv.tcp_close_reset or uv.close)(clients[i].socket)
       end
       assert.equal(200, assert(clients[i]:request("PUT", "/kv/k" .. i, value_of(i))).status)
-      assert.is_true(value_of(i) == assert(clients[i]:request("GET", "/kv/k" .. i)).body, "the value of " .. i)
+      assert.is_true(
+        value_of(i) == assert(clients[i]:request("GET", "/kv/k" .. i)).body,
+        "the value of " .. i
+      )
       clients[i]:close()
     end
   end

@@ -1,6 +1,6 @@
--- GET /metrics, read as strictly as Prometheus' text format (0.0.4) is written: HELP and TYPE before the samples of a
--- family, names and labels of their alphabets, no series twice, counters that end in _total, histograms whose buckets
--- never fall and end in +Inf.
+-- GET /metrics, read as strictly as Prometheus' text format (0.0.4) is written: HELP and TYPE
+-- before the samples of a family, names and labels of their alphabets, no series twice, counters
+-- that end in _total, histograms whose buckets never fall and end in +Inf.
 local cluster = require "support.cluster"
 
 local TYPES = { counter = true, gauge = true, histogram = true }
@@ -23,7 +23,9 @@ end
 
 -- The family that a sample belongs to: its name, without what a histogram's samples have after it.
 local function family_of(families, name)
-  local base = name:match "^(.*)_bucket$" or name:match "^(.*)_sum$" or name:match "^(.*)_count$"
+  local base = name:match "^(.*)_bucket$"
+    or name:match "^(.*)_sum$"
+    or name:match "^(.*)_count$"
   local of_histogram = base and families[base] and families[base].type == "histogram"
   return families[of_histogram and base or name]
 end
@@ -39,12 +41,17 @@ local function parse(text)
       last = { name = help, samples = {} }
       families[help], order[#order + 1] = last, last
     elseif name then
-      assert(last and last.name == name and not last.type and #last.samples == 0, "TYPE out of place: " .. line)
+      assert(
+        last and last.name == name and not last.type and #last.samples == 0,
+        "TYPE out of place: " .. line
+      )
       assert(TYPES[kind], line)
       last.type = kind
     else
       local sample, inner, value = line:match "^([%a_:][%w_:]*){([^}]*)} (%S+)$"
-      if not sample then sample, value = line:match "^([%a_:][%w_:]*) (%S+)$" end
+      if not sample then
+        sample, value = line:match "^([%a_:][%w_:]*) (%S+)$"
+      end
       assert(sample, "no line of the format: " .. line)
       local number = tonumber(value)
       assert(number and number >= 0, line)
@@ -53,7 +60,8 @@ local function parse(text)
       local series = sample .. "{" .. (inner or "") .. "}"
       assert(not seen[series], "twice: " .. series)
       seen[series] = true
-      family.samples[#family.samples + 1] = { name = sample, labels = labels_of(inner or "", line), value = number }
+      family.samples[#family.samples + 1] =
+        { name = sample, labels = labels_of(inner or "", line), value = number }
     end
   end
   return families, order
@@ -63,8 +71,12 @@ local function check_names(order)
   for _, family in ipairs(order) do
     assert.matches("^moonclave_", family.name)
     assert.equal(family.type == "counter", family.name:match "_total$" ~= nil, family.name)
-    assert.is_nil(family.name:match "_ms$" or family.name:match "_us$" or family.name:match "milli", family.name)
-    local may_be_empty = family.name:match "^moonclave_peer_" or family.name:match "^moonclave_app_"
+    assert.is_nil(
+      family.name:match "_ms$" or family.name:match "_us$" or family.name:match "milli",
+      family.name
+    )
+    local may_be_empty = family.name:match "^moonclave_peer_"
+      or family.name:match "^moonclave_app_"
     assert(#family.samples > 0 or may_be_empty, family.name .. " has no samples")
   end
 end
@@ -86,7 +98,10 @@ local function check_histogram(family)
     local bound, count = -1, 0
     for _, bucket in ipairs(group.buckets) do
       local le = bucket.labels.le == "+Inf" and math.huge or tonumber(bucket.labels.le)
-      assert(le > bound and bucket.value >= count, family.name .. " " .. key .. " " .. bucket.labels.le)
+      assert(
+        le > bound and bucket.value >= count,
+        family.name .. " " .. key .. " " .. bucket.labels.le
+      )
       bound, count = le, bucket.value
     end
     assert.equal(math.huge, bound)
@@ -98,7 +113,9 @@ end
 local function value(families, name, labels)
   for _, sample in ipairs(families[name].samples) do
     local same = true
-    for key, wanted in pairs(labels or {}) do same = same and sample.labels[key] == wanted end
+    for key, wanted in pairs(labels or {}) do
+      same = same and sample.labels[key] == wanted
+    end
     if same then return sample.value end
   end
   error(name .. " has no such sample")
@@ -106,24 +123,36 @@ end
 
 local function metrics(c, name)
   local answer = assert(c:http(name, "GET", "/metrics"))
-  assert.same({ 200, "text/plain; version=0.0.4; charset=utf-8" }, { answer.status, answer.headers["content-type"] })
+  assert.same(
+    { 200, "text/plain; version=0.0.4; charset=utf-8" },
+    { answer.status, answer.headers["content-type"] }
+  )
   return parse(answer.body)
 end
 
 describe("the parser", function()
   it("objects to what is not of the format", function()
     for _, row in ipairs {
-      { "moonclave_a 1\n", "outside" }, { "# HELP a x\n# TYPE a gauge\na 1\na 2\n", "twice" },
-      { "# HELP a x\n# TYPE a gauge\na{b=\"c\",b=\"d\"} 1\n", "twice" }, { "# HELP a x\na 1\n", "outside" },
-      { "# HELP a x\n# TYPE a gauge\na x\n", "a x" }, { "# HELP a x\n# TYPE a gauge\na{b=c} 1\n", "labels" },
+      { "moonclave_a 1\n", "outside" },
+      { "# HELP a x\n# TYPE a gauge\na 1\na 2\n", "twice" },
+      { '# HELP a x\n# TYPE a gauge\na{b="c",b="d"} 1\n', "twice" },
+      { "# HELP a x\na 1\n", "outside" },
+      { "# HELP a x\n# TYPE a gauge\na x\n", "a x" },
+      { "# HELP a x\n# TYPE a gauge\na{b=c} 1\n", "labels" },
       { "# HELP a x\n# TYPE a gauge\n# HELP b x\n# TYPE b gauge\na 1\n", "outside" },
     } do
       assert.error_matches(function() parse(row[1]) end, row[2])
     end
-    local broken = { type = "histogram", name = "h", samples = {
-      { name = "h_bucket", labels = { le = "1" }, value = 2 },
-      { name = "h_bucket", labels = { le = "+Inf" }, value = 1 },
-      { name = "h_sum", labels = {}, value = 1 }, { name = "h_count", labels = {}, value = 1 } } }
+    local broken = {
+      type = "histogram",
+      name = "h",
+      samples = {
+        { name = "h_bucket", labels = { le = "1" }, value = 2 },
+        { name = "h_bucket", labels = { le = "+Inf" }, value = 1 },
+        { name = "h_sum", labels = {}, value = 1 },
+        { name = "h_count", labels = {}, value = 1 },
+      },
+    }
     assert.has_error(function() check_histogram(broken) end)
   end)
 end)
@@ -132,10 +161,13 @@ describe("the metrics", function()
   cluster.it("are all in the guide's table, and all that are there exist", function()
     local c <close> = cluster.started { nodes = 1 }
     local families, order = metrics(c, "n1")
-    local section = cluster.read_file("lua/moonclave/guide/monitoring.md"):match "\n## Metrics\n(.-)\n## "
+    local section =
+      cluster.read_file("lua/moonclave/guide/monitoring.md"):match "\n## Metrics\n(.-)\n## "
     local told = {}
     for row in section:gmatch "\n(|[^\n]*)" do
-      for name in row:gmatch "`([%l_]+)[^`]*`" do told[name] = true end
+      for name in row:gmatch "`([%l_]+)[^`]*`" do
+        told[name] = true
+      end
     end
     for _, family in ipairs(order) do
       local name = family.name:gsub("^moonclave_", "")
@@ -148,51 +180,84 @@ describe("the metrics", function()
     end
   end)
 
-  cluster.it("of leaders and followers are sound, count what was done, and grow only", function()
-    local c <close> = cluster.started()
-    local leader = c:leader()
-    local follower = leader == "n1" and "n2" or "n1"
-    local before = metrics(c, leader)
-    for i = 1, 20 do
-      assert.equal(200, c:http(leader, "PUT", "/kv/a", tostring(i)).status)
-      assert.equal(200, c:http(leader, "POST", "/v1/command/put", '{"key":"b","value":"1"}').status)
-      assert.equal(200, c:http(leader, "GET", "/v1/query/get?key=b").status)
-      assert.equal(200, c:http(follower, "GET", "/kv/a").status)
-    end
-    assert.equal(404, c:http(leader, "GET", "/nothing").status)
-    for _, name in ipairs { leader, follower } do
-      local families, order = metrics(c, name)
-      check_names(order)
-      for _, family in ipairs(order) do if family.type == "histogram" then check_histogram(family) end end
-      assert.equal(1, value(families, "moonclave_role", { role = name == leader and "leader" or "follower" }))
-      assert.equal(0, value(families, "moonclave_role", { role = "candidate" }))
-      assert.equal(3, value(families, "moonclave_voters"))
-      assert.is_true(value(families, "moonclave_process_open_fds") > 5)
-      assert.is_true(value(families, "moonclave_process_resident_memory_bytes") > 1048576)
-      assert.equal(1, value(families, "moonclave_events_total", { type = "started" }))
-      assert.is_true(value(families, "moonclave_disk_persist_duration_seconds",
-        { le = "+Inf" }) >= value(families, "moonclave_disk_commits_total") // 2)
-    end
-    local after = metrics(c, leader)
-    local function grew(name, labels) return value(after, name, labels) - value(before, name, labels) end
-    assert.equal(40, grew "moonclave_proposals_total")
-    assert.equal(20, grew("moonclave_http_request_duration_seconds", { route = "command", le = "+Inf" }))
-    assert.equal(20, grew("moonclave_http_request_duration_seconds", { route = "query", le = "+Inf" }))
-    assert.equal(21, grew("moonclave_http_request_duration_seconds", { route = "app", le = "+Inf" })) -- the 404 too
-    assert.equal(40, grew("moonclave_proposal_duration_seconds", { le = "+Inf" }))
-    assert.is_true(grew("moonclave_commit_duration_seconds", { le = "+Inf" }) >= 1)
-    assert.equal(40, grew("moonclave_apply_duration_seconds", { le = "+Inf" }))
-    assert.is_true(grew("moonclave_read_round_duration_seconds", { le = "+Inf" }) >= 20)
-    assert.equal(1, grew("moonclave_http_responses_total", { code = "4xx" }))
-    local peers = {}
-    for _, sample in ipairs(after.moonclave_peer_lag_entries.samples) do peers[#peers + 1] = sample.labels.peer end
-    assert.equal(2, #peers)
-    for name, family in pairs(before) do
-      if family.type == "counter" then
-        for i, sample in ipairs(family.samples) do assert(after[name].samples[i].value >= sample.value, name) end
+  cluster.it(
+    "of leaders and followers are sound, count what was done, and grow only",
+    function()
+      local c <close> = cluster.started()
+      local leader = c:leader()
+      local follower = leader == "n1" and "n2" or "n1"
+      local before = metrics(c, leader)
+      for i = 1, 20 do
+        assert.equal(200, c:http(leader, "PUT", "/kv/a", tostring(i)).status)
+        assert.equal(
+          200,
+          c:http(leader, "POST", "/v1/command/put", '{"key":"b","value":"1"}').status
+        )
+        assert.equal(200, c:http(leader, "GET", "/v1/query/get?key=b").status)
+        assert.equal(200, c:http(follower, "GET", "/kv/a").status)
+      end
+      assert.equal(404, c:http(leader, "GET", "/nothing").status)
+      for _, name in ipairs { leader, follower } do
+        local families, order = metrics(c, name)
+        check_names(order)
+        for _, family in ipairs(order) do
+          if family.type == "histogram" then check_histogram(family) end
+        end
+        assert.equal(
+          1,
+          value(
+            families,
+            "moonclave_role",
+            { role = name == leader and "leader" or "follower" }
+          )
+        )
+        assert.equal(0, value(families, "moonclave_role", { role = "candidate" }))
+        assert.equal(3, value(families, "moonclave_voters"))
+        assert.is_true(value(families, "moonclave_process_open_fds") > 5)
+        assert.is_true(value(families, "moonclave_process_resident_memory_bytes") > 1048576)
+        assert.equal(1, value(families, "moonclave_events_total", { type = "started" }))
+        assert.is_true(
+          value(families, "moonclave_disk_persist_duration_seconds", { le = "+Inf" })
+            >= value(families, "moonclave_disk_commits_total") // 2
+        )
+      end
+      local after = metrics(c, leader)
+      local function grew(name, labels)
+        return value(after, name, labels) - value(before, name, labels)
+      end
+      assert.equal(40, grew "moonclave_proposals_total")
+      assert.equal(
+        20,
+        grew("moonclave_http_request_duration_seconds", { route = "command", le = "+Inf" })
+      )
+      assert.equal(
+        20,
+        grew("moonclave_http_request_duration_seconds", { route = "query", le = "+Inf" })
+      )
+      -- the 404 too
+      assert.equal(
+        21,
+        grew("moonclave_http_request_duration_seconds", { route = "app", le = "+Inf" })
+      )
+      assert.equal(40, grew("moonclave_proposal_duration_seconds", { le = "+Inf" }))
+      assert.is_true(grew("moonclave_commit_duration_seconds", { le = "+Inf" }) >= 1)
+      assert.equal(40, grew("moonclave_apply_duration_seconds", { le = "+Inf" }))
+      assert.is_true(grew("moonclave_read_round_duration_seconds", { le = "+Inf" }) >= 20)
+      assert.equal(1, grew("moonclave_http_responses_total", { code = "4xx" }))
+      local peers = {}
+      for _, sample in ipairs(after.moonclave_peer_lag_entries.samples) do
+        peers[#peers + 1] = sample.labels.peer
+      end
+      assert.equal(2, #peers)
+      for name, family in pairs(before) do
+        if family.type == "counter" then
+          for i, sample in ipairs(family.samples) do
+            assert(after[name].samples[i].value >= sample.value, name)
+          end
+        end
       end
     end
-  end)
+  )
 
   cluster.it("are there for an uninitialized node that waits for the others, too", function()
     local c <close> = cluster.new()
@@ -200,7 +265,9 @@ describe("the metrics", function()
     local families, order
     cluster.eventually("it answers", function()
       local answer = c:http("n1", "GET", "/metrics")
-      if answer then families, order = parse(answer.body) end
+      if answer then
+        families, order = parse(answer.body)
+      end
       return answer
     end)
     check_names(order)
@@ -244,20 +311,38 @@ return { routes = {
     end)
   end)
 
-  local function command(name, body) return c:http("n1", "POST", "/v1/command/" .. name, body).status end
+  local function command(name, body)
+    return c:http("n1", "POST", "/v1/command/" .. name, body).status
+  end
   local function get(path) return c:http("n1", "GET", path) end
   local function counts(families, kind, name)
     local found = {}
     for i, what in ipairs { "calls", "errors", "refusals" } do
-      found[i] = value(families, "moonclave_app_" .. what .. "_total", { kind = kind, name = name })
+      found[i] =
+        value(families, "moonclave_app_" .. what .. "_total", { kind = kind, name = name })
     end
     return found
   end
 
   cluster.it("count the calls, errors and refusals of each command, query and route", function()
-    assert.same({ 200, 400, 500, 409 },
-      { command("add", '{"name":"item"}'), command("add", '{"name":[]}'), command "fail", get("/relay").status })
-    for _, path in ipairs { "/v1/query/peek", "/status/200", "/status/404", "/status/503", "/raise" } do get(path) end
+    assert.same(
+      { 200, 400, 500, 409 },
+      {
+        command("add", '{"name":"item"}'),
+        command("add", '{"name":[]}'),
+        command "fail",
+        get("/relay").status,
+      }
+    )
+    for _, path in ipairs {
+      "/v1/query/peek",
+      "/status/200",
+      "/status/404",
+      "/status/503",
+      "/raise",
+    } do
+      get(path)
+    end
     local families = metrics(c, "n1")
     assert.same({ 2, 0, 1 }, counts(families, "command", "add"))
     assert.same({ 1, 1, 0 }, counts(families, "command", "fail"))
@@ -271,26 +356,45 @@ return { routes = {
   end)
 
   cluster.it("have no series for names that clients make up", function()
-    assert.same({ 404, 404, 404, 200 }, { command "unheard", get("/v1/query/unheard").status, get("/unheard").status,
-      command("add", '{"name":"unheard"}') })
+    assert.same(
+      { 404, 404, 404, 200 },
+      {
+        command "unheard",
+        get("/v1/query/unheard").status,
+        get("/unheard").status,
+        command("add", '{"name":"unheard"}'),
+      }
+    )
     assert.is_nil(get("/metrics").body:find "unheard")
-    assert.matches('"tables":%[{"bytes":%d+,"keys":2,"name":"items"}%]}$', get("/v1/app/stats").body)
+    assert.matches(
+      '"tables":%[{"bytes":%d+,"keys":2,"name":"items"}%]}$',
+      get("/v1/app/stats").body
+    )
     assert.equal(2, value(metrics(c, "n1"), "moonclave_app_table_keys", { name = "items" }))
   end)
 
-  cluster.it("show a slow command, which counts once although it is repeated in the background", function()
-    assert.equal(200, command "later")
-    local families = cluster.eventually("the timer has run", function()
-      local now = metrics(c, "n1")
-      return counts(now, "command", "crawl")[1] > 0 and now
-    end)
-    assert.same({ 1, 0, 0 }, counts(families, "command", "crawl"))
-    assert.is_true(value(families, "moonclave_long_calls_total") > 1) -- loading the app was one
-    local longest = value(families, "moonclave_app_longest_seconds", { name = "crawl" })
-    assert.is_true(longest > 0.001 and longest < value(families, "moonclave_app_seconds_total", { name = "crawl" }))
-    cluster.eventually("health names the command", function() -- on a busy machine, another entry may have been slower
-      if get("/v1/health").body:find "applies slowly: the command crawl took %d+ ms" then return true end
-      assert.equal(200, command "crawl")
-    end)
-  end)
+  cluster.it(
+    "show a slow command, which counts once although it is repeated in the background",
+    function()
+      assert.equal(200, command "later")
+      local families = cluster.eventually("the timer has run", function()
+        local now = metrics(c, "n1")
+        return counts(now, "command", "crawl")[1] > 0 and now
+      end)
+      assert.same({ 1, 0, 0 }, counts(families, "command", "crawl"))
+      assert.is_true(value(families, "moonclave_long_calls_total") > 1) -- loading the app was one
+      local longest = value(families, "moonclave_app_longest_seconds", { name = "crawl" })
+      assert.is_true(
+        longest > 0.001
+          and longest < value(families, "moonclave_app_seconds_total", { name = "crawl" })
+      )
+      cluster.eventually("health names the command", function()
+        -- on a busy machine, another entry may have been slower
+        if get("/v1/health").body:find "applies slowly: the command crawl took %d+ ms" then
+          return true
+        end
+        assert.equal(200, command "crawl")
+      end)
+    end
+  )
 end)

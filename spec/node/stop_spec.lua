@@ -1,4 +1,5 @@
--- How a node ends: gracefully when told once, at once when told twice, with its starter when it was asked to.
+-- How a node ends: gracefully when told once, at once when told twice, with its starter when it was
+-- asked to.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local uv = require "luv"
@@ -8,7 +9,10 @@ describe("a node told to stop", function()
     local c <close> = cluster.new { nodes = 1 }
     for _ = 1, 3 do
       c:start()
-      assert.are.equal(200, assert(c:http("n1", "POST", "/v1/command/put", '{"key":"a","value":"1"}')).status)
+      assert.are.equal(
+        200,
+        assert(c:http("n1", "POST", "/v1/command/put", '{"key":"a","value":"1"}')).status
+      )
       c:signal("n1", "sigterm")
       assert.are.same({ 0, 0 }, { cluster.wait(c.nodes.n1.process) })
     end
@@ -55,7 +59,8 @@ describe("a node told to stop", function()
     local code
     local handle
     handle = uv.spawn(cluster.program, {
-      args = c:arguments("n1", { "--stop-with-stdin" }), stdio = { input, nil, nil },
+      args = c:arguments("n1", { "--stop-with-stdin" }),
+      stdio = { input, nil, nil },
     }, function(status, signal)
       code = status + signal
       handle:close()
@@ -76,10 +81,31 @@ describe("a node whose port or folder is taken", function()
     local other = "127.0.0.1:" .. cluster.free_port()
     local taken = "127.0.0.1:" .. c.nodes.n1.port
     local cases = {
-      { "start", c.app, "--id=n2", "--addr=" .. taken, "--peers=" .. taken, "--data=" .. c.folder .. "/n2" },
-      { "start", c.app, "--id=n2", "--addr=" .. other, "--peers=" .. other, "--data=" .. c.folder .. "/n2",
-        "--http=" .. taken },
-      { "start", c.app, "--id=n1", "--addr=" .. other, "--peers=" .. other, "--data=" .. c.folder .. "/n1" },
+      {
+        "start",
+        c.app,
+        "--id=n2",
+        "--addr=" .. taken,
+        "--peers=" .. taken,
+        "--data=" .. c.folder .. "/n2",
+      },
+      {
+        "start",
+        c.app,
+        "--id=n2",
+        "--addr=" .. other,
+        "--peers=" .. other,
+        "--data=" .. c.folder .. "/n2",
+        "--http=" .. taken,
+      },
+      {
+        "start",
+        c.app,
+        "--id=n1",
+        "--addr=" .. other,
+        "--peers=" .. other,
+        "--data=" .. c.folder .. "/n1",
+      },
     }
     for _, arguments in ipairs(cases) do
       local text = expect.exit(1, cluster.execute(cluster.program, arguments))

@@ -13,7 +13,9 @@ local function in_folder(body)
 end
 
 local function open(folder, lossy)
-  return assert(threads.open { folder = folder .. "/n1", id = "n1", incarnation = 7, lossy = lossy })
+  return assert(
+    threads.open { folder = folder .. "/n1", id = "n1", incarnation = 7, lossy = lossy }
+  )
 end
 
 local made = {}
@@ -30,8 +32,16 @@ local function bytes_of(index, size)
 end
 
 local function meta_of(index, chain, size)
-  return { index = index, term = 1, chain = chain or 0, system_hash = index, state_hash = -index,
-    size = size or 0, configuration_index = 0, configuration = ("configuration of %d"):format(index) }
+  return {
+    index = index,
+    term = 1,
+    chain = chain or 0,
+    system_hash = index,
+    state_hash = -index,
+    size = size or 0,
+    configuration_index = 0,
+    configuration = ("configuration of %d"):format(index),
+  }
 end
 
 -- Collects until `enough` reports are there.
@@ -39,7 +49,9 @@ local function collect(t, enough, list)
   list = list or {}
   local before = os.time()
   while #list < enough do
-    for _, report in ipairs(t:collect(1)) do list[#list + 1] = report end
+    for _, report in ipairs(t:collect(1)) do
+      list[#list + 1] = report
+    end
     assert(os.time() - before < LIMIT, "only " .. #list .. " of " .. enough .. " reports came")
   end
   return list
@@ -57,7 +69,9 @@ end
 local function ask(t, job)
   local number = give(t, job)
   local report = collect(t, 1)[1]
-  if report.what == "snapshot" then assert.are.same({ number, job.kind }, { report.token, report.kind }) end
+  if report.what == "snapshot" then
+    assert.are.same({ number, job.kind }, { report.token, report.kind })
+  end
   return report
 end
 
@@ -88,7 +102,8 @@ end
 local function read_all(t, index, max_bytes)
   local parts, offset = {}, 0
   while true do
-    local report = ask(t, { kind = "read", meta = meta_of(index), offset = offset, max_bytes = max_bytes })
+    local report =
+      ask(t, { kind = "read", meta = meta_of(index), offset = offset, max_bytes = max_bytes })
     if report.code ~= "ok" then return offset > 0 and table.concat(parts) or nil, report end
     assert.is_true(#report.bytes >= 1 and #report.bytes <= max_bytes)
     parts[#parts + 1] = report.bytes
@@ -113,13 +128,25 @@ describe("a node's threads", function()
       assert.are.equal(200001, report.offset)
       assert.are.equal(bytes_of(last, 200001), (read_all(t, last, 70000)))
       t:snapshot { kind = "compact", meta = meta_of(last), up_to = 2900 } -- no report
-      wait_for(t, "the rows are removed while nothing is asked", function(c) return c.trimmed == 2900 end)
+      wait_for(
+        t,
+        "the rows are removed while nothing is asked",
+        function(c) return c.trimmed == 2900 end
+      )
       wait_for(t, "all is done", function(c) return c.waiting == 0 end)
       assert.are.same({}, t:collect(0))
       assert(t:restart())
       local found = t:durable()
-      assert.are.same({ last, 2900, last, 200001, chain },
-        { found.snapshot.index, found.base, found.last_index, found.snapshot.size, found.snapshot.chain })
+      assert.are.same(
+        { last, 2900, last, 200001, chain },
+        {
+          found.snapshot.index,
+          found.base,
+          found.last_index,
+          found.snapshot.size,
+          found.snapshot.chain,
+        }
+      )
       assert.are.equal(bytes_of(last, 200001), (read_all(t, last, 1 << 20)))
       local second, second_chain = append(t, 10, 10)
       ok(take(t, second, second_chain, 10))
@@ -135,7 +162,8 @@ describe("a node's threads", function()
     in_folder(function(folder)
       local t <close> = open(folder)
       for _ = 1, 20 do
-        local sequence, last, chain = t:append(200, 2000) -- not waited for: adopting asserts that the entry is there
+        -- not waited for: adopting asserts that the entry is there
+        local sequence, last, chain = t:append(200, 2000)
         local meta = meta_of(last, chain)
         give(t, { kind = "begin", meta = meta })
         give(t, { kind = "write", bytes = "x" })
@@ -181,8 +209,15 @@ describe("a node's threads", function()
       append(t, 10, 10)
       assert.are.equal(bytes, (read_all(t, 5000, 1 << 20)))
       assert(t:restart())
-      assert.are.same({ 5000, 5000, 5010 }, { t:durable().snapshot.index, t:durable().base, t:durable().last_index })
-      wait_for(t, "the previous log is removed", function(c) return c.trimmed == 0 or c.trimmed == 100 end)
+      assert.are.same(
+        { 5000, 5000, 5010 },
+        { t:durable().snapshot.index, t:durable().base, t:durable().last_index }
+      )
+      wait_for(
+        t,
+        "the previous log is removed",
+        function(c) return c.trimmed == 0 or c.trimmed == 100 end
+      )
     end)
   end)
 
@@ -190,9 +225,18 @@ describe("a node's threads", function()
     in_folder(function(folder)
       local t <close> = open(folder)
       local one, other = meta_of(10, 1, 1000), meta_of(12, 2, 500)
-      assert.are.equal(600, ok(ask(t, { kind = "receive", meta = one, bytes = bytes_of(10, 600) })).offset)
-      assert.are.equal(0, ok(ask(t, { kind = "receive", meta = other, offset = 100, bytes = "late" })).offset)
-      assert.are.equal(500, ok(ask(t, { kind = "receive", meta = other, bytes = bytes_of(12, 500) })).offset)
+      assert.are.equal(
+        600,
+        ok(ask(t, { kind = "receive", meta = one, bytes = bytes_of(10, 600) })).offset
+      )
+      assert.are.equal(
+        0,
+        ok(ask(t, { kind = "receive", meta = other, offset = 100, bytes = "late" })).offset
+      )
+      assert.are.equal(
+        500,
+        ok(ask(t, { kind = "receive", meta = other, bytes = bytes_of(12, 500) })).offset
+      )
       ok(ask(t, { kind = "install", meta = other }))
       assert(t:restart())
       assert.are.equal(12, t:durable().snapshot.index)
@@ -209,10 +253,17 @@ describe("a node's threads", function()
       ok(ask(t, { kind = "begin", meta = meta_of(last, chain) }))
       ok(ask(t, { kind = "write", bytes = "x" }))
       t:snapshot { kind = "abort" }
-      assert.are.equal("unavailable", ask(t, { kind = "finish", meta = meta_of(last, chain) }).code)
+      assert.are.equal(
+        "unavailable",
+        ask(t, { kind = "finish", meta = meta_of(last, chain) }).code
+      )
       ok(take(t, last, chain, 100))
-      assert.are.equal("unavailable", ask(t, { kind = "read", meta = meta_of(3), max_bytes = 5 }).code)
-      local beyond = ask(t, { kind = "read", meta = meta_of(last), offset = 100, max_bytes = 5 })
+      assert.are.equal(
+        "unavailable",
+        ask(t, { kind = "read", meta = meta_of(3), max_bytes = 5 }).code
+      )
+      local beyond =
+        ask(t, { kind = "read", meta = meta_of(last), offset = 100, max_bytes = 5 })
       assert.are.equal("unavailable", beyond.code)
     end)
   end)
@@ -224,7 +275,9 @@ describe("a node's threads", function()
         local _, last, chain = t:append(50, 1000)
         local meta = meta_of(last, chain)
         give(t, { kind = "begin", meta = meta })
-        for _ = 1, 20 do give(t, { kind = "write", bytes = bytes_of(round, 10000) }) end
+        for _ = 1, 20 do
+          give(t, { kind = "write", bytes = bytes_of(round, 10000) })
+        end
         give(t, { kind = "finish", meta = meta })
         give(t, { kind = "read", meta = meta, max_bytes = 10 })
         t:stop()
@@ -279,7 +332,10 @@ describe("a node's threads on a disk that is full", function()
       assert.are.equal(last, t:durable().snapshot.index)
       assert.are.equal(bytes_of(last, 150000), (read_all(t, last, 1 << 20)))
     until through
-    assert.is_true(refusals.write >= 10 and refusals.finish >= 20, "finishing was refused in its file and in the log")
+    assert.is_true(
+      refusals.write >= 10 and refusals.finish >= 20,
+      "finishing was refused in its file and in the log"
+    )
   end)
 
   it("keep what came in of one, and go on from there", function()
@@ -287,7 +343,8 @@ describe("a node's threads on a disk that is full", function()
     repeat
       call = call + 1
       local t <close> = open("/data", call)
-      local size = 200000 -- nothing in the log: else the log thread would remove it at the same time
+      -- nothing in the log: else the log thread would remove it at the same time
+      local size = 200000
       local meta, bytes = meta_of(500, 3, size), bytes_of(500, size)
       local function ask_or_again(job)
         local report = ask(t, job)
@@ -305,7 +362,8 @@ describe("a node's threads on a disk that is full", function()
         local report, there
         if at < size then
           local piece = bytes:sub(at + 1, at + 30000)
-          report, there = ask_or_again { kind = "receive", meta = meta, offset = at, bytes = piece }
+          report, there =
+            ask_or_again { kind = "receive", meta = meta, offset = at, bytes = piece }
           at = report and report.offset or there
         else
           report, there = ask_or_again { kind = "install", meta = meta }
@@ -329,7 +387,10 @@ describe("a node's threads on a disk that is full", function()
     t:fail("full", 1)
     local sequence = t:append(10, 100)
     local refusal = collect(t, 1)[1] -- collected: from here on writes count again
-    assert.are.same({ "persisted", "disk_full", sequence }, { refusal.what, refusal.code, refusal.sequence })
+    assert.are.same(
+      { "persisted", "disk_full", sequence },
+      { refusal.what, refusal.code, refusal.sequence }
+    )
     ok(ask(t, { kind = "finish", meta = meta_of(last, chain) }))
     assert(t:restart())
     assert.are.same({ last, last }, { t:durable().snapshot.index, t:durable().last_index })
@@ -349,7 +410,8 @@ describe("a node's threads on a disk that fails", function()
       through = t:calls() - before < call
       if not through then
         failures = failures + 1
-        if report.code == "ok" then report = collect(t, 1)[1] end -- what failed after the commit is told next
+        -- what failed after the commit is told next
+        if report.code == "ok" then report = collect(t, 1)[1] end
         assert.are.same({ "failed", "io_error" }, { report.what, report.code }, report.text)
       end
     until through
@@ -382,7 +444,15 @@ describe("a node's threads under load", function()
           expected, at = expected + 1, at + piece
           if draw(3) == 1 then t:append(1, 10) end
           if adopted > 0 and draw(3) == 1 then
-            give(t, { kind = "read", meta = meta_of(adopted), offset = draw(100) - 1, max_bytes = draw(30000) })
+            give(
+              t,
+              {
+                kind = "read",
+                meta = meta_of(adopted),
+                offset = draw(100) - 1,
+                max_bytes = draw(30000),
+              }
+            )
             expected = expected + 1
           end
         end
@@ -418,57 +488,78 @@ describe("appends to the journal", function()
   local function with_threads(body)
     return function()
       in_folder(function(folder)
-        local t <close> = assert(threads.open { folder = folder, id = "n1", incarnation = 7, segment_bytes = 65536 })
+        local t <close> = assert(
+          threads.open { folder = folder, id = "n1", incarnation = 7, segment_bytes = 65536 }
+        )
         body(t)
       end)
     end
   end
 
-  it("keep their order with a vote and a read", with_threads(function(t)
-    cluster.run(function()
-      cluster.eventually("the journal is used", function()
-        append(t, 1, 100)
-        return t:counters().entries > t:counters().inserted
+  it(
+    "keep their order with a vote and a read",
+    with_threads(function(t)
+      cluster.run(function()
+        cluster.eventually("the journal is used", function()
+          append(t, 1, 100)
+          return t:counters().entries > t:counters().inserted
+        end)
       end)
-    end)
-    t:append(1, 10)
-    t:vote(2)
-    local sequence, last, chain = t:append(1, 10)
-    t:read(1, last)
-    t:flush()
-    local reports = {}
-    repeat collect(t, #reports + 1, reports) until reports[#reports].what == "read"
-    assert.are.same({ what = "persisted", code = "ok", sequence = sequence }, reports[#reports - 1])
-    assert.are.same({ what = "read", code = "ok", count = last, chain = chain }, reports[#reports])
-  end))
-
-  it("are gathered into commits of at most 4 MiB, except for a single larger write", with_threads(function(t)
-    local function wait_for_report(sequence)
+      t:append(1, 10)
+      t:vote(2)
+      local sequence, last, chain = t:append(1, 10)
+      t:read(1, last)
+      t:flush()
+      local reports = {}
       repeat
-        local reports = collect(t, 1)
-      until ok(reports[#reports]).sequence == sequence
-    end
-    for _ = 1, 15 do t:append(1, 1 << 20) end
-    wait_for_report((t:append(1, 1 << 20)))
-    assert.is_true(t:counters().entries_max <= 4)
-    wait_for_report((t:append(5, 1 << 20)))
-    assert.are.equal(5, t:counters().entries_max)
-  end))
+        collect(t, #reports + 1, reports)
+      until reports[#reports].what == "read"
+      assert.are.same(
+        { what = "persisted", code = "ok", sequence = sequence },
+        reports[#reports - 1]
+      )
+      assert.are.same(
+        { what = "read", code = "ok", count = last, chain = chain },
+        reports[#reports]
+      )
+    end)
+  )
 
-  it("go on through many segments while the thread prepares, moves and reads", with_threads(function(t)
-    local last, chain
-    for i = 1, 400 do
-      last, chain = append(t, 1, 100)
-      if i % 20 == 0 then
-        t:read(1, last)
-        t:flush()
-        assert.are.equal(chain, ok(collect(t, 1)[1]).chain)
+  it(
+    "are gathered into commits of at most 4 MiB, except for a single larger write",
+    with_threads(function(t)
+      local function wait_for_report(sequence)
+        repeat
+          local reports = collect(t, 1)
+        until ok(reports[#reports]).sequence == sequence
       end
-    end
-    assert.is_true(t:counters().inserted > 100)
-    assert.is_true(t:counters().inserted < last)
-    assert.are.equal(last, assert(t:restart()):durable().last_index)
-  end))
+      for _ = 1, 15 do
+        t:append(1, 1 << 20)
+      end
+      wait_for_report((t:append(1, 1 << 20)))
+      assert.is_true(t:counters().entries_max <= 4)
+      wait_for_report((t:append(5, 1 << 20)))
+      assert.are.equal(5, t:counters().entries_max)
+    end)
+  )
+
+  it(
+    "go on through many segments while the thread prepares, moves and reads",
+    with_threads(function(t)
+      local last, chain
+      for i = 1, 400 do
+        last, chain = append(t, 1, 100)
+        if i % 20 == 0 then
+          t:read(1, last)
+          t:flush()
+          assert.are.equal(chain, ok(collect(t, 1)[1]).chain)
+        end
+      end
+      assert.is_true(t:counters().inserted > 100)
+      assert.is_true(t:counters().inserted < last)
+      assert.are.equal(last, assert(t:restart()):durable().last_index)
+    end)
+  )
 end)
 
 describe("a measurement of a disk that is short of space", function()
@@ -476,21 +567,29 @@ describe("a measurement of a disk that is short of space", function()
 
   it("leaves out the later writes of a snapshot, which the host counts itself", function()
     in_folder(function(folder)
-      local t <close> = assert(threads.open { folder = folder .. "/n1", id = "n1", incarnation = 7, history = true })
+      local t <close> = assert(
+        threads.open { folder = folder .. "/n1", id = "n1", incarnation = 7, history = true }
+      )
       local piece = ("x"):rep(MIB)
       ok(ask(t, { kind = "begin", meta = meta_of(append(t, 1, 10)) }))
       t:append(20, MIB) -- The measurement waits for this on the log thread.
       t:measure()
-      for _ = 1, 4 do give(t, { kind = "write", bytes = piece }) end
+      for _ = 1, 4 do
+        give(t, { kind = "write", bytes = piece })
+      end
       local measured
-      for _, report in ipairs(collect(t, 6)) do measured = ok(report).snapshots or measured end
+      for _, report in ipairs(collect(t, 6)) do
+        measured = ok(report).snapshots or measured
+      end
       assert.is_true(measured < MIB, measured)
     end)
   end)
 
   it("includes the space that the entries in the WAL take in the database", function()
     in_folder(function(folder)
-      local t <close> = assert(threads.open { folder = folder .. "/n1", id = "n1", incarnation = 7, history = true })
+      local t <close> = assert(
+        threads.open { folder = folder .. "/n1", id = "n1", incarnation = 7, history = true }
+      )
       append(t, 2, MIB)
       assert.equal(2, t:counters().inserted)
       t:measure()

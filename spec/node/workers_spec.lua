@@ -19,43 +19,61 @@ end
 ]]
 local DIE = "uv.kill(uv.os_getpid(), 'sigkill')"
 
-local function node(flags, more) return faults.cluster({ nodes = 1, flags = flags }, RUN .. (more or "")) end
+local function node(flags, more)
+  return faults.cluster({ nodes = 1, flags = flags }, RUN .. (more or ""))
+end
 local function run(c, code, name) return assert(c:http(name or "n1", "POST", "/run", code)) end
 local function get(c, path, name) return assert(c:http(name or "n1", "GET", path)).body end
-local function add(c, key) return c:http("n1", "POST", "/v1/command/add", ('{"key":"%s"}'):format(key)) end
+local function add(c, key)
+  return c:http("n1", "POST", "/v1/command/add", ('{"key":"%s"}'):format(key))
+end
 local function pid(c) return math.tointeger(tonumber(run(c, "return 200, uv.os_getpid()").body)) end
 
 local function await_text(c, path, pattern)
-  cluster.eventually(path .. " has " .. pattern, function() return get(c, path):find(pattern) end)
+  cluster.eventually(
+    path .. " has " .. pattern,
+    function() return get(c, path):find(pattern) end
+  )
 end
 local function await_metric(c, line) await_text(c, "/metrics", "\nmoonclave_" .. line .. "\n") end
 local function await_log(c, pattern, name)
-  cluster.eventually(pattern, function() return c:log(name or "n1"):find(pattern), c:log(name or "n1") end)
+  cluster.eventually(
+    pattern,
+    function() return c:log(name or "n1"):find(pattern), c:log(name or "n1") end
+  )
 end
 local function await_end(id)
-  cluster.eventually(id .. " ends", function() return not shell.output("cat /proc/" .. id .. "/stat 2>&1; true")
-    :find "%) [^Z]" end, 30000)
+  cluster.eventually(
+    id .. " ends",
+    function() return not shell.output("cat /proc/" .. id .. "/stat 2>&1; true"):find "%) [^Z]" end,
+    30000
+  )
 end
 
 -- Runs `body` while a handler waits at the gate; returns that handler's answer.
 local function while_waiting(c, body, name)
   local answer
-  cluster.all { function() answer = run(c, "gate() return 200, 'done'", name) end, function()
-    await_text(c, "/v1/query/get?key=waiting", "^1$")
-    local ok, problem = pcall(body)
-    add(c, "open")
-    assert(ok, problem)
-  end }
+  cluster.all {
+    function() answer = run(c, "gate() return 200, 'done'", name) end,
+    function()
+      await_text(c, "/v1/query/get?key=waiting", "^1$")
+      local ok, problem = pcall(body)
+      add(c, "open")
+      assert(ok, problem)
+    end,
+  }
   return answer
 end
 
 local function deploy(c, more, ...)
   faults.write(c.app, RUN .. more)
-  local code, text = cluster.moonclave("deploy", c.app, "--yes", "--force", "--addr", c:address "n1", ...)
+  local code, text =
+    cluster.moonclave("deploy", c.app, "--yes", "--force", "--addr", c:address "n1", ...)
   assert.equal(0, code, text)
 end
 
--- Gives the cluster a secret. Returns its file, and the token with the role write that HTTP requests use.
+-- Gives the cluster a secret. Returns its file, and the token with the role write that HTTP
+-- requests use.
 local function secure(c)
   local file = c.folder .. "/secret"
   cluster.write_file(file, secret.make())
@@ -68,7 +86,8 @@ end
 
 describe("a handler of a loaded leader", function()
   local function suffer(fault)
-    local stall = fault.says == "stalled" and "3s" or "10min" -- on a busy machine, a leak takes longer than 3 s
+    -- on a busy machine, a leak takes longer than 3 s
+    local stall = fault.says == "stalled" and "3s" or "10min"
     local c <close> = faults.cluster({ flags = { "--api-stall-ms=" .. stall } }, RUN)
     local leader = c:start():leader()
     local term, answer = c:status(leader):match '"term":%d+', nil
@@ -96,78 +115,131 @@ describe("a handler of a loaded leader", function()
     end, leader)
     assert.same({ 500, 500 }, { answer.status, waiter.status }, fault.name)
     local id = assert(answer.body:match '"id":"(%x+)"', answer.body)
-    await_log(c, ("id %s: a worker %s[^\n]* in GET /%s\n"):format(id, fault.says, fault.name), leader)
-    if fault.traced then await_log(c, ("id %s: [^\n]*traceback:[^\n]*api.lua:%d:"):format(id, fault.line), leader) end
+    await_log(
+      c,
+      ("id %s: a worker %s[^\n]* in GET /%s\n"):format(id, fault.says, fault.name),
+      leader
+    )
+    if fault.traced then
+      await_log(c, ("id %s: [^\n]*traceback:[^\n]*api.lua:%d:"):format(id, fault.line), leader)
+    end
     if fault.says == "crashed" and os.getenv "SANITIZE" ~= "1" then
       await_log(c, id .. ": the signal was Segmentation fault", leader)
     end
     assert.equal(term, c:status(leader):match '"term":%d+')
     assert.matches(id, get(c, "/v1/health", leader))
-    assert.matches('\nmoonclave_api_worker_faults_total 1\n.*{type="worker_failed"} 1\n', get(c, "/metrics", leader))
+    assert.matches(
+      '\nmoonclave_api_worker_faults_total 1\n.*{type="worker_failed"} 1\n',
+      get(c, "/metrics", leader)
+    )
   end
 
-  cluster.it("may stall, crash or leak: only the begun requests fail, and the log says where", function()
-    local bodies = {}
-    for i, fault in ipairs(faults) do bodies[i] = function() suffer(fault) end end
-    cluster.all(bodies)
-  end)
+  cluster.it(
+    "may stall, crash or leak: only the begun requests fail, and the log says where",
+    function()
+      local bodies = {}
+      for i, fault in ipairs(faults) do
+        bodies[i] = function() suffer(fault) end
+      end
+      cluster.all(bodies)
+    end
+  )
 end)
 
 describe("a worker", function()
-  cluster.it("that is killed fails what it has begun, and leaves the rest to its successor", function()
-    local c <close> = node { "--api-stall-ms=10min", "--client-memory-max=8MiB" }
-    local first = pid(c:start())
-    local begun = while_waiting(c, function()
-      uv.kill(first, "sigstop")
-      cluster.all { function() assert.equal("1", c:http("n1", "POST", "/add/a", ("x"):rep(5 << 20)).body) end,
-        function()
-          await_metric(c, "api_requests 2")
-          assert.equal(429, c:http("n1", "POST", "/add/a").status, "the queue is bounded")
-          assert.equal("1", add(c, "b").body, "the node commits meanwhile")
-          uv.kill(first, "sigkill")
-        end }
-    end)
-    assert.same({ 500, "1" }, { begun.status, get(c, "/v1/query/get?key=waiting") })
-  end)
+  cluster.it(
+    "that is killed fails what it has begun, and leaves the rest to its successor",
+    function()
+      local c <close> = node { "--api-stall-ms=10min", "--client-memory-max=8MiB" }
+      local first = pid(c:start())
+      local begun = while_waiting(c, function()
+        uv.kill(first, "sigstop")
+        cluster.all {
+          function() assert.equal("1", c:http("n1", "POST", "/add/a", ("x"):rep(5 << 20)).body) end,
+          function()
+            await_metric(c, "api_requests 2")
+            assert.equal(429, c:http("n1", "POST", "/add/a").status, "the queue is bounded")
+            assert.equal("1", add(c, "b").body, "the node commits meanwhile")
+            uv.kill(first, "sigkill")
+          end,
+        }
+      end)
+      assert.same({ 500, "1" }, { begun.status, get(c, "/v1/query/get?key=waiting") })
+    end
+  )
 
-  for name, code in pairs { ["a crash in C"] = "require 'native.crash' ()", ["a stall in C"] = "uv.sleep(600000)",
-    ["a stall in a pattern"] = "('a'):rep(1000000):find 'a*b'", ["a stall in Lua"] = "while true do end",
-    ["a lack of memory"] = "local _ = ('x'):rep(1 << 30)" } do
-    cluster.it("lets no waiting handler commit data that is half changed, after " .. name, function()
-      local c <close> = node({ "--api-stall-ms=2s" }, "package.loaded.pair = { a = 50, b = 50 }")
-      local waiter
-      c:start()
-      cluster.all { function()
-        waiter = run(c, [[gate() local pair = require "pair"
-          return 200, cluster.propose("add", { key = "sum" .. pair.a + pair.b })]])
-      end, function()
-        await_text(c, "/v1/query/get?key=waiting", "^1$")
-        local faulty = run(c, "local pair = require 'pair' pair.a = pair.a - 10; " .. code .. "; pair.b = pair.b + 10")
-        add(c, "open")
-        assert.equal(500, faulty.status)
-      end }
-      assert.same({ "0", 500 }, { get(c, "/v1/query/get?key=sum90"), waiter.status })
-      assert.matches('"code":"internal","id":"%x+".*may have been done', waiter.body)
-      assert.equal("50", run(c, "return 200, require 'pair'.a").body)
-    end)
+  for name, code in pairs {
+    ["a crash in C"] = "require 'native.crash' ()",
+    ["a stall in C"] = "uv.sleep(600000)",
+    ["a stall in a pattern"] = "('a'):rep(1000000):find 'a*b'",
+    ["a stall in Lua"] = "while true do end",
+    ["a lack of memory"] = "local _ = ('x'):rep(1 << 30)",
+  } do
+    cluster.it(
+      "lets no waiting handler commit data that is half changed, after " .. name,
+      function()
+        local c <close> =
+          node({ "--api-stall-ms=2s" }, "package.loaded.pair = { a = 50, b = 50 }")
+        local waiter
+        c:start()
+        cluster.all {
+          function()
+            waiter = run(
+              c,
+              [[gate() local pair = require "pair"
+          return 200, cluster.propose("add", { key = "sum" .. pair.a + pair.b })]]
+            )
+          end,
+          function()
+            await_text(c, "/v1/query/get?key=waiting", "^1$")
+            local faulty = run(
+              c,
+              "local pair = require 'pair' pair.a = pair.a - 10; "
+                .. code
+                .. "; pair.b = pair.b + 10"
+            )
+            add(c, "open")
+            assert.equal(500, faulty.status)
+          end,
+        }
+        assert.same({ "0", 500 }, { get(c, "/v1/query/get?key=sum90"), waiter.status })
+        assert.matches('"code":"internal","id":"%x+".*may have been done', waiter.body)
+        assert.equal("50", run(c, "return 200, require 'pair'.a").body)
+      end
+    )
   end
 
-  cluster.it("gets quick answers in order, whether or not they fit its box, and sleeps afterwards", function()
-    local c <close> = node {}
-    assert.equal("1000", run(c:start(), [[
+  cluster.it(
+    "gets quick answers in order, whether or not they fit its box, and sleeps afterwards",
+    function()
+      local c <close> = node {}
+      assert.equal(
+        "1000",
+        run(
+          c:start(),
+          [[
       local function long(i) return ("k"):rep(i % 100 == 0 and 9000 or 1) end
       for i = 1, 1000 do
         if i % 250 == 0 then assert(cluster.propose("add", { key = "n" }) == i // 250 and cluster.status().id) end
         assert(cluster.query("get", { key = "n", padding = long(i) }) == i // 250)
       end
-      return 200, 1000]]).body)
-    local stat = "/proc/" .. pid(c) .. "/stat"
-    cluster.eventually("the worker sleeps", function() return cluster.read_file(stat):find "%) S" end)
-  end)
+      return 200, 1000]]
+        ).body
+      )
+      local stat = "/proc/" .. pid(c) .. "/stat"
+      cluster.eventually(
+        "the worker sleeps",
+        function() return cluster.read_file(stat):find "%) S" end
+      )
+    end
+  )
 
   cluster.it("has key and unkey", function()
     local c <close> = node {}
-    assert.equal('["a",-7]', run(c:start(), "return 200, { moonclave.unkey(moonclave.key('a', -7)) }").body)
+    assert.equal(
+      '["a",-7]',
+      run(c:start(), "return 200, { moonclave.unkey(moonclave.key('a', -7)) }").body
+    )
   end)
 
   cluster.it("is replaced with growing pauses, also when the program's file is gone", function()
@@ -177,23 +249,45 @@ describe("a worker", function()
       return c.folder .. "/program", arguments
     end
     assert(os.remove(c:start().folder .. "/program"))
-    for _ = 1, 4 do assert.equal(500, run(c, DIE).status) end
-    assert.matches('"pause_ms":0,.*"pause_ms":50,.*"pause_ms":100,.*"pause_ms":200,', c:log "n1")
+    for _ = 1, 4 do
+      assert.equal(500, run(c, DIE).status)
+    end
+    assert.matches(
+      '"pause_ms":0,.*"pause_ms":50,.*"pause_ms":100,.*"pause_ms":200,',
+      c:log "n1"
+    )
     assert.is_number(pid(c))
   end)
 
   cluster.it("is not trusted", function()
-    local function message(kind, body, number) return ("=I8I8I8I8"):pack(kind, #body, 0, number or 0) .. body end
+    local function message(kind, body, number)
+      return ("=I8I8I8I8"):pack(kind, #body, 0, number or 0) .. body
+    end
     local kinds, count = {}, 0
-    for name in cluster.read_file "src/worker/protocol.h":match "enum link_type (%b{})":gmatch "\n    LINK_(%u+)," do
+    for name in
+      cluster
+        .read_file "src/worker/protocol.h"
+        :match "enum link_type (%b{})"
+        :gmatch "\n    LINK_(%u+),"
+    do
       kinds[name], count = count, count + 1
     end
     local c <close> = node {}
     c:start()
-    for _, bytes in ipairs { ("\xff"):rep(32), message(kinds.RESPOND, ("\xff"):rep(99)), message(kinds.LOG, "x", 9),
-      message(kinds.SUBMIT, ("\0"):rep(200)), message(kinds.GET, "backup/open"), message(kinds.LOADED, "\x80\xc2") } do
+    for _, bytes in ipairs {
+      ("\xff"):rep(32),
+      message(kinds.RESPOND, ("\xff"):rep(99)),
+      message(kinds.LOG, "x", 9),
+      message(kinds.SUBMIT, ("\0"):rep(200)),
+      message(kinds.GET, "backup/open"),
+      message(kinds.LOADED, "\x80\xc2"),
+    } do
       local answer = run(c, ("uv.fs_write(3, %q) return 200"):format(bytes))
-      await_log(c, assert(answer.body:match '"id":"(%x+)"') .. ": a worker sent a message that is not valid")
+      await_log(
+        c,
+        assert(answer.body:match '"id":"(%x+)"')
+          .. ": a worker sent a message that is not valid"
+      )
     end
     c:stop "n1"
   end)
@@ -204,7 +298,9 @@ describe("a worker", function()
       local worker = pid(c:start())
       local child = run(c, "return 200, io.popen 'sleep 60 >/dev/null & echo $!':read()").body
       if how == "kill" then
-        cluster.spawn(function() c:http("n1", "POST", "/run", "print 'spins' while true do end") end)
+        cluster.spawn(
+          function() c:http("n1", "POST", "/run", "print 'spins' while true do end") end
+        )
         await_log(c, "spins")
       end
       c[how](c, "n1")
@@ -217,42 +313,76 @@ describe("a worker", function()
   cluster.it("learns from a node that has stopped that a request was not done", function()
     local c <close> = node {}
     c:start()
-    cluster.all { function()
-      assert.equal(503, run(c, ([[print "waits"
+    cluster.all {
+      function()
+        assert.equal(
+          503,
+          run(
+            c,
+            ([[print "waits"
         repeat sleep(5); local log <close> = io.open %q until log:read "a":find "told to stop"
         for _ = 1, 20 do sleep(1); cluster.query("get", { key = "a" }) end
-        return cluster.relay("add", { key = "a" })]]):format(c.nodes.n1.process.log)).status)
-    end, function()
-      await_log(c, "waits")
-      c:stop "n1"
-    end }
+        return cluster.relay("add", { key = "a" })]]):format(c.nodes.n1.process.log)
+          ).status
+        )
+      end,
+      function()
+        await_log(c, "waits")
+        c:stop "n1"
+      end,
+    }
   end)
 
   cluster.it("has limits, and none of the node's files or credentials", function()
     local root = uv.getuid() == 0
-    local c <close> = node { "--api-files-max=77", "--api-user=" .. (root and "nobody" or uv.os_get_passwd().username) }
+    local c <close> = node {
+      "--api-files-max=77",
+      "--api-user=" .. (root and "nobody" or uv.os_get_passwd().username),
+    }
     function c.options.wrap(_, _, program, arguments)
-      return "sh", { "-c", 'MOONCLAVE_TOKEN=x exec "$@" 9>"$0"', c.folder .. "/inherited", program,
-        table.unpack(arguments) }
+      return "sh",
+        {
+          "-c",
+          'MOONCLAVE_TOKEN=x exec "$@" 9>"$0"',
+          c.folder .. "/inherited",
+          program,
+          table.unpack(arguments),
+        }
     end
     c:start()
     assert.equal("77", run(c, "return 200, io.popen 'ulimit -Hn':read()").body)
-    assert.equal(0, (cluster.moonclave("config", "set", "api_files_max=99", "--addr", c:address "n1")))
-    cluster.eventually("a new worker has the raised limit", function()
-      return run(c, "return 200, io.popen 'ulimit -Hn':read()").body == "99"
-    end)
+    assert.equal(
+      0,
+      (cluster.moonclave("config", "set", "api_files_max=99", "--addr", c:address "n1"))
+    )
+    cluster.eventually(
+      "a new worker has the raised limit",
+      function() return run(c, "return 200, io.popen 'ulimit -Hn':read()").body == "99" end
+    )
     assert.equal("none", run(c, "return 200, os.getenv 'MOONCLAVE_TOKEN' or 'none'").body)
-    local files = run(c, [[local all = {}
+    local files = run(
+      c,
+      [[local all = {}
       for i = 3, 99 do all[#all + 1] = uv.fs_readlink("/proc/self/fd/" .. i) end
-      return 200, table.concat(all, " ")]]).body
-    assert.same({ 1 }, { select(2, files:gsub("socket:", "")), (files:find(c.folder, 1, true)) }, files)
-    local reads = run(c, ("return 200, io.open %q ~= nil"):format(c.nodes.n1.data .. "/moonclave.db"))
+      return 200, table.concat(all, " ")]]
+    ).body
+    assert.same(
+      { 1 },
+      { select(2, files:gsub("socket:", "")), (files:find(c.folder, 1, true)) },
+      files
+    )
+    local reads =
+      run(c, ("return 200, io.open %q ~= nil"):format(c.nodes.n1.data .. "/moonclave.db"))
     assert.equal(tostring(not root), reads.body)
   end)
 
   cluster.it("runs luv's loop, whose callbacks resume a handler", function()
     local c <close> = node {}
-    assert.equal("[7,1,true]", run(c:start(), [[
+    assert.equal(
+      "[7,1,true]",
+      run(
+        c:start(),
+        [[
       local co, timer, began = coroutine.running(), uv.new_timer(), uv.hrtime()
       sleep(20)
       local slept = uv.hrtime() - began >= 20e6
@@ -262,42 +392,63 @@ describe("a worker", function()
           coroutine.resume(co, "not the reply")
         end)
       end)
-      return 200, { coroutine.yield(), cluster.propose("add", { key = "a" }), slept }]]).body)
+      return 200, { coroutine.yield(), cluster.propose("add", { key = "a" }), slept }]]
+      ).body
+    )
   end)
 
-  cluster.it("leaves the answer to the node after `return cluster.relay(...)`, and only then", function()
-    local c <close> = faults.cluster({ nodes = 2, flags = { "--request-timeout-ms=1min" } }, RUN)
-    c:start()
-    local relay = "cluster.relay('add', { key = 'a' })"
-    assert.equal("200!", run(c, "return 200, " .. relay .. " .. '!'").body)
-    assert.equal("200!", run(c, "return 200, (function() return " .. relay .. " end)() .. '!'").body)
-    c:signal("n2", "sigstop")
-    cluster.all { function() assert.equal("3", run(c, "return cluster.relay('add', {key='a'}, {key='k'})").body) end,
-      function()
-        await_metric(c, "waiting_requests 1")
-        run(c, DIE)
-        c:signal("n2", "sigcont")
-      end }
-  end)
+  cluster.it(
+    "leaves the answer to the node after `return cluster.relay(...)`, and only then",
+    function()
+      local c <close> =
+        faults.cluster({ nodes = 2, flags = { "--request-timeout-ms=1min" } }, RUN)
+      c:start()
+      local relay = "cluster.relay('add', { key = 'a' })"
+      assert.equal("200!", run(c, "return 200, " .. relay .. " .. '!'").body)
+      assert.equal(
+        "200!",
+        run(c, "return 200, (function() return " .. relay .. " end)() .. '!'").body
+      )
+      c:signal("n2", "sigstop")
+      cluster.all {
+        function()
+          assert.equal("3", run(c, "return cluster.relay('add', {key='a'}, {key='k'})").body)
+        end,
+        function()
+          await_metric(c, "waiting_requests 1")
+          run(c, DIE)
+          c:signal("n2", "sigcont")
+        end,
+      }
+    end
+  )
 end)
 
 describe("workers", function()
-  cluster.it("of an old version finish their requests; a version that does not load changes nothing", function()
-    local c <close> = node { "--api-workers=2" }
-    await_metric(c:start(), "api_workers 2")
-    local old = pid(c)
-    assert.equal("done", while_waiting(c, function()
-      assert.not_equal(old, pid(c), "the idle worker serves")
-      deploy(c, "routes['GET /new'] = function() return 200, 'new' end")
+  cluster.it(
+    "of an old version finish their requests; a version that does not load changes nothing",
+    function()
+      local c <close> = node { "--api-workers=2" }
+      await_metric(c:start(), "api_workers 2")
+      local old = pid(c)
+      assert.equal(
+        "done",
+        while_waiting(c, function()
+          assert.not_equal(old, pid(c), "the idle worker serves")
+          deploy(c, "routes['GET /new'] = function() return 200, 'new' end")
+          assert.equal("new", get(c, "/new"))
+        end).body
+      )
+      await_end(old)
+      deploy(c, "error 'broken'")
+      await_text(c, "/v1/health", "cannot load api.lua")
+      assert.equal(503, c:http("n1", "GET", "/readyz").status)
+      for _ = 1, 2 do
+        run(c, DIE)
+      end
       assert.equal("new", get(c, "/new"))
-    end).body)
-    await_end(old)
-    deploy(c, "error 'broken'")
-    await_text(c, "/v1/health", "cannot load api.lua")
-    assert.equal(503, c:http("n1", "GET", "/readyz").status)
-    for _ = 1, 2 do run(c, DIE) end
-    assert.equal("new", get(c, "/new"))
-  end)
+    end
+  )
 
   cluster.it("that load make RPC requests and long polls wait for the new roles", function()
     local c <close> = node { "--api-stall-ms=10min" }
@@ -307,20 +458,38 @@ describe("workers", function()
     local function answer(id)
       cluster.eventually("an answer", function()
         open:work()
-        for its, err, result in function() return open:next() end do answers[its] = err and err.code or result end
+        for its, err, result in function() return open:next() end do
+          answers[its] = err and err.code or result
+        end
         return answers[id]
       end)
       return answers[id]
     end
-    local poll = send("live/get", { key = "a" }, { after = answer(send("live/get", { key = "a" })).tag, wait = 600 })
+    local poll = send(
+      "live/get",
+      { key = "a" },
+      { after = answer(send("live/get", { key = "a" })).tag, wait = 600 }
+    )
     answer(send "status")
     local fifo = c.folder .. "/fifo"
     shell.output("mkfifo " .. fifo)
-    deploy(c, ("api.access = { add = 'admin' } if io.open '/proc/self/comm':read() == 'moonclave-api' then "
-      .. "io.open %q end"):format(fifo), "--secret-file", file)
+    deploy(
+      c,
+      (
+        "api.access = { add = 'admin' } if io.open '/proc/self/comm':read() == "
+        .. "'moonclave-api' then "
+        .. "io.open %q end"
+      ):format(fifo),
+      "--secret-file",
+      file
+    )
     local admin = { authorization = "Bearer " .. secret.token(file, "admin", "a", 4102444800) }
-    assert.equal("1", c:http("n1", "POST", "/v1/command/add", '{"key":"a"}', { headers = admin }).body)
-    local status, query, command = send "status", send("get", { key = "a" }), send("add", { key = "a" })
+    assert.equal(
+      "1",
+      c:http("n1", "POST", "/v1/command/add", '{"key":"a"}', { headers = admin }).body
+    )
+    local status, query, command =
+      send "status", send("get", { key = "a" }), send("add", { key = "a" })
     answer(status)
     cluster.write_file(fifo, "")
     assert.same({ 1, "forbidden", 1 }, { answer(query), answer(command), answer(poll).result })
@@ -330,11 +499,17 @@ describe("workers", function()
   cluster.it("that do not run leave api.access in force", function()
     local c <close> = node {}
     local broken = c.folder .. "/broken"
-    faults.write(c.app, RUN .. ("api.access = { add = 'admin' } assert(not io.open %q)"):format(broken))
+    faults.write(
+      c.app,
+      RUN .. ("api.access = { add = 'admin' } assert(not io.open %q)"):format(broken)
+    )
     secure(c)
     c:start()
     cluster.write_file(broken, "")
-    assert.same({ 500, 503, 403 }, { run(c, DIE).status, run(c, "").status, add(c, "a").status })
+    assert.same(
+      { 500, 503, 403 },
+      { run(c, DIE).status, run(c, "").status, add(c, "a").status }
+    )
     assert.matches('"note":false,"text":"cannot load api.lua: api.lua:', get(c, "/v1/health"))
     os.remove(broken)
     await_metric(c, "api_workers 1")

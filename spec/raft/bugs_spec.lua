@@ -1,5 +1,6 @@
--- The hard-won bugs, by number: each happened to a system in production. One story each at least, told so that it fails
--- without the check: mutants_spec.lua runs each in a build in which that is off. The stories are in bugs/, by topic.
+-- The hard-won bugs, by number: each happened to a system in production. One story each at least,
+-- told so that it fails without the check: mutants_spec.lua runs each in a build in which that is
+-- off. The stories are in bugs/, by topic.
 local bugs = require "raft.bugs.all"
 
 local NAMES = {
@@ -48,14 +49,20 @@ describe("bug", function()
   for number, name in ipairs(NAMES) do
     local stories = bugs.of(number)
     assert(#stories > 0, ("nothing tells bug %d, %s"):format(number, name))
-    for _, story in ipairs(stories) do it(bugs.name(story), story.run) end
+    for _, story in ipairs(stories) do
+      it(bugs.name(story), story.run)
+    end
   end
 
   it("stories are of bugs that have a name", function()
-    for _, story in ipairs(bugs.stories) do assert(story.number == nil or NAMES[story.number], story.title) end
+    for _, story in ipairs(bugs.stories) do
+      assert(story.number == nil or NAMES[story.number], story.title)
+    end
   end)
 end)
 
 describe("a check without a number", function()
-  for _, story in ipairs(bugs.of(0)) do it(bugs.name(story), story.run) end
+  for _, story in ipairs(bugs.of(0)) do
+    it(bugs.name(story), story.run)
+  end
 end)

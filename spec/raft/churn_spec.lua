@@ -1,8 +1,9 @@
--- Membership that never rests: servers are added, promoted, demoted, removed, several at once too, and leadership is
--- handed about, while the network loses and shuffles, servers crash, and clocks run at different rates. Whatever
--- happens: one leader in a term, a leader holds all that was committed, what is committed never changes, at most one
--- configuration is not committed, a read sees every write acknowledged before it, by lease or by round, at the leader
--- or through a follower. In the end any node that is a member agrees.
+-- Membership that never rests: servers are added, promoted, demoted, removed, several at once too,
+-- and leadership is handed about, while the network loses and shuffles, servers crash, and clocks
+-- run at different rates. Whatever happens: one leader in a term, a leader holds all that was
+-- committed, what is committed never changes, at most one configuration is not committed, a read
+-- sees every write acknowledged before it, by lease or by round, at the leader or through a
+-- follower. In the end any node that is a member agrees.
 local Cluster = require "raft.support.cluster"
 local random = require "raft.support.random"
 local T = Cluster.T
@@ -15,8 +16,12 @@ local function any(list) return list[math.random(#list)] end
 -- One step from here, or several at once, or a jump to somewhere else.
 local function another(members)
   local role, priorities = {}, {}
-  for _, id in ipairs(members.voters) do role[id] = "voters" end
-  for _, id in ipairs(members.learners) do role[id] = "learners" end
+  for _, id in ipairs(members.voters) do
+    role[id] = "voters"
+  end
+  for _, id in ipairs(members.learners) do
+    role[id] = "learners"
+  end
   local changes = chance(50) and 1 or math.random(2, 4)
   for _ = 1, changes do
     local id = any(IDS)
@@ -40,10 +45,19 @@ local function operate(c, server)
   local counts = c.counts
   if chance(12) then
     local status = server:status()
-    local code, refusal = server:configure(another(status.configuration), { forced = chance(25),
-      expected = chance(95) and status.configuration_index or status.last_index })
-    counts[code == "ok" and "changes" or refusal] = (counts[code == "ok" and "changes" or refusal] or 0) + 1
-    if code == "ok" and server:status().configuration.outgoing[1] then counts.joint = (counts.joint or 0) + 1 end
+    local code, refusal = server:configure(
+      another(status.configuration),
+      {
+        forced = chance(25),
+        expected = chance(95) and status.configuration_index or status.last_index,
+      }
+    )
+    counts[code == "ok" and "changes" or refusal] = (
+      counts[code == "ok" and "changes" or refusal] or 0
+    ) + 1
+    if code == "ok" and server:status().configuration.outgoing[1] then
+      counts.joint = (counts.joint or 0) + 1
+    end
   end
   if chance(2) and server:transfer(chance(50) and any(IDS) or "") == "ok" then
     counts.transfers = (counts.transfers or 0) + 1
@@ -78,7 +92,10 @@ local function check_recomputed(c)
           break
         end
       end
-      assert(found == status.configuration_index, server.id .. " has another configuration than its log")
+      assert(
+        found == status.configuration_index,
+        server.id .. " has another configuration than its log"
+      )
     end
   end
 end
@@ -98,11 +115,24 @@ end
 local function begin(seed)
   math.randomseed(seed)
   local rates = {}
-  for _, id in ipairs(IDS) do rates[id] = 1 + (math.random() - 0.5) * 0.08 end -- within 40,000 ppm of true
-  local c = Cluster.new { ids = IDS, seed = seed * 1000, rates = seed % 2 == 0 and rates or nil,
-    members = { "n1", "n2", "n3" }, uninitialized = { n4 = true, n5 = true, n6 = true },
-    settings = { append_window = 1 + seed % 4, append_bytes_max = 400, log_cache_bytes_max = 1 << 20,
-      leases = seed % 3 ~= 0, clock_drift_ppm = 40000 } }
+  -- within 40,000 ppm of true
+  for _, id in ipairs(IDS) do
+    rates[id] = 1 + (math.random() - 0.5) * 0.08
+  end
+  local c = Cluster.new {
+    ids = IDS,
+    seed = seed * 1000,
+    rates = seed % 2 == 0 and rates or nil,
+    members = { "n1", "n2", "n3" },
+    uninitialized = { n4 = true, n5 = true, n6 = true },
+    settings = {
+      append_window = 1 + seed % 4,
+      append_bytes_max = 400,
+      log_cache_bytes_max = 1 << 20,
+      leases = seed % 3 ~= 0,
+      clock_drift_ppm = 40000,
+    },
+  }
   c.watch_configurations, c.proposed, c.asked, c.counts = true, 0, 0, {}
   return c
 end
@@ -110,7 +140,8 @@ end
 local function end_well(c)
   local leader = random.recover(c, 20 * T)
   local code = leader:propose "last"
-  for _ = 1, 20 do -- it may be transferring leadership, or leading only until its removal is committed
+  for _ = 1, 20 do
+    -- it may be transferring leadership, or leading only until its removal is committed
     if code == "ok" then break end
     c:advance(2 * T)
     leader = assert(c:leader(), "no leader in the end")
@@ -154,7 +185,9 @@ local function run(seed)
     if server.core then count_reads(c, server) end
   end
   c.counts.terms = 0
-  for _ in pairs(c.leaders) do c.counts.terms = c.counts.terms + 1 end
+  for _ in pairs(c.leaders) do
+    c.counts.terms = c.counts.terms + 1
+  end
   c:close()
   return c.counts
 end
@@ -162,18 +195,33 @@ end
 describe("under churn, crashes and a shuffled network", function()
   it("no step breaks a rule, and the members agree in the end", function()
     local totals = {}
-    local first, last = tonumber(os.getenv "MOONCLAVE_CHURN_FIRST" or 1), tonumber(os.getenv "MOONCLAVE_CHURN" or 40)
+    local first, last =
+      tonumber(os.getenv "MOONCLAVE_CHURN_FIRST" or 1),
+      tonumber(os.getenv "MOONCLAVE_CHURN" or 40)
     for seed = first, last do
       local ok, result = xpcall(run, debug.traceback, seed)
       if not ok then error(("seed %d: %s"):format(seed, result)) end
-      for name, count in pairs(result) do totals[name] = (totals[name] or 0) + count end
+      for name, count in pairs(result) do
+        totals[name] = (totals[name] or 0) + count
+      end
     end
     if os.getenv "MOONCLAVE_CHURN_VERBOSE" then
-      for name, count in pairs(totals) do print(name, count) end
+      for name, count in pairs(totals) do
+        print(name, count)
+      end
     end
     -- It was not silence that kept the rules.
-    for name, min in pairs { changes = 5, joint = 0.5, transfers = 1, reads_answered = 40, terms = 3 } do
-      assert((totals[name] or 0) >= min * (last - first + 1), name .. ": " .. (totals[name] or 0))
+    for name, min in pairs {
+      changes = 5,
+      joint = 0.5,
+      transfers = 1,
+      reads_answered = 40,
+      terms = 3,
+    } do
+      assert(
+        (totals[name] or 0) >= min * (last - first + 1),
+        name .. ": " .. (totals[name] or 0)
+      )
     end
   end)
 end)

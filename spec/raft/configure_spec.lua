@@ -1,4 +1,5 @@
--- Changing the membership: section 4 of Ongaro's thesis, promise by promise. The bugs have bugs/membership.lua.
+-- Changing the membership: section 4 of Ongaro's thesis, promise by promise. The bugs have
+-- bugs/membership.lua.
 local Cluster = require "raft.support.cluster"
 local formats = require "native.formats"
 local scene = require "raft.support.snapshot_scene"
@@ -13,9 +14,13 @@ local function led(members, options)
   options.members, options.uninitialized = members, {}
   local known = {}
   for _, list in pairs(members.voters and members or { members }) do
-    for _, id in ipairs(list) do known[id] = true end
+    for _, id in ipairs(list) do
+      known[id] = true
+    end
   end
-  for _, id in ipairs(options.ids) do options.uninitialized[id] = not known[id] end
+  for _, id in ipairs(options.ids) do
+    options.uninitialized[id] = not known[id]
+  end
   local c = Cluster.new(options)
   c.watch_configurations = true
   c:elect "a"
@@ -51,9 +56,18 @@ describe("a change of membership (§4.1)", function()
     assert.same({ "conflict", "stale" }, refused(c.a, { "a", "b" }, { expected = 1 }))
     assert.equal("ok", (c.a:configure({ "a", "b" }, { expected = 0 })))
     c:settle()
-    assert.same({ "conflict", "stale" }, refused(c.a, { "a", "b", "c" }, { expected = 0, forced = true }))
-    assert.equal("ok", (c.a:configure({ voters = { "a", "b" }, learners = { "c" } }, { expected = 2 })))
-    assert.same({ 3, 2 }, { c.a:status().configuration_index, c.a:status().configuration.previous })
+    assert.same(
+      { "conflict", "stale" },
+      refused(c.a, { "a", "b", "c" }, { expected = 0, forced = true })
+    )
+    assert.equal(
+      "ok",
+      (c.a:configure({ voters = { "a", "b" }, learners = { "c" } }, { expected = 2 }))
+    )
+    assert.same(
+      { 3, 2 },
+      { c.a:status().configuration_index, c.a:status().configuration.previous }
+    )
   end)
 
   it("is certainly not done when another leader's entry takes its place", function()
@@ -78,44 +92,65 @@ describe("a change of membership (§4.1)", function()
 
   it("is refused where it makes no sense, and nothing is changed", function()
     local c = led { "a", "b", "c" }
-    assert.same({ "bad_request", "no_voters" }, refused(c.a, { voters = {}, learners = { "a", "b", "c" } }))
+    assert.same(
+      { "bad_request", "no_voters" },
+      refused(c.a, { voters = {}, learners = { "a", "b", "c" } })
+    )
     assert.same({ "bad_request", "no_voters" }, refused(c.a, { voters = {} }))
     assert.same({ "bad_request", "no_change" }, refused(c.a, { "a", "b", "c" }))
-    assert.same({ "bad_request", "malformed" }, refused(c.a, { voters = { "a", "b", "c" }, leaving = { "d" } }))
-    assert.same({ "bad_request", "malformed" }, refused(c.a, { voters = { "a", "b" }, incarnations = { b = 0 } }))
-    assert.same({ "bad_request", "incarnation" },
-      refused(c.a, { voters = { "a", "b", "c" }, incarnations = { b = 5 } }))
+    assert.same(
+      { "bad_request", "malformed" },
+      refused(c.a, { voters = { "a", "b", "c" }, leaving = { "d" } })
+    )
+    assert.same(
+      { "bad_request", "malformed" },
+      refused(c.a, { voters = { "a", "b" }, incarnations = { b = 0 } })
+    )
+    assert.same(
+      { "bad_request", "incarnation" },
+      refused(c.a, { voters = { "a", "b", "c" }, incarnations = { b = 5 } })
+    )
   end)
 
   it("may be to where a server is to be found, and how much it is preferred", function()
     local c = led { "a", "b", "c" }
-    assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, ports = { b = 7777 }, priorities = { c = 3 } }))
+    assert.equal(
+      "ok",
+      (
+        c.a:configure { voters = { "a", "b", "c" }, ports = { b = 7777 }, priorities = { c = 3 } }
+      )
+    )
     c:settle()
     assert.equal("127.0.0.1:7777", c.c:status().configuration.addresses.b)
     assert.same({ "leader", 3 }, { c.a:role(), #c.a:status().configuration.voters })
   end)
 
-  it("grows a cluster from one to five, and shrinks it again to one that is none of the first", function()
-    local c = led { "a" }
-    local members = { "a" }
-    for _, id in ipairs { "b", "c", "d", "e" } do
-      assert.equal("ok", (c:leader():configure { voters = members, learners = { id } }))
-      c:advance(3 * HEARTBEAT)
-      table.insert(members, id)
-      assert.equal("ok", (c:leader():configure(members)))
-      c:advance(3 * HEARTBEAT)
-      c:leader():propose("with " .. id)
+  it(
+    "grows a cluster from one to five, and shrinks it again to one that is none of the first",
+    function()
+      local c = led { "a" }
+      local members = { "a" }
+      for _, id in ipairs { "b", "c", "d", "e" } do
+        assert.equal("ok", (c:leader():configure { voters = members, learners = { id } }))
+        c:advance(3 * HEARTBEAT)
+        table.insert(members, id)
+        assert.equal("ok", (c:leader():configure(members)))
+        c:advance(3 * HEARTBEAT)
+        c:leader():propose("with " .. id)
+      end
+      for _ = 1, 4 do
+        c:advance(3 * HEARTBEAT)
+        table.remove(members, 1)
+        assert.equal("ok", (c:leader():configure(members)))
+        c:advance(6 * T)
+      end
+      assert.same({ "e", { "e" } }, { c:leader().id, c.e:status().configuration.voters })
+      assert.equal(c.e:status().commit_index, c.e.applied)
+      for _, id in ipairs { "a", "b", "c", "d" } do
+        assert.not_equal("leader", c[id]:role())
+      end
     end
-    for _ = 1, 4 do
-      c:advance(3 * HEARTBEAT)
-      table.remove(members, 1)
-      assert.equal("ok", (c:leader():configure(members)))
-      c:advance(6 * T)
-    end
-    assert.same({ "e", { "e" } }, { c:leader().id, c.e:status().configuration.voters })
-    assert.equal(c.e:status().commit_index, c.e.applied)
-    for _, id in ipairs { "a", "b", "c", "d" } do assert.not_equal("leader", c[id]:role()) end
-  end)
+  )
 end)
 
 describe("a removed server (§4.2.3)", function()
@@ -125,7 +160,10 @@ describe("a removed server (§4.2.3)", function()
     c:settle()
     assert.equal("departed", c.a:status().peers.c.membership)
     c:advance(2 * HEARTBEAT)
-    assert.same({ { "a", "b" }, 2 }, { c.c:status().configuration.voters, c.c:status().commit_index })
+    assert.same(
+      { { "a", "b" }, 2 },
+      { c.c:status().configuration.voters, c.c:status().commit_index }
+    )
     assert.is_nil(c.c.deadline_us and c.c:timer() and c.c.deadline_us)
     c:advance(8 * T)
     assert.same({ "follower", 1 }, { c.c:role(), c.c:status().term })
@@ -144,69 +182,91 @@ describe("a removed server (§4.2.3)", function()
     assert.same({ "pre-candidate", 1 }, { c.d:role(), c.d:status().term })
   end)
 
-  it("whose removal is only in its own log leads once more, to commit it: nobody else could", function()
-    local c = led { "a", "b" }
-    assert.equal("ok", (c.a:configure { "b" }))
-    c.a:persist()
-    c:drop()
-    c.a:restart()
-    c:advance(8 * T)
-    assert.same({ "leader", { "b" } }, { c.b:role(), c.b:status().configuration.voters })
-    assert.equal("a", c.leaders[2])
-    assert.not_equal("leader", c.a:role())
-  end)
+  it(
+    "whose removal is only in its own log leads once more, to commit it: nobody else could",
+    function()
+      local c = led { "a", "b" }
+      assert.equal("ok", (c.a:configure { "b" }))
+      c.a:persist()
+      c:drop()
+      c.a:restart()
+      c:advance(8 * T)
+      assert.same({ "leader", { "b" } }, { c.b:role(), c.b:status().configuration.voters })
+      assert.equal("a", c.leaders[2])
+      assert.not_equal("leader", c.a:role())
+    end
+  )
 end)
 
 describe("learners and their rounds (§4.2.1)", function()
-  it("catch up before they vote: until then promotion is refused, unless it is forced", function()
-    local c = led { "a", "b", "c" }
-    for i = 1, 20 do c.a:propose("entry " .. i) end
-    c:settle()
-    assert.same({ "unavailable", "not_caught_up" }, refused(c.a, { "a", "b", "c", "d" })) -- not even a learner
-    c:cut("d", "a")
-    assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, learners = { "d" } }))
-    c:settle()
-    assert.same({ "unavailable", "not_caught_up" }, refused(c.a, { "a", "b", "c", "d" }))
-    c:heal()
-    c:advance(2 * HEARTBEAT)
-    local d = c.a:status().peers.d
-    assert.same({ "learner", true, false, 22 }, { d.membership, d.caught_up, d.stuck, d.match })
-    assert.is_true(d.rounds >= 1 and d.round_us < T)
-    assert.equal("ok", (c.a:configure { "a", "b", "c", "d" }))
-    c:settle()
-    assert.equal("voter", c.a:status().peers.d.membership)
-  end)
-
-  it("a round brings what there was when it began; a long one does not count as caught up", function()
-    local c = Cluster.new { ids = { "a", "b" }, run = { "a" }, members = { voters = { "a" }, learners = { "b" } } }
-    c:crown "a"
-    c.a:persist()
-    c.a:propose("x", "y")
-    c.a:persist()
-    local function b() return c.a:status().peers.b end
-    local function later(us, match)
-      c.now_us = c.now_us + us
-      c:ack("b", "a", match)
+  it(
+    "catch up before they vote: until then promotion is refused, unless it is forced",
+    function()
+      local c = led { "a", "b", "c" }
+      for i = 1, 20 do
+        c.a:propose("entry " .. i)
+      end
+      c:settle()
+      -- not even a learner
+      assert.same({ "unavailable", "not_caught_up" }, refused(c.a, { "a", "b", "c", "d" }))
+      c:cut("d", "a")
+      assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, learners = { "d" } }))
+      c:settle()
+      assert.same({ "unavailable", "not_caught_up" }, refused(c.a, { "a", "b", "c", "d" }))
+      c:heal()
+      c:advance(2 * HEARTBEAT)
+      local d = c.a:status().peers.d
+      assert.same(
+        { "learner", true, false, 22 },
+        { d.membership, d.caught_up, d.stuck, d.match }
+      )
+      assert.is_true(d.rounds >= 1 and d.round_us < T)
+      assert.equal("ok", (c.a:configure { "a", "b", "c", "d" }))
+      c:settle()
+      assert.equal("voter", c.a:status().peers.d.membership)
     end
-    later(2 * T, 1) -- the first round was for the one entry there was
-    assert.same({ 1, 2 * T, false }, { b().rounds, b().round_us, b().caught_up })
-    c.a:propose "z"
-    later(HEARTBEAT, 2)
-    assert.equal(1, b().rounds)
-    later(HEARTBEAT, 3) -- what was there when the second began
-    assert.same({ 2, 2 * HEARTBEAT, true }, { b().rounds, b().round_us, b().caught_up })
-    later(HEARTBEAT, 4)
-    assert.same({ 3, true }, { b().rounds, b().caught_up })
-    c.a:timer_after(T)
-    assert.is_false(b().caught_up) -- silent for an election timeout
-  end)
+  )
+
+  it(
+    "a round brings what there was when it began; a long one does not count as caught up",
+    function()
+      local c = Cluster.new {
+        ids = { "a", "b" },
+        run = { "a" },
+        members = { voters = { "a" }, learners = { "b" } },
+      }
+      c:crown "a"
+      c.a:persist()
+      c.a:propose("x", "y")
+      c.a:persist()
+      local function b() return c.a:status().peers.b end
+      local function later(us, match)
+        c.now_us = c.now_us + us
+        c:ack("b", "a", match)
+      end
+      later(2 * T, 1) -- the first round was for the one entry there was
+      assert.same({ 1, 2 * T, false }, { b().rounds, b().round_us, b().caught_up })
+      c.a:propose "z"
+      later(HEARTBEAT, 2)
+      assert.equal(1, b().rounds)
+      later(HEARTBEAT, 3) -- what was there when the second began
+      assert.same({ 2, 2 * HEARTBEAT, true }, { b().rounds, b().round_us, b().caught_up })
+      later(HEARTBEAT, 4)
+      assert.same({ 3, true }, { b().rounds, b().caught_up })
+      c.a:timer_after(T)
+      assert.is_false(b().caught_up) -- silent for an election timeout
+    end
+  )
 
   it("one that takes nothing is reported, and holds nothing up", function()
     local c = led({ voters = { "a", "b", "c" }, learners = { "d" } })
     c.d.stuck = true
     c.a:propose "x"
     c:advance(2 * T)
-    assert.same({ false, false }, { c.a:status().peers.d.stuck, c.a:status().peers.d.caught_up })
+    assert.same(
+      { false, false },
+      { c.a:status().peers.d.stuck, c.a:status().peers.d.caught_up }
+    )
     c:advance(3 * T)
     assert.same({ true, 2 }, { c.a:status().peers.d.stuck, c.a:status().commit_index })
     assert.same({ "unavailable", "not_caught_up" }, refused(c.a, { "a", "b", "c", "d" }))
@@ -244,42 +304,57 @@ describe("many at once (§4.3)", function()
     local c = led { "a", "b", "c" }
     assert.equal("ok", (c.a:configure({ "a", "d", "e" }, { forced = true })))
     local joint = c.a:status().configuration
-    assert.same({ { "a", "d", "e" }, { "a", "b", "c" }, { "b", "c" } }, { joint.voters, joint.outgoing, joint.leaving })
+    assert.same(
+      { { "a", "d", "e" }, { "a", "b", "c" }, { "b", "c" } },
+      { joint.voters, joint.outgoing, joint.leaving }
+    )
     assert.equal("127.0.0.1:" .. 5000 + ("b"):byte(), joint.addresses.b)
     assert.same({ "unavailable", "pending" }, refused(c.a, { "a", "d" }))
     c:settle()
     local status = c.a:status()
-    assert.same({ { "a", "d", "e" }, {}, {}, 3 },
-      { status.configuration.voters, status.configuration.outgoing, status.configuration.leaving,
-        status.configuration_index })
+    assert.same({ { "a", "d", "e" }, {}, {}, 3 }, {
+      status.configuration.voters,
+      status.configuration.outgoing,
+      status.configuration.leaving,
+      status.configuration_index,
+    })
     assert.is_false(status.configuration_pending)
     c:advance(2 * HEARTBEAT)
     for _, id in ipairs { "b", "c" } do -- they know that they are gone
-      assert.same({ { "a", "d", "e" }, 3 }, { c[id]:status().configuration.voters, c[id]:status().commit_index })
+      assert.same(
+        { { "a", "d", "e" }, 3 },
+        { c[id]:status().configuration.voters, c[id]:status().commit_index }
+      )
     end
   end)
 
-  it("commits and reads nothing without either majority; nobody is elected without that of those before", function()
-    for _, lost in ipairs { { "b", "c" }, { "d", "e" } } do
-      local c = led { "a", "b", "c" }
-      for _, id in ipairs(lost) do c:isolate(id) end
-      assert.equal("ok", (c.a:configure({ "a", "d", "e" }, { forced = true })))
-      c:settle()
-      c.a:read(1)
-      c:settle()
-      assert.same({ 1, 2 }, { c.a:status().commit_index, c.a:status().last_index })
-      assert.is_nil(c.a.reads[1])
-      c:advance(6 * T)
-      local goes_on = lost[1] == "d" -- b and c do not have it yet: they go on as they were
-      assert.same(goes_on, c:leader() ~= nil)
-      assert.equal("failed", c.a.reads[1])
-      c:heal()
-      c:advance(6 * T)
-      local voters = goes_on and { "a", "b", "c" } or { "a", "d", "e" } -- the leader ends it
-      assert.same(voters, c:leader():status().configuration.voters)
-      assert.same({}, c:leader():status().configuration.outgoing)
+  it(
+    "commits and reads nothing without either majority; nobody is elected without that "
+      .. "of those before",
+    function()
+      for _, lost in ipairs { { "b", "c" }, { "d", "e" } } do
+        local c = led { "a", "b", "c" }
+        for _, id in ipairs(lost) do
+          c:isolate(id)
+        end
+        assert.equal("ok", (c.a:configure({ "a", "d", "e" }, { forced = true })))
+        c:settle()
+        c.a:read(1)
+        c:settle()
+        assert.same({ 1, 2 }, { c.a:status().commit_index, c.a:status().last_index })
+        assert.is_nil(c.a.reads[1])
+        c:advance(6 * T)
+        local goes_on = lost[1] == "d" -- b and c do not have it yet: they go on as they were
+        assert.same(goes_on, c:leader() ~= nil)
+        assert.equal("failed", c.a.reads[1])
+        c:heal()
+        c:advance(6 * T)
+        local voters = goes_on and { "a", "b", "c" } or { "a", "d", "e" } -- the leader ends it
+        assert.same(voters, c:leader():status().configuration.voters)
+        assert.same({}, c:leader():status().configuration.outgoing)
+      end
     end
-  end)
+  )
 
   it("is ended by the next leader, when the one that began it is gone", function()
     local c = led { "a", "b", "c" }
@@ -294,7 +369,10 @@ describe("many at once (§4.3)", function()
     c:drop()
     c:advance(6 * T)
     local configuration = c:leader():status().configuration
-    assert.same({ { "b", "c", "d", "e" }, {} }, { configuration.voters, configuration.outgoing })
+    assert.same(
+      { { "b", "c", "d", "e" }, {} },
+      { configuration.voters, configuration.outgoing }
+    )
     assert.not_equal("a", c:leader().id)
   end)
 
@@ -305,20 +383,29 @@ describe("many at once (§4.3)", function()
     c:elect "b"
     c:heal()
     c:advance(2 * HEARTBEAT)
-    assert.same({ { "a", "b", "c" }, {}, {} }, { c.a:status().configuration.voters,
-      c.a:status().configuration.outgoing, c.a:status().configuration.leaving })
+    assert.same({ { "a", "b", "c" }, {}, {} }, {
+      c.a:status().configuration.voters,
+      c.a:status().configuration.outgoing,
+      c.a:status().configuration.leaving,
+    })
   end)
 
   it("replaces every server by another, the leader too", function()
     local c = led({ "a", "b" }, { ids = { "a", "b", "c", "d" } })
     assert.equal("ok", (c.a:configure({ "c", "d" }, { forced = true })))
     c:settle()
-    assert.truthy(c:leader() and c:leader().id:match "[cd]", "it transfers leadership to one of them at once")
+    assert.truthy(
+      c:leader() and c:leader().id:match "[cd]",
+      "it transfers leadership to one of them at once"
+    )
     local leader, term = c:leader(), c:leader():status().term
     leader:propose "x"
     c:advance(8 * T)
     assert.same({ leader.id, term }, { c:leader().id, c:leader():status().term }) -- undisturbed
-    assert.same({ "follower", term }, { c.a:role(), c[leader.id == "c" and "d" or "c"]:status().term })
+    assert.same(
+      { "follower", term },
+      { c.a:role(), c[leader.id == "c" and "d" or "c"]:status().term }
+    )
   end)
 end)
 
@@ -338,7 +425,11 @@ end
 
 -- a, the only voter, has just become leader; c learns.
 local function teacher()
-  local c = Cluster.new { ids = { "a", "c" }, run = { "a" }, members = { voters = { "a" }, learners = { "c" } } }
+  local c = Cluster.new {
+    ids = { "a", "c" },
+    run = { "a" },
+    members = { voters = { "a" }, learners = { "c" } },
+  }
   c:crown "a"
   c.a:persist()
   c.since_us = c.now_us
@@ -349,17 +440,28 @@ local function change(c, members, by, options)
   local code, refusal = c.a:configure(members, options)
   assert.equal("ok", code, refusal)
   c.a:persist()
-  for _, id in ipairs(by) do c:ack(id, "a", c.a:status().last_index) end
+  for _, id in ipairs(by) do
+    c:ack(id, "a", c.a:status().last_index)
+  end
   assert.equal(c.a:status().last_index, c.a:status().commit_index)
 end
 
 describe("a learner", function()
   it("that has answered, and has not done a round yet, has not caught up", function()
     local c = leader({ "a", "b", "c" })
-    for i = 1, 5 do c.a:propose("x" .. i) end
+    for i = 1, 5 do
+      c.a:propose("x" .. i)
+    end
     change(c, { voters = { "a", "b", "c" }, learners = { "d" } }, { "b", "c" })
-    c.a:receive { type = "append_result", from = "d", term = 1, success = false, prev_index = peer(c, "d").next - 1,
-      last_index = 0, conflict_index = 1 }
+    c.a:receive {
+      type = "append_result",
+      from = "d",
+      term = 1,
+      success = false,
+      prev_index = peer(c, "d").next - 1,
+      last_index = 0,
+      conflict_index = 1,
+    }
     assert.same({ 0, false }, { peer(c, "d").rounds, peer(c, "d").caught_up })
     local code, refusal = c.a:configure { "a", "b", "c", "d" }
     assert.same({ "unavailable", "not_caught_up" }, { code, refusal })
@@ -380,38 +482,48 @@ describe("a learner", function()
     end
   end)
 
-  it("does not keep up any more when a round is under way for that long, though it answers", function()
-    local c = teacher()
-    c:ack("c", "a", 1)
-    c.a:propose "more"
-    local began_us = c.now_us
-    for _, passed_us in ipairs { T - 1, T } do
-      c.now_us = began_us + passed_us
+  it(
+    "does not keep up any more when a round is under way for that long, though it answers",
+    function()
+      local c = teacher()
       c:ack("c", "a", 1)
-      assert.equal(passed_us < T, peer(c, "c").caught_up)
+      c.a:propose "more"
+      local began_us = c.now_us
+      for _, passed_us in ipairs { T - 1, T } do
+        c.now_us = began_us + passed_us
+        c:ack("c", "a", 1)
+        assert.equal(passed_us < T, peer(c, "c").caught_up)
+      end
     end
-  end)
+  )
 
-  it("is stuck when it has lacked entries, and taken none, for four election timeouts", function()
-    local c = teacher()
-    c:ack("c", "a", 1)
-    c.a:timer_after(9 * T)
-    assert.is_false(peer(c, "c").stuck) -- it lacks nothing
-    c.a:propose "more"
-    local began_us = c.now_us
-    for _, passed_us in ipairs { 4 * T - 1, 4 * T } do
-      c.now_us = began_us + passed_us
+  it(
+    "is stuck when it has lacked entries, and taken none, for four election timeouts",
+    function()
+      local c = teacher()
       c:ack("c", "a", 1)
-      assert.equal(passed_us == 4 * T, peer(c, "c").stuck)
+      c.a:timer_after(9 * T)
+      assert.is_false(peer(c, "c").stuck) -- it lacks nothing
+      c.a:propose "more"
+      local began_us = c.now_us
+      for _, passed_us in ipairs { 4 * T - 1, 4 * T } do
+        c.now_us = began_us + passed_us
+        c:ack("c", "a", 1)
+        assert.equal(passed_us == 4 * T, peer(c, "c").stuck)
+      end
+      c:ack("c", "a", 2)
+      assert.is_false(peer(c, "c").stuck)
     end
-    c:ack("c", "a", 2)
-    assert.is_false(peer(c, "c").stuck)
-  end)
+  )
 
   it("is waited for by nobody who would campaign, however preferred it is", function()
     for seed = 1, 20 do
-      local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, seed = seed,
-        members = { voters = { "a", "b" }, learners = { "c" }, priorities = { c = 9 } } }
+      local c = Cluster.new {
+        ids = { "a", "b", "c" },
+        run = { "a" },
+        seed = seed,
+        members = { voters = { "a", "b" }, learners = { "c" }, priorities = { c = 9 } },
+      }
       c:timeout "a"
       assert.equal("pre-candidate", c.a:role())
       c:close()
@@ -419,12 +531,25 @@ describe("a learner", function()
   end)
 
   it("that answers out of a later term makes nobody campaign who did not lead", function()
-    local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" },
-      members = { voters = { "a", "b" }, learners = { "c" } } }
+    local c = Cluster.new {
+      ids = { "a", "b", "c" },
+      run = { "a" },
+      members = { voters = { "a", "b" }, learners = { "c" } },
+    }
     c:append("b", "a", 1, {}, 0, 0)
-    c.a:receive { type = "append_result", from = "c", term = 7, success = false, prev_index = 0, last_index = 0 }
+    c.a:receive {
+      type = "append_result",
+      from = "c",
+      term = 7,
+      success = false,
+      prev_index = 0,
+      last_index = 0,
+    }
     c.a:persist()
-    assert.same({ "follower", 7, 0 }, { c.a:role(), c.a:status().term, #c:take("b", "request_vote") })
+    assert.same(
+      { "follower", 7, 0 },
+      { c.a:role(), c.a:status().term, #c:take("b", "request_vote") }
+    )
   end)
 end)
 
@@ -434,7 +559,8 @@ describe("a server that nobody could reach", function()
     local with_d = { voters = { "a", "b", "c" }, learners = { "d" } }
     local wanted = formats.configuration_decode(Cluster.configuration(with_d))
     wanted.servers[4].addresses = {}
-    local event = { type = "configure", wanted = formats.configuration_encode(wanted), expected = 0 }
+    local event =
+      { type = "configure", wanted = formats.configuration_encode(wanted), expected = 0 }
     assert.same({ "bad_request", "malformed" }, { c.a:event(event), event.refusal })
     assert.equal(1, c.a:status().last_index)
     assert.equal("ok", (c.a:configure(with_d)))
@@ -449,16 +575,24 @@ describe("servers that are removed one after another", function()
     local function live(until_us)
       while c.now_us < until_us do
         c.now_us = math.min(until_us, c.now_us + HEARTBEAT)
-        for _, id in ipairs { "b", "c" } do c:ack(id, "a", c.a:status().last_index) end
+        for _, id in ipairs { "b", "c" } do
+          c:ack(id, "a", c.a:status().last_index)
+        end
         c.a:timer()
       end
     end
     live(first_us + T)
     change(c, { "a", "b", "c" }, { "b", "c" })
     local second_us = c.now_us
-    assert.same({ "departed", "departed" }, { peer(c, "d").membership, peer(c, "e").membership })
+    assert.same(
+      { "departed", "departed" },
+      { peer(c, "d").membership, peer(c, "e").membership }
+    )
     live(first_us + 4 * T - 1)
-    assert.same({ "departed", "departed" }, { peer(c, "d").membership, peer(c, "e").membership })
+    assert.same(
+      { "departed", "departed" },
+      { peer(c, "d").membership, peer(c, "e").membership }
+    )
     live(first_us + 4 * T)
     assert.equal("departed", peer(c, "d").membership)
     assert.is_nil(peer(c, "e"))
@@ -473,20 +607,26 @@ describe("servers that are removed one after another", function()
     assert.same({ 0, 0 }, { #c:take "d", #c:take "e" })
   end)
 
-  it("are not voters again before they have learnt, though they answer and lack nothing", function()
-    local c = leader()
-    change(c, { "a", "b", "c", "d" }, { "b", "c", "e" })
-    assert.same({ "departed", true }, { peer(c, "e").membership, peer(c, "e").caught_up })
-    local code, refusal = c.a:configure(FIVE)
-    assert.same({ "unavailable", "not_caught_up" }, { code, refusal })
-  end)
+  it(
+    "are not voters again before they have learnt, though they answer and lack nothing",
+    function()
+      local c = leader()
+      change(c, { "a", "b", "c", "d" }, { "b", "c", "e" })
+      assert.same({ "departed", true }, { peer(c, "e").membership, peer(c, "e").caught_up })
+      local code, refusal = c.a:configure(FIVE)
+      assert.same({ "unavailable", "not_caught_up" }, { code, refusal })
+    end
+  )
 end)
 
 describe("one voter less", function()
   it("is one step, however many learn", function()
     local c = leader { voters = { "a", "b", "c" }, learners = { "d", "e" } }
     assert.equal("ok", (c.a:configure { voters = { "a", "b" }, learners = { "d", "e" } }))
-    assert.same({ {}, { "a", "b" } }, { c.a:status().configuration.outgoing, c.a:status().configuration.voters })
+    assert.same(
+      { {}, { "a", "b" } },
+      { c.a:status().configuration.outgoing, c.a:status().configuration.voters }
+    )
   end)
 end)
 
@@ -495,41 +635,62 @@ describe("a joint configuration", function()
     local c = leader({ voters = { "a", "b", "c" }, learners = { "d" } })
     assert.equal("ok", (c.a:configure({ voters = { "a", "b", "d" }, learners = { "e" } })))
     local memberships = {}
-    for id, status in pairs(c.a:status().peers) do memberships[id] = status.membership end
+    for id, status in pairs(c.a:status().peers) do
+      memberships[id] = status.membership
+    end
     assert.same({ b = "voter", c = "leaving", d = "voter", e = "learner" }, memberships)
     c.a:persist()
-    for _, id in ipairs { "b", "c", "d" } do c:ack(id, "a", 2) end
+    for _, id in ipairs { "b", "c", "d" } do
+      c:ack(id, "a", 2)
+    end
     assert.equal("departed", peer(c, "c").membership)
   end)
 
-  it("is pending at a follower too, committed or not, until the next one is committed", function()
-    local log = Cluster.log({ 1, 1, 1 }, {
-      [2] = Cluster.configuration_entry(1, { voters = { "a", "d" }, leaving = { "b", "c" },
-        outgoing = { "a", "b", "c" } }),
-      [3] = Cluster.configuration_entry(1, { "a", "d" }) })
-    local c = Cluster.new { ids = { "a", "b", "c", "d" }, members = { "a", "b", "c" }, run = { "a" } }
-    c:append("b", "a", 1, log, 0, 2)
-    c.a:persist()
-    assert.is_true(c.a:status().configuration_pending)
-    c:append("b", "a", 1, log, 2, 0, { commit = 2 })
-    assert.same({ 2, true }, { c.a:status().commit_index, c.a:status().configuration_pending })
-    c:append("b", "a", 1, log, 2, 1, { commit = 2 })
-    c.a:persist()
-    assert.is_true(c.a:status().configuration_pending)
-    c:append("b", "a", 1, log, 3, 0, { commit = 3 })
-    assert.is_false(c.a:status().configuration_pending)
-  end)
+  it(
+    "is pending at a follower too, committed or not, until the next one is committed",
+    function()
+      local log = Cluster.log({ 1, 1, 1 }, {
+        [2] = Cluster.configuration_entry(
+          1,
+          { voters = { "a", "d" }, leaving = { "b", "c" }, outgoing = { "a", "b", "c" } }
+        ),
+        [3] = Cluster.configuration_entry(1, { "a", "d" }),
+      })
+      local c =
+        Cluster.new { ids = { "a", "b", "c", "d" }, members = { "a", "b", "c" }, run = { "a" } }
+      c:append("b", "a", 1, log, 0, 2)
+      c.a:persist()
+      assert.is_true(c.a:status().configuration_pending)
+      c:append("b", "a", 1, log, 2, 0, { commit = 2 })
+      assert.same(
+        { 2, true },
+        { c.a:status().commit_index, c.a:status().configuration_pending }
+      )
+      c:append("b", "a", 1, log, 2, 1, { commit = 2 })
+      c.a:persist()
+      assert.is_true(c.a:status().configuration_pending)
+      c:append("b", "a", 1, log, 3, 0, { commit = 3 })
+      assert.is_false(c.a:status().configuration_pending)
+    end
+  )
 
-  it("that names an outgoing voter by its id alone lets it vote, campaign, and be heeded", function()
-    local members = { voters = { "b", "c" }, outgoing = { "a", "b", "d" } }
-    local c = Cluster.new { ids = { "a", "b", "c", "d" }, run = { "a" }, members = members,
-      disks = { a = { incarnation = 5 } } }
-    c:timeout "a"
-    assert.equal("pre-candidate", c.a:role())
-    assert.equal(1, #c:take("d", "request_vote"))
-    c.a:receive { type = "vote", from = "d", term = 6, granted = false }
-    assert.same({ "follower", 6 }, { c.a:role(), c.a:status().term })
-  end)
+  it(
+    "that names an outgoing voter by its id alone lets it vote, campaign, and be heeded",
+    function()
+      local members = { voters = { "b", "c" }, outgoing = { "a", "b", "d" } }
+      local c = Cluster.new {
+        ids = { "a", "b", "c", "d" },
+        run = { "a" },
+        members = members,
+        disks = { a = { incarnation = 5 } },
+      }
+      c:timeout "a"
+      assert.equal("pre-candidate", c.a:role())
+      assert.equal(1, #c:take("d", "request_vote"))
+      c.a:receive { type = "vote", from = "d", term = 6, granted = false }
+      assert.same({ "follower", 6 }, { c.a:role(), c.a:status().term })
+    end
+  )
 end)
 
 describe("a leader", function()
@@ -543,18 +704,22 @@ describe("a leader", function()
     assert.equal(0, c.a:status().lease_until_us)
   end)
 
-  it("keeps a removed server as a peer until the removal is committed, however long that takes", function()
-    local c = scenes.leader()
-    assert.equal("ok", (c.a:configure { "a", "b" }))
-    c.a:persist()
-    c.now_us = c.now_us + 100 * T
-    c:ack("b", "a", 1)
-    c:ack("b", "a", 2)
-    assert.is_true(#c:take("c", "append") > 0)
-  end)
+  it(
+    "keeps a removed server as a peer until the removal is committed, however long that takes",
+    function()
+      local c = scenes.leader()
+      assert.equal("ok", (c.a:configure { "a", "b" }))
+      c.a:persist()
+      c.now_us = c.now_us + 100 * T
+      c:ack("b", "a", 1)
+      c:ack("b", "a", 2)
+      assert.is_true(#c:take("c", "append") > 0)
+    end
+  )
 
   it("sends a first heartbeat to a voter from which it holds back a demotion", function()
-    local demotion = Cluster.configuration_entry(1, { voters = { "a", "b" }, learners = { "c" } })
+    local demotion =
+      Cluster.configuration_entry(1, { voters = { "a", "b" }, learners = { "c" } })
     local c = played { disks = { a = { log = Cluster.log({ 1 }, { demotion }) } } }
     c:crown "a"
     assert.same({}, c:take("c", "append")[1].entries)
@@ -565,6 +730,9 @@ describe("a leader", function()
     local c = scenes.leader { settings = { uncommitted_bytes_max = 1 } }
     c.a:propose "x"
     assert.equal("overloaded", (c.a:propose "y"))
-    assert.equal("ok", (c.a:event { type = "propose", entries = { { type = SKIP, payload = "" } } }))
+    assert.equal(
+      "ok",
+      (c.a:event { type = "propose", entries = { { type = SKIP, payload = "" } } })
+    )
   end)
 end)

@@ -9,7 +9,9 @@ local played = scenes.played
 
 local function sequences(server)
   local list = {}
-  for i, write in ipairs(server.writes) do list[i] = write.sequence end
+  for i, write in ipairs(server.writes) do
+    list[i] = write.sequence
+  end
   return list
 end
 
@@ -33,7 +35,9 @@ describe("writes", function()
   it("done vouch for what they brought, several by one report", function()
     local c = played()
     local log = Cluster.log { 1, 1, 1 }
-    for prev = 0, 2 do c:append("b", "a", 1, log, prev, 1) end
+    for prev = 0, 2 do
+      c:append("b", "a", 1, log, prev, 1)
+    end
     c.a:persist(2)
     assert.equal(2, c.a:status().durable_index)
     c.a:event { type = "persisted", sequence = 1 } -- old news
@@ -51,7 +55,9 @@ describe("writes", function()
     c.a:persist(1)
     assert.equal(1, c.a:status().durable_index)
     local answers = c:take("c", "append_result")
-    for _, answer in ipairs(answers) do assert(answer.match <= 1) end
+    for _, answer in ipairs(answers) do
+      assert(answer.match <= 1)
+    end
     c.a:persist(1)
     assert.equal(4, c.a:status().durable_index)
     answers = c:take("c", "append_result")
@@ -96,62 +102,110 @@ describe("a restart", function()
     c:append("b", "a", 1, log, 2, 1, { commit = 3 })
     c.a:restart()
     local status = c.a:status()
-    assert.same({ 1, 2, 1, 2, 0 }, { status.term, status.last_index, status.last_term, status.durable_index,
-      status.commit_index })
+    assert.same(
+      { 1, 2, 1, 2, 0 },
+      {
+        status.term,
+        status.last_index,
+        status.last_term,
+        status.durable_index,
+        status.commit_index,
+      }
+    )
     assert.is_nil(c.a.core:entry(2))
   end)
 
   it("of every server at once keeps every acknowledged entry", function()
     local c = scenes.elected()
-    for i = 1, 5 do c.a:propose("x" .. i) end
+    for i = 1, 5 do
+      c.a:propose("x" .. i)
+    end
     c:settle()
     assert.equal(6, c.a:status().commit_index)
-    for _, server in ipairs(c.servers) do server:restart() end
+    for _, server in ipairs(c.servers) do
+      server:restart()
+    end
     c:drop()
     c:advance(5 * T)
     assert.equal(7, c:leader():status().commit_index)
     for _, server in ipairs(c.servers) do
       assert.equal(7, server.applied)
-      for i = 1, 5 do assert.equal("x" .. i, server.disk.log[i + 1].payload) end
+      for i = 1, 5 do
+        assert.equal("x" .. i, server.disk.log[i + 1].payload)
+      end
     end
   end)
 
   it("on a disk that contradicts itself is refused", function()
     local function start(durable)
-      local _, code = core.new { id = "a" }:step { type = "start", now_us = 1, seed = 1, durable = durable }
+      local _, code =
+        core.new { id = "a" }:step { type = "start", now_us = 1, seed = 1, durable = durable }
       return code
     end
     assert.equal("ok", start { term = 1, last_index = 1, runs = { { first = 1, term = 1 } } })
     assert.equal("corrupt", start { term = 1, last_index = 1 })
-    assert.equal("corrupt", start { term = 1, last_index = 1, runs = { { first = 2, term = 1 } } })
-    assert.equal("corrupt", start { term = 2, last_index = 9,
-      runs = { { first = 1, term = 2 }, { first = 2, term = 1 } } })
-    assert.equal("corrupt", start { term = 1, last_index = 1, runs = { { first = 1, term = 2 } } })
-    assert.equal("corrupt", start { term = 1, last_index = 3, snapshot = { index = 4, term = 1 } })
-    assert.equal("corrupt", start { term = 1, snapshot = { configuration = "no msgpack at all" } })
-    assert.equal("corrupt", start { term = 1, last_index = 1, runs = { { first = 1, term = 1 } },
-      configurations = { { type = 1, index = 2, term = 1, payload = Cluster.configuration { "a" } } } })
+    assert.equal(
+      "corrupt",
+      start { term = 1, last_index = 1, runs = { { first = 2, term = 1 } } }
+    )
+    assert.equal(
+      "corrupt",
+      start {
+        term = 2,
+        last_index = 9,
+        runs = { { first = 1, term = 2 }, { first = 2, term = 1 } },
+      }
+    )
+    assert.equal(
+      "corrupt",
+      start { term = 1, last_index = 1, runs = { { first = 1, term = 2 } } }
+    )
+    assert.equal(
+      "corrupt",
+      start { term = 1, last_index = 3, snapshot = { index = 4, term = 1 } }
+    )
+    assert.equal(
+      "corrupt",
+      start { term = 1, snapshot = { configuration = "no msgpack at all" } }
+    )
+    assert.equal(
+      "corrupt",
+      start {
+        term = 1,
+        last_index = 1,
+        runs = { { first = 1, term = 1 } },
+        configurations = {
+          { type = 1, index = 2, term = 1, payload = Cluster.configuration { "a" } },
+        },
+      }
+    )
   end)
 end)
 
 describe("a full disk", function()
-  it("makes a leader step down, tell the best of the others to campaign, and refuse proposals", function()
-    local c = played()
-    c:crown "a"
-    c.a:persist()
-    c:ack("b", "a", 1)
-    c.a:propose "x"
-    c:take "b"
-    c.a:refuse()
-    local status = c.a:status()
-    assert.same({ "follower", 1, "", true }, { status.role, status.term, status.leader, status.disk_full })
-    local told = c:take "b"
-    assert.same({ 1, "timeout_now", 1 }, { #told, told[1].type, told[1].term })
-    assert.equal(0, #c:take("c", "timeout_now")) -- it has not answered in this term
-    assert.equal("disk_full", (c.a:propose "y"))
-    c.a:read(1)
-    assert.equal("failed", c.a.reads[1])
-  end)
+  it(
+    "makes a leader step down, tell the best of the others to campaign, and refuse proposals",
+    function()
+      local c = played()
+      c:crown "a"
+      c.a:persist()
+      c:ack("b", "a", 1)
+      c.a:propose "x"
+      c:take "b"
+      c.a:refuse()
+      local status = c.a:status()
+      assert.same(
+        { "follower", 1, "", true },
+        { status.role, status.term, status.leader, status.disk_full }
+      )
+      local told = c:take "b"
+      assert.same({ 1, "timeout_now", 1 }, { #told, told[1].type, told[1].term })
+      assert.equal(0, #c:take("c", "timeout_now")) -- it has not answered in this term
+      assert.equal("disk_full", (c.a:propose "y"))
+      c.a:read(1)
+      assert.equal("failed", c.a.reads[1])
+    end
+  )
 
   it("keeps a server from campaigning, until a retry gets through", function()
     local c = played()
@@ -185,7 +239,10 @@ describe("a full disk", function()
     assert.equal(1, c.a:status().durable_index)
     c.a:timer_after(RETRY)
     local write = c.a.writes[1]
-    assert.same({ 3, 2, "", 2 }, { write.sequence, write.term, write.vote, write.truncate_from })
+    assert.same(
+      { 3, 2, "", 2 },
+      { write.sequence, write.term, write.vote, write.truncate_from }
+    )
     assert.same({ 2, 3, 4 }, scenes.indexes(write))
     c.a:persist()
     assert.same({ 1, 2, 2, 2 }, Cluster.terms(c.a.disk.log))
@@ -221,36 +278,44 @@ describe("a full disk", function()
     assert.equal(0, #c:take "b")
     c.a:timer_after(RETRY)
     c.a:persist()
-    assert.is_true(c:take "b" [1].granted)
+    assert.is_true(c:take "b"[1].granted)
   end)
 
-  it("takes no new entries, answers no append that brings them, but hears its leader", function()
-    local c = played()
-    local log = Cluster.log { 1, 1, 1, 1 }
-    c:append("b", "a", 1, log, 0, 1)
-    c.a:persist()
-    c:append("b", "a", 1, log, 1, 1)
-    c.a:refuse()
-    c:take "b"
-    local bytes = c.a:status().tail_bytes
-    for _ = 1, 20 do
-      c.now_us = c.now_us + HEARTBEAT
-      c:append("b", "a", 1, log, 2, 2)
+  it(
+    "takes no new entries, answers no append that brings them, but hears its leader",
+    function()
+      local c = played()
+      local log = Cluster.log { 1, 1, 1, 1 }
+      c:append("b", "a", 1, log, 0, 1)
+      c.a:persist()
+      c:append("b", "a", 1, log, 1, 1)
+      c.a:refuse()
+      c:take "b"
+      local bytes = c.a:status().tail_bytes
+      for _ = 1, 20 do
+        c.now_us = c.now_us + HEARTBEAT
+        c:append("b", "a", 1, log, 2, 2)
+      end
+      assert.same(
+        { 2, bytes, "b" },
+        { c.a:status().last_index, c.a:status().tail_bytes, c.a:status().leader }
+      )
+      assert.equal(0, #c:take "b")
+      c:append("b", "a", 1, log, 2, 0, { round = 5 })
+      local answer = c:take "b"[1]
+      assert.same({ true, 1, 5 }, { answer.success, answer.match, answer.round })
+      c.a:receive { type = "request_vote", from = "c", term = 9, last_index = 9, last_term = 9 }
+      assert.equal(1, c.a:status().term) -- still true to its leader
     end
-    assert.same({ 2, bytes, "b" }, { c.a:status().last_index, c.a:status().tail_bytes, c.a:status().leader })
-    assert.equal(0, #c:take "b")
-    c:append("b", "a", 1, log, 2, 0, { round = 5 })
-    local answer = c:take "b" [1]
-    assert.same({ true, 1, 5 }, { answer.success, answer.match, answer.round })
-    c.a:receive { type = "request_vote", from = "c", term = 9, last_index = 9, last_term = 9 }
-    assert.equal(1, c.a:status().term) -- still true to its leader
-  end)
+  )
 
   it("does not let what is held grow with what comes in", function()
     local c = played()
     c:append("b", "a", 1, {}, 0, 0)
     c.a:refuse()
-    for round = 1, 100 do c:append("b", "a", 1, {}, 0, 0, { round = round }) end
+    for round = 1, 100 do
+      c:append("b", "a", 1, {}, 0, 0, { round = round })
+    end
     c.a:timer_after(RETRY)
     c.a:persist()
     local answers = c:take "b"
@@ -270,7 +335,10 @@ describe("a full disk", function()
     assert.equal(leader:status().last_index, leader:status().commit_index)
     c.a.full = false
     c:advance(2 * T)
-    assert.same({ false, leader:status().commit_index }, { c.a:status().disk_full, c.a.applied })
+    assert.same(
+      { false, leader:status().commit_index },
+      { c.a:status().disk_full, c.a.applied }
+    )
   end)
 
   it("of a follower costs its leader one append for each heartbeat, not a window", function()
@@ -283,7 +351,9 @@ describe("a full disk", function()
     c:advance(2 * HEARTBEAT)
     local sent, queue = 0, c.queue
     c.queue = function(self, server, message)
-      if message.to == "c" and message.type == "append" and #message.entries > 0 then sent = sent + 1 end
+      if message.to == "c" and message.type == "append" and #message.entries > 0 then
+        sent = sent + 1
+      end
       return queue(self, server, message)
     end
     c:advance(10 * HEARTBEAT)
@@ -319,7 +389,8 @@ end)
 describe("a disk", function()
   local function start(durable)
     durable.term = durable.term or 5
-    local _, code = core.new { id = "a" }:step { type = "start", now_us = 1, seed = 1, durable = durable }
+    local _, code =
+      core.new { id = "a" }:step { type = "start", now_us = 1, seed = 1, durable = durable }
     return code
   end
   local function configuration(index)
@@ -328,7 +399,11 @@ describe("a disk", function()
 
   it("may hold entries of its snapshot's term, and none older", function()
     local function log(term)
-      return { last_index = 5, snapshot = { index = 4, term = 3 }, runs = { { first = 5, term = term } } }
+      return {
+        last_index = 5,
+        snapshot = { index = 4, term = 3 },
+        runs = { { first = 5, term = term } },
+      }
     end
     assert.same({ "corrupt", "ok", "ok" }, { start(log(2)), start(log(3)), start(log(4)) })
     assert.equal("corrupt", start(log(6))) -- past the stored term
@@ -336,7 +411,10 @@ describe("a disk", function()
 
   it("has no two runs of one term, nor two at one index, nor any past its end", function()
     local function runs(...) return { last_index = 3, runs = { ... } } end
-    assert.equal("ok", start(runs({ first = 1, term = 1 }, { first = 2, term = 2 }, { first = 3, term = 4 })))
+    assert.equal(
+      "ok",
+      start(runs({ first = 1, term = 1 }, { first = 2, term = 2 }, { first = 3, term = 4 }))
+    )
     assert.equal("corrupt", start(runs({ first = 1, term = 1 }, { first = 2, term = 1 })))
     assert.equal("corrupt", start(runs({ first = 1, term = 1 }, { first = 1, term = 2 })))
     assert.equal("corrupt", start(runs({ first = 1, term = 1 }, { first = 4, term = 2 })))
@@ -345,8 +423,12 @@ describe("a disk", function()
 
   it("has its configurations in order, after its snapshot and within its log", function()
     local function with(...)
-      return { last_index = 7, snapshot = { index = 4, term = 3 }, runs = { { first = 5, term = 3 } },
-        configurations = { ... } }
+      return {
+        last_index = 7,
+        snapshot = { index = 4, term = 3 },
+        runs = { { first = 5, term = 3 } },
+        configurations = { ... },
+      }
     end
     assert.equal("ok", start(with(configuration(5), configuration(7))))
     assert.equal("corrupt", start(with(configuration(4))))
@@ -364,13 +446,35 @@ describe("a disk", function()
     local log = Cluster.log { 1, 1, 1, 1, 2, 3 }
     local function cut_off(forged)
       local a = core.new { id = "a" }
-      local snapshot = { index = 4, term = 1, chain = log[4].chain,
-        configuration = Cluster.configuration { "a", "b" } }
-      a:step { type = "start", now_us = 1, seed = 1, durable = { term = 3, snapshot = snapshot, last_index = 5,
-        last_chain = log[5].chain, runs = { { first = 5, term = 2 } } } }
-      local other = Cluster.log({ 1, 1, 1, 1, 3 }, forged and { [2] = { payload = "forged" } } or nil)
-      local append = { type = "append", from = "b", to = "a", term = 3, prev_index = 4, prev_term = 1,
-        entries = { other[5] } }
+      local snapshot = {
+        index = 4,
+        term = 1,
+        chain = log[4].chain,
+        configuration = Cluster.configuration { "a", "b" },
+      }
+      a:step {
+        type = "start",
+        now_us = 1,
+        seed = 1,
+        durable = {
+          term = 3,
+          snapshot = snapshot,
+          last_index = 5,
+          last_chain = log[5].chain,
+          runs = { { first = 5, term = 2 } },
+        },
+      }
+      local other =
+        Cluster.log({ 1, 1, 1, 1, 3 }, forged and { [2] = { payload = "forged" } } or nil)
+      local append = {
+        type = "append",
+        from = "b",
+        to = "a",
+        term = 3,
+        prev_index = 4,
+        prev_term = 1,
+        entries = { other[5] },
+      }
       local _, code = a:step { type = "receive", now_us = 2, message = append }
       return code
     end
@@ -384,17 +488,22 @@ describe("a disk", function()
 end)
 
 describe("what is held for the disk", function()
-  it("is one message of each kind for each peer: a vote does not take an answer's place", function()
-    local c = played()
-    c.a:receive { type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 }
-    c:append("b", "a", 4, {}, 0, 0, { round = 3 })
-    assert.equal(0, #c:take "b")
-    c.a:persist()
-    local kinds = {}
-    for _, message in ipairs(c:take "b") do kinds[message.type] = message end
-    assert.is_true(kinds.vote.granted)
-    assert.equal(3, kinds.append_result.round)
-  end)
+  it(
+    "is one message of each kind for each peer: a vote does not take an answer's place",
+    function()
+      local c = played()
+      c.a:receive { type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 }
+      c:append("b", "a", 4, {}, 0, 0, { round = 3 })
+      assert.equal(0, #c:take "b")
+      c.a:persist()
+      local kinds = {}
+      for _, message in ipairs(c:take "b") do
+        kinds[message.type] = message
+      end
+      assert.is_true(kinds.vote.granted)
+      assert.equal(3, kinds.append_result.round)
+    end
+  )
 end)
 
 describe("a full disk", function()
@@ -452,7 +561,8 @@ describe("the owner", function()
     local bytes = Cluster.configuration { "a", "b", "c" }
     local newer, count = bytes:gsub("version\1", "version\2")
     assert.equal(1, count)
-    local code = c:append("b", "a", 1, Cluster.log({ 1 }, { { type = 1, payload = newer } }), 0, 1)
+    local code =
+      c:append("b", "a", 1, Cluster.log({ 1 }, { { type = 1, payload = newer } }), 0, 1)
     assert.same({ "version", 0 }, { code, #c.a.effects })
   end)
 end)

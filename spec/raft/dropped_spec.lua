@@ -8,7 +8,9 @@ local UNKNOWN = -1 -- RAFT_INDEX_UNKNOWN
 local function drop(server, from)
   local log = server.disk.log
   server.disk.dropped = { term = log[#log].term, index = #log }
-  for index = #log, from, -1 do log[index] = nil end
+  for index = #log, from, -1 do
+    log[index] = nil
+  end
 end
 
 -- a and b have committed entries 2 and 3 without c. All lose power, and b drops these entries.
@@ -24,7 +26,8 @@ local function blackout()
   return c
 end
 
--- Servers with logs of these lengths. Those in `torn` have dropped one more entry, which nobody has acknowledged.
+-- Servers with logs of these lengths. Those in `torn` have dropped one more entry, which nobody has
+-- acknowledged.
 local function torn_cluster(lengths, torn)
   local ids, disks = {}, {}
   for id, length in pairs(lengths) do
@@ -89,16 +92,30 @@ describe("the vote of a server that has dropped entries up to index 4 of term 2"
 
   local function ask(c, last_term, last_index, pre)
     c.now_us = c.now_us + T
-    c.a:receive { type = "request_vote", from = "c", term = 9, pre = pre, last_term = last_term,
-      last_index = last_index }
+    c.a:receive {
+      type = "request_vote",
+      from = "c",
+      term = 9,
+      pre = pre,
+      last_term = last_term,
+      last_index = last_index,
+    }
     c:settle()
     local vote = c:take("c", "vote")[1]
-    return not vote.granted and (vote.unsure and "both" or "refused") or vote.unsure and "unsure" or "sure"
+    return not vote.granted and (vote.unsure and "both" or "refused")
+      or vote.unsure and "unsure"
+      or "sure"
   end
 
   it("is sure only for a log that reaches that position", function()
-    for _, row in ipairs { { 0, 0, "refused" }, { 1, 1, "unsure" }, { 1, 9, "unsure" }, { 2, 3, "unsure" },
-      { 2, 4, "sure" }, { 3, 2, "sure" } } do
+    for _, row in ipairs {
+      { 0, 0, "refused" },
+      { 1, 1, "unsure" },
+      { 1, 9, "unsure" },
+      { 2, 3, "unsure" },
+      { 2, 4, "sure" },
+      { 3, 2, "sure" },
+    } do
       assert.equal(row[3], ask(voter(), row[1], row[2], true))
       assert.equal(row[3], ask(voter(), row[1], row[2], false))
     end
@@ -112,12 +129,15 @@ describe("the vote of a server that has dropped entries up to index 4 of term 2"
     end
   end)
 
-  it("is never sure if the disk cannot tell what it has dropped, until an entry of a later term", function()
-    assert.equal("unsure", ask(voter { term = 2, index = UNKNOWN }, 8, 100))
-    local c = voter { term = 2, index = UNKNOWN }
-    c:append("b", "a", 3, Cluster.log { 1, 3 }, 1, 1)
-    assert.equal("sure", ask(c, 3, 2))
-  end)
+  it(
+    "is never sure if the disk cannot tell what it has dropped, until an entry of a later term",
+    function()
+      assert.equal("unsure", ask(voter { term = 2, index = UNKNOWN }, 8, 100))
+      local c = voter { term = 2, index = UNKNOWN }
+      c:append("b", "a", 3, Cluster.log { 1, 3 }, 1, 1)
+      assert.equal("sure", ask(c, 3, 2))
+    end
+  )
 end)
 
 describe("after a power loss that has torn writes", function()
@@ -128,9 +148,15 @@ describe("after a power loss that has torn writes", function()
   end)
 
   it("on every server, all voters together elect the best log", function()
-    for _, lengths in ipairs { { a = 2, b = 3 }, { a = 2, b = 3, c = 1 }, { a = 2, b = 3, c = 1, d = 2, e = 2 } } do
+    for _, lengths in ipairs {
+      { a = 2, b = 3 },
+      { a = 2, b = 3, c = 1 },
+      { a = 2, b = 3, c = 1, d = 2, e = 2 },
+    } do
       local all = {}
-      for id in pairs(lengths) do all[#all + 1] = id end
+      for id in pairs(lengths) do
+        all[#all + 1] = id
+      end
       table.sort(all)
       local c = torn_cluster(lengths, all)
       c:advance(10 * T)
@@ -147,9 +173,13 @@ describe("after a power loss that has torn writes", function()
   it("a learner is not waited for, but an outgoing voter is", function()
     for _, row in ipairs {
       { members = { voters = { "a", "b" }, learners = { "c" } }, leads = true },
-      { members = { voters = { "a", "b" }, leaving = { "c" }, outgoing = { "a", "b", "c" } }, leads = false },
+      {
+        members = { voters = { "a", "b" }, leaving = { "c" }, outgoing = { "a", "b", "c" } },
+        leads = false,
+      },
     } do
-      local c = Cluster.new { ids = { "a", "b" }, members = row.members, disks = { b = { term = 1 } } }
+      local c =
+        Cluster.new { ids = { "a", "b" }, members = row.members, disks = { b = { term = 1 } } }
       c.b.disk.dropped = { term = 1, index = 1 }
       c.b:restart()
       c:advance(10 * T)

@@ -1,10 +1,13 @@
--- Elections before the timeout: after a leader's process has ended, and after a start. Leases: bugs/reads.lua.
+-- Elections before the timeout: after a leader's process has ended, and after a start. Leases:
+-- bugs/reads.lua.
 local Cluster = require "raft.support.cluster"
 local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local STEP = HEARTBEAT // 5
 
-local function assert_leads(server, term) assert.same({ "leader", term }, { server:role(), server:status().term }) end
+local function assert_leads(server, term)
+  assert.same({ "leader", term }, { server:role(), server:status().term })
+end
 
 local function kill_leader(c)
   c.a:crash()
@@ -17,7 +20,10 @@ describe("a leader that is gone", function()
   it("is replaced at once by the first of the others, which alone campaigns", function()
     local c = scenes.led { ids = { "a", "b", "c", "d", "e" } }
     kill_leader(c)
-    assert.same({ "pre-candidate", "follower", "follower" }, { c.b:role(), c.c:role(), c.e:role() })
+    assert.same(
+      { "pre-candidate", "follower", "follower" },
+      { c.b:role(), c.c:role(), c.e:role() }
+    )
     c:settle()
     assert_leads(c.b, 2)
     c:advance(3 * T)
@@ -25,14 +31,18 @@ describe("a leader that is gone", function()
   end)
 
   it("is replaced by a preferred server", function()
-    local c = scenes.led { members = { voters = { "a", "b", "c" }, priorities = { a = 2, c = 1 } } }
+    local c =
+      scenes.led { members = { voters = { "a", "b", "c" }, priorities = { a = 2, c = 1 } } }
     kill_leader(c)
     c:settle()
     assert_leads(c.c, 2)
   end)
 
   it("is replaced without waiting for a learner", function()
-    local c = scenes.led { ids = { "a", "b", "c", "d" }, members = { voters = { "a", "c", "d" }, learners = { "b" } } }
+    local c = scenes.led {
+      ids = { "a", "b", "c", "d" },
+      members = { voters = { "a", "c", "d" }, learners = { "b" } },
+    }
     kill_leader(c)
     c:settle()
     assert_leads(c.c, 2)
@@ -121,7 +131,9 @@ end)
 describe("servers that have just started", function()
   local function restarted(settings)
     local c = scenes.led { settings = settings }
-    for _, server in ipairs(c.servers) do server:restart() end
+    for _, server in ipairs(c.servers) do
+      server:restart()
+    end
     c.a:reached "b"
     c.b:reached "c"
     c.c:reached "a"
@@ -145,7 +157,9 @@ describe("servers that have just started", function()
   it("first wait for the leases that they have promised", function()
     local c = restarted { leases = true }
     c:advance(T - 1)
-    for _, server in ipairs(c.servers) do assert.equal(1, server:status().term) end
+    for _, server in ipairs(c.servers) do
+      assert.equal(1, server:status().term)
+    end
     c:advance(1 + STEP)
     assert_leads(c.a, 2)
   end)

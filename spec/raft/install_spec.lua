@@ -1,4 +1,5 @@
--- A follower that receives a snapshot: what it answers, what counts as another snapshot, and what comes too late.
+-- A follower that receives a snapshot: what it answers, what counts as another snapshot, and what
+-- comes too late.
 local Cluster = require "raft.support.cluster"
 local follower = require("raft.support.snapshot_scene").follower
 local WANTED, INSTALLED, REFUSED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REFUSED
@@ -9,11 +10,10 @@ local configuration = Cluster.configuration(MEMBERS)
 local snapshot = Cluster.snapshot_of(log, 5, configuration)
 local half = #snapshot.bytes // 2
 
-local function answers(c, from)
-  return c:take(from or "b", "snapshot_result")
-end
+local function answers(c, from) return c:take(from or "b", "snapshot_result") end
 
--- One that has been offered the snapshot by b in term 2, attempt 1, and has said that it has nothing of it.
+-- One that has been offered the snapshot by b in term 2, attempt 1, and has said that it has
+-- nothing of it.
 local function offered(mine, options)
   local c = follower(mine or {}, options)
   c:chunk("b", "a", 2, snapshot, 1)
@@ -32,28 +32,34 @@ local function given(mine, options)
 end
 
 describe("an offer", function()
-  it("of a leader in a later term is taken, though another one led the follower before", function()
-    local c = offered()
-    assert.equal("ok", (c:chunk("c", "a", 3, snapshot, 1)))
-    assert.same({ "c", 3 }, { c.a:status().leader, c.a:status().term })
-    c.a:persist()
-    c.a:write_chunk()
-    assert.equal(WANTED, answers(c, "c")[1].status)
-  end)
+  it(
+    "of a leader in a later term is taken, though another one led the follower before",
+    function()
+      local c = offered()
+      assert.equal("ok", (c:chunk("c", "a", 3, snapshot, 1)))
+      assert.same({ "c", 3 }, { c.a:status().leader, c.a:status().term })
+      c.a:persist()
+      c.a:write_chunk()
+      assert.equal(WANTED, answers(c, "c")[1].status)
+    end
+  )
 
-  it("of the same leader in a later term brings the term, and its attempts are counted from zero", function()
-    local c = follower {}
-    c:chunk("b", "a", 2, snapshot, 7)
-    c.a:persist()
-    c.a:write_chunk()
-    answers(c)
-    c:chunk("b", "a", 3, snapshot, 1) -- it was restarted, and leads again
-    assert.same({ 3, 1 }, { c.a:status().term, #c.a.chunk_writes })
-    c.a:persist()
-    c.a:write_chunk()
-    local answer = answers(c)[1]
-    assert.same({ 3, 1, WANTED }, { answer.term, answer.attempt, answer.status })
-  end)
+  it(
+    "of the same leader in a later term brings the term, and its attempts are counted from zero",
+    function()
+      local c = follower {}
+      c:chunk("b", "a", 2, snapshot, 7)
+      c.a:persist()
+      c.a:write_chunk()
+      answers(c)
+      c:chunk("b", "a", 3, snapshot, 1) -- it was restarted, and leads again
+      assert.same({ 3, 1 }, { c.a:status().term, #c.a.chunk_writes })
+      c.a:persist()
+      c.a:write_chunk()
+      local answer = answers(c)[1]
+      assert.same({ 3, 1, WANTED }, { answer.term, answer.attempt, answer.status })
+    end
+  )
 
   it("does not end what the follower has asked of its leader", function()
     local c = offered()
@@ -62,52 +68,80 @@ describe("an offer", function()
     c:chunk("b", "a", 2, snapshot, 1, 0, half)
     c:chunk("b", "a", 2, snapshot, 2)
     assert.is_nil(c.a.reads[1])
-    c.a:receive { type = "read_index_result", from = "b", term = 2, identity = question.identity, success = true,
-      index = 5 }
+    c.a:receive {
+      type = "read_index_result",
+      from = "b",
+      term = 2,
+      identity = question.identity,
+      success = true,
+      index = 5,
+    }
     assert.equal(5, c.a.reads[1])
   end)
 
   it("that comes twice, or after a newer one, is asked of the disk once", function()
     local c = offered()
-    for _, attempt in ipairs { 1, 3, 3, 2 } do c:chunk("b", "a", 2, snapshot, attempt) end
+    for _, attempt in ipairs { 1, 3, 3, 2 } do
+      c:chunk("b", "a", 2, snapshot, attempt)
+    end
     assert.equal(1, #c.a.chunk_writes)
     c.a:write_chunk()
     local answer = answers(c)
     assert.same({ 1, 3 }, { #answer, answer[1].attempt })
   end)
 
-  it("of a snapshot that differs in anything is of another one, and the disk is asked about that", function()
-    local other = { index = 6, term = 1, chain = 1, system_hash = 1, state_hash = 1,
-      size = #snapshot.bytes + 1, configuration_index = 1, configuration = Cluster.configuration { "a", "b" } }
-    for name, value in pairs(other) do
-      local c = offered()
-      local meta = {}
-      for key, was in pairs(snapshot.meta) do meta[key] = was end
-      assert.not_equal(meta[name], value)
-      meta[name] = value
-      c:chunk("b", "a", 2, { meta = meta, bytes = "" }, 1)
-      assert.equal(1, #c.a.chunk_writes, name)
-      assert.equal(value, c.a.chunk_writes[1].snapshot[name])
-      c:close()
+  it(
+    "of a snapshot that differs in anything is of another one, and the disk is asked about that",
+    function()
+      local other = {
+        index = 6,
+        term = 1,
+        chain = 1,
+        system_hash = 1,
+        state_hash = 1,
+        size = #snapshot.bytes + 1,
+        configuration_index = 1,
+        configuration = Cluster.configuration { "a", "b" },
+      }
+      for name, value in pairs(other) do
+        local c = offered()
+        local meta = {}
+        for key, was in pairs(snapshot.meta) do
+          meta[key] = was
+        end
+        assert.not_equal(meta[name], value)
+        meta[name] = value
+        c:chunk("b", "a", 2, { meta = meta, bytes = "" }, 1)
+        assert.equal(1, #c.a.chunk_writes, name)
+        assert.equal(value, c.a.chunk_writes[1].snapshot[name])
+        c:close()
+      end
     end
-  end)
+  )
 
   it("of no index or no term is answered by nothing at all", function()
     for _, name in ipairs { "index", "term" } do
       local c = follower {}
       local meta = {}
-      for key, was in pairs(snapshot.meta) do meta[key] = was end
+      for key, was in pairs(snapshot.meta) do
+        meta[key] = was
+      end
       meta[name] = 0
       c:chunk("b", "a", 2, { meta = meta, bytes = "" }, 1)
       c.a:persist()
-      assert.same({ 0, 0, 0 }, { #c.a.chunk_writes, #answers(c), c.a:status().installing_index })
+      assert.same(
+        { 0, 0, 0 },
+        { #c.a.chunk_writes, #answers(c), c.a:status().installing_index }
+      )
     end
   end)
 
   it("of a snapshot that has no bytes is all of it", function()
     local c = follower {}
     local meta = {}
-    for key, was in pairs(snapshot.meta) do meta[key] = was end
+    for key, was in pairs(snapshot.meta) do
+      meta[key] = was
+    end
     meta.size = 0
     c:chunk("b", "a", 2, { meta = meta, bytes = "" }, 1)
     c.a:persist()
@@ -127,17 +161,20 @@ describe("an offer", function()
     assert.same({ 0, INSTALLED }, { #c.a.chunk_writes, answers(c)[1].status })
   end)
 
-  it("of an entry that is in the log, but not on the disk yet, is answered once it is", function()
-    local c = follower {}
-    c:append("b", "a", 2, log, 0, 6)
-    c:chunk("b", "a", 2, snapshot, 1)
-    assert.equal(0, #c.a.chunk_writes)
-    c.a:persist()
-    assert.equal(0, #answers(c))
-    c:chunk("b", "a", 2, snapshot, 2)
-    local answer = answers(c)[1]
-    assert.same({ INSTALLED, 6 }, { answer.status, answer.match })
-  end)
+  it(
+    "of an entry that is in the log, but not on the disk yet, is answered once it is",
+    function()
+      local c = follower {}
+      c:append("b", "a", 2, log, 0, 6)
+      c:chunk("b", "a", 2, snapshot, 1)
+      assert.equal(0, #c.a.chunk_writes)
+      c.a:persist()
+      assert.equal(0, #answers(c))
+      c:chunk("b", "a", 2, snapshot, 2)
+      local answer = answers(c)[1]
+      assert.same({ INSTALLED, 6 }, { answer.status, answer.match })
+    end
+  )
 end)
 
 describe("a chunk", function()
@@ -155,8 +192,15 @@ describe("a chunk", function()
   it("from the end, or past it, is noise: no answer, no write", function()
     local c = offered()
     local function send(offset, chunk)
-      c.a:receive { type = "install_snapshot", from = "b", term = 2, meta = snapshot.meta, attempt = 1,
-        offset = offset, chunk = chunk }
+      c.a:receive {
+        type = "install_snapshot",
+        from = "b",
+        term = 2,
+        meta = snapshot.meta,
+        attempt = 1,
+        offset = offset,
+        chunk = chunk,
+      }
       assert.same({ 0, 0 }, { #answers(c), #c.a.chunk_writes })
     end
     send(#snapshot.bytes + 1, "x")
@@ -178,7 +222,10 @@ describe("a chunk", function()
     local answer = answers(c)
     assert.same({ WANTED, 0 }, { answer[#answer].status, answer[#answer].offset })
     c:chunk("b", "a", 2, snapshot, 1, 0, half)
-    assert.same({ 1, 0, half }, { #c.a.chunk_writes, c.a.chunk_writes[1].offset, #c.a.chunk_writes[1].bytes })
+    assert.same(
+      { 1, 0, half },
+      { #c.a.chunk_writes, c.a.chunk_writes[1].offset, #c.a.chunk_writes[1].bytes }
+    )
   end)
 
   it("is not waited for where a later one is on its way to the disk", function()
@@ -206,17 +253,20 @@ describe("what the disk says of a chunk", function()
     assert.equal(INSTALLED, answers(c)[1].status)
   end)
 
-  it("of an older offer is not said of the newer one: neither that it has failed, nor how far it is", function()
-    local c = follower {}
-    c:chunk("b", "a", 2, snapshot, 1)
-    c:chunk("b", "a", 2, snapshot, 2)
-    c.a:persist()
-    c.a:fail_chunk()
-    assert.same({ 0, 5 }, { #answers(c), c.a:status().installing_index })
-    c.a:write_chunk()
-    local answer = answers(c)[1]
-    assert.same({ WANTED, 2 }, { answer.status, answer.attempt })
-  end)
+  it(
+    "of an older offer is not said of the newer one: neither that it has failed, nor how far it is",
+    function()
+      local c = follower {}
+      c:chunk("b", "a", 2, snapshot, 1)
+      c:chunk("b", "a", 2, snapshot, 2)
+      c.a:persist()
+      c.a:fail_chunk()
+      assert.same({ 0, 5 }, { #answers(c), c.a:status().installing_index })
+      c.a:write_chunk()
+      local answer = answers(c)[1]
+      assert.same({ WANTED, 2 }, { answer.status, answer.attempt })
+    end
+  )
 
   it("after all of it is there changes nothing, whatever it is", function()
     for _, before in ipairs { true, false } do
@@ -258,7 +308,10 @@ describe("what the disk says of a chunk", function()
     c.a:persist()
     c.a:write_chunk()
     local answer = answers(c)[1]
-    assert.same({ INSTALLED, 6, 0, 6 }, { answer.status, answer.match, #c.a.installs, c.a:status().last_index })
+    assert.same(
+      { INSTALLED, 6, 0, 6 },
+      { answer.status, answer.match, #c.a.installs, c.a:status().last_index }
+    )
     assert.same({ 5, 0 }, { c.a:status().commit_index, c.a:status().installing_index })
   end)
 
@@ -282,7 +335,10 @@ describe("an install", function()
     c:chunk("b", "a", 2, snapshot, 2)
     c:chunk("b", "a", 2, snapshot, 2, 0, half)
     c:chunk("b", "a", 2, newer, 3)
-    assert.same({ 0, 0, 1, 5 }, { #answers(c), #c.a.chunk_writes, #c.a.installs, c.a:status().installing_index })
+    assert.same(
+      { 0, 0, 1, 5 },
+      { #answers(c), #c.a.chunk_writes, #c.a.installs, c.a:status().installing_index }
+    )
     c.a:install()
     assert.equal(INSTALLED, answers(c)[1].status)
     c:chunk("b", "a", 2, newer, 4)
@@ -310,7 +366,10 @@ describe("an install", function()
     c:take "b"
     c.a:fail_install()
     local answer = answers(c)[1]
-    assert.same({ REFUSED, 5, 1, 0 }, { answer.status, answer.index, answer.attempt, c.a:status().installing_index })
+    assert.same(
+      { REFUSED, 5, 1, 0 },
+      { answer.status, answer.index, answer.attempt, c.a:status().installing_index }
+    )
     c:chunk("b", "a", 2, snapshot, 2)
     c.a:write_chunk()
     c.a:install()

@@ -1,4 +1,5 @@
--- Reads by lease (Ongaro §6.4.1), and reads at servers that do not lead (§6.4). The bugs have bugs/reads.lua.
+-- Reads by lease (Ongaro §6.4.1), and reads at servers that do not lead (§6.4). The bugs have
+-- bugs/reads.lua.
 local Cluster = require "raft.support.cluster"
 local scenes = require "raft.support.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
@@ -28,46 +29,65 @@ describe("a lease", function()
     assert.equal(1, c.a.reads[1])
   end)
 
-  it("runs from when the word was sent that a quorum has answered, and is shortened by the clocks' drift", function()
-    for _, drift in ipairs { 0, 100000 } do
-      local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" },
-        settings = { leases = true, clock_drift_ppm = drift } }
-      c:crown "a"
-      c.a:persist()
-      c:ack("b", "a", 1)
-      c.a:timer_after(HEARTBEAT)
-      local sent_us = c.now_us
-      local round = c:take("b", "append")
-      c.now_us = c.now_us + HEARTBEAT // 2
-      c:ack("b", "a", 1, { round = round[#round].round })
-      local length = drift == 0 and T or T * 900000 // 1100000
-      assert.equal(sent_us + length, c.a:status().lease_until_us)
-      c.now_us = sent_us + length - 1
-      c.a:read(1, "lease")
-      assert.equal(1, c.a.reads[1])
-      c.now_us = sent_us + length
-      c.a:read(2, "lease")
-      assert.is_nil(c.a.reads[2])
+  it(
+    "runs from when the word was sent that a quorum has answered, "
+      .. "and is shortened by the clocks' drift",
+    function()
+      for _, drift in ipairs { 0, 100000 } do
+        local c = Cluster.new {
+          ids = { "a", "b", "c" },
+          run = { "a" },
+          settings = { leases = true, clock_drift_ppm = drift },
+        }
+        c:crown "a"
+        c.a:persist()
+        c:ack("b", "a", 1)
+        c.a:timer_after(HEARTBEAT)
+        local sent_us = c.now_us
+        local round = c:take("b", "append")
+        c.now_us = c.now_us + HEARTBEAT // 2
+        c:ack("b", "a", 1, { round = round[#round].round })
+        local length = drift == 0 and T or T * 900000 // 1100000
+        assert.equal(sent_us + length, c.a:status().lease_until_us)
+        c.now_us = sent_us + length - 1
+        c.a:read(1, "lease")
+        assert.equal(1, c.a.reads[1])
+        c.now_us = sent_us + length
+        c.a:read(2, "lease")
+        assert.is_nil(c.a.reads[2])
+      end
     end
-  end)
+  )
 
   it("needs a quorum of voters, of both halves while there are two", function()
-    local c = Cluster.new { ids = { "a", "b", "c", "d", "e" }, run = { "a" }, settings = { leases = true },
-      members = { voters = { "a", "b", "c" }, learners = { "d", "e" } } }
+    local c = Cluster.new {
+      ids = { "a", "b", "c", "d", "e" },
+      run = { "a" },
+      settings = { leases = true },
+      members = { voters = { "a", "b", "c" }, learners = { "d", "e" } },
+    }
     c:crown "a"
     c.a:persist()
-    for _, id in ipairs { "b", "c" } do c:ack(id, "a", 1) end
+    for _, id in ipairs { "b", "c" } do
+      c:ack(id, "a", 1)
+    end
     assert.equal("ok", (c.a:configure({ "a", "d", "e" }, { forced = true })))
     c.a:timer_after(HEARTBEAT)
-    for _, id in ipairs { "d", "e" } do c:ack(id, "a", 1, { round = 1 }) end
+    for _, id in ipairs { "d", "e" } do
+      c:ack(id, "a", 1, { round = 1 })
+    end
     assert.equal(0, c.a:status().lease_until_us)
     c:ack("b", "a", 1, { round = 1 })
     assert.is_true(c.a:status().lease_until_us > c.now_us)
   end)
 
   it("is not there before this term's first commit", function()
-    local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, settings = { leases = true },
-      disks = { a = { log = Cluster.log { 1, 1 } } } }
+    local c = Cluster.new {
+      ids = { "a", "b", "c" },
+      run = { "a" },
+      settings = { leases = true },
+      disks = { a = { log = Cluster.log { 1, 1 } } },
+    }
     c:crown "a"
     c.a:timer_after(HEARTBEAT)
     c:ack("b", "a", 2, { round = 1 })
@@ -87,8 +107,12 @@ describe("a lease", function()
   it("ends before anyone else can lead, however the clocks run within their bound", function()
     for seed = 1, 30 do
       local slow, fast = 0.95, 1.05
-      local c = Cluster.new { ids = { "a", "b", "c" }, seed = seed * 10, rates = { a = slow, b = fast, c = fast },
-        settings = { leases = true, clock_drift_ppm = 50000 } }
+      local c = Cluster.new {
+        ids = { "a", "b", "c" },
+        seed = seed * 10,
+        rates = { a = slow, b = fast, c = fast },
+        settings = { leases = true, clock_drift_ppm = 50000 },
+      }
       c.a:timer_after(3 * T)
       c:settle()
       c:advance(3 * HEARTBEAT)
@@ -101,7 +125,8 @@ describe("a lease", function()
           leader:propose "newer"
           c:settle()
         end
-        if c.a:role() == "leader" then c.a:read(read, "lease") end -- on_read_ready compares with what was acknowledged
+        -- on_read_ready compares with what was acknowledged
+        if c.a:role() == "leader" then c.a:read(read, "lease") end
       end
       assert.not_equal("a", c:leader().id)
       assert.is_true(c.acknowledged > 2)
@@ -120,17 +145,20 @@ describe("a read at a follower", function()
     assert.equal(1, c.b.reads[1])
   end)
 
-  it("sees every write acknowledged before it, though the follower does not have it yet", function()
-    local c = led()
-    c:cut("a", "b")
-    c.a:propose "x"
-    c:settle()
-    assert.same({ 2, 1 }, { c.acknowledged, c.b.applied })
-    c:heal()
-    c.b:read(1, "round", true)
-    c:settle()
-    assert.equal(2, c.b.reads[1])
-  end)
+  it(
+    "sees every write acknowledged before it, though the follower does not have it yet",
+    function()
+      local c = led()
+      c:cut("a", "b")
+      c.a:propose "x"
+      c:settle()
+      assert.same({ 2, 1 }, { c.acknowledged, c.b.applied })
+      c:heal()
+      c.b:read(1, "round", true)
+      c:settle()
+      assert.equal(2, c.b.reads[1])
+    end
+  )
 
   it("takes the lease's word where that will do, and a round where it is asked for", function()
     local c = led { leases = true }
@@ -147,11 +175,18 @@ describe("a read at a follower", function()
   end)
 
   it("shares a question with all that wait, and asks a learner's leader too", function()
-    local c = led({}, { ids = { "a", "b", "c" }, members = { voters = { "a", "b" }, learners = { "c" } } })
-    for context = 1, 50 do c.c:read(context, "round", true) end
+    local c = led(
+      {},
+      { ids = { "a", "b", "c" }, members = { voters = { "a", "b" }, learners = { "c" } } }
+    )
+    for context = 1, 50 do
+      c.c:read(context, "round", true)
+    end
     assert.equal(1, #c.messages) -- for the first; the others go with the next
     c:settle()
-    for context = 1, 50 do assert.equal(1, c.c.reads[context]) end
+    for context = 1, 50 do
+      assert.equal(1, c.c.reads[context])
+    end
   end)
 
   it("asks again when nothing comes, each time as another question", function()
@@ -191,35 +226,41 @@ describe("a read at a follower", function()
     assert.equal("failed", alone.a.reads[1])
   end)
 
-  it("is refused by one who leads no more, and waits at one who has not committed in its term", function()
-    local c = led()
-    c.b:receive { type = "read_index", from = "c", term = 1, identity = 77 }
-    c:settle()
-    local played = Cluster.new { ids = { "a", "b", "c" }, run = { "a" } }
-    played.a:receive { type = "read_index", from = "b", term = 0, identity = 78 }
-    local answer = played:take("b", "read_index_result")[1]
-    assert.same({ 78, false }, { answer.identity, answer.success })
-    played:crown "a"
-    played.a:receive { type = "read_index", from = "b", term = 1, identity = 79 }
-    assert.equal(0, #played:take("b", "read_index_result"))
-    played.a:persist()
-    played:ack("c", "a", 1)
-    played:ack("c", "a", 1, { round = 1 })
-    answer = played:take("b", "read_index_result")[1]
-    assert.same({ 79, true, 1 }, { answer.identity, answer.success, answer.index })
-  end)
+  it(
+    "is refused by one who leads no more, and waits at one who has not committed in its term",
+    function()
+      local c = led()
+      c.b:receive { type = "read_index", from = "c", term = 1, identity = 77 }
+      c:settle()
+      local played = Cluster.new { ids = { "a", "b", "c" }, run = { "a" } }
+      played.a:receive { type = "read_index", from = "b", term = 0, identity = 78 }
+      local answer = played:take("b", "read_index_result")[1]
+      assert.same({ 78, false }, { answer.identity, answer.success })
+      played:crown "a"
+      played.a:receive { type = "read_index", from = "b", term = 1, identity = 79 }
+      assert.equal(0, #played:take("b", "read_index_result"))
+      played.a:persist()
+      played:ack("c", "a", 1)
+      played:ack("c", "a", 1, { round = 1 })
+      answer = played:take("b", "read_index_result")[1]
+      assert.same({ 79, true, 1 }, { answer.identity, answer.success, answer.index })
+    end
+  )
 
-  it("does not pay for its lost answer with another's: one that leads by now serves itself", function()
-    local c = led()
-    c.b:read(1, "round", true)
-    c:drop()
-    assert.equal("ok", (c.a:transfer "b"))
-    c:settle()
-    assert.same({ "leader", "failed" }, { c.b:role(), c.b.reads[1] })
-    c.b:read(2, "round", true)
-    c:settle()
-    assert.equal(c.b.applied, c.b.reads[2])
-  end)
+  it(
+    "does not pay for its lost answer with another's: one that leads by now serves itself",
+    function()
+      local c = led()
+      c.b:read(1, "round", true)
+      c:drop()
+      assert.equal("ok", (c.a:transfer "b"))
+      c:settle()
+      assert.same({ "leader", "failed" }, { c.b:role(), c.b.reads[1] })
+      c.b:read(2, "round", true)
+      c:settle()
+      assert.equal(c.b.applied, c.b.reads[2])
+    end
+  )
 end)
 
 -- a leads played peers, which have its NOOP.
@@ -249,7 +290,9 @@ describe("a lease", function()
       local often_us = T // 100
       local c = leader { leases = true, heartbeat_us = often_us }
       local first, sent_us = heartbeat(c, often_us)
-      for _ = 1, late do heartbeat(c, often_us) end
+      for _ = 1, late do
+        heartbeat(c, often_us)
+      end
       c:ack("b", "a", 1, { round = first })
       local wanted = late < ROUNDS_KEPT and sent_us + T or 0
       assert.same({ late, wanted }, { late, c.a:status().lease_until_us })
@@ -284,7 +327,13 @@ describe("a lease", function()
     assert.equal(sent_us + T, c.a:status().lease_until_us)
     for _, left_us in ipairs { 1, 0 } do
       c.now_us = sent_us + T - left_us
-      c.a:receive { type = "read_index", from = "b", term = 1, identity = 70 + left_us, lease = true }
+      c.a:receive {
+        type = "read_index",
+        from = "b",
+        term = 1,
+        identity = 70 + left_us,
+        lease = true,
+      }
       assert.equal(left_us, #c:take("b", "read_index_result"))
     end
     c:ack("c", "a", 1, { round = round + 1 }) -- the round that it has begun instead
@@ -293,35 +342,52 @@ describe("a lease", function()
 end)
 
 describe("a voter's promise", function()
-  it("that it has given before its restart binds it for an election timeout, and no longer", function()
-    for _, early_us in ipairs { 1, 0 } do
-      local c = Cluster.new { ids = MEMBERS, run = { "a" }, settings = { leases = true }, disks = { a = { term = 1 } } }
-      c.a.disk.promise_us = T
-      c.a:restart()
-      c.now_us = c.now_us + T - early_us
-      c.a:receive { type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 }
-      c.a:persist()
-      local votes = c:take("b", "vote")
-      assert.equal(1 - early_us, #votes)
-      if votes[1] then assert.is_true(votes[1].granted) end
-      c:close()
+  it(
+    "that it has given before its restart binds it for an election timeout, and no longer",
+    function()
+      for _, early_us in ipairs { 1, 0 } do
+        local c = Cluster.new {
+          ids = MEMBERS,
+          run = { "a" },
+          settings = { leases = true },
+          disks = { a = { term = 1 } },
+        }
+        c.a.disk.promise_us = T
+        c.a:restart()
+        c.now_us = c.now_us + T - early_us
+        c.a:receive { type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 }
+        c.a:persist()
+        local votes = c:take("b", "vote")
+        assert.equal(1 - early_us, #votes)
+        if votes[1] then assert.is_true(votes[1].granted) end
+        c:close()
+      end
     end
-  end)
+  )
 
-  it("goes with its leader's term where there are no leases, and stays where there are", function()
-    for _, leases in ipairs { false, true } do
-      local c = follower { leases = leases }
-      c.now_us = c.now_us + 2 * T
-      c:append("b", "a", 1, {}, 0, 0)
-      c.a:receive { type = "append_result", from = "c", term = 5, success = false, prev_index = 0 }
-      c.a:persist()
-      assert.same({ "", 5 }, { c.a:status().leader, c.a:status().term })
-      c.a:receive { type = "request_vote", from = "c", term = 5, last_index = 0, last_term = 0 }
-      c.a:persist()
-      assert.equal(leases and 0 or 1, #c:take("c", "vote"))
-      c:close()
+  it(
+    "goes with its leader's term where there are no leases, and stays where there are",
+    function()
+      for _, leases in ipairs { false, true } do
+        local c = follower { leases = leases }
+        c.now_us = c.now_us + 2 * T
+        c:append("b", "a", 1, {}, 0, 0)
+        c.a:receive {
+          type = "append_result",
+          from = "c",
+          term = 5,
+          success = false,
+          prev_index = 0,
+        }
+        c.a:persist()
+        assert.same({ "", 5 }, { c.a:status().leader, c.a:status().term })
+        c.a:receive { type = "request_vote", from = "c", term = 5, last_index = 0, last_term = 0 }
+        c.a:persist()
+        assert.equal(leases and 0 or 1, #c:take("c", "vote"))
+        c:close()
+      end
     end
-  end)
+  )
 end)
 
 describe("a server that starts with leases", function()

@@ -1,4 +1,5 @@
--- Membership as the log has it: effective when appended, undone when truncated, found again after a restart.
+-- Membership as the log has it: effective when appended, undone when truncated, found again after a
+-- restart.
 local Cluster = require "raft.support.cluster"
 local scenes = require "raft.support.scenes"
 local HEARTBEAT = Cluster.HEARTBEAT
@@ -8,18 +9,36 @@ local function log_with(terms, index, members)
 end
 
 local function played(disk, members)
-  return Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, members = members, disks = { a = disk } }
+  return Cluster.new {
+    ids = { "a", "b", "c" },
+    run = { "a" },
+    members = members,
+    disks = { a = disk },
+  }
 end
 
 describe("a configuration entry", function()
   it("is effective when it is appended, durable or not, and announced", function()
     local c = played()
-    local log = log_with({ 1, 1, 1 }, 2, { voters = { "a", "b", "c", "d" }, learners = { "e" } })
+    local log = log_with(
+      { 1, 1, 1 },
+      2,
+      { voters = { "a", "b", "c", "d" }, learners = { "e" } }
+    )
     c:append("b", "a", 1, log, 0, 3)
     local status = c.a:status()
-    assert.same({ 2, 3, 0 }, { status.configuration_index, status.last_index, status.commit_index })
-    assert.same({ { "a", "b", "c", "d" }, { "e" } }, { status.configuration.voters, status.configuration.learners })
-    assert.same({ 2, { "e" } }, { c.a.last_configuration.index, c.a.last_configuration.configuration.learners })
+    assert.same(
+      { 2, 3, 0 },
+      { status.configuration_index, status.last_index, status.commit_index }
+    )
+    assert.same(
+      { { "a", "b", "c", "d" }, { "e" } },
+      { status.configuration.voters, status.configuration.learners }
+    )
+    assert.same(
+      { 2, { "e" } },
+      { c.a.last_configuration.index, c.a.last_configuration.configuration.learners }
+    )
   end)
 
   it("is undone when it is truncated, back to the one before it", function()
@@ -27,13 +46,19 @@ describe("a configuration entry", function()
     c:append("b", "a", 1, log_with({ 1, 1, 1 }, 2, { "a" }), 0, 3)
     assert.same({ "a" }, c.a:status().configuration.voters)
     c:append("b", "a", 2, Cluster.log { 1, 2 }, 1, 1)
-    assert.same({ { "a", "b", "c" }, 0 }, { c.a:status().configuration.voters, c.a:status().configuration_index })
+    assert.same(
+      { { "a", "b", "c" }, 0 },
+      { c.a:status().configuration.voters, c.a:status().configuration_index }
+    )
     assert.equal(0, c.a.last_configuration.index)
   end)
 
   it("is not forgotten by a restart, committed or not (bug 13)", function()
     local c = played { log = log_with({ 1, 1, 1 }, 2, { "a", "b" }) }
-    assert.same({ { "a", "b" }, 2 }, { c.a:status().configuration.voters, c.a:status().configuration_index })
+    assert.same(
+      { { "a", "b" }, 2 },
+      { c.a:status().configuration.voters, c.a:status().configuration_index }
+    )
     assert.equal(2, c.a.last_configuration.index)
     c:append("b", "a", 2, Cluster.log { 1, 2 }, 1, 1) -- nor is the one before it
     assert.same({ "a", "b", "c" }, c.a:status().configuration.voters)
@@ -41,8 +66,12 @@ describe("a configuration entry", function()
 
   it("counts in an election before it is committed or applied (bugs 14, 16)", function()
     local log = log_with({ 1, 1 }, 2, { "a", "b", "c", "d", "e" })
-    local c = Cluster.new { ids = { "a", "b", "c", "d", "e" }, run = { "a" }, members = { "a", "b", "c" },
-      disks = { a = { log = log } } }
+    local c = Cluster.new {
+      ids = { "a", "b", "c", "d", "e" },
+      run = { "a" },
+      members = { "a", "b", "c" },
+      disks = { a = { log = log } },
+    }
     c:timeout "a"
     assert.equal(1, #c:take("d", "request_vote"))
     c.a:receive { type = "vote", from = "b", term = 2, pre = true, granted = true }
@@ -59,43 +88,57 @@ describe("a configuration entry", function()
     assert.equal(3, c.a:status().commit_index)
   end)
 
-  it("that takes a server's vote away keeps it from campaigning once it is committed, and not before", function()
-    for _, members in ipairs { { "b", "c" }, { voters = { "b", "c" }, learners = { "a" } } } do
-      local c = played()
-      local log = log_with({ 1 }, 1, members)
-      c:append("b", "a", 1, log, 0, 1)
-      c.a:persist()
-      c:timeout "a" -- it may be the only one that has the entry: nobody else could be elected against its log
-      assert.equal("pre-candidate", c.a:role())
-      c.a:receive { type = "vote", from = "b", term = 2, pre = true, granted = true }
-      assert.equal("pre-candidate", c.a:role()) -- but its own vote does not count
-      c:append("b", "a", 1, log, 1, 0, { commit = 1 })
-      c:timeout "a"
-      assert.equal("follower", c.a:role())
+  it(
+    "that takes a server's vote away keeps it from campaigning once it is "
+      .. "committed, and not before",
+    function()
+      for _, members in ipairs { { "b", "c" }, { voters = { "b", "c" }, learners = { "a" } } } do
+        local c = played()
+        local log = log_with({ 1 }, 1, members)
+        c:append("b", "a", 1, log, 0, 1)
+        c.a:persist()
+        -- it may be the only one that has the entry: nobody else could be elected against its log
+        c:timeout "a"
+        assert.equal("pre-candidate", c.a:role())
+        c.a:receive { type = "vote", from = "b", term = 2, pre = true, granted = true }
+        assert.equal("pre-candidate", c.a:role()) -- but its own vote does not count
+        c:append("b", "a", 1, log, 1, 0, { commit = 1 })
+        c:timeout "a"
+        assert.equal("follower", c.a:role())
+      end
     end
-  end)
+  )
 
   it("that means an earlier server of its id does not let the present one campaign", function()
     for incarnation, role in pairs { [1] = "leader", [2] = "follower" } do
-      local c = played { log = log_with({ 1, 1 }, 2, { "a" }), incarnation = incarnation } -- it names a as 1
+      -- it names a as 1
+      local c = played { log = log_with({ 1, 1 }, 2, { "a" }), incarnation = incarnation }
       if incarnation == 2 then c:timeout "a" end
       c.a:persist()
       assert.equal(role, c.a:role())
     end
   end)
 
-  it("lets a learner vote that lacks nothing, however long its last round took, where nothing is proposed", function()
-    local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, members = { voters = { "a" }, learners = { "c" } } }
-    local function caught_up() return c.a:status().peers.c.caught_up end
-    c:elect "a"
-    assert.is_false(caught_up())
-    c:advance(3 * Cluster.T, false)
-    c:ack("c", "a", 1)
-    assert.is_true(c.a:status().peers.c.round_us > Cluster.T)
-    assert.is_true(caught_up())
-    c.a:propose "x" -- from here on it is to be seen
-    assert.is_false(caught_up())
-  end)
+  it(
+    "lets a learner vote that lacks nothing, however long its last round took, "
+      .. "where nothing is proposed",
+    function()
+      local c = Cluster.new {
+        ids = { "a", "b", "c" },
+        run = { "a" },
+        members = { voters = { "a" }, learners = { "c" } },
+      }
+      local function caught_up() return c.a:status().peers.c.caught_up end
+      c:elect "a"
+      assert.is_false(caught_up())
+      c:advance(3 * Cluster.T, false)
+      c:ack("c", "a", 1)
+      assert.is_true(c.a:status().peers.c.round_us > Cluster.T)
+      assert.is_true(caught_up())
+      c.a:propose "x" -- from here on it is to be seen
+      assert.is_false(caught_up())
+    end
+  )
 
   it("gives an uninitialized server its place, and its timeout", function()
     local c = played(nil, false)
@@ -109,7 +152,10 @@ describe("a configuration entry", function()
 
   it("that cannot be read stops the server", function()
     local c = played()
-    local log = Cluster.log({ 1 }, { { type = Cluster.TYPE.configuration, payload = "no configuration" } })
+    local log = Cluster.log(
+      { 1 },
+      { { type = Cluster.TYPE.configuration, payload = "no configuration" } }
+    )
     local code, text = c:append("b", "a", 1, log, 0, 1)
     assert.equal("corrupt", code)
     assert(text:find("configuration entry 1", 1, true), text)
@@ -118,8 +164,11 @@ end)
 
 describe("learners", function()
   it("are replicated to, and count for nothing", function()
-    local c = Cluster.new { ids = { "a", "b", "c", "d" }, run = { "a" },
-      members = { voters = { "a", "b" }, learners = { "c", "d" } } }
+    local c = Cluster.new {
+      ids = { "a", "b", "c", "d" },
+      run = { "a" },
+      members = { voters = { "a", "b" }, learners = { "c", "d" } },
+    }
     c:crown "a"
     c.a:persist()
     assert.equal(1, #c:take("c", "append"))
@@ -135,9 +184,12 @@ describe("while two majorities are needed", function()
   local members = { voters = { "a", "d", "e" }, outgoing = { "a", "b", "c" } }
 
   it("a candidate needs both, and asks the servers of both", function()
-    local c = Cluster.new { ids = { "a", "b", "c", "d", "e" }, run = { "a" }, members = members }
+    local c =
+      Cluster.new { ids = { "a", "b", "c", "d", "e" }, run = { "a" }, members = members }
     c:timeout "a"
-    for _, id in ipairs { "b", "c", "d", "e" } do assert.equal(1, #c:take(id, "request_vote"), id) end
+    for _, id in ipairs { "b", "c", "d", "e" } do
+      assert.equal(1, #c:take(id, "request_vote"), id)
+    end
     local function grant(from, pre)
       c.a:receive { type = "vote", from = from, term = 1, pre = pre, granted = true }
     end
@@ -158,11 +210,13 @@ describe("while two majorities are needed", function()
     assert.equal(0, c.a:status().commit_index)
     c:ack("c", "a", 1)
     assert.equal(1, c.a:status().commit_index)
-    assert.same({ 2, {} }, { c.a:status().last_index, c.a:status().configuration.outgoing }) -- needed no more
+    -- needed no more
+    assert.same({ 2, {} }, { c.a:status().last_index, c.a:status().configuration.outgoing })
   end)
 
   it("a leader that hears only one of them steps down", function()
-    local c = Cluster.new { ids = { "a", "b", "c", "d", "e" }, run = { "a" }, members = members }
+    local c =
+      Cluster.new { ids = { "a", "b", "c", "d", "e" }, run = { "a" }, members = members }
     c:crown "a"
     c.a:persist()
     for _ = 1, 25 do -- the outgoing b and c are silent
@@ -176,7 +230,9 @@ describe("while two majorities are needed", function()
     assert.equal(0, c.a:status().commit_index)
   end)
 
-  it("a server that is only among the outgoing votes, campaigns and leads still, until they are needed no more",
+  it(
+    "a server that is only among the outgoing votes, campaigns and leads still, "
+      .. "until they are needed no more",
     function()
       local c = Cluster.new { ids = { "a", "b", "c", "d", "e" }, members = members }
       c:timeout "b"
@@ -187,12 +243,15 @@ describe("while two majorities are needed", function()
       assert.not_equal("leader", c.b:role())
       c:advance(6 * Cluster.T)
       assert.truthy(c:leader().id:match "[ade]")
-    end)
+    end
+  )
 end)
 
 local function configuration_log(terms, entries)
   local special = {}
-  for index, members in pairs(entries) do special[index] = Cluster.configuration_entry(terms[index], members) end
+  for index, members in pairs(entries) do
+    special[index] = Cluster.configuration_entry(terms[index], members)
+  end
   return Cluster.log(terms, special)
 end
 
@@ -203,8 +262,13 @@ describe("a truncation", function()
     c:append("b", "a", 1, log, 0, 5)
     assert.same({ "a" }, c.a:status().configuration.voters)
     c:append("b", "a", 2, configuration_log({ 1, 1, 1, 2 }, { [2] = { "a", "b" } }), 3, 1)
-    assert.same({ { "a", "b" }, 2 }, { c.a:status().configuration.voters, c.a:status().configuration_index })
-    for index = 1, 4 do assert.equal(index, c.a.core:entry(index).index) end
+    assert.same(
+      { { "a", "b" }, 2 },
+      { c.a:status().configuration.voters, c.a:status().configuration_index }
+    )
+    for index = 1, 4 do
+      assert.equal(index, c.a.core:entry(index).index)
+    end
     assert.is_nil(c.a.core:entry(5))
     c.a:persist()
     assert.same({ 1, 1, 1, 2 }, Cluster.terms(c.a.disk.log))
@@ -213,7 +277,8 @@ end)
 
 describe("a server of both halves of a joint configuration", function()
   it("is one peer", function()
-    local c = scenes.played { members = { voters = { "a", "b", "c" }, outgoing = { "a", "b" } } }
+    local c =
+      scenes.played { members = { voters = { "a", "b", "c" }, outgoing = { "a", "b" } } }
     c:timeout "a"
     assert.equal(1, #c:take("b", "request_vote"))
     assert.equal(1, #c:take("c", "request_vote"))

@@ -1,13 +1,14 @@
--- The stories of the bugs, run in a build in which their check is off: there each must fail, or proves nothing. Each
--- of the 39 must have a mutant that is killed and has its number in scripts/verify/mutants/named.lua.
+-- The stories of the bugs, run in a build in which their check is off: there each must fail, or
+-- proves nothing. Each of the 39 must have a mutant that is killed and has its number in
+-- scripts/verify/mutants/named.lua.
 -- Needs a build with MUTANTS=1: scripts/test makes one and names it in MOONCLAVE_MUTANTS_BUILD.
 local bugs = require "raft.bugs.all"
 
 local NUMBERS = 39
 local build = os.getenv "MOONCLAVE_MUTANTS_BUILD"
 
--- Those of exactly-once, of settings, of disks that do not answer, of the replicated time and of the journal:
--- mutant, file, how its story's title begins.
+-- Those of exactly-once, of settings, of disks that do not answer, of the replicated time and of
+-- the journal: mutant, file, how its story's title begins.
 local once = {
   { "stalled_disk_leads", "host/core/monitor", "hands leadership over after" },
   { "stalled_disk_campaigns", "host/core/monitor", "does not follow a request to campaign" },
@@ -21,7 +22,11 @@ local once = {
   { "fence_ignored", "host/requests/retry", "is refused after a stale leader" },
   { "fence_any_term", "host/requests/retry", "is refused by a node that leads again" },
   { "settings_not_passed_on", "host/replica/settings", "change by an entry of these bytes" },
-  { "settings_not_kept", "host/replica/settings", "survive a restart, and come with a snapshot" },
+  {
+    "settings_not_kept",
+    "host/replica/settings",
+    "survive a restart, and come with a snapshot",
+  },
   { "settings_checked_once", "host/replica/settings", "that were valid one by one" },
   { "clock_of_leader", "host/replica/clock", "is not what the clock of a new leader shows" },
   { "clock_stands", "host/replica/clock", "moves on at full speed" },
@@ -34,15 +39,17 @@ local once = {
   { "store_map_kept", "store/journal", "is cut by a truncation" },
 }
 
--- How many passed and failed; nothing when the process died before it could count. The filter has a dot for each space:
--- not every busted keeps its arguments' spaces together. The build is told to .busted, whose paths come first.
+-- How many passed and failed; nothing when the process died before it could count. The filter has a
+-- dot for each space: not every busted keeps its arguments' spaces together. The build is told to
+-- .busted, whose paths come first.
 local function run_stories(file, title, mutant)
   local filter = title and "--filter=" .. title:gsub("%W", ".") or ""
   local counts = os.tmpname()
   os.remove(counts)
-  local command = ("MOONCLAVE_BUILD='%s' MOONCLAVE_COUNTS='%s' MOONCLAVE_MUTANT='%s' " ..
-    "busted --lua=lua5.4 -o spec/support/report.lua %s spec/%s_spec.lua 2>&1"):format(build, counts, mutant or "",
-    filter, file)
+  local command = (
+    "MOONCLAVE_BUILD='%s' MOONCLAVE_COUNTS='%s' MOONCLAVE_MUTANT='%s' "
+    .. "busted --lua=lua5.4 -o spec/support/report.lua %s spec/%s_spec.lua 2>&1"
+  ):format(build, counts, mutant or "", filter, file)
   local pipe = assert(io.popen(command))
   local output = pipe:read "a"
   pipe:close()
@@ -68,7 +75,9 @@ local function known_mutants()
   for _, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do
     local name, bug = mutant[1], mutant[2]
     known[name] = {}
-    for number in (bug:match "^([%d, ]+):" or ""):gmatch "%d+" do known[name][math.tointeger(number)] = true end
+    for number in (bug:match "^([%d, ]+):" or ""):gmatch "%d+" do
+      known[name][math.tointeger(number)] = true
+    end
   end
   return known
 end
@@ -80,14 +89,22 @@ describe("a check that is off #extra", function()
   end
   local known, killed, noticed = known_mutants(), {}, {}
 
-  it("is what makes the stories fail: with all of them on they pass in the same build", function()
-    local files = { ["raft/bugs"] = true }
-    for _, story in ipairs(once) do files[story[2]] = true end
-    for file in pairs(files) do
-      local passed, failed, output = run_stories(file)
-      assert(passed and passed > (file == "raft/bugs" and #bugs.stories or 5) and failed == 0, output)
+  it(
+    "is what makes the stories fail: with all of them on they pass in the same build",
+    function()
+      local files = { ["raft/bugs"] = true }
+      for _, story in ipairs(once) do
+        files[story[2]] = true
+      end
+      for file in pairs(files) do
+        local passed, failed, output = run_stories(file)
+        assert(
+          passed and passed > (file == "raft/bugs" and #bugs.stories or 5) and failed == 0,
+          output
+        )
+      end
     end
-  end)
+  )
 
   for _, story in ipairs(bugs.stories) do
     for _, mutant in ipairs(story.mutants) do
@@ -99,24 +116,44 @@ describe("a check that is off #extra", function()
     end
   end
 
-  it("unsynced_snapshot is noticed at every call of the store's file system", function()
-    assert_noticed("store/snapshot", "snapshots 29: survives a power cut", "unsynced_snapshot")
-  end)
+  it(
+    "unsynced_snapshot is noticed at every call of the store's file system",
+    function()
+      assert_noticed(
+        "store/snapshot",
+        "snapshots 29: survives a power cut",
+        "unsynced_snapshot"
+      )
+    end
+  )
 
   for _, story in ipairs(once) do
     local mutant, file, title = table.unpack(story)
-    it(mutant .. " is noticed: " .. file .. ": " .. title, function() assert_noticed(file, title, mutant) end)
+    it(
+      mutant .. " is noticed: " .. file .. ": " .. title,
+      function() assert_noticed(file, title, mutant) end
+    )
   end
 
-  it("is that of a numbered bug, each of which has a mutant of its own that its story kills", function()
-    local alive, count = {}, 0
-    for number = 1, NUMBERS do
-      if killed[number] then count = count + 1 else alive[#alive + 1] = number end
+  it(
+    "is that of a numbered bug, each of which has a mutant of its own that its story kills",
+    function()
+      local alive, count = {}, 0
+      for number = 1, NUMBERS do
+        if killed[number] then
+          count = count + 1
+        else
+          alive[#alive + 1] = number
+        end
+      end
+      print(("    mutants: %d/%d killed"):format(count, NUMBERS))
+      assert.same({}, alive)
+      for mutant, numbers in pairs(known) do
+        assert(
+          next(numbers) == nil or noticed[mutant],
+          mutant .. " names a bug, and no story of it is told"
+        )
+      end
     end
-    print(("    mutants: %d/%d killed"):format(count, NUMBERS))
-    assert.same({}, alive)
-    for mutant, numbers in pairs(known) do
-      assert(next(numbers) == nil or noticed[mutant], mutant .. " names a bug, and no story of it is told")
-    end
-  end)
+  )
 end)

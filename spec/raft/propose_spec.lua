@@ -38,7 +38,10 @@ describe("a proposal", function()
   end)
 
   it("goes on from the stamp of a restarted log", function()
-    local c = Cluster.new { ids = { "a" }, disks = { a = { log = Cluster.log({ 1 }, { { time_ms = 7000 } }) } } }
+    local c = Cluster.new {
+      ids = { "a" },
+      disks = { a = { log = Cluster.log({ 1 }, { { time_ms = 7000 } }) } },
+    }
     c:settle()
     assert.equal(7000, c.a.disk.log[2].time_ms)
   end)
@@ -53,21 +56,28 @@ describe("a proposal", function()
     assert.equal(1, c.b:status().last_index)
   end)
 
-  it("is refused past the limit of uncommitted bytes, the whole batch, and taken again after a commit", function()
-    local c = leader { uncommitted_bytes_max = 1000 }
-    assert.equal("ok", (c.a:propose(("x"):rep(400), ("x"):rep(400))))
-    local before = c.a:status()
-    local code, _, text = c.a:propose("y", ("x"):rep(400))
-    assert.equal("overloaded", code)
-    assert(text:find "1000", text)
-    local after = c.a:status()
-    assert.same({ before.last_index, before.uncommitted_bytes }, { after.last_index, after.uncommitted_bytes })
-    assert.equal(944, before.uncommitted_bytes)
-    c.a:persist()
-    c:ack("b", "a", 3)
-    assert.equal(0, c.a:status().uncommitted_bytes)
-    assert.equal("ok", (c.a:propose "y"))
-  end)
+  it(
+    "is refused past the limit of uncommitted bytes, the whole batch, "
+      .. "and taken again after a commit",
+    function()
+      local c = leader { uncommitted_bytes_max = 1000 }
+      assert.equal("ok", (c.a:propose(("x"):rep(400), ("x"):rep(400))))
+      local before = c.a:status()
+      local code, _, text = c.a:propose("y", ("x"):rep(400))
+      assert.equal("overloaded", code)
+      assert(text:find "1000", text)
+      local after = c.a:status()
+      assert.same(
+        { before.last_index, before.uncommitted_bytes },
+        { after.last_index, after.uncommitted_bytes }
+      )
+      assert.equal(944, before.uncommitted_bytes)
+      c.a:persist()
+      c:ack("b", "a", 3)
+      assert.equal(0, c.a:status().uncommitted_bytes)
+      assert.equal("ok", (c.a:propose "y"))
+    end
+  )
 
   it("of any size is taken alone when nothing else waits", function()
     local c = leader { uncommitted_bytes_max = 100 }
@@ -88,7 +98,11 @@ describe("a proposal", function()
   end)
 
   it("inherited uncommitted by a new leader weighs too", function()
-    local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, settings = { uncommitted_bytes_max = 1000 } }
+    local c = Cluster.new {
+      ids = { "a", "b", "c" },
+      run = { "a" },
+      settings = { uncommitted_bytes_max = 1000 },
+    }
     c:append("b", "a", 1, Cluster.log({ 1 }, { { payload = ("x"):rep(900) } }), 0, 1)
     c.a:persist()
     c:crown "a"
@@ -134,7 +148,8 @@ describe("a cluster of one", function()
   end)
 
   it("brings its learners along", function()
-    local c = scenes.elected { ids = { "a", "b" }, members = { voters = { "a" }, learners = { "b" } } }
+    local c =
+      scenes.elected { ids = { "a", "b" }, members = { voters = { "a" }, learners = { "b" } } }
     c.a:propose "x"
     c:settle()
     c:advance(Cluster.HEARTBEAT)

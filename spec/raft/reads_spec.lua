@@ -11,7 +11,9 @@ local function leader(options)
   c:crown "a"
   c.a:persist()
   c:ack("b", "a", 1)
-  for _, id in ipairs(options.ids) do c:take(id) end
+  for _, id in ipairs(options.ids) do
+    c:take(id)
+  end
   return c
 end
 
@@ -19,7 +21,7 @@ describe("a read", function()
   it("is confirmed by a quorum of answers to a round that is sent at once", function()
     local c = leader()
     c.a:read(7)
-    local heartbeat = c:take "b" [1]
+    local heartbeat = c:take "b"[1]
     assert.same({ 1, 0 }, { heartbeat.round, #heartbeat.entries })
     assert.is_nil(c.a.reads[7])
     c:ack("c", "a", 0, { round = 1 })
@@ -29,8 +31,15 @@ describe("a read", function()
   it("is confirmed by a refusal just as well: it too acknowledges the leader", function()
     local c = leader()
     c.a:read(7)
-    c.a:receive { type = "append_result", from = "c", term = 1, success = false, prev_index = 0, last_index = 0,
-      round = 1 }
+    c.a:receive {
+      type = "append_result",
+      from = "c",
+      term = 1,
+      success = false,
+      prev_index = 0,
+      last_index = 0,
+      round = 1,
+    }
     assert.equal(1, c.a.reads[7])
   end)
 
@@ -51,7 +60,9 @@ describe("a read", function()
     local c = leader()
     c.a:read(1)
     c:take "b"
-    for context = 2, 50 do c.a:read(context) end
+    for context = 2, 50 do
+      c.a:read(context)
+    end
     assert.equal(0, #c:take "b")
     c:ack("b", "a", 1, { round = 1 })
     assert.equal(1, c.a.reads[1])
@@ -59,7 +70,9 @@ describe("a read", function()
     local heartbeats = c:take "b"
     assert.same({ 1, 2 }, { #heartbeats, heartbeats[1].round })
     c:ack("b", "a", 1, { round = 2 })
-    for context = 2, 50 do assert.equal(1, c.a.reads[context]) end
+    for context = 2, 50 do
+      assert.equal(1, c.a.reads[context])
+    end
   end)
 
   it("sees every write acknowledged before it", function()
@@ -84,7 +97,11 @@ describe("a read", function()
   end)
 
   it("waits for this term's first commit (bug 2)", function()
-    local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, disks = { a = { log = Cluster.log { 1, 1 } } } }
+    local c = Cluster.new {
+      ids = { "a", "b", "c" },
+      run = { "a" },
+      disks = { a = { log = Cluster.log { 1, 1 } } },
+    }
     c:crown "a"
     c.a:read(1)
     c:ack("b", "a", 2, { round = 0 })
@@ -106,41 +123,54 @@ describe("a read", function()
     local c = leader()
     c.a:read(1)
     c.a:read(2)
-    c.a:receive { type = "append_result", from = "b", term = 9, success = false, prev_index = 0, round = 2 }
+    c.a:receive {
+      type = "append_result",
+      from = "b",
+      term = 9,
+      success = false,
+      prev_index = 0,
+      round = 2,
+    }
     assert.same({ "failed", "failed" }, { c.a.reads[1], c.a.reads[2] })
   end)
 
-  it("fails at a leader that was cut off, while a newer value is acknowledged elsewhere", function()
-    local c = scenes.elected()
-    c:advance(HEARTBEAT)
-    c:isolate "a"
-    c:elect "b":propose "newer"
-    c:settle()
-    assert.equal("leader", c.a:role()) -- it does not know yet
-    c.a:read(1)
-    c:settle()
-    assert.is_nil(c.a.reads[1])
-    c:heal()
-    c:advance(2 * T)
-    assert.equal("failed", c.a.reads[1])
-  end)
+  it(
+    "fails at a leader that was cut off, while a newer value is acknowledged elsewhere",
+    function()
+      local c = scenes.elected()
+      c:advance(HEARTBEAT)
+      c:isolate "a"
+      c:elect "b":propose "newer"
+      c:settle()
+      assert.equal("leader", c.a:role()) -- it does not know yet
+      c.a:read(1)
+      c:settle()
+      assert.is_nil(c.a.reads[1])
+      c:heal()
+      c:advance(2 * T)
+      assert.equal("failed", c.a.reads[1])
+    end
+  )
 
-  it("of an earlier term is not confirmed in a new one: rounds are never numbered twice", function()
-    local c = leader()
-    c.a:read(1)
-    c:append("b", "a", 2, c.a.disk.log, 1, 0)
-    assert.equal("failed", c.a.reads[1])
-    c:crown "a"
-    c.a:persist()
-    c:ack("b", "a", 2)
-    c:take "b"
-    c.a:read(2)
-    assert.equal(2, c:take "b" [1].round)
-    c:ack("b", "a", 2, { round = 1 })
-    assert.is_nil(c.a.reads[2])
-    c:ack("b", "a", 2, { round = 2 })
-    assert.equal(2, c.a.reads[2])
-  end)
+  it(
+    "of an earlier term is not confirmed in a new one: rounds are never numbered twice",
+    function()
+      local c = leader()
+      c.a:read(1)
+      c:append("b", "a", 2, c.a.disk.log, 1, 0)
+      assert.equal("failed", c.a.reads[1])
+      c:crown "a"
+      c.a:persist()
+      c:ack("b", "a", 2)
+      c:take "b"
+      c.a:read(2)
+      assert.equal(2, c:take "b"[1].round)
+      c:ack("b", "a", 2, { round = 1 })
+      assert.is_nil(c.a.reads[2])
+      c:ack("b", "a", 2, { round = 2 })
+      assert.equal(2, c.a.reads[2])
+    end
+  )
 
   it("is not held up by entries on their way to the followers' disks", function()
     local c = scenes.elected()
@@ -153,8 +183,11 @@ describe("a read", function()
   end)
 
   it("needs voters: learners confirm nothing (bug 37)", function()
-    local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" },
-      members = { voters = { "a", "b" }, learners = { "c" } } }
+    local c = Cluster.new {
+      ids = { "a", "b", "c" },
+      run = { "a" },
+      members = { voters = { "a", "b" }, learners = { "c" } },
+    }
     c:crown "a"
     c.a:persist()
     c:ack("b", "a", 1)
@@ -201,9 +234,17 @@ end
 local function questions(c) return c:take("b", "read_index") end
 
 local function reply(c, question, fields)
-  local message = { type = "read_index_result", from = "b", term = 1, identity = question.identity, success = true,
-    index = 0 }
-  for name, value in pairs(fields or {}) do message[name] = value end
+  local message = {
+    type = "read_index_result",
+    from = "b",
+    term = 1,
+    identity = question.identity,
+    success = true,
+    index = 0,
+  }
+  for name, value in pairs(fields or {}) do
+    message[name] = value
+  end
   return c.a:receive(message)
 end
 
@@ -225,7 +266,14 @@ describe("a later term", function()
   it("makes a follower, whatever else is in the message that bears it", function()
     for _, type in ipairs { "read_index", "read_index_result" } do
       local c = leader_with()
-      c.a:receive { type = type, from = "b", term = 9, identity = 0x0101010101010101, success = true, index = 1 }
+      c.a:receive {
+        type = type,
+        from = "b",
+        term = 9,
+        identity = 0x0101010101010101,
+        success = true,
+        index = 1,
+      }
       assert.same({ "follower", 9 }, { c.a:role(), c.a:status().term })
       c:close()
     end

@@ -14,31 +14,39 @@ end
 local function apply(c) c.a:event { type = "applied", index = c.a.applied } end
 
 describe("a leader", function()
-  it("sends beside its own write, and counts itself only when that is durable (Ongaro 10.2.1)", function()
-    local c = leader()
-    c.a:propose "x"
-    assert.equal("persist", c.a.effects[1].type)
-    assert.same({ 2 }, indexes(c:take "b" [1]))
-    assert.equal(1, #c.a.writes)
-    c:ack("b", "a", 2) -- one of three, as far as the leader's disk is concerned
-    assert.equal(1, c.a:status().commit_index)
-    c.a:persist()
-    assert.equal(2, c.a:status().commit_index)
-  end)
+  it(
+    "sends beside its own write, and counts itself only when that is durable (Ongaro 10.2.1)",
+    function()
+      local c = leader()
+      c.a:propose "x"
+      assert.equal("persist", c.a.effects[1].type)
+      assert.same({ 2 }, indexes(c:take "b"[1]))
+      assert.equal(1, #c.a.writes)
+      c:ack("b", "a", 2) -- one of three, as far as the leader's disk is concerned
+      assert.equal(1, c.a:status().commit_index)
+      c.a:persist()
+      assert.equal(2, c.a:status().commit_index)
+    end
+  )
 
-  it("commits by the others' disks where its own is slow, and applies once it has it too", function()
-    local c = leader()
-    c.a:propose "x"
-    c:ack("b", "a", 2)
-    c:ack("c", "a", 2)
-    assert.same({ 2, 1 }, { c.a:status().commit_index, c.a.applied })
-    c.a:persist()
-    assert.equal(2, c.a.applied)
-  end)
+  it(
+    "commits by the others' disks where its own is slow, and applies once it has it too",
+    function()
+      local c = leader()
+      c.a:propose "x"
+      c:ack("b", "a", 2)
+      c:ack("c", "a", 2)
+      assert.same({ 2, 1 }, { c.a:status().commit_index, c.a.applied })
+      c.a:persist()
+      assert.equal(2, c.a.applied)
+    end
+  )
 
   it("keeps many appends in flight, and one write in each step", function()
     local c = leader()
-    for i = 1, 10 do c.a:propose("x" .. i) end
+    for i = 1, 10 do
+      c.a:propose("x" .. i)
+    end
     local sent = c:take "b"
     assert.equal(10, #sent)
     assert.equal(10, #c.a.writes)
@@ -50,11 +58,15 @@ describe("a leader", function()
   it("sends a batch as one message, in one write", function()
     local c = leader()
     local batch = {}
-    for i = 1, 300 do batch[i] = "command " .. i end
+    for i = 1, 300 do
+      batch[i] = "command " .. i
+    end
     c.a:propose(table.unpack(batch))
     local sent = 0
     local messages = c:take "b"
-    for _, message in ipairs(messages) do sent = sent + #message.entries end
+    for _, message in ipairs(messages) do
+      sent = sent + #message.entries
+    end
     assert.equal(300, sent)
     assert(#messages <= 2, #messages) -- the ring may wrap once
     assert.equal(1, #c.a.writes)
@@ -62,17 +74,21 @@ describe("a leader", function()
 
   it("holds to its window in messages; what gathers after it leaves as one", function()
     local c = leader { settings = { append_window = 2 } }
-    for i = 1, 6 do c.a:propose("x" .. i) end
+    for i = 1, 6 do
+      c.a:propose("x" .. i)
+    end
     local sent = c:take "b"
     assert.same({ { 2 }, { 3 } }, { indexes(sent[1]), indexes(sent[2]) })
     assert.equal(2, #sent)
     c:ack("b", "a", 2)
-    assert.same({ 4, 5, 6, 7 }, indexes(c:take "b" [1]))
+    assert.same({ 4, 5, 6, 7 }, indexes(c:take "b"[1]))
   end)
 
   it("holds to its window in bytes", function()
     local c = leader { settings = { append_bytes_max = 1000 } }
-    for _ = 1, 100 do c.a:propose(("x"):rep(900)) end
+    for _ = 1, 100 do
+      c.a:propose(("x"):rep(900))
+    end
     assert.equal(17, #c:take "b") -- sixteen full appends, and the one that crossed the line
     c:ack("b", "a", 2)
     assert.equal(1, #c:take "b")
@@ -82,7 +98,10 @@ describe("a leader", function()
     local c = leader { settings = { append_bytes_max = 1000 } }
     c.a:propose(("x"):rep(400), ("y"):rep(400), ("z"):rep(400), ("w"):rep(5000))
     local sent = c:take "b"
-    assert.same({ { 2, 3 }, { 4 }, { 5 } }, { indexes(sent[1]), indexes(sent[2]), indexes(sent[3]) })
+    assert.same(
+      { { 2, 3 }, { 4 }, { 5 } },
+      { indexes(sent[1]), indexes(sent[2]), indexes(sent[3]) }
+    )
   end)
 
   it("tells an idle follower of a commit soon, not a heartbeat later", function()
@@ -94,19 +113,30 @@ describe("a leader", function()
     assert.same({ 2, 2 }, { c.b.applied, c.c.applied })
   end)
 
-  it("tells an eager follower of a commit at once, unless many more entries are under way", function()
-    for under_way, told in pairs { [0] = 2, [8] = 2, [9] = false } do
-      local c = leader()
-      c.a:propose(("abcdefghij"):match(("(.)"):rep(under_way + 1)))
-      c.a:persist()
-      c:take "b"
-      c:take "c"
-      c.a:receive { type = "append_result", from = "b", to = "a", term = c.a:status().term, success = true, match = 2,
-        last_index = 2, eager = true }
-      local append = c:take "b" [1]
-      assert.same({ told, 0 }, { append ~= nil and append.commit, #c:take "c" })
+  it(
+    "tells an eager follower of a commit at once, unless many more entries are under way",
+    function()
+      for under_way, told in pairs { [0] = 2, [8] = 2, [9] = false } do
+        local c = leader()
+        c.a:propose(("abcdefghij"):match(("(.)"):rep(under_way + 1)))
+        c.a:persist()
+        c:take "b"
+        c:take "c"
+        c.a:receive {
+          type = "append_result",
+          from = "b",
+          to = "a",
+          term = c.a:status().term,
+          success = true,
+          match = 2,
+          last_index = 2,
+          eager = true,
+        }
+        local append = c:take "b"[1]
+        assert.same({ told, 0 }, { append ~= nil and append.commit, #c:take "c" })
+      end
     end
-  end)
+  )
 
   it("never sends a commit index past what its message verifies (bugs 22, 36)", function()
     local c = leader()
@@ -116,13 +146,15 @@ describe("a leader", function()
     c:take "b"
     c.a:unreachable "b"
     c.a:timer_after(HEARTBEAT)
-    local heartbeat = c:take "b" [1]
+    local heartbeat = c:take "b"[1]
     assert.same({ 1, 1, 0 }, { heartbeat.prev_index, heartbeat.commit, #heartbeat.entries })
   end)
 
   it("is not confused by answers that are late, doubled, out of order or absurd", function()
     local c = leader()
-    for i = 1, 5 do c.a:propose("x" .. i) end
+    for i = 1, 5 do
+      c.a:propose("x" .. i)
+    end
     c.a:persist()
     c:ack("b", "a", 4)
     c:ack("b", "a", 2)
@@ -132,40 +164,74 @@ describe("a leader", function()
     c:ack("b", "a", 99)
     c:ack("z", "a", 6)
     c:ack("b", "a", 6, { term = 0 })
-    c.a:receive { type = "append_result", from = "b", term = 1, success = false, prev_index = 3, last_index = 1,
-      conflict_index = 2, conflict_term = 1 } -- about an append long matched
-    assert.same({ 4, 7, "replicate" },
-      { c.a:status().peers.b.match, c.a:status().peers.b.next, c.a:status().peers.b.progress })
+    c.a:receive {
+      type = "append_result",
+      from = "b",
+      term = 1,
+      success = false,
+      prev_index = 3,
+      last_index = 1,
+      conflict_index = 2,
+      conflict_term = 1,
+    } -- about an append long matched
+    assert.same(
+      { 4, 7, "replicate" },
+      { c.a:status().peers.b.match, c.a:status().peers.b.next, c.a:status().peers.b.progress }
+    )
     assert.equal(4, c.a:status().commit_index)
   end)
 
-  it("asks again where the newest refusal points, once for a whole window of refusals", function()
-    local c = leader()
-    for i = 1, 3 do c.a:propose("x" .. i) end
-    c:take "b"
-    for prev = 2, 4 do -- the append of entry 2 was lost; the two after it and a heartbeat are refused
-      c.a:receive { type = "append_result", from = "b", term = 1, success = false, prev_index = prev, last_index = 1,
-        conflict_index = 2, conflict_term = 1 }
+  it(
+    "asks again where the newest refusal points, once for a whole window of refusals",
+    function()
+      local c = leader()
+      for i = 1, 3 do
+        c.a:propose("x" .. i)
+      end
+      c:take "b"
+      for prev = 2, 4 do
+        -- the append of entry 2 was lost; the two after it and a heartbeat are refused
+        c.a:receive {
+          type = "append_result",
+          from = "b",
+          term = 1,
+          success = false,
+          prev_index = prev,
+          last_index = 1,
+          conflict_index = 2,
+          conflict_term = 1,
+        }
+      end
+      local sent = c:take "b"
+      assert.equal(1, #sent)
+      assert.same({ 2, 3, 4 }, indexes(sent[1]))
+      c:ack("b", "a", 4)
+      assert.equal("replicate", c.a:status().peers.b.progress)
     end
-    local sent = c:take "b"
-    assert.equal(1, #sent)
-    assert.same({ 2, 3, 4 }, indexes(sent[1]))
-    c:ack("b", "a", 4)
-    assert.equal("replicate", c.a:status().peers.b.progress)
-  end)
+  )
 
   it("probing, is not set off by an answer to something else", function()
     local c = leader()
-    for i = 1, 4 do c.a:propose("x" .. i) end
+    for i = 1, 4 do
+      c.a:propose("x" .. i)
+    end
     c:ack("b", "a", 3)
-    c.a:receive { type = "append_result", from = "b", term = 1, success = false, prev_index = 5, last_index = 3,
-      conflict_index = 4, conflict_term = 1 }
+    c.a:receive {
+      type = "append_result",
+      from = "b",
+      term = 1,
+      success = false,
+      prev_index = 5,
+      last_index = 3,
+      conflict_index = 4,
+      conflict_term = 1,
+    }
     c:take "b"
     c:ack("b", "a", 2, { prev_index = 1, last_index = 3 })
     c:ack("b", "a", 3, { prev_index = 5 })
     assert.equal(0, #c:take "b")
     c:ack("b", "a", 3) -- a heartbeat's
-    assert.same({ 4, 5 }, indexes(c:take "b" [1]))
+    assert.same({ 4, 5 }, indexes(c:take "b"[1]))
     assert.equal("probe", c.a:status().peers.b.progress)
   end)
 
@@ -177,9 +243,9 @@ describe("a leader", function()
     c.a:propose "y"
     assert.equal(0, #c:take "b")
     c.a:timer_after(HEARTBEAT)
-    assert.equal(0, #c:take "b" [1].entries)
+    assert.equal(0, #c:take "b"[1].entries)
     c:ack("b", "a", 1)
-    assert.same({ 2, 3 }, indexes(c:take "b" [1]))
+    assert.same({ 2, 3 }, indexes(c:take "b"[1]))
   end)
 
   it("does not answer in a circle a follower that has lost what it acknowledged", function()
@@ -191,12 +257,21 @@ describe("a leader", function()
     c:take "b"
     for prev_index = 3, 2, -1 do
       for _ = 1, 5 do
-        c.a:receive { type = "append_result", from = "b", term = 1, success = false, prev_index = prev_index,
-          last_index = 0, conflict_index = 1, conflict_term = 0 }
+        c.a:receive {
+          type = "append_result",
+          from = "b",
+          term = 1,
+          success = false,
+          prev_index = prev_index,
+          last_index = 0,
+          conflict_index = 1,
+          conflict_term = 0,
+        }
       end
     end
     local sent = c:take "b"
-    -- Once: back from replicating to what is not matched. And a heartbeat, of a round that will tell if it is so.
+    -- Once: back from replicating to what is not matched. And a heartbeat, of a round that will
+    -- tell if it is so.
     assert.same({ 2, { 3 }, {} }, { #sent, indexes(sent[1]), indexes(sent[2]) })
     assert.same({ 1, 1 }, { sent[1].round, sent[2].round })
     assert.equal(2, c.a:status().peers.b.match)
@@ -208,7 +283,9 @@ describe("a lost window", function()
     local c = scenes.elected { settings = { append_window = 3 } }
     c:advance(HEARTBEAT)
     c:isolate "a"
-    for i = 1, 8 do c.a:propose("x" .. i) end
+    for i = 1, 8 do
+      c.a:propose("x" .. i)
+    end
     c.a:persist()
     c:heal()
     c:advance(3 * HEARTBEAT)
@@ -239,7 +316,7 @@ describe("a follower", function()
     local answers = c:take "b"
     assert.same({ 1, 4 }, { #answers, answers[1].match })
     c.a:persist(1)
-    assert.equal(5, c:take "b" [1].match)
+    assert.equal(5, c:take "b"[1].match)
   end)
 
   it("answers a heartbeat at once, with what is durable and the round", function()
@@ -250,8 +327,11 @@ describe("a follower", function()
     c:take "b"
     c:append("b", "a", 1, log, 1, 2)
     c:append("b", "a", 1, log, 3, 0, { round = 7 })
-    local answer = c:take "b" [1]
-    assert.same({ true, 1, 7, 3 }, { answer.success, answer.match, answer.round, answer.last_index })
+    local answer = c:take "b"[1]
+    assert.same(
+      { true, 1, 7, 3 },
+      { answer.success, answer.match, answer.round, answer.last_index }
+    )
   end)
 
   it("holds even that while the term is not durable", function()
@@ -259,7 +339,7 @@ describe("a follower", function()
     c:append("b", "a", 3, {}, 0, 0, { round = 7 })
     assert.equal(0, #c:take "b")
     c.a:persist()
-    assert.equal(7, c:take "b" [1].round)
+    assert.equal(7, c:take "b"[1].round)
   end)
 
   it("keeps a suffix that a late, shorter append does not mention (bug 23)", function()
@@ -270,39 +350,52 @@ describe("a follower", function()
     c:append("b", "a", 1, log, 0, 2)
     c:append("b", "a", 1, log, 1, 0)
     assert.same({ 4, 4, 0 }, { c.a:status().last_index, #c.a.disk.log, #c.a.writes })
-    assert.equal(4, c:take "b" [2].match)
+    assert.equal(4, c:take "b"[2].match)
   end)
 
-  it("answers for what is committed without looking, so that prev 0 brings nothing back (bugs 24, 25)", function()
-    local c = played()
-    local log = Cluster.log { 1, 1, 1, 1 }
-    c:append("b", "a", 1, log, 0, 4, { commit = 4 })
-    c.a:persist()
-    c:take "b"
-    c:append("b", "a", 1, log, 0, 4)
-    c:append("b", "a", 1, log, 0, 0)
-    for _, answer in ipairs(c:take "b") do assert.same({ true, 4 }, { answer.success, answer.match }) end
-    assert.equal(0, #c.a.writes)
-  end)
+  it(
+    "answers for what is committed without looking, so that prev 0 brings nothing "
+      .. "back (bugs 24, 25)",
+    function()
+      local c = played()
+      local log = Cluster.log { 1, 1, 1, 1 }
+      c:append("b", "a", 1, log, 0, 4, { commit = 4 })
+      c.a:persist()
+      c:take "b"
+      c:append("b", "a", 1, log, 0, 4)
+      c:append("b", "a", 1, log, 0, 0)
+      for _, answer in ipairs(c:take "b") do
+        assert.same({ true, 4 }, { answer.success, answer.match })
+      end
+      assert.equal(0, #c.a.writes)
+    end
+  )
 
-  it("stops rather than replace what is committed, or was known to be before its restart", function()
-    for _, append in ipairs { { 2, 1 }, { 3, 0 }, { 0, 3 } } do
-      for _, restarts in ipairs { false, true } do
-        local c = played()
-        c:append("b", "a", 1, Cluster.log { 1, 1, 1 }, 0, 3, { commit = 3 })
-        c.a:persist()
-        if restarts then
-          c.a.disk.committed = 3
-          c.a:restart()
+  it(
+    "stops rather than replace what is committed, or was known to be before its restart",
+    function()
+      for _, append in ipairs { { 2, 1 }, { 3, 0 }, { 0, 3 } } do
+        for _, restarts in ipairs { false, true } do
+          local c = played()
+          c:append("b", "a", 1, Cluster.log { 1, 1, 1 }, 0, 3, { commit = 3 })
+          c.a:persist()
+          if restarts then
+            c.a.disk.committed = 3
+            c.a:restart()
+          end
+          local code, text =
+            c:append("c", "a", 2, Cluster.log { 1, 1, 2 }, append[1], append[2])
+          assert.equal("corrupt", code)
+          assert.matches(
+            "^c, the leader of term 2, has lost committed entries: entry 3 is committed here",
+            text
+          )
+          assert.equal(0, #c.a.effects)
+          c:close()
         end
-        local code, text = c:append("c", "a", 2, Cluster.log { 1, 1, 2 }, append[1], append[2])
-        assert.equal("corrupt", code)
-        assert.matches("^c, the leader of term 2, has lost committed entries: entry 3 is committed here", text)
-        assert.equal(0, #c.a.effects)
-        c:close()
       end
     end
-  end)
+  )
 
   it("stops where a second leader speaks in one term", function()
     local c = played()
@@ -345,43 +438,67 @@ describe("a follower", function()
     local log = Cluster.log { 1, 1, 2, 1 }
     local hole = Cluster.log { 1, 1, 1 }
     hole[2] = hole[3]
-    c:append("b", "a", 3, log, 0, 4)    -- terms that go back
-    c:append("b", "a", 1, log, 0, 3)    -- an entry of a later term than its leader's
-    c:append("b", "a", 1, hole, 0, 3)   -- a hole
-    assert.same({ 0, 0, "" }, { c.a:status().last_index, c.a:status().term, c.a:status().leader })
+    c:append("b", "a", 3, log, 0, 4) -- terms that go back
+    c:append("b", "a", 1, log, 0, 3) -- an entry of a later term than its leader's
+    c:append("b", "a", 1, hole, 0, 3) -- a hole
+    assert.same(
+      { 0, 0, "" },
+      { c.a:status().last_index, c.a:status().term, c.a:status().leader }
+    )
   end)
 
-  it("refuses with the last entry that may still agree, so that a leader goes back by terms", function()
-    local c = played { disks = { a = { log = Cluster.log { 1, 1, 2, 2, 2, 4, 4, 4 } } } }
-    local function refusal(prev, prev_term)
-      c.a:receive { type = "append", from = "b", term = 5, prev_index = prev, prev_term = prev_term, entries = {} }
-      c.a:persist()
-      local answer = c:take "b" [1]
-      assert.is_false(answer.success)
-      return { answer.conflict_index, answer.conflict_term, answer.last_index }
+  it(
+    "refuses with the last entry that may still agree, so that a leader goes back by terms",
+    function()
+      local c = played { disks = { a = { log = Cluster.log { 1, 1, 2, 2, 2, 4, 4, 4 } } } }
+      local function refusal(prev, prev_term)
+        c.a:receive {
+          type = "append",
+          from = "b",
+          term = 5,
+          prev_index = prev,
+          prev_term = prev_term,
+          entries = {},
+        }
+        c.a:persist()
+        local answer = c:take "b"[1]
+        assert.is_false(answer.success)
+        return { answer.conflict_index, answer.conflict_term, answer.last_index }
+      end
+      assert.same({ 9, 4, 8 }, refusal(20, 5)) -- too short
+      assert.same({ 6, 2, 8 }, refusal(8, 3)) -- terms above the leader's are passed over
+      assert.same({ 3, 1, 8 }, refusal(7, 1))
+      assert.same({ 9, 4, 8 }, refusal(8, 5))
     end
-    assert.same({ 9, 4, 8 }, refusal(20, 5))  -- too short
-    assert.same({ 6, 2, 8 }, refusal(8, 3))   -- terms above the leader's are passed over
-    assert.same({ 3, 1, 8 }, refusal(7, 1))
-    assert.same({ 9, 4, 8 }, refusal(8, 5))
-  end)
+  )
 
   it("takes few rounds to agree, whichever of the two has the many terms", function()
     local one, many = {}, {}
-    for i = 1, 200 do one[i], many[i] = 1, 1 end
-    for i = 101, 200 do one[i], many[i] = 2, i end
+    for i = 1, 200 do
+      one[i], many[i] = 1, 1
+    end
+    for i = 101, 200 do
+      one[i], many[i] = 2, i
+    end
     for _, swapped in ipairs { false, true } do
       local newest = swapped and { 300, one, many } or { 300, many, one }
       table.insert(newest[2], 250) -- the leader's log is the newer one
-      local c = Cluster.new { ids = { "a", "b", "c" }, disks = {
-        a = { term = 300, log = Cluster.log(newest[2]) }, c = { term = 300, log = Cluster.log(newest[2]) },
-        b = { term = 300, log = Cluster.log(newest[3]) } } }
+      local c = Cluster.new {
+        ids = { "a", "b", "c" },
+        disks = {
+          a = { term = 300, log = Cluster.log(newest[2]) },
+          c = { term = 300, log = Cluster.log(newest[2]) },
+          b = { term = 300, log = Cluster.log(newest[3]) },
+        },
+      }
       c:isolate "b"
       c:elect "a"
       c:heal()
       local refusals, queue = 0, c.queue
       c.queue = function(self, server, message)
-        if message.type == "append_result" and not message.success then refusals = refusals + 1 end
+        if message.type == "append_result" and not message.success then
+          refusals = refusals + 1
+        end
         return queue(self, server, message)
       end
       c:advance(4 * HEARTBEAT)
@@ -400,20 +517,48 @@ describe("a log that begins after a snapshot", function()
 
   local function server()
     local a = core.new { id = "a" }
-    a:step { type = "start", now_us = 1, seed = 1, durable = { term = 3, last_index = 5, last_chain = log[5].chain,
-      snapshot = { index = 5, term = 2, chain = log[5].chain,
-        configuration = Cluster.configuration { "a", "b", "c" } } } }
+    a:step {
+      type = "start",
+      now_us = 1,
+      seed = 1,
+      durable = {
+        term = 3,
+        last_index = 5,
+        last_chain = log[5].chain,
+        snapshot = {
+          index = 5,
+          term = 2,
+          chain = log[5].chain,
+          configuration = Cluster.configuration { "a", "b", "c" },
+        },
+      },
+    }
     return a
   end
 
   local function append(a, prev_index, count, fields)
-    local message = { type = "append", from = "b", to = "a", term = 3, prev_index = prev_index,
-      prev_term = prev_index > 0 and log[prev_index].term or 0, commit = 0, round = 0, entries = {} }
-    for index = prev_index + 1, prev_index + count do message.entries[#message.entries + 1] = log[index] end
-    for name, value in pairs(fields or {}) do message[name] = value end
+    local message = {
+      type = "append",
+      from = "b",
+      to = "a",
+      term = 3,
+      prev_index = prev_index,
+      prev_term = prev_index > 0 and log[prev_index].term or 0,
+      commit = 0,
+      round = 0,
+      entries = {},
+    }
+    for index = prev_index + 1, prev_index + count do
+      message.entries[#message.entries + 1] = log[index]
+    end
+    for name, value in pairs(fields or {}) do
+      message[name] = value
+    end
     local effects, code = a:step { type = "receive", now_us = 1, message = message }
     local found = { code = code }
-    for _, effect in ipairs(effects) do found[effect.type] = effect.message or effect end
+    for _, effect in ipairs(effects) do
+      found[effect.type] = effect.message or effect
+    end
     return found
   end
 
@@ -423,7 +568,10 @@ describe("a log that begins after a snapshot", function()
       local effects = append(a, prev_index, 0)
       assert.same({ true, 5 }, { effects.send.success, effects.send.match })
       effects = append(a, prev_index, 7 - prev_index)
-      assert.same({ 6, 7 }, { effects.persist.entries[1].index, effects.persist.entries[2].index })
+      assert.same(
+        { 6, 7 },
+        { effects.persist.entries[1].index, effects.persist.entries[2].index }
+      )
       assert.is_nil(effects.persist.truncate_from)
       a:close()
     end
@@ -432,8 +580,13 @@ describe("a log that begins after a snapshot", function()
   it("begins where the snapshot ends, and not on another term", function()
     local a = server()
     local status = a:status()
-    assert.same({ 6, 5, 2, 5, 5 },
-      { status.first_index, status.last_index, status.last_term, status.commit_index, status.durable_index })
+    assert.same({ 6, 5, 2, 5, 5 }, {
+      status.first_index,
+      status.last_index,
+      status.last_term,
+      status.commit_index,
+      status.durable_index,
+    })
     assert.same({ 2, 0, 0 }, { a:term(5), a:term(4), a:term(6) })
     assert.equal("ok", append(a, 5, 2).code)
     assert.equal("corrupt", append(server(), 5, 1, { prev_term = 1 }).code)
@@ -441,42 +594,74 @@ describe("a log that begins after a snapshot", function()
     assert.equal("corrupt", append(server(), 5, 0, { entries = { forged[6] } }).code)
   end)
 
-  it("does not send what it has not: the peer is offered the snapshot, once, and hears heartbeats", function()
-    local a = server()
-    local sent = {}
-    local function step(event)
-      event.now_us = event.now_us or 3000000
-      for _, effect in ipairs((a:step(event))) do
-        if effect.type == "send" then sent[#sent + 1] = effect.message end
-        assert.not_equal("read_log", effect.type)
+  it(
+    "does not send what it has not: the peer is offered the snapshot, once, and hears heartbeats",
+    function()
+      local a = server()
+      local sent = {}
+      local function step(event)
+        event.now_us = event.now_us or 3000000
+        for _, effect in ipairs((a:step(event))) do
+          if effect.type == "send" then sent[#sent + 1] = effect.message end
+          assert.not_equal("read_log", effect.type)
+        end
       end
+      local function refuse(prev_index)
+        step {
+          type = "receive",
+          message = {
+            type = "append_result",
+            from = "b",
+            to = "a",
+            term = 4,
+            success = false,
+            prev_index = prev_index,
+            last_index = 2,
+            conflict_index = 3,
+            conflict_term = 1,
+          },
+        }
+      end
+      step { type = "timer" }
+      step {
+        type = "receive",
+        message = { type = "vote", from = "b", to = "a", term = 4, pre = true, granted = true },
+      }
+      step { type = "persisted", sequence = 1 }
+      step {
+        type = "receive",
+        message = { type = "vote", from = "b", to = "a", term = 4, granted = true },
+      }
+      assert.equal("leader", a:status().role)
+      sent = {}
+      refuse(5)
+      refuse(5)
+      assert.equal(1, #sent)
+      assert.same(
+        { "install_snapshot", 5, "" },
+        { sent[1].type, sent[1].meta.index, sent[1].chunk }
+      )
+      step { type = "timer", now_us = 3000000 + HEARTBEAT }
+      local heartbeat = sent[2].type == "append" and sent[2] or sent[3]
+      assert.same(
+        { 5, 2, 0 },
+        { heartbeat.prev_index, heartbeat.prev_term, #heartbeat.entries }
+      )
     end
-    local function refuse(prev_index)
-      step { type = "receive", message = { type = "append_result", from = "b", to = "a", term = 4, success = false,
-        prev_index = prev_index, last_index = 2, conflict_index = 3, conflict_term = 1 } }
-    end
-    step { type = "timer" }
-    step { type = "receive", message = { type = "vote", from = "b", to = "a", term = 4, pre = true, granted = true } }
-    step { type = "persisted", sequence = 1 }
-    step { type = "receive", message = { type = "vote", from = "b", to = "a", term = 4, granted = true } }
-    assert.equal("leader", a:status().role)
-    sent = {}
-    refuse(5)
-    refuse(5)
-    assert.equal(1, #sent)
-    assert.same({ "install_snapshot", 5, "" }, { sent[1].type, sent[1].meta.index, sent[1].chunk })
-    step { type = "timer", now_us = 3000000 + HEARTBEAT }
-    local heartbeat = sent[2].type == "append" and sent[2] or sent[3]
-    assert.same({ 5, 2, 0 }, { heartbeat.prev_index, heartbeat.prev_term, #heartbeat.entries })
-  end)
+  )
 end)
 
 describe("entries on the disk only", function()
   local function restarted(settings)
     local terms = {}
-    for i = 1, 20 do terms[i] = 1 end
-    return Cluster.new { ids = { "a", "b", "c" }, settings = settings,
-      disks = { a = { log = Cluster.log(terms) }, b = { log = Cluster.log(terms) } } }
+    for i = 1, 20 do
+      terms[i] = 1
+    end
+    return Cluster.new {
+      ids = { "a", "b", "c" },
+      settings = settings,
+      disks = { a = { log = Cluster.log(terms) }, b = { log = Cluster.log(terms) } },
+    }
   end
 
   it("are read for any node that needs them, one read at a time for each peer", function()
@@ -517,8 +702,16 @@ describe("entries on the disk only", function()
     c:crown "a"
     c:take "b"
     local function refuse(prev_index)
-      c.a:receive { type = "append_result", from = "b", term = 2, success = false, prev_index = prev_index,
-        last_index = prev_index - 1, conflict_index = prev_index, conflict_term = 1 }
+      c.a:receive {
+        type = "append_result",
+        from = "b",
+        term = 2,
+        success = false,
+        prev_index = prev_index,
+        last_index = prev_index - 1,
+        conflict_index = prev_index,
+        conflict_term = 1,
+      }
     end
     refuse(4)
     refuse(3)
@@ -527,14 +720,22 @@ describe("entries on the disk only", function()
     assert.equal(0, #c:take "b")
     assert.equal(3, c.a.log_reads[1].first)
     c.a:answer_log_read()
-    assert.same({ 3, 4 }, indexes(c:take "b" [1]))
+    assert.same({ 3, 4 }, indexes(c:take "b"[1]))
   end)
 
   it("an answer in another term, and one to nobody, are ignored", function()
     local c = played { disks = { a = { log = Cluster.log { 1, 1, 1 } } } }
     c:crown "a"
-    c.a:receive { type = "append_result", from = "b", term = 2, success = false, prev_index = 3, last_index = 0,
-      conflict_index = 1, conflict_term = 0 }
+    c.a:receive {
+      type = "append_result",
+      from = "b",
+      term = 2,
+      success = false,
+      prev_index = 3,
+      last_index = 0,
+      conflict_index = 1,
+      conflict_term = 0,
+    }
     local read = c.a.log_reads[1]
     assert.same({ 1, 3 }, { read.first, read.last })
     c:append("c", "a", 5, Cluster.log { 1, 1, 1 }, 3, 0)
@@ -547,8 +748,16 @@ describe("entries on the disk only", function()
     local c = played { disks = { a = { log = Cluster.log { 1, 1, 1 } } } }
     c:crown "a"
     c:take "b"
-    c.a:receive { type = "append_result", from = "b", term = 2, success = false, prev_index = 3, last_index = 0,
-      conflict_index = 1, conflict_term = 0 }
+    c.a:receive {
+      type = "append_result",
+      from = "b",
+      term = 2,
+      success = false,
+      prev_index = 3,
+      last_index = 0,
+      conflict_index = 1,
+      conflict_term = 0,
+    }
     c.a:answer_log_read {}
     c.a:propose "x"
     assert.equal(0, #c:take "b")
@@ -558,8 +767,16 @@ describe("entries on the disk only", function()
   it("are not believed when the disk gives others than it was asked for", function()
     local c = played { disks = { a = { log = Cluster.log { 1, 1, 1 } } } }
     c:crown "a"
-    c.a:receive { type = "append_result", from = "b", term = 2, success = false, prev_index = 3, last_index = 0,
-      conflict_index = 1, conflict_term = 0 }
+    c.a:receive {
+      type = "append_result",
+      from = "b",
+      term = 2,
+      success = false,
+      prev_index = 3,
+      last_index = 0,
+      conflict_index = 1,
+      conflict_term = 0,
+    }
     local code = c.a:answer_log_read(Cluster.log { 2, 2, 2 })
     assert.equal("corrupt", code)
   end)
@@ -568,10 +785,14 @@ end)
 describe("the tail in memory", function()
   it("keeps what is not applied or not durable, however small its limit is", function()
     local c = leader { settings = { log_cache_bytes_max = 0 } }
-    for i = 1, 5 do c.a:propose("x" .. i) end
+    for i = 1, 5 do
+      c.a:propose("x" .. i)
+    end
     apply(c)
     assert.is_nil(c.a.core:entry(1))
-    for index = 2, 6 do assert.equal(index, c.a.core:entry(index).index) end
+    for index = 2, 6 do
+      assert.equal(index, c.a.core:entry(index).index)
+    end
     c:ack("b", "a", 6)
     c:ack("c", "a", 6)
     apply(c)
@@ -585,7 +806,9 @@ describe("the tail in memory", function()
 
   it("keeps the newest of the rest up to log_cache_bytes_max", function()
     local c = leader { settings = { log_cache_bytes_max = 1000 } }
-    for i = 1, 50 do c.a:propose("x" .. i) end
+    for i = 1, 50 do
+      c.a:propose("x" .. i)
+    end
     c.a:persist()
     c:ack("b", "a", 51)
     apply(c)
@@ -594,14 +817,24 @@ describe("the tail in memory", function()
     assert(c.a.core:entry(51) and not c.a.core:entry(2))
   end)
 
-  for _, case in ipairs { { "1,024 entries", 1100, 1, 1024 }, { "8 MiB", 20, (1 << 19) - 72, 16 } } do
+  for _, case in ipairs {
+    { "1,024 entries", 1100, 1, 1024 },
+    { "8 MiB", 20, (1 << 19) - 72, 16 },
+  } do
     local name, count, size, kept = table.unpack(case)
     it("keeps what a follower lacks, and " .. name .. " of what all have", function()
-      local c = leader { settings = { log_cache_bytes_max = 1 << 26, uncommitted_bytes_max = 1 << 26,
-        append_window = 2000,
-        append_bytes_max = 1 << 20 } }
+      local c = leader {
+        settings = {
+          log_cache_bytes_max = 1 << 26,
+          uncommitted_bytes_max = 1 << 26,
+          append_window = 2000,
+          append_bytes_max = 1 << 20,
+        },
+      }
       local last = count + 1
-      for _ = 1, count do c.a:propose(("x"):rep(size)) end
+      for _ = 1, count do
+        c.a:propose(("x"):rep(size))
+      end
       c.a:persist()
       c:ack("b", "a", last)
       apply(c)
@@ -617,7 +850,9 @@ describe("the tail in memory", function()
     local core = require "native.core"
     local before = core.blobs()
     local c = scenes.elected()
-    for i = 1, 100 do c.a:propose("x" .. i) end
+    for i = 1, 100 do
+      c.a:propose("x" .. i)
+    end
     c:deliver()
     assert(core.blobs() > before)
     c:close()
@@ -640,7 +875,9 @@ describe("an earlier leader", function()
     c:advance(6 * HEARTBEAT)
     assert.same({ "follower", new.id }, { c.a:role(), c.a:status().leader })
     assert.equal("kept", c.a.disk.log[#c.a.disk.log].payload)
-    for _, entry in ipairs(c.a.disk.log) do assert.is_nil(entry.payload:find "lost") end
+    for _, entry in ipairs(c.a.disk.log) do
+      assert.is_nil(entry.payload:find "lost")
+    end
   end)
 
   -- Bug 7, a new term between reading the old one and appending, cannot be: a step is whole.
@@ -657,7 +894,9 @@ end)
 
 local function emitted(server, type)
   local count = 0
-  for _, effect in ipairs(server.effects) do if effect.type == type then count = count + 1 end end
+  for _, effect in ipairs(server.effects) do
+    if effect.type == type then count = count + 1 end
+  end
   return count
 end
 
@@ -669,15 +908,25 @@ describe("a follower", function()
     c.a:persist()
     c:take "b"
     c:append("b", "a", 1, log, 1, 1)
-    assert.same({ true, 2 }, { c.a.effects[1].message.success, c:take "b" [1].match })
+    assert.same({ true, 2 }, { c.a.effects[1].message.success, c:take "b"[1].match })
   end)
 
   it("has nothing that may agree where all of its terms are newer", function()
     local c = played { disks = { a = { log = Cluster.log { 3, 3, 4 } } } }
-    c.a:receive { type = "append", from = "b", term = 5, prev_index = 3, prev_term = 2, entries = {} }
+    c.a:receive {
+      type = "append",
+      from = "b",
+      term = 5,
+      prev_index = 3,
+      prev_term = 2,
+      entries = {},
+    }
     c.a:persist()
-    local answer = c:take "b" [1]
-    assert.same({ false, 1, 0 }, { answer.success, answer.conflict_index, answer.conflict_term })
+    local answer = c:take "b"[1]
+    assert.same(
+      { false, 1, 0 },
+      { answer.success, answer.conflict_index, answer.conflict_term }
+    )
   end)
 
   it("follows its leader into that one's next term", function()
@@ -697,15 +946,20 @@ describe("a follower", function()
     assert.equal("corrupt", (c:append("b", "a", 1, forged, 0, 2)))
   end)
 
-  it("that led before gives back what it kept of its peers when it learns of other members", function()
-    local c = scenes.leader()
-    for i = 1, 20 do c.a:propose("x" .. i) end -- in flight
-    local log = Cluster.log({ 1, 2 }, { [2] = Cluster.configuration_entry(2, { "a", "b" }) })
-    log[1] = c.a.core:entry(1)
-    log[2].chain = require "native.formats".entry_chain(log[2], log[1].chain)
-    assert.equal("ok", (c:append("b", "a", 2, log, 1, 1)))
-    assert.same({ "a", "b" }, c.a:status().configuration.voters)
-  end)
+  it(
+    "that led before gives back what it kept of its peers when it learns of other members",
+    function()
+      local c = scenes.leader()
+      for i = 1, 20 do
+        c.a:propose("x" .. i)
+      end -- in flight
+      local log = Cluster.log({ 1, 2 }, { [2] = Cluster.configuration_entry(2, { "a", "b" }) })
+      log[1] = c.a.core:entry(1)
+      log[2].chain = require "native.formats".entry_chain(log[2], log[1].chain)
+      assert.equal("ok", (c:append("b", "a", 2, log, 1, 1)))
+      assert.same({ "a", "b" }, c.a:status().configuration.voters)
+    end
+  )
 
   it("drops an entry of no term", function()
     local c = played()
@@ -761,7 +1015,9 @@ end)
 describe("a window in bytes", function()
   it("is full when it is full to the byte", function()
     local c = scenes.leader { settings = { append_bytes_max = 1000 } }
-    for _ = 1, 20 do c.a:propose(("x"):rep(1000 - 72)) end
+    for _ = 1, 20 do
+      c.a:propose(("x"):rep(1000 - 72))
+    end
     assert.equal(16, #c:take "b")
   end)
 end)
@@ -800,8 +1056,16 @@ describe("an append", function()
     c:append("b", "a", 1, {}, 0, 0)
     c.a:persist()
     c:take "b"
-    c.a:receive { type = "append", from = "b", term = 1, prev_index = 5, prev_term = 0, commit = 5, entries = {} }
-    assert.is_false(c:take "b" [1].success)
+    c.a:receive {
+      type = "append",
+      from = "b",
+      term = 1,
+      prev_index = 5,
+      prev_term = 0,
+      commit = 5,
+      entries = {},
+    }
+    assert.is_false(c:take "b"[1].success)
     assert.equal(0, c.a:status().commit_index)
   end)
 end)
@@ -815,15 +1079,26 @@ describe("a leader", function()
     assert.equal("replicate", c.a:status().peers.b.progress)
   end)
 
-  it("makes nothing of a refusal without a hint, nor of a peer that it does not know", function()
-    local c = scenes.leader()
-    c.a:propose "x"
-    c.a:receive { type = "append_result", from = "b", term = 1, success = false, prev_index = 2, last_index = 1,
-      conflict_index = 0, conflict_term = 0 }
-    assert.equal("replicate", c.a:status().peers.b.progress)
-    c.a:unreachable "zz"
-    assert.equal("leader", c.a:role())
-  end)
+  it(
+    "makes nothing of a refusal without a hint, nor of a peer that it does not know",
+    function()
+      local c = scenes.leader()
+      c.a:propose "x"
+      c.a:receive {
+        type = "append_result",
+        from = "b",
+        term = 1,
+        success = false,
+        prev_index = 2,
+        last_index = 1,
+        conflict_index = 0,
+        conflict_term = 0,
+      }
+      assert.equal("replicate", c.a:status().peers.b.progress)
+      c.a:unreachable "zz"
+      assert.equal("leader", c.a:role())
+    end
+  )
 
   it("tells of a commit when it is time, and only those who are being replicated to", function()
     local c = played()
@@ -839,21 +1114,32 @@ describe("a leader", function()
     assert.same({ 1, 0 }, { #c:take "b", #c:take "c" }) -- c has not answered yet
   end)
 
-  it("does not believe a disk that leaves out an entry, nor takes what nobody asked for", function()
-    local function reading()
-      local c = played { disks = { a = { log = Cluster.log { 1, 1, 1, 1 } } } }
-      c:crown "a"
-      c:take "b"
-      c.a:receive { type = "append_result", from = "b", term = 2, success = false, prev_index = 4, last_index = 1,
-        conflict_index = 2, conflict_term = 1 }
-      assert.same({ 1, 2 }, { #c.a.log_reads, c.a.log_reads[1].first })
-      return c
+  it(
+    "does not believe a disk that leaves out an entry, nor takes what nobody asked for",
+    function()
+      local function reading()
+        local c = played { disks = { a = { log = Cluster.log { 1, 1, 1, 1 } } } }
+        c:crown "a"
+        c:take "b"
+        c.a:receive {
+          type = "append_result",
+          from = "b",
+          term = 2,
+          success = false,
+          prev_index = 4,
+          last_index = 1,
+          conflict_index = 2,
+          conflict_term = 1,
+        }
+        assert.same({ 1, 2 }, { #c.a.log_reads, c.a.log_reads[1].first })
+        return c
+      end
+      local log = Cluster.log { 1, 1, 1, 1 }
+      local c = reading()
+      assert.equal("corrupt", (c.a:answer_log_read { log[2], log[4] }))
+      c = reading()
+      c.a:event { type = "log_read", token = 0, entries = { log[2], log[3] } }
+      assert.equal(0, #c:take("b", "append"))
     end
-    local log = Cluster.log { 1, 1, 1, 1 }
-    local c = reading()
-    assert.equal("corrupt", (c.a:answer_log_read { log[2], log[4] }))
-    c = reading()
-    c.a:event { type = "log_read", token = 0, entries = { log[2], log[3] } }
-    assert.equal(0, #c:take("b", "append"))
-  end)
+  )
 end)

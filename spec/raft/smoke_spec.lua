@@ -1,6 +1,6 @@
--- Servers under a network that loses, doubles and shuffles, with disks that are slow or full, and crashes: every step
--- is checked (support/cluster.lua), and in the end all agree. The simulator does this at length (spec/sim); here
--- the core stands alone.
+-- Servers under a network that loses, doubles and shuffles, with disks that are slow or full, and
+-- crashes: every step is checked (support/cluster.lua), and in the end all agree. The simulator
+-- does this at length (spec/sim); here the core stands alone.
 local Cluster = require "raft.support.cluster"
 local random = require "raft.support.random"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
@@ -10,9 +10,18 @@ local function run(seed)
   math.randomseed(seed)
   local sizes = { 1, 3, 3, 5, 5, 4 }
   local ids, size = {}, sizes[seed % #sizes + 1]
-  for i = 1, size do ids[i] = "n" .. i end
-  local c = Cluster.new { ids = ids, seed = seed * 1000,
-    settings = { append_window = 1 + seed % 4, append_bytes_max = 100 + 100 * (seed % 3), log_cache_bytes_max = 300 } }
+  for i = 1, size do
+    ids[i] = "n" .. i
+  end
+  local c = Cluster.new {
+    ids = ids,
+    seed = seed * 1000,
+    settings = {
+      append_window = 1 + seed % 4,
+      append_bytes_max = 100 + 100 * (seed % 3),
+      log_cache_bytes_max = 300,
+    },
+  }
   c.proposed = 0
   for step = 1, 400 do
     c.now_us = c.now_us + math.random(20000)

@@ -1,6 +1,7 @@
--- Servers that take a snapshot at every third entry and send it byte by byte, under a network that loses, doubles and
--- shuffles, with disks that are slow, fail and forget, and crashes between any two effects: what a snapshot carries is
--- what was committed, nothing acknowledged is lost, and in the end all agree (cluster.lua checks each step).
+-- Servers that take a snapshot at every third entry and send it byte by byte, under a network that
+-- loses, doubles and shuffles, with disks that are slow, fail and forget, and crashes between any
+-- two effects: what a snapshot carries is what was committed, nothing acknowledged is lost, and in
+-- the end all agree (cluster.lua checks each step).
 local Cluster = require "raft.support.cluster"
 local random = require "raft.support.random"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
@@ -8,9 +9,15 @@ local chance = random.chance
 
 -- Each effect that waits is carried out, or not yet; some fail.
 local function snapshot_work(c, server)
-  if #server.chunk_reads > 0 and chance(70) then server:answer_chunk_read(chance(2) and "" or nil) end
+  if #server.chunk_reads > 0 and chance(70) then
+    server:answer_chunk_read(chance(2) and "" or nil)
+  end
   while #server.chunk_writes > 0 and chance(70) do
-    if chance(2) then server:fail_chunk() else server:write_chunk() end
+    if chance(2) then
+      server:fail_chunk()
+    else
+      server:write_chunk()
+    end
   end
   if #server.installs > 0 and chance(40) then
     if chance(10) then
@@ -22,17 +29,30 @@ local function snapshot_work(c, server)
   end
   if #server.compactions > 0 and chance(40) then server:compact() end
   local taken = server.disk.snapshot and server.disk.snapshot.meta.index or 0
-  if server.applied >= taken + 3 and not server.apply_due and chance(50) then server:take_snapshot() end
+  if server.applied >= taken + 3 and not server.apply_due and chance(50) then
+    server:take_snapshot()
+  end
 end
 
 local function run(seed)
   math.randomseed(seed)
   local sizes = { 3, 3, 5, 4 }
   local ids, size = {}, sizes[seed % #sizes + 1]
-  for i = 1, size do ids[i] = "n" .. i end
-  local c = Cluster.new { ids = ids, seed = seed * 1000, settings = { append_window = 1 + seed % 4,
-    append_bytes_max = 100 + 100 * (seed % 3), log_cache_bytes_max = 300 * (seed % 2),
-    snapshot_chunk_bytes = 1 + 7 * (seed % 5), snapshot_window = 1 + seed % 3, trailing_entries = seed % 4 } }
+  for i = 1, size do
+    ids[i] = "n" .. i
+  end
+  local c = Cluster.new {
+    ids = ids,
+    seed = seed * 1000,
+    settings = {
+      append_window = 1 + seed % 4,
+      append_bytes_max = 100 + 100 * (seed % 3),
+      log_cache_bytes_max = 300 * (seed % 2),
+      snapshot_chunk_bytes = 1 + 7 * (seed % 5),
+      snapshot_window = 1 + seed % 3,
+      trailing_entries = seed % 4,
+    },
+  }
   c.proposed, c.installs, c.loss, c.delay = 0, 0, seed % 2 == 0 and 10 or 2, 30
   for step = 1, 600 do
     c.now_us = c.now_us + math.random(20000)
@@ -58,9 +78,16 @@ local function run(seed)
   c:advance(12 * HEARTBEAT)
   random.logs_match(c)
   for _, server in ipairs(c.servers) do
-    local behind = ("%s is at %d, the leader at %d"):format(server.id, server.applied, leader.applied)
+    local behind = ("%s is at %d, the leader at %d"):format(
+      server.id,
+      server.applied,
+      leader.applied
+    )
     assert(server.applied == leader.applied, behind)
-    assert(server.disk.log[server.applied].chain == leader.disk.log[leader.applied].chain, "not the same log")
+    assert(
+      server.disk.log[server.applied].chain == leader.disk.log[leader.applied].chain,
+      "not the same log"
+    )
   end
   local compacted = leader:status().first_index - 1
   local applied = leader.applied

@@ -1,5 +1,5 @@
--- Snapshots: what may be compacted, how a snapshot travels, and what is left of a log that it replaces. The numbered
--- bugs are in bugs/snapshots.lua.
+-- Snapshots: what may be compacted, how a snapshot travels, and what is left of a log that it
+-- replaces. The numbered bugs are in bugs/snapshots.lua.
 local Cluster = require "raft.support.cluster"
 local merged = require "support.merged"
 local scene = require "raft.support.snapshot_scene"
@@ -8,11 +8,14 @@ local core = require "native.core"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local WANTED, INSTALLED, REFUSED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REFUSED
 
-local MEMBERS, follower, applied, leader = scene.MEMBERS, scene.follower, scene.applied, scene.leader
+local MEMBERS, follower, applied, leader =
+  scene.MEMBERS, scene.follower, scene.applied, scene.leader
 local ask, want, answer, send_all = scene.ask, scene.want, scene.answer, scene.send_all
 
 local function read_all(c)
-  while #c.a.chunk_reads > 0 do c.a:answer_chunk_read() end
+  while #c.a.chunk_reads > 0 do
+    c.a:answer_chunk_read()
+  end
 end
 
 -- What b, played, would have installed of these messages; nil where a byte is missing.
@@ -25,39 +28,67 @@ local function assembled(messages)
 end
 
 local function installed(c, from, match, fields)
-  return c.a:receive(merged({ type = "snapshot_result", from = from, term = c.a:status().term, status = INSTALLED,
-    index = match, match = match }, fields))
+  return c.a:receive(merged({
+    type = "snapshot_result",
+    from = from,
+    term = c.a:status().term,
+    status = INSTALLED,
+    index = match,
+    match = match,
+  }, fields))
 end
 
 describe("a snapshot taken", function()
   it("lets the log before it go, except for a few entries for slow followers", function()
     for trailing = 0, 4, 2 do
       local c = leader(9, { trailing_entries = trailing })
-      assert.same({ 10 - trailing, 10 }, { c.a.compactions[1].up_to, c.a.compactions[1].snapshot_from })
+      assert.same(
+        { 10 - trailing, 10 },
+        { c.a.compactions[1].up_to, c.a.compactions[1].snapshot_from }
+      )
       local status = c.a:status()
-      assert.same({ 10, 1, 11 - trailing, 10 },
-        { status.snapshot_index, status.snapshot_term, status.first_index, status.last_index })
+      assert.same(
+        { 10, 1, 11 - trailing, 10 },
+        { status.snapshot_index, status.snapshot_term, status.first_index, status.last_index }
+      )
       c.a:compact()
       c.a:restart()
       status = c.a:status()
-      assert.same({ 10, 11 - trailing, 10, 10 },
-        { status.snapshot_index, status.first_index, status.commit_index, status.last_index })
+      assert.same(
+        { 10, 11 - trailing, 10, 10 },
+        { status.snapshot_index, status.first_index, status.commit_index, status.last_index }
+      )
       c:close()
     end
   end)
 
-  it("keeps entries on a short disk only while a follower that answers lacks them, or not at all", function()
-    local NEEDED, NOTHING = 1, 2
-    local c = leader(9, { trailing_entries = 4, keep = NEEDED })
-    assert.equal(7, c.a:status().first_index)
-    c.a:receive { type = "append_result", from = "c", term = c.a:status().term, success = true, match = 10 }
-    c.a:receive { type = "append_result", from = "b", term = c.a:status().term, success = true, match = 10 }
-    assert.equal(11, c.a:status().first_index)
-    c:close()
-    c = leader(9, { trailing_entries = 4, keep = NOTHING })
-    assert.equal(11, c.a:status().first_index)
-    c:close()
-  end)
+  it(
+    "keeps entries on a short disk only while a follower that answers lacks them, or not at all",
+    function()
+      local NEEDED, NOTHING = 1, 2
+      local c = leader(9, { trailing_entries = 4, keep = NEEDED })
+      assert.equal(7, c.a:status().first_index)
+      c.a:receive {
+        type = "append_result",
+        from = "c",
+        term = c.a:status().term,
+        success = true,
+        match = 10,
+      }
+      c.a:receive {
+        type = "append_result",
+        from = "b",
+        term = c.a:status().term,
+        success = true,
+        match = 10,
+      }
+      assert.equal(11, c.a:status().first_index)
+      c:close()
+      c = leader(9, { trailing_entries = 4, keep = NOTHING })
+      assert.equal(11, c.a:status().first_index)
+      c:close()
+    end
+  )
 
   it("is begun with what the core knows of an index", function()
     local log = Cluster.log({ 1, 1, 2, 2 }, { [2] = Cluster.configuration_entry(1, MEMBERS) })
@@ -72,14 +103,19 @@ describe("a snapshot taken", function()
   end)
 
   it("changes nothing that is in force, before or after a restart", function()
-    local log = Cluster.log({ 1, 1, 1, 1, 1 }, { [2] = Cluster.configuration_entry(1, { "a", "b" }),
-      [4] = Cluster.configuration_entry(1, MEMBERS) })
+    local log = Cluster.log({ 1, 1, 1, 1, 1 }, {
+      [2] = Cluster.configuration_entry(1, { "a", "b" }),
+      [4] = Cluster.configuration_entry(1, MEMBERS),
+    })
     local c = follower(log)
     c:append("b", "a", 1, log, 5, 0, { commit = 3 })
     c.a:take_snapshot()
     assert.equal(2, c.a.disk.snapshot.meta.configuration_index)
     for _ = 1, 2 do
-      assert.same({ 4, MEMBERS }, { c.a:status().configuration_index, c.a:status().configuration.voters })
+      assert.same(
+        { 4, MEMBERS },
+        { c.a:status().configuration_index, c.a:status().configuration.voters }
+      )
       c.a:compact()
       c.a:restart()
       c.a.compactions[1] = { up_to = 3, snapshot_from = 3 }
@@ -110,7 +146,10 @@ describe("a snapshot taken", function()
     c:advance(3 * T)
     c.a:propose "y"
     c:settle()
-    assert.same({ 6, 6, 8 }, { c.a:status().snapshot_index, c.a:status().first_index, c.a.applied })
+    assert.same(
+      { 6, 6, 8 },
+      { c.a:status().snapshot_index, c.a:status().first_index, c.a.applied }
+    )
     c:close()
   end)
 end)
@@ -129,8 +168,10 @@ describe("a leader, of a follower that needs what was compacted,", function()
     assert.is_true(chunks[#chunks].last)
     assert.is_false(chunks[1].last)
     installed(c, "b", 10)
-    assert.same({ "replicate", 10, 11 }, { c.a:status().peers.b.progress, c.a:status().peers.b.match,
-      c.a:status().peers.b.next })
+    assert.same(
+      { "replicate", 10, 11 },
+      { c.a:status().peers.b.progress, c.a:status().peers.b.match, c.a:status().peers.b.next }
+    )
     c.a:propose "more"
     assert.equal(10, c:take("b", "append")[1].prev_index)
   end)
@@ -181,7 +222,9 @@ describe("a leader, of a follower that needs what was compacted,", function()
   it("begins a new attempt when it hears nothing, however often it speaks", function()
     local c = leader(9)
     ask(c)
-    for i = 1, 5 do c.a:read(i) end
+    for i = 1, 5 do
+      c.a:read(i)
+    end
     assert.equal(0, #c:take("b", "install_snapshot"))
     c:ack("c", "a", 10)
     for _ = 1, 3 do
@@ -190,121 +233,171 @@ describe("a leader, of a follower that needs what was compacted,", function()
     assert.equal(1, #c:take("b", "install_snapshot"))
   end)
 
-  it("waits longer for each answer that has not come, so that one that is slow still counts", function()
-    local c = leader(9)
-    local offers, sent = { ask(c) }, { 0 }
-    for beat = 1, 40 do
-      c.now_us = c.now_us + HEARTBEAT
-      c:ack("c", "a", 10)
-      c.a:timer()
-      for _, offer in ipairs(c:take("b", "install_snapshot")) do
-        offers[#offers + 1], sent[#sent + 1] = offer, beat
+  it(
+    "waits longer for each answer that has not come, so that one that is slow still counts",
+    function()
+      local c = leader(9)
+      local offers, sent = { ask(c) }, { 0 }
+      for beat = 1, 40 do
+        c.now_us = c.now_us + HEARTBEAT
+        c:ack("c", "a", 10)
+        c.a:timer()
+        for _, offer in ipairs(c:take("b", "install_snapshot")) do
+          offers[#offers + 1], sent[#sent + 1] = offer, beat
+        end
+        -- five heartbeats on the way
+        if #offers > 0 and sent[#sent] + 5 == beat then want(c, offers[#offers], 4) end
+        if #c.a.chunk_reads > 0 then break end
       end
-      if #offers > 0 and sent[#sent] + 5 == beat then want(c, offers[#offers], 4) end -- five heartbeats on the way
-      if #c.a.chunk_reads > 0 then break end
+      assert.same({ 0, 2, 6 }, sent)
+      read_all(c)
+      assert.equal(4, c:take("b", "install_snapshot")[1].offset)
     end
-    assert.same({ 0, 2, 6 }, sent)
-    read_all(c)
-    assert.equal(4, c:take("b", "install_snapshot")[1].offset)
-  end)
+  )
 
-  it("sends into the dark nothing but offers, and goes on with the same snapshot when it is heard", function()
-    local c = leader(9)
-    local offer = ask(c)
-    want(c, offer, 0)
-    c.a:answer_chunk_read()
-    want(c, offer, 10)
-    c:take "b"
-    c.a:unreachable "b"
-    c.a:propose "later"
-    c.a:persist()
-    c:ack("c", "a", 11)
-    applied(c)
-    c.a:take_snapshot()
-    assert.equal(0, #c:take("b", "install_snapshot"))
-    c.a:timer_after(2 * HEARTBEAT)
-    local again = c:take("b", "install_snapshot")[1]
-    assert.same({ "", 10 }, { again.chunk, again.meta.index })
-    want(c, again, 10)
-    read_all(c)
-    assert.equal(10, c:take("b", "install_snapshot")[1].offset)
-  end)
-
-  it("does not compact what follows a snapshot on its way, and keeps it until it has arrived (bug 32)", function()
-    local c = leader(9)
-    local offer = ask(c)
-    want(c, offer, 0)
-    c.a:compact()
-    for i = 1, 5 do
-      c.a:propose("y" .. i)
+  it(
+    "sends into the dark nothing but offers, and goes on with the same snapshot when it is heard",
+    function()
+      local c = leader(9)
+      local offer = ask(c)
+      want(c, offer, 0)
+      c.a:answer_chunk_read()
+      want(c, offer, 10)
+      c:take "b"
+      c.a:unreachable "b"
+      c.a:propose "later"
       c.a:persist()
-      c:ack("c", "a", 10 + i)
+      c:ack("c", "a", 11)
       applied(c)
       c.a:take_snapshot()
+      assert.equal(0, #c:take("b", "install_snapshot"))
+      c.a:timer_after(2 * HEARTBEAT)
+      local again = c:take("b", "install_snapshot")[1]
+      assert.same({ "", 10 }, { again.chunk, again.meta.index })
+      want(c, again, 10)
+      read_all(c)
+      assert.equal(10, c:take("b", "install_snapshot")[1].offset)
     end
-    while #c.a.compactions > 0 do c.a:compact() end
-    assert.same({ 11, 15 }, { c.a:status().first_index, c.a:status().snapshot_index })
-    read_all(c)
-    assert.equal(c.a.disk.snapshots[10].bytes, assembled(c:take("b", "install_snapshot")))
-    installed(c, "b", 10)
-    assert.equal(11, c:take("b", "append")[1].entries[1].index)
-    assert.same({ type = "compact", up_to = 10, snapshot_from = 15 }, c.a.compactions[1])
-    c:ack("b", "a", 13) -- it has not caught up
-    assert.equal(14, c.a:status().first_index)
-    c:ack("b", "a", 15)
-    assert.equal(16, c.a:status().first_index)
-  end)
+  )
 
-  it("gives up on one that has been silent for long, and begins with the newest when it is back", function()
-    local c = leader(9)
-    ask(c)
-    c.a:compact()
-    c.a:propose "later"
-    c.a:persist()
-    c:ack("c", "a", 11)
-    applied(c)
-    c.a:take_snapshot()
-    assert.equal(11, c.a:status().first_index)
-    for _ = 1, 11 * T // HEARTBEAT do
-      c.now_us = c.now_us + HEARTBEAT
+  it(
+    "does not compact what follows a snapshot on its way, and keeps it until it has "
+      .. "arrived (bug 32)",
+    function()
+      local c = leader(9)
+      local offer = ask(c)
+      want(c, offer, 0)
+      c.a:compact()
+      for i = 1, 5 do
+        c.a:propose("y" .. i)
+        c.a:persist()
+        c:ack("c", "a", 10 + i)
+        applied(c)
+        c.a:take_snapshot()
+      end
+      while #c.a.compactions > 0 do
+        c.a:compact()
+      end
+      assert.same({ 11, 15 }, { c.a:status().first_index, c.a:status().snapshot_index })
+      read_all(c)
+      assert.equal(c.a.disk.snapshots[10].bytes, assembled(c:take("b", "install_snapshot")))
+      installed(c, "b", 10)
+      assert.equal(11, c:take("b", "append")[1].entries[1].index)
+      assert.same({ type = "compact", up_to = 10, snapshot_from = 15 }, c.a.compactions[1])
+      c:ack("b", "a", 13) -- it has not caught up
+      assert.equal(14, c.a:status().first_index)
+      c:ack("b", "a", 15)
+      assert.equal(16, c.a:status().first_index)
+    end
+  )
+
+  it(
+    "gives up on one that has been silent for long, and begins with the newest when it is back",
+    function()
+      local c = leader(9)
+      ask(c)
+      c.a:compact()
+      c.a:propose "later"
+      c.a:persist()
       c:ack("c", "a", 11)
-      c.a:timer()
+      applied(c)
+      c.a:take_snapshot()
+      assert.equal(11, c.a:status().first_index)
+      for _ = 1, 11 * T // HEARTBEAT do
+        c.now_us = c.now_us + HEARTBEAT
+        c:ack("c", "a", 11)
+        c.a:timer()
+      end
+      assert.same({ "probe", 12 }, { c.a:status().peers.b.progress, c.a:status().first_index })
+      c:take "b"
+      c.a:receive {
+        type = "append_result",
+        from = "b",
+        term = 1,
+        success = false,
+        prev_index = 11,
+        last_index = 0,
+        conflict_index = 1,
+      }
+      assert.equal(11, c:take("b", "install_snapshot")[1].meta.index)
     end
-    assert.same({ "probe", 12 }, { c.a:status().peers.b.progress, c.a:status().first_index })
-    c:take "b"
-    c.a:receive { type = "append_result", from = "b", term = 1, success = false, prev_index = 11, last_index = 0,
-      conflict_index = 1 }
-    assert.equal(11, c:take("b", "install_snapshot")[1].meta.index)
-  end)
+  )
 
-  it("tries again later where it is refused, and with another snapshot where one cannot be read", function()
-    local c = leader(9)
-    local offer = ask(c)
-    c.a:receive { type = "snapshot_result", from = "b", term = 1, status = REFUSED, index = 10, snapshot_term = 1,
-      attempt = offer.attempt }
-    assert.equal(0, #c:take("b", "install_snapshot"))
-    c.a:timer_after(2 * HEARTBEAT)
-    offer = c:take("b", "install_snapshot")[1]
-    want(c, offer, 0)
-    c.a:answer_chunk_read ""
-    assert.equal(0, #c:take("b", "install_snapshot"))
-    c.a:timer_after(2 * HEARTBEAT)
-    assert.equal("", c:take("b", "install_snapshot")[1].chunk)
-  end)
+  it(
+    "tries again later where it is refused, and with another snapshot where one cannot be read",
+    function()
+      local c = leader(9)
+      local offer = ask(c)
+      c.a:receive {
+        type = "snapshot_result",
+        from = "b",
+        term = 1,
+        status = REFUSED,
+        index = 10,
+        snapshot_term = 1,
+        attempt = offer.attempt,
+      }
+      assert.equal(0, #c:take("b", "install_snapshot"))
+      c.a:timer_after(2 * HEARTBEAT)
+      offer = c:take("b", "install_snapshot")[1]
+      want(c, offer, 0)
+      c.a:answer_chunk_read ""
+      assert.equal(0, #c:take("b", "install_snapshot"))
+      c.a:timer_after(2 * HEARTBEAT)
+      assert.equal("", c:take("b", "install_snapshot")[1].chunk)
+    end
+  )
 
   it("ends a transfer when an append shows that it is not needed", function()
     local c = leader(9)
     ask(c)
     c:ack("b", "a", 10)
-    assert.same({ "replicate", 11 }, { c.a:status().peers.b.progress, c.a:status().peers.b.next })
+    assert.same(
+      { "replicate", 11 },
+      { c.a:status().peers.b.progress, c.a:status().peers.b.next }
+    )
   end)
 
   it("is not led astray by answers about other snapshots, terms and attempts", function()
     local c = leader(9)
     local offer = ask(c)
-    for _, fields in ipairs { { index = 9 }, { attempt = 99 }, { offset = 1000 }, { from = "x" }, { term = 0 } } do
-      c.a:receive(merged({ type = "snapshot_result", from = "b", term = 1, status = WANTED, index = 10,
-        snapshot_term = 1, attempt = offer.attempt, offset = 5 }, fields))
+    for _, fields in ipairs {
+      { index = 9 },
+      { attempt = 99 },
+      { offset = 1000 },
+      { from = "x" },
+      { term = 0 },
+    } do
+      c.a:receive(merged({
+        type = "snapshot_result",
+        from = "b",
+        term = 1,
+        status = WANTED,
+        index = 10,
+        snapshot_term = 1,
+        attempt = offer.attempt,
+        offset = 5,
+      }, fields))
       assert.equal(0, #c.a.chunk_reads)
     end
     installed(c, "b", 11)
@@ -324,15 +417,23 @@ describe("a follower that is sent a snapshot", function()
     assert.equal(1, #c.a.installs)
     assert.equal(WANTED, answer(c).status)
     c.a:install()
-    assert.same({ 5, 5, 5, 6, 5 }, { c.a:status().snapshot_index, c.a:status().last_index,
-      c.a:status().commit_index, c.a:status().first_index, c.a:status().applied_index })
+    assert.same({ 5, 5, 5, 6, 5 }, {
+      c.a:status().snapshot_index,
+      c.a:status().last_index,
+      c.a:status().commit_index,
+      c.a:status().first_index,
+      c.a:status().applied_index,
+    })
     local result = answer(c)
     assert.same({ INSTALLED, 5 }, { result.status, result.match })
     c:append("b", "a", 2, log, 5, 1, { commit = 6 })
     c.a:persist()
     assert.equal(6, c.a.applied)
     c.a:restart()
-    assert.same({ 5, 6, 5 }, { c.a:status().snapshot_index, c.a:status().last_index, c.a:status().commit_index })
+    assert.same(
+      { 5, 6, 5 },
+      { c.a:status().snapshot_index, c.a:status().last_index, c.a:status().commit_index }
+    )
     c:close()
     assert.equal(blobs, require "native.core".blobs())
   end)
@@ -465,10 +566,22 @@ describe("a follower that is sent a snapshot", function()
     local c = follower {}
     local function offer(fields, meta_fields)
       local meta = {}
-      for name, value in pairs(snapshot.meta) do meta[name] = value end
-      for name, value in pairs(meta_fields or {}) do meta[name] = value end
-      local message = merged({ type = "install_snapshot", from = "b", to = "a", term = 2, meta = meta, attempt = 1,
-        offset = 0, chunk = "" }, fields)
+      for name, value in pairs(snapshot.meta) do
+        meta[name] = value
+      end
+      for name, value in pairs(meta_fields or {}) do
+        meta[name] = value
+      end
+      local message = merged({
+        type = "install_snapshot",
+        from = "b",
+        to = "a",
+        term = 2,
+        meta = meta,
+        attempt = 1,
+        offset = 0,
+        chunk = "",
+      }, fields)
       assert.equal("ok", (c.a:receive(message)))
       assert.equal(0, #c.a.chunk_writes)
     end
@@ -479,8 +592,15 @@ describe("a follower that is sent a snapshot", function()
     offer({ chunk = snapshot.bytes .. "x" })
     offer({ checksum = 1 })
     offer({ chunk = "abc", checksum = 1 })
-    assert.equal("corrupt", (c:chunk("b", "a", 2, { bytes = "x", meta = {
-      index = 5, term = 1, size = 1, configuration = "no configuration" } }, 1)))
+    assert.equal("corrupt", (c:chunk("b", "a", 2, {
+      bytes = "x",
+      meta = {
+        index = 5,
+        term = 1,
+        size = 1,
+        configuration = "no configuration",
+      },
+    }, 1)))
   end)
 
   it("tells a stale leader about the newer term, and stops before two of one term", function()
@@ -490,12 +610,14 @@ describe("a follower that is sent a snapshot", function()
     c:chunk("b", "a", 9, snapshot, 1)
     assert.equal("corrupt", (c:chunk("c", "a", 9, snapshot, 1)))
   end)
-
 end)
 
 describe("a follower that was away for long", function()
   it("comes back through a snapshot, and the cluster goes on", function()
-    local c = scenes.elected { ids = MEMBERS, settings = { snapshot_chunk_bytes = 3, snapshot_window = 2 } }
+    local c = scenes.elected {
+      ids = MEMBERS,
+      settings = { snapshot_chunk_bytes = 3, snapshot_window = 2 },
+    }
     c:isolate "c"
     for i = 1, 10 do
       c.a:propose("x" .. i)
@@ -519,7 +641,9 @@ end)
 local function report_applied(c) c.a:event { type = "applied", index = c.a.applied } end
 
 local function compact(c)
-  while #c.a.compactions > 0 do c.a:compact() end
+  while #c.a.compactions > 0 do
+    c.a:compact()
+  end
 end
 
 -- Commands up to `last`, committed with c's help and applied; a snapshot at the end.
@@ -528,7 +652,9 @@ local function grow(c, last, by)
     assert.equal("ok", (c.a:propose("x" .. c.a:status().last_index)))
   end
   c.a:persist()
-  for _, id in ipairs(by or { "c" }) do c:ack(id, "a", last) end
+  for _, id in ipairs(by or { "c" }) do
+    c:ack(id, "a", last)
+  end
   report_applied(c)
   c.a:take_snapshot()
 end
@@ -541,14 +667,24 @@ local function compacted_leader(settings, ids)
   c:crown "a"
   grow(c, 10, ids and { "c", "d" })
   compact(c)
-  for _, id in ipairs(ids or MEMBERS) do c:take(id) end
+  for _, id in ipairs(ids or MEMBERS) do
+    c:take(id)
+  end
   return c
 end
 
 -- It refuses what was sent after `prev_index`, and asks for `index` on.
 local function refuse(c, from, prev_index, index)
-  return c.a:receive { type = "append_result", from = from, term = c.a:status().term, success = false,
-    prev_index = prev_index, last_index = index - 1, conflict_index = index, conflict_term = 0 }
+  return c.a:receive {
+    type = "append_result",
+    from = from,
+    term = c.a:status().term,
+    success = false,
+    prev_index = prev_index,
+    last_index = index - 1,
+    conflict_index = index,
+    conflict_term = 0,
+  }
 end
 
 local function peer(c, id) return c.a:status().peers[id] end
@@ -567,13 +703,27 @@ local function ask_for_offer(c, id)
 end
 
 local function answer_offer(c, offer, fields)
-  return c.a:receive(merged({ type = "snapshot_result", from = "b", term = c.a:status().term, status = WANTED,
-    index = offer.meta.index, snapshot_term = offer.meta.term, attempt = offer.attempt, offset = 0 }, fields))
+  return c.a:receive(merged({
+    type = "snapshot_result",
+    from = "b",
+    term = c.a:status().term,
+    status = WANTED,
+    index = offer.meta.index,
+    snapshot_term = offer.meta.term,
+    attempt = offer.attempt,
+    offset = 0,
+  }, fields))
 end
 
 local function installed_at_10(c, id, match)
-  return c.a:receive { type = "snapshot_result", from = id, term = c.a:status().term, status = INSTALLED,
-    index = 10, match = match }
+  return c.a:receive {
+    type = "snapshot_result",
+    from = id,
+    term = c.a:status().term,
+    status = INSTALLED,
+    index = 10,
+    match = match,
+  }
 end
 
 describe("a log that has been cut", function()
@@ -592,35 +742,53 @@ describe("a log that has been cut", function()
     return c
   end
 
-  it("knows the terms of what is left, and of the entry before that, wherever it was cut", function()
-    for index = 1, 7 do
-      local c = cut(index)
-      for _ = 1, 2 do
-        for i = 1, 7 do assert.equal(i < index and 0 or log[i].term, c.a.core:term(i)) end
-        assert.equal(4, c.a:status().last_term)
-        c.a:restart()
-      end
-      c:close()
-    end
-  end)
-
-  it("says where a leader's log may still agree with it, and no earlier than where it begins", function()
-    for index = 1, 6 do
-      local c = cut(index)
-      for term = 1, 3 do -- of a leader whose entry 7 is of that term
-        c.a:receive { type = "append", from = "b", term = 4, prev_index = 7, prev_term = term, commit = 0, round = 0,
-          entries = {} }
-        local best = index
-        for i = index + 1, 7 do
-          if log[i].term <= term then best = i end
+  it(
+    "knows the terms of what is left, and of the entry before that, wherever it was cut",
+    function()
+      for index = 1, 7 do
+        local c = cut(index)
+        for _ = 1, 2 do
+          for i = 1, 7 do
+            assert.equal(i < index and 0 or log[i].term, c.a.core:term(i))
+          end
+          assert.equal(4, c.a:status().last_term)
+          c.a:restart()
         end
-        local result = c:take("b", "append_result")[1]
-        assert.same({ false, best + 1, log[best].term },
-          { result.success, result.conflict_index, result.conflict_term })
+        c:close()
       end
-      c:close()
     end
-  end)
+  )
+
+  it(
+    "says where a leader's log may still agree with it, and no earlier than where it begins",
+    function()
+      for index = 1, 6 do
+        local c = cut(index)
+        for term = 1, 3 do -- of a leader whose entry 7 is of that term
+          c.a:receive {
+            type = "append",
+            from = "b",
+            term = 4,
+            prev_index = 7,
+            prev_term = term,
+            commit = 0,
+            round = 0,
+            entries = {},
+          }
+          local best = index
+          for i = index + 1, 7 do
+            if log[i].term <= term then best = i end
+          end
+          local result = c:take("b", "append_result")[1]
+          assert.same(
+            { false, best + 1, log[best].term },
+            { result.success, result.conflict_index, result.conflict_term }
+          )
+        end
+        c:close()
+      end
+    end
+  )
 
   it("goes on in the term it was cut in, or in another, and can be cut again", function()
     for _, term in ipairs { 4, 5 } do
@@ -632,38 +800,68 @@ describe("a log that has been cut", function()
       assert.same({ 4, term, term }, { c.a.core:term(7), c.a.core:term(8), c.a.core:term(9) })
       c.a:take_snapshot()
       compact(c)
-      assert.same({ 9, 0, term, term }, { c.a:status().first_index, c.a.core:term(7), c.a.core:term(8),
-        c.a.core:term(9) })
+      assert.same(
+        { 9, 0, term, term },
+        { c.a:status().first_index, c.a.core:term(7), c.a.core:term(8), c.a.core:term(9) }
+      )
       c:append("c", "a", 6, Cluster.log { 1, 1, 2, 2, 2, 4, 4, term, 6 }, 8, 1)
-      assert.same({ term, 6, 9 }, { c.a.core:term(8), c.a.core:term(9), c.a:status().last_index })
+      assert.same(
+        { term, 6, 9 },
+        { c.a.core:term(8), c.a.core:term(9), c.a:status().last_index }
+      )
       c:close()
     end
   end)
 
-  it("keeps the configurations that its beginning still has, and each is in force where it was", function()
-    local mine = Cluster.log({ 1, 1, 1, 1, 1, 1 }, { [2] = Cluster.configuration_entry(1, { "a", "b" }),
-      [4] = Cluster.configuration_entry(1, MEMBERS), [6] = Cluster.configuration_entry(1, { "a", "c" }) })
-    local c = Cluster.new { ids = MEMBERS, run = { "a" }, settings = { trailing_entries = 4 },
-      disks = { a = { log = mine } } }
-    c:append("b", "a", 1, mine, 5, 0, { commit = 5 })
-    report_applied(c)
-    c.a:take_snapshot()
-    compact(c)
-    assert.equal(2, c.a:status().first_index)
-    c.a:restart()
-    assert.same({ 6, { "a", "c" } }, { c.a:status().configuration_index, c.a:status().configuration.voters })
-    assert.equal(4, c.a.core:prepare(5).configuration_index)
-    c:append("b", "a", 2, Cluster.log { 1, 1, 1, 1, 1, 2 }, 5, 1) -- the last one is undone
-    assert.same({ 4, MEMBERS }, { c.a:status().configuration_index, c.a:status().configuration.voters })
-  end)
+  it(
+    "keeps the configurations that its beginning still has, and each is in force where it was",
+    function()
+      local mine = Cluster.log({ 1, 1, 1, 1, 1, 1 }, {
+        [2] = Cluster.configuration_entry(1, { "a", "b" }),
+        [4] = Cluster.configuration_entry(1, MEMBERS),
+        [6] = Cluster.configuration_entry(1, { "a", "c" }),
+      })
+      local c = Cluster.new {
+        ids = MEMBERS,
+        run = { "a" },
+        settings = { trailing_entries = 4 },
+        disks = { a = { log = mine } },
+      }
+      c:append("b", "a", 1, mine, 5, 0, { commit = 5 })
+      report_applied(c)
+      c.a:take_snapshot()
+      compact(c)
+      assert.equal(2, c.a:status().first_index)
+      c.a:restart()
+      assert.same(
+        { 6, { "a", "c" } },
+        { c.a:status().configuration_index, c.a:status().configuration.voters }
+      )
+      assert.equal(4, c.a.core:prepare(5).configuration_index)
+      c:append("b", "a", 2, Cluster.log { 1, 1, 1, 1, 1, 2 }, 5, 1) -- the last one is undone
+      assert.same(
+        { 4, MEMBERS },
+        { c.a:status().configuration_index, c.a:status().configuration.voters }
+      )
+    end
+  )
 end)
 
 describe("a disk whose log and snapshot contradict each other", function()
   local function start(change)
-    local snapshot = Cluster.snapshot_of(Cluster.log { 1, 1, 2 }, 3, Cluster.configuration(MEMBERS)).meta
-    local durable = { term = 2, vote = "", snapshot = snapshot, base = { index = 1, term = 1, chain = 5 },
-      last_index = 4, last_chain = 7, last_time_ms = 0, configurations = {},
-      runs = { { first = 2, term = 1 }, { first = 3, term = 2 } } }
+    local snapshot =
+      Cluster.snapshot_of(Cluster.log { 1, 1, 2 }, 3, Cluster.configuration(MEMBERS)).meta
+    local durable = {
+      term = 2,
+      vote = "",
+      snapshot = snapshot,
+      base = { index = 1, term = 1, chain = 5 },
+      last_index = 4,
+      last_chain = 7,
+      last_time_ms = 0,
+      configurations = {},
+      runs = { { first = 2, term = 1 }, { first = 3, term = 2 } },
+    }
     change(durable)
     local raft = core.new { id = "a", election_timeout_us = T, heartbeat_us = HEARTBEAT }
     local _, code, text = raft:step { type = "start", now_us = 1, seed = 1, durable = durable }
@@ -671,29 +869,44 @@ describe("a disk whose log and snapshot contradict each other", function()
     return code, text
   end
 
-  it("is not started from: a log that begins after the snapshot, or has another term at its end", function()
-    assert.equal("ok", (start(function() end)))
-    local code, text = start(function(durable)
-      durable.base = { index = 4, term = 2, chain = 5 }
-      durable.last_index, durable.runs = 5, { { first = 5, term = 2 } }
-    end)
-    assert.same({ "corrupt", "the log begins after 4, its snapshot ends at 3" }, { code, text })
-    code, text = start(function(durable) durable.runs = { { first = 2, term = 1 }, { first = 4, term = 2 } } end)
-    assert.same({ "corrupt", "the log has term 1 at 3, where its snapshot ends in term 2" }, { code, text })
-  end)
+  it(
+    "is not started from: a log that begins after the snapshot, or has another term at its end",
+    function()
+      assert.equal("ok", (start(function() end)))
+      local code, text = start(function(durable)
+        durable.base = { index = 4, term = 2, chain = 5 }
+        durable.last_index, durable.runs = 5, { { first = 5, term = 2 } }
+      end)
+      assert.same(
+        { "corrupt", "the log begins after 4, its snapshot ends at 3" },
+        { code, text }
+      )
+      code, text = start(
+        function(durable) durable.runs = { { first = 2, term = 1 }, { first = 4, term = 2 } } end
+      )
+      assert.same(
+        { "corrupt", "the log has term 1 at 3, where its snapshot ends in term 2" },
+        { code, text }
+      )
+    end
+  )
 end)
 
 describe("a snapshot taken", function()
   it("a second time of the same index is not another one", function()
     local c = compacted_leader()
     local meta = {}
-    for name, value in pairs(c.a.disk.snapshot.meta) do meta[name] = value end
+    for name, value in pairs(c.a.disk.snapshot.meta) do
+      meta[name] = value
+    end
     meta.size = 1
     c.a:event { type = "snapshot_taken", snapshot = meta }
     local size = #c.a.disk.snapshot.bytes
     assert.equal(size, ask_for_offer(c).meta.size)
-    assert.same({ 10, 0, size }, { peer(c, "b").snapshot_index, peer(c, "b").snapshot_offset,
-      peer(c, "b").snapshot_size })
+    assert.same(
+      { 10, 0, size },
+      { peer(c, "b").snapshot_index, peer(c, "b").snapshot_offset, peer(c, "b").snapshot_size }
+    )
   end)
 
   it("by one who led before is held up by nothing that was on its way then", function()
@@ -703,16 +916,27 @@ describe("a snapshot taken", function()
     c:append("c", "a", 2, Cluster.log { 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 2, 2 }, 10, 0)
     assert.equal("follower", c.a:role())
     for index = 11, 12 do
-      local entry = { index = index, type = Cluster.TYPE.command, term = 2, payload = "x", time_ms = 0 }
+      local entry =
+        { index = index, type = Cluster.TYPE.command, term = 2, payload = "x", time_ms = 0 }
       entry.chain = require "native.formats".entry_chain(entry, log[index - 1].chain)
-      c.a:receive { type = "append", from = "c", term = 2, prev_index = index - 1, prev_term = index == 11 and 1 or 2,
-        commit = index, round = 0, entries = { entry } }
+      c.a:receive {
+        type = "append",
+        from = "c",
+        term = 2,
+        prev_index = index - 1,
+        prev_term = index == 11 and 1 or 2,
+        commit = index,
+        round = 0,
+        entries = { entry },
+      }
       c.a:persist()
     end
     report_applied(c)
     c.a:take_snapshot()
-    assert.same({ { type = "compact", up_to = 12, snapshot_from = 12 }, 13 },
-      { c.a.compactions[1], c.a:status().first_index })
+    assert.same(
+      { { type = "compact", up_to = 12, snapshot_from = 12 }, 13 },
+      { c.a.compactions[1], c.a:status().first_index }
+    )
   end)
 end)
 
@@ -735,8 +959,13 @@ describe("a transfer", function()
       c:ack("b", "a", 1) -- and is sent all that follows
       grow(c, 10)
       compact(c)
-      for _ = 1, 2 do c.a:propose "behind it" end
-      assert.same({ "replicate", 13, 11 }, { peer(c, "b").progress, peer(c, "b").next, c.a:status().first_index })
+      for _ = 1, 2 do
+        c.a:propose "behind it"
+      end
+      assert.same(
+        { "replicate", 13, 11 },
+        { peer(c, "b").progress, peer(c, "b").next, c.a:status().first_index }
+      )
       c:take "b"
       refuse(c, "b", 12, wanted) -- what was on its way is lost
       assert.equal("snapshot", peer(c, "b").progress)
@@ -745,39 +974,45 @@ describe("a transfer", function()
     end
   end)
 
-  it("that was given up begins again when the follower speaks, though it lacks but one entry", function()
-    local c = compacted_leader()
-    c:ack("b", "a", 10)
-    grow(c, 11)
-    compact(c)
-    c.a:unreachable "b"
-    refuse(c, "b", peer(c, "b").next - 1, 11)
-    assert.equal("snapshot", peer(c, "b").progress)
-    while peer(c, "b").progress == "snapshot" do
-      c:ack("c", "a", 11)
-      c.a:timer_after(HEARTBEAT)
+  it(
+    "that was given up begins again when the follower speaks, though it lacks but one entry",
+    function()
+      local c = compacted_leader()
+      c:ack("b", "a", 10)
+      grow(c, 11)
+      compact(c)
+      c.a:unreachable "b"
+      refuse(c, "b", peer(c, "b").next - 1, 11)
+      assert.equal("snapshot", peer(c, "b").progress)
+      while peer(c, "b").progress == "snapshot" do
+        c:ack("c", "a", 11)
+        c.a:timer_after(HEARTBEAT)
+      end
+      assert.same({ "probe", 11 }, { peer(c, "b").progress, peer(c, "b").next })
+      offers(c)
+      c:ack("b", "a", 10)
+      assert.same({ "snapshot", 1 }, { peer(c, "b").progress, #offers(c) })
     end
-    assert.same({ "probe", 11 }, { peer(c, "b").progress, peer(c, "b").next })
-    offers(c)
-    c:ack("b", "a", 10)
-    assert.same({ "snapshot", 1 }, { peer(c, "b").progress, #offers(c) })
-  end)
+  )
 
-  it("is given up ten election timeouts after the follower was heard, and not before", function()
-    local c = compacted_leader()
-    ask_for_offer(c)
-    local heard_us = c.now_us
-    while c.now_us < heard_us + 10 * T - HEARTBEAT do
-      c.a:timer_after(HEARTBEAT)
-      c:ack("c", "a", 10)
+  it(
+    "is given up ten election timeouts after the follower was heard, and not before",
+    function()
+      local c = compacted_leader()
+      ask_for_offer(c)
+      local heard_us = c.now_us
+      while c.now_us < heard_us + 10 * T - HEARTBEAT do
+        c.a:timer_after(HEARTBEAT)
+        c:ack("c", "a", 10)
+      end
+      assert.equal("snapshot", peer(c, "b").progress)
+      c.now_us = heard_us + 10 * T - 1
+      c.a:timer()
+      assert.equal("snapshot", peer(c, "b").progress)
+      c.a:timer_after(1)
+      assert.equal("probe", peer(c, "b").progress)
     end
-    assert.equal("snapshot", peer(c, "b").progress)
-    c.now_us = heard_us + 10 * T - 1
-    c.a:timer()
-    assert.equal("snapshot", peer(c, "b").progress)
-    c.a:timer_after(1)
-    assert.equal("probe", peer(c, "b").progress)
-  end)
+  )
 
   it("is of the newest snapshot for as long as nothing of it has arrived", function()
     local c = compacted_leader()
@@ -787,7 +1022,9 @@ describe("a transfer", function()
     local offer = offers(c)[1]
     assert.same({ 12, 13 }, { offer.meta.index, peer(c, "b").next })
     answer_offer(c, offer, { offset = 5 })
-    while #c.a.chunk_reads > 0 do c.a:answer_chunk_read() end
+    while #c.a.chunk_reads > 0 do
+      c.a:answer_chunk_read()
+    end
     grow(c, 14)
     c.a:timer_after(4 * HEARTBEAT) -- it may be more patient by now
     assert.equal(12, offers(c)[1].meta.index) -- some of it is there
@@ -801,17 +1038,21 @@ describe("a transfer", function()
     assert.same({ index, index + 1 }, { offers(c)[1].meta.index, c.a:status().first_index })
   end)
 
-  it("waits where all of it is there: nothing is read, and nothing offered, before the follower is late", function()
-    local c = compacted_leader()
-    local offer = ask_for_offer(c)
-    local size = offer.meta.size
-    answer_offer(c, offer, { offset = size })
-    assert.equal(size, peer(c, "b").snapshot_offset)
-    c.a:timer_after(2 * HEARTBEAT - 1)
-    assert.same({ 0, 0 }, { #c.a.chunk_reads, #offers(c) })
-    c.a:timer_after(1)
-    assert.same({ 0, 1 }, { #c.a.chunk_reads, #offers(c) })
-  end)
+  it(
+    "waits where all of it is there: nothing is read, and nothing offered, "
+      .. "before the follower is late",
+    function()
+      local c = compacted_leader()
+      local offer = ask_for_offer(c)
+      local size = offer.meta.size
+      answer_offer(c, offer, { offset = size })
+      assert.equal(size, peer(c, "b").snapshot_offset)
+      c.a:timer_after(2 * HEARTBEAT - 1)
+      assert.same({ 0, 0 }, { #c.a.chunk_reads, #offers(c) })
+      c.a:timer_after(1)
+      assert.same({ 0, 1 }, { #c.a.chunk_reads, #offers(c) })
+    end
+  )
 
   it("waits for a slow disk of its own: that is not silence of the follower's", function()
     local c = compacted_leader()
@@ -828,13 +1069,16 @@ describe("a transfer", function()
     assert.same({ offer.attempt, 10 }, { chunk.attempt, #chunk.chunk })
   end)
 
-  it("is not moved by an answer about more than the snapshot has: the one that it wants is taken", function()
-    local c = compacted_leader()
-    local offer = ask_for_offer(c)
-    answer_offer(c, offer, { offset = offer.meta.size + 1 })
-    answer_offer(c, offer)
-    assert.same({ 1, 0, 0 }, { #c.a.chunk_reads, c.a.chunk_reads[1].offset, #offers(c) })
-  end)
+  it(
+    "is not moved by an answer about more than the snapshot has: the one that it wants is taken",
+    function()
+      local c = compacted_leader()
+      local offer = ask_for_offer(c)
+      answer_offer(c, offer, { offset = offer.meta.size + 1 })
+      answer_offer(c, offer)
+      assert.same({ 1, 0, 0 }, { #c.a.chunk_reads, c.a.chunk_reads[1].offset, #offers(c) })
+    end
+  )
 
   it("begins a new attempt when more is said to be there than was sent in this one", function()
     local c = compacted_leader()
@@ -848,74 +1092,110 @@ describe("a transfer", function()
     assert.equal(offer.attempt + 1, offers(c)[1].attempt)
   end)
 
-  it("is not ended by an installed snapshot that is older than what the log begins with", function()
-    local c = compacted_leader()
-    ask_for_offer(c)
-    installed_at_10(c, "b", 5)
-    assert.same({ "snapshot", 5, 0 }, { peer(c, "b").progress, peer(c, "b").match, #offers(c) })
-    local since_us = c.now_us
-    while c.now_us < since_us + 4 * T do -- it says so again and again, and gets nowhere
-      c.a:timer_after(HEARTBEAT)
-      c:ack("c", "a", 10)
+  it(
+    "is not ended by an installed snapshot that is older than what the log begins with",
+    function()
+      local c = compacted_leader()
+      ask_for_offer(c)
       installed_at_10(c, "b", 5)
+      assert.same(
+        { "snapshot", 5, 0 },
+        { peer(c, "b").progress, peer(c, "b").match, #offers(c) }
+      )
+      local since_us = c.now_us
+      while c.now_us < since_us + 4 * T do -- it says so again and again, and gets nowhere
+        c.a:timer_after(HEARTBEAT)
+        c:ack("c", "a", 10)
+        installed_at_10(c, "b", 5)
+      end
+      assert.is_true(peer(c, "b").stuck)
+      installed_at_10(c, "b", 10)
+      assert.same(
+        { "replicate", 11, false },
+        { peer(c, "b").progress, peer(c, "b").next, peer(c, "b").stuck }
+      )
     end
-    assert.is_true(peer(c, "b").stuck)
-    installed_at_10(c, "b", 10)
-    assert.same({ "replicate", 11, false }, { peer(c, "b").progress, peer(c, "b").next, peer(c, "b").stuck })
-  end)
+  )
 
-  it("that is done is done: later answers about it neither send anything again nor do harm", function()
-    local c = compacted_leader()
-    local offer = ask_for_offer(c)
-    installed_at_10(c, "b", 10)
-    c.a:propose "behind it"
-    assert.equal(11, c:take("b", "append")[1].entries[1].index)
-    installed_at_10(c, "b", 10)
-    assert.same({ 12, 1, 0 }, { peer(c, "b").next, peer(c, "b").in_flight, #c:take("b", "append") })
-    c.a:persist()
-    c:ack("b", "a", 11)
-    grow(c, 12)
-    compact(c) -- and its snapshot is gone
-    c.a:timer()
-    answer_offer(c, offer)
-    answer_offer(c, offer, { status = REFUSED })
-    assert.same({ "replicate", 0, 0 }, { peer(c, "b").progress, #c.a.chunk_reads, #offers(c) })
-  end)
-
-  it("ends with an append that brings the follower to where the log begins, though not to its end", function()
-    local c = compacted_leader()
-    for _ = 1, 3 do c.a:propose "behind it" end
-    ask_for_offer(c)
-    c:ack("b", "a", 10)
-    local message = c:take("b", "append")
-    assert.equal("replicate", peer(c, "b").progress)
-    assert.equal(11, message[#message].entries[1].index)
-  end)
-
-  it("to two at once, a newer snapshot taken meanwhile, is of the older one for both", function()
-    local c = compacted_leader({}, { "a", "b", "c", "d", "e" })
-    local first, second = ask_for_offer(c, "b"), ask_for_offer(c, "e")
-    for id, offer in pairs { b = first, e = second } do answer_offer(c, offer, { from = id, offset = 1 }) end
-    grow(c, 12, { "c", "d" })
-    c.a:timer()
-    while #c.a.chunk_reads > 0 do c.a:answer_chunk_read() end
-    for _, id in ipairs { "b", "e" } do
-      local chunk = c:take(id, "install_snapshot")[1]
-      assert.same({ 10, 1 }, { chunk.meta.index, chunk.offset })
+  it(
+    "that is done is done: later answers about it neither send anything again nor do harm",
+    function()
+      local c = compacted_leader()
+      local offer = ask_for_offer(c)
+      installed_at_10(c, "b", 10)
+      c.a:propose "behind it"
+      assert.equal(11, c:take("b", "append")[1].entries[1].index)
+      installed_at_10(c, "b", 10)
+      assert.same(
+        { 12, 1, 0 },
+        { peer(c, "b").next, peer(c, "b").in_flight, #c:take("b", "append") }
+      )
+      c.a:persist()
+      c:ack("b", "a", 11)
+      grow(c, 12)
+      compact(c) -- and its snapshot is gone
+      c.a:timer()
+      answer_offer(c, offer)
+      answer_offer(c, offer, { status = REFUSED })
+      assert.same(
+        { "replicate", 0, 0 },
+        { peer(c, "b").progress, #c.a.chunk_reads, #offers(c) }
+      )
     end
-  end)
+  )
+
+  it(
+    "ends with an append that brings the follower to where the log begins, though not to its end",
+    function()
+      local c = compacted_leader()
+      for _ = 1, 3 do
+        c.a:propose "behind it"
+      end
+      ask_for_offer(c)
+      c:ack("b", "a", 10)
+      local message = c:take("b", "append")
+      assert.equal("replicate", peer(c, "b").progress)
+      assert.equal(11, message[#message].entries[1].index)
+    end
+  )
+
+  it(
+    "to two at once, a newer snapshot taken meanwhile, is of the older one for both",
+    function()
+      local c = compacted_leader({}, { "a", "b", "c", "d", "e" })
+      local first, second = ask_for_offer(c, "b"), ask_for_offer(c, "e")
+      for id, offer in pairs { b = first, e = second } do
+        answer_offer(c, offer, { from = id, offset = 1 })
+      end
+      grow(c, 12, { "c", "d" })
+      c.a:timer()
+      while #c.a.chunk_reads > 0 do
+        c.a:answer_chunk_read()
+      end
+      for _, id in ipairs { "b", "e" } do
+        local chunk = c:take(id, "install_snapshot")[1]
+        assert.same({ 10, 1 }, { chunk.meta.index, chunk.offset })
+      end
+    end
+  )
 end)
 
 describe("a transfer to the only other server, a learner,", function()
   it("goes on with its snapshot, though newer ones are taken", function()
-    local c = Cluster.new { ids = { "a", "b" }, run = { "a" }, members = { voters = { "a" }, learners = { "b" } } }
+    local c = Cluster.new {
+      ids = { "a", "b" },
+      run = { "a" },
+      members = { voters = { "a" }, learners = { "b" } },
+    }
     c:crown "a"
     grow(c, 10, {})
     compact(c)
     local offer = ask_for_offer(c)
     answer_offer(c, offer, { offset = 1 })
     c.a.chunk_reads[1].max_bytes = 1
-    for last = 12, 16, 2 do grow(c, last, {}) end
+    for last = 12, 16, 2 do
+      grow(c, last, {})
+    end
     c.a:answer_chunk_read()
     local chunk = c:take("b", "install_snapshot")[1]
     assert.same({ 10, 1, 10 }, { chunk.meta.index, chunk.offset, peer(c, "b").snapshot_index })
@@ -973,10 +1253,14 @@ describe("a server that was removed while a snapshot was on its way to it", func
     assert.equal(1, #c.a.chunk_reads)
     assert.equal("ok", (c.a:configure { "a", "c", "d" }))
     c.a:persist()
-    for _, id in ipairs { "c", "d" } do c:ack(id, "a", 11) end
+    for _, id in ipairs { "c", "d" } do
+      c:ack(id, "a", 11)
+    end
     local until_us = c.now_us + 4 * T
     while c.now_us < until_us do
-      for _, id in ipairs { "c", "d" } do c:ack(id, "a", 11) end
+      for _, id in ipairs { "c", "d" } do
+        c:ack(id, "a", 11)
+      end
       assert.equal("departed", peer(c, "b").membership)
       c.a:timer_after(HEARTBEAT)
     end
@@ -995,7 +1279,9 @@ describe("a server that was removed while a snapshot was on its way to it", func
     local c = removed()
     report_applied(c)
     c.a:take_snapshot()
-    assert.same({ { type = "compact", up_to = 11, snapshot_from = 11 }, 12 },
-      { c.a.compactions[#c.a.compactions], c.a:status().first_index })
+    assert.same(
+      { { type = "compact", up_to = 11, snapshot_from = 11 }, 12 },
+      { c.a.compactions[#c.a.compactions], c.a:status().first_index }
+    )
   end)
 end)

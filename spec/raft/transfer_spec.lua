@@ -40,8 +40,10 @@ describe("a transfer of leadership", function()
     c:advance(T - HEARTBEAT)
     assert.is_nil(c.a.transfer_failed)
     c:advance(2 * HEARTBEAT)
-    assert.same({ "b", "", "leader", 1 }, { c.a.transfer_failed, c.a:status().transfer_target, c.a:role(),
-      c.a:status().term })
+    assert.same(
+      { "b", "", "leader", 1 },
+      { c.a.transfer_failed, c.a:status().transfer_target, c.a:role(), c.a:status().term }
+    )
     assert.equal("ok", (c.a:propose "y"))
   end)
 
@@ -63,16 +65,20 @@ describe("a transfer of leadership", function()
     assert.is_true(c.a.steps - before < 60, c.a.steps - before)
   end)
 
-  it("without a target goes to one who keeps up, before one who is preferred and does not", function()
-    local c = scenes.led { members = { voters = { "a", "b", "c" }, priorities = { a = 1, b = 1 } } }
-    c.b.stuck = true
-    c.a:propose "x"
-    c:advance(T + T // 2)
-    assert.equal("ok", (c.a:transfer()))
-    assert.equal("c", c.a:status().transfer_target)
-    c:settle()
-    assert.equal("leader", c.c:role())
-  end)
+  it(
+    "without a target goes to one who keeps up, before one who is preferred and does not",
+    function()
+      local c =
+        scenes.led { members = { voters = { "a", "b", "c" }, priorities = { a = 1, b = 1 } } }
+      c.b.stuck = true
+      c.a:propose "x"
+      c:advance(T + T // 2)
+      assert.equal("ok", (c.a:transfer()))
+      assert.equal("c", c.a:status().transfer_target)
+      c:settle()
+      assert.equal("leader", c.c:role())
+    end
+  )
 
   it("is refused by one who does not lead, a second time, and when nobody is there", function()
     local c = scenes.led()
@@ -96,7 +102,10 @@ describe("a transfer of leadership", function()
     c:deliver()
     c.b:persist()
     local request = c.messages[1]
-    assert.same({ "request_vote", false, true }, { request.type, request.pre, request.transfer })
+    assert.same(
+      { "request_vote", false, true },
+      { request.type, request.pre, request.transfer }
+    )
     c:settle()
     assert.equal("leader", c.b:role())
   end)
@@ -119,8 +128,11 @@ describe("preference", function()
   it("lets the preferred campaign first, and anyone else when they are gone", function()
     local first = 0
     for seed = 1, 20 do
-      local c = Cluster.new { ids = { "a", "b", "c" }, seed = seed * 100,
-        members = { voters = { "a", "b", "c" }, priorities = { c = 5 } } }
+      local c = Cluster.new {
+        ids = { "a", "b", "c" },
+        seed = seed * 100,
+        members = { voters = { "a", "b", "c" }, priorities = { c = 5 } },
+      }
       c:advance(3 * T)
       if c.leaders[1] == "c" then first = first + 1 end
       c.c:crash()
@@ -131,17 +143,20 @@ describe("preference", function()
     assert.equal(20, first)
   end)
 
-  it("has a leader transfer leadership to the node that is preferred, has caught up and stays", function()
-    local c = scenes.led()
-    assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 1 } }))
-    c:advance(3 * T)
-    assert.equal("leader", c.a:role()) -- not at once
-    c:advance(3 * T)
-    assert.equal("leader", c.b:role())
-    local term = c.b:status().term
-    c:advance(20 * T)
-    assert.same({ "leader", term }, { c.b:role(), c.b:status().term }) -- and it rests there
-  end)
+  it(
+    "has a leader transfer leadership to the node that is preferred, has caught up and stays",
+    function()
+      local c = scenes.led()
+      assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 1 } }))
+      c:advance(3 * T)
+      assert.equal("leader", c.a:role()) -- not at once
+      c:advance(3 * T)
+      assert.equal("leader", c.b:role())
+      local term = c.b:status().term
+      c:advance(20 * T)
+      assert.same({ "leader", term }, { c.b:role(), c.b:status().term }) -- and it rests there
+    end
+  )
 
   it("never costs the leader we have, when the preferred one cannot take over", function()
     local c = scenes.led()
@@ -161,7 +176,8 @@ end)
 local function leader(members, options)
   options = options or {}
   local ids = options.ids or { "a", "b", "c", "d" }
-  local c = Cluster.new { ids = ids, run = { "a" }, members = members, settings = options.settings }
+  local c =
+    Cluster.new { ids = ids, run = { "a" }, members = members, settings = options.settings }
   c.now_us = c.now_us + 2 * T -- others may be preferred
   c:crown "a"
   c.since_us = c.now_us
@@ -181,7 +197,9 @@ local function timeout_nows(c, id) return #c:take(id, "timeout_now") end
 local function live(c, until_us, ids)
   while c.now_us < until_us do
     c.now_us = math.min(until_us, c.now_us + HEARTBEAT)
-    for _, id in ipairs(ids) do c:ack(id, "a", c.a:status().peers[id].match) end
+    for _, id in ipairs(ids) do
+      c:ack(id, "a", c.a:status().peers[id].match)
+    end
     c.a:timer()
   end
 end
@@ -194,23 +212,27 @@ describe("the best one to lead", function()
 
   it("is the preferred one of those that keep up, wherever it stands", function()
     for _, preferred in ipairs { "b", "c", "d" } do
-      local c = leader { voters = { "a", "b", "c", "d" }, priorities = { [preferred] = 2, a = 1 } }
+      local c =
+        leader { voters = { "a", "b", "c", "d" }, priorities = { [preferred] = 2, a = 1 } }
       assert.equal(preferred, chosen(c))
       c:close()
     end
   end)
 
-  it("is of those equally preferred the one with the most of the log, and of equals the first", function()
-    for _, furthest in ipairs { "b", "c", "d" } do
-      local c = leader()
-      c.a:propose("x", "y")
-      c.a:persist()
-      c:ack(furthest, "a", 2)
-      assert.equal(furthest, chosen(c))
-      c:close()
+  it(
+    "is of those equally preferred the one with the most of the log, and of equals the first",
+    function()
+      for _, furthest in ipairs { "b", "c", "d" } do
+        local c = leader()
+        c.a:propose("x", "y")
+        c.a:persist()
+        c:ack(furthest, "a", 2)
+        assert.equal(furthest, chosen(c))
+        c:close()
+      end
+      assert.equal("b", chosen(leader()))
     end
-    assert.equal("b", chosen(leader()))
-  end)
+  )
 
   it("is none that may not lead, however much it has", function()
     local c = leader { voters = { "a", "c", "d" }, learners = { "b" }, priorities = { b = 9 } }
@@ -239,7 +261,11 @@ describe("the best one to lead", function()
   end)
 
   it("is none that has never answered, however young the clock is", function()
-    local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, settings = { election_timeout_us = 100 * T } }
+    local c = Cluster.new {
+      ids = { "a", "b", "c" },
+      run = { "a" },
+      settings = { election_timeout_us = 100 * T },
+    }
     c.a:receive { type = "timeout_now", from = "b", term = 0 }
     c.a:persist()
     c.a:receive { type = "vote", from = "b", term = 1, granted = true }
@@ -264,16 +290,19 @@ describe("TimeoutNow", function()
     assert.equal(0, timeout_nows(c, "b")) -- once, for a heartbeat
   end)
 
-  it("is repeated a heartbeat after it was given, neither earlier nor with the next heartbeat", function()
-    local c = leader()
-    c:advance(HEARTBEAT // 2)
-    assert.equal("ok", (c.a:transfer "b"))
-    assert.equal(1, timeout_nows(c, "b"))
-    c:advance(HEARTBEAT - 1)
-    assert.equal(0, timeout_nows(c, "b"))
-    c:advance(1)
-    assert.equal(1, timeout_nows(c, "b"))
-  end)
+  it(
+    "is repeated a heartbeat after it was given, neither earlier nor with the next heartbeat",
+    function()
+      local c = leader()
+      c:advance(HEARTBEAT // 2)
+      assert.equal("ok", (c.a:transfer "b"))
+      assert.equal(1, timeout_nows(c, "b"))
+      c:advance(HEARTBEAT - 1)
+      assert.equal(0, timeout_nows(c, "b"))
+      c:advance(1)
+      assert.equal(1, timeout_nows(c, "b"))
+    end
+  )
 
   it("is over on time, however rare heartbeats are", function()
     local c = leader(nil, { settings = { heartbeat_us = 5 * T } })
@@ -281,7 +310,9 @@ describe("TimeoutNow", function()
     c.a:propose "x"
     assert.equal("ok", (c.a:transfer "b"))
     c:advance(T // 4)
-    for _, id in ipairs { "b", "c", "d" } do c:ack(id, "a", 1) end
+    for _, id in ipairs { "b", "c", "d" } do
+      c:ack(id, "a", 1)
+    end
     c:advance(3 * T // 4 - 1)
     assert.is_nil(c.a.transfer_failed)
     c:advance(1)
@@ -298,7 +329,9 @@ describe("TimeoutNow", function()
     assert.equal(3, c.a:status().last_index)
     local before = c.a.steps
     for _ = 1, 4 do
-      for _, id in ipairs { "b", "c", "d" } do c:ack(id, "a", 2) end
+      for _, id in ipairs { "b", "c", "d" } do
+        c:ack(id, "a", 2)
+      end
       c:advance(HEARTBEAT)
     end
     assert.is_true(c.a.steps - before < 30, c.a.steps - before)
@@ -327,12 +360,16 @@ describe("TimeoutNow", function()
   end)
 
   it("is nothing to one that has no vote, or a full disk", function()
-    local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" },
-      members = { voters = { "b", "c" }, learners = { "a" } } }
+    local c = Cluster.new {
+      ids = { "a", "b", "c" },
+      run = { "a" },
+      members = { voters = { "b", "c" }, learners = { "a" } },
+    }
     c:append("b", "a", 1, {}, 0, 0)
     c.a:receive { type = "timeout_now", from = "b", term = 1 }
     assert.same({ "follower", 1 }, { c.a:role(), c.a:status().term })
-    local full = Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, settings = { disk_retry_us = T } }
+    local full =
+      Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, settings = { disk_retry_us = T } }
     full:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
     full.a:refuse()
     full.a:receive { type = "timeout_now", from = "b", term = 1 }
@@ -350,8 +387,14 @@ describe("a leader that is removed", function()
     c:ack("c", "a", 2)
     c:ack("b", "a", 2)
     assert.equal("follower", c.a:role())
-    assert.same({ 1, 0, 0 },
-      { timeout_nows(c, "b") + timeout_nows(c, "c"), timeout_nows(c, "d"), timeout_nows(c, "a") })
+    assert.same(
+      { 1, 0, 0 },
+      {
+        timeout_nows(c, "b") + timeout_nows(c, "c"),
+        timeout_nows(c, "d"),
+        timeout_nows(c, "a"),
+      }
+    )
   end)
 end)
 
@@ -359,13 +402,16 @@ describe("an offer to one that is preferred", function()
   local PREFERS_C = { voters = { "a", "b", "c" }, priorities = { c = 1 } }
   local THREE = { "a", "b", "c" }
 
-  it("comes when four election timeouts have been led, though nothing but the NOOP was committed", function()
-    local c = leader(PREFERS_C, { ids = THREE })
-    live(c, c.since_us + 4 * T - 1, { "b", "c" })
-    assert.equal("", target(c))
-    live(c, c.since_us + 4 * T, { "b", "c" })
-    assert.same({ "c", 1 }, { target(c), timeout_nows(c, "c") })
-  end)
+  it(
+    "comes when four election timeouts have been led, though nothing but the NOOP was committed",
+    function()
+      local c = leader(PREFERS_C, { ids = THREE })
+      live(c, c.since_us + 4 * T - 1, { "b", "c" })
+      assert.equal("", target(c))
+      live(c, c.since_us + 4 * T, { "b", "c" })
+      assert.same({ "c", 1 }, { target(c), timeout_nows(c, "c") })
+    end
+  )
 
   it("does not come before this term has committed an entry", function()
     local c = Cluster.new { ids = THREE, run = { "a" }, members = PREFERS_C }
@@ -374,7 +420,10 @@ describe("an offer to one that is preferred", function()
     c.since_us = c.now_us
     c:ack("c", "a", 1)
     live(c, c.since_us + 4 * T + HEARTBEAT, { "b", "c" })
-    assert.same({ "leader", 0, true }, { c.a:role(), c.a:status().commit_index, c.a:status().peers.c.caught_up })
+    assert.same(
+      { "leader", 0, true },
+      { c.a:role(), c.a:status().commit_index, c.a:status().peers.c.caught_up }
+    )
     assert.same({ "", 0 }, { target(c), timeout_nows(c, "c") })
   end)
 
@@ -383,7 +432,10 @@ describe("an offer to one that is preferred", function()
     assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { c = 2 } }))
     c:ack("c", "a", 2)
     live(c, c.since_us + 4 * T + HEARTBEAT, { "b", "c" })
-    assert.same({ "leader", 1, true }, { c.a:role(), c.a:status().commit_index, c.a:status().peers.c.caught_up })
+    assert.same(
+      { "leader", 1, true },
+      { c.a:role(), c.a:status().commit_index, c.a:status().peers.c.caught_up }
+    )
     assert.same({ "", 0 }, { target(c), timeout_nows(c, "c") })
   end)
 end)
@@ -392,11 +444,17 @@ describe("a voter", function()
   it("waits for those that are preferred: a minimum timeout for one, two for more", function()
     for count = 0, 3 do
       local priorities = {}
-      for _, id in ipairs({ table.unpack({ "b", "c", "d" }, 1, count) }) do priorities[id] = 1 end
+      for _, id in ipairs({ table.unpack({ "b", "c", "d" }, 1, count) }) do
+        priorities[id] = 1
+      end
       local waits = math.min(count, 2)
       for seed = 1, 5 do
-        local c = Cluster.new { ids = { "a", "b", "c", "d" }, run = { "a" }, seed = 10 * seed,
-          members = { voters = { "a", "b", "c", "d" }, priorities = priorities } }
+        local c = Cluster.new {
+          ids = { "a", "b", "c", "d" },
+          run = { "a" },
+          seed = 10 * seed,
+          members = { voters = { "a", "b", "c", "d" }, priorities = priorities },
+        }
         local began_us = c.now_us
         c.now_us = began_us + (1 + waits) * T - 1
         c.a:timer()
@@ -412,33 +470,43 @@ describe("a voter", function()
 end)
 
 describe("a server that is told to campaign", function()
-  it("does not once a write has taken an election timeout, nor for eight more after it", function()
-    for i, row in ipairs {
-      { write_us = T - 1, term = 2 }, { write_us = T, term = 1 },
-      { write_us = T, after_us = 8 * T - 1, term = 1 }, { write_us = T, after_us = 8 * T, term = 2 },
-    } do
-      local c = played()
-      c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
-      c.now_us = c.now_us + row.write_us
-      if row.after_us then c.a:persist() end
-      c.now_us = c.now_us + (row.after_us or 0)
-      c.a:receive { type = "timeout_now", from = "b", term = 1 }
-      assert.equal(row.term, c.a:status().term, i)
+  it(
+    "does not once a write has taken an election timeout, nor for eight more after it",
+    function()
+      for i, row in ipairs {
+        { write_us = T - 1, term = 2 },
+        { write_us = T, term = 1 },
+        { write_us = T, after_us = 8 * T - 1, term = 1 },
+        { write_us = T, after_us = 8 * T, term = 2 },
+      } do
+        local c = played()
+        c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
+        c.now_us = c.now_us + row.write_us
+        if row.after_us then c.a:persist() end
+        c.now_us = c.now_us + (row.after_us or 0)
+        c.a:receive { type = "timeout_now", from = "b", term = 1 }
+        assert.equal(row.term, c.a:status().term, i)
+      end
     end
-  end)
+  )
 end)
 
 describe("a transfer whose target the leader chooses", function()
   -- The disks of these servers stall for more than an election timeout, and then recover.
   local function stall(c, ...)
-    for _, id in ipairs { ... } do c[id].stuck = true end
+    for _, id in ipairs { ... } do
+      c[id].stuck = true
+    end
     c.a:propose "x"
     c:advance(T + 6 * HEARTBEAT)
-    for _, id in ipairs { ... } do c[id].stuck = false end
+    for _, id in ipairs { ... } do
+      c[id].stuck = false
+    end
     c:advance(2 * HEARTBEAT)
   end
 
-  -- These servers answer, but never get a TIMEOUT_NOW. Returns the list of servers that were sent one, in order.
+  -- These servers answer, but never get a TIMEOUT_NOW. Returns the list of servers that were sent
+  -- one, in order.
   local function ignore(c, ignoring)
     local offered, queue = {}, c.queue
     function c.queue(self, server, message)
@@ -476,21 +544,27 @@ describe("a transfer whose target the leader chooses", function()
     assert.same({ { "b", "c" }, "leader", 2 }, { offered, c.c:role(), c.c:status().term })
   end)
 
-  it("ends after one election timeout, and the next one begins with followers that were not asked", function()
-    local c = scenes.led { ids = { "a", "b", "c", "d", "e" } }
-    local offered = ignore(c, { b = true, c = true })
-    c.a:transfer()
-    c:advance(T)
-    assert.equal("ok", (c.a:propose "x"))
-    c:settle()
-    c.a:transfer()
-    c:settle()
-    assert.same({ { "b", "c", "d" }, "leader" }, { offered, c.d:role() })
-  end)
+  it(
+    "ends after one election timeout, and the next one begins with followers that were not asked",
+    function()
+      local c = scenes.led { ids = { "a", "b", "c", "d", "e" } }
+      local offered = ignore(c, { b = true, c = true })
+      c.a:transfer()
+      c:advance(T)
+      assert.equal("ok", (c.a:propose "x"))
+      c:settle()
+      c.a:transfer()
+      c:settle()
+      assert.same({ { "b", "c", "d" }, "leader" }, { offered, c.d:role() })
+    end
+  )
 
   it("goes to the voter of the next priority if the preferred one ignores it", function()
     local c = scenes.led()
-    assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 2, c = 1 } }))
+    assert.equal(
+      "ok",
+      (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 2, c = 1 } })
+    )
     local offered = ignore(c, { b = true })
     c:advance(5 * T)
     assert.same({ { "b", "c" }, "leader" }, { offered, c.c:role() })

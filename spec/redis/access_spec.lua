@@ -1,5 +1,5 @@
--- Roles on the Redis port of examples/redis: indirect ways to a protected command, channels, other clients' names, and
--- revoked tokens.
+-- Roles on the Redis port of examples/redis: indirect ways to a protected command, channels, other
+-- clients' names, and revoked tokens.
 local cluster = require "support.cluster"
 local resp = require "support.resp"
 local secret = require "moonclave.secret"
@@ -11,7 +11,9 @@ local FLUSH = "return redis.call('flushall')"
 local Node = {}
 Node.__index = Node
 
-local function write_api(c, fields) cluster.write_file(c.app .. "/api.lua", "return { " .. fields .. " }") end
+local function write_api(c, fields)
+  cluster.write_file(c.app .. "/api.lua", "return { " .. fields .. " }")
+end
 
 -- One node with a secret, whose api.lua has these fields.
 local function start(fields)
@@ -26,11 +28,15 @@ local function start(fields)
 end
 
 function Node:__close()
-  for _, client in ipairs(self.clients) do client:close() end
+  for _, client in ipairs(self.clients) do
+    client:close()
+  end
   self.c:close()
 end
 
-function Node:token(role, name) return assert(secret.token(self.file, role, name or role, 4102444800)) end
+function Node:token(role, name)
+  return assert(secret.token(self.file, role, name or role, 4102444800))
+end
 
 function Node:connect(role, name)
   local client = assert(resp.connect(self.c.redis_port))
@@ -40,57 +46,102 @@ function Node:connect(role, name)
 end
 
 function Node:http(role, method, path, body)
-  return assert(self.c:http("n1", method, path, body, { headers = { authorization = "Bearer " .. self:token(role) } }))
+  return assert(
+    self.c:http(
+      "n1",
+      method,
+      path,
+      body,
+      { headers = { authorization = "Bearer " .. self:token(role) } }
+    )
+  )
 end
 
 function Node:deploy(fields)
   write_api(self.c, fields)
-  return cluster.moonclave("deploy", self.c.app, "--yes", "--addr", self.c:address "n1", self.c.flags[1])
+  return cluster.moonclave(
+    "deploy",
+    self.c.app,
+    "--yes",
+    "--addr",
+    self.c:address "n1",
+    self.c.flags[1]
+  )
 end
 
-local function refused(pattern, reply) assert.matches(pattern, type(reply) == "table" and reply.err or "no error") end
+local function refused(pattern, reply)
+  assert.matches(pattern, type(reply) == "table" and reply.err or "no error")
+end
 
 describe("a command that api.access protects", function()
   cluster.it("is not reached through EXEC or a script over HTTP", function()
     local node <close> = start 'access = { FLUSHALL = "admin" }'
     local client = node:connect "write"
     client:call("SET", "a", "kept")
-    for name, body in pairs { EXEC = '{"requests":[["FLUSHALL"]]}', EVAL = ('["%s","0"]'):format(FLUSH) } do
+    for name, body in pairs {
+      EXEC = '{"requests":[["FLUSHALL"]]}',
+      EVAL = ('["%s","0"]'):format(FLUSH),
+    } do
       local answer = node:http("write", "POST", "/v1/command/" .. name, body)
       assert.equal("kept", client:call("GET", "a"))
       assert.equal(403, answer.status)
-      assert.matches(name .. " can run other commands, so it needs the highest role", answer.body)
+      assert.matches(
+        name .. " can run other commands, so it needs the highest role",
+        answer.body
+      )
     end
     assert.equal(403, node:http("read", "POST", "/v1/query/FCALL_RO", '["f","0"]').status)
     assert.equal(200, node:http("write", "POST", "/v1/command/SET", '["b","1"]').status)
-    assert.equal(200, node:http("admin", "POST", "/v1/command/EXEC", '{"requests":[["FLUSHALL"]]}').status)
+    assert.equal(
+      200,
+      node:http("admin", "POST", "/v1/command/EXEC", '{"requests":[["FLUSHALL"]]}').status
+    )
     assert.equal(resp.null, client:call("GET", "a"))
-    assert.matches('"operationId":"EVAL",.-"x%-role":"admin"',
-      node:http("read", "GET", "/v1/openapi.json").body:match '"/v1/command/EVAL":%b{}')
+    assert.matches(
+      '"operationId":"EVAL",.-"x%-role":"admin"',
+      node:http("read", "GET", "/v1/openapi.json").body:match '"/v1/command/EVAL":%b{}'
+    )
   end)
 
-  cluster.it("is not reached by a script, a function or a transaction, which may run all other commands", function()
-    local node <close> = start 'access = { FLUSHALL = "admin", STRLEN = "write" }'
-    local client, reader = node:connect "write", node:connect "read"
-    assert.same(OK, client:call("EVAL", "return redis.call('SET', 'a', 'kept')", 0))
-    client:call("FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() " .. FLUSH .. " end)")
-    for _, command in ipairs { { "EVAL", FLUSH, 0 }, { "EVAL", "return redis.pcall('FlushAll')", 0 },
-      { "FCALL", "f", 0 }, { "EVALSHA", client:call("SCRIPT", "LOAD", FLUSH), 0 } } do
-      refused("^NOPERM .* 'flushall' command", client:call(table.unpack(command)))
+  cluster.it(
+    "is not reached by a script, a function or a transaction, which may run all other commands",
+    function()
+      local node <close> = start 'access = { FLUSHALL = "admin", STRLEN = "write" }'
+      local client, reader = node:connect "write", node:connect "read"
+      assert.same(OK, client:call("EVAL", "return redis.call('SET', 'a', 'kept')", 0))
+      client:call(
+        "FUNCTION",
+        "LOAD",
+        "#!lua name=l\nredis.register_function('f', function() " .. FLUSH .. " end)"
+      )
+      for _, command in ipairs {
+        { "EVAL", FLUSH, 0 },
+        { "EVAL", "return redis.pcall('FlushAll')", 0 },
+        { "FCALL", "f", 0 },
+        { "EVALSHA", client:call("SCRIPT", "LOAD", FLUSH), 0 },
+      } do
+        refused("^NOPERM .* 'flushall' command", client:call(table.unpack(command)))
+      end
+      client:call "MULTI"
+      client:call("EVAL", FLUSH, 0)
+      refused("^NOPERM", client:call "EXEC"[1])
+      client:call "MULTI"
+      refused("needs the role admin", client:call "FLUSHALL")
+      refused("^EXECABORT", client:call "EXEC")
+      local length = client:call("SCRIPT", "LOAD", "return redis.call('STRLEN', 'a')")
+      refused("^NOPERM", reader:call("EVALSHA_RO", length, 0))
+      assert.equal(4, client:call("EVALSHA_RO", length, 0))
+      assert.same(
+        { resp.null, 1 },
+        client:call(
+          "EVAL",
+          "return { redis.acl_check_cmd('flushall'), redis.acl_check_cmd('get') }",
+          0
+        )
+      )
+      assert.same(OK, node:connect "admin":call("FCALL", "f", 0))
     end
-    client:call "MULTI"
-    client:call("EVAL", FLUSH, 0)
-    refused("^NOPERM", client:call "EXEC"[1])
-    client:call "MULTI"
-    refused("needs the role admin", client:call "FLUSHALL")
-    refused("^EXECABORT", client:call "EXEC")
-    local length = client:call("SCRIPT", "LOAD", "return redis.call('STRLEN', 'a')")
-    refused("^NOPERM", reader:call("EVALSHA_RO", length, 0))
-    assert.equal(4, client:call("EVALSHA_RO", length, 0))
-    assert.same({ resp.null, 1 },
-      client:call("EVAL", "return { redis.acl_check_cmd('flushall'), redis.acl_check_cmd('get') }", 0))
-    assert.same(OK, node:connect "admin":call("FCALL", "f", 0))
-  end)
+  )
 
   cluster.it("is not reached by a transaction that was queued before the deploy", function()
     local node <close> = start ""
@@ -111,7 +162,11 @@ describe("channels", function()
   cluster.it("need the role operate with generic = false", function()
     local node <close> = start "generic = false"
     local reader = node:connect "read"
-    for _, command in ipairs { { "SUBSCRIBE", "news" }, { "PSUBSCRIBE", "*" }, { "PUBSUB", "CHANNELS" } } do
+    for _, command in ipairs {
+      { "SUBSCRIBE", "news" },
+      { "PSUBSCRIBE", "*" },
+      { "PUBSUB", "CHANNELS" },
+    } do
       refused("needs the role operate", reader:call(table.unpack(command)))
     end
     reader:call "MULTI"
@@ -136,7 +191,9 @@ describe("CLIENT LIST", function()
     local node <close> = start ""
     local function users(client)
       local names = {}
-      for name in client:call("CLIENT", "LIST"):gmatch "user=(%S+)" do names[#names + 1] = name end
+      for name in client:call("CLIENT", "LIST"):gmatch "user=(%S+)" do
+        names[#names + 1] = name
+      end
       return table.concat(names, " ")
     end
     local ann, operator = node:connect("read", "ann"), node:connect("operate", "olga")
@@ -151,19 +208,26 @@ describe("a revoked token", function()
   cluster.it("gets no further reply, message or item on an open connection", function()
     local node <close> = start ""
     local admin = node:connect "admin"
-    for _, name in ipairs { "ann", "bob" } do -- twice, so that the node's periodic check cannot hide a fault
+    for _, name in ipairs { "ann", "bob" } do
+      -- twice, so that the node's periodic check cannot hide a fault
       local client, subscriber = node:connect("read", name), node:connect("read", name)
       local taker = node:connect("write", name)
       subscriber:call("SUBSCRIBE", "news")
       taker:send { "BLPOP", name, 0 }
       assert.equal(resp.null, client:call("GET", "a"))
-      assert.equal(200, node:http("admin", "POST", "/v1/admin/revoke", ('{"name":"%s"}'):format(name)).status)
+      assert.equal(
+        200,
+        node:http("admin", "POST", "/v1/admin/revoke", ('{"name":"%s"}'):format(name)).status
+      )
       refused("^NOAUTH", client:call("GET", "a"))
       admin:call("PUBLISH", "news", "private")
       admin:call("RPUSH", name, "job")
       assert.same({ nil, "closed" }, { subscriber:receive() })
       refused("^NOAUTH", taker:receive() or { err = "NOAUTH: closed after its grace" })
-      cluster.eventually("the item is in the list", function() return admin:call("LLEN", name) == 1 end)
+      cluster.eventually(
+        "the item is in the list",
+        function() return admin:call("LLEN", name) == 1 end
+      )
     end
   end)
 end)

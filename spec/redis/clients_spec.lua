@@ -1,5 +1,6 @@
--- Stock clients of Redis on three nodes of examples/redis, while the leader is killed again and again. The programs are
--- in clients/; `scripts/deps --test` installs their libraries. They connect to n1, which only the last spec kills.
+-- Stock clients of Redis on three nodes of examples/redis, while the leader is killed again and
+-- again. The programs are in clients/; `scripts/deps --test` installs their libraries. They connect
+-- to n1, which only the last spec kills.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
 
@@ -7,8 +8,11 @@ local KILLS = 3
 local FOLDER = "spec/redis/clients/"
 
 local function start()
-  return cluster.started { app = "examples/redis", redis = true,
-    flags = { "--election-timeout-ms=400", "--request-timeout-ms=60000" } }
+  return cluster.started {
+    app = "examples/redis",
+    redis = true,
+    flags = { "--election-timeout-ms=400", "--request-timeout-ms=60000" },
+  }
 end
 
 -- Waits for a leader that `wanted` accepts, and hands leadership over to `heir` until there is one.
@@ -16,7 +20,8 @@ local function leader(c, heir, wanted)
   return cluster.eventually(heir .. " leads", function()
     local name = c:leader()
     if wanted(name) then return name end
-    return nil, select(2, cluster.moonclave("member", "transfer", heir, "--addr=" .. c:address(name)))
+    return nil,
+      select(2, cluster.moonclave("member", "transfer", heir, "--addr=" .. c:address(name)))
   end)
 end
 
@@ -32,17 +37,20 @@ local function printed(process) return cluster.read_file(process.log) end
 
 -- Stops the process at the end of a block that it is `<close>` in.
 local function owned(process)
-  return setmetatable(process, { __close = function()
-    cluster.signal(process, "sigkill")
-    cluster.wait(process)
-    os.remove(process.log)
-  end })
+  return setmetatable(process, {
+    __close = function()
+      cluster.signal(process, "sigkill")
+      cluster.wait(process)
+      os.remove(process.log)
+    end,
+  })
 end
 
 local function wait_for(process, text)
   cluster.eventually("the client prints " .. text, function()
     local ended = process.exited
-    return printed(process):find(text, 1, true) or ended and error(printed(process), 0), printed(process)
+    return printed(process):find(text, 1, true) or ended and error(printed(process), 0),
+      printed(process)
   end)
 end
 
@@ -70,7 +78,9 @@ end
 
 local function survive(c, process)
   wait_for(process, "working\n")
-  for _ = 1, KILLS do c:start(kill_leader(c)) end
+  for _ = 1, KILLS do
+    c:start(kill_leader(c))
+  end
   assert.equal("working\npassed\n", finish(process))
 end
 
@@ -82,9 +92,13 @@ describe("while leaders are killed", function()
     local subscriber <close> = tool(c, "redis-cli", "SUBSCRIBE", "news")
     wait_for(counter, "1\n")
     wait_for(subscriber, "subscribe\n")
-    for _ = 1, KILLS do c:start(kill_leader(c)) end
+    for _ = 1, KILLS do
+      c:start(kill_leader(c))
+    end
     wait_for(counter, ("\n%d\n"):format(ask(c, "GET", "counter") + 2))
-    for i, line in ipairs(shell.lines(printed(counter):match ".*\n")) do assert(line == tostring(i), line) end
+    for i, line in ipairs(shell.lines(printed(counter):match ".*\n")) do
+      assert(line == tostring(i), line)
+    end
     assert.equal("1\n1\n", ask(c, "RPUSH", "list", "job") .. ask(c, "PUBLISH", "news", "hello"))
     wait_for(waiter, "list\njob\n")
     wait_for(subscriber, "subscribe\nnews\n1\nmessage\nnews\nhello\n")
@@ -94,8 +108,17 @@ describe("while leaders are killed", function()
     local c <close> = start()
     local requests, runs, elections = 500, 0, 0
     repeat
-      local benchmark <close> = tool(c, "redis-benchmark", "--csv", "-n", tostring(requests), "-c", "10",
-        "-t", "set,get,incr,lpush,rpop,sadd,hset,zadd,lrange,mset")
+      local benchmark <close> = tool(
+        c,
+        "redis-benchmark",
+        "--csv",
+        "-n",
+        tostring(requests),
+        "-c",
+        "10",
+        "-t",
+        "set,get,incr,lpush,rpop,sadd,hset,zadd,lrange,mset"
+      )
       wait_for(benchmark, '"SET"')
       while not benchmark.exited and elections < KILLS do
         local dead = kill_leader(c)
@@ -108,16 +131,26 @@ describe("while leaders are killed", function()
       assert(runs < 20, "the benchmark is over before an election is")
     until elections == KILLS
     -- Of its two tests with LPUSH, RPOP undoes one.
-    assert.equal(("%d\n"):format(runs * requests):rep(2),
-      ask(c, "GET", "counter:__rand_int__") .. ask(c, "LLEN", "mylist"))
-    assert.equal("1\n1\n1\n", ask(c, "SCARD", "myset") .. ask(c, "HLEN", "myhash") .. ask(c, "ZCARD", "myzset"))
+    assert.equal(
+      ("%d\n"):format(runs * requests):rep(2),
+      ask(c, "GET", "counter:__rand_int__") .. ask(c, "LLEN", "mylist")
+    )
+    assert.equal(
+      "1\n1\n1\n",
+      ask(c, "SCARD", "myset") .. ask(c, "HLEN", "myhash") .. ask(c, "ZCARD", "myzset")
+    )
   end)
 
   for _, row in ipairs {
-    { "ioredis 5", "ioredis", "ioredis5" }, { "ioredis 6", "ioredis", "ioredis" },
-    { "node-redis 4", "node-redis", "redis4" }, { "node-redis 6", "node-redis", "redis" },
-    { "BullMQ", "bullmq" }, { "bee-queue", "bee-queue" }, { "redlock", "redlock" },
-    { "rate-limiter-flexible", "rate-limiter-flexible" }, { "connect-redis", "connect-redis" },
+    { "ioredis 5", "ioredis", "ioredis5" },
+    { "ioredis 6", "ioredis", "ioredis" },
+    { "node-redis 4", "node-redis", "redis4" },
+    { "node-redis 6", "node-redis", "redis" },
+    { "BullMQ", "bullmq" },
+    { "bee-queue", "bee-queue" },
+    { "redlock", "redlock" },
+    { "rate-limiter-flexible", "rate-limiter-flexible" },
+    { "connect-redis", "connect-redis" },
   } do
     cluster.it(row[1] .. " gets the right results #extra", function()
       local c <close> = start()
@@ -128,24 +161,35 @@ describe("while leaders are killed", function()
 
   cluster.it("Python's redis gets the right results #extra", function()
     local c <close> = start()
-    local process <close> = owned(cluster.process("/usr/bin/python3",
-      { FOLDER .. "python.py", tostring(c.redis_port) }))
+    local process <close> = owned(
+      cluster.process("/usr/bin/python3", { FOLDER .. "python.py", tostring(c.redis_port) })
+    )
     survive(c, process)
   end)
 
-  cluster.it("Socket.IO's servers on three nodes find each other, and go on when a node dies #extra", function()
-    local c <close> = start()
-    local process <close> = nodejs(c, "socket.io")
-    wait_for(process, "working\n")
-    c:kill(leader(c, "n3", function(found) return found == "n3" end))
-    assert.equal("working\npassed\n", finish(process))
-  end)
+  cluster.it(
+    "Socket.IO's servers on three nodes find each other, and go on when a node dies #extra",
+    function()
+      local c <close> = start()
+      local process <close> = nodejs(c, "socket.io")
+      wait_for(process, "working\n")
+      c:kill(leader(c, "n3", function(found) return found == "n3" end))
+      assert.equal("working\npassed\n", finish(process))
+    end
+  )
 
-  cluster.it("clients of the killed node go on at another, and find every acknowledged write #extra", function()
-    local c <close> = start()
-    local process <close> = nodejs(c, "moving")
-    wait_for(process, "working\n")
-    c:kill(leader(c, "n1", function(found) return found == "n1" end))
-    assert.equal(4, select(2, finish(process):gsub("lost its connection", "")), printed(process))
-  end)
+  cluster.it(
+    "clients of the killed node go on at another, and find every acknowledged write #extra",
+    function()
+      local c <close> = start()
+      local process <close> = nodejs(c, "moving")
+      wait_for(process, "working\n")
+      c:kill(leader(c, "n1", function(found) return found == "n1" end))
+      assert.equal(
+        4,
+        select(2, finish(process):gsub("lost its connection", "")),
+        printed(process)
+      )
+    end
+  )
 end)

@@ -4,23 +4,47 @@ local resp = require "support.resp"
 
 local M = {}
 
--- Returns { redis, ours }, a client of each, their `redis_port` and `port`, the node's `address` and its `cluster`.
--- Close it. `hz` lets Redis end short waits soon.
+-- Returns { redis, ours }, a client of each, their `redis_port` and `port`, the node's `address`
+-- and its `cluster`. Close it. `hz` lets Redis end short waits soon.
 function M.start()
   local c = cluster.new { nodes = 1, redis = true, app = "examples/redis" }
-  local pair = setmetatable({ redis_port = cluster.free_port(c.claims), port = c.redis_port, folder = c.folder }, {})
+  local pair = setmetatable(
+    { redis_port = cluster.free_port(c.claims), port = c.redis_port, folder = c.folder },
+    {}
+  )
   pair.cluster, pair.address = c, c:address "n1"
-  local server = cluster.process("env", { "LC_ALL=C", "redis-server", "--bind", "127.0.0.1", "--port",
-    tostring(pair.redis_port), "--save", "", "--hz", "500", "--dir", c.folder }, { log = c.folder .. "/redis.log" })
+  local server = cluster.process(
+    "env",
+    {
+      "LC_ALL=C",
+      "redis-server",
+      "--bind",
+      "127.0.0.1",
+      "--port",
+      tostring(pair.redis_port),
+      "--save",
+      "",
+      "--hz",
+      "500",
+      "--dir",
+      c.folder,
+    },
+    { log = c.folder .. "/redis.log" }
+  )
   getmetatable(pair).__close = function()
-    for _, client in ipairs { pair.redis, pair.ours } do client:close() end
+    for _, client in ipairs { pair.redis, pair.ours } do
+      client:close()
+    end
     cluster.signal(server, "sigkill")
     cluster.wait(server)
     c:close()
   end
   local started, problem = pcall(function()
     c:start()
-    pair.redis = cluster.eventually("Redis listens", function() return (resp.connect(pair.redis_port)) end)
+    pair.redis = cluster.eventually(
+      "Redis listens",
+      function() return (resp.connect(pair.redis_port)) end
+    )
     pair.ours = assert(resp.connect(c.redis_port))
   end)
   if started then return pair end
@@ -38,8 +62,8 @@ local function string_end(text, at)
   return at and at + 1
 end
 
--- The JSON object that begins at `at`, with its members sorted at every depth, and the position after it.
--- Returns nothing if the text ends first.
+-- The JSON object that begins at `at`, with its members sorted at every depth, and the position
+-- after it. Returns nothing if the text ends first.
 local function sorted_object(text, at)
   local members, member, depth = {}, "", 0
   at = at + 1
@@ -62,8 +86,9 @@ local function sorted_object(text, at)
   end
 end
 
--- Sorts the members of every JSON object within the bytes, and changes nothing else. Redis' cjson writes members in the
--- order of a hash table, and ours in sorted order, so two replies that mean the same are equal after this.
+-- Sorts the members of every JSON object within the bytes, and changes nothing else. Redis' cjson
+-- writes members in the order of a hash table, and ours in sorted order, so two replies that mean
+-- the same are equal after this.
 function M.with_sorted_json(bytes)
   local parts, at = {}, 1
   while true do

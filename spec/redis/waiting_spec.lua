@@ -1,73 +1,96 @@
--- Clients of examples/redis that wait in blocking commands, on three real nodes. scripts/verify/redis-diff compares the
--- replies with those of Redis, and spec/examples/redis_spec.lua has the details of giving items back.
+-- Clients of examples/redis that wait in blocking commands, on three real nodes.
+-- scripts/verify/redis-diff compares the replies with those of Redis, and
+-- spec/examples/redis_spec.lua has the details of giving items back.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local resp = require "support.resp"
 
 local function start() return cluster.started { app = "examples/redis", redis = true } end
 
-local function connect(c, name) return assert(resp.connect(c.redis_port, c.nodes[name].redis_host)) end
+local function connect(c, name)
+  return assert(resp.connect(c.redis_port, c.nodes[name].redis_host))
+end
 
 local function blocked(c, name, wanted)
   local client <close> = connect(c, name)
-  cluster.eventually(("%d clients wait at %s"):format(wanted, name), function()
-    return tonumber(client:call("INFO", "clients"):match "blocked_clients:(%d+)") == wanted
-  end)
+  cluster.eventually(
+    ("%d clients wait at %s"):format(wanted, name),
+    function()
+      return tonumber(client:call("INFO", "clients"):match "blocked_clients:(%d+)") == wanted
+    end
+  )
 end
 
 -- Sends the lines as one pipeline, and returns the last reply.
 local function last(client, lines)
   local reply
   client:write(lines:gsub(";", "\r\n") .. "\r\n")
-  for _ in lines:gmatch "[^;]+" do reply = assert(client:receive()) end
+  for _ in lines:gmatch "[^;]+" do
+    reply = assert(client:receive())
+  end
   return reply
 end
 
 local function entry(id) return { { "s", { { id, { "f", "v" } } } } } end
 
 describe("a client that waits", function()
-  cluster.it("is served before the next command of another node's pipeline, transaction or script", function()
-    local c <close> = start()
-    local waiter <close> = connect(c, "n2")
-    local other <close> = connect(c, "n3")
-    for _, row in ipairs { -- what waits, what adds an item, what would take it, and the waiter's reply
-      { "BLPOP w 0", "RPUSH w 1", "LPOP w", { "w", "1" } },
-      { "BRPOP v w 0", "RPUSH w 1", "LPOP w", { "w", "1" } },
-      { "BLMPOP 0 1 w LEFT COUNT 5", "RPUSH w 1 2", "LPOP w", { "w", { "1", "2" } } },
-      { "BLMOVE w to LEFT LEFT 0", "RPUSH w 1", "LPOP w", "1" },
-      { "BRPOPLPUSH w to 0", "RPUSH w 1", "LPOP w", "1" },
-      { "BZPOPMIN z 0", "ZADD z 1 a", "ZMPOP 1 z MIN", { "z", "a", "1" } },
-      { "BZPOPMAX z 0", "ZADD z 1 a", "ZMPOP 1 z MIN", { "z", "a", "1" } },
-      { "BZMPOP 0 1 z MAX", "ZADD z 1 a", "ZMPOP 1 z MIN", { "z", { { "a", "1" } } } },
-      { "XREADGROUP GROUP g ann BLOCK 0 STREAMS s >", "XADD s 1 f v", "XREADGROUP GROUP g bob STREAMS s >",
-        entry "1-0" },
-    } do
-      for _, adds in ipairs { "%s", "MULTI;%s;EXEC", "EVAL 'return redis.call(unpack(ARGV))' 0 %s" } do
-        last(other, "FLUSHALL;XGROUP CREATE s g 0 MKSTREAM")
-        waiter:write(row[1] .. "\r\n")
-        blocked(c, "n2", 1)
-        assert.equal(resp.null, last(other, adds:format(row[2]) .. ";" .. row[3]), row[1])
-        assert.same(row[4], (waiter:receive()))
+  cluster.it(
+    "is served before the next command of another node's pipeline, transaction or script",
+    function()
+      local c <close> = start()
+      local waiter <close> = connect(c, "n2")
+      local other <close> = connect(c, "n3")
+      -- what waits, what adds an item, what would take it, and the waiter's reply
+      for _, row in ipairs {
+        { "BLPOP w 0", "RPUSH w 1", "LPOP w", { "w", "1" } },
+        { "BRPOP v w 0", "RPUSH w 1", "LPOP w", { "w", "1" } },
+        { "BLMPOP 0 1 w LEFT COUNT 5", "RPUSH w 1 2", "LPOP w", { "w", { "1", "2" } } },
+        { "BLMOVE w to LEFT LEFT 0", "RPUSH w 1", "LPOP w", "1" },
+        { "BRPOPLPUSH w to 0", "RPUSH w 1", "LPOP w", "1" },
+        { "BZPOPMIN z 0", "ZADD z 1 a", "ZMPOP 1 z MIN", { "z", "a", "1" } },
+        { "BZPOPMAX z 0", "ZADD z 1 a", "ZMPOP 1 z MIN", { "z", "a", "1" } },
+        { "BZMPOP 0 1 z MAX", "ZADD z 1 a", "ZMPOP 1 z MIN", { "z", { { "a", "1" } } } },
+        {
+          "XREADGROUP GROUP g ann BLOCK 0 STREAMS s >",
+          "XADD s 1 f v",
+          "XREADGROUP GROUP g bob STREAMS s >",
+          entry "1-0",
+        },
+      } do
+        for _, adds in ipairs {
+          "%s",
+          "MULTI;%s;EXEC",
+          "EVAL 'return redis.call(unpack(ARGV))' 0 %s",
+        } do
+          last(other, "FLUSHALL;XGROUP CREATE s g 0 MKSTREAM")
+          waiter:write(row[1] .. "\r\n")
+          blocked(c, "n2", 1)
+          assert.equal(resp.null, last(other, adds:format(row[2]) .. ";" .. row[3]), row[1])
+          assert.same(row[4], (waiter:receive()))
+        end
       end
     end
-  end)
+  )
 
-  cluster.it("is served in the order of arrival, whatever its node, and after SWAPDB", function()
-    local c <close> = start()
-    local other <close> = connect(c, "n1")
-    local waiters = {}
-    for i = 1, 6 do
-      local name = "n" .. 3 - i % 3
-      waiters[i] = connect(c, name)
-      waiters[i]:send { "BLPOP", "w", 0 }
-      blocked(c, name, (i + 2) // 3)
+  cluster.it(
+    "is served in the order of arrival, whatever its node, and after SWAPDB",
+    function()
+      local c <close> = start()
+      local other <close> = connect(c, "n1")
+      local waiters = {}
+      for i = 1, 6 do
+        local name = "n" .. 3 - i % 3
+        waiters[i] = connect(c, name)
+        waiters[i]:send { "BLPOP", "w", 0 }
+        blocked(c, name, (i + 2) // 3)
+      end
+      assert.equal(1, last(other, "SELECT 1;RPUSH w 1 2 3 4 5 6 7;SWAPDB 0 1;SELECT 0;LLEN w"))
+      for i, waiter in ipairs(waiters) do
+        assert.same({ "w", tostring(i) }, (waiter:receive()))
+        waiter:close()
+      end
     end
-    assert.equal(1, last(other, "SELECT 1;RPUSH w 1 2 3 4 5 6 7;SWAPDB 0 1;SELECT 0;LLEN w"))
-    for i, waiter in ipairs(waiters) do
-      assert.same({ "w", tostring(i) }, (waiter:receive()))
-      waiter:close()
-    end
-  end)
+  )
 
   cluster.it("loses no item that comes just as its time is over, or as it leaves", function()
     local c <close> = start()
@@ -88,9 +111,14 @@ describe("a client that waits", function()
       cluster.eventually("all are taken", function() return #taken >= items end)
     end)
     table.sort(taken)
-    for i = 1, math.max(items, #taken) do assert.equal(i, taken[i]) end
+    for i = 1, math.max(items, #taken) do
+      assert.equal(i, taken[i])
+    end
     pusher:call("RPUSH", "empty", "x")
-    cluster.eventually("no client that has left has it", function() return pusher:call("LLEN", "empty") == 1 end)
+    cluster.eventually(
+      "no client that has left has it",
+      function() return pusher:call("LLEN", "empty") == 1 end
+    )
   end)
 
   cluster.it("takes nothing for good if its node has died", function()
@@ -100,14 +128,21 @@ describe("a client that waits", function()
     local other <close> = connect(c, leader)
     local ghosts = {}
     other:call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
-    for i, line in ipairs { "BLPOP w 0", "BLMOVE w to LEFT LEFT 0", "BZPOPMIN z 0", "BLPOP later 0",
-      "XREADGROUP GROUP g ann BLOCK 0 STREAMS s >" } do
+    for i, line in ipairs {
+      "BLPOP w 0",
+      "BLMOVE w to LEFT LEFT 0",
+      "BZPOPMIN z 0",
+      "BLPOP later 0",
+      "XREADGROUP GROUP g ann BLOCK 0 STREAMS s >",
+    } do
       ghosts[i] = connect(c, dead)
       ghosts[i]:write(line .. "\r\n")
       blocked(c, dead, i)
     end
     c:kill(dead)
-    for _, ghost in ipairs(ghosts) do ghost:close() end
+    for _, ghost in ipairs(ghosts) do
+      ghost:close()
+    end
     assert.same({ "3" }, last(other, "ZADD z 1 a;XADD s 1 f v;RPUSH w 1 2 3;LRANGE w 0 -1"))
     assert.same(entry "1-0", last(other, "XREADGROUP GROUP g bob BLOCK 0 STREAMS s >"))
     assert.same({ "1", "2", "3" }, last(other, "LRANGE w 0 -1"))

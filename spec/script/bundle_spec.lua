@@ -17,15 +17,30 @@ end
 describe("a bundle", function()
   it("holds an app's Lua files, sorted, with their hash", function()
     local root, remove = folder {
-      ["fsm.lua"] = "return {}", ["api.lua"] = "x", ["lib/util.lua"] = "y", ["lib/deep/er.lua"] = "\0\255",
-      ["README.md"] = "no", [".hidden.lua"] = "no", [".git/a.lua"] = "no", ["spec/fsm_spec.lua"] = "no",
-      ["sim.lua"] = "no", ["lib/spec/a.lua"] = "yes",
+      ["fsm.lua"] = "return {}",
+      ["api.lua"] = "x",
+      ["lib/util.lua"] = "y",
+      ["lib/deep/er.lua"] = "\0\255",
+      ["README.md"] = "no",
+      [".hidden.lua"] = "no",
+      [".git/a.lua"] = "no",
+      ["spec/fsm_spec.lua"] = "no",
+      ["sim.lua"] = "no",
+      ["lib/spec/a.lua"] = "yes",
     }
     finally(remove)
     local bytes = assert(fsm.bundle(root))
     local files, hash = fsm.files(bytes)
-    assert.same({ ["fsm.lua"] = "return {}", ["api.lua"] = "x", ["lib/util.lua"] = "y", ["lib/deep/er.lua"] =
-      "\0\255", ["lib/spec/a.lua"] = "yes" }, files)
+    assert.same(
+      {
+        ["fsm.lua"] = "return {}",
+        ["api.lua"] = "x",
+        ["lib/util.lua"] = "y",
+        ["lib/deep/er.lua"] = "\0\255",
+        ["lib/spec/a.lua"] = "yes",
+      },
+      files
+    )
     assert.is_true(hash ~= 0)
     assert.equal("ok", (fsm.verify(bytes)))
     assert.equal(bytes, (fsm.bundle(files)))
@@ -35,20 +50,36 @@ describe("a bundle", function()
   it("makes a single file the app's fsm.lua", function()
     local root, remove = folder { ["counter.lua"] = "return { commands = {} }" }
     finally(remove)
-    assert.same({ ["fsm.lua"] = "return { commands = {} }" }, (fsm.files(fsm.bundle(root .. "/counter.lua"))))
-    assert.same({ ["fsm.lua"] = "return { commands = {} }" }, (fsm.files(fsm.bundle(root .. "/counter"))))
+    assert.same(
+      { ["fsm.lua"] = "return { commands = {} }" },
+      (fsm.files(fsm.bundle(root .. "/counter.lua")))
+    )
+    assert.same(
+      { ["fsm.lua"] = "return { commands = {} }" },
+      (fsm.files(fsm.bundle(root .. "/counter")))
+    )
   end)
 
   it("says what is missing", function()
     local root, remove = folder { ["api.lua"] = "x" }
     finally(remove)
-    assert.same({ nil, "script_error", root .. " has no fsm.lua: an app is a folder with one" }, { fsm.bundle(root) })
-    assert.same({ nil, "not_found", "there is no app at " .. root .. "/nowhere: No such file or directory" },
-      { fsm.bundle(root .. "/nowhere") })
+    assert.same(
+      { nil, "script_error", root .. " has no fsm.lua: an app is a folder with one" },
+      { fsm.bundle(root) }
+    )
+    assert.same(
+      {
+        nil,
+        "not_found",
+        "there is no app at " .. root .. "/nowhere: No such file or directory",
+      },
+      { fsm.bundle(root .. "/nowhere") }
+    )
   end)
 
   it("has its limit", function()
-    local root, remove = folder { ["fsm.lua"] = "return {}", ["big.lua"] = ("x"):rep(4 * 1024 * 1024) }
+    local root, remove =
+      folder { ["fsm.lua"] = "return {}", ["big.lua"] = ("x"):rep(4 * 1024 * 1024) }
     finally(remove)
     expect.failure("too_large", fsm.bundle(root))
   end)
@@ -59,6 +90,8 @@ describe("a bundle", function()
       local changed = bytes:sub(1, i - 1) .. string.char(bytes:byte(i) ~ 1) .. bytes:sub(i + 1)
       assert.is_true(fsm.verify(changed) ~= "ok", "byte " .. i)
     end
-    for i = 0, #bytes - 1 do assert.is_true(fsm.verify(bytes:sub(1, i)) ~= "ok") end
+    for i = 0, #bytes - 1 do
+      assert.is_true(fsm.verify(bytes:sub(1, i)) ~= "ok")
+    end
   end)
 end)

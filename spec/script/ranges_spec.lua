@@ -1,4 +1,5 @@
--- range, count, at, rank, key and unkey. spec/state has positions in large tables, after rollbacks and restores.
+-- range, count, at, rank, key and unkey. spec/state has positions in large tables, after rollbacks
+-- and restores.
 local ranges = require("moonclave.fsm").ranges
 local support = require "script.fsm.support"
 local value, failure = support.value, support.failure
@@ -45,18 +46,27 @@ describe("range, count, at and rank", function()
     end
   end)
 
-  it("give the tables of the state themselves, and skip keys that are deleted meanwhile", function()
-    assert.same({ 2, "ac" }, value [[
+  it(
+    "give the tables of the state themselves, and skip keys that are deleted meanwhile",
+    function()
+      assert.same(
+        { 2, "ac" },
+        value [[
       state.t = { a = { n = 1 } }
       select(2, at(state.t, 1)).n = 2
       local t, seen = { a = 1, b = 2, c = 3 }, ""
       for k in range(t) do seen, t.b = seen .. k, nil end
-      return { state.t.a.n, seen }]])
-  end)
+      return { state.t.a.n, seen }]]
+      )
+    end
+  )
 
   it("cost steps for each key of a plain table, but not of the state", function()
     for _, call in ipairs { "at(%s, 7)", "rank(%s, 7)", "count(%s, { to = 7 })", "range(%s)" } do
-      local body = "local t = {} for i = 1, 500 do t[-i] = i end state.t = copy(t) for _ = 1, 100 do " .. call .. " end"
+      local body = "local t = {} for i = 1, 500 do t[-i] = i end state.t = copy(t) "
+        .. "for _ = 1, 100 do "
+        .. call
+        .. " end"
       local options = { settings = { command_steps_max = 100000 } }
       value(body:format "state.t", options)
       assert.matches("command_steps_max", (failure(body:format "t", options)))
@@ -65,8 +75,8 @@ describe("range, count, at and rank", function()
 
   it("say what is wrong", function()
     for body, text in pairs {
-      ["range(state, { limt = 1, zzz = 2 })"] =
-        "range: there is no option 'limt': there are from, to, after, prefix, limit and reverse",
+      ["range(state, { limt = 1, zzz = 2 })"] = "range: there is no option 'limt': "
+        .. "there are from, to, after, prefix, limit and reverse",
       ["count({}, { 'a' })"] = "count: there is no option 'without a name'",
       ["count(state, { after = true })"] = "count: after is a string or an integer, not a boolean",
       ["range(state.none)"] = "bad argument #1 to 'range' (table expected, got nil)",
@@ -80,16 +90,38 @@ describe("range, count, at and rank", function()
     } do
       assert.matches("fsm.lua:3: " .. text, failure(body), 1, true)
     end
-    assert.matches("outside the state", (failure("step()", { before = "local step = range { 1 }" })))
+    assert.matches(
+      "outside the state",
+      (failure("step()", { before = "local step = range { 1 }" }))
+    )
   end)
 
-  it("give way to an app's own globals", function()
-    assert.equal(3, value("return key + range()", { before = "key = 1 function range() return 2 end" }))
-  end)
+  it(
+    "give way to an app's own globals",
+    function()
+      assert.equal(
+        3,
+        value("return key + range()", { before = "key = 1 function range() return 2 end" })
+      )
+    end
+  )
 end)
 
 describe("key", function()
-  local EDGES = { 0, 1, 10, 0.1, 5e-324, 1 << 53, math.maxinteger, math.mininteger, 1e24, 1e25, 1e308, math.huge }
+  local EDGES = {
+    0,
+    1,
+    10,
+    0.1,
+    5e-324,
+    1 << 53,
+    math.maxinteger,
+    math.mininteger,
+    1e24,
+    1e25,
+    1e308,
+    math.huge,
+  }
   local PIECES = { "\0", " ", "!", "%", "&", "20", "_", "~", "é", "\255" }
   local function piece() return PIECES[random(#PIECES)] end
 
@@ -99,7 +131,8 @@ describe("key", function()
     if kind == 2 then return edge + random(-2, 2) end
     if kind == 3 then return random(-1200, 1200) / 100 end
     if kind == 4 then return random(0) // (1 << random(0, 62)) end
-    local bits = kind == 5 and random(0) or string.unpack("j", string.pack("d", edge)) + random(-2, 2)
+    local bits = kind == 5 and random(0)
+      or string.unpack("j", string.pack("d", edge)) + random(-2, 2)
     local number = string.unpack("d", string.pack("j", bits))
     return number == number and number or 0
   end
@@ -110,20 +143,35 @@ describe("key", function()
     return a[i] < b[i]
   end
 
-  it("has these bytes, which apps have stored", function()
-    assert.equal("b42!a0.25!Y57_a0!a2!a0.30000000000000004!z999!A000_~a%20b!~é%00!~!z0261" .. ("0"):rep(25) .. "!",
-      value [[return key(42, 0.25, -42, -0.0, 2.0, 0.1 + 0.2, 1 / 0, -1 / 0, "a b", "é\0", "", 1e25)]])
-  end)
+  it(
+    "has these bytes, which apps have stored",
+    function()
+      assert.equal(
+        "b42!a0.25!Y57_a0!a2!a0.30000000000000004!z999!A000_~a%20b!~é%00!~!z0261"
+          .. ("0"):rep(25)
+          .. "!",
+        value(
+          [[return key(42, 0.25, -42, -0.0, 2.0, 0.1 + 0.2, 1 / 0, -1 / 0, "a b", ]]
+            .. [["é\0", "", 1e25)]]
+        )
+      )
+    end
+  )
 
   it("sorts exactly as its parts do, and unkey gives them back", function()
     math.randomseed(1)
     local rows = {}
-    for i = 1, 10000 do rows[i] = { part(), part() } end
+    for i = 1, 10000 do
+      rows[i] = { part(), part() }
+    end
     table.sort(rows, less)
     for i, row in ipairs(rows) do
       row.key = key(row[1], row[2])
       local a, b, more = unkey(row.key)
-      assert(a == row[1] and b == row[2] and more == nil and row.key == key(a) .. key(b), row.key)
+      assert(
+        a == row[1] and b == row[2] and more == nil and row.key == key(a) .. key(b),
+        row.key
+      )
       assert(utf8.len(row.key) or not utf8.len(a .. b), row.key)
       local last = rows[i - 1] or row
       assert(last.key <= row.key and less(last, row) == (last.key < row.key), row.key)
@@ -131,8 +179,21 @@ describe("key", function()
   end)
 
   it("is the only source of strings that unkey takes", function()
-    for _, text in ipairs { "bob", "!", "a1", "b1!", "a1.0!", "z!", "~a", "~%!", "~%41!", "~ !", "a1!\0", "Z9_",
-      ("9"):rep(999) } do
+    for _, text in ipairs {
+      "bob",
+      "!",
+      "a1",
+      "b1!",
+      "a1.0!",
+      "z!",
+      "~a",
+      "~%!",
+      "~%41!",
+      "~ !",
+      "a1!\0",
+      "Z9_",
+      ("9"):rep(999),
+    } do
       assert.error_matches(function() unkey(text) end, "was not made by key")
     end
   end)

@@ -8,11 +8,14 @@ local META = "lua/moonclave/meta"
 
 local function set_of(text, pattern, set)
   set = set or {}
-  for name in text:gmatch(pattern or "%S+") do set[name] = true end
+  for name in text:gmatch(pattern or "%S+") do
+    set[name] = true
+  end
   return set
 end
 
--- The functions and values of a file. `objects`: class -> the name under which its fields are listed, too.
+-- The functions and values of a file. `objects`: class -> the name under which its fields are
+-- listed, too.
 local function documented(file, objects, set)
   set = set or {}
   for _, entry in ipairs(reference.entries(shell.read(("%s/%s.lua"):format(META, file)))) do
@@ -30,8 +33,12 @@ end
 
 local function assert_same(real, written)
   local wrong = {}
-  for name in pairs(real) do wrong[#wrong + 1] = not written[name] and name .. " is not documented" or nil end
-  for name in pairs(written) do wrong[#wrong + 1] = not real[name] and name .. " does not exist" or nil end
+  for name in pairs(real) do
+    wrong[#wrong + 1] = not written[name] and name .. " is not documented" or nil
+  end
+  for name in pairs(written) do
+    wrong[#wrong + 1] = not real[name] and name .. " does not exist" or nil
+  end
   assert(#wrong == 0, table.concat(wrong, "\n"))
 end
 
@@ -42,18 +49,32 @@ local function walk(prefix, t) for name in pairs(t) do names[#names + 1] = prefi
 walk("", _G)
 for name, value in pairs(_G) do if type(value) == "table" and name ~= "_G" then walk(name .. ".", value) end end
 ]]
-local STOCK = shell.must("lua5.4 -e %s", shell.quote("arg = nil " .. WALK .. "print(table.concat(names, ' '))"))
+local STOCK = shell.must(
+  "lua5.4 -e %s",
+  shell.quote("arg = nil " .. WALK .. "print(table.concat(names, ' '))")
+)
 
 describe("the reference", function()
-  it("is what the annotations say", function()
-    assert(reference.page(META) == shell.read "lua/moonclave/guide/reference.md", "out of date: run `make reference`")
-  end)
+  it(
+    "is what the annotations say",
+    function()
+      assert(
+        reference.page(META) == shell.read "lua/moonclave/guide/reference.md",
+        "out of date: run `make reference`"
+      )
+    end
+  )
 
-  -- The sandbox cannot be listed. So a script tries each name of Lua, and each word in quotes in the sandbox's source.
+  -- The sandbox cannot be listed. So a script tries each name of Lua, and each word in quotes in
+  -- the sandbox's source.
   it("has everything in the sandbox", function()
-    local words = set_of(shell.must "find src/script -name '*.c' -exec cat {} +", '"([%a_][%w_]*)"',
-      set_of(STOCK, "[%w_]+"))
-    local real = fsm.value([[
+    local words = set_of(
+      shell.must "find src/script -name '*.c' -exec cat {} +",
+      '"([%a_][%w_]*)"',
+      set_of(STOCK, "[%w_]+")
+    )
+    local real = fsm.value(
+      [[
       local found = {}
       local function try(prefix, t)
         for word in pairs(command) do
@@ -67,31 +88,43 @@ describe("the reference", function()
       end
       try("", _G)
       try("ctx.", ctx)
-      return found]], { arguments = words })
+      return found]],
+      { arguments = words }
+    )
     real["ctx.due"], real["ctx.timer"] = true, true -- nil unless a timer has called
     real["ctx.user"] = true -- nil unless a user has called
     real["ctx.denied"] = true -- nil unless the Redis port has given names
     local written = documented("fsm", { ["moonclave.context"] = "ctx" })
     for library, names in shell.read(META .. "/fsm.lua"):gmatch "\n%- (%w+): `(.-)`" do
-      for name in names:gmatch "%S+" do written[(library == "globals" and "" or library .. ".") .. name] = true end
+      for name in names:gmatch "%S+" do
+        written[(library == "globals" and "" or library .. ".") .. name] = true
+      end
     end
     assert_same(real, written)
   end)
 
   it("has everything in moonclave.lua51", function()
-    local real = fsm.value("local set = {} for name in pairs(lua51) do set['lua51.' .. name] = true end return set",
-      { before = 'local lua51 = require "moonclave.lua51"' })
+    local real = fsm.value(
+      "local set = {} for name in pairs(lua51) do set['lua51.' .. name] = true end return set",
+      { before = 'local lua51 = require "moonclave.lua51"' }
+    )
     assert_same(real, documented("lua51", {}))
   end)
 
-  it("has everything in the pure modules", function()
-    assert_same(fsm.value [[
+  it(
+    "has everything in the pure modules",
+    function()
+      assert_same(
+        fsm.value [[
       local set = { ["os.date"] = true, ["os.time"] = true }
       for _, module in ipairs { "json", "base64", "sha256" } do
         for name in pairs(require("moonclave." .. module)) do set[module .. "." .. name] = true end
       end
-      return set]], documented("pure", {}))
-  end)
+      return set]],
+        documented("pure", {})
+      )
+    end
+  )
 
   it("has everything that a handler gets besides Lua", function()
     local node = api_node.new('return { routes = { ["GET /"] = function(request) ' .. WALK .. [[
@@ -112,18 +145,37 @@ describe("the reference", function()
     assert_same(set_of((node.answers[exchange].body:gsub("%S+%.__%S+", ""))), written)
   end)
 
-  it("has every field that sim.lua may return", function()
-    assert_same(set_of(shell.read "lua/moonclave/sim/app.lua":match "local FIELDS = (%b{})", "([%w_]+) ="),
-      set_of(reference.page(META):match "### moonclave.sim.scenario\n(.-)###", "\n%- %[?`([%w_]+)"))
-  end)
+  it(
+    "has every field that sim.lua may return",
+    function()
+      assert_same(
+        set_of(
+          shell.read "lua/moonclave/sim/app.lua":match "local FIELDS = (%b{})",
+          "([%w_]+) ="
+        ),
+        set_of(
+          reference.page(META):match "### moonclave.sim.scenario\n(.-)###",
+          "\n%- %[?`([%w_]+)"
+        )
+      )
+    end
+  )
 
   it("has every field that api.lua and policy.lua may return", function()
     for file, real in pairs {
-      api = set_of(shell.read "lua/moonclave/api/load.lua":match "local fields = (%b{})", '{ "([%w_]+)"'),
-      policy = set_of(shell.read "lua/moonclave/policy/run.lua":match "FUNCTIONS = (%b{})", "([%w_]+) ="),
+      api = set_of(
+        shell.read "lua/moonclave/api/load.lua":match "local fields = (%b{})",
+        '{ "([%w_]+)"'
+      ),
+      policy = set_of(
+        shell.read "lua/moonclave/policy/run.lua":match "FUNCTIONS = (%b{})",
+        "([%w_]+) ="
+      ),
     } do
       local written = {}
-      for name in pairs(documented(file, { ["moonclave." .. file] = "" })) do set_of(name, "%f[^\0]%.(.*)", written) end
+      for name in pairs(documented(file, { ["moonclave." .. file] = "" })) do
+        set_of(name, "%f[^\0]%.(.*)", written)
+      end
       assert_same(real, written)
     end
   end)

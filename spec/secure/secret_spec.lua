@@ -26,23 +26,37 @@ describe("a secret file", function()
     local previous = secrets_of(old .. "\n")
     local both = secrets_of("# since March\n" .. new .. " \r\n\n" .. old)
     assert.is_true(both:accept(previous:token "read.grafana.1805241600"))
-    assert.is_false((previous:accept(both:token "read.grafana.1805241600")), "the first secret makes tokens")
+    assert.is_false(
+      (previous:accept(both:token "read.grafana.1805241600")),
+      "the first secret makes tokens"
+    )
   end)
 
   it("is refused with what to do", function()
     local secret = secure.make()
-    assert.same({ "usage", "FILE is empty: `moonclave secret > FILE` makes a secret" }, { refused "# nothing\n" })
-    assert.same({ "usage", "FILE: line 2 is not a secret: `moonclave secret` makes one" },
-      { refused(secret .. "\n" .. secret:sub(1, -2) .. "\n") })
-    assert.same({ "usage", "the secret file FILE is accessible to other users (mode 640): chmod 600 FILE" },
-      { refused(secret, "640") })
+    assert.same(
+      { "usage", "FILE is empty: `moonclave secret > FILE` makes a secret" },
+      { refused "# nothing\n" }
+    )
+    assert.same(
+      { "usage", "FILE: line 2 is not a secret: `moonclave secret` makes one" },
+      { refused(secret .. "\n" .. secret:sub(1, -2) .. "\n") }
+    )
+    assert.same(
+      { "usage", "the secret file FILE is accessible to other users (mode 640): chmod 600 FILE" },
+      { refused(secret, "640") }
+    )
     local as_root = shell.must "id -u; id -g":find "^0\n0" ~= nil -- as systemd lends a credential
     assert.equal(as_root, select(2, read(secret, "440")) ~= nil)
-    assert.same({ "usage", "FILE: more than 8 secrets: remove those that no node uses any more" },
-      { refused((secret .. "\n"):rep(9)) })
+    assert.same(
+      { "usage", "FILE: more than 8 secrets: remove those that no node uses any more" },
+      { refused((secret .. "\n"):rep(9)) }
+    )
     local _, code, why = secure.read "/nowhere/secret"
-    assert.same({ "unavailable", "cannot read the secret file /nowhere/secret: No such file or directory" },
-      { code, why })
+    assert.same(
+      { "unavailable", "cannot read the secret file /nowhere/secret: No such file or directory" },
+      { code, why }
+    )
   end)
 end)
 
@@ -52,7 +66,10 @@ describe("a token", function()
 
   it("proves its identity", function()
     assert.same({ true, "write.shop.1805241600" }, { secrets:accept(token) })
-    assert.same({ role = "write", name = "shop", until_s = 1805241600 }, secure.identity "write.shop.1805241600")
+    assert.same(
+      { role = "write", name = "shop", until_s = 1805241600 },
+      secure.identity "write.shop.1805241600"
+    )
     assert.same({ role = "admin", name = "operator", until_s = 0 }, secure.identity "operator")
   end)
 
@@ -61,11 +78,16 @@ describe("a token", function()
       local byte = token:sub(at, at)
       for _, other in ipairs { byte == "0" and "1" or "0", "a", ".", "Z" } do
         if other ~= byte then
-          assert.is_false((secrets:accept(token:sub(1, at - 1) .. other .. token:sub(at + 1))), at .. other)
+          assert.is_false(
+            (secrets:accept(token:sub(1, at - 1) .. other .. token:sub(at + 1))),
+            at .. other
+          )
         end
       end
     end
-    for size = 0, #token - 1 do assert.is_false((secrets:accept(token:sub(1, size)))) end
+    for size = 0, #token - 1 do
+      assert.is_false((secrets:accept(token:sub(1, size))))
+    end
     assert.is_false((secrets:accept(token .. "0")))
     assert.is_false((secrets:accept((token:gsub("write", "admin")))))
   end)
@@ -76,8 +98,23 @@ describe("a token", function()
   end)
 
   it("has a role, a name and an end: nothing else is an identity", function()
-    for _, text in ipairs { "", "root", "read", "read.x", "read.x.", "read..1", "read.x.-1", "read.x.01",
-      "node.x.1", "none.x.1", "read.a b.1", "read.x.1.1", "read." .. ("x"):rep(65) .. ".1", "Node", "operator.x.1" } do
+    for _, text in ipairs {
+      "",
+      "root",
+      "read",
+      "read.x",
+      "read.x.",
+      "read..1",
+      "read.x.-1",
+      "read.x.01",
+      "node.x.1",
+      "none.x.1",
+      "read.a b.1",
+      "read.x.1.1",
+      "read." .. ("x"):rep(65) .. ".1",
+      "Node",
+      "operator.x.1",
+    } do
       assert.is_nil(secure.identity(text), text)
     end
   end)

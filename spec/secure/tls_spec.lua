@@ -53,8 +53,12 @@ describe("two ends with one secret", function()
     local client, server = secrets:connect "node", secrets:listen()
     local heard = ""
     for _ = 1, 4 do
-      for byte in client:seal(client:ready() and "x" or ""):gmatch "." do heard = heard .. server:open(byte) end
-      for byte in server:seal():gmatch "." do assert.equal("", client:open(byte)) end
+      for byte in client:seal(client:ready() and "x" or ""):gmatch "." do
+        heard = heard .. server:open(byte)
+      end
+      for byte in server:seal():gmatch "." do
+        assert.equal("", client:open(byte))
+      end
     end
     assert.matches("^x+$", heard)
   end)
@@ -72,7 +76,8 @@ describe("two ends with one secret", function()
   end)
 
   it("may be in the middle of changing it", function()
-    local before, between, after = secrets_of(secret), secrets_of(secret, other), secrets_of(other, secret)
+    local before, between, after =
+      secrets_of(secret), secrets_of(secret, other), secrets_of(other, secret)
     assert.equal("a", (talk(before:connect "node", between:listen(), "a", "")))
     assert.equal("b", (talk(after:connect "node", between:listen(), "b", "")))
     assert.equal("c", (talk(between:connect "node", after:listen(), "c", "")))
@@ -81,13 +86,19 @@ end)
 
 describe("another secret", function()
   it("is refused, and both sides know why", function()
-    local heard, code, why, client_code, client_why =
-      talk(secrets_of(other):connect "node", secrets_of(secret):listen(), "let me in", "welcome")
+    local heard, code, why, client_code, client_why = talk(
+      secrets_of(other):connect "node",
+      secrets_of(secret):listen(),
+      "let me in",
+      "welcome"
+    )
     assert.is_nil(heard)
     assert.same({ "unauthorized", "its secret differs from this cluster's" }, { code, why })
-    assert.same({ "unauthorized",
-      "the node does not accept this secret or token: it is expired, revoked or from another cluster" },
-      { client_code, client_why })
+    assert.same({
+      "unauthorized",
+      "the node does not accept this secret or token: it is expired, "
+        .. "revoked or from another cluster",
+    }, { client_code, client_why })
   end)
 end)
 
@@ -110,8 +121,11 @@ describe("what was recorded", function()
 
   it("cannot be changed, repeated, left out or sent back on its way", function()
     local secrets = secrets_of(secret)
-    local attacks = { function(one) return one .. one end, function(_, two) return two end,
-      function(_, _, own) return own end }
+    local attacks = {
+      function(one) return one .. one end,
+      function(_, two) return two end,
+      function(_, _, own) return own end,
+    }
     for at = 1, 25 do -- every byte of a record
       attacks[3 + at] = function(one, two)
         return one:sub(1, at - 1) .. string.char(one:byte(at) ~ 1) .. one:sub(at + 1) .. two
@@ -121,7 +135,10 @@ describe("what was recorded", function()
       local client, server = secrets:connect "operator", secrets:listen()
       talk(client, server, "", "")
       local changed = attack(client:seal "put", client:seal(("x"):rep(300)), server:seal "get")
-      assert.same({ nil, "bad_request" }, { (server:open(changed)), (select(2, server:open "")) })
+      assert.same(
+        { nil, "bad_request" },
+        { (server:open(changed)), (select(2, server:open "")) }
+      )
     end
   end)
 
@@ -132,14 +149,20 @@ describe("what was recorded", function()
       talk(client, server, "", "")
       if ends then server:open(client:finish()) end
       local before = resident()
-      for _ = 1, 200 do server:open(much) end
+      for _ = 1, 200 do
+        server:open(much)
+      end
       assert.is_true(resident() - before < 100 * #much)
       assert.is_string(server:seal "an answer")
     end
   end)
 
   it("that is not TLS at all is refused", function()
-    for _, text in ipairs { "GET / HTTP/1.1\r\n\r\n", ("\0"):rep(100), "\x16\x03\x01\xff\xff" .. ("x"):rep(70000) } do
+    for _, text in ipairs {
+      "GET / HTTP/1.1\r\n\r\n",
+      ("\0"):rep(100),
+      "\x16\x03\x01\xff\xff" .. ("x"):rep(70000),
+    } do
       local plain, code = secrets_of(secret):listen():open(text)
       assert.same({ nil, "bad_request" }, { plain, code })
     end

@@ -107,9 +107,25 @@ describe("api.lua in the test kit", function()
 
   it("routes and decodes a request as a node does", function()
     local c <close> = start(API)
-    assert.same({ 200, { rest = "a b/c", query = { k = "1", q = "é&" }, body = { 1 << 62 }, x = "5",
-      address = "127.0.0.1" } }, answer(c, { method = "PUT", path = "/echo/a%20b/c?k=1", query = { q = "é&" },
-      json = { 1 << 62 }, headers = { X = 5 } }))
+    assert.same(
+      {
+        200,
+        {
+          rest = "a b/c",
+          query = { k = "1", q = "é&" },
+          body = { 1 << 62 },
+          x = "5",
+          address = "127.0.0.1",
+        },
+      },
+      answer(c, {
+        method = "PUT",
+        path = "/echo/a%20b/c?k=1",
+        query = { q = "é&" },
+        json = { 1 << 62 },
+        headers = { X = 5 },
+      })
+    )
     assert.same({ 200, 3 }, answer(c, { method = "POST", path = "/add/3" }))
     assert.equal("400 bad_request", refusal(c, { method = "POST", path = "/add/three" }))
     assert.equal("405 bad_request", refusal(c, { path = "/add/3" }))
@@ -117,46 +133,83 @@ describe("api.lua in the test kit", function()
     assert.equal("500 internal", refusal(c, { path = "/broken" }))
     assert.matches("^n%d error: .*GET /broken failed: api.lua:14: ", c:log()[1])
     local large = ("x"):rep(900000)
-    assert.is_true(c:request { method = "PUT", path = "/size", body = large }.body == large .. large)
+    assert.is_true(
+      c:request { method = "PUT", path = "/size", body = large }.body == large .. large
+    )
     assert.equal(413, c:request { method = "PUT", path = "/size", body = large:rep(40) }.status)
   end)
 
   it("serves commands and queries under /v1/, also without an api.lua", function()
     local c <close> = start(nil)
     for total, node in ipairs { "n1", "n2", "n3" } do
-      assert.same({ 200, total }, answer(c, { path = "/v1/command/add", json = { by = 1 }, node = node }))
+      assert.same(
+        { 200, total },
+        answer(c, { path = "/v1/command/add", json = { by = 1 }, node = node })
+      )
     end
     assert.same({ 200, 3 }, answer(c, { path = "/v1/query/total" }))
-    assert.matches("'by' is missing", c:request { method = "POST", path = "/v1/command/add" }.body)
+    assert.matches(
+      "'by' is missing",
+      c:request { method = "POST", path = "/v1/command/add" }.body
+    )
     assert.is_table(c:request { path = "/v1/openapi.json" }:json().paths["/v1/command/add"])
   end)
 
   it("refuses the commands and routes of api.require_key without a key", function()
-    local function with(value) return (API:gsub("return { routes", "return { require_key=" .. value .. ", routes")) end
+    local function with(value)
+      return (API:gsub("return { routes", "return { require_key=" .. value .. ", routes"))
+    end
     local function statuses(c, headers)
-      local list = { "POST /v1/command/add", "POST /v1/command/reset", "POST /add/1", "PUT /size", "GET /node" }
+      local list = {
+        "POST /v1/command/add",
+        "POST /v1/command/reset",
+        "POST /add/1",
+        "PUT /size",
+        "GET /node",
+      }
       for i, line in ipairs(list) do
         local method, path = line:match "(%u+) (.*)"
-        list[i] = c:request { method = method, path = path, json = i == 1 and { by = 1 } or nil,
-          headers = headers and { ["idempotency-key"] = line } }.status
+        list[i] = c:request {
+          method = method,
+          path = path,
+          json = i == 1 and { by = 1 } or nil,
+          headers = headers and { ["idempotency-key"] = line },
+        }.status
       end
       return list
     end
-    local some <close>, keyed = start(with '{ "add", "POST /add/:by" }'), { 200, 200, 200, 200, 200 }
+    local some <close>, keyed =
+      start(with '{ "add", "POST /add/:by" }'), { 200, 200, 200, 200, 200 }
     assert.same({ 400, 200, 400, 200, 200 }, statuses(some))
     assert.same({ 200, 0 }, answer(some, { path = "/v1/query/total" }))
     assert.same(keyed, statuses(some, true))
-    assert.same({ 200, 1 }, answer(some, { path = "/v1/command/add", json = { by = 0 }, headers = {
-      ["moonclave-session"] = some:request { method = "POST", path = "/v1/sessions" }:json().session,
-      ["moonclave-sequence"] = 1 } }))
+    assert.same(
+      { 200, 1 },
+      answer(some, {
+        path = "/v1/command/add",
+        json = { by = 0 },
+        headers = {
+          ["moonclave-session"] = some
+            :request { method = "POST", path = "/v1/sessions" }
+            :json().session,
+          ["moonclave-sequence"] = 1,
+        },
+      })
+    )
     local paths = some:request { path = "/v1/openapi.json" }:json().paths
     assert.is_true(paths["/v1/command/add"].post.parameters[1].required)
     assert.is_true(paths["/add/{by}"].post.parameters[2].required)
     local all <close> = start(with "true")
     assert.same({ 400, 400, 400, 400, 200 }, statuses(all))
     assert.same(keyed, statuses(all, true))
-    assert.error_matches(function() start(with '{ "POST /add" }') end, "require_key names `POST /add`, but")
-    assert.error_matches(function() start(with "{ add = true }") end, "require_key is true, or a list")
+    assert.error_matches(
+      function() start(with '{ "POST /add" }') end,
+      "require_key names `POST /add`, but"
+    )
+    assert.error_matches(
+      function() start(with "{ add = true }") end,
+      "require_key is true, or a list"
+    )
   end)
 
   it("sends a comment every 15 seconds on an idle live query", function()
@@ -178,20 +231,29 @@ describe("api.lua in the test kit", function()
     assert.equal("unavailable", select(2, c:request { path = "/node", node = leader }).code)
     c:settle()
     local response = assert(c:request(twice))
-    assert.same({ 201, { total = 11 }, { a = "1", b = "2" } }, { response.status, response:json(), response.cookies })
+    assert.same(
+      { 201, { total = 11 }, { a = "1", b = "2" } },
+      { response.status, response:json(), response.cookies }
+    )
     c:restart(leader)
     c:settle()
     twice.node = leader
     assert.same({ 201, { total = 11 } }, answer(c, twice))
-    assert.matches("idempotency_conflict", refusal(c, { method = "POST", path = "/add/1", headers = twice.headers }))
+    assert.matches(
+      "idempotency_conflict",
+      refusal(c, { method = "POST", path = "/add/1", headers = twice.headers })
+    )
     assert.same({ 200, 13 }, answer(c, { method = "POST", path = "/session" }))
   end)
 
   it("has the commands of handlers in its history", function()
-    local model = { init = function() return 0 end, step = function(total, op)
-      total = total + (op.arguments.by or 0)
-      return op.result == total, total
-    end }
+    local model = {
+      init = function() return 0 end,
+      step = function(total, op)
+        total = total + (op.arguments.by or 0)
+        return op.result == total, total
+      end,
+    }
     local c <close> = start(API, { model = model })
     c:propose("add", { by = 5 })
     c:request { method = "POST", path = "/twice" }
@@ -204,81 +266,125 @@ describe("api.lua in the test kit", function()
     local function status(path, role)
       return c:request { path = path, body = "", token = role and c:token(role) }.status
     end
-    assert.same({ 401, 403, 200 }, { status "/add/1", status("/add/1", "read"), status("/add/1", "write") })
-    assert.same({ 403, 200 }, { status("/v1/command/reset", "write"), status("/v1/command/reset", "operate") })
+    assert.same(
+      { 401, 403, 200 },
+      { status "/add/1", status("/add/1", "read"), status("/add/1", "write") }
+    )
+    assert.same(
+      { 403, 200 },
+      { status("/v1/command/reset", "write"), status("/v1/command/reset", "operate") }
+    )
     assert.equal(403, status("/v1/command/tick", "admin"))
   end)
 
-  it("runs an app with sign-in, secrets, files and rocks, whose tokens expire in virtual time", function()
-    local key = ("k"):rep(32)
-    local c <close> = start(SIGN_IN, { nodes = 1, secret = true, secrets = { KEY = key } },
-      { ["public/index.html"] = "<p>hello", ["lua_modules/share/lua/5.4/guest.lua"] = "return 'nobody'" })
-    assert.equal("<p>hello", c:request { path = "/" }.body)
-    assert.same({ 200, { "nobody", key } }, answer(c, { path = "/who" }))
-    local signed = assert(c:request { path = "/sign-in", body = "right" })
-    local me = { path = "/v1/query/me", token = signed.body }
-    assert.same({ 200, "ann" }, answer(c, me))
-    assert.equal("ann", c:request { path = "/who", headers = { cookie = "who=" .. signed.cookies.who } }:json()[1])
-    assert.equal("403 forbidden", refusal(c, { path = "/v1/query/total", token = signed.body }))
-    assert.equal("401 unauthorized", refusal(c, { path = "/v1/query/me" }))
-    c:run(120)
-    assert.equal("401 unauthorized", refusal(c, me))
-  end)
-
-  it("runs tasks on the leader, on virtual time, and those of a new version after a deploy", function()
-    local c <close> = start(TASKS)
-    local old = c:leader()
-    c:run(1250)
-    assert.same({ old, old }, c:state(old).ticks)
-    assert.matches("task bad failed.*oops", c:log()[1])
-    assert.is_true(c:status(old).tasks[1].failures > 40)
-    c:isolate(old)
-    c:run(10)
-    c:heal()
-    c:run(650)
-    assert.not_equal(old, c:leader())
-    assert.same({ old, old, c:leader() }, c:state(c:leader()).ticks)
-    assert.same({}, c:status(old).tasks)
-    assert(c:deploy { ["fsm.lua"] = FSM, ["api.lua"] = TASKS:gsub("cluster.status%(%).id", '"new"') })
-    c:run(650)
-    assert.same({ "new" }, { table.unpack(c:state(c:leader()).ticks, 4) })
-  end)
-
-  it("gives a handler the node's reports and events, the virtual clock, and random numbers from the seed", function()
-    local function seen(seed)
-      local c <close> = start(API, { seed = seed })
-      local before = c:request { path = "/node", node = "n2" }:json()
-      c:run(100)
-      assert.near(100, c:request { path = "/node", node = "n2" }:json().time - before.time, 1)
-      return before
+  it(
+    "runs an app with sign-in, secrets, files and rocks, whose tokens expire in virtual time",
+    function()
+      local key = ("k"):rep(32)
+      local c <close> = start(SIGN_IN, { nodes = 1, secret = true, secrets = { KEY = key } }, {
+        ["public/index.html"] = "<p>hello",
+        ["lua_modules/share/lua/5.4/guest.lua"] = "return 'nobody'",
+      })
+      assert.equal("<p>hello", c:request { path = "/" }.body)
+      assert.same({ 200, { "nobody", key } }, answer(c, { path = "/who" }))
+      local signed = assert(c:request { path = "/sign-in", body = "right" })
+      local me = { path = "/v1/query/me", token = signed.body }
+      assert.same({ 200, "ann" }, answer(c, me))
+      assert.equal(
+        "ann",
+        c:request { path = "/who", headers = { cookie = "who=" .. signed.cookies.who } }
+          :json()[1]
+      )
+      assert.equal(
+        "403 forbidden",
+        refusal(c, { path = "/v1/query/total", token = signed.body })
+      )
+      assert.equal("401 unauthorized", refusal(c, { path = "/v1/query/me" }))
+      c:run(120)
+      assert.equal("401 unauthorized", refusal(c, me))
     end
-    local first = seen(1)
-    assert.same({ "n2", "2023", true, true }, { first.id, first.year, first.members, first.events.ready })
-    assert.same(first, seen(1))
-    local second = seen(2)
-    assert.not_equal(first.random, second.random)
-    assert.not_equal(first.token, second.token)
-  end)
+  )
+
+  it(
+    "runs tasks on the leader, on virtual time, and those of a new version after a deploy",
+    function()
+      local c <close> = start(TASKS)
+      local old = c:leader()
+      c:run(1250)
+      assert.same({ old, old }, c:state(old).ticks)
+      assert.matches("task bad failed.*oops", c:log()[1])
+      assert.is_true(c:status(old).tasks[1].failures > 40)
+      c:isolate(old)
+      c:run(10)
+      c:heal()
+      c:run(650)
+      assert.not_equal(old, c:leader())
+      assert.same({ old, old, c:leader() }, c:state(c:leader()).ticks)
+      assert.same({}, c:status(old).tasks)
+      assert(
+        c:deploy { ["fsm.lua"] = FSM, ["api.lua"] = TASKS:gsub("cluster.status%(%).id", '"new"') }
+      )
+      c:run(650)
+      assert.same({ "new" }, { table.unpack(c:state(c:leader()).ticks, 4) })
+    end
+  )
+
+  it(
+    "gives a handler the node's reports and events, the virtual clock, "
+      .. "and random numbers from the seed",
+    function()
+      local function seen(seed)
+        local c <close> = start(API, { seed = seed })
+        local before = c:request { path = "/node", node = "n2" }:json()
+        c:run(100)
+        assert.near(100, c:request { path = "/node", node = "n2" }:json().time - before.time, 1)
+        return before
+      end
+      local first = seen(1)
+      assert.same(
+        { "n2", "2023", true, true },
+        { first.id, first.year, first.members, first.events.ready }
+      )
+      assert.same(first, seen(1))
+      local second = seen(2)
+      assert.not_equal(first.random, second.random)
+      assert.not_equal(first.token, second.token)
+    end
+  )
 
   it("lets the spec answer moonclave.http", function()
     local given, call
-    local c <close> = start(API, { http = function(one)
-      call = one
-      return given
-    end })
+    local c <close> = start(API, {
+      http = function(one)
+        call = one
+        return given
+      end,
+    })
     local function outcome(with)
       given = with
       return c:request { path = "/call" }:json()
     end
-    assert.same({ 402, "y", { ok = false } }, outcome { status = 402, headers = { X = "y" }, json = { ok = false } })
-    assert.same({ "POST", "https://pay.test/a", { n = 1 } }, { call.method, call.url, call:json() })
-    assert.same({ key = "k", ["content-type"] = "application/json", ["user-agent"] = "moonclave" }, call.headers)
+    assert.same(
+      { 402, "y", { ok = false } },
+      outcome { status = 402, headers = { X = "y" }, json = { ok = false } }
+    )
+    assert.same(
+      { "POST", "https://pay.test/a", { n = 1 } },
+      { call.method, call.url, call:json() }
+    )
+    assert.same(
+      { key = "k", ["content-type"] = "application/json", ["user-agent"] = "moonclave" },
+      call.headers
+    )
     assert.same({ "http_failed", "refused" }, outcome { error = "refused" })
     assert.equal("http_too_large", outcome { body = ("x"):rep(101) }[1])
     local began = c:now()
     assert.equal("http_timeout", outcome { seconds = 60 }[1])
     assert.near(2, c:now() - began, 0.01)
-    assert.error_matches(function() outcome(nil) end, "calls POST https://pay.test/a, and the spec gives no answer")
+    assert.error_matches(
+      function() outcome(nil) end,
+      "calls POST https://pay.test/a, and the spec gives no answer"
+    )
     assert.error_matches(function() outcome { stauts = 1 } end, "did you mean status")
     assert.equal(200, outcome { json = 1, headers = { x = "" } }[1])
   end)
@@ -302,7 +408,9 @@ describe("api.lua in the test kit", function()
   it("says what it does not do, and what is wrong with a request", function()
     local c <close> = start(API)
     for text, request in pairs {
-      ["GET /metrics: the test kit does not serve the routes for operators"] = { path = "/metrics" },
+      ["GET /metrics: the test kit does not serve the routes for operators"] = {
+        path = "/metrics",
+      },
       ["POST /v1/snapshot: the test kit does not serve"] = { path = "/v1/snapshot", body = "" },
       ['cluster.admin "snapshot", which the test kit does not do'] = { path = "/admin" },
       ["a request has no option heders: did you mean headers"] = { path = "/", heders = {} },
@@ -315,9 +423,15 @@ describe("api.lua in the test kit", function()
     assert.equal(500, c:request { path = "/luv" }.status)
     assert.matches("the test kit cannot run luv", c:log()[1])
     assert.error_matches(function() c:token "read" end, "secret = true")
-    assert.error_matches(function() start "return { routes = 1 }" end, "api.routes must be a table")
+    assert.error_matches(
+      function() start "return { routes = 1 }" end,
+      "api.routes must be a table"
+    )
     local without <close> = start("error 'not loaded'", { api = false })
     assert.equal(1, without:propose("add", { by = 1 }))
-    assert.error_matches(function() without:request { path = "/" } end, "leave out `api = false`")
+    assert.error_matches(
+      function() without:request { path = "/" } end,
+      "leave out `api = false`"
+    )
   end)
 end)

@@ -1,5 +1,5 @@
--- Apps that are wrong, each in a way of its own: `moonclave sim` finds it, tells it in a few steps, and the line it
--- prints shows it again. All are the key-value example with one thing changed.
+-- Apps that are wrong, each in a way of its own: `moonclave sim` finds it, tells it in a few steps,
+-- and the line it prints shows it again. All are the key-value example with one thing changed.
 local shell = require "support.shell"
 local shim = require "support.shim"
 
@@ -26,7 +26,12 @@ end
 
 -- Exit code and all it printed.
 local function run(arguments, environment)
-  return shell.run("env %s '%s' sim %s", table.concat(environment or {}, " "), program, arguments)
+  return shell.run(
+    "env %s '%s' sim %s",
+    table.concat(environment or {}, " "),
+    program,
+    arguments
+  )
 end
 
 -- plain replacement, once
@@ -49,16 +54,22 @@ end
 
 -- Finds the invariant, and what it prints to replay finds it again, in the same place.
 local function is_found(folder, invariant, lines_max, environment)
-  local code, text = run(folder .. " --seeds 60 --shrink-seconds 3600", environment) -- It ends when nothing shrinks.
+  -- It ends when nothing shrinks.
+  local code, text = run(folder .. " --seeds 60 --shrink-seconds 3600", environment)
   assert.equal(1, code, text)
   assert.matches("seed %d+: " .. invariant .. " does not hold", text)
   local schedule, count = steps(text)
   assert.is_true(count >= 1 and count <= lines_max, text)
-  local seed, replay = text:match "replay: %S+ sim [^\n]-%-%-seed (%d+) [^\n]-%-%-replay '([^']*)'"
+  local seed, replay =
+    text:match "replay: %S+ sim [^\n]-%-%-seed (%d+) [^\n]-%-%-replay '([^']*)'"
   assert.is_truthy(replay, text)
-  assert.matches("sim: %d+ seeds?, 1 violation, [%d.]+ simulated hours, [%d.]+ s, %d+ events/s\n$", text)
+  assert.matches(
+    "sim: %d+ seeds?, 1 violation, [%d.]+ simulated hours, [%d.]+ s, %d+ events/s\n$",
+    text
+  )
   for _ = 1, 2 do
-    local again, what = run(("%s --seed %s --replay '%s'"):format(folder, seed, replay), environment)
+    local again, what =
+      run(("%s --seed %s --replay '%s'"):format(folder, seed, replay), environment)
     assert.equal(1, again, what)
     assert.equal(schedule, (steps(what)))
     assert.matches(("seed %s: %s does not hold"):format(seed, invariant), what)
@@ -68,7 +79,9 @@ end
 
 describe("an app that is wrong", function()
   teardown(function()
-    for _, folder in ipairs(folders) do os.execute("rm -r " .. folder) end
+    for _, folder in ipairs(folders) do
+      os.execute("rm -r " .. folder)
+    end
   end)
 
   it("computes another value on each node: replicas that disagree are found", function()
@@ -79,7 +92,8 @@ describe("an app that is wrong", function()
         return with(text, put, put .. " state.noise = ctx.index % 12345.0")
       end,
     }
-    local text = is_found(folder, "state_agrees", 12, shim.wrong_modulo(folder .. "/modulo", "calls"))
+    local text =
+      is_found(folder, "state_agrees", 12, shim.wrong_modulo(folder .. "/modulo", "calls"))
     assert.matches("index %d+ is put {", text)
   end)
 
@@ -87,9 +101,13 @@ describe("an app that is wrong", function()
     local folder = app {
       ["sim.lua"] = example_sim,
       ["fsm.lua"] = function(text)
-        return with(text, "function fsm.commands.append(state, command, ctx)", [[
+        return with(
+          text,
+          "function fsm.commands.append(state, command, ctx)",
+          [[
 function fsm.commands.append(state, command, ctx)
-  if #command.value == 3 then return { revision = ctx.index } end]])
+  if #command.value == 3 then return { revision = ctx.index } end]]
+        )
       end,
     }
     local text = is_found(folder, "model", 16)
@@ -97,26 +115,41 @@ function fsm.commands.append(state, command, ctx)
     assert.matches("append {", text, 1, true)
   end)
 
-  it("breaks what must always hold of its state: the invariant finds it, by its name", function()
-    local folder = app {
-      ["sim.lua"] = example_sim,
-      ["fsm.lua"] = function(text)
-        return with(text, "state.items[key] = { value = value, revision = ctx.index }",
-          "state.items[key] = { value = value, revision = #value > 3 and 1 or ctx.index }")
-      end,
-    }
-    assert.matches("both have revision 1", is_found(folder, "app_invariant revisions", 16), 1, true)
-  end)
+  it(
+    "breaks what must always hold of its state: the invariant finds it, by its name",
+    function()
+      local folder = app {
+        ["sim.lua"] = example_sim,
+        ["fsm.lua"] = function(text)
+          return with(
+            text,
+            "state.items[key] = { value = value, revision = ctx.index }",
+            "state.items[key] = { value = value, revision = #value > 3 and 1 or ctx.index }"
+          )
+        end,
+      }
+      assert.matches(
+        "both have revision 1",
+        is_found(folder, "app_invariant revisions", 16),
+        1,
+        true
+      )
+    end
+  )
 
   it("whose fault needs a fault: the schedule keeps what it needs #extra", function()
     -- Later terms are taken for another app's: without a fault there is no later term.
     local folder = app {
       ["sim.lua"] = example_sim,
       ["fsm.lua"] = function(text)
-        return with(text, "function fsm.commands.put(state, command, ctx)", [[
+        return with(
+          text,
+          "function fsm.commands.put(state, command, ctx)",
+          [[
 function fsm.commands.put(state, command, ctx)
   state.first_term = state.first_term or ctx.term
-  if ctx.term > state.first_term then return write(state, command.key, "late", ctx) end]])
+  if ctx.term > state.first_term then return write(state, command.key, "late", ctx) end]]
+        )
       end,
     }
     local text = is_found(folder, "model", 30)
@@ -124,11 +157,16 @@ function fsm.commands.put(state, command, ctx)
     assert.matches("fault %d+: ", (steps(text)))
   end)
 
-  it("ends the process, as an assert does: the violation names the seed and what was printed", function()
-    local folder = app {
-      ["fsm.lua"] = read "examples/kv/fsm.lua",
-      ["sim.lua"] = function(text)
-        text = with(text, "return {\n  commands", [[
+  it(
+    "ends the process, as an assert does: the violation names the seed and what was printed",
+    function()
+      local folder = app {
+        ["fsm.lua"] = read "examples/kv/fsm.lua",
+        ["sim.lua"] = function(text)
+          text = with(
+            text,
+            "return {\n  commands",
+            [[
 local deletes = 0
 local function delete(random)
   deletes = deletes + 1
@@ -140,35 +178,52 @@ local function delete(random)
 end
 
 return {
-  commands]])
-        return with(text, "delete = function(random) return { key = random:key() } end", "delete = delete")
-      end,
-    }
-    local text = is_found(folder, "process_ended", 14)
-    assert.matches("the process ended with status 134:\n  store.c:77: an assertion does not hold", text, 1, true)
-    assert.matches("replay: ", text)
-  end)
+  commands]]
+          )
+          return with(
+            text,
+            "delete = function(random) return { key = random:key() } end",
+            "delete = delete"
+          )
+        end,
+      }
+      local text = is_found(folder, "process_ended", 14)
+      assert.matches(
+        "the process ended with status 134:\n  store.c:77: an assertion does not hold",
+        text,
+        1,
+        true
+      )
+      assert.matches("replay: ", text)
+    end
+  )
 
-  it("without a sim.lua is called with made-up arguments, and what it refuses is not a violation", function()
-    local folder = app { ["fsm.lua"] = read "examples/kv/fsm.lua" }
-    local code, text = run(folder .. " --seeds 10")
-    assert.equal(0, code, text)
-    assert.matches("sim: 10 seeds, 0 violations, ", text, 1, true)
-    code, text = run "examples/counter.lua --seeds 10"
-    assert.equal(0, code, text)
-    local requests = math.tointeger(text:match "(%d+) requests")
-    assert.is_true(requests > 100, text)
-  end)
+  it(
+    "without a sim.lua is called with made-up arguments, and what it refuses is not a violation",
+    function()
+      local folder = app { ["fsm.lua"] = read "examples/kv/fsm.lua" }
+      local code, text = run(folder .. " --seeds 10")
+      assert.equal(0, code, text)
+      assert.matches("sim: 10 seeds, 0 violations, ", text, 1, true)
+      code, text = run "examples/counter.lua --seeds 10"
+      assert.equal(0, code, text)
+      local requests = math.tointeger(text:match "(%d+) requests")
+      assert.is_true(requests > 100, text)
+    end
+  )
 
   it("without a sim.lua, and with replicas that disagree, is found all the same", function()
     local folder = app {
-      ["fsm.lua"] = "return { commands = { add = function(state, _, ctx) state.sum = ctx.index % 12345.0 end } }",
+      ["fsm.lua"] = "return { commands = { add = function(state, _, ctx) state.sum = ctx.index % "
+        .. "12345.0 end } }",
     }
     is_found(folder, "state_agrees", 12, shim.wrong_modulo(folder .. "/modulo", "calls"))
   end)
 
   it("keeps a variable outside the state, and is refused with its line", function()
-    local folder = app { ["fsm.lua"] = "local n = 0\nreturn { commands = { add = function() n = n + 1 end } }" }
+    local folder = app {
+      ["fsm.lua"] = "local n = 0\nreturn { commands = { add = function() n = n + 1 end } }",
+    }
     assert.matches("fsm.lua:2: 'n' is outside the state", (select(2, run(folder))))
   end)
 end)
@@ -181,21 +236,42 @@ describe("a sim.lua that is wrong", function()
     { "return {\n  commands = {,\n}", "sim.lua:2: unexpected symbol near ','" },
     { "return 7", "sim.lua: it must return a table, it returned number" },
     { "return { comands = {} }", "sim.lua has no field comands: did you mean commands?" },
-    { "return { commands = { putt = function() end } }",
-      "sim.lua: commands.putt: the app has none of that name: did you mean put?" },
-    { "return { commands = { put = 7 } }", "sim.lua: commands.put: must be a function, not number" },
-    { "return { weights = { gett = 1 } }", "sim.lua.weights.gett: the app has none of that name: did you mean get?" },
+    {
+      "return { commands = { putt = function() end } }",
+      "sim.lua: commands.putt: the app has none of that name: did you mean put?",
+    },
+    {
+      "return { commands = { put = 7 } }",
+      "sim.lua: commands.put: must be a function, not number",
+    },
+    {
+      "return { weights = { gett = 1 } }",
+      "sim.lua.weights.gett: the app has none of that name: did you mean get?",
+    },
     { "return { model = {} }", "sim.lua: the model has no step(state, operation)" },
-    { "return { settings = { node = 3 } }", "sim.lua: settings has no field node: did you mean nodes?" },
+    {
+      "return { settings = { node = 3 } }",
+      "sim.lua: settings has no field node: did you mean nodes?",
+    },
     { "return { settings = { nodes = 9 } }", "sim.lua: settings.nodes: 1 to 7" },
     { "error 'at once'", "sim.lua:1: at once" },
-    { "return { commands = { put = function(random)\n  return random.nothing.at_all end } }",
-      "sim.lua:2: attempt to index a nil value" },
-    { "return { commands = { put = function() return { key = print } end } }", "a function is not plain data" },
-    { "return { model = { step = function(state, operation)\n  error 'in the model' end } }",
-      "sim.lua:2: in the model" },
-    { "return { invariants = { fine = function(state)\n  return state.no.such end }, settings = { state_every = 1 } }",
-      "sim.lua:2: attempt to index a nil value" },
+    {
+      "return { commands = { put = function(random)\n  return random.nothing.at_all end } }",
+      "sim.lua:2: attempt to index a nil value",
+    },
+    {
+      "return { commands = { put = function() return { key = print } end } }",
+      "a function is not plain data",
+    },
+    {
+      "return { model = { step = function(state, operation)\n  error 'in the model' end } }",
+      "sim.lua:2: in the model",
+    },
+    {
+      "return { invariants = { fine = function(state)\n"
+        .. "  return state.no.such end }, settings = { state_every = 1 } }",
+      "sim.lua:2: attempt to index a nil value",
+    },
     { "return { commands = {} }", "the app has no commands and no queries to call" },
   }
 
@@ -226,11 +302,18 @@ return {
 }]],
     }
     local function hashes()
-      local pipe = assert(io.popen(([[lua5.4 -e 'local sim = require "moonclave.sim"
-        for _, seed in ipairs { 1, 2, 1, 2 } do print(sim.run({ app = "%s", seed = seed }).trace_hash) end' 2>&1]])
-        :format(folder)))
+      local pipe = assert(
+        io.popen(
+          ([[lua5.4 -e 'local sim = require "moonclave.sim"
+        for _, seed in ipairs { 1, 2, 1, 2 } do print(sim.run({ app = "%s", seed = seed }).trace_hash) end' 2>&1]]):format(
+            folder
+          )
+        )
+      )
       local list = {}
-      for line in pipe:lines() do list[#list + 1] = line end
+      for line in pipe:lines() do
+        list[#list + 1] = line
+      end
       pipe:close()
       return list
     end

@@ -1,10 +1,12 @@
--- A seed is the same run whatever built it: by gcc and by clang, optimised more and less, with sanitizers and without.
--- scripts/test makes the builds and names their folders in MOONCLAVE_VARIANTS.
+-- A seed is the same run whatever built it: by gcc and by clang, optimised more and less, with
+-- sanitizers and without. scripts/test makes the builds and names their folders in
+-- MOONCLAVE_VARIANTS.
 local sim = require "moonclave.sim"
 
 local SEEDS = 12
 local variants = os.getenv "MOONCLAVE_VARIANTS"
-if not variants then return end -- a part of the specs was asked for, or all of them under sanitizers
+-- a part of the specs was asked for, or all of them under sanitizers
+if not variants then return end
 
 local function hashes_here(options)
   local lines = {}
@@ -16,24 +18,39 @@ local function hashes_here(options)
   return lines
 end
 
--- Returns the results of another build's simulator. The libraries of the sanitizers must be loaded first.
+-- Returns the results of another build's simulator. The libraries of the sanitizers must be loaded
+-- first.
 local function hashes_of(build, options)
   local code = ([[
     local sim = require "moonclave.sim"
     for seed = 1, %d do
       local r = sim.run { seed = seed, machine = %q, app = %s, disk = %q }
       print(r.ok, r.trace_hash, r.steps)
-    end]]):format(SEEDS, options.machine or "c", options.app and ("%q"):format(options.app) or "nil",
-    options.disk or "model")
+    end]]):format(
+    SEEDS,
+    options.machine or "c",
+    options.app and ("%q"):format(options.app) or "nil",
+    options.disk or "model"
+  )
   local preload = ""
   if build:find "sanitized" then
-    preload = "ASAN_OPTIONS=detect_leaks=0 " ..
-      'LD_PRELOAD="$(gcc -print-file-name=libasan.so) $(gcc -print-file-name=libubsan.so)"'
+    preload = "ASAN_OPTIONS=detect_leaks=0 "
+      .. 'LD_PRELOAD="$(gcc -print-file-name=libasan.so) $(gcc -print-file-name=libubsan.so)"'
   end
-  local pipe = assert(io.popen(("%s LUA_CPATH='%s/spec/?.so;%s' lua5.4 -e '%s' 2>&1"):format(preload, build,
-    package.cpath, code)))
+  local pipe = assert(
+    io.popen(
+      ("%s LUA_CPATH='%s/spec/?.so;%s' lua5.4 -e '%s' 2>&1"):format(
+        preload,
+        build,
+        package.cpath,
+        code
+      )
+    )
+  )
   local lines = {}
-  for line in pipe:lines() do lines[#lines + 1] = line:gsub("\t", " ") end
+  for line in pipe:lines() do
+    lines[#lines + 1] = line:gsub("\t", " ")
+  end
   pipe:close()
   return lines
 end
@@ -41,9 +58,10 @@ end
 describe("a seed #extra", function()
   for build in variants:gmatch "%S+" do
     local name = build:match "[^/]+$"
-    it("gives the same run in the build " .. name, function()
-      assert.are.same(hashes_here {}, hashes_of(build, {}))
-    end)
+    it(
+      "gives the same run in the build " .. name,
+      function() assert.are.same(hashes_here {}, hashes_of(build, {})) end
+    )
 
     it("gives the same run in the build " .. name .. ", with a state machine in Lua", function()
       local options = { machine = "lua", app = "spec/sim/app" }

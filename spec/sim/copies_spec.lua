@@ -1,5 +1,5 @@
--- Data folders of a majority that go back to an older copy: what a node still holds is never cut off, and who leads
--- without it says so.
+-- Data folders of a majority that go back to an older copy: what a node still holds is never cut
+-- off, and who leads without it says so.
 local search = require "sim.search"
 local sim = require "moonclave.sim"
 
@@ -11,8 +11,9 @@ local function all(options)
   local lines = {}
   for i, violation in ipairs(found.violations) do
     if i <= 5 then
-      lines[i] = violation.text .. "\n  replay: " ..
-        sim.replay_command { seed = violation.seed, copies = true, disk = options.disk }
+      lines[i] = violation.text
+        .. "\n  replay: "
+        .. sim.replay_command { seed = violation.seed, copies = true, disk = options.disk }
     end
   end
   assert.are.equal(0, #found.violations, table.concat(lines, "\n"))
@@ -22,8 +23,12 @@ end
 describe("data folders that go back to an earlier copy #seeds", function()
   it("never take committed entries from a node that kept its own without a word", function()
     local sums = all { first = 1, last = SEEDS }
-    print(("    %d seeds: folders went back in %d, and acknowledged entries were lost and named in %d"):format(SEEDS,
-      sums["coverage.copies_back"], sums["coverage.copies_lost"]))
+    print(
+      (
+        "    %d seeds: folders went back in %d, and acknowledged entries were lost "
+        .. "and named in %d"
+      ):format(SEEDS, sums["coverage.copies_back"], sums["coverage.copies_lost"])
+    )
     assert.are.equal(SEEDS, sums["coverage.copies_back"])
     assert.is_true(sums["coverage.copies_lost"] > SEEDS // 20)
   end)

@@ -1,5 +1,5 @@
--- Other versions of the app, deployed while everything goes wrong: one runs at each index, the same everywhere; and an
--- app's own next version is tried before a cluster gets it.
+-- Other versions of the app, deployed while everything goes wrong: one runs at each index, the same
+-- everywhere; and an app's own next version is tried before a cluster gets it.
 local search = require "sim.search"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
@@ -12,26 +12,51 @@ local function all(options)
   options.deploys = true
   local found = search.seeds(options)
   local first = found.violations[1]
-  assert.are.equal(0, #found.violations, first and ("seed %s: %s"):format(first.seed, first.text))
+  assert.are.equal(
+    0,
+    #found.violations,
+    first and ("seed %s: %s"):format(first.seed, first.text)
+  )
   return found.sums
 end
 
 describe("operators who deploy #seeds", function()
-  it("never break an invariant: sound versions, stale ones, the same again, and some that fail", function()
-    local sums = all { first = 1, last = SEEDS, jobs = 2 }
-    print(("    %d seeds: %d asked for, %d done, %d ran already, %d stale, %d failed, %d in snapshots"):format(SEEDS,
-      sums["coverage.deploys_asked"], sums["coverage.deploys_done"], sums["coverage.deploys_same"],
-      sums["coverage.deploys_stale"], sums["coverage.deploys_failed"], sums["coverage.deploys_restored"]))
-    for _, what in ipairs { "again", "done", "same", "stale", "failed", "restored" } do
-      assert.is_true(sums["coverage.deploys_" .. what] > 0, what .. " was never met")
+  it(
+    "never break an invariant: sound versions, stale ones, the same again, and some that fail",
+    function()
+      local sums = all { first = 1, last = SEEDS, jobs = 2 }
+      print(
+        (
+          "    %d seeds: %d asked for, %d done, %d ran already, %d stale, %d failed, "
+          .. "%d in snapshots"
+        ):format(
+          SEEDS,
+          sums["coverage.deploys_asked"],
+          sums["coverage.deploys_done"],
+          sums["coverage.deploys_same"],
+          sums["coverage.deploys_stale"],
+          sums["coverage.deploys_failed"],
+          sums["coverage.deploys_restored"]
+        )
+      )
+      for _, what in ipairs { "again", "done", "same", "stale", "failed", "restored" } do
+        assert.is_true(sums["coverage.deploys_" .. what] > 0, what .. " was never met")
+      end
     end
-  end)
+  )
 
-  it("nor while backups are restored, nor where a deploy crashes any node that tries it", function()
-    local few = math.max(8, SEEDS // 3)
-    assert.is_true(all({ first = 1, last = few, restores = true })["coverage.restores_versions"] > 0)
-    assert.is_true(all({ first = 1, last = few, poison = true })["coverage.poison_deploys"] > 0)
-  end)
+  it(
+    "nor while backups are restored, nor where a deploy crashes any node that tries it",
+    function()
+      local few = math.max(8, SEEDS // 3)
+      assert.is_true(
+        all({ first = 1, last = few, restores = true })["coverage.restores_versions"] > 0
+      )
+      assert.is_true(
+        all({ first = 1, last = few, poison = true })["coverage.poison_deploys"] > 0
+      )
+    end
+  )
 
   it("nor on the real store, nor with a Lua state machine", function()
     local few = math.max(4, SEEDS // 8)
@@ -41,7 +66,8 @@ describe("operators who deploy #seeds", function()
   end)
 
   it("are in some seeds only, and can be left out or asked for", function()
-    local with, without = sim.run { seed = 3, deploys = true }, sim.run { seed = 3, deploys = false }
+    local with, without =
+      sim.run { seed = 3, deploys = true }, sim.run { seed = 3, deploys = false }
     assert.are.equal(0, without.coverage.deploys_asked)
     assert.is_true(with.coverage.deploys_asked > 0)
     assert.are.equal(with.trace_hash, sim.run({ seed = 3, deploys = true }).trace_hash)
@@ -57,16 +83,21 @@ function fsm.init() return { counts = {}, total = 0 } end
 return fsm]]):format(version, body)
 end
 
-local FIRST = counters(1, [[
+local FIRST = counters(
+  1,
+  [[
 function fsm.commands.add(state, command)
   state.total = state.total + 1
   state.counts[command.name] = (state.counts[command.name] or 0) + 1
   return state.counts[command.name]
 end
-function fsm.queries.count(state, query) return state.counts[query.name] or 0 end]])
+function fsm.queries.count(state, query) return state.counts[query.name] or 0 end]]
+)
 
 local function second(migrate)
-  return counters(2, ([[
+  return counters(
+    2,
+    ([[
 function fsm.migrate(state, from)
   for name, count in pairs(state.counts) do %s end
   return state
@@ -81,7 +112,8 @@ end
 function fsm.queries.count(state, query)
   local counter = state.counts[query.name]
   return counter and counter.n or 0
-end]]):format(migrate))
+end]]):format(migrate)
+  )
 end
 
 local SOUND = second "state.counts[name] = { n = count }"
@@ -126,7 +158,9 @@ describe("an app's next version #seeds", function()
 
   local function steps(text)
     local count = 0
-    for _ in text:gmatch "\n%s*%d+%. " do count = count + 1 end
+    for _ in text:gmatch "\n%s*%d+%. " do
+      count = count + 1
+    end
     return count
   end
 
@@ -140,25 +174,38 @@ describe("an app's next version #seeds", function()
     end
   end)
 
-  it("whose migrate raises on some states is found, shrunk to a few steps and replayed", function()
-    local code, text = try(second "if count > 2 then error('too many') end state.counts[name] = { n = count }",
-      "--seeds 40 --shrink-seconds 3600")
-    assert.are.equal(1, code, text)
-    assert.is_truthy(text:find("deploy_accepted does not hold", 1, true), text)
-    assert.is_truthy(text:find("too many", 1, true), text)
-    assert.is_true(steps(text) <= 8, text)
-    local arguments = assert(text:match "replay: %S*moonclave sim ([^\n]+)")
-    assert.matches("deploy_accepted does not hold", select(2, shell.run("'%s' sim %s", program, arguments)))
-  end)
+  it(
+    "whose migrate raises on some states is found, shrunk to a few steps and replayed",
+    function()
+      local code, text = try(
+        second "if count > 2 then error('too many') end state.counts[name] = { n = count }",
+        "--seeds 40 --shrink-seconds 3600"
+      )
+      assert.are.equal(1, code, text)
+      assert.is_truthy(text:find("deploy_accepted does not hold", 1, true), text)
+      assert.is_truthy(text:find("too many", 1, true), text)
+      assert.is_true(steps(text) <= 8, text)
+      local arguments = assert(text:match "replay: %S*moonclave sim ([^\n]+)")
+      assert.matches(
+        "deploy_accepted does not hold",
+        select(2, shell.run("'%s' sim %s", program, arguments))
+      )
+    end
+  )
 
-  it("that loses something on the way is found by what must always hold of the state", function()
-    local code, text = try(second "state.counts[name] = { n = count > 2 and count - 1 or count }",
-      "--seeds 40 --shrink-seconds 3600")
-    assert.are.equal(1, code, text)
-    assert.is_truthy(text:find("app_invariant total does not hold", 1, true), text)
-    assert.is_truthy(text:find("the next version runs, at index", 1, true), text)
-    assert.is_true(steps(text) <= 10, text)
-  end)
+  it(
+    "that loses something on the way is found by what must always hold of the state",
+    function()
+      local code, text = try(
+        second "state.counts[name] = { n = count > 2 and count - 1 or count }",
+        "--seeds 40 --shrink-seconds 3600"
+      )
+      assert.are.equal(1, code, text)
+      assert.is_truthy(text:find("app_invariant total does not hold", 1, true), text)
+      assert.is_truthy(text:find("the next version runs, at index", 1, true), text)
+      assert.is_true(steps(text) <= 10, text)
+    end
+  )
 
   it("must load, and be another", function()
     local code, text = try("nonsense(", "--seeds 1")
@@ -171,7 +218,9 @@ describe("an app's next version #seeds", function()
 
   it("is deployed by hand in a spec's cluster", function()
     local cluster <close> = sim.cluster { app = folder .. "/v1", nodes = 3, seed = 7 }
-    for i = 1, 3 do assert.are.equal(i, cluster:propose("add", { name = "a" })) end
+    for i = 1, 3 do
+      assert.are.equal(i, cluster:propose("add", { name = "a" }))
+    end
     local none, err = cluster:deploy { ["fsm.lua"] = second "error 'no luck'" }
     assert.is_nil(none)
     assert.are.same({ "script_error", "failed" }, { err.code, err.outcome })
@@ -186,9 +235,14 @@ describe("an app's next version #seeds", function()
     assert.is_nil(again.to)
     cluster:restart "n1"
     cluster:settle()
-    for i = 1, 3 do assert.are.same({ counts = { a = { n = 3 } }, total = 3 }, cluster:state("n" .. i)) end
+    for i = 1, 3 do
+      assert.are.same({ counts = { a = { n = 3 } }, total = 3 }, cluster:state("n" .. i))
+    end
     assert.are.equal(4, cluster:propose("add", { name = "a" }))
     assert.error_matches(function() cluster:deploy(7) end, "deploy takes an app")
-    assert.error_matches(function() cluster:deploy "/nowhere" end, "there is no app at /nowhere")
+    assert.error_matches(
+      function() cluster:deploy "/nowhere" end,
+      "there is no app at /nowhere"
+    )
   end)
 end)

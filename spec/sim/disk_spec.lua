@@ -1,6 +1,7 @@
--- The store itself (src/store) as every node's disk, on a disk that loses what was not synced: the same seeds, faults
--- and invariants as with the model, and after each crash the store must hold what it reported. And the faults of disks
--- and nodes, on either: each is met, and what it is for is seen.
+-- The store itself (src/store) as every node's disk, on a disk that loses what was not synced: the
+-- same seeds, faults and invariants as with the model, and after each crash the store must hold
+-- what it reported. And the faults of disks and nodes, on either: each is met, and what it is for
+-- is seen.
 local search = require "sim.search"
 local sim = require "moonclave.sim"
 
@@ -10,8 +11,9 @@ local function complain(found)
   local lines = {}
   for i, violation in ipairs(found.violations) do
     if i <= 5 then
-      lines[#lines + 1] = violation.text .. "\n  replay: " ..
-        sim.replay_command { seed = violation.seed, disk = "sqlite" }
+      lines[#lines + 1] = violation.text
+        .. "\n  replay: "
+        .. sim.replay_command { seed = violation.seed, disk = "sqlite" }
     end
   end
   return table.concat(lines, "\n")
@@ -22,13 +24,38 @@ describe("clusters on the real store #seeds", function()
     local found = search.seeds { first = 1, last = SEEDS, jobs = 2, disk = "sqlite" }
     assert.are.equal(0, #found.violations, complain(found))
     local sums = found.sums
-    print(("    %d seeds on the real store: %.2f virtual hours, %d steps, %d opens, %.0f s of processor time"):format(
-      SEEDS, sums.virtual_us / 3.6e9, sums.steps, sums["coverage.starts"], found.cpu))
+    print(
+      (
+        "    %d seeds on the real store: %.2f virtual hours, %d steps, %d opens, "
+        .. "%.0f s of processor time"
+      ):format(
+        SEEDS,
+        sums.virtual_us / 3.6e9,
+        sums.steps,
+        sums["coverage.starts"],
+        found.cpu
+      )
+    )
     if SEEDS < 200 then return end -- too few to reach everything
-    for _, name in ipairs { "store_crashes", "store_failed_opens", "store_kept_doubts", "store_checkpoints",
-      "store_power_cuts", "store_rots_refused", "store_rots_harmless", "store_rots_undetectable", "store_rots_dropped",
-      "store_tears_dropped", "refusals", "disk_errors", "lost_writes", "rots", "rots_read", "lost_tails",
-      "disks_abandoned" } do
+    for _, name in ipairs {
+      "store_crashes",
+      "store_failed_opens",
+      "store_kept_doubts",
+      "store_checkpoints",
+      "store_power_cuts",
+      "store_rots_refused",
+      "store_rots_harmless",
+      "store_rots_undetectable",
+      "store_rots_dropped",
+      "store_tears_dropped",
+      "refusals",
+      "disk_errors",
+      "lost_writes",
+      "rots",
+      "rots_read",
+      "lost_tails",
+      "disks_abandoned",
+    } do
       assert.is_true(sums["coverage." .. name] > 0, name .. " was never met")
     end
     assert.is_true(sums["state.fault blackout, someone leads"] > 0, "no blackout was played")
@@ -37,7 +64,8 @@ describe("clusters on the real store #seeds", function()
   it("replay to the byte: every call of the disk is part of the trace", function()
     local seen = {}
     for seed = 1, 12 do
-      local first, again = sim.run { seed = seed, disk = "sqlite" }, sim.run { seed = seed, disk = "sqlite" }
+      local first, again =
+        sim.run { seed = seed, disk = "sqlite" }, sim.run { seed = seed, disk = "sqlite" }
       assert.are.equal(first.trace_hash, again.trace_hash)
       assert.are.equal(first.state_hash, again.state_hash)
       assert.are_not.equal(first.trace_hash, sim.run { seed = seed }.trace_hash)
@@ -47,7 +75,10 @@ describe("clusters on the real store #seeds", function()
   end)
 
   it("can be left out", function()
-    assert.are.equal(sim.run({ seed = 4 }).trace_hash, sim.run({ seed = 4, disk = "model" }).trace_hash)
+    assert.are.equal(
+      sim.run({ seed = 4 }).trace_hash,
+      sim.run({ seed = 4, disk = "model" }).trace_hash
+    )
     assert.error_matches(function() sim.run { seed = 4, disk = "floppy" } end, "floppy")
   end)
 end)
@@ -59,11 +90,28 @@ describe("a broken store #extra", function()
     pending "dies within 300 seeds (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
     return
   end
-  for _, mutant in ipairs { "store_unsynced", "store_unscanned", "store_unadopted", "store_unmarked",
-    "store_batch_unsynced", "store_torn_believed", "store_unsalted", "unsynced_snapshot", "store_seal_unsynced",
-    "store_drop_unsaid", "store_vote_unproven" } do
+  for _, mutant in ipairs {
+    "store_unsynced",
+    "store_unscanned",
+    "store_unadopted",
+    "store_unmarked",
+    "store_batch_unsynced",
+    "store_torn_believed",
+    "store_unsalted",
+    "unsynced_snapshot",
+    "store_seal_unsynced",
+    "store_drop_unsaid",
+    "store_vote_unproven",
+  } do
     it(mutant .. " dies within 300 seeds", function()
-      local found = search.seeds { first = 1, last = 300, cpath = cpath, mutant = mutant, disk = "sqlite", stop = true }
+      local found = search.seeds {
+        first = 1,
+        last = 300,
+        cpath = cpath,
+        mutant = mutant,
+        disk = "sqlite",
+        stop = true,
+      }
       local first = assert(found.violations[1], mutant .. " survives 300 seeds")
       print(("    %-26s dies at seed %4d  %s"):format(mutant, first.seed, first.invariant))
       assert.are.equal("store_contract", first.invariant)
@@ -82,15 +130,19 @@ describe("faults #seeds", function()
     end
   end
 
-  it("of the model's disk: what has rotted is noticed by a read or the next start, and never cut off", function()
-    met({ last = 200 }, { "rots", "rots_read", "disks_abandoned" })
-  end)
+  it(
+    "of the model's disk: what has rotted is noticed by a read or the next start, "
+      .. "and never cut off",
+    function() met({ last = 200 }, { "rots", "rots_read", "disks_abandoned" }) end
+  )
 
-  it("of clocks: rates change for a while, walls jump both ways", function()
-    met({ last = 40 }, { "clock_rates", "clock_jumps" })
-  end)
+  it(
+    "of clocks: rates change for a while, walls jump both ways",
+    function() met({ last = 40 }, { "clock_rates", "clock_jumps" }) end
+  )
 
-  it("of memory: a state machine that gets none ends its node, and differs nowhere", function()
-    met({ last = 40, machine = "lua", app = "spec/sim/app" }, { "fsm_exhausted" })
-  end)
+  it(
+    "of memory: a state machine that gets none ends its node, and differs nowhere",
+    function() met({ last = 40, machine = "lua", app = "spec/sim/app" }, { "fsm_exhausted" }) end
+  )
 end)

@@ -19,7 +19,8 @@ end
 -- Within less than an election timeout, a refusal makes that node forget its leader.
 local function until_misled(cluster, node, leader)
   local before = cluster.box:so_far().coverage.leaders_thought_gone
-  cluster:run(cluster.box:so_far().election_us * 0.7 / 1e6) -- a message under way may revive the leader once
+  -- a message under way may revive the leader once
+  cluster:run(cluster.box:so_far().election_us * 0.7 / 1e6)
   assert.not_equal(leader, cluster:status(node).leader)
   assert.is_true(cluster.box:so_far().coverage.leaders_thought_gone > before)
 end
@@ -38,15 +39,20 @@ describe("refused connections", function()
     end)
   end)
 
-  it("of all followers cost one election, and the previous leader answers nothing stale", function()
-    each_cluster(function(cluster, leader, followers, term)
-      for _, follower in ipairs(followers) do cluster:refuse(leader, follower) end
-      until_misled(cluster, followers[1], leader)
-      assert(cluster:propose("put", { key = "a", value = "2" }, { node = followers[1] }))
-      assert.is_nil((cluster:query("get", { key = "a" }, { node = leader, timeout = 4 })))
-      cluster:heal()
-      cluster:run(5)
-      assert.equal(term + 1, cluster:status(leader).term)
-    end)
-  end)
+  it(
+    "of all followers cost one election, and the previous leader answers nothing stale",
+    function()
+      each_cluster(function(cluster, leader, followers, term)
+        for _, follower in ipairs(followers) do
+          cluster:refuse(leader, follower)
+        end
+        until_misled(cluster, followers[1], leader)
+        assert(cluster:propose("put", { key = "a", value = "2" }, { node = followers[1] }))
+        assert.is_nil((cluster:query("get", { key = "a" }, { node = leader, timeout = 4 })))
+        cluster:heal()
+        cluster:run(5)
+        assert.equal(term + 1, cluster:status(leader).term)
+      end)
+    end
+  )
 end)

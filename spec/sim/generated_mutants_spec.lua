@@ -1,5 +1,5 @@
--- The generator for `make mutants`, on a small program: without a number its copy does what the program does, with
--- any number it does something else, and it knows what is not a check.
+-- The generator for `make mutants`, on a small program: without a number its copy does what the
+-- program does, with any number it does something else, and it knows what is not a check.
 local c = dofile "scripts/verify/mutants/c.lua"
 local patch = dofile "scripts/verify/mutants/patch.lua"
 local shell = require "support.shell"
@@ -46,7 +46,9 @@ describe("the generator of mutants", function()
   local text, mutants = c.mutate(PROGRAM, "program.c", 1)
   local function built(name, source, more)
     write(("%s/%s.c"):format(folder, name), source .. MAIN)
-    local printed = output(("cc -w -I%s -o %s/%s %s/%s.c %s"):format(folder, folder, name, folder, name, more or ""))
+    local printed = output(
+      ("cc -w -I%s -o %s/%s %s/%s.c %s"):format(folder, folder, name, folder, name, more or "")
+    )
     assert.equal("", printed)
     return ("%s/%s"):format(folder, name)
   end
@@ -55,8 +57,11 @@ describe("the generator of mutants", function()
   setup(function()
     assert(os.execute(("mkdir -p %s/base"):format(folder)))
     write(folder .. "/base/mutant_points.h", read "scripts/verify/mutants/points.h")
-    write(folder .. "/points.c",
-      ("#define MUTANT_POINTS %d\n"):format(#mutants + 1) .. read "scripts/verify/mutants/points.c")
+    write(
+      folder .. "/points.c",
+      ("#define MUTANT_POINTS %d\n"):format(#mutants + 1)
+        .. read "scripts/verify/mutants/points.c"
+    )
     plain, copy = built("plain", PROGRAM), built("copy", text, folder .. "/points.c")
   end)
   teardown(function() os.execute("rm -rf " .. folder) end)
@@ -75,8 +80,12 @@ describe("the generator of mutants", function()
     local path = folder .. "/met"
     output(("MOONCLAVE_MUTANTS_MET=%s %s"):format(path, copy))
     local met = {}
-    for number in read(path):gmatch "\n(%d+)" do met[math.tointeger(number)] = true end
-    for _, m in ipairs(mutants) do assert.is_true(met[m.number], m.kind .. " " .. m.text) end
+    for number in read(path):gmatch "\n(%d+)" do
+      met[math.tointeger(number)] = true
+    end
+    for _, m in ipairs(mutants) do
+      assert.is_true(met[m.number], m.kind .. " " .. m.text)
+    end
     assert.matches("circles", output(("MOONCLAVE_MUTANTS_TICKS=10 %s"):format(copy)))
   end)
 
@@ -87,33 +96,57 @@ describe("the generator of mutants", function()
       texts[m.kind .. " " .. m.text] = true
     end
     assert.same({ negate = 5, never = 4, remove = 7, invert = 7, bound = 6 }, kinds)
-    for _, there in ipairs { "negate a < b || (a == 3 && !both) || b == -3", "remove !both", "bound i < a",
-      "never i < a", "bound a > b + 2", "negate b != a" } do
+    for _, there in ipairs {
+      "negate a < b || (a == 3 && !both) || b == -3",
+      "remove !both",
+      "bound i < a",
+      "never i < a",
+      "bound a > b + 2",
+      "negate b != a",
+    } do
       assert.is_true(texts[there], there)
     end
-    for name in pairs(texts) do assert.is_nil(name:find "-9" or name:match "^%a+ both$", name) end
-    local most = "int most(int a, int b)\n{\n    if (a > b) b = a;\n    return a > b ? a : b;\n}\n"
+    for name in pairs(texts) do
+      assert.is_nil(name:find "-9" or name:match "^%a+ both$", name)
+    end
+    local most =
+      "int most(int a, int b)\n{\n    if (a > b) b = a;\n    return a > b ? a : b;\n}\n"
     local _, none = c.mutate(most, "most.c", 1)
-    for _, m in ipairs(none) do assert.not_equal("bound", m.kind) end
+    for _, m in ipairs(none) do
+      assert.not_equal("bound", m.kind)
+    end
   end)
 end)
 
 describe("a named mutant", function()
   local function patched(text, ...)
-    local texts = { ["raft/a.c"] = "if (old(a,\n        b)) return;\n", ["raft/b.c"] = "return 0;\nreturn 0;\n" }
+    local texts = {
+      ["raft/a.c"] = "if (old(a,\n        b)) return;\n",
+      ["raft/b.c"] = "return 0;\nreturn 0;\n",
+    }
     patch(texts, { { "late", "something old counts", text, ... } })
     return texts["raft/a.c"]
   end
 
   it("is put where its text is, however that is wrapped", function()
-    assert.equal('if (!MUTANT("late")) if (old(a,\n        b)) return;\n',
-      patched("if (old(a, b)) return;", "if (!ON) ..."))
-    assert.equal('if (!MUTANT("late") && old(a,\n        b)) return;\n',
-      patched("if (`old(a, b)`) return;", "!ON && ..."))
+    assert.equal(
+      'if (!MUTANT("late")) if (old(a,\n        b)) return;\n',
+      patched("if (old(a, b)) return;", "if (!ON) ...")
+    )
+    assert.equal(
+      'if (!MUTANT("late") && old(a,\n        b)) return;\n',
+      patched("if (`old(a, b)`) return;", "!ON && ...")
+    )
   end)
 
   it("is refused by name where its text is missing, or is there twice", function()
-    assert.error_matches(function() patched("if (new(a, b))", "ON") end, "late, found 0 times: if %(new")
-    assert.error_matches(function() patched("return 0;", "ON") end, "late, found 2 times: return 0;")
+    assert.error_matches(
+      function() patched("if (new(a, b))", "ON") end,
+      "late, found 0 times: if %(new"
+    )
+    assert.error_matches(
+      function() patched("return 0;", "ON") end,
+      "late, found 2 times: return 0;"
+    )
   end)
 end)

@@ -29,7 +29,10 @@ describe("a cluster by hand", function()
     assert.same({ "ann: hi" }, cluster:live("inbox", {}, { user = bob })())
     assert.same({}, cluster:live("inbox", {}, { user = ann })())
     assert.same(ann, cluster:history()[1].user)
-    assert.error_matches(function() cluster:propose("caller", {}, { user = "ann" }) end, "a user is a table")
+    assert.error_matches(
+      function() cluster:propose("caller", {}, { user = "ann" }) end,
+      "a user is a table"
+    )
   end)
 
   it("answers commands and queries as the real client does", function()
@@ -44,7 +47,10 @@ describe("a cluster by hand", function()
     assert.is_nil(err)
     result, err = cluster:propose("delete", { key = "nothing" })
     assert.is_nil(result)
-    assert.same({ "not_found", "not_found: there is no such key", "ok" }, { err.code, tostring(err), err.outcome })
+    assert.same(
+      { "not_found", "not_found: there is no such key", "ok" },
+      { err.code, tostring(err), err.outcome }
+    )
     result, err = cluster:propose("putt", {})
     assert.is_nil(result)
     assert.equal("no_such_command", err.code)
@@ -61,7 +67,10 @@ describe("a cluster by hand", function()
     cluster:settle()
     cluster:isolate(follower)
     assert.is_truthy(cluster:propose("put", { key = "a", value = "2" }))
-    assert.equal("1", cluster:query("get", { key = "a" }, { node = follower, consistency = "stale" }).value)
+    assert.equal(
+      "1",
+      cluster:query("get", { key = "a" }, { node = follower, consistency = "stale" }).value
+    )
     local result, err = cluster:query("get", { key = "a" }, { node = follower, timeout = 1 })
     assert.is_nil(result)
     assert.is_truthy(err.code)
@@ -73,7 +82,11 @@ describe("a cluster by hand", function()
     local old = cluster:leader()
     cluster:propose("put", { key = "a", value = "1" })
     cluster:isolate(old)
-    local lost = cluster:start_propose("put", { key = "a", value = "2" }, { node = old, timeout = 2 })
+    local lost = cluster:start_propose(
+      "put",
+      { key = "a", value = "2" },
+      { node = old, timeout = 2 }
+    )
     cluster:run(10)
     assert.is_true(lost.done)
     assert.not_equal("ok", lost.outcome)
@@ -93,7 +106,11 @@ describe("a cluster by hand", function()
     assert.is_false(cluster:up "n1")
     assert.is_nil(cluster:status "n1")
     assert.is_nil(cluster:state "n1")
-    local _, err = cluster:propose("put", { key = "a", value = "1" }, { node = "n3", timeout = 1 })
+    local _, err = cluster:propose(
+      "put",
+      { key = "a", value = "1" },
+      { node = "n3", timeout = 1 }
+    )
     assert.is_truthy(err)
     _, err = cluster:propose("put", { key = "a", value = "1" }, { node = "n1" })
     assert.same({ "unavailable", "failed" }, { err.code, err.outcome })
@@ -104,11 +121,17 @@ describe("a cluster by hand", function()
 
   it("keeps what was acknowledged when all lose their power", function()
     local cluster <close> = kv { disk = "model" }
-    for i = 1, 20 do cluster:propose("append", { key = "a", value = "x" .. i .. ";" }) end
-    for i = 1, 3 do cluster:crash("n" .. i) end
+    for i = 1, 20 do
+      cluster:propose("append", { key = "a", value = "x" .. i .. ";" })
+    end
+    for i = 1, 3 do
+      cluster:crash("n" .. i)
+    end
     local _, err = cluster:propose("put", { key = "a", value = "1" })
     assert.equal("no node is up", err.message)
-    for i = 1, 3 do cluster:restart("n" .. i) end
+    for i = 1, 3 do
+      cluster:restart("n" .. i)
+    end
     cluster:settle()
     assert.matches("x20;$", cluster:query("get", { key = "a" }).value)
     assert.linearizable(cluster:history())
@@ -117,7 +140,9 @@ describe("a cluster by hand", function()
   it("takes a snapshot by hand, and a node starts from it", function()
     for _, disk in ipairs { "model", "sqlite" } do
       local cluster <close> = kv { disk = disk }
-      for i = 1, 10 do cluster:propose("put", { key = "k" .. i, value = "v" .. i }) end
+      for i = 1, 10 do
+        cluster:propose("put", { key = "k" .. i, value = "v" .. i })
+      end
       cluster:settle()
       local node = others(cluster, cluster:leader())[1]
       local taken = assert(cluster:snapshot(node))
@@ -158,27 +183,45 @@ describe("a cluster by hand", function()
     cluster:settle()
   end)
 
-  it("goes on when its leader's disk stands: leadership is transferred in an election timeout or two", function()
-    local cluster <close> = kv()
-    local old = cluster:leader()
-    cluster:propose("put", { key = "a", value = "1" })
-    cluster:settle()
-    cluster:disk_stall(old, 20)
-    local began = cluster:now()
-    local op = cluster:start_propose("put", { key = "a", value = "2" }, { node = old, timeout = 60 })
-    repeat cluster:run(0.05) until cluster:leader() and cluster:leader() ~= old or cluster:now() > began + 30
-    assert.is_true(cluster:now() - began <= 2 * 0.5 + 0.1, cluster:now() - began) -- its election timeout is 500 ms
-    for i = 1, 5 do
-      assert.is_truthy(cluster:propose("put", { key = "b", value = tostring(i) }, { node = cluster:leader() }))
+  it(
+    "goes on when its leader's disk stands: leadership is transferred in an "
+      .. "election timeout or two",
+    function()
+      local cluster <close> = kv()
+      local old = cluster:leader()
+      cluster:propose("put", { key = "a", value = "1" })
+      cluster:settle()
+      cluster:disk_stall(old, 20)
+      local began = cluster:now()
+      local op = cluster:start_propose(
+        "put",
+        { key = "a", value = "2" },
+        { node = old, timeout = 60 }
+      )
+      repeat
+        cluster:run(0.05)
+      until cluster:leader() and cluster:leader() ~= old or cluster:now() > began + 30
+      -- its election timeout is 500 ms
+      assert.is_true(cluster:now() - began <= 2 * 0.5 + 0.1, cluster:now() - began)
+      for i = 1, 5 do
+        assert.is_truthy(
+          cluster:propose(
+            "put",
+            { key = "b", value = tostring(i) },
+            { node = cluster:leader() }
+          )
+        )
+      end
+      assert.equal("follower", cluster:status(old).role)
+      assert.equal(1, cluster:status(old).counters.transfers)
+      -- it was done by the others, which a disk that stands does not show
+      assert.equal("unknown", op.outcome)
+      cluster:run(30)
+      cluster:settle()
+      assert.equal("2", cluster:state(old).items.a.value)
+      assert.linearizable(cluster:history())
     end
-    assert.equal("follower", cluster:status(old).role)
-    assert.equal(1, cluster:status(old).counters.transfers)
-    assert.equal("unknown", op.outcome) -- it was done by the others, which a disk that stands does not show
-    cluster:run(30)
-    cluster:settle()
-    assert.equal("2", cluster:state(old).items.a.value)
-    assert.linearizable(cluster:history())
-  end)
+  )
 
   it("has slow, full and failing disks, pauses, losses and clocks that jump", function()
     local cluster <close> = kv()
@@ -197,7 +240,9 @@ describe("a cluster by hand", function()
     cluster:settle()
     cluster:clock_jump("n1", 3600)
     cluster:loss(0.2)
-    for i = 1, 10 do cluster:propose("append", { key = "c", value = tostring(i) }) end
+    for i = 1, 10 do
+      cluster:propose("append", { key = "c", value = tostring(i) })
+    end
     cluster:heal()
     cluster:settle()
     assert.linearizable(cluster:history())
@@ -220,11 +265,18 @@ describe("a cluster by hand", function()
     local ops = {}
     for i = 1, 30 do
       local node = "n" .. i % 5 + 1
-      ops[i] = i % 3 == 0 and cluster:start_query("get", { key = "a" }, { node = node, client = i })
-        or cluster:start_propose("append", { key = "a", value = i .. ";" }, { node = node, client = i })
+      ops[i] = i % 3 == 0
+          and cluster:start_query("get", { key = "a" }, { node = node, client = i })
+        or cluster:start_propose(
+          "append",
+          { key = "a", value = i .. ";" },
+          { node = node, client = i }
+        )
       cluster:run(0.001)
     end
-    for _, op in ipairs(ops) do cluster:wait(op) end
+    for _, op in ipairs(ops) do
+      cluster:wait(op)
+    end
     local history = cluster:history()
     assert.equal(30, #history)
     assert.linearizable(history)
@@ -243,7 +295,9 @@ describe("a cluster by hand", function()
   it("is the same with the same seed, and another with another", function()
     local function story(seed)
       local cluster <close> = kv { seed = seed }
-      for i = 1, 5 do cluster:propose("put", { key = "a", value = tostring(i) }) end
+      for i = 1, 5 do
+        cluster:propose("put", { key = "a", value = tostring(i) })
+      end
       return cluster:now() .. cluster:leader()
     end
     assert.equal(story(3), story(3))
@@ -252,7 +306,9 @@ describe("a cluster by hand", function()
 
   it("gives back what it holds when closed, when collected, and when many are alive", function()
     local alive = setmetatable({}, { __mode = "k" })
-    for seed = 1, 5 do alive[kv { seed = seed, settle = false }] = true end
+    for seed = 1, 5 do
+      alive[kv { seed = seed, settle = false }] = true
+    end
     collectgarbage()
     collectgarbage()
     assert.is_nil(next(alive))
@@ -266,29 +322,55 @@ describe("a cluster by hand", function()
   end)
 
   it("refuses misuse, and says what there is", function()
-    assert.error_matches(function() sim.cluster { apps = "x" } end, "no option apps: did you mean app?", 1, true)
+    assert.error_matches(
+      function() sim.cluster { apps = "x" } end,
+      "no option apps: did you mean app?",
+      1,
+      true
+    )
     local one = sim.cluster { app = "examples/kv", nodes = 1 }
-    assert.error_matches(function() one:query("get", {}, { consistancy = "stale" }) end, "did you mean consistency")
-    assert.error_matches(function() one:propose("put", {}, { key = "a" }) end, "a command has no option key")
+    assert.error_matches(
+      function() one:query("get", {}, { consistancy = "stale" }) end,
+      "did you mean consistency"
+    )
+    assert.error_matches(
+      function() one:propose("put", {}, { key = "a" }) end,
+      "a command has no option key"
+    )
     one:close()
     assert.error_matches(function() sim.cluster {} end, "needs an app")
-    assert.error_matches(function() sim.cluster { app = "/nowhere" } end, "there is no app at /nowhere")
+    assert.error_matches(
+      function() sim.cluster { app = "/nowhere" } end,
+      "there is no app at /nowhere"
+    )
     assert.error_matches(function() kv { nodes = 9 } end, "1 to 7")
-    assert.error_matches(function() kv { seed = "7" } end, "seed must be a number, not a string")
+    assert.error_matches(
+      function() kv { seed = "7" } end,
+      "seed must be a number, not a string"
+    )
     local cluster <close> = kv()
-    assert.error_matches(function() cluster:crash "n9" end, "there is no node n9: there are n1, n2, n3", 1, true)
+    assert.error_matches(
+      function() cluster:crash "n9" end,
+      "there is no node n9: there are n1, n2, n3",
+      1,
+      true
+    )
     assert.error_matches(function() cluster:restart "n1" end, "n1 is up")
     assert.error_matches(function() cluster:run "long" end, "virtual seconds")
     assert.error_matches(function() cluster:partition { "n1" } end, "takes groups")
     assert.error_matches(function() cluster:loss(3) end, "a share")
     assert.error_matches(function() cluster:propose("put", { key = print }) end, "function")
-    assert.error_matches(function() cluster:query("get", {}, { consistency = "strong" }) end, "strong")
+    assert.error_matches(
+      function() cluster:query("get", {}, { consistency = "strong" }) end,
+      "strong"
+    )
   end)
 end)
 
 describe("assert.linearizable", function()
   it("is there because busted is; plain Lua gets no side effect", function()
-    local pipe = assert(io.popen [[lua5.4 -e 'local before = {} for k in pairs(_G) do before[k] = true end
+    local pipe =
+      assert(io.popen [[lua5.4 -e 'local before = {} for k in pairs(_G) do before[k] = true end
       require "moonclave.sim"
       for k in pairs(_G) do if not before[k] then print("a global " .. k) end end
       print(package.loaded.luassert)' 2>&1]])
@@ -310,13 +392,21 @@ describe("sim.check", function()
     local sums = sim.check("examples/kv", { seeds = 3, nodes = 3 })
     assert.equal(3, sums.seeds)
     assert.is_true(sums.steps > 0 and sums.requests > 0)
-    assert.error_matches(function() sim.check("examples/kv", { sedes = 3 }) end, "did you mean seeds?", 1, true)
+    assert.error_matches(
+      function() sim.check("examples/kv", { sedes = 3 }) end,
+      "did you mean seeds?",
+      1,
+      true
+    )
   end)
 end)
 
 describe("the users of a sim.lua", function()
   it("reach the app and the model, in `sim` and in `check`", function()
-    assert.matches(" 0 violations", shell.must("'%s' sim spec/support/inboxes --seeds 1", shell.program))
+    assert.matches(
+      " 0 violations",
+      shell.must("'%s' sim spec/support/inboxes --seeds 1", shell.program)
+    )
     assert.matches(" 0 findings", shell.must("'%s' check spec/support/inboxes", shell.program))
   end)
 end)

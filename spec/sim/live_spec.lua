@@ -64,7 +64,9 @@ return fsm]]
 
 local function names(group)
   local list = {}
-  for name in APP:match("local " .. group .. " = (%b{})"):gmatch "\n  (%l+) =" do list[#list + 1] = name end
+  for name in APP:match("local " .. group .. " = (%b{})"):gmatch "\n  (%l+) =" do
+    list[#list + 1] = name
+  end
   return list
 end
 
@@ -77,7 +79,9 @@ describe("a live query", function()
   teardown(function() shell.must("rm -r '%s'", folder) end)
 
   local X = { how = "key", k = "x" }
-  local function set(c, k, v) assert.is_nil(select(2, c:propose("write", { { how = "set", k = k, v = v } }))) end
+  local function set(c, k, v)
+    assert.is_nil(select(2, c:propose("write", { { how = "set", k = k, v = v } })))
+  end
   local function runs(c, node) return c:status(node).counters.live_runs end
   local function follower(c) return c:leader() == "n1" and "n2" or "n1" end
 
@@ -89,8 +93,14 @@ describe("a live query", function()
     end
     local function change()
       local n = math.random(9)
-      return { how = any(WRITES), path = path(), k = any(KEYS), j = any(KEYS), n = n,
-        v = any { n, n, { a = n }, { n, 5, 1 }, { ab = { n } } } }
+      return {
+        how = any(WRITES),
+        path = path(),
+        k = any(KEYS),
+        j = any(KEYS),
+        n = n,
+        v = any { n, n, { a = n }, { n, 5, 1 }, { ab = { n } } },
+      }
     end
     local asked, ran = 0, 0
     for seed = 1, tonumber(os.getenv "LIVE_SEEDS" or 12) do
@@ -107,8 +117,11 @@ describe("a live query", function()
           local result, err = one.next()
           if result ~= nil then one.last = { result, err and err.code } end
           result, err = c:query("read", one.query)
-          assert.same({ result == nil and sim.null or result, err and err.code }, one.last,
-            ("seed %d, step %d: %s"):format(seed, step, one.query.how))
+          assert.same(
+            { result == nil and sim.null or result, err and err.code },
+            one.last,
+            ("seed %d, step %d: %s"):format(seed, step, one.query.how)
+          )
         end
       end
       asked, ran = asked + 50 * #followed, ran + runs(c, "n1")
@@ -116,16 +129,19 @@ describe("a live query", function()
     assert.is_true(ran < asked / 2, "most results must come from the views: " .. ran)
   end)
 
-  it("runs once for all who ask the same, and not for writes to other keys or prefixes", function()
-    local c <close> = sim.cluster { app = folder, nodes = 1 }
-    for i = 1, 5 do
-      for _, query in ipairs { X, { how = "prefix" }, { how = "between" }, { how = "some" } } do
-        assert.is_not_nil(c:live("read", query)())
+  it(
+    "runs once for all who ask the same, and not for writes to other keys or prefixes",
+    function()
+      local c <close> = sim.cluster { app = folder, nodes = 1 }
+      for i = 1, 5 do
+        for _, query in ipairs { X, { how = "prefix" }, { how = "between" }, { how = "some" } } do
+          assert.is_not_nil(c:live("read", query)())
+        end
+        set(c, "y", i)
       end
-      set(c, "y", i)
+      assert.equal(4, runs(c, "n1"))
     end
-    assert.equal(4, runs(c, "n1"))
-  end)
+  )
 
   it("notices each of several keys that one command appends", function()
     local c <close> = sim.cluster { app = folder, nodes = 1 }
@@ -136,13 +152,17 @@ describe("a live query", function()
       changes[#changes + 1] = { how = "set", path = { "a" }, k = k, v = k }
     end
     c:propose("write", changes)
-    for k = 4, 6 do assert.equal(k, (followed[k]())) end
+    for k = 4, 6 do
+      assert.equal(k, (followed[k]()))
+    end
   end)
 
   it("notices a change among more reads than are noted", function()
     local c <close> = sim.cluster { app = folder, nodes = 1 }
     local many = {}
-    for i = 1, 17000 do many[i] = { 0 } end
+    for i = 1, 17000 do
+      many[i] = { 0 }
+    end
     set(c, "x", many)
     for i, how in ipairs { "whole", "copy" } do
       local next_result = c:live("read", { how = how, path = { "x" } })
@@ -152,27 +172,34 @@ describe("a live query", function()
     end
   end)
 
-  it("keeps a small read set after a large scan, and still ignores writes to other tables", function()
-    local c <close> = sim.cluster { app = folder, nodes = 1 }
-    local many = {}
-    for i = 1, 17000 do many[i] = { 0 } end
-    set(c, "x", many)
-    local next_result = c:live("read", { how = "sum", path = { "x" } }, { timeout = 0.1 })
-    assert.equal(0, next_result())
-    set(c, "y", 1)
-    assert.is_nil(next_result())
-    assert.equal(1, runs(c, "n1"))
-    for i, at in ipairs { 1, 17000 } do
-      c:propose("write", { { how = "set", path = { "x", at }, k = 1, v = 1 } })
-      assert.equal(i, next_result())
+  it(
+    "keeps a small read set after a large scan, and still ignores writes to other tables",
+    function()
+      local c <close> = sim.cluster { app = folder, nodes = 1 }
+      local many = {}
+      for i = 1, 17000 do
+        many[i] = { 0 }
+      end
+      set(c, "x", many)
+      local next_result = c:live("read", { how = "sum", path = { "x" } }, { timeout = 0.1 })
+      assert.equal(0, next_result())
+      set(c, "y", 1)
+      assert.is_nil(next_result())
+      assert.equal(1, runs(c, "n1"))
+      for i, at in ipairs { 1, 17000 } do
+        c:propose("write", { { how = "set", path = { "x", at }, k = 1, v = 1 } })
+        assert.equal(i, next_result())
+      end
     end
-  end)
+  )
 
   it("gives the first change at once, and then the newest result every 20 ms", function()
     local function with_fast_disk(seed)
       local c = sim.cluster { app = folder, nodes = 1, seed = seed }
       local began = c:now()
-      for i = 1, 20 do set(c, "y", i) end
+      for i = 1, 20 do
+        set(c, "y", i)
+      end
       return c:now() - began < 0.011 and c or c:close() or with_fast_disk(seed + 1)
     end
     local c <close> = with_fast_disk(1)
@@ -185,7 +212,9 @@ describe("a live query", function()
     assert.is_true(c:now() - began < 0.001)
     for round = 1, 10 do
       began = c:now()
-      for i = 1, 20 do set(c, "x", round * 100 + i) end
+      for i = 1, 20 do
+        set(c, "x", round * 100 + i)
+      end
       assert.equal(round * 100 + 20, next_result())
       assert.near(0.020, c:now() - began, 0.002)
     end
@@ -219,23 +248,29 @@ describe("a live query", function()
     end)
   end
 
-  it("follows the time and expiries on any node, and leaves the log alone afterwards", function()
-    local c <close> = sim.cluster { app = folder }
-    for _, node in ipairs(c.names) do
-      local before = c:query "second"
-      c:run(10)
-      local next_second = c:live("second", nil, { node = node })
-      local first = next_second()
-      assert.is_true(first >= before + 9)
-      assert.same({ first + 1, first + 2 }, { next_second(), next_second() })
-      c:propose("write", { { how = "set", k = "x", v = 1 }, { how = "expire", k = "x", n = 9, ms = 2000 } })
-      local next_result = c:live("read", X, { node = node })
-      assert.same({ 1, sim.null }, { next_result(), next_result() })
-      local index = c:status(node).applied_index
-      assert.is_nil(next_result())
-      assert.equal(index, c:status(node).applied_index)
+  it(
+    "follows the time and expiries on any node, and leaves the log alone afterwards",
+    function()
+      local c <close> = sim.cluster { app = folder }
+      for _, node in ipairs(c.names) do
+        local before = c:query "second"
+        c:run(10)
+        local next_second = c:live("second", nil, { node = node })
+        local first = next_second()
+        assert.is_true(first >= before + 9)
+        assert.same({ first + 1, first + 2 }, { next_second(), next_second() })
+        c:propose(
+          "write",
+          { { how = "set", k = "x", v = 1 }, { how = "expire", k = "x", n = 9, ms = 2000 } }
+        )
+        local next_result = c:live("read", X, { node = node })
+        assert.same({ 1, sim.null }, { next_result(), next_result() })
+        local index = c:status(node).applied_index
+        assert.is_nil(next_result())
+        assert.equal(index, c:status(node).applied_index)
+      end
     end
-  end)
+  )
 
   it("sees an expiry come and go while its key stays the same", function()
     local c <close> = sim.cluster { app = folder, nodes = 1 }

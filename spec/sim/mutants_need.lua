@@ -1,4 +1,5 @@
--- The options of sim.run that some mutants need, for mutants_spec.lua and scripts/verify/mutants/run.lua.
+-- The options of sim.run that some mutants need, for mutants_spec.lua and
+-- scripts/verify/mutants/run.lua.
 local TIMED, TABLES = { app = "spec/sim/timed" }, { app = "spec/sim/tables" }
 
 return {

@@ -1,83 +1,142 @@
--- A simulator that lets a known bug live proves nothing. Each mutant is the product with one check switched off; it
--- must die within a budget of the seeds that the product survives: by any rule, and by harm that a client or a disk
--- could notice, unless it does none by itself. Needs a build with MUTANTS=1: scripts/test makes one and names it in
--- MOONCLAVE_MUTANTS_BUILD (or give its cpath in MOONCLAVE_MUTANTS_CPATH). The generated ones are `make mutants`.
+-- A simulator that lets a known bug live proves nothing. Each mutant is the product with one check
+-- switched off; it must die within a budget of the seeds that the product survives: by any rule,
+-- and by harm that a client or a disk could notice, unless it does none by itself. Needs a build
+-- with MUTANTS=1: scripts/test makes one and names it in MOONCLAVE_MUTANTS_BUILD (or give its cpath
+-- in MOONCLAVE_MUTANTS_CPATH). The generated ones are `make mutants`.
 local merged = require "support.merged"
 local need = require "sim.mutants_need"
 local search = require "sim.search"
 
 local BUDGET = 800
--- Late seeds that killed these when last looked at. They are tried first, which saves minutes while they still do.
+-- Late seeds that killed these when last looked at. They are tried first, which saves minutes while
+-- they still do.
 local LIKELY = {
-  ack_not_durable = 97, clock_of_leader = 54, clock_stands = 12, commit_past_append = 34, counted_prior_term = 120,
-  deploy_bundle_kept = 9, deploy_not_skipped = 37, deploy_over_restore = 9, deploy_stamps_kept = 9, deploy_twice = 9,
-  deploy_uncompared = 9, divergence_forgotten = 29, divergence_unseen = 11, early_election_breaks_lease = 11,
-  failed_write_ignored = 15, full_disk_campaigns = 44, full_disk_leads = 12, install_overtakes = 43,
-  keys_by_clock = 138, keys_shared = 28, learner_refuses = 9, lease_after_transfer = 75, lease_in_transfer = 106,
-  migrate_half_kept = 9, no_check_quorum = 258, old_read_index = 19, old_round_echoed = 21, old_term_result = 34,
-  old_timeout_now = 11, old_vote_counted = 34, own_promise_counted = 33, policy_believed = 194, progress_kept = 565,
-  rejoined_trusted = 124, salt_compared = 51, session_outlives = 40, settings_checked_once = 115, stale_read = 56,
-  stranger_heeded = 34, timers_half_seen = 19, transfer_outlives_term = 16, truncate_without_conflict = 53,
-  ungated_vote = 482, ungated_vote_request = 87, vote_to_spare = 11, word_forgotten = 42,
+  ack_not_durable = 97,
+  clock_of_leader = 54,
+  clock_stands = 12,
+  commit_past_append = 34,
+  counted_prior_term = 120,
+  deploy_bundle_kept = 9,
+  deploy_not_skipped = 37,
+  deploy_over_restore = 9,
+  deploy_stamps_kept = 9,
+  deploy_twice = 9,
+  deploy_uncompared = 9,
+  divergence_forgotten = 29,
+  divergence_unseen = 11,
+  early_election_breaks_lease = 11,
+  failed_write_ignored = 15,
+  full_disk_campaigns = 44,
+  full_disk_leads = 12,
+  install_overtakes = 43,
+  keys_by_clock = 138,
+  keys_shared = 28,
+  learner_refuses = 9,
+  lease_after_transfer = 75,
+  lease_in_transfer = 106,
+  migrate_half_kept = 9,
+  no_check_quorum = 258,
+  old_read_index = 19,
+  old_round_echoed = 21,
+  old_term_result = 34,
+  old_timeout_now = 11,
+  old_vote_counted = 34,
+  own_promise_counted = 33,
+  policy_believed = 194,
+  progress_kept = 565,
+  rejoined_trusted = 124,
+  salt_compared = 51,
+  session_outlives = 40,
+  settings_checked_once = 115,
+  stale_read = 56,
+  stranger_heeded = 34,
+  timers_half_seen = 19,
+  transfer_outlives_term = 16,
+  truncate_without_conflict = 53,
+  ungated_vote = 482,
+  ungated_vote_request = 87,
+  vote_to_spare = 11,
+  word_forgotten = 42,
 }
 
--- Those that only break a rule in so many seeds, and why: another check backs them up, or they cost time.
+-- Those that only break a rule in so many seeds, and why: another check backs them up, or they cost
+-- time.
 local RULE_ONLY = {
-  transfer_outlives = "the transfer ends at its deadline: a moment without proposals in a later term",
+  transfer_outlives = "the transfer ends at its deadline: a moment without proposals "
+    .. "in a later term",
   transfer_under_load = "the transfer fails, and the leader leads on",
   old_timeout_now = "an election more",
-  rejoined_trusted = "its answers show that it has not what it is trusted with: it is found to have forgotten that",
-  old_round_echoed = "a read must be asked in just that round, by a leader that is deposed and does not know it",
+  rejoined_trusted = "its answers show that it has not what it is trusted with: "
+    .. "it is found to have forgotten that",
+  old_round_echoed = "a read must be asked in just that round, by a leader that is deposed and "
+    .. "does not know it",
   stranger_heeded = "an election more",
-  word_forgotten = "a lease has to be read in just the moment in which a voter restarts and elects another",
-  early_election_breaks_lease = "the other voters keep their promises, unless they have not heard the leader for long",
-  gone_ends_promise = "a lease has to be read in what is left of it after an election and a newer write",
-  own_promise_counted = "a lease has to be read between the voters' time and the leader's, after a newer write",
+  word_forgotten = "a lease has to be read in just the moment in which a voter restarts "
+    .. "and elects another",
+  early_election_breaks_lease = "the other voters keep their promises, unless they have not heard "
+    .. "the leader for long",
+  gone_ends_promise = "a lease has to be read in what is left of it after an election "
+    .. "and a newer write",
+  own_promise_counted = "a lease has to be read between the voters' time and the leader's, "
+    .. "after a newer write",
   changed_too_early = "Ongaro's figure of 2015 has to happen to the letter",
-  read_joins_round = "it takes a deposed leader that does not know it and late echoes of just that round",
-  silent_refusal = "someone else mostly can win, or the silent one's timer runs out with a better log",
+  read_joins_round = "it takes a deposed leader that does not know it and late echoes of "
+    .. "just that round",
+  silent_refusal = "someone else mostly can win, or the silent one's timer runs out "
+    .. "with a better log",
   own_leader_refused = "the follower's own timer ends it",
   no_stickiness = "pre-vote and the leader's next word stand behind it",
   vote_to_spare = "the term's leader has the votes of a majority: one more elects nobody",
-  old_term_result = "acknowledged entries are mostly still there, and a new term begins with a probe",
+  old_term_result = "acknowledged entries are mostly still there, "
+    .. "and a new term begins with a probe",
   stray_refusal = "a probe more, and what was sent is sent again",
   sent_snapshot_forgotten = "the transfer begins anew, with a newer one",
   full_disk_campaigns = "its vote requests wait for the disk",
   removed_leads_on = "it counts the others only, and those let it",
-  policy_believed = "what nobody can commit is undone by the next leader, or those who were not heard come back",
+  policy_believed = "what nobody can commit is undone by the next leader, "
+    .. "or those who were not heard come back",
   full_disk_leads = "it can acknowledge nothing of its own",
   deploy_over_restore = "the backup replaces it all the same, whole",
   settings_not_passed_on = "the simulator's own machine has no budget to exceed",
 }
 
--- Those that the simulated hosts cannot show, and why. Each has its story in spec/raft or spec/host, and
--- raft/mutants_spec.lua has it fail.
+-- Those that the simulated hosts cannot show, and why. Each has its story in spec/raft or
+-- spec/host, and raft/mutants_spec.lua has it fail.
 local unreached = {
   fence_ignored = "only tasks send a term, and the simulator does not run api.lua",
   fence_any_term = "the same",
   proposed_too_late = "a host looks at its role in the very turn in which it proposes",
   transfer_to_learner = "the transfer is given up in the same step: only the refusal differs",
-  forgetting_believed = "a node whose disk has lost its end, and cannot tell, stays down (src/sim/disk/README.md)",
-  older_snapshot_installed = "a leader whose snapshot is older does not send it: all of it would have to be late",
+  forgetting_believed = "a node whose disk has lost its end, and cannot tell, "
+    .. "stays down (src/sim/disk/README.md)",
+  older_snapshot_installed = "a leader whose snapshot is older does not send it: "
+    .. "all of it would have to be late",
   stalled_disk_leads = "no rule says who leads; and a simulated disk seldom stands for so long",
   stalled_disk_campaigns = "it takes a transfer to one whose disk stands: an election more",
   clock_jumps = "when clocks are all wrong, and for how long, only the host knows",
   stamped_unheard = "no cluster is down for long enough to notice that its first entries are late",
-  demotion_sent_early = "the majority that is healed in the end can elect by every configuration that may be in a log",
+  demotion_sent_early = "the majority that is healed in the end can elect by every configuration "
+    .. "that may be in a log",
   new_voter_missed = "an election more, and those are for operators to bear",
-  word_dies_with_term = "a late answer has to tell a voter of a higher term that its leader does not hear of",
+  word_dies_with_term = "a late answer has to tell a voter of a higher term that its leader "
+    .. "does not hear of",
 }
 local OF_THE_STORE = { unsynced_snapshot = true } -- as those called store_...: disk_spec.lua
 
 -- A seed that kills it: by any rule, or (outcome_only) by harm.
 local function kill(cpath, mutant, outcome_only)
   local options = merged({
-    first = 1, last = BUDGET, cpath = cpath, mutant = mutant, stop = true,
+    first = 1,
+    last = BUDGET,
+    cpath = cpath,
+    mutant = mutant,
+    stop = true,
     outcome_only = outcome_only,
   }, need[mutant])
   local likely = LIKELY[mutant]
-  local first = likely and search.seeds(merged(options, { first = likely, last = likely })).violations[1] or
-    search.seeds(options).violations[1]
+  local first = likely
+      and search.seeds(merged(options, { first = likely, last = likely })).violations[1]
+    or search.seeds(options).violations[1]
   if first and options.frequent then -- No other spec runs the product with these faults.
     local alone = merged(options, { first = first.seed, last = first.seed })
     alone.mutant = nil
@@ -93,22 +152,41 @@ describe("mutants #extra", function()
     return
   end
   local names = {}
-  for i, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do names[i] = mutant[1] end
+  for i, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do
+    names[i] = mutant[1]
+  end
 
   it("are all named, those of the numbered bugs among them", function()
     local known = {}
-    for _, name in ipairs(names) do known[name] = true end
-    for name in pairs(RULE_ONLY) do assert.is_true(known[name], name) end
-    for name in pairs(unreached) do assert.is_true(known[name], name) end
-    for _, name in ipairs { "ungated_vote", "ungated_vote_request", "counted_prior_term", "double_vote", "stale_read",
-      "truncate_without_conflict", "wiped_believed", "ack_not_durable", "heartbeat_at_match", "vote_forgotten" } do
+    for _, name in ipairs(names) do
+      known[name] = true
+    end
+    for name in pairs(RULE_ONLY) do
+      assert.is_true(known[name], name)
+    end
+    for name in pairs(unreached) do
+      assert.is_true(known[name], name)
+    end
+    for _, name in ipairs {
+      "ungated_vote",
+      "ungated_vote_request",
+      "counted_prior_term",
+      "double_vote",
+      "stale_read",
+      "truncate_without_conflict",
+      "wiped_believed",
+      "ack_not_durable",
+      "heartbeat_at_match",
+      "vote_forgotten",
+    } do
       assert.is_true(known[name], name)
     end
   end)
 
   for _, mutant in ipairs(names) do
     local spec = unreached[mutant] and pending or it
-    if mutant:find "^store_" or OF_THE_STORE[mutant] then spec = function() end end -- those of the store: disk_spec.lua
+    -- those of the store: disk_spec.lua
+    if mutant:find "^store_" or OF_THE_STORE[mutant] then spec = function() end end
     spec(("%s dies within %d seeds"):format(mutant, BUDGET), function()
       local rule = kill(cpath, mutant, false)
       assert.is_truthy(rule, mutant .. " survives")

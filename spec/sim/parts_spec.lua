@@ -1,4 +1,5 @@
--- The small parts under `moonclave sim`: what is left out as a text, fields found in a source, the generator.
+-- The small parts under `moonclave sim`: what is left out as a text, fields found in a source, the
+-- generator.
 local fields = require "moonclave.sim.fields"
 local names = require "moonclave.sim.names"
 local randoms = require "moonclave.sim.random"
@@ -6,20 +7,37 @@ local trims = require "moonclave.sim.trim"
 
 describe("what is left out of a run", function()
   it("is a text, and the text is that again", function()
-    for _, text in ipairs { "", "nodes=3",
+    for _, text in ipairs {
+      "",
+      "nodes=3",
       "nodes=3 clients=1 us=350000 kinds=crash,wipe calm=drops,late faults=3,9 asks=1-100,104",
-      "calm=all faults=none asks=none", "asks=1-3,5,7-9" } do
+      "calm=all faults=none asks=none",
+      "asks=1-3,5,7-9",
+    } do
       assert.equal(text, trims.text(trims.parse(text)))
     end
     assert.same({ 1, 2, 3, 5 }, trims.parse("asks=1-3,5").asks)
-    assert.equal("kinds=all", trims.text(trims.parse("kinds=" .. table.concat(trims.fault_names, ","))))
+    assert.equal(
+      "kinds=all",
+      trims.text(trims.parse("kinds=" .. table.concat(trims.fault_names, ",")))
+    )
   end)
 
   it("becomes the simulator's options", function()
     local options = {}
     trims.apply(trims.parse "nodes=5 us=7 kinds=crash calm=drops faults=2", options)
-    assert.same({ nodes = 5, duration_us = 7, kinds = 1, calm = 1, faults = { 2 }, only_faults = true,
-      only_asks = false }, options)
+    assert.same(
+      {
+        nodes = 5,
+        duration_us = 7,
+        kinds = 1,
+        calm = 1,
+        faults = { 2 },
+        only_faults = true,
+        only_asks = false,
+      },
+      options
+    )
   end)
 
   it("of --faults is what the list does not name, or names with a minus", function()
@@ -29,7 +47,9 @@ describe("what is left out of a run", function()
     assert.is_true(only.partition)
     assert.same({ wipe = true, stop = true }, trims.kinds_left_out "-wipe,-stop")
     local none = trims.kinds_left_out "none"
-    for _, name in ipairs(trims.fault_names) do assert.is_true(none[name]) end
+    for _, name in ipairs(trims.fault_names) do
+      assert.is_true(none[name])
+    end
     assert.same({}, trims.kinds_left_out "all")
   end)
 end)
@@ -37,19 +57,22 @@ end)
 describe("the fields of arguments", function()
   local function of(text) return fields.of { ["fsm.lua"] = text } end
 
-  it("are found however the functions are written, and whatever the parameter is called", function()
-    local found = of [[
+  it(
+    "are found however the functions are written, and whatever the parameter is called",
+    function()
+      local found = of [[
       function fsm.commands.put(state, command) return command.key, command.value end -- command.comment
       fsm.commands.drop = function(state, c, ctx) return c.key:sub(1), ctx.time end
       function M.queries.get(state, q) return state.items[q.key] end
       local app = { queries = { list = function(state, query) return query.prefix end } }
       function fsm.commands.tick(state) return state.n end]]
-    assert.same({ "key", "value" }, found.commands.put)
-    assert.same({ "key" }, found.commands.drop)
-    assert.same({}, found.commands.tick)
-    assert.same({ "key" }, found.queries.get)
-    assert.same({ "prefix" }, found.queries.list)
-  end)
+      assert.same({ "key", "value" }, found.commands.put)
+      assert.same({ "key" }, found.commands.drop)
+      assert.same({}, found.commands.tick)
+      assert.same({ "key" }, found.queries.get)
+      assert.same({ "prefix" }, found.queries.list)
+    end
+  )
 
   it("of arguments that are handed on as a whole are all that any function reads", function()
     local found = of [[
@@ -60,7 +83,9 @@ describe("the fields of arguments", function()
 
   it("are drawn: each is there sometimes, with strings, numbers and booleans", function()
     local draw, random, kinds = fields.generator { "a" }, randoms.new(1), {}
-    for _ = 1, 500 do kinds[type(draw(random).a)] = true end
+    for _ = 1, 500 do
+      kinds[type(draw(random).a)] = true
+    end
     assert.same({ string = true, number = true, boolean = true, ["nil"] = true }, kinds)
     assert.same({}, fields.generator(nil)(random))
   end)
@@ -74,7 +99,9 @@ describe("the fields of arguments", function()
         rows = { type = "list", min = 1, items = { type = "table", fields = { code = code, all = "list" } } },
       } } }]]
     local draw, random = fields.generator(nil, machine:types().put), randoms.new(1)
-    for index = 2, 200 do assert.equal("ok", (machine:apply({ index = index }, "put", draw(random)))) end
+    for index = 2, 200 do
+      assert.equal("ok", (machine:apply({ index = index }, "put", draw(random))))
+    end
   end)
 end)
 
@@ -101,7 +128,10 @@ end)
 describe("a mistyped name", function()
   it("has a nearest one, or none", function()
     assert.equal(": did you mean seeds?", names.hint("sedes", { "nodes", "seeds" }))
-    assert.equal(": did you mean disk_full?", names.hint("disk-full", { "disk_slow", "disk_full" }))
+    assert.equal(
+      ": did you mean disk_full?",
+      names.hint("disk-full", { "disk_slow", "disk_full" })
+    )
     assert.equal(": there are put, get", names.hint("qqqq", { "put", "get" }))
   end)
 end)

@@ -1,5 +1,5 @@
--- Clusters whose members are a policy's business: whatever it says, the voters stay a majority that can be reached, and
--- in the end all agree.
+-- Clusters whose members are a policy's business: whatever it says, the voters stay a majority that
+-- can be reached, and in the end all agree.
 local cluster = require "support.cluster"
 local search = require "sim.search"
 local sim = require "moonclave.sim"
@@ -9,7 +9,11 @@ local SEEDS = 60
 local function sound(policy)
   local found = search.seeds { first = 1, last = SEEDS, jobs = 2, policy = policy }
   local first = found.violations[1]
-  assert.are.equal(0, #found.violations, first and ("seed %s: %s"):format(first.seed, first.text))
+  assert.are.equal(
+    0,
+    #found.violations,
+    first and ("seed %s: %s"):format(first.seed, first.text)
+  )
   return function(name) return found.sums["coverage.policy_" .. name] end
 end
 
@@ -39,7 +43,8 @@ describe("a simulated cluster", function()
   it("goes the same way twice, and another with another policy", function()
     local seen = {}
     for _, policy in ipairs { "script", "dice", "none" } do
-      local first, again = sim.run { seed = 5, policy = policy }, sim.run { seed = 5, policy = policy }
+      local first, again =
+        sim.run { seed = 5, policy = policy }, sim.run { seed = 5, policy = policy }
       assert.are.equal(first.trace_hash, again.trace_hash)
       assert.is_nil(seen[first.trace_hash])
       seen[first.trace_hash] = true
@@ -49,7 +54,10 @@ describe("a simulated cluster", function()
   it("finds that an app's own policy fails", function()
     local folder = cluster.folder()
     cluster.write_file(folder .. "/fsm.lua", cluster.read_file "spec/sim/app/fsm.lua")
-    cluster.write_file(folder .. "/policy.lua", "return { promote = function(server) return server.zone.name end }")
+    cluster.write_file(
+      folder .. "/policy.lua",
+      "return { promote = function(server) return server.zone.name end }"
+    )
     local failed
     for seed = 1, 60 do
       local result = sim.run { seed = seed, policy = "script", machine = "lua", app = folder }
@@ -58,11 +66,15 @@ describe("a simulated cluster", function()
     end
     cluster.remove(folder)
     assert.are.equal("policy_runs", failed.invariant)
-    assert.is_truthy(failed.detail:find("policy.lua:1: attempt to index a nil value (field 'zone')", 1, true))
+    assert.is_truthy(
+      failed.detail:find("policy.lua:1: attempt to index a nil value (field 'zone')", 1, true)
+    )
   end)
 
   it("refuses a policy that is none of these", function()
-    assert.has_error(function() sim.run { seed = 1, policy = "whim" } end,
-      "policy is 'none', 'script' or 'dice', not 'whim'")
+    assert.has_error(
+      function() sim.run { seed = 1, policy = "whim" } end,
+      "policy is 'none', 'script' or 'dice', not 'whim'"
+    )
   end)
 end)

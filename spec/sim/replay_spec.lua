@@ -1,4 +1,5 @@
--- A seed is a run: the same seed gives the same run, to the byte, in this process, in another one, in another build.
+-- A seed is a run: the same seed gives the same run, to the byte, in this process, in another one,
+-- in another build.
 local search = require "sim.search"
 local sim = require "moonclave.sim"
 
@@ -6,10 +7,14 @@ local sim = require "moonclave.sim"
 local function elsewhere(cpath, seeds)
   local code = ([[
     local sim = require "moonclave.sim"
-    for seed = 1, %d do local r = sim.run { seed = seed } print(r.ok, r.trace_hash, r.steps) end]]):format(seeds)
+    for seed = 1, %d do local r = sim.run { seed = seed } print(r.ok, r.trace_hash, r.steps) end]]):format(
+    seeds
+  )
   local pipe = assert(io.popen(("LUA_CPATH='%s' lua5.4 -e '%s' 2>&1"):format(cpath, code)))
   local lines = {}
-  for line in pipe:lines() do lines[#lines + 1] = line end
+  for line in pipe:lines() do
+    lines[#lines + 1] = line
+  end
   pipe:close()
   return lines
 end
@@ -34,13 +39,16 @@ describe("a seed", function()
     end
   end)
 
-  it("gives the same run in another process", function()
-    assert.are.same(here(5), elsewhere(package.cpath, 5))
-  end)
+  it(
+    "gives the same run in another process",
+    function() assert.are.same(here(5), elsewhere(package.cpath, 5)) end
+  )
 
   it("gives the same run in the build with mutants while none is on #extra", function()
     local cpath = search.mutants_cpath()
-    if not cpath then return pending "there is no build with mutants (MOONCLAVE_MUTANTS_BUILD)" end
+    if not cpath then
+      return pending "there is no build with mutants (MOONCLAVE_MUTANTS_BUILD)"
+    end
     assert.are.same(here(10), elsewhere(cpath, 10))
   end)
 
@@ -70,9 +78,18 @@ end)
 
 describe("misuse", function()
   it("is refused with what is wrong", function()
-    assert.has_error(function() sim.run { seed = 1, sede = 2 } end, "sim.run has no option 'sede'")
-    assert.has_error(function() sim.run { seed = 1, machine = "lua" } end, "machine 'lua' and an app belong together")
+    assert.has_error(
+      function() sim.run { seed = 1, sede = 2 } end,
+      "sim.run has no option 'sede'"
+    )
+    assert.has_error(
+      function() sim.run { seed = 1, machine = "lua" } end,
+      "machine 'lua' and an app belong together"
+    )
     assert.error_matches(function() sim.run { seed = 1, nodes = 8 } end, "nodes: 1 to 7")
-    assert.error_matches(function() sim.run { seed = 1, machine = "lua", app = "/nowhere" } end, "/nowhere")
+    assert.error_matches(
+      function() sim.run { seed = 1, machine = "lua", app = "/nowhere" } end,
+      "/nowhere"
+    )
   end)
 end)

@@ -1,4 +1,5 @@
--- SELECTs in the simulator and in the test kit. spec/cluster/apps/selects_spec.lua has those of real nodes.
+-- SELECTs in the simulator and in the test kit. spec/cluster/apps/selects_spec.lua has those of
+-- real nodes.
 local search = require "sim.search"
 local sim = require "moonclave.sim"
 
@@ -20,7 +21,10 @@ describe("a cluster by hand", function()
     assert.same({}, mine())
     cluster:propose("note", { owner = "ann", n = 1, done = true })
     assert.same({ { n = 1 } }, mine())
-    assert.same({ { n = 1, done = true } }, cluster:query("notes", { owner = "ann", after = 0 }))
+    assert.same(
+      { { n = 1, done = true } },
+      cluster:query("notes", { owner = "ann", after = 0 })
+    )
     assert.same({}, cluster:query("mine", {}, { user = { id = "bob" } }))
     assert.same({ { count = 1 } }, cluster:request { path = "/count?owner=ann" }:json())
     assert.same({ { n = 1 } }, cluster:sql("SELECT n FROM notes WHERE owner = ?", { "ann" }))
@@ -34,12 +38,17 @@ describe("a cluster by hand", function()
     local cluster <close> = sim.cluster { app = APP, nodes = 1, seed = 7 }
     local function code(sql) return select(2, cluster:sql(sql)).code end
     assert.equal("too_large", code "SELECT zeroblob(1000000000)")
-    assert.equal("timeout", code "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x FROM c) SELECT count(*) FROM c")
+    assert.equal(
+      "timeout",
+      code "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x FROM c) SELECT count(*) FROM c"
+    )
   end)
 
   it("names the disk if a SELECT waits for rows that cannot be written", function()
-    local cluster <close> = sim.cluster { app = "spec/support/notes", nodes = 1, seed = 7, disk = "sqlite" }
-    cluster:propose("emit", { count = 1, padding = 1 }) -- The writer rests after this row, so the next ones wait.
+    local cluster <close> =
+      sim.cluster { app = "spec/support/notes", nodes = 1, seed = 7, disk = "sqlite" }
+    -- The writer rests after this row, so the next ones wait.
+    cluster:propose("emit", { count = 1, padding = 1 })
     cluster:propose("emit", { count = 5, padding = 100000 })
     cluster:disk_full("n1", 100)
     local _, err = cluster:query("events", {}, { consistency = "stale" })

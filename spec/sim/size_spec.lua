@@ -1,13 +1,14 @@
--- An app whose cluster has a small state_bytes_max, under faults: a command is refused on every node alike, is not
--- done, and may be done when it is sent again. The simulator's invariants hold the nodes to that.
+-- An app whose cluster has a small state_bytes_max, under faults: a command is refused on every
+-- node alike, is not done, and may be done when it is sent again. The simulator's invariants hold
+-- the nodes to that.
 local apps = require "moonclave.sim.app"
 local core = require "moonclave.simcore"
 local workload = require "moonclave.sim.workload"
 
 local SEEDS = 25
 
--- Plays one seed, which must break no invariant. `configure` sets the limit in the options. Returns how many operations
--- were refused because the state was full, and how many commands were done.
+-- Plays one seed, which must break no invariant. `configure` sets the limit in the options. Returns
+-- how many operations were refused because the state was full, and how many commands were done.
 local function play(app, seed, configure)
   local clients, refused, done = workload.new(app:scenario()), 0, 0
   local options = { bundle = app.bundle, seed = seed }
@@ -23,7 +24,10 @@ local function play(app, seed, configure)
     return ended(operation)
   end
   local violation = core.run(options).violation or clients:judge()
-  assert.is_nil(violation, violation and ("seed %d: %s: %s"):format(seed, violation.invariant, violation.detail))
+  assert.is_nil(
+    violation,
+    violation and ("seed %d: %s: %s"):format(seed, violation.invariant, violation.detail)
+  )
   return refused, done
 end
 
@@ -32,7 +36,11 @@ describe("a state that may not grow #extra", function()
     local app = assert(apps.load "examples/kv")
     local refused, done = 0, 0
     for seed = 1, SEEDS do
-      local more_refused, more_done = play(app, seed, function(options) options.state_bytes_max = 1000 + seed * 30 end)
+      local more_refused, more_done = play(
+        app,
+        seed,
+        function(options) options.state_bytes_max = 1000 + seed * 30 end
+      )
       refused, done = refused + more_refused, done + more_done
     end
     assert.is_true(refused > 50 and done > 50, ("%d refused, %d done"):format(refused, done))
@@ -42,9 +50,10 @@ describe("a state that may not grow #extra", function()
     local app = assert(apps.load "examples/kv")
     local refused = 0
     for seed = 1, SEEDS // 3 do
-      refused = refused + play(app, seed, function(options)
-        options.small_disks, options.disk_bytes = true, 32768 + (#app.bundle + 1500) * 17 // 8
-      end)
+      refused = refused
+        + play(app, seed, function(options)
+          options.small_disks, options.disk_bytes = true, 32768 + (#app.bundle + 1500) * 17 // 8
+        end)
     end
     assert.is_true(refused > 0)
   end)

@@ -27,9 +27,12 @@ describe("slow links #seeds", function()
     assert.is_true(slow_packets > count)
   end)
 
-  it("under all other faults keep every invariant, and let a healed majority make progress", function()
-    local found = search.seeds { first = 1, last = count, jobs = 2, slow_links = true }
-    assert.same({}, found.violations)
-    assert.is_true(found.sums["coverage.signs_of_life"] > 0)
-  end)
+  it(
+    "under all other faults keep every invariant, and let a healed majority make progress",
+    function()
+      local found = search.seeds { first = 1, last = count, jobs = 2, slow_links = true }
+      assert.same({}, found.violations)
+      assert.is_true(found.sums["coverage.signs_of_life"] > 0)
+    end
+  )
 end)

@@ -16,15 +16,26 @@ describe("SQL tables under all faults #seeds", function()
 
   it("are restored from backups, with their rows or without", function()
     local seeds = math.max(search.budget() // 80, 4)
-    local found = search.seeds { first = 1, last = seeds, machine = "lua", app = "spec/sim/app_rows", restores = true }
+    local found = search.seeds {
+      first = 1,
+      last = seeds,
+      machine = "lua",
+      app = "spec/sim/app_rows",
+      restores = true,
+    }
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
     assert.is_true(found.sums["coverage.tables_restored"] > 0)
-    assert.is_true(found.sums["coverage.tables_queued"] > 0, "commands go on during a long write")
+    assert.is_true(
+      found.sums["coverage.tables_queued"] > 0,
+      "commands go on during a long write"
+    )
   end)
 
   it("follow a deploy that adds a table and a column, and changes indexes", function()
     local file <close> = assert(io.open(APP .. "/fsm.lua"))
-    local changed = file:read "a":gsub("return fsm", [[
+    local changed = file:read "a":gsub(
+      "return fsm",
+      [[
       fsm.version = 2
       fsm.sql.tables.entries.columns.added = "string?"
       fsm.sql.tables.entries.indexes = { { "added", "n" } }
@@ -34,7 +45,8 @@ describe("SQL tables under all faults #seeds", function()
         ctx.sql.put("entries", { account = "", n = 0, order = "", added = "yes" })
         return state
       end
-      return fsm]])
+      return fsm]]
+    )
     local path = os.tmpname()
     os.remove(path)
     path = path .. ".lua"
@@ -46,10 +58,14 @@ describe("SQL tables under all faults #seeds", function()
     end
   end)
 
-  it("are copied from a leader whose file is ahead of its state, and to a node that knows an old leader", function()
-    for _, seed in ipairs { 26, 64 } do
-      local result = sim.run { app = APP, divergence = true, seed = seed }
-      assert(result.ok, sim.report(result))
+  it(
+    "are copied from a leader whose file is ahead of its state, "
+      .. "and to a node that knows an old leader",
+    function()
+      for _, seed in ipairs { 26, 64 } do
+        local result = sim.run { app = APP, divergence = true, seed = seed }
+        assert(result.ok, sim.report(result))
+      end
     end
-  end)
+  )
 end)

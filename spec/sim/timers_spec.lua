@@ -11,7 +11,9 @@ describe("time in a cluster", function()
 
   local function status() return c:status(c:leader()) end
   local function everywhere(expected, name)
-    for _, node in ipairs(NODES) do assert.same({ expected }, { c:query(name, {}, { node = node }) }) end
+    for _, node in ipairs(NODES) do
+      assert.same({ expected }, { c:query(name, {}, { node = node }) })
+    end
   end
   local function next_version(change)
     local file <close> = assert(io.open(APP))
@@ -26,7 +28,9 @@ describe("time in a cluster", function()
       everywhere(true, query)
       c:run(began + 2.1 - c:now())
       everywhere(false, query)
-      for _, node in ipairs(NODES) do c:clock_jump(node, -3600) end
+      for _, node in ipairs(NODES) do
+        c:clock_jump(node, -3600)
+      end
       c:crash(leader)
       c:settle()
       c:restart(leader)
@@ -34,36 +38,52 @@ describe("time in a cluster", function()
     end)
   end
 
-  it("costs no entry while nothing is due, and one for all queries that look at the time", function()
-    c:propose("set", { ms = 100000 })
-    local last, asked = status().last_index, {}
-    c:run(70)
-    everywhere(false, "held")
-    assert(c:query("time", {}, { consistency = "stale" }))
-    assert.equal(last, status().last_index)
-    for i = 1, 30 do asked[i] = c:start_query "time" end
-    for _, op in ipairs(asked) do assert(c:wait(op)) end
-    assert.equal(last + 1, status().last_index)
-    c:run(40)
-    assert.same({ last + 2, 1 }, { status().last_index, c:state("n1").rung })
-    assert.is_true(c:state("n1").late < 10)
-  end)
+  it(
+    "costs no entry while nothing is due, and one for all queries that look at the time",
+    function()
+      c:propose("set", { ms = 100000 })
+      local last, asked = status().last_index, {}
+      c:run(70)
+      everywhere(false, "held")
+      assert(c:query("time", {}, { consistency = "stale" }))
+      assert.equal(last, status().last_index)
+      for i = 1, 30 do
+        asked[i] = c:start_query "time"
+      end
+      for _, op in ipairs(asked) do
+        assert(c:wait(op))
+      end
+      assert.equal(last + 1, status().last_index)
+      c:run(40)
+      assert.same({ last + 2, 1 }, { status().last_index, c:state("n1").rung })
+      assert.is_true(c:state("n1").late < 10)
+    end
+  )
 
-  it("runs what was due during 10 s without a leader before the first query, and tells how late", function()
-    c:propose("set", { ms = 2000, count = 3 })
-    c:propose("lease", { ms = 2000, expires = true })
-    for _, node in ipairs(NODES) do c:crash(node) end
-    c:run(10)
-    for _, node in ipairs(NODES) do c:restart(node) end
-    local state = assert(c:query "state")
-    assert.same({ 3, {} }, { state.rung, state.leases })
-    assert.is_true(state.late > 7000 and state.late < 13000, state.late)
-  end)
+  it(
+    "runs what was due during 10 s without a leader before the first query, and tells how late",
+    function()
+      c:propose("set", { ms = 2000, count = 3 })
+      c:propose("lease", { ms = 2000, expires = true })
+      for _, node in ipairs(NODES) do
+        c:crash(node)
+      end
+      c:run(10)
+      for _, node in ipairs(NODES) do
+        c:restart(node)
+      end
+      local state = assert(c:query "state")
+      assert.same({ 3, {} }, { state.rung, state.leases })
+      assert.is_true(state.late > 7000 and state.late < 13000, state.late)
+    end
+  )
 
-  it("gives timers that become due during a deploy to the new version; one without a command ends", function()
-    c:propose("set", { how = "every", ms = 1 })
-    c:propose("set", { how = "every", ms = 1, name = "raise" })
-    local deployed = assert(c:deploy(next_version [[
+  it(
+    "gives timers that become due during a deploy to the new version; one without a command ends",
+    function()
+      c:propose("set", { how = "every", ms = 1 })
+      c:propose("set", { how = "every", ms = 1, name = "raise" })
+      local deployed = assert(c:deploy(next_version [[
       fsm.version, fsm.commands.raise = 2, nil
       function fsm.migrate(state, _, ctx)
         for _ = 1, 1000000 do end
@@ -73,56 +93,76 @@ describe("time in a cluster", function()
         state.due, state.index = ctx.due, ctx.index
         ctx.cancel(ctx.timer)
       end]]))
-    c:run(1)
-    local state = c:query "state"
-    assert.same({ state.began + 1, true }, { state.due, state.index > deployed.index })
-    local timers = status().timers
-    assert.same({ 0, state.before + 1 }, { timers.pending, timers.run - timers.failed })
-  end)
+      c:run(1)
+      local state = c:query "state"
+      assert.same({ state.began + 1, true }, { state.due, state.index > deployed.index })
+      local timers = status().timers
+      assert.same({ 0, state.before + 1 }, { timers.pending, timers.run - timers.failed })
+    end
+  )
 
-  it("runs a timer that sets itself for now at most once a millisecond, and serves clients meanwhile", function()
-    local began = c:query "time"
-    c:propose "again"
-    c:run(1)
-    c:settle()
-    local rung = assert(c:query "state").rung
-    assert.is_true(rung > 20 and rung <= c:query "time" - began + 2, rung)
-  end)
+  it(
+    "runs a timer that sets itself for now at most once a millisecond, "
+      .. "and serves clients meanwhile",
+    function()
+      local began = c:query "time"
+      c:propose "again"
+      c:run(1)
+      c:settle()
+      local rung = assert(c:query "state").rung
+      assert.is_true(rung > 20 and rung <= c:query "time" - began + 2, rung)
+    end
+  )
 
-  it("begins a snapshot between two bursts of timers, and writes it during the second", function()
-    local leader, due = c:leader(), c:query "time" + 1000
-    for _, ms in ipairs { due, due + 100 } do c:propose("set", { how = "at", ms = ms, count = 15000 }) end
-    repeat c:run(0.001) until c:state(leader).rung > 7500
-    c:start_propose "raise" -- its entry brings the second burst
-    assert(c:snapshot(leader))
-    local rung = c:state(leader).rung
-    assert.is_true(rung > 15000 and rung < 30000, rung)
-    c:crash(leader)
-    c:restart(leader)
-    c:run(3)
-    c:settle()
-    assert.same({ 30000, c:query "state" }, { c:state(leader).rung, c:state(leader) })
-  end)
+  it(
+    "begins a snapshot between two bursts of timers, and writes it during the second",
+    function()
+      local leader, due = c:leader(), c:query "time" + 1000
+      for _, ms in ipairs { due, due + 100 } do
+        c:propose("set", { how = "at", ms = ms, count = 15000 })
+      end
+      repeat
+        c:run(0.001)
+      until c:state(leader).rung > 7500
+      c:start_propose "raise" -- its entry brings the second burst
+      assert(c:snapshot(leader))
+      local rung = c:state(leader).rung
+      assert.is_true(rung > 15000 and rung < 30000, rung)
+      c:crash(leader)
+      c:restart(leader)
+      c:run(3)
+      c:settle()
+      assert.same({ 30000, c:query "state" }, { c:state(leader).rung, c:state(leader) })
+    end
+  )
 
-  it("runs 100,000 timers of one millisecond alike on all nodes, though one crashes among them", function()
-    local due, term = c:query "time" + 1000, status().term
-    local victim = c:leader() == "n1" and "n2" or "n1"
-    for _ = 1, 10 do c:propose("set", { how = "at", ms = due, count = 10000 }) end
-    assert.equal(100000, status().timers.pending)
-    repeat c:run(0.0001) until c:state(victim).rung > 0
-    assert.is_true(c:state(victim).rung < 100000)
-    c:crash(victim)
-    c:restart(victim)
-    local state = assert(c:query("state", {}, { timeout = 60 }))
-    c:settle()
-    assert.same({ 100000, term, state }, { state.rung, status().term, c:state(victim) })
-  end)
+  it(
+    "runs 100,000 timers of one millisecond alike on all nodes, though one crashes among them",
+    function()
+      local due, term = c:query "time" + 1000, status().term
+      local victim = c:leader() == "n1" and "n2" or "n1"
+      for _ = 1, 10 do
+        c:propose("set", { how = "at", ms = due, count = 10000 })
+      end
+      assert.equal(100000, status().timers.pending)
+      repeat
+        c:run(0.0001)
+      until c:state(victim).rung > 0
+      assert.is_true(c:state(victim).rung < 100000)
+      c:crash(victim)
+      c:restart(victim)
+      local state = assert(c:query("state", {}, { timeout = 60 }))
+      c:settle()
+      assert.same({ 100000, term, state }, { state.rung, status().term, c:state(victim) })
+    end
+  )
 end)
 
 describe("timers under all faults #seeds", function()
   it("do not run twice or early, are not lost, and no query goes back in time", function()
     local seeds = math.max(search.budget() // 80, 1)
-    local found = search.seeds { first = 1, last = seeds, app = "spec/sim/timed", divergence = true }
+    local found =
+      search.seeds { first = 1, last = seeds, app = "spec/sim/timed", divergence = true }
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
   end)
 end)

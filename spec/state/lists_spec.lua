@@ -1,5 +1,5 @@
--- Lists that lose and gain elements at both ends and in the middle (src/state/array.c). No caller may see the ring, its
--- holes, or which of the keys it holds.
+-- Lists that lose and gain elements at both ends and in the middle (src/state/array.c). No caller
+-- may see the ring, its holes, or which of the keys it holds.
 local state = require "native.state"
 local model = require "state.model"
 
@@ -17,7 +17,9 @@ end
 
 local function numbers(count)
   local list = {}
-  for i = 1, count do list[i] = i end
+  for i = 1, count do
+    list[i] = i
+  end
   return list
 end
 
@@ -38,22 +40,36 @@ local function assert_keys(list, keys)
     assert(seen == #keys, "a key is missing")
   end
   for i, key in ipairs(keys) do
-    assert(list:key_at(i) == key and list:below(key) == i - 1 and list:below(key, true) == i, "a rank differs")
+    assert(
+      list:key_at(i) == key and list:below(key) == i - 1 and list:below(key, true) == i,
+      "a rank differs"
+    )
     if math.type(key) and key > math.mininteger and keys[i - 1] ~= key - 1 then
-      assert(list:get(key - 1) == nil and list:below(key - 1, true) == i - 1, "a gap has a value")
-      assert(list:scan { from = key - 1 }() == key and list:scan { to = key - 1, reverse = true }() == keys[i - 1])
+      assert(
+        list:get(key - 1) == nil and list:below(key - 1, true) == i - 1,
+        "a gap has a value"
+      )
+      assert(
+        list:scan { from = key - 1 }() == key
+          and list:scan { to = key - 1, reverse = true }() == keys[i - 1]
+      )
     end
   end
 end
 
 -- ---- a random history of one list, and of the lists in it ----
 
-local OTHER_KEYS = { 0, -1, "name", math.mininteger, math.mininteger + 1, math.maxinteger - 1, math.maxinteger }
+local OTHER_KEYS =
+  { 0, -1, "name", math.mininteger, math.mininteger + 1, math.maxinteger - 1, math.maxinteger }
 
 local function random_element()
   if chance(50) then return chance(70) and random(1000) or ("v"):rep(random(0, 30)) end
   local node = model.node(false)
-  if chance(50) then node.values.n = random(1000) else node.values = numbers(random(0, 4)) end
+  if chance(50) then
+    node.values.n = random(1000)
+  else
+    node.values = numbers(random(0, 4))
+  end
   if chance(15) then node.values[1] = random_element() end
   return model.fix_kinds(node)
 end
@@ -98,9 +114,13 @@ local CHANGES = {
   function(self, list, node, length) -- makes a gap, and mostly fills it
     local first = chance(50) and 1 or random(length + 1)
     local last = first + random(0, pick { 0, 3, length })
-    for key = first, last do self:put(list, node, key, nil) end
+    for key = first, last do
+      self:put(list, node, key, nil)
+    end
     if chance(20) then return end
-    for key = last, first, -1 do self:put(list, node, key, random_element()) end
+    for key = last, first, -1 do
+      self:put(list, node, key, random_element())
+    end
   end,
   function(self, list, node, length) -- removes the integer keys outside the run
     for _, key in ipairs(model.keys(node)) do
@@ -123,7 +143,9 @@ function History:change(list, node)
   if kept and chance(30) then
     local key = kept.table:own_key()
     assert(key == nil or kept.parent.values[key] == kept.node, "a table has a wrong key")
-    if kept.table:depth() < 6 then list, node = kept.table, kept.node end
+    if kept.table:depth() < 6 then
+      list, node = kept.table, kept.node
+    end
   end
   pick(CHANGES)(self, list, node, model.length(node))
   assert(list:length() == model.length(node), "the lengths differ")
@@ -131,7 +153,9 @@ end
 
 -- Packs the records that are no longer in use, also within a transaction.
 function History:release()
-  for _, handle in ipairs(self.handles) do handle:release(true) end
+  for _, handle in ipairs(self.handles) do
+    handle:release(true)
+  end
   self.handles, self.kept = {}, nil
 end
 
@@ -147,7 +171,11 @@ function History:transaction()
   end
   if is_out then tree:root():put("list", list) end
   self:release()
-  if before then tree:rollback() else tree:commit() end
+  if before then
+    tree:rollback()
+  else
+    tree:commit()
+  end
   self.world = before or model.fix_kinds(self.world)
   if chance(20) then assert_keys(list, model.keys(self.world.values.list)) end
   list:release()
@@ -162,7 +190,10 @@ function History:snapshot(length)
     self:transaction()
     pieces[i] = snapshot:step(random(length * 20))
   end
-  assert(table.concat(pieces) .. snapshot:step(1 << 40) == expected:encode(), "the snapshot differs")
+  assert(
+    table.concat(pieces) .. snapshot:step(1 << 40) == expected:encode(),
+    "the snapshot differs"
+  )
   assert(snapshot:saved() == 0)
   snapshot:finish()
 end
@@ -170,45 +201,57 @@ end
 local function play(seed)
   math.randomseed(seed)
   local world, list, length = model.node(true), model.node(false), pick { 2, 4, 16, 16, 60 }
-  for i = 1, length do list.values[i] = random_element() end
+  for i = 1, length do
+    list.values[i] = random_element()
+  end
   world.values.list = list
   local tree = tree_of(model.plain(world, state.object))
   local history = setmetatable({ tree = tree, world = world, handles = {} }, History)
-  for _ = 1, 3 do history:snapshot(length) end
+  for _ = 1, 3 do
+    history:snapshot(length)
+  end
   assert_alike(tree_of(model.plain(history.world, state.object)), tree)
 end
 
 describe("a list", function()
-  it("does what the model does at both ends and with gaps, through rollbacks and snapshots", function()
-    for seed = 1, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 100 do
-      local ok, problem = xpcall(play, debug.traceback, seed)
-      assert(ok, ("seed %d: %s"):format(seed, problem))
-    end
-  end)
-
-  it("knows its keys and its length among thousands of gaps, and while they are filled", function()
-    math.randomseed(1)
-    local node = { values = numbers(6000) }
-    local tree = tree_of(node.values)
-    local list = tree:root()
-    tree:begin()
-    for _, value in ipairs { false, false, false, false, true, true } do
-      for _ = 1, 150 do
-        local first = random(6000)
-        for key = first, first + random(0, 30) do
-          list:put(key, value or nil)
-          node.values[key] = value or nil
-        end
+  it(
+    "does what the model does at both ends and with gaps, through rollbacks and snapshots",
+    function()
+      for seed = 1, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 100 do
+        local ok, problem = xpcall(play, debug.traceback, seed)
+        assert(ok, ("seed %d: %s"):format(seed, problem))
       end
-      assert_keys(list, model.keys(node))
-      assert.equal(model.length(node), list:length())
     end
-    for key = 6100, 1, -1 do list:put(key, key) end
-    assert.equal(6100, list:length())
-    assert_alike(tree_of(numbers(6100)), tree)
-    tree:rollback()
-    assert_alike(tree_of(numbers(6000)), tree)
-  end)
+  )
+
+  it(
+    "knows its keys and its length among thousands of gaps, and while they are filled",
+    function()
+      math.randomseed(1)
+      local node = { values = numbers(6000) }
+      local tree = tree_of(node.values)
+      local list = tree:root()
+      tree:begin()
+      for _, value in ipairs { false, false, false, false, true, true } do
+        for _ = 1, 150 do
+          local first = random(6000)
+          for key = first, first + random(0, 30) do
+            list:put(key, value or nil)
+            node.values[key] = value or nil
+          end
+        end
+        assert_keys(list, model.keys(node))
+        assert.equal(model.length(node), list:length())
+      end
+      for key = 6100, 1, -1 do
+        list:put(key, key)
+      end
+      assert.equal(6100, list:length())
+      assert_alike(tree_of(numbers(6100)), tree)
+      tree:rollback()
+      assert_alike(tree_of(numbers(6000)), tree)
+    end
+  )
 
   it("gives up its array as it is emptied, in any order", function()
     for _, stride in ipairs { 1, -1, 7, 1237 } do
@@ -224,26 +267,33 @@ describe("a list", function()
     end
   end)
 
-  it("counts the same work for a gap, and saves as little for a snapshot, whatever its length", function()
-    for _, length in ipairs { 3, 70000 } do
-      local tree = tree_of(numbers(length))
-      local list, snapshot = tree:root(), tree:snapshot()
-      tree:begin()
-      assert.same({ 1, 1 }, { list:rotate(1, length, 1), list:rotate(1, length, length - 1) })
-      for _, key in ipairs { 1, 2 } do
-        list:put(key, nil)
-        list:put(key, key)
+  it(
+    "counts the same work for a gap, and saves as little for a snapshot, whatever its length",
+    function()
+      for _, length in ipairs { 3, 70000 } do
+        local tree = tree_of(numbers(length))
+        local list, snapshot = tree:root(), tree:snapshot()
+        tree:begin()
+        assert.same({ 1, 1 }, { list:rotate(1, length, 1), list:rotate(1, length, length - 1) })
+        for _, key in ipairs { 1, 2 } do
+          list:put(key, nil)
+          list:put(key, key)
+        end
+        assert.same(
+          { 4 * 32, 0, 3 },
+          { tree:written(), select(2, tree:bytes()), snapshot:saved() }
+        )
+        list:rotate(1, length, 1)
+        tree:commit()
+        local turned = table.move(numbers(length), 2, length, 1, { [length] = 1 })
+        assert_alike(tree_of(turned), tree)
+        snapshot:finish()
       end
-      assert.same({ 4 * 32, 0, 3 }, { tree:written(), select(2, tree:bytes()), snapshot:saved() })
-      list:rotate(1, length, 1)
-      tree:commit()
-      local turned = table.move(numbers(length), 2, length, 1, { [length] = 1 })
-      assert_alike(tree_of(turned), tree)
-      snapshot:finish()
     end
-  end)
+  )
 
-  -- A polynomial modulo 2^64 has the same value for a Thue-Morse sequence and its complement, for every odd base.
+  -- A polynomial modulo 2^64 has the same value for a Thue-Morse sequence and its complement, for
+  -- every odd base.
   it("has another hash in another order", function()
     local sequence, complement = { true }, { false }
     for i = 1, 2047 do
@@ -251,22 +301,33 @@ describe("a list", function()
       complement[i + 1] = not sequence[i + 1]
     end
     assert.not_equal(tree_of(sequence):hash(), tree_of(complement):hash())
-    assert.not_equal(tree_of { { 0, 1 }, { 2, 0 } }:hash(), tree_of { { 0, 2 }, { 1, 0 } }:hash())
-    assert.not_equal(tree_of { a = { b = 1 }, b = { a = 2 } }:hash(), tree_of { a = { b = 2 }, b = { a = 1 } }:hash())
+    assert.not_equal(
+      tree_of { { 0, 1 }, { 2, 0 } }:hash(),
+      tree_of { { 0, 2 }, { 1, 0 } }:hash()
+    )
+    assert.not_equal(
+      tree_of { a = { b = 1 }, b = { a = 2 } }:hash(),
+      tree_of { a = { b = 2 }, b = { a = 1 } }:hash()
+    )
   end)
 
-  it("has another hash for each place of a value in a table of tables, also if their keys are alike", function()
-    for _, format in ipairs { "%d", "k%02d", "key%05d", "key%013d" } do
-      local rows, seen = {}, {}
-      for row = 0, 15 do rows[format:format(row)] = { n = 0 } end
-      for row in pairs(rows) do
-        for column in pairs(rows) do
-          rows[row] = { n = 0, [column] = true }
-          local hash = tree_of(rows):hash()
-          assert.is_nil(seen[hash], row .. "." .. column)
-          seen[hash], rows[row] = row .. "." .. column, { n = 0 }
+  it(
+    "has another hash for each place of a value in a table of tables, also if their keys are alike",
+    function()
+      for _, format in ipairs { "%d", "k%02d", "key%05d", "key%013d" } do
+        local rows, seen = {}, {}
+        for row = 0, 15 do
+          rows[format:format(row)] = { n = 0 }
+        end
+        for row in pairs(rows) do
+          for column in pairs(rows) do
+            rows[row] = { n = 0, [column] = true }
+            local hash = tree_of(rows):hash()
+            assert.is_nil(seen[hash], row .. "." .. column)
+            seen[hash], rows[row] = row .. "." .. column, { n = 0 }
+          end
         end
       end
     end
-  end)
+  )
 end)

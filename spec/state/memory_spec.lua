@@ -19,14 +19,17 @@ describe("an item of the kv example", function()
   local sanitized = require "support.shell".read "/proc/self/maps":find "asan"
 
   for order, stride in pairs { descending = -1, scattered = 104729 } do
-    it("takes at most 96 bytes beyond its own, and returns most of them: " .. order .. " keys", function()
-      local pipe = assert(io.popen("lua5.4 -e '" .. PROGRAM:format(stride) .. "'"))
-      local full, emptied = pipe:read("n", "n")
-      assert(pipe:close())
-      if sanitized then return pending "the sanitizer has an allocator of its own" end
-      assert(full <= 12 + 16 + 96, full)
-      assert(emptied < full / 2, emptied)
-    end)
+    it(
+      "takes at most 96 bytes beyond its own, and returns most of them: " .. order .. " keys",
+      function()
+        local pipe = assert(io.popen("lua5.4 -e '" .. PROGRAM:format(stride) .. "'"))
+        local full, emptied = pipe:read("n", "n")
+        assert(pipe:close())
+        if sanitized then return pending "the sanitizer has an allocator of its own" end
+        assert(full <= 12 + 16 + 96, full)
+        assert(emptied < full / 2, emptied)
+      end
+    )
   end
 end)
 
@@ -41,8 +44,13 @@ describe("state_bytes", function()
     it("is close to the real memory, and not less than a snapshot: " .. name, function()
       local counted, real, snapshot = measured(shape)
       assert.is_true(counted >= snapshot)
-      if require "support.shell".read "/proc/self/maps":find "asan" then return pending "the sanitizer takes memory" end
-      assert(counted > real / 1.5 and counted < real * 1.5, ("%d counted, %d real"):format(counted, real))
+      if require "support.shell".read "/proc/self/maps":find "asan" then
+        return pending "the sanitizer takes memory"
+      end
+      assert(
+        counted > real / 1.5 and counted < real * 1.5,
+        ("%d counted, %d real"):format(counted, real)
+      )
     end)
   end
 end)

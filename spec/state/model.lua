@@ -2,13 +2,9 @@
 -- A node is { values = {key -> scalar or node}, object = its kind }.
 local model = {}
 
-function model.node(object)
-  return { values = {}, object = object or false }
-end
+function model.node(object) return { values = {}, object = object or false } end
 
-local function is_node(value)
-  return type(value) == "table"
-end
+local function is_node(value) return type(value) == "table" end
 
 local function before(a, b)
   if math.type(a) ~= math.type(b) then return math.type(a) == "integer" end
@@ -17,22 +13,25 @@ end
 
 function model.keys(node)
   local keys = {}
-  for key in pairs(node.values) do keys[#keys + 1] = key end
+  for key in pairs(node.values) do
+    keys[#keys + 1] = key
+  end
   table.sort(keys, before)
   return keys
 end
 
 function model.length(node)
   local n = 0
-  while node.values[n + 1] ~= nil do n = n + 1 end
+  while node.values[n + 1] ~= nil do
+    n = n + 1
+  end
   return n
 end
 
-function model.is_object(node)
-  return node.object or #model.keys(node) > model.length(node)
-end
+function model.is_object(node) return node.object or #model.keys(node) > model.length(node) end
 
--- An array with other keys than 1..n becomes an object for good when it is built, and at each commit.
+-- An array with other keys than 1..n becomes an object for good when it is built, and at each
+-- commit.
 function model.fix_kinds(node)
   node.object = model.is_object(node)
   for _, value in pairs(node.values) do
@@ -41,20 +40,22 @@ function model.fix_kinds(node)
   return node
 end
 
-function model.put(node, key, value)
-  node.values[key] = value
-end
+function model.put(node, key, value) node.values[key] = value end
 
 -- Of the `count` elements from `first` on, moves the first `by` to the end.
 function model.rotate(node, first, count, by)
   local old = table.move(node.values, first, first + count - 1, 0, {})
-  for i = 0, count - 1 do node.values[first + i] = old[(i + by) % count] end
+  for i = 0, count - 1 do
+    node.values[first + i] = old[(i + by) % count]
+  end
 end
 
 function model.copy(value)
   if not is_node(value) then return value end
   local copy = model.node(model.is_object(value))
-  for key, inner in pairs(value.values) do copy.values[key] = model.copy(inner) end
+  for key, inner in pairs(value.values) do
+    copy.values[key] = model.copy(inner)
+  end
   return copy
 end
 

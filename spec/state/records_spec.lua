@@ -1,4 +1,5 @@
--- A record is packed, a view or an ordinary table (src/state/views.c). No caller may see a difference.
+-- A record is packed, a view or an ordinary table (src/state/views.c). No caller may see a
+-- difference.
 local state = require "native.state"
 local model = require "state.model"
 
@@ -21,7 +22,9 @@ end
 
 local function restore_into(tree, bytes, hash, piece)
   local restore = state.restore()
-  for at = 1, #bytes, piece do assert(restore:feed(bytes:sub(at, at + piece - 1))) end
+  for at = 1, #bytes, piece do
+    assert(restore:feed(bytes:sub(at, at + piece - 1)))
+  end
   assert(restore:finish(hash, tree))
   restore:free()
   return tree
@@ -35,7 +38,22 @@ end
 
 -- ---- a random history ----
 
-local NUMBERS = { 0, 127, 128, 255, 256, 65535, 65536, (1 << 32) - 1, 1 << 32, -1, -33, math.mininteger, 0.5, 0 / 0 }
+local NUMBERS = {
+  0,
+  127,
+  128,
+  255,
+  256,
+  65535,
+  65536,
+  (1 << 32) - 1,
+  1 << 32,
+  -1,
+  -33,
+  math.mininteger,
+  0.5,
+  0 / 0,
+}
 
 local function random_scalar()
   if chance(40) then return pick(NUMBERS) end
@@ -44,14 +62,18 @@ local function random_scalar()
 end
 
 local function random_name()
-  return chance(70) and pick { "", "a", "value", "revision", ("long"):rep(9) } or "f" .. random(1 << 30)
+  return chance(70) and pick { "", "a", "value", "revision", ("long"):rep(9) }
+    or "f" .. random(1 << 30)
 end
 
 -- Mostly a record; or just too large for one, with mixed keys, or with tables in it.
 local function random_node(depth)
   local node, list, nests = model.node(chance(50)), chance(30), depth < 3 and chance(20)
   for i = 1, chance(85) and random(0, 4) or random(14, 17) do
-    local key = chance(3) and random(-1, 20) or list and i or i > 4 and "n" .. i or random_name()
+    local key = chance(3) and random(-1, 20)
+      or list and i
+      or i > 4 and "n" .. i
+      or random_name()
     node.values[key] = nests and i < 5 and random_node(depth + 1) or random_scalar()
   end
   return model.fix_kinds(node)
@@ -74,7 +96,8 @@ end
 -- Some table with its node: in the tree, or within one that this transaction has taken out.
 function History:pick_table()
   local from = #self.taken > 0 and chance(20) and pick(self.taken)
-  local table, node = from and from.table or self:hold(self.tree:root()), from and from.node or self.world
+  local table, node =
+    from and from.table or self:hold(self.tree:root()), from and from.node or self.world
   while chance(60) do
     local key = self:key_in(node, table:depth())
     if not model.is_node(node.values[key]) then break end
@@ -84,7 +107,9 @@ function History:pick_table()
 end
 
 function History:compare(value, expected)
-  if model.is_node(expected) then return assert(self:hold(value):count() == #model.keys(expected)) end
+  if model.is_node(expected) then
+    return assert(self:hold(value):count() == #model.keys(expected))
+  end
   assert(value == expected or value ~= value and expected ~= expected, "a value differs")
 end
 
@@ -117,7 +142,9 @@ function History:change()
   if chance(10) then return self:read(at, node, true) end
   if length > 1 and chance(10) then
     local from, old = {}, table.move(node.values, 1, length, 1, {})
-    for i = 1, length do from[i], node.values[i] = i % length + 1, old[i % length + 1] end
+    for i = 1, length do
+      from[i], node.values[i] = i % length + 1, old[i % length + 1]
+    end
     return at:permute(from)
   end
   local old = model.is_node(node.values[key]) and chance(40) and self:hold(at:get(key))
@@ -145,10 +172,16 @@ end
 -- Packs the records that are no longer in use, within the transaction.
 function History:release()
   local handles, kept = self.handles, {}
-  for _, taken in ipairs(self.taken) do kept[taken.table] = true end
+  for _, taken in ipairs(self.taken) do
+    kept[taken.table] = true
+  end
   self.handles = {}
   for _, handle in ipairs(handles) do
-    if kept[handle] then self:hold(handle) else handle:release(true) end
+    if kept[handle] then
+      self:hold(handle)
+    else
+      handle:release(true)
+    end
   end
 end
 
@@ -159,8 +192,14 @@ function History:transaction()
     self:change()
     if (self.digest + i) % 3 == 0 then self:release() end
   end
-  for _, number in ipairs { tree:hash(), tree:written(), tree:bytes() } do self.digest = self.digest * 31 + number end
-  if before then tree:rollback() else tree:commit() end
+  for _, number in ipairs { tree:hash(), tree:written(), tree:bytes() } do
+    self.digest = self.digest * 31 + number
+  end
+  if before then
+    tree:rollback()
+  else
+    tree:commit()
+  end
   self.world, self.taken = before or model.fix_kinds(self.world), {}
 end
 
@@ -202,10 +241,18 @@ end
 local function play(seed)
   math.randomseed(seed)
   local tree = state.new()
-  local history = setmetatable({ tree = tree, world = model.node(true), keys = pick { 3, 15, 150 }, handles = {},
-    taken = {}, digest = 0 }, History)
+  local history = setmetatable({
+    tree = tree,
+    world = model.node(true),
+    keys = pick { 3, 15, 150 },
+    handles = {},
+    taken = {},
+    digest = 0,
+  }, History)
   for _ = 1, 4 do
-    for _ = 1, 10 do history:turn() end
+    for _ = 1, 10 do
+      history:turn()
+    end
     history:snapshot()
     if chance(30) then restore_into(tree, tree:encode(), tree:hash(), 500) end
   end
@@ -214,16 +261,20 @@ local function play(seed)
 end
 
 describe("records", function()
-  it("do what the model does in every form, through rollbacks, moves, snapshots and restores", function()
-    local digest = 0
-    for seed = 1, math.max(60, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 0) do
-      local ok, result = xpcall(play, debug.traceback, seed)
-      assert(ok, ("seed %d: %s"):format(seed, result))
-      if seed <= 60 then digest = digest * 31 + result end
+  it(
+    "do what the model does in every form, through rollbacks, moves, snapshots and restores",
+    function()
+      local digest = 0
+      for seed = 1, math.max(60, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 0) do
+        local ok, result = xpcall(play, debug.traceback, seed)
+        assert(ok, ("seed %d: %s"):format(seed, result))
+        if seed <= 60 then digest = digest * 31 + result end
+      end
+      -- Nodes compare hashes and refuse commands by these counts, so a change here is a change of
+      -- the format.
+      assert.equal("-291883243524333482", tostring(digest))
     end
-    -- Nodes compare hashes and refuse commands by these counts, so a change here is a change of the format.
-    assert.equal("-291883243524333482", tostring(digest))
-  end)
+  )
 
   it("are packed again after a change, once a snapshot no longer needs them", function()
     local tree = tree_of { record = { n = 1 }, nested = { {} } }
@@ -249,76 +300,96 @@ describe("records", function()
     assert.is_true(was_packed "record")
     snapshot = tree:snapshot()
     was_packed "record"
-    assert.is_true(was_packed "record", "a number is overwritten in the view, which no snapshot refers to")
+    assert.is_true(
+      was_packed "record",
+      "a number is overwritten in the view, which no snapshot refers to"
+    )
     snapshot:finish()
   end)
 
-  it("give a field any other value, also twice, and undo that after they were packed again", function()
-    local values = { true, false, state.null, "", "v", table.unpack(NUMBERS) }
-    for _, old in ipairs(values) do
-      for _, new in ipairs(values) do
-        for key, make in pairs {
-          n = function(value) return { a = "x", n = value, z = 1 } end,
-          [2] = function(value) return { "x", value, 1 } end,
-        } do
-          local tree = state.new()
-          in_transaction(tree, function(root) root:put_record("r", make(old)) end)
-          for _, releases in ipairs { true, false } do
-            tree:begin()
-            local record = tree:root():get "r"
-            record:put(key, 1)
-            record:put(key, new)
-            if releases then record:release(true) end
-            assert_alike(tree_of { r = make(new) }, tree)
-            tree:rollback()
-            assert_alike(tree_of { r = make(old) }, tree)
+  it(
+    "give a field any other value, also twice, and undo that after they were packed again",
+    function()
+      local values = { true, false, state.null, "", "v", table.unpack(NUMBERS) }
+      for _, old in ipairs(values) do
+        for _, new in ipairs(values) do
+          for key, make in pairs {
+            n = function(value) return { a = "x", n = value, z = 1 } end,
+            [2] = function(value) return { "x", value, 1 } end,
+          } do
+            local tree = state.new()
+            in_transaction(tree, function(root) root:put_record("r", make(old)) end)
+            for _, releases in ipairs { true, false } do
+              tree:begin()
+              local record = tree:root():get "r"
+              record:put(key, 1)
+              record:put(key, new)
+              if releases then record:release(true) end
+              assert_alike(tree_of { r = make(new) }, tree)
+              tree:rollback()
+              assert_alike(tree_of { r = make(old) }, tree)
+            end
           end
         end
       end
     end
-  end)
+  )
 
   it("encode short strings as ordinary tables do, wherever a byte is not ASCII", function()
     for size = 0, 33 do
       for at = 1, size + 1 do
         local letters = "abcdefghijklmnopqrstuvwxyz0123456789"
-        local text, tree = (letters:sub(1, at - 1) .. "\x80" .. letters):sub(1, size), state.new()
+        local text, tree =
+          (letters:sub(1, at - 1) .. "\x80" .. letters):sub(1, size), state.new()
         in_transaction(tree, function(root) root:put_record(1, { [text] = text }) end)
         assert_alike(tree_of(state.object { { [text] = text } }), tree)
       end
     end
   end)
 
-  it("are canonical after a restore from other encodings, and refused out of order or too deep", function()
-    local expected = tree_of { { a = 1, b = 0 / 0, c = "x" } }
-    local bytes = "\x91\x83\xd9\1a\xcd\0\1\xa1b\xca\xff\xc0\0\1\xa1c\xc4\1x"
-    assert_alike(expected, restore_into(state.new(), bytes, expected:hash(), #bytes))
-    for wrong, why in pairs {
-      ["\x91\x82\xa1b\1\xa1a\1"] = "out of order", ["\x91\x82\xa1a\1\xa1a\1"] = "out of order",
-      ["\x83\xa1a\x90\xa1c\x90\xa1b\x90"] = "out of order", ["\x82\xa1a\x90\xa1a\x90"] = "out of order",
-      [("\x91"):rep(state.depth_max) .. "\x90"] = "too deep",
-    } do
-      assert.matches(why, select(2, state.restore():feed(wrong)), 1, true)
+  it(
+    "are canonical after a restore from other encodings, and refused out of order or too deep",
+    function()
+      local expected = tree_of { { a = 1, b = 0 / 0, c = "x" } }
+      local bytes = "\x91\x83\xd9\1a\xcd\0\1\xa1b\xca\xff\xc0\0\1\xa1c\xc4\1x"
+      assert_alike(expected, restore_into(state.new(), bytes, expected:hash(), #bytes))
+      for wrong, why in pairs {
+        ["\x91\x82\xa1b\1\xa1a\1"] = "out of order",
+        ["\x91\x82\xa1a\1\xa1a\1"] = "out of order",
+        ["\x83\xa1a\x90\xa1c\x90\xa1b\x90"] = "out of order",
+        ["\x82\xa1a\x90\xa1a\x90"] = "out of order",
+        [("\x91"):rep(state.depth_max) .. "\x90"] = "too deep",
+      } do
+        assert.matches(why, select(2, state.restore():feed(wrong)), 1, true)
+      end
     end
-  end)
+  )
 
-  it("are found in a large table while they change their sizes, each with field names of its own", function()
-    math.randomseed(1)
-    local tree, plain = state.new(), {}
-    for round = 1, 300 do
-      in_transaction(tree, function(root)
-        for _ = 1, 200 do
-          local key = ("key/%08d"):format(random(round * 60))
-          local there = root:get(key)
-          assert((there and there:scan()()) == (plain[key] and next(plain[key])), key)
-          if there then there:release() end
-          plain[key] = chance(80) and { ["f" .. random(1 << 40)] = ("v"):rep(random(500)) } or nil
-          if plain[key] then root:put_record(key, plain[key]) else root:put(key, nil) end
-        end
-      end)
-      tree:pack()
-      if round == 150 then restore_into(tree, tree:encode(), tree:hash(), 65536) end
+  it(
+    "are found in a large table while they change their sizes, each with field names of its own",
+    function()
+      math.randomseed(1)
+      local tree, plain = state.new(), {}
+      for round = 1, 300 do
+        in_transaction(tree, function(root)
+          for _ = 1, 200 do
+            local key = ("key/%08d"):format(random(round * 60))
+            local there = root:get(key)
+            assert((there and there:scan()()) == (plain[key] and next(plain[key])), key)
+            if there then there:release() end
+            plain[key] = chance(80) and { ["f" .. random(1 << 40)] = ("v"):rep(random(500)) }
+              or nil
+            if plain[key] then
+              root:put_record(key, plain[key])
+            else
+              root:put(key, nil)
+            end
+          end
+        end)
+        tree:pack()
+        if round == 150 then restore_into(tree, tree:encode(), tree:hash(), 65536) end
+      end
+      assert_alike(tree_of(plain), tree)
     end
-    assert_alike(tree_of(plain), tree)
-  end)
+  )
 end)

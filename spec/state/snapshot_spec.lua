@@ -1,5 +1,5 @@
--- A snapshot written in steps while the tree changes has the bytes of its beginning; bytes in any pieces become that
--- tree.
+-- A snapshot written in steps while the tree changes has the bytes of its beginning; bytes in any
+-- pieces become that tree.
 local state = require "native.state"
 local base = require "native.base"
 
@@ -20,13 +20,17 @@ local function random_value(few, depth)
   local kind = math.random(8)
   if kind == 1 and depth < 5 then
     local made = {}
-    for _ = 1, math.random(0, 6) do made[random_key(few)] = random_value(few, depth + 1) end
+    for _ = 1, math.random(0, 6) do
+      made[random_key(few)] = random_value(few, depth + 1)
+    end
     if next(made) == nil and chance(50) then return state.object {} end
     return made
   end
   if kind == 2 and depth < 5 then
     local list = {}
-    for i = 1, math.random(0, 8) do list[i] = random_value(few, depth + 1) end
+    for i = 1, math.random(0, 8) do
+      list[i] = random_value(few, depth + 1)
+    end
     return list
   end
   if kind == 3 then return math.random() end
@@ -53,7 +57,9 @@ end
 
 local function shuffle(table)
   local from = {}
-  for i = 1, table:length() do from[i] = i end
+  for i = 1, table:length() do
+    from[i] = i
+  end
   for i = #from, 2, -1 do
     local j = math.random(i)
     from[i], from[j] = from[j], from[i]
@@ -67,17 +73,25 @@ local function change(tree, few)
   local table = random_table(tree)
   if #removed > 0 and chance(30) then
     local out = removed[math.random(#removed)]
-    if chance(50) then table = out else return table:put(random_key(few), out) end
+    if chance(50) then
+      table = out
+    else
+      return table:put(random_key(few), out)
+    end
   end
   if table:length() > 1 and chance(15) then return shuffle(table) end
-  if table:length() > 1 and chance(15) then return table:rotate(1, table:length(), math.random(table:length() - 1)) end
+  if table:length() > 1 and chance(15) then
+    return table:rotate(1, table:length(), math.random(table:length() - 1))
+  end
   if chance(1) then
     tree:put_root { [random_key(few)] = random_value(few, 2), list = { 1, { 2 }, 3 } }
     return
   end
   if chance(30) then
     local keys = {}
-    for key in table:scan() do keys[#keys + 1] = key end
+    for key in table:scan() do
+      keys[#keys + 1] = key
+    end
     if #keys == 0 then return end
     local key = keys[math.random(#keys)]
     if is_table(table:get(key)) then removed[#removed + 1] = table:get(key) end
@@ -90,8 +104,14 @@ end
 local function transaction(tree, few, max)
   tree:begin()
   removed = {}
-  for _ = 1, math.random(max) do change(tree, few) end
-  if chance(25) then tree:rollback() else tree:commit() end
+  for _ = 1, math.random(max) do
+    change(tree, few)
+  end
+  if chance(25) then
+    tree:rollback()
+  else
+    tree:commit()
+  end
 end
 
 local function restored(bytes, hash, piece)
@@ -106,46 +126,53 @@ local function restored(bytes, hash, piece)
 end
 
 describe("a snapshot", function()
-  it("has the bytes of the tree at its beginning, whatever changes while it is written", function()
-    local saved, max = 0, 0
-    for seed = 1, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 300 do
-      math.randomseed(seed)
-      local few = ({ 5, 30, 200 })[seed % 3 + 1]
-      local tree = state.new()
-      for _ = 1, math.random(30) do transaction(tree, few, 20) end
-      for _ = 1, 2 do
-        local wanted, hash = tree:encode(), tree:hash()
-        local snapshot, pieces, more = tree:snapshot(), {}, true
-        assert.equal(hash, snapshot:hash())
-        while more do
-          local bytes
-          if chance(70) then transaction(tree, few, 12) end
-          bytes, more = snapshot:step(math.random(1, 200))
-          pieces[#pieces + 1] = bytes
-          saved, max = saved + snapshot:saved(), math.max(max, snapshot:saved())
+  it(
+    "has the bytes of the tree at its beginning, whatever changes while it is written",
+    function()
+      local saved, max = 0, 0
+      for seed = 1, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 300 do
+        math.randomseed(seed)
+        local few = ({ 5, 30, 200 })[seed % 3 + 1]
+        local tree = state.new()
+        for _ = 1, math.random(30) do
+          transaction(tree, few, 20)
         end
-        assert.equal(0, snapshot:saved())
-        local found = table.concat(pieces)
-        assert(found == wanted, ("seed %d: %d bytes, not %d"):format(seed, #found, #wanted))
-        snapshot:finish()
-        -- The tree itself is as if nothing had been written.
-        local copy = state.new()
-        copy:begin()
-        assert(copy:decode(tree:encode()))
-        copy:commit()
-        assert.equal(copy:hash(), tree:hash())
-        copy = restored(found, hash, function() return math.random(50) end)
-        assert.equal(wanted, copy:encode())
+        for _ = 1, 2 do
+          local wanted, hash = tree:encode(), tree:hash()
+          local snapshot, pieces, more = tree:snapshot(), {}, true
+          assert.equal(hash, snapshot:hash())
+          while more do
+            local bytes
+            if chance(70) then transaction(tree, few, 12) end
+            bytes, more = snapshot:step(math.random(1, 200))
+            pieces[#pieces + 1] = bytes
+            saved, max = saved + snapshot:saved(), math.max(max, snapshot:saved())
+          end
+          assert.equal(0, snapshot:saved())
+          local found = table.concat(pieces)
+          assert(found == wanted, ("seed %d: %d bytes, not %d"):format(seed, #found, #wanted))
+          snapshot:finish()
+          -- The tree itself is as if nothing had been written.
+          local copy = state.new()
+          copy:begin()
+          assert(copy:decode(tree:encode()))
+          copy:commit()
+          assert.equal(copy:hash(), tree:hash())
+          copy = restored(found, hash, function() return math.random(50) end)
+          assert.equal(wanted, copy:encode())
+        end
       end
+      assert(saved > 10000, saved)
     end
-    assert(saved > 10000, saved)
-  end)
+  )
 
   it("may be given up at any moment", function()
     for seed = 1, 60 do
       math.randomseed(seed)
       local tree = state.new()
-      for _ = 1, 10 do transaction(tree, 30, 20) end
+      for _ = 1, 10 do
+        transaction(tree, 30, 20)
+      end
       local snapshot = tree:snapshot()
       for _ = 1, math.random(0, 8) do
         snapshot:step(math.random(50))
@@ -164,7 +191,14 @@ describe("a snapshot", function()
   it("writes long strings in pieces, though they change or go in the meantime", function()
     local good, bad = ("é€x"):rep(40000), ("é€x"):rep(40000) .. "\xff"
     local late = ("y"):rep(65535) .. "é" .. ("y"):rep(65536)
-    for _, ending in ipairs { "keep", "replace", "delete", "delete table", "replace ahead", "rollback" } do
+    for _, ending in ipairs {
+      "keep",
+      "replace",
+      "delete",
+      "delete table",
+      "replace ahead",
+      "rollback",
+    } do
       local tree = state.new()
       tree:begin()
       tree:root():put("a", { good, bad, late, ("\x80"):rep(200000) })
@@ -198,7 +232,9 @@ describe("a snapshot", function()
   it("holds a step to its work", function()
     local tree = state.new()
     tree:begin()
-    for i = 1, 2000 do tree:root():put("key" .. i, { i, tostring(i) }) end
+    for i = 1, 2000 do
+      tree:root():put("key" .. i, { i, tostring(i) })
+    end
     tree:commit()
     local snapshot, more = tree:snapshot(), true
     while more do
@@ -206,7 +242,9 @@ describe("a snapshot", function()
       bytes, more = snapshot:step(1000)
       assert(#bytes <= 1100, #bytes)
       tree:begin()
-      for i = 1, 20 do tree:root():put("key" .. math.random(3000), i) end
+      for i = 1, 20 do
+        tree:root():put("key" .. math.random(3000), i)
+      end
       tree:commit()
     end
     snapshot:finish()
@@ -290,22 +328,50 @@ describe("a restore", function()
     for what, cases in pairs {
       ["not a tree"] = { "\xc2", "\xc3\xc3", "\xc3\x90\xc3", "\x01", "\xa1x" },
       ["malformed msgpack"] = { "\xc1", "\x91\xc1", "\xd4\1\2", "\x81\xa1a\xc7\0\0" },
-      ["out of order"] = { "\x82\xa1b\1\xa1a\1", "\x82\xa1a\1\xa1a\1", "\x82\xa1a\1\1\1", "\x82\2\1\1\1",
-        "\x82\2\1\2\1" },
-      ["neither a string nor an integer"] = { "\x81\xc3\1", "\x81\xc0\1", "\x81\x90\1",
-        "\x81\xcb\0\0\0\0\0\0\0\0\1", "\x81\xcf\xff\xff\xff\xff\xff\xff\xff\xff\1" },
+      ["out of order"] = {
+        "\x82\xa1b\1\xa1a\1",
+        "\x82\xa1a\1\xa1a\1",
+        "\x82\xa1a\1\1\1",
+        "\x82\2\1\1\1",
+        "\x82\2\1\2\1",
+      },
+      ["neither a string nor an integer"] = {
+        "\x81\xc3\1",
+        "\x81\xc0\1",
+        "\x81\x90\1",
+        "\x81\xcb\0\0\0\0\0\0\0\0\1",
+        "\x81\xcf\xff\xff\xff\xff\xff\xff\xff\xff\1",
+      },
       ["an integer above"] = { "\x91\xcf\xff\xff\xff\xff\xff\xff\xff\xff" },
       ["too deep"] = { ("\x91"):rep(25), ("\x91"):rep(100000) },
-      ["ends in the middle"] = { "", "\x91", "\x82\xa1a\1", "\x81\xa1a", "\x91\xa5abc", "\xdd\xff\xff\xff\xff",
-        "\xdf\xff\xff\xff\xff", "\x91\xdb\xff\xff\xff\xff", "\xc3", "\xc3\x90" }, -- true: a system root follows
+      ["ends in the middle"] = {
+        "",
+        "\x91",
+        "\x82\xa1a\1",
+        "\x81\xa1a",
+        "\x91\xa5abc",
+        "\xdd\xff\xff\xff\xff",
+        -- true: a system root follows
+        "\xdf\xff\xff\xff\xff",
+        "\x91\xdb\xff\xff\xff\xff",
+        "\xc3",
+        "\xc3\x90",
+      },
       ["hash is another"] = { "\x90", "\x91\1", "\x80" },
     } do
-      for _, bytes in ipairs(cases) do assert.matches(what, refused(bytes), 1, true) end
+      for _, bytes in ipairs(cases) do
+        assert.matches(what, refused(bytes), 1, true)
+      end
     end
   end)
 
   it("says where the tree ends, and leaves what is behind it", function()
-    for bytes, own in pairs { ["\x90\1"] = 1, ["\x91\1\1"] = 2, ["\x90\x90"] = 1, ["\x91\xa3abc"] = 5 } do
+    for bytes, own in pairs {
+      ["\x90\1"] = 1,
+      ["\x91\1\1"] = 2,
+      ["\x90\x90"] = 1,
+      ["\x91\xa3abc"] = 5,
+    } do
       for size = 1, #bytes do
         local restore, taken = state.restore(), 0
         for at = 1, #bytes, size do
@@ -321,7 +387,9 @@ describe("a restore", function()
   it("shows every damaged bit, and survives anything", function()
     math.randomseed(9)
     local tree = state.new()
-    for _ = 1, 8 do transaction(tree, 20, 20) end
+    for _ = 1, 8 do
+      transaction(tree, 20, 20)
+    end
     local bytes, hash = tree:encode(), tree:hash()
     for _, changed in require "support.bytes".flips(bytes) do
       local restore = state.restore()

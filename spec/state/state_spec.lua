@@ -17,12 +17,16 @@ end
 
 local function keys_of(table, range)
   local keys = {}
-  for key in table:scan(range) do keys[#keys + 1] = key end
+  for key in table:scan(range) do
+    keys[#keys + 1] = key
+  end
   return keys
 end
 
 local function walk(table, path)
-  for _, key in ipairs(path) do table = table:get(key) end
+  for _, key in ipairs(path) do
+    table = table:get(key)
+  end
   return table
 end
 
@@ -41,7 +45,10 @@ local function assert_same(table, node)
     at = at + 1
     local expected = node.values[key]
     if keys[at] ~= key then error(("key %d is %s, not %s"):format(at, key, keys[at])) end
-    assert(table:key_at(at) == key and table:below(key) == at - 1 and table:below(key, true) == at, "a rank differs")
+    assert(
+      table:key_at(at) == key and table:below(key) == at - 1 and table:below(key, true) == at,
+      "a rank differs"
+    )
     if model.is_node(expected) then
       assert_same(value, expected)
     elseif not same_scalar(expected, value) then
@@ -54,10 +61,25 @@ end
 describe("the state tree", function()
   it("keeps every plain value as it was put", function()
     local tree = state.new()
-    local values = { true, false, 0, -1, math.maxinteger, math.mininteger, 1.0, -0.0, 1e300, "", "text", "\0\255",
-      ("x"):rep(70000) }
+    local values = {
+      true,
+      false,
+      0,
+      -1,
+      math.maxinteger,
+      math.mininteger,
+      1.0,
+      -0.0,
+      1e300,
+      "",
+      "text",
+      "\0\255",
+      ("x"):rep(70000),
+    }
     in_transaction(tree, function(root)
-      for i, value in ipairs(values) do root:put("k" .. i, value) end
+      for i, value in ipairs(values) do
+        root:put("k" .. i, value)
+      end
     end)
     for i, value in ipairs(values) do
       local got = tree:root():get("k" .. i)
@@ -70,20 +92,43 @@ describe("the state tree", function()
 
   it("orders integers ascending, then strings bytewise", function()
     local tree = state.new()
-    local keys = { math.mininteger, -5, 0, 1, 2, 3, 7, math.maxinteger, "", "\0", "A", "a", "a\0", "aa", "b", "\255" }
+    local keys = {
+      math.mininteger,
+      -5,
+      0,
+      1,
+      2,
+      3,
+      7,
+      math.maxinteger,
+      "",
+      "\0",
+      "A",
+      "a",
+      "a\0",
+      "aa",
+      "b",
+      "\255",
+    }
     in_transaction(tree, function(root)
-      for i = #keys, 1, -1 do root:put(keys[i], i) end
+      for i = #keys, 1, -1 do
+        root:put(keys[i], i)
+      end
     end)
     assert.same(keys, keys_of(tree:root()))
     local backward = {}
-    for i = #keys, 1, -1 do backward[#backward + 1] = keys[i] end
+    for i = #keys, 1, -1 do
+      backward[#backward + 1] = keys[i]
+    end
     assert.same(backward, keys_of(tree:root(), { reverse = true }))
   end)
 
   it("counts 1..n without gaps, whatever the history", function()
     local tree = state.new()
     in_transaction(tree, function(root)
-      for _, key in ipairs { 3, 2, 5, 4, 10 } do root:put(key, true) end
+      for _, key in ipairs { 3, 2, 5, 4, 10 } do
+        root:put(key, true)
+      end
       assert.equal(0, root:length())
       root:put(1, true)
       assert.equal(5, root:length())
@@ -102,7 +147,9 @@ describe("the state tree", function()
     local bytes, hash = tree:encode(), tree:hash()
     tree:begin()
     local list, other = tree:root():get "list", tree:root():get "other"
-    for i = 2, 70000 do list:put(i, i % 1000 == 0 and { i } or i) end
+    for i = 2, 70000 do
+      list:put(i, i % 1000 == 0 and { i } or i)
+    end
     other:put(70001, true)
     for _, key in ipairs { 70001, 70001, 70002, 70004, math.maxinteger, math.mininteger, 0, 1 } do
       list:put(key, "x")
@@ -114,9 +161,22 @@ describe("the state tree", function()
   it("scans ranges and prefixes, both ways, both ends included", function()
     local tree = state.new()
     in_transaction(tree, function(root)
-      for i = -2, 4 do root:put(i, true) end
-      for _, key in ipairs { "a", "ab", "ab\255", "abc", "ac", "b", "\255", "\255\255",
-        "\255\255x" } do root:put(key, true) end
+      for i = -2, 4 do
+        root:put(i, true)
+      end
+      for _, key in ipairs {
+        "a",
+        "ab",
+        "ab\255",
+        "abc",
+        "ac",
+        "b",
+        "\255",
+        "\255\255",
+        "\255\255x",
+      } do
+        root:put(key, true)
+      end
     end)
     local root = tree:root()
     assert.same({ 0, 1, 2 }, keys_of(root, { from = 0, to = 2 }))
@@ -127,7 +187,10 @@ describe("the state tree", function()
     assert.same({ "abc", "ab\255" }, keys_of(root, { prefix = "ab", from = "abb" }))
     assert.same({ "abc", "ab" }, keys_of(root, { prefix = "ab", to = "abc", reverse = true }))
     assert.same({ "\255", "\255\255", "\255\255x" }, keys_of(root, { prefix = "\255" }))
-    assert.same({ "\255\255x", "\255\255" }, keys_of(root, { prefix = "\255\255", reverse = true }))
+    assert.same(
+      { "\255\255x", "\255\255" },
+      keys_of(root, { prefix = "\255\255", reverse = true })
+    )
     assert.same({}, keys_of(root, { prefix = "abd" }))
     assert.same({}, keys_of(root, { from = "x", to = "y" }))
     assert.same({ "a" }, keys_of(root, { from = 5, to = "a", reverse = true }))
@@ -138,7 +201,9 @@ describe("the state tree", function()
     local tree = state.new()
     local seen = {}
     in_transaction(tree, function(root)
-      for i = 1, 200 do root:put(("k%03d"):format(i), i) end
+      for i = 1, 200 do
+        root:put(("k%03d"):format(i), i)
+      end
       for key, value in root:scan() do
         seen[#seen + 1] = value
         root:put(key, nil)
@@ -186,7 +251,9 @@ describe("the state tree", function()
   it("refuses to nest deeper than the limit, where it is assigned", function()
     local function nest(levels)
       local value = {}
-      for _ = 2, levels do value = { value } end
+      for _ = 2, levels do
+        value = { value }
+      end
       return value
     end
     local tree = state.new()
@@ -197,7 +264,9 @@ describe("the state tree", function()
     assert.is_nil(tree:root():get "y")
     assert.equal(hash, tree:hash())
     local deep = tree:root():get "x"
-    while deep:get(1) do deep = deep:get(1) end
+    while deep:get(1) do
+      deep = deep:get(1)
+    end
     assert.equal(state.depth_max, deep:depth())
     assert.is_false(deep:put(1, {}))
     assert.is_nil(deep:make(1))
@@ -206,9 +275,7 @@ describe("the state tree", function()
   end)
 
   it("encodes canonically: arrays, maps, kinds of empty tables", function()
-    local function bytes(plain)
-      return tree_of(plain):encode()
-    end
+    local function bytes(plain) return tree_of(plain):encode() end
     assert.equal("\x90", bytes {})
     assert.equal("\x80", bytes(state.object {}))
     assert.equal("\x93\x01\x02\x03", bytes { 1, 2, 3 })
@@ -233,17 +300,20 @@ describe("the state tree", function()
     assert.equal(tree:hash(), again:hash())
   end)
 
-  it("turns an array into an object for good only if a commit finds other keys than 1..n in it", function()
-    local tree = tree_of { 1, 2 }
-    in_transaction(tree, function(root)
-      root:put(1, nil)
-      root:put(1, 1)
-    end)
-    assert.equal("\x92\1\2", tree:encode())
-    in_transaction(tree, function(root) root:put(1, nil) end)
-    in_transaction(tree, function(root) root:put(1, 1) end)
-    assert.equal("\x82\1\1\2\2", tree:encode())
-  end)
+  it(
+    "turns an array into an object for good only if a commit finds other keys than 1..n in it",
+    function()
+      local tree = tree_of { 1, 2 }
+      in_transaction(tree, function(root)
+        root:put(1, nil)
+        root:put(1, 1)
+      end)
+      assert.equal("\x92\1\2", tree:encode())
+      in_transaction(tree, function(root) root:put(1, nil) end)
+      in_transaction(tree, function(root) root:put(1, 1) end)
+      assert.equal("\x82\1\1\2\2", tree:encode())
+    end
+  )
 
   it("gives a rolled back empty table its kind again", function()
     local tree = tree_of { map = {} }
@@ -258,12 +328,31 @@ describe("the state tree", function()
   it("hashes what is there: different trees differ, equal trees are equal", function()
     local seen = {}
     local different = {
-      {}, state.object {}, { 1 }, { 1.0 }, { "1" }, { true }, { false }, { a = 1 }, { b = 1 }, { a = { 1 } },
+      {},
+      state.object {},
+      { 1 },
+      { 1.0 },
+      { "1" },
+      { true },
+      { false },
+      { a = 1 },
+      { b = 1 },
+      { a = { 1 } },
       { a = {} },
-      state.object { 1 }, { a = state.object {} },
-      { a = { a = 1 } }, { a = 1, b = 2 }, { a = 2, b = 1 }, { [0] = 1 }, { [-1] = 1 },
+      state.object { 1 },
+      { a = state.object {} },
+      { a = { a = 1 } },
+      { a = 1, b = 2 },
+      { a = 2, b = 1 },
+      { [0] = 1 },
+      { [-1] = 1 },
       { ["1"] = 1 },
-      { { 1 }, { 2 } }, { { 2 }, { 1 } }, { "" }, { a = { b = { c = 1 } } }, { a = { c = { b = 1 } } }, { 0.0 },
+      { { 1 }, { 2 } },
+      { { 2 }, { 1 } },
+      { "" },
+      { a = { b = { c = 1 } } },
+      { a = { c = { b = 1 } } },
+      { 0.0 },
       { -0.0 },
     }
     for i, plain in ipairs(different) do
@@ -291,16 +380,29 @@ describe("the state tree", function()
   it("weighs what it holds: these numbers", function()
     local function weight(plain) return (tree_of(plain):bytes()) end
     local many, few = {}, {}
-    for i = 1, 33 do many["k" .. i] = i end
-    for i = 1, 32 do few["k" .. i] = i end
+    for i = 1, 33 do
+      many["k" .. i] = i
+    end
+    for i = 1, 32 do
+      few["k" .. i] = i
+    end
     local fifteen, sixteen = {}, {}
-    for i = 1, 16 do fifteen[math.min(i, 15)], sixteen[i] = math.maxinteger, 0 end
+    for i = 1, 16 do
+      fifteen[math.min(i, 15)], sixteen[i] = math.maxinteger, 0
+    end
     for _, row in ipairs {
-      { 8, {} }, { 8 + 3 * 10, { 1, 2.5, false } }, { 8 + 15 * 10, fifteen }, { 8 + 10 + 3, { a = "bc" } },
-      { 8 + 10 + 960, { ("x"):rep(960) } }, { 224 + 24 + 961, { ("x"):rep(961) } }, { 224 + 16 * 24, sixteen },
-      { 224 + 48 + 2 * 56, { [0] = 1, [7] = 1 } }, { 224 + 2 * 48 + 24 + 2 * 56 + 1, { 1, [3] = 1, a = 1 } },
+      { 8, {} },
+      { 8 + 3 * 10, { 1, 2.5, false } },
+      { 8 + 15 * 10, fifteen },
+      { 8 + 10 + 3, { a = "bc" } },
+      { 8 + 10 + 960, { ("x"):rep(960) } },
+      { 224 + 24 + 961, { ("x"):rep(961) } },
+      { 224 + 16 * 24, sixteen },
+      { 224 + 48 + 2 * 56, { [0] = 1, [7] = 1 } },
+      { 224 + 2 * 48 + 24 + 2 * 56 + 1, { 1, [3] = 1, a = 1 } },
       { 224 + 24 + 8 + 10, { { 1 } } },
-      { 224 + 48 + 32 * 56 + 87, few }, { 224 + 48 + 33 * (56 + 16) + 90, many },
+      { 224 + 48 + 32 * 56 + 87, few },
+      { 224 + 48 + 33 * (56 + 16) + 90, many },
     } do
       assert.equal(row[1], weight(row[2]))
     end
@@ -330,13 +432,19 @@ describe("the state tree", function()
     tree:root():get("list"):permute { 2, 3, 1 }
     assert.is_true(second:alive())
     assert.equal(2, tree:root():get("list"):get(1):get "n")
-    assert.equal(tree_of({ list = { { n = 2 }, { n = 3 }, { n = 1 }, "x" } }):hash(), tree:hash())
+    assert.equal(
+      tree_of({ list = { { n = 2 }, { n = 3 }, { n = 1 }, "x" } }):hash(),
+      tree:hash()
+    )
     second:put("n", 20)
     tree:rollback()
     assert.equal(hash, tree:hash())
     assert.equal(2, second:get "n")
     in_transaction(tree, function(root) root:get("list"):permute { 2, 3, 1 } end)
-    assert.equal(tree_of({ list = { { n = 2 }, { n = 3 }, { n = 1 }, "x" } }):hash(), tree:hash())
+    assert.equal(
+      tree_of({ list = { { n = 2 }, { n = 3 }, { n = 1 }, "x" } }):hash(),
+      tree:hash()
+    )
   end)
 
   it("refuses bytes that are not a plain table", function()
@@ -367,7 +475,8 @@ describe("against the model", function()
     if kind == 1 then return math.random(-3, 12) end
     if kind == 2 then return math.random(few) end
     if kind == 3 then return ("user/%05d"):format(math.random(few)) end
-    return string.char(math.random(97, 122)):rep(math.random(0, 3)) .. (math.random(3) == 1 and "\0" or "")
+    return string.char(math.random(97, 122)):rep(math.random(0, 3))
+      .. (math.random(3) == 1 and "\0" or "")
   end
 
   local scalars = {
@@ -383,13 +492,16 @@ describe("against the model", function()
   local function random_value(depth)
     if depth < 4 and math.random(6) == 1 then
       local node = model.node(math.random(2) == 1)
-      for _ = 1, math.random(0, 5) do node.values[random_key(20)] = random_value(depth + 1) end
+      for _ = 1, math.random(0, 5) do
+        node.values[random_key(20)] = random_value(depth + 1)
+      end
       return model.fix_kinds(node)
     end
     return scalars[math.random(#scalars)]()
   end
 
-  -- taken: what this transaction has taken out of the tree, each { table, node }. Some is changed, some goes back.
+  -- taken: what this transaction has taken out of the tree, each { table, node }. Some is changed,
+  -- some goes back.
   local function take_or_return(tree, target, table, taken, few)
     local at = math.random(#taken)
     local out, key = taken[at], random_key(few)
@@ -409,17 +521,25 @@ describe("against the model", function()
     local targets = model.nodes(world)
     local target = targets[math.random(#targets)]
     local table = walk(tree:root(), target.path)
-    if #taken > 0 and math.random(4) == 1 then return take_or_return(tree, target, table, taken, few) end
+    if #taken > 0 and math.random(4) == 1 then
+      return take_or_return(tree, target, table, taken, few)
+    end
     local length = model.length(target.node)
     if length > 1 and math.random(8) == 1 then
       local from, moved = {}, {}
-      for i = 1, length do from[i] = i end
+      for i = 1, length do
+        from[i] = i
+      end
       for i = length, 2, -1 do
         local j = math.random(i)
         from[i], from[j] = from[j], from[i]
       end
-      for i = 1, length do moved[i] = target.node.values[from[i]] end
-      for i = 1, length do target.node.values[i] = moved[i] end
+      for i = 1, length do
+        moved[i] = target.node.values[from[i]]
+      end
+      for i = 1, length do
+        target.node.values[i] = moved[i]
+      end
       table:permute(from)
       return
     end
@@ -453,7 +573,9 @@ describe("against the model", function()
     assert.equal(fresh:hash(), tree:hash())
     assert.equal((fresh:bytes()), (tree:bytes()))
     local restore, read = state.restore(), state.new()
-    for at = 1, #tree:encode(), 1000 do assert(restore:feed(tree:encode():sub(at, at + 999))) end
+    for at = 1, #tree:encode(), 1000 do
+      assert(restore:feed(tree:encode():sub(at, at + 999)))
+    end
     assert.equal((tree:bytes()), restore:bytes())
     assert(restore:finish(tree:hash(), read))
     assert.equal((tree:bytes()), (read:bytes()))
@@ -472,10 +594,13 @@ describe("against the model", function()
       local few = ({ 5, 30, 300 })[seed % 3 + 1]
       local tree, world = state.new(), model.node(true)
       for _ = 1, 30 do
-        local before, bytes, hash, weight = model.copy(world), tree:encode(), tree:hash(), tree:bytes()
+        local before, bytes, hash, weight =
+          model.copy(world), tree:encode(), tree:hash(), tree:bytes()
         tree:begin()
         local taken = {}
-        for _ = 1, math.random(1, 20) do random_change(tree, world, few, taken) end
+        for _ = 1, math.random(1, 20) do
+          random_change(tree, world, few, taken)
+        end
         if math.random(3) == 1 then
           tree:rollback()
           world = before
@@ -510,68 +635,86 @@ describe("against the model", function()
         check(tree, world)
       end
       in_transaction(tree, function(root)
-        for _, key in ipairs(model.keys(world)) do root:put(key, nil) end
+        for _, key in ipairs(model.keys(world)) do
+          root:put(key, nil)
+        end
         assert.equal(0, root:count())
       end)
       assert.equal("\x80", tree:encode())
     end
   end)
 
-  it("finds every string of a large table at every moment of its growth, removed ones never", function()
-    math.randomseed(5)
-    local tree, there, names = state.new(), {}, {}
-    tree:begin()
-    local root = tree:root()
-    for i = 1, 20000 do
-      local name = "key " .. i
-      root:put(name, i)
-      there[name], names[#names + 1] = i, name
-      if i % 3 == 0 then -- also among those that growth has not come to yet
-        local at = math.random(#names)
-        local gone = names[at]
-        names[at], names[#names] = names[#names], nil
-        root:put(gone, nil)
-        there[gone] = nil
-        if root:get(gone) ~= nil then error(gone .. " is still there") end
-        if math.random(4) == 1 then
-          root:put(gone, -i)
-          there[gone], names[#names + 1] = -i, gone
-        end
-      end
-      for _ = 1, 2 do
-        local name_now = "key " .. math.random(i)
-        if root:get(name_now) ~= there[name_now] then error(name_now .. " is not as it was put") end
-      end
-    end
-    for i = 1, 20000 do assert.equal(there["key " .. i], root:get("key " .. i)) end
-    tree:commit()
-  end)
-
-  it("knows every position in trees of three levels, also after a rollback and a restore", function()
-    math.randomseed(3)
-    local tree, node = state.new(), { values = {} }
-    for round, puts in ipairs { 50, 90, 5, 60, 10, 1, 70 } do -- percent
-      local kept = round % 3 ~= 0
+  it(
+    "finds every string of a large table at every moment of its growth, removed ones never",
+    function()
+      math.randomseed(5)
+      local tree, there, names = state.new(), {}, {}
       tree:begin()
       local root = tree:root()
-      for _ = 1, 20000 do
-        local n, value = math.random(-2000, 2000), math.random(100) <= puts or nil
-        local key = math.random(2) == 1 and n or "k" .. n
-        root:put(key, value)
-        if kept then node.values[key] = value end
+      for i = 1, 20000 do
+        local name = "key " .. i
+        root:put(name, i)
+        there[name], names[#names + 1] = i, name
+        if i % 3 == 0 then -- also among those that growth has not come to yet
+          local at = math.random(#names)
+          local gone = names[at]
+          names[at], names[#names] = names[#names], nil
+          root:put(gone, nil)
+          there[gone] = nil
+          if root:get(gone) ~= nil then error(gone .. " is still there") end
+          if math.random(4) == 1 then
+            root:put(gone, -i)
+            there[gone], names[#names + 1] = -i, gone
+          end
+        end
+        for _ = 1, 2 do
+          local name_now = "key " .. math.random(i)
+          if root:get(name_now) ~= there[name_now] then
+            error(name_now .. " is not as it was put")
+          end
+        end
       end
-      if kept then tree:commit() else tree:rollback() end
-      assert_same(root, node)
-      local restore = state.restore()
-      assert(restore:feed(root:encode()))
-      assert(restore:finish(tree:hash(), tree))
-      assert_same(tree:root(), node)
+      for i = 1, 20000 do
+        assert.equal(there["key " .. i], root:get("key " .. i))
+      end
+      tree:commit()
     end
-  end)
+  )
+
+  it(
+    "knows every position in trees of three levels, also after a rollback and a restore",
+    function()
+      math.randomseed(3)
+      local tree, node = state.new(), { values = {} }
+      for round, puts in ipairs { 50, 90, 5, 60, 10, 1, 70 } do -- percent
+        local kept = round % 3 ~= 0
+        tree:begin()
+        local root = tree:root()
+        for _ = 1, 20000 do
+          local n, value = math.random(-2000, 2000), math.random(100) <= puts or nil
+          local key = math.random(2) == 1 and n or "k" .. n
+          root:put(key, value)
+          if kept then node.values[key] = value end
+        end
+        if kept then
+          tree:commit()
+        else
+          tree:rollback()
+        end
+        assert_same(root, node)
+        local restore = state.restore()
+        assert(restore:feed(root:encode()))
+        assert(restore:finish(tree:hash(), tree))
+        assert_same(tree:root(), node)
+      end
+    end
+  )
 
   it("has the same hash whatever the order of the changes", function()
     local keys = {}
-    for i = 1, 500 do keys[i] = i % 2 == 0 and i or "k" .. i end
+    for i = 1, 500 do
+      keys[i] = i % 2 == 0 and i or "k" .. i
+    end
     local hash
     for seed = 1, 5 do
       math.randomseed(seed)

@@ -1,10 +1,12 @@
--- Files of one time among files of another: cut, emptied, deleted, or put back from an older copy. The store refuses,
--- or has all that it has said. What it cannot tell is a folder whose files all went back together.
+-- Files of one time among files of another: cut, emptied, deleted, or put back from an older copy.
+-- The store refuses, or has all that it has said. What it cannot tell is a folder whose files all
+-- went back together.
 local support = require "store.support"
 
 local SNAPSHOT = support.FOLDER .. "/snapshot-0"
 
--- The files after a kill and after a graceful stop, twice: the older ones, and the present ones with what they hold.
+-- The files after a kill and after a graceful stop, twice: the older ones, and the present ones
+-- with what they hold.
 local function two_runs()
   local disk = support.disk(3)
   local s, state = assert(support.open(disk)), support.uninitialized()
@@ -13,14 +15,23 @@ local function two_runs()
   local function write(term)
     for i = 1, 12 do
       local hard_state = i == 12 and { term = term, vote = "n" .. term } or nil
-      local writes = { { hard_state = hard_state, entries = support.entries(state, 1, { 30, 200 }) } }
+      local writes =
+        { { hard_state = hard_state, entries = support.entries(state, 1, { 30, 200 }) } }
       assert(s:persist(writes))
       assert(s:maintain())
       state = support.after(state, writes)
     end
     local last = state.log[#state.log]
-    local meta = { index = last.index, term = 1, chain = last.chain, system_hash = 1, state_hash = 2,
-      size = 0, configuration_index = 0, configuration = support.CONFIGURATION_BYTES }
+    local meta = {
+      index = last.index,
+      term = 1,
+      chain = last.chain,
+      system_hash = 1,
+      state_hash = 2,
+      size = 0,
+      configuration_index = 0,
+      configuration = support.CONFIGURATION_BYTES,
+    }
     assert(s:snapshot_begin(meta))
     assert(s:snapshot_write(("s"):rep(100 * term)))
     assert(s:adopt((assert(s:snapshot_finish(meta)))))
@@ -47,14 +58,18 @@ describe("a folder in which one file", function()
   -- What becomes of these files where `change` gives some of them other bytes, or none (nil).
   local function try(image, names, change, context)
     local changed = {}
-    for name, bytes in pairs(image) do changed[name] = bytes end
-    for _, name in ipairs(names) do changed[name] = change(name, image[name] or "") end
+    for name, bytes in pairs(image) do
+      changed[name] = bytes
+    end
+    for _, name in ipairs(names) do
+      changed[name] = change(name, image[name] or "")
+    end
     disk:restore(changed)
     local s, code, text = support.open(disk)
     if not s then
       assert.are.equal("corrupt", code, context .. ": " .. tostring(text))
       assert.is_truthy(text:find(support.FOLDER, 1, true), text) -- where
-      assert.is_truthy(text:find("move", 1, true), text)         -- and what to do
+      assert.is_truthy(text:find("move", 1, true), text) -- and what to do
       return false
     end
     local found = assert(support.found(s))
@@ -71,8 +86,15 @@ describe("a folder in which one file", function()
     ["is that of a killed node's older copy"] = function(name) return old.killed[name] end,
     ["is that of a stopped node's older copy"] = function(name) return old.stopped[name] end,
   }
-  local groups = { { support.DATABASE }, { support.WAL }, { SNAPSHOT }, { support.DATABASE, support.WAL },
-    { support.DATABASE, SNAPSHOT }, { support.WAL, SNAPSHOT }, { support.DATABASE, support.WAL, SNAPSHOT } }
+  local groups = {
+    { support.DATABASE },
+    { support.WAL },
+    { SNAPSHOT },
+    { support.DATABASE, support.WAL },
+    { support.DATABASE, SNAPSHOT },
+    { support.WAL, SNAPSHOT },
+    { support.DATABASE, support.WAL, SNAPSHOT },
+  }
 
   for what, change in pairs(changes) do
     it(what .. " is refused, or has everything", function()
@@ -88,6 +110,13 @@ describe("a folder in which one file", function()
   it("is the WAL of a node that has stopped needs nothing of it", function()
     assert.are.equal("", now.stopped[support.WAL])
     assert.is_true(try(now.stopped, { support.WAL }, changes["is deleted"], "deleted"))
-    assert.is_false(try(now.stopped, { support.WAL }, changes["is that of a killed node's older copy"], "an older one"))
+    assert.is_false(
+      try(
+        now.stopped,
+        { support.WAL },
+        changes["is that of a killed node's older copy"],
+        "an older one"
+      )
+    )
   end)
 end)

@@ -12,7 +12,8 @@ local function at_every_call(kind, seed, after)
     local disk = support.disk(seed * 100000 + call)
     disk:fail(kind, call)
     local done, s, code = support.play(disk, story)
-    local context = string.format("seed %d, %s at call %d, %d steps acknowledged", seed, kind, call, done)
+    local context =
+      string.format("seed %d, %s at call %d, %d steps acknowledged", seed, kind, call, done)
     after(disk, story, done, s, code, context)
   until done == #story and disk:counts() < call
   return call
@@ -34,7 +35,13 @@ both("a power cut at every write, sync, truncate and delete call", function()
       support.assert_one_of(third, context .. ", second cut", found)
 
       -- And it goes on.
-      local writes = {{hard_state = {term = 9, vote = "n1"}, entries = support.entries(found, 9, {10, 600})}}
+      local writes = {
+        { hard_state = { term = 9, vote = "n1" }, entries = support.entries(
+          found,
+          9,
+          { 10, 600 }
+        ) },
+      }
       assert(third:persist(writes))
       disk:power_cut("all")
       third:close()
@@ -44,15 +51,19 @@ both("a power cut at every write, sync, truncate and delete call", function()
     end
   end
 
-  it("loses nothing that was acknowledged when every unsynced write is lost", function()
-    assert.is_true(at_every_call("crash", 1, check "all") > 100)
-  end)
+  it(
+    "loses nothing that was acknowledged when every unsynced write is lost",
+    function() assert.is_true(at_every_call("crash", 1, check "all") > 100) end
+  )
 
-  it("loses nothing that was acknowledged when any sectors of the unsynced writes survive #extra", function()
-    for seed = 2, 9 do
-      assert.is_true(at_every_call("crash", seed, check "some") > 100)
+  it(
+    "loses nothing that was acknowledged when any sectors of the unsynced writes survive #extra",
+    function()
+      for seed = 2, 9 do
+        assert.is_true(at_every_call("crash", seed, check "some") > 100)
+      end
     end
-  end)
+  )
 
   it("loses nothing when only the process dies, and makes durable what it finds", function()
     at_every_call("crash", 10, function(disk, story, done, s, _, context)
@@ -103,7 +114,7 @@ both("a power cut at every write, sync, truncate and delete call", function()
       local reported = s and s:identity().incarnation
       disk:power_cut("some")
       if s then s:close() end
-      local again = assert(support.open(disk, {incarnation = 88}))
+      local again = assert(support.open(disk, { incarnation = 88 }))
       local incarnation = again:identity().incarnation
       if reported then assert.are.equal(reported, incarnation) end
       assert.is_true(incarnation == 77 or incarnation == 88)
@@ -117,10 +128,11 @@ both("an I/O error at every call", function()
     return function(disk, story, done, s, code, context)
       if s and code then
         assert.are.equal("io_error", code, context)
-        -- It stops: every further call gives the same answer and touches the disk no more, closing included.
+        -- It stops: every further call gives the same answer and touches the disk no more, closing
+        -- included.
         local calls, _, syncs = disk:counts()
-        for _, try in ipairs{
-          function() return s:persist{{hard_state = {term = 99, vote = ""}}} end,
+        for _, try in ipairs {
+          function() return s:persist { { hard_state = { term = 99, vote = "" } } } end,
           function() return s:maintain() end,
           function() return s:read(1, 5) end,
         } do
@@ -135,7 +147,11 @@ both("an I/O error at every call", function()
       elseif s then
         s:close()
       end
-      if loss == "kill" then disk:kill() else disk:power_cut(loss) end
+      if loss == "kill" then
+        disk:kill()
+      else
+        disk:power_cut(loss)
+      end
       local again, why, text = support.open(disk)
       assert(again, context .. ": " .. tostring(why) .. " " .. tostring(text))
       local found = support.assert_one_of(again, context, support.states(story, done))
@@ -148,13 +164,16 @@ both("an I/O error at every call", function()
     end
   end
 
-  it("stops the store; a restart on the same page cache has all that was acknowledged #extra", function()
-    assert.is_true(at_every_call("error", 20, check "kill") > 100)
-  end)
+  it(
+    "stops the store; a restart on the same page cache has all that was acknowledged #extra",
+    function() assert.is_true(at_every_call("error", 20, check "kill") > 100) end
+  )
 
   it("stops the store; after a power cut all that was acknowledged is there", function()
     at_every_call("error", 21, check "all")
-    for seed = 22, 25 do at_every_call("error", seed, check "some") end
+    for seed = 22, 25 do
+      at_every_call("error", seed, check "some")
+    end
   end)
 
   it("at every read too #extra", function()
@@ -166,7 +185,9 @@ both("an I/O error at every call", function()
       disk:fail("read_error", read)
       local done, s, code, text = support.play(disk, story)
       local _, reads = disk:counts()
-      if done < #story then assert.are.equal("io_error", code, "read " .. read .. ": " .. text) end
+      if done < #story then
+        assert.are.equal("io_error", code, "read " .. read .. ": " .. text)
+      end
       disk:power_cut("all")
       if s then s:close() end
       local again = assert(support.open(disk))
@@ -181,12 +202,12 @@ describe("an I/O error after the commit is durable", function()
   -- A store with a long WAL; what is acknowledged; how many calls `act` makes on it.
   local function prepared(seed)
     local disk = support.disk(seed)
-    local s = assert(support.open(disk, {checkpoint_pages = 12}))
+    local s = assert(support.open(disk, { checkpoint_pages = 12 }))
     local state = support.uninitialized()
-    for _, size in ipairs{2000, 3000, 600} do
-      local write = {entries = support.entries(state, 1, {size})}
-      assert(s:persist{write})
-      state = support.after(state, {write})
+    for _, size in ipairs { 2000, 3000, 600 } do
+      local write = { entries = support.entries(state, 1, { size }) }
+      assert(s:persist { write })
+      state = support.after(state, { write })
     end
     return disk, s, state
   end
@@ -219,49 +240,52 @@ describe("an I/O error after the commit is durable", function()
     end
   end)
 
-  it("in a persist that had to checkpoint is reported by the next call, and the commit stays", function()
-    local function persist_much(s, state)
-      local write = {entries = support.entries(state, 1, {24000})}
-      local ok = s:persist{write}
-      return ok, ok and support.after(state, {write}) or state
-    end
-    local disk, s, state = prepared(1)
-    local before = disk:counts()
-    assert(persist_much(s, state))
-    assert.are.equal(1, s:counters().checkpoints)
-    local calls, late = disk:counts() - before, 0
-    s:close()
-    for call = 1, calls do
-      disk, s, state = prepared(call)
-      disk:fail("error", call)
-      local ok
-      ok, state = persist_much(s, state)
-      if ok then
-        late = late + 1
-        local maintained, code = s:maintain()
-        assert.is_nil(maintained, "call " .. call)
-        assert.are.equal("io_error", code)
-        check_durable(disk, s, state, "persist call " .. call)
-      else
-        s:close()
+  it(
+    "in a persist that had to checkpoint is reported by the next call, and the commit stays",
+    function()
+      local function persist_much(s, state)
+        local write = { entries = support.entries(state, 1, { 24000 }) }
+        local ok = s:persist { write }
+        return ok, ok and support.after(state, { write }) or state
       end
+      local disk, s, state = prepared(1)
+      local before = disk:counts()
+      assert(persist_much(s, state))
+      assert.are.equal(1, s:counters().checkpoints)
+      local calls, late = disk:counts() - before, 0
+      s:close()
+      for call = 1, calls do
+        disk, s, state = prepared(call)
+        disk:fail("error", call)
+        local ok
+        ok, state = persist_much(s, state)
+        if ok then
+          late = late + 1
+          local maintained, code = s:maintain()
+          assert.is_nil(maintained, "call " .. call)
+          assert.are.equal("io_error", code)
+          check_durable(disk, s, state, "persist call " .. call)
+        else
+          s:close()
+        end
+      end
+      assert.is_true(late >= 10 and late < calls)
     end
-    assert.is_true(late >= 10 and late < calls)
-  end)
+  )
 
   it("in the watermark is reported at once, and the commit stays", function()
     local disk, s = prepared(1)
     local before = disk:counts()
-    assert(s:persist{{hard_state = {term = 2, vote = "n1"}}})
+    assert(s:persist { { hard_state = { term = 2, vote = "n1" } } })
     local calls = disk:counts() - before
     s:close()
     local state
     disk, s, state = prepared(2)
     disk:fail("error", calls) -- the watermark comes last
-    local write = {hard_state = {term = 2, vote = "n1"}}
-    local text = expect.failure("io_error", s:persist{write})
+    local write = { hard_state = { term = 2, vote = "n1" } }
+    local text = expect.failure("io_error", s:persist { write })
     assert.is_truthy(text:find(support.WATERMARK, 1, true))
-    check_durable(disk, s, support.after(state, {write}), "watermark")
+    check_durable(disk, s, support.after(state, { write }), "watermark")
   end)
 
   it("and a full disk in a checkpoint is not an error: the WAL waits", function()
@@ -275,11 +299,11 @@ describe("an I/O error after the commit is durable", function()
       disk, s, state = prepared(call)
       disk:fail("full", call)
       assert(s:maintain())
-      local write = {entries = support.entries(state, 1, {100})}
-      assert(s:persist{write})
+      local write = { entries = support.entries(state, 1, { 100 }) }
+      assert(s:persist { write })
       assert(s:maintain())
       assert.are.equal(1, s:counters().checkpoints, "call " .. call)
-      check_durable(disk, s, support.after(state, {write}), "full checkpoint call " .. call)
+      check_durable(disk, s, support.after(state, { write }), "full checkpoint call " .. call)
     end
   end)
 end)
@@ -309,7 +333,7 @@ both("a full disk at every write", function()
 
   it("has done nothing of what it refused, even when the process dies right after", function()
     local story = support.story()
-    for _, ending in ipairs{"kill", "all", "some"} do
+    for _, ending in ipairs { "kill", "all", "some" } do
       local call, refused = 0, 0
       repeat
         call = call + 1
@@ -318,7 +342,11 @@ both("a full disk at every write", function()
         local done, s, code = support.play(disk, story)
         if code == "disk_full" and s then
           refused = refused + 1
-          if ending == "kill" then disk:kill() else disk:power_cut(ending) end
+          if ending == "kill" then
+            disk:kill()
+          else
+            disk:power_cut(ending)
+          end
           s:close()
           local again = assert(support.open(disk))
           support.assert_one_of(again, "full at call " .. call, (support.states(story, done)))
@@ -331,31 +359,38 @@ both("a full disk at every write", function()
     end
   end)
 
-  it("stays up on a disk that is full for long, and finds nothing torn when space returns", function()
-    local disk = support.disk(5)
-    local s = assert(support.open(disk))
-    local state, refusals = support.uninitialized(), 0
-    disk:quota(40000)
-    for round = 1, 300 do
-      local writes = {{entries = support.entries(state, 1, {100 + round % 7 * 90})}}
-      local ok, code = s:persist(writes)
-      if ok then
-        state = support.after(state, writes)
-      else
-        assert.are.equal("disk_full", code)
-        refusals = refusals + 1
-        if refusals % 20 == 0 then disk:quota(40000 + refusals * 600) end
+  it(
+    "stays up on a disk that is full for long, and finds nothing torn when space returns",
+    function()
+      local disk = support.disk(5)
+      local s = assert(support.open(disk))
+      local state, refusals = support.uninitialized(), 0
+      disk:quota(40000)
+      for round = 1, 300 do
+        local writes = { { entries = support.entries(state, 1, { 100 + round % 7 * 90 }) } }
+        local ok, code = s:persist(writes)
+        if ok then
+          state = support.after(state, writes)
+        else
+          assert.are.equal("disk_full", code)
+          refusals = refusals + 1
+          if refusals % 20 == 0 then disk:quota(40000 + refusals * 600) end
+        end
+        assert(s:maintain())
+        if round % 50 == 0 then
+          if round % 100 == 0 then
+            disk:power_cut("some")
+          else
+            disk:kill()
+          end
+          s:close()
+          s = assert(support.open(disk))
+          support.assert_one_of(s, "round " .. round, state)
+        end
       end
-      assert(s:maintain())
-      if round % 50 == 0 then
-        if round % 100 == 0 then disk:power_cut("some") else disk:kill() end
-        s:close()
-        s = assert(support.open(disk))
-        support.assert_one_of(s, "round " .. round, state)
-      end
+      assert.is_true(refusals > 50)
+      assert.is_true(#state.log > 100)
+      s:close()
     end
-    assert.is_true(refusals > 50)
-    assert.is_true(#state.log > 100)
-    s:close()
-  end)
+  )
 end)

@@ -1,15 +1,17 @@
--- A disk that lies: damage is found before anything is believed, and nothing acknowledged is ever silently gone.
+-- A disk that lies: damage is found before anything is believed, and nothing acknowledged is ever
+-- silently gone.
 local expect = require "support.expect"
 local support = require "store.support"
 
--- The frames of a WAL: where each is, whether it ends a commit, whether it is of the header's generation.
+-- The frames of a WAL: where each is, whether it ends a commit, whether it is of the header's
+-- generation.
 local function frames_of(wal)
   local page_size = string.unpack(">I4", wal, 9)
   local salts = wal:sub(17, 24)
   local frames, at = {}, 32
   while at + 24 + page_size <= #wal do
     local _, commit = string.unpack(">I4I4", wal, at + 1)
-    local frame = {at = at, stop = at + 24 + page_size, commit = commit ~= 0}
+    local frame = { at = at, stop = at + 24 + page_size, commit = commit ~= 0 }
     frame.ours = wal:sub(at + 9, at + 16) == salts
     frames[#frames + 1] = frame
     at = frame.stop
@@ -21,14 +23,15 @@ local function flip(bytes, at, mask)
   return bytes:sub(1, at) .. string.char(bytes:byte(at + 1) ~ mask) .. bytes:sub(at + 2)
 end
 
--- A disk whose WAL holds some commits of the newest generation and, after them, frames of an older one.
--- Returns its image, the states after each acknowledged commit, and where the newest generation ends.
+-- A disk whose WAL holds some commits of the newest generation and, after them, frames of an older
+-- one. Returns its image, the states after each acknowledged commit, and where the newest
+-- generation ends.
 local function recycled_wal()
   local disk = support.disk(7)
-  local s = assert(support.open(disk, {checkpoint_pages = 30}))
+  local s = assert(support.open(disk, { checkpoint_pages = 30 }))
   local state, states = support.uninitialized(), {}
   local function persist(...)
-    local writes = {...}
+    local writes = { ... }
     assert(s:persist(writes))
     state = support.after(state, writes)
     states[#states + 1] = state
@@ -36,16 +39,19 @@ local function recycled_wal()
   assert(s:bootstrap(support.CONFIGURATION_BYTES, 4711))
   state.cluster = 4711
   repeat
-    persist{entries = support.entries(state, 1, {90, 300})}
+    persist { entries = support.entries(state, 1, { 90, 300 }) }
     assert(s:maintain())
   until s:counters().checkpoints == 1
   states = {}
-  persist{hard_state = {term = 2, vote = "n2"}, entries = support.entries(state, 2, {30})}
-  persist{entries = support.entries(state, 2, {60})}
-  persist{hard_state = {term = 3, vote = "n3"}}
+  persist { hard_state = { term = 2, vote = "n2" }, entries = support.entries(state, 2, { 30 }) }
+  persist { entries = support.entries(state, 2, { 60 }) }
+  persist { hard_state = { term = 3, vote = "n3" } }
   local cut = #state.log
-  persist{truncate_from = cut, entries = support.entries(support.after(state, {{truncate_from = cut}}), 3, {900, 5})}
-  persist{entries = support.entries(state, 3, {20})}
+  persist {
+    truncate_from = cut,
+    entries = support.entries(support.after(state, { { truncate_from = cut } }), 3, { 900, 5 }),
+  }
+  persist { entries = support.entries(state, 3, { 20 }) }
   disk:kill()
   s:close()
   return disk:image(), states
@@ -76,55 +82,70 @@ describe("a damaged WAL", function()
   end
   local last = states[#states]
 
-  it("is one of several commits with an older generation after it (the case that is tested here)", function()
-    assert.are.equal(#states, #commits)
-    assert.is_true(newest < #frames)
-    assert.is_nil(support.difference(open_image(support.disk(1), image), last))
-  end)
+  it(
+    "is one of several commits with an older generation after it (the case that is tested here)",
+    function()
+      assert.are.equal(#states, #commits)
+      assert.is_true(newest < #frames)
+      assert.is_nil(support.difference(open_image(support.disk(1), image), last))
+    end
+  )
 
-  it("is refused for a flip of any byte of what was acknowledged, and for no other #extra", function()
-    local disk = support.disk(1)
-    local refused, intact = 0, 0
-    for at = 0, #wal - 1 do
-      for _, mask in ipairs{1 << at % 8, 0xff} do
-        local found, code, text = open_image(disk, with(image, support.WAL, flip(wal, at, mask)))
-        local context = string.format("byte %d, mask %02x: %s %s", at, mask, tostring(code), tostring(text))
-        if at < frames[newest].stop then
-          assert.are.equal("corrupt", code, context)
-          assert.is_truthy(text:find(support.WAL, 1, true) and text:find("offset %d+"), context)
-          refused = refused + 1
-        else
-          assert(found, context)
-          assert.is_nil(support.difference(found, last), context)
-          intact = intact + 1
+  it(
+    "is refused for a flip of any byte of what was acknowledged, and for no other #extra",
+    function()
+      local disk = support.disk(1)
+      local refused, intact = 0, 0
+      for at = 0, #wal - 1 do
+        for _, mask in ipairs { 1 << at % 8, 0xff } do
+          local found, code, text =
+            open_image(disk, with(image, support.WAL, flip(wal, at, mask)))
+          local context =
+            string.format("byte %d, mask %02x: %s %s", at, mask, tostring(code), tostring(text))
+          if at < frames[newest].stop then
+            assert.are.equal("corrupt", code, context)
+            assert.is_truthy(
+              text:find(support.WAL, 1, true) and text:find("offset %d+"),
+              context
+            )
+            refused = refused + 1
+          else
+            assert(found, context)
+            assert.is_nil(support.difference(found, last), context)
+            intact = intact + 1
+          end
         end
       end
+      assert.is_true(refused > 5000 and intact > 5000)
     end
-    assert.is_true(refused > 5000 and intact > 5000)
-  end)
+  )
 
   it("names the frame that is damaged", function()
-    local _, code, text = open_image(support.disk(1), with(image, support.WAL, flip(wal, frames[3].at + 100, 1)))
+    local _, code, text =
+      open_image(support.disk(1), with(image, support.WAL, flip(wal, frames[3].at + 100, 1)))
     assert.are.equal("corrupt", code)
     assert.is_truthy(text:find("offset " .. frames[3].at .. ":", 1, true), text)
   end)
 
-  it("is refused without a watermark too, even in its last transaction, which may be a vote", function()
-    local disk = support.disk(1)
-    local unmarked = with(image, support.WATERMARK, nil)
-    for at = 0, frames[newest].stop - 1 do
-      for bit = 0, 7 do
-        local _, code = open_image(disk, with(unmarked, support.WAL, flip(wal, at, 1 << bit)))
-        assert.are.equal("corrupt", code, string.format("byte %d, bit %d", at, bit))
+  it(
+    "is refused without a watermark too, even in its last transaction, which may be a vote",
+    function()
+      local disk = support.disk(1)
+      local unmarked = with(image, support.WATERMARK, nil)
+      for at = 0, frames[newest].stop - 1 do
+        for bit = 0, 7 do
+          local _, code = open_image(disk, with(unmarked, support.WAL, flip(wal, at, 1 << bit)))
+          assert.are.equal("corrupt", code, string.format("byte %d, bit %d", at, bit))
+        end
       end
     end
-  end)
+  )
 
   it("is refused for any hole or cut in what was acknowledged", function()
     local disk = support.disk(1)
     local edge = frames[newest].stop
     for at = 0, edge - 1, 61 do
-      for _, size in ipairs{2, 24, 512, 1500, edge} do
+      for _, size in ipairs { 2, 24, 512, 1500, edge } do
         local stop = math.min(at + size, #wal)
         local hole = wal:sub(1, at) .. string.rep("\0", stop - at) .. wal:sub(stop + 1)
         if hole ~= wal then
@@ -154,8 +175,8 @@ describe("a damaged WAL", function()
     _, code = open_image(disk, with(image, support.DATABASE, ""))
     assert.are.equal("corrupt", code)
 
-    local s = assert(support.open(disk, {folder = "/data/n2"}))
-    assert(s:persist{{hard_state = {term = 1, vote = ""}}})
+    local s = assert(support.open(disk, { folder = "/data/n2" }))
+    assert(s:persist { { hard_state = { term = 1, vote = "" } } })
     s:close()
     local another = disk:image()["/data/n2/moonclave.db-wal"]
     _, code, text = open_image(disk, with(image, support.WAL, another))
@@ -167,7 +188,8 @@ describe("a damaged WAL", function()
     local disk = support.disk(1)
     local watermark = image[support.WATERMARK]
     for at = 0, #watermark - 1 do
-      local found, code = open_image(disk, with(image, support.WATERMARK, flip(watermark, at, 1 << at % 8)))
+      local found, code =
+        open_image(disk, with(image, support.WATERMARK, flip(watermark, at, 1 << at % 8)))
       assert(found, tostring(code))
       assert.is_nil(support.difference(found, last))
     end
@@ -180,8 +202,8 @@ describe("a damaged database file", function()
     local disk = support.disk(11)
     local done, s = support.play(disk, support.story())
     local state = support.story()[done].state
-    for _, size in ipairs{400, 10, 30, 1200, 50} do
-      local writes = {{entries = support.entries(state, 5, {size, 7})}}
+    for _, size in ipairs { 400, 10, 30, 1200, 50 } do
+      local writes = { { entries = support.entries(state, 5, { size, 7 }) } }
       assert(s:persist(writes))
       state = support.after(state, writes)
     end
@@ -196,7 +218,12 @@ describe("a damaged database file", function()
     local bytes = image[support.DATABASE]
     local disk = support.disk(1)
     local refused, intact = {}, 0
-    local writes = {{hard_state = {term = 8, vote = "n1"}, entries = support.entries(state, 8, {2500, 600, 1})}}
+    local writes = {
+      {
+        hard_state = { term = 8, vote = "n1" },
+        entries = support.entries(state, 8, { 2500, 600, 1 }),
+      },
+    }
     local after = support.after(state, writes)
     for at = 0, #bytes - 1 do
       disk:restore(with(image, support.DATABASE, flip(bytes, at, 1 << at % 8)))
@@ -213,14 +240,18 @@ describe("a damaged database file", function()
         s:close()
         intact = intact + 1
       else
-        assert.is_true(code == "corrupt" or code == "version", context .. ": " .. code .. " " .. text)
+        assert.is_true(
+          code == "corrupt" or code == "version",
+          context .. ": " .. code .. " " .. text
+        )
         assert.is_truthy(text:find(support.DATABASE, 1, true), text)
         assert.is_nil(text:find("\n", 1, true), text)
         refused[code] = (refused[code] or 0) + 1
       end
     end
     assert.is_true(refused.corrupt > 1000 and intact > 100)
-    -- An entry's version byte, the file's format and its magic say "another version", which damage may imitate.
+    -- An entry's version byte, the file's format and its magic say "another version", which damage
+    -- may imitate.
     assert.is_true(refused.version < refused.corrupt / 10)
   end)
 
@@ -243,7 +274,7 @@ describe("a damaged database file", function()
     local s = assert(support.open(disk))
     local state = support.uninitialized()
     for _ = 1, 100 do -- 4 MB: more than SQLite keeps in memory
-      local writes = {{entries = support.entries(state, 1, {40000})}}
+      local writes = { { entries = support.entries(state, 1, { 40000 }) } }
       assert(s:persist(writes))
       state = support.after(state, writes)
       assert(s:maintain())
@@ -254,7 +285,7 @@ describe("a damaged database file", function()
     disk:write(support.DATABASE, flip(bytes, at, 4))
     local text = expect.failure("corrupt", s:read(1, 100))
     assert.is_truthy(text:find("entry 5", 1, true), text)
-    expect.failure("corrupt", s:persist{{hard_state = {term = 2, vote = ""}}})
+    expect.failure("corrupt", s:persist { { hard_state = { term = 2, vote = "" } } })
     s:close()
   end)
 end)

@@ -1,4 +1,5 @@
--- An inspection sees what a start would: a folder is sound where the store opens it, and nowhere else.
+-- An inspection sees what a start would: a folder is sound where the store opens it, and nowhere
+-- else.
 local support = require "store.support"
 local store = require "native.store"
 local cluster = require "support.cluster"
@@ -18,7 +19,9 @@ local function image_of(killed)
   if killed then disk:kill() end
   s:close()
   local files, image = {}, disk:image()
-  for _, name in ipairs(FILES) do files[name] = image[support.FOLDER .. "/" .. name] end
+  for _, name in ipairs(FILES) do
+    files[name] = image[support.FOLDER .. "/" .. name]
+  end
   if not killed then files["moonclave.db-wal"] = nil end
   return files
 end
@@ -27,7 +30,8 @@ local function flip(bytes, at, mask)
   return bytes:sub(1, at) .. string.char(bytes:byte(at + 1) ~ mask) .. bytes:sub(at + 2)
 end
 
--- Puts the files there, inspects, and opens: both must agree. A damaged watermark alone does not prevent a start.
+-- Puts the files there, inspects, and opens: both must agree. A damaged watermark alone does not
+-- prevent a start.
 local function compare(folder, files, context)
   local function put()
     os.remove(folder .. "/lock")
@@ -39,15 +43,25 @@ local function compare(folder, files, context)
   put()
   local found, code, text = store.inspect(folder)
   local sound = found ~= nil
-  for _, finding in ipairs(found or {}) do sound = sound and finding.part == "watermark" end
+  for _, finding in ipairs(found or {}) do
+    sound = sound and finding.part == "watermark"
+  end
   for _, name in ipairs(FILES) do
     local now = cluster.read_file(folder .. "/" .. name)
     assert.are.equal(files[name] or "", now, context .. ": " .. name .. " was changed")
   end
   local s, why, what = store.open { folder = folder, id = "n1", incarnation = 77 }
   if s then s:close() end
-  assert.are.equal(s ~= nil, sound, ("%s: inspected: %s; opened: %s %s"):format(context,
-    found and found[1] and found[1].text or tostring(text or code or "sound"), tostring(why or "well"), tostring(what)))
+  assert.are.equal(
+    s ~= nil,
+    sound,
+    ("%s: inspected: %s; opened: %s %s"):format(
+      context,
+      found and found[1] and found[1].text or tostring(text or code or "sound"),
+      tostring(why or "well"),
+      tostring(what)
+    )
+  )
   return sound
 end
 
@@ -67,10 +81,14 @@ describe("a folder that is inspected", function()
       for i = 1, 60 do
         local name = killed and i % 3 > 0 and "moonclave.db-wal" or "moonclave.db"
         local files = {}
-        for file, bytes in pairs(image) do files[file] = bytes end
+        for file, bytes in pairs(image) do
+          files[file] = bytes
+        end
         local at, mask = draw(#image[name]), 1 << draw(8)
         files[name] = flip(image[name], at, mask)
-        if not compare(folder, files, ("%s, byte %d, mask %02x"):format(name, at, mask)) then damaged = damaged + 1 end
+        if not compare(folder, files, ("%s, byte %d, mask %02x"):format(name, at, mask)) then
+          damaged = damaged + 1
+        end
       end
       assert.is_true(damaged > 10, damaged .. " of 60")
       cluster.remove(top)

@@ -1,4 +1,5 @@
--- A power loss, and then damage. A store refuses to open, has everything, or says that it has dropped entries.
+-- A power loss, and then damage. A store refuses to open, has everything, or says that it has
+-- dropped entries.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local store = require "native.store"
@@ -6,7 +7,8 @@ local support = require "store.support"
 
 local with = support.with
 local SEGMENT = support.FOLDER .. "/journal-0"
-local OPTIONS = { segment_bytes = 512 * 1024, journal_after_bytes = 1, checkpoint_pages = 1000 } -- segments of 8 KiB
+-- segments of 8 KiB
+local OPTIONS = { segment_bytes = 512 * 1024, journal_after_bytes = 1, checkpoint_pages = 1000 }
 local UNKNOWN = -1 -- RAFT_INDEX_UNKNOWN
 
 local function flip(bytes, at)
@@ -17,7 +19,9 @@ local function append(s, state, term, sizes)
   local entries = support.entries(state, term, sizes)
   assert(s:persist { { entries = entries } })
   table.move(entries, 1, #entries, #state.log + 1, state.log)
-  repeat assert(s:maintain()) until s:is_maintained()
+  repeat
+    assert(s:maintain())
+  until s:is_maintained()
 end
 
 -- The files after `act(s, state)` in term 3, and a power loss.
@@ -33,14 +37,16 @@ end
 
 -- Entry 1 is a row. The batches are entry 2, entry 3, and at offsets 1024 to 2047 entries 4 and 5.
 local function batches(s, state)
-  for _ = 1, 3 do append(s, state, 1, { 10 }) end
+  for _ = 1, 3 do
+    append(s, state, 1, { 10 })
+  end
   append(s, state, 2, { 300, 300 })
 end
 
 local disk = support.disk(2)
 
--- Opens these files, calls `act(s)`, and cuts the power. Returns { last index, dropped term, dropped index } as found,
--- and the files afterwards; or nil, code and text.
+-- Opens these files, calls `act(s)`, and cuts the power. Returns { last index, dropped term,
+-- dropped index } as found, and the files afterwards; or nil, code and text.
 local function start(image, act)
   disk:restore(image)
   local s, code, text = support.open(disk, OPTIONS)
@@ -62,7 +68,9 @@ describe("after a power loss, batches that the synced watermark covers", functio
 
   it("are refused for a flip of any byte: head, entries or padding", function()
     assert.are.same({ 5, 0, 0 }, (start(image)))
-    for at = 0, 2047 do expect.failure("corrupt", start(with(image, SEGMENT, flip(image[SEGMENT], at)))) end
+    for at = 0, 2047 do
+      expect.failure("corrupt", start(with(image, SEGMENT, flip(image[SEGMENT], at))))
+    end
   end)
 
   it("are refused if their segment is zeroed, cut or deleted", function()
@@ -71,16 +79,24 @@ describe("after a power loss, batches that the synced watermark covers", functio
     expect.failure("corrupt", start(with(image, SEGMENT, nil)))
   end)
 
-  it("are refused if the seal is lost too", function()
-    expect.failure("corrupt", start(with(zeroed(image), support.WATERMARK, image[support.WATERMARK]:sub(1, 72))))
-  end)
+  it(
+    "are refused if the seal is lost too",
+    function()
+      expect.failure(
+        "corrupt",
+        start(with(zeroed(image), support.WATERMARK, image[support.WATERMARK]:sub(1, 72)))
+      )
+    end
+  )
 
   it("cost one sync of the watermark, and none while nothing changes", function()
     local its_disk, state = support.disk(1), support.uninitialized()
     local s = assert(support.open(its_disk, OPTIONS))
     batches(s, state)
     local before = select(3, its_disk:counts())
-    for _ = 1, 3 do assert(s:sync_watermark(5)) end
+    for _ = 1, 3 do
+      assert(s:sync_watermark(5))
+    end
     assert.are.equal(before + 1, (select(3, its_disk:counts())))
     its_disk:power_cut "all"
     s:close()
@@ -95,9 +111,7 @@ describe("after a power loss, a last batch that is newer than the watermark", fu
   local damaged = with(image, SEGMENT, flip(image[SEGMENT], 1500))
   local function left() return support.after(state, { { truncate_from = 4 } }) end
 
-  it("counts if it is whole", function()
-    assert.are.same({ 5, 0, 0 }, (start(image)))
-  end)
+  it("counts if it is whole", function() assert.are.same({ 5, 0, 0 }, (start(image))) end)
 
   it("is dropped and reported for a flip of any byte: head, entries or padding", function()
     for at = 1024, 2047 do
@@ -105,14 +119,19 @@ describe("after a power loss, a last batch that is newer than the watermark", fu
     end
   end)
 
-  it("does not hide that the whole segment is zeroed", function()
-    expect.failure("corrupt", start(zeroed(image)))
-  end)
+  it(
+    "does not hide that the whole segment is zeroed",
+    function() expect.failure("corrupt", start(zeroed(image))) end
+  )
 
   it("is reported by every start, until the log has all its entries again", function()
     local now = left()
     local _, files = start(damaged, function(s) append(s, now, 2, { 300 }) end)
-    for _, act in ipairs { function() end, function(s) s:close() end, function(s) append(s, now, 2, { 300 }) end } do
+    for _, act in ipairs {
+      function() end,
+      function(s) s:close() end,
+      function(s) append(s, now, 2, { 300 }) end,
+    } do
       local found
       found, files = start(files, act)
       assert.are.same({ 4, 2, 5 }, found)
@@ -120,12 +139,15 @@ describe("after a power loss, a last batch that is newer than the watermark", fu
     assert.are.same({ 5, 0, 0 }, (start(files)))
   end)
 
-  it("is no longer reported after an entry of a later term, but still after more of an earlier term", function()
-    local _, files = start(damaged, function(s) append(s, left(), 3, { 1 }) end)
-    assert.are.same({ 4, 0, 0 }, (start(files)))
-    _, files = start(damaged, function(s) append(s, left(), 1, { 1, 1, 1 }) end)
-    assert.are.same({ 6, 2, 5 }, (start(files)))
-  end)
+  it(
+    "is no longer reported after an entry of a later term, but still after more of an earlier term",
+    function()
+      local _, files = start(damaged, function(s) append(s, left(), 3, { 1 }) end)
+      assert.are.same({ 4, 0, 0 }, (start(files)))
+      _, files = start(damaged, function(s) append(s, left(), 1, { 1, 1, 1 }) end)
+      assert.are.same({ 6, 2, 5 }, (start(files)))
+    end
+  )
 
   it("is not forgotten by a start that crashes at any call", function()
     local call = 0
@@ -146,7 +168,9 @@ describe("after a power loss, a last batch that is newer than the watermark", fu
     local _, later = start(damaged, function(s) append(s, left(), 2, { 300 }) end)
     for text, files in pairs { ["entries 4 to 5"] = damaged, ["ended with entry 5"] = later } do
       cluster.in_folder(function(folder)
-        for name, bytes in pairs(files) do cluster.write_file(folder .. name:match "/[^/]+$", bytes) end
+        for name, bytes in pairs(files) do
+          cluster.write_file(folder .. name:match "/[^/]+$", bytes)
+        end
         local findings = assert(store.inspect(folder))
         assert.are.same({ 1, "dropped" }, { #findings, findings[1].part })
         assert.matches(text, findings[1].text)
@@ -184,19 +208,26 @@ describe("a lost watermark", function()
   local image, state = after_power_loss(batches)
   local watermark = image[support.WATERMARK]:sub(1, 72) -- without the seal
 
-  local losses = { deleted = false, emptied = "", cut = watermark:sub(1, 40), damaged = flip(watermark, 30) }
+  local losses =
+    { deleted = false, emptied = "", cut = watermark:sub(1, 40), damaged = flip(watermark, 30) }
   for what, bytes in pairs(losses) do
-    it("(" .. what .. ") is reported as an unknown loss, until an entry of a later term", function()
-      local found, files = start(with(zeroed(image), support.WATERMARK, bytes or nil))
-      assert.are.same({ 1, 3, UNKNOWN }, found)
-      local now = support.after(state, { { truncate_from = 2 } })
-      files = select(2, start(files, function(s)
-        assert(s:persist { { hard_state = { term = 4, vote = "n1" } } })
-        append(s, now, 3, { 10 })
-      end))
-      found, files = start(files, function(s) append(s, now, 4, { 10 }) end)
-      assert.are.same({ 2, 3, UNKNOWN }, found)
-      assert.are.same({ 3, 0, 0 }, (start(files)))
-    end)
+    it(
+      "(" .. what .. ") is reported as an unknown loss, until an entry of a later term",
+      function()
+        local found, files = start(with(zeroed(image), support.WATERMARK, bytes or nil))
+        assert.are.same({ 1, 3, UNKNOWN }, found)
+        local now = support.after(state, { { truncate_from = 2 } })
+        files = select(
+          2,
+          start(files, function(s)
+            assert(s:persist { { hard_state = { term = 4, vote = "n1" } } })
+            append(s, now, 3, { 10 })
+          end)
+        )
+        found, files = start(files, function(s) append(s, now, 4, { 10 }) end)
+        assert.are.same({ 2, 3, UNKNOWN }, found)
+        assert.are.same({ 3, 0, 0 }, (start(files)))
+      end
+    )
   end
 end)

@@ -1,4 +1,5 @@
--- Long random runs on bad disks: everything that can go wrong, in any order, many times over on the same files.
+-- Long random runs on bad disks: everything that can go wrong, in any order, many times over on the
+-- same files.
 local support = require "store.support"
 local both = support.both(describe, setup, teardown)
 
@@ -9,15 +10,17 @@ local function random_write(random, state)
   local write, term = {}, math.max(state.term, 1)
   if random(4) == 1 then
     term = state.term + 1
-    write.hard_state = {term = term, vote = "n" .. random(3)}
+    write.hard_state = { term = term, vote = "n" .. random(3) }
   end
   local base = state
   if #state.log > 0 and random(6) == 1 then
     write.truncate_from = math.max(1, #state.log - random(6) + 1)
-    base = support.after(state, {{truncate_from = write.truncate_from}})
+    base = support.after(state, { { truncate_from = write.truncate_from } })
   end
   local sizes = {}
-  for i = 1, random(4) - 1 do sizes[i] = random(12) == 1 and random(4000) or random(150) end
+  for i = 1, random(4) - 1 do
+    sizes[i] = random(12) == 1 and random(4000) or random(150)
+  end
   if #sizes > 0 then write.entries = support.entries(base, term, sizes) end
   return write
 end
@@ -28,7 +31,7 @@ local function live(seed)
   local disk = support.disk(seed)
   local s
   local sure, maybe = support.uninitialized(), nil -- what is there; or, if not, what else may be
-  local seen = {crash = 0, error = 0, full = 0, read_error = 0, power_cut = 0, kill = 0}
+  local seen = { crash = 0, error = 0, full = 0, read_error = 0, power_cut = 0, kill = 0 }
 
   local function die(power_may_go)
     if power_may_go and random(2) == 1 then
@@ -61,7 +64,7 @@ local function live(seed)
   for round = 1, ROUNDS do
     local context = string.format("seed %d, round %d", seed, round)
     reopen(context)
-    local fault = ({"crash", "error", "full", "full", "read_error"})[random(10)]
+    local fault = ({ "crash", "error", "full", "full", "read_error" })[random(10)]
     if fault then
       disk:fail(fault, random(15))
       seen[fault] = seen[fault] + 1
@@ -70,7 +73,7 @@ local function live(seed)
       local writes, after = {}, sure
       for i = 1, random(3) do
         writes[i] = random_write(random, after)
-        after = support.after(after, {writes[i]})
+        after = support.after(after, { writes[i] })
       end
       local ok, code, text = s:persist(writes)
       if ok then
@@ -102,9 +105,11 @@ both("a store that runs long on a bad disk", function()
   it("always has what it acknowledged, and never takes a torn write for damage", function()
     local total = {}
     for seed = 1, SEEDS do
-      for name, count in pairs(live(seed)) do total[name] = (total[name] or 0) + count end
+      for name, count in pairs(live(seed)) do
+        total[name] = (total[name] or 0) + count
+      end
     end
-    for _, name in ipairs{"crash", "error", "full", "read_error", "power_cut", "kill"} do
+    for _, name in ipairs { "crash", "error", "full", "read_error", "power_cut", "kill" } do
       assert.is_true(total[name] > SEEDS, name .. " happened " .. total[name] .. " times")
     end
   end)

@@ -1,4 +1,5 @@
--- Snapshots' files, the switch to one, and the log after it: crashes between any two steps, damage, a full disk.
+-- Snapshots' files, the switch to one, and the log after it: crashes between any two steps, damage,
+-- a full disk.
 local expect = require "support.expect"
 local merged = require "support.merged"
 local support = require "store.support"
@@ -24,8 +25,16 @@ end
 
 local function meta_of(model, index, size)
   local entry = model.log[index]
-  return { index = index, term = entry.term, chain = entry.chain, system_hash = index,
-    state_hash = -index, size = size or 0, configuration_index = 0, configuration = "the configuration" }
+  return {
+    index = index,
+    term = entry.term,
+    chain = entry.chain,
+    system_hash = index,
+    state_hash = -index,
+    size = size or 0,
+    configuration_index = 0,
+    configuration = "the configuration",
+  }
 end
 
 -- ---- a story ----
@@ -34,16 +43,29 @@ local function new_model() return { log = {}, base = 0, last = 0 } end
 
 local function copy(model)
   local new = { base = model.base, last = model.last, snapshot = model.snapshot, log = {} }
-  for index, entry in pairs(model.log) do new.log[index] = entry end
+  for index, entry in pairs(model.log) do
+    new.log[index] = entry
+  end
   return new
 end
 
 local function append(model, term, sizes)
-  local chain = model.last > 0 and (model.log[model.last] or { chain = model.snapshot.meta.chain }).chain or 0
+  local chain = model.last > 0
+      and (model.log[model.last] or { chain = model.snapshot.meta.chain }).chain
+    or 0
   local entries = {}
   for i, size in ipairs(sizes) do
-    local entry = { type = 4, flags = 0, term = term, index = model.last + 1, time_ms = 5, seed = 0, session = 0,
-      sequence = 0, payload = ("e"):rep(size) }
+    local entry = {
+      type = 4,
+      flags = 0,
+      term = term,
+      index = model.last + 1,
+      time_ms = 5,
+      seed = 0,
+      session = 0,
+      sequence = 0,
+      payload = ("e"):rep(size),
+    }
     entry.chain = formats.entry_chain(entry, chain)
     chain = entry.chain
     model.log[entry.index], model.last, entries[i] = entry, entry.index, entry
@@ -61,10 +83,14 @@ local function make_story()
   end
   local function persist(term, sizes, hard_state)
     local entries
-    step(function(s) return s:persist { { entries = entries, hard_state = hard_state } } end,
-      function(new) entries = append(new, term, sizes) end)
+    step(
+      function(s) return s:persist { { entries = entries, hard_state = hard_state } } end,
+      function(new) entries = append(new, term, sizes) end
+    )
   end
-  local function maintain() step(function(s) return s:maintain() end) end
+  local function maintain()
+    step(function(s) return s:maintain() end)
+  end
   local function take(size)
     local index = model.last
     local meta, bytes = meta_of(model, index), bytes_of(index, size)
@@ -73,13 +99,20 @@ local function make_story()
       s:snapshot_abort()
       return s:snapshot_begin(meta)
     end)
-    for at = 1, size, 50 do step(function(s) return s:snapshot_write(bytes:sub(at, at + 49)) end) end
+    for at = 1, size, 50 do
+      step(function(s) return s:snapshot_write(bytes:sub(at, at + 49)) end)
+    end
     step(function(s) return s:snapshot_finish(meta) end)
-    step(function(s) return s:adopt(full) end, function(new) new.snapshot = { meta = full, bytes = bytes } end)
+    step(
+      function(s) return s:adopt(full) end,
+      function(new) new.snapshot = { meta = full, bytes = bytes } end
+    )
   end
   local function compact(index)
     step(function(s) return s:compact(index) end, function(new)
-      for gone = new.base + 1, index do new.log[gone] = nil end
+      for gone = new.base + 1, index do
+        new.log[gone] = nil
+      end
       new.base = index
     end)
     local from = model.snapshot.meta.index
@@ -98,12 +131,15 @@ local function make_story()
     end
     step(function(s)
       local have, code, text = s:incoming_begin(meta)
-      if have and have < size then have, code, text = s:incoming_write(have, bytes:sub(have + 1)) end
+      if have and have < size then
+        have, code, text = s:incoming_write(have, bytes:sub(have + 1))
+      end
       if not have then return nil, code, text end
       return s:incoming_finish()
     end)
     step(function(s) return s:install(meta) end, function(new)
-      new.log, new.base, new.last, new.snapshot = {}, index, index, { meta = meta, bytes = bytes }
+      new.log, new.base, new.last, new.snapshot =
+        {}, index, index, { meta = meta, bytes = bytes }
     end)
   end
   step(function(s) return s:bootstrap(support.CONFIGURATION_BYTES, 4711) end)
@@ -135,10 +171,14 @@ local function found_in(s)
   local model = { base = durable.base.index, last = durable.last_index, log = {} }
   local entries, code, text = s:read(model.base + 1, math.maxinteger)
   if not entries then return nil, code, text end
-  for i, entry in ipairs(entries) do model.log[model.base + i] = entry end
+  for i, entry in ipairs(entries) do
+    model.log[model.base + i] = entry
+  end
   if #entries ~= model.last - model.base then return nil, "inconsistent", "entries" end
   local first = s:identity().cluster ~= 0 and support.CONFIGURATION_BYTES or ""
-  if durable.first_configuration ~= first then return nil, "inconsistent", "the first configuration" end
+  if durable.first_configuration ~= first then
+    return nil, "inconsistent", "the first configuration"
+  end
   if durable.snapshot.index > 0 then
     local bytes
     bytes, code, text = s:snapshot_read(durable.snapshot.index, 0)
@@ -190,7 +230,9 @@ end
 
 local function snapshot_files(disk)
   local count = 0
-  for name in pairs(disk:image()) do count = count + (name:find "/snapshot%-%d$" and 1 or 0) end
+  for name in pairs(disk:image()) do
+    count = count + (name:find "/snapshot%-%d$" and 1 or 0)
+  end
   return count
 end
 
@@ -202,7 +244,14 @@ local function at_every_call(kind, seed, after)
     local disk = support.disk(seed * 100000 + call)
     disk:fail(kind, call)
     local done, s, code = play(disk, story)
-    after(disk, story, done, s, ("seed %d, %s at call %d, %d steps"):format(seed, kind, call, done), code)
+    after(
+      disk,
+      story,
+      done,
+      s,
+      ("seed %d, %s at call %d, %d steps"):format(seed, kind, call, done),
+      code
+    )
   until done == #story and disk:counts() < call
   return call
 end
@@ -241,7 +290,9 @@ support.both(describe, setup, teardown)("a story of snapshots", function()
       end
     end
     assert.is_true(at_every_call("crash", 1, check "all") > 150)
-    for seed = 2, 6 do at_every_call("crash", seed, check "some") end
+    for seed = 2, 6 do
+      at_every_call("crash", seed, check "some")
+    end
   end)
 
   it("29: survives a killed process at every call", function()
@@ -258,21 +309,24 @@ support.both(describe, setup, teardown)("a story of snapshots", function()
     end)
   end)
 
-  it("stops at an I/O error at every call, and has all that was acknowledged after it", function()
-    at_every_call("error", 8, function(disk, story, done, s, context, code)
-      if s and code then
-        assert.equal("io_error", code, context)
-        s:close()
-      elseif s then
-        s:close()
-      end
-      disk:power_cut "some"
-      local again, why, text = open(disk)
-      assert(again, ("%s: %s %s"):format(context, tostring(why), tostring(text)))
-      assert_one_of(again, context, states(story, done))
-      again:close()
-    end)
-  end)
+  it(
+    "stops at an I/O error at every call, and has all that was acknowledged after it",
+    function()
+      at_every_call("error", 8, function(disk, story, done, s, context, code)
+        if s and code then
+          assert.equal("io_error", code, context)
+          s:close()
+        elseif s then
+          s:close()
+        end
+        disk:power_cut "some"
+        local again, why, text = open(disk)
+        assert(again, ("%s: %s %s"):format(context, tostring(why), tostring(text)))
+        assert_one_of(again, context, states(story, done))
+        again:close()
+      end)
+    end
+  )
 
   it("has done nothing of what a full disk refused, at any call", function()
     local story, call, refused = make_story(), 0, 0
@@ -281,7 +335,12 @@ support.both(describe, setup, teardown)("a story of snapshots", function()
       local disk = support.disk(call)
       disk:fail("full", call)
       local done, s, code, text = play(disk, story)
-      local context = ("full at call %d, %d steps: %s %s"):format(call, done, tostring(code), tostring(text))
+      local context = ("full at call %d, %d steps: %s %s"):format(
+        call,
+        done,
+        tostring(code),
+        tostring(text)
+      )
       if code then
         assert.equal("disk_full", code, context)
         refused = refused + 1
@@ -299,7 +358,9 @@ end)
 describe("a snapshot taken", function()
   local function with_log(disk, count)
     local s, model, sizes = assert(open(disk)), new_model(), {}
-    for i = 1, count do sizes[i] = i end
+    for i = 1, count do
+      sizes[i] = i
+    end
     assert(s:persist { { entries = append(model, 1, sizes) } })
     return s, model
   end
@@ -324,8 +385,10 @@ describe("a snapshot taken", function()
     local head = string.pack("<I4BBI2I4I4", 0x3153636d, 1, 0, 0, BLOCK, #meta)
     head = head .. string.pack("<i8", base.hash(meta, base.hash(head))) .. meta
     local bytes = bytes_of(3, 100)
-    local blocks = string.pack("<i8", base.hash(bytes:sub(1, 64), 0)) .. bytes:sub(1, 64)
-      .. string.pack("<i8", base.hash(bytes:sub(65), 64)) .. bytes:sub(65)
+    local blocks = string.pack("<i8", base.hash(bytes:sub(1, 64), 0))
+      .. bytes:sub(1, 64)
+      .. string.pack("<i8", base.hash(bytes:sub(65), 64))
+      .. bytes:sub(65)
     assert.equal(head .. blocks, image)
     s:close()
   end)
@@ -350,7 +413,9 @@ describe("a snapshot taken", function()
   it("finds no space when many are kept, and does when one is forgotten", function()
     local disk = support.disk(3)
     local s, model = with_log(disk, 20)
-    for index = 1, 8 do take(s, model, index, 10) end
+    for index = 1, 8 do
+      take(s, model, index, 10)
+    end
     local text = expect.failure("unavailable", s:snapshot_begin(meta_of(model, 9)))
     assert.matches("8 snapshots are kept", text, 1, true)
     assert(s:snapshots_forget(8))
@@ -379,16 +444,19 @@ describe("a snapshot taken", function()
     s:close()
   end)
 
-  it("is given up on a full disk, its file deleted, and taken again when there is space", function()
-    local disk = support.disk(4)
-    local s, model = with_log(disk, 5)
-    disk:fail("full", 3)
-    assert(s:snapshot_begin(meta_of(model, 5)))
-    expect.failure("disk_full", s:snapshot_write(bytes_of(5, 1000)))
-    assert.equal(0, snapshot_files(disk))
-    take(s, model, 5, 1000)
-    s:close()
-  end)
+  it(
+    "is given up on a full disk, its file deleted, and taken again when there is space",
+    function()
+      local disk = support.disk(4)
+      local s, model = with_log(disk, 5)
+      disk:fail("full", 3)
+      assert(s:snapshot_begin(meta_of(model, 5)))
+      expect.failure("disk_full", s:snapshot_write(bytes_of(5, 1000)))
+      assert.equal(0, snapshot_files(disk))
+      take(s, model, 5, 1000)
+      s:close()
+    end
+  )
 
   it("shows every damaged bit, at open or where it is read", function()
     local disk = support.disk(5)
@@ -430,7 +498,12 @@ describe("a snapshot taken", function()
     local bytes = disk:image()[name]
     for _, level in ipairs { 0, 2 } do
       disk:write(name, bytes:sub(1, 4) .. string.char(level) .. bytes:sub(6))
-      assert.matches("snapshot-0: format level " .. level .. ", but", expect.failure("version", open(disk)), 1, true)
+      assert.matches(
+        "snapshot-0: format level " .. level .. ", but",
+        expect.failure("version", open(disk)),
+        1,
+        true
+      )
     end
   end)
 
@@ -443,7 +516,11 @@ describe("a snapshot taken", function()
     local name = support.FOLDER .. "/snapshot-0"
     for size = 0, #image[name] - 1, 11 do
       disk:restore(image)
-      if size == 0 then disk:remove(name) else disk:write(name, image[name]:sub(1, size)) end
+      if size == 0 then
+        disk:remove(name)
+      else
+        disk:write(name, image[name]:sub(1, size))
+      end
       local text = expect.failure("corrupt", open(disk))
       assert.matches("the snapshot at 5 is missing or cut short", text, 1, true)
     end
@@ -468,13 +545,19 @@ describe("a snapshot that comes in", function()
         if not have then break end
       end
       if have then s:incoming_finish() end
-      if call % 2 == 0 then disk:power_cut "some" else disk:kill() end
+      if call % 2 == 0 then
+        disk:power_cut "some"
+      else
+        disk:kill()
+      end
       s:close()
       s = assert(open(disk))
       have = assert(s:incoming_begin(meta))
       assert(have % BLOCK == 0 or have == 1000)
       if have > 0 then resumed = resumed + 1 end
-      while have < 1000 do have = assert(s:incoming_write(have, bytes:sub(have + 1, have + 100))) end
+      while have < 1000 do
+        have = assert(s:incoming_write(have, bytes:sub(have + 1, have + 100)))
+      end
       assert(s:incoming_finish())
       disk:power_cut "all"
       s:close()
@@ -507,11 +590,20 @@ describe("a snapshot that comes in", function()
   it("gives way to another, and is not taken for it", function()
     local disk = support.disk(2)
     local s = assert(open(disk))
-    for name, value in pairs { index = 51, term = 4, chain = 1, state_hash = 9, size = 999, configuration = "x" } do
+    for name, value in pairs {
+      index = 51,
+      term = 4,
+      chain = 1,
+      state_hash = 9,
+      size = 999,
+      configuration = "x",
+    } do
       s:incoming_begin(meta)
       s:incoming_write(0, bytes)
       local other = {}
-      for key, one in pairs(meta) do other[key] = one end
+      for key, one in pairs(meta) do
+        other[key] = one
+      end
       other[name] = value
       assert.equal(0, s:incoming_begin(other), name)
     end
@@ -554,10 +646,13 @@ end)
 describe("the log after a snapshot", function()
   it("is trimmed in slices while it goes on, and reads as if it were gone at once", function()
     local disk = support.disk(1)
-    local s, model = assert(open(disk, { page_size = 4096, checkpoint_pages = 200 })), new_model()
+    local s, model =
+      assert(open(disk, { page_size = 4096, checkpoint_pages = 200 })), new_model()
     for _ = 1, 30 do
       local sizes = {}
-      for i = 1, 100 do sizes[i] = 50 end
+      for i = 1, 100 do
+        sizes[i] = 50
+      end
       assert(s:persist { { entries = append(model, 1, sizes) } })
       assert(s:maintain())
     end
@@ -589,7 +684,8 @@ describe("the log after a snapshot", function()
 
   it("gives the pages of a long log back to the file system", function()
     local disk = support.disk(1)
-    local s, model = assert(open(disk, { page_size = 4096, checkpoint_pages = 20 })), new_model()
+    local s, model =
+      assert(open(disk, { page_size = 4096, checkpoint_pages = 20 })), new_model()
     for _ = 1, 40 do
       assert(s:persist { { entries = append(model, 1, { 50000 }) } })
       assert(s:maintain())
@@ -600,7 +696,9 @@ describe("the log after a snapshot", function()
     assert(s:adopt(meta))
     assert(s:compact(39))
     assert.is_true(#disk:image()[support.DATABASE] > 1500000)
-    while not s:is_maintained() do assert(s:maintain()) end
+    while not s:is_maintained() do
+      assert(s:maintain())
+    end
     assert.is_true(#disk:image()[support.DATABASE] < 150000)
     assert.equal(50000, #s:read(40, 40)[1].payload)
     s:close()
@@ -608,12 +706,15 @@ describe("the log after a snapshot", function()
 
   it("keeps the database and its WAL at one size under endless load", function()
     local disk = support.disk(2)
-    local s, model = assert(open(disk, { page_size = 4096, checkpoint_pages = 50 })), new_model()
+    local s, model =
+      assert(open(disk, { page_size = 4096, checkpoint_pages = 50 })), new_model()
     local largest_database, largest_wal, early = 0, 0, nil
     for round = 1, 60 do
       for _ = 1, 10 do
         local sizes = {}
-        for i = 1, 20 do sizes[i] = 200 end
+        for i = 1, 20 do
+          sizes[i] = 200
+        end
         assert(s:persist { { entries = append(model, 1, sizes) } })
         assert(s:maintain())
       end

@@ -1,4 +1,5 @@
--- What a store is for: what was persisted is there again, in one file, for one process, for one node.
+-- What a store is for: what was persisted is there again, in one file, for one process, for one
+-- node.
 local expect = require "support.expect"
 local hex = require("support.bytes").hex
 local shell = require "support.shell"
@@ -14,17 +15,15 @@ local function in_fresh_folder(body)
   if not ok then error(problem, 0) end
 end
 
-local function read_file(name)
-  return shell.read(name)
-end
+local function read_file(name) return shell.read(name) end
 
 describe("a store on the real disk", function()
   it("makes its folder, and has everything again after closing", function()
     in_fresh_folder(function(folder)
       local data = folder .. "/a" -- the folder around it is missing too
-      local options = {folder = data, id = "n1", incarnation = 99}
+      local options = { folder = data, id = "n1", incarnation = 99 }
       local s = assert(store.open(options))
-      assert.are.same({id = "n1", incarnation = 99, cluster = 0}, s:identity())
+      assert.are.same({ id = "n1", incarnation = 99, cluster = 0 }, s:identity())
       local uninitialized = s:durable()
       assert.are.equal(0, uninitialized.term)
       assert.are.equal("", uninitialized.vote)
@@ -35,13 +34,13 @@ describe("a store on the real disk", function()
 
       assert(s:bootstrap("the first configuration", 1234))
       assert.are.equal(1234, s:identity().cluster)
-      local entries = support.entries(support.uninitialized(), 3, {100, 0, 70000})
-      assert(s:persist{{hard_state = {term = 3, vote = "n2"}, entries = entries}})
+      local entries = support.entries(support.uninitialized(), 3, { 100, 0, 70000 })
+      assert(s:persist { { hard_state = { term = 3, vote = "n2" }, entries = entries } })
       s:close()
 
       options.incarnation = 100
       s = assert(store.open(options))
-      assert.are.same({id = "n1", incarnation = 99, cluster = 1234}, s:identity())
+      assert.are.same({ id = "n1", incarnation = 99, cluster = 1234 }, s:identity())
       local durable = s:durable()
       assert.are.equal("the first configuration", durable.first_configuration)
       assert.are.equal(3, durable.term)
@@ -49,7 +48,7 @@ describe("a store on the real disk", function()
       assert.are.equal(3, durable.last_index)
       assert.are.equal(entries[3].chain, durable.last_chain)
       assert.are.equal(entries[3].time_ms, durable.last_time_ms)
-      assert.are.same({{first = 1, term = 3}}, durable.runs)
+      assert.are.same({ { first = 1, term = 3 } }, durable.runs)
       assert.are.equal("the first configuration", durable.snapshot.configuration)
       assert.are.same(entries, s:read(1, 3))
       s:close()
@@ -59,43 +58,51 @@ describe("a store on the real disk", function()
   it("plays the whole story and ends where it should", function()
     in_fresh_folder(function(folder)
       local story = support.story()
-      local done, s, _, text = support.play(nil, story, nil, nil, {folder = folder})
+      local done, s, _, text = support.play(nil, story, nil, nil, { folder = folder })
       assert.are.equal(#story, done, text)
       s:close()
-      s = assert(support.open(nil, {folder = folder}))
+      s = assert(support.open(nil, { folder = folder }))
       support.assert_one_of(s, "the end", story[#story].state)
       s:close()
     end)
   end)
 
-  it("is one process's: a second open is told so, and a third works once the first is closed", function()
-    in_fresh_folder(function(folder)
-      local options = {folder = folder, id = "n1", incarnation = 1}
-      local s = assert(store.open(options))
-      local _, code, text = store.open(options)
-      assert.are.equal("unavailable", code)
-      assert.is_truthy(text:find(folder, 1, true) and text:find("in use", 1, true))
+  it(
+    "is one process's: a second open is told so, and a third works once the first is closed",
+    function()
+      in_fresh_folder(function(folder)
+        local options = { folder = folder, id = "n1", incarnation = 1 }
+        local s = assert(store.open(options))
+        local _, code, text = store.open(options)
+        assert.are.equal("unavailable", code)
+        assert.is_truthy(text:find(folder, 1, true) and text:find("in use", 1, true))
 
-      local script = folder .. "/second.lua"
-      local file = assert(io.open(script, "w"))
-      file:write("local store = require 'native.store'\n")
-      file:write(string.format("print((select(2, store.open{folder = %q, id = 'n1', incarnation = 1})))\n", folder))
-      file:close()
-      local process = assert(io.popen("lua5.4 " .. script .. " 2>&1"))
-      assert.are.equal("unavailable\n", process:read("a"))
-      process:close()
+        local script = folder .. "/second.lua"
+        local file = assert(io.open(script, "w"))
+        file:write("local store = require 'native.store'\n")
+        file:write(
+          string.format(
+            "print((select(2, store.open{folder = %q, id = 'n1', incarnation = 1})))\n",
+            folder
+          )
+        )
+        file:close()
+        local process = assert(io.popen("lua5.4 " .. script .. " 2>&1"))
+        assert.are.equal("unavailable\n", process:read("a"))
+        process:close()
 
-      s:close()
-      assert(store.open(options)):close()
-    end)
-  end)
+        s:close()
+        assert(store.open(options)):close()
+      end)
+    end
+  )
 
   it("leaves everything in the database file when it is closed: its WAL may go", function()
     in_fresh_folder(function(folder)
-      local options = {folder = folder, id = "n1", incarnation = 1}
+      local options = { folder = folder, id = "n1", incarnation = 1 }
       local s = assert(store.open(options))
-      local entries = support.entries(support.uninitialized(), 1, {10, 20})
-      assert(s:persist{{entries = entries}})
+      local entries = support.entries(support.uninitialized(), 1, { 10, 20 })
+      assert(s:persist { { entries = entries } })
       s:close()
       assert(os.remove(folder .. "/moonclave.db-wal"))
       s = assert(store.open(options))
@@ -109,7 +116,8 @@ describe("a store on the real disk", function()
       local file = assert(io.open(folder, "w"))
       file:close()
       for parent, expected in pairs { [folder] = "usage", ["/proc/none"] = "io_error" } do
-        local _, code, text = store.open{folder = parent .. "/n1", id = "n1", incarnation = 1}
+        local _, code, text =
+          store.open { folder = parent .. "/n1", id = "n1", incarnation = 1 }
         assert.are.equal(expected, code)
         assert.is_truthy(text:find(parent, 1, true))
         assert.is_nil(text:find("\n", 1, true))
@@ -119,7 +127,7 @@ describe("a store on the real disk", function()
 
   it("is a small file of the kind that the format says", function()
     in_fresh_folder(function(folder)
-      local s = assert(store.open{folder = folder, id = "n1", incarnation = 1})
+      local s = assert(store.open { folder = folder, id = "n1", incarnation = 1 })
       s:close()
       local header = read_file(folder .. "/moonclave.db"):sub(1, 100)
       assert.are.equal("SQLite format 3\0", header:sub(1, 16))
@@ -135,7 +143,7 @@ describe("a store refuses", function()
   local function closed_image()
     local disk = support.disk(1)
     local s = assert(support.open(disk))
-    assert(s:persist{{hard_state = {term = 1, vote = "n1"}}})
+    assert(s:persist { { hard_state = { term = 1, vote = "n1" } } })
     s:close()
     local image = disk:image()
     image[support.WAL] = nil
@@ -150,9 +158,11 @@ describe("a store refuses", function()
 
   it("the folder of another node, and names both and the folder", function()
     local disk = closed_image()
-    local _, code, text = support.open(disk, {id = "n2"})
+    local _, code, text = support.open(disk, { id = "n2" })
     assert.are.equal("id_mismatch", code)
-    for _, part in ipairs{"'n1'", "'n2'", support.FOLDER} do assert.is_truthy(text:find(part, 1, true), text) end
+    for _, part in ipairs { "'n1'", "'n2'", support.FOLDER } do
+      assert.is_truthy(text:find(part, 1, true), text)
+    end
     assert(support.open(disk)):close()
   end)
 
@@ -162,7 +172,10 @@ describe("a store refuses", function()
       disk:restore(patched(image, 60, string.pack(">I4", level)))
       local _, code, text = support.open(disk)
       assert.are.equal("version", code)
-      assert.matches("moonclave.db: format level " .. level .. ", but this program .* reads only level 1", text)
+      assert.matches(
+        "moonclave.db: format level " .. level .. ", but this program .* reads only level 1",
+        text
+      )
     end
   end)
 
@@ -171,7 +184,12 @@ describe("a store refuses", function()
     -- SQLite's cell begins with its size, the key 6 and the types of its columns.
     local at = assert(image[support.DATABASE]:find("\x0c\x06\x03\x00\x1e", 1, true))
     disk:restore(patched(image, at, "\x07"))
-    assert.matches("the journal's map: its row is missing", expect.failure("corrupt", support.open(disk)), 1, true)
+    assert.matches(
+      "the journal's map: its row is missing",
+      expect.failure("corrupt", support.open(disk)),
+      1,
+      true
+    )
   end)
 
   it("a database of another program", function()
@@ -192,7 +210,7 @@ describe("a store refuses", function()
 
   it("to make a store for nobody", function()
     local disk = support.disk(1)
-    local _, code = store.open{folder = "/nobody", disk = disk}
+    local _, code = store.open { folder = "/nobody", disk = disk }
     assert.are.equal("not_found", code)
     local files = disk:image()
     assert.are.same({}, files)
@@ -201,14 +219,14 @@ describe("a store refuses", function()
   it("entries that do not continue the log, and everything after them", function()
     local disk = support.disk(1)
     local s = assert(support.open(disk))
-    local entries = support.entries(support.uninitialized(), 1, {1, 2, 3})
-    assert(s:persist{{entries = {entries[1]}}})
-    local text = expect.failure("internal", s:persist{{entries = {entries[3]}}})
+    local entries = support.entries(support.uninitialized(), 1, { 1, 2, 3 })
+    assert(s:persist { { entries = { entries[1] } } })
+    local text = expect.failure("internal", s:persist { { entries = { entries[3] } } })
     assert.is_truthy(text:find("entry 3", 1, true))
-    assert.is_nil((s:persist{{entries = {entries[2]}}}))
+    assert.is_nil((s:persist { { entries = { entries[2] } } }))
     s:close()
     s = assert(support.open(disk))
-    assert.are.same({entries[1]}, s:read(1, 9))
+    assert.are.same({ entries[1] }, s:read(1, 9))
     s:close()
   end)
 end)
@@ -219,14 +237,18 @@ describe("a store", function()
     local s = assert(support.open(disk))
     local writes, state = {}, support.uninitialized()
     for term = 1, 50 do
-      local write = {hard_state = {term = term, vote = "n1"}, entries = support.entries(state, term, {20, 20})}
+      local write = {
+        hard_state = { term = term, vote = "n1" },
+        entries = support.entries(state, term, { 20, 20 }),
+      }
       writes[term] = write
-      state = support.after(state, {write})
+      state = support.after(state, { write })
     end
     local _, _, before = disk:counts()
     assert(s:persist(writes))
     local _, _, after = disk:counts()
-    assert.is_true(after - before <= 3) -- the WAL and the watermark; the WAL's header too, the first time
+    -- the WAL and the watermark; the WAL's header too, the first time
+    assert.is_true(after - before <= 3)
     local counters = s:counters()
     assert.are.equal(1, counters.commits)
     assert.are.equal(50, counters.writes)
@@ -242,18 +264,18 @@ describe("a store", function()
 
   it("syncs the WAL and the watermark once for a commit, and not at all for reading", function()
     local disk = support.disk(1)
-    local s = assert(support.open(disk, {checkpoint_pages = 1000}))
+    local s = assert(support.open(disk, { checkpoint_pages = 1000 }))
     local state = support.uninitialized()
     local function syncs()
       local _, _, count = disk:counts()
       return count
     end
-    assert(s:persist{{hard_state = {term = 1, vote = ""}}})
+    assert(s:persist { { hard_state = { term = 1, vote = "" } } })
     for _ = 1, 20 do
       local before = syncs()
-      local write = {entries = support.entries(state, 1, {30})}
-      assert(s:persist{write})
-      state = support.after(state, {write})
+      local write = { entries = support.entries(state, 1, { 30 }) }
+      assert(s:persist { write })
+      state = support.after(state, { write })
       assert.are.equal(before + 2, syncs())
       assert(s:read(1, 100))
       assert.are.equal(before + 2, syncs())
@@ -264,68 +286,80 @@ describe("a store", function()
   it("takes a write of nothing, first and after a checkpoint", function()
     local disk = support.disk(1)
     local s = assert(support.open(disk))
-    assert(s:persist{{}})
-    assert(s:persist{})
-    local write = {entries = support.entries(support.uninitialized(), 1, {5000})}
-    assert(s:persist{write})
+    assert(s:persist { {} })
+    assert(s:persist {})
+    local write = { entries = support.entries(support.uninitialized(), 1, { 5000 }) }
+    assert(s:persist { write })
     assert(s:maintain())
     assert.are.equal(1, s:counters().checkpoints)
-    assert(s:persist{{truncate_from = 2}}) -- there is no entry 2
+    assert(s:persist { { truncate_from = 2 } }) -- there is no entry 2
     disk:power_cut("all")
     s:close()
     s = assert(support.open(disk))
-    support.assert_one_of(s, "after nothing", support.after(support.uninitialized(), {write}))
+    support.assert_one_of(s, "after nothing", support.after(support.uninitialized(), { write }))
     s:close()
   end)
 
-  it("reads what is asked: at least one entry, at most so many bytes, none that is not there", function()
-    local s = assert(support.open(support.disk(1)))
-    local entries = support.entries(support.uninitialized(), 1, {28, 28, 28, 28, 428})
-    assert(s:persist{{entries = entries}})
-    local function indices(...)
-      local found = {}
-      for i, entry in ipairs(assert(s:read(...))) do found[i] = entry.index end
-      return table.concat(found, " ")
+  it(
+    "reads what is asked: at least one entry, at most so many bytes, none that is not there",
+    function()
+      local s = assert(support.open(support.disk(1)))
+      local entries = support.entries(support.uninitialized(), 1, { 28, 28, 28, 28, 428 })
+      assert(s:persist { { entries = entries } })
+      local function indices(...)
+        local found = {}
+        for i, entry in ipairs(assert(s:read(...))) do
+          found[i] = entry.index
+        end
+        return table.concat(found, " ")
+      end
+      assert.are.equal("1 2 3 4 5", indices(1, 5))
+      assert.are.equal("2 3", indices(2, 3))
+      assert.are.equal("1 2", indices(1, 5, 299)) -- 100 bytes each
+      assert.are.equal("1 2 3", indices(1, 5, 300))
+      assert.are.equal("5", indices(5, 5, 1))
+      assert.are.equal("4 5", indices(4, 100))
+      assert.are.equal("", indices(6, 9))
+      assert.are.equal("", indices(0, 3))
+      assert.are.equal("", indices(3, 2))
+      s:close()
     end
-    assert.are.equal("1 2 3 4 5", indices(1, 5))
-    assert.are.equal("2 3", indices(2, 3))
-    assert.are.equal("1 2", indices(1, 5, 299)) -- 100 bytes each
-    assert.are.equal("1 2 3", indices(1, 5, 300))
-    assert.are.equal("5", indices(5, 5, 1))
-    assert.are.equal("4 5", indices(4, 100))
-    assert.are.equal("", indices(6, 9))
-    assert.are.equal("", indices(0, 3))
-    assert.are.equal("", indices(3, 2))
-    s:close()
-  end)
+  )
 
   it("gives the core every configuration and every run of terms", function()
     local disk = support.disk(1)
     local s = assert(support.open(disk))
     local state = support.uninitialized()
     local function append(term, kind)
-      local write = {entries = support.entries(state, term, {50}, kind)}
-      assert(s:persist{write})
-      state = support.after(state, {write})
+      local write = { entries = support.entries(state, term, { 50 }, kind) }
+      assert(s:persist { write })
+      state = support.after(state, { write })
     end
-    append(1) append(1, 1) append(4) append(4) append(5, 1)
+    append(1)
+    append(1, 1)
+    append(4)
+    append(4)
+    append(5, 1)
     s:close()
     s = assert(support.open(disk))
     local durable = s:durable()
-    assert.are.same({{first = 1, term = 1}, {first = 3, term = 4}, {first = 5, term = 5}}, durable.runs)
-    assert.are.same({state.log[2], state.log[5]}, durable.configurations)
+    assert.are.same(
+      { { first = 1, term = 1 }, { first = 3, term = 4 }, { first = 5, term = 5 } },
+      durable.runs
+    )
+    assert.are.same({ state.log[2], state.log[5] }, durable.configurations)
     s:close()
   end)
 
   it("recycles its WAL: a thousand commits leave it short, maintained or not", function()
-    for _, maintain in ipairs{true, false} do
+    for _, maintain in ipairs { true, false } do
       local disk = support.disk(1)
       local s = assert(support.open(disk))
       local state, longest = support.uninitialized(), 0
       for _ = 1, 1000 do
-        local write = {entries = support.entries(state, 1, {30})}
-        assert(s:persist{write})
-        state = support.after(state, {write})
+        local write = { entries = support.entries(state, 1, { 30 }) }
+        assert(s:persist { write })
+        state = support.after(state, { write })
         if maintain then assert(s:maintain()) end
         longest = math.max(longest, #disk:image()[support.WAL])
       end
@@ -342,9 +376,9 @@ describe("a WAL that one great commit has stretched", function()
     local s = assert(support.open(disk))
     local state = support.uninitialized()
     local function persist(size)
-      local write = {entries = support.entries(state, 1, {size})}
-      assert(s:persist{write})
-      state = support.after(state, {write})
+      local write = { entries = support.entries(state, 1, { size }) }
+      assert(s:persist { write })
+      state = support.after(state, { write })
       return #disk:image()[support.WAL]
     end
     assert.is_true(persist(100000) > 100000)
@@ -363,8 +397,13 @@ describe("the bytes of the watermark and of meta rows", function()
     local disk = support.disk(1)
     local s = assert(support.open(disk))
     local function watermark(stopped, checksum)
-      return "6d634131" .. ("00"):rep(16) .. stopped .. ("00"):rep(19) .. "b0c8ea12102128eb" .. ("00"):rep(16) ..
-        checksum
+      return "6d634131"
+        .. ("00"):rep(16)
+        .. stopped
+        .. ("00"):rep(19)
+        .. "b0c8ea12102128eb"
+        .. ("00"):rep(16)
+        .. checksum
     end
     assert.are.equal(watermark("00", "d38ac1eccace2202"), hex(disk:image()[support.WATERMARK]))
     s:close()
@@ -372,22 +411,27 @@ describe("the bytes of the watermark and of meta rows", function()
   end)
 
   it("are these for an identity", function()
-    local identity = {id = "n1", incarnation = 0x1122334455667788, cluster = 0x0102030405060708}
+    local identity =
+      { id = "n1", incarnation = 0x1122334455667788, cluster = 0x0102030405060708 }
     local bytes = store.meta_bytes("identity", identity)
     assert.are.equal("01026e3188776655443322110807060504030201", hex(bytes:sub(1, -9)))
     assert.are.equal("18c44bf840c33918", hex(bytes:sub(-8)))
   end)
 
   it("are these for a hard state", function()
-    local bytes = store.meta_bytes("hard_state", {term = 258, vote = "n2", promise_us = 1000000})
+    local bytes =
+      store.meta_bytes("hard_state", { term = 258, vote = "n2", promise_us = 1000000 })
     assert.are.equal("01026e32020100000000000040420f0000000000", hex(bytes:sub(1, -9)))
     local disk = support.disk(1)
     local s = assert(support.open(disk))
     assert.are.equal(0, s:durable().promise_us)
-    assert(s:persist{{hard_state = {term = 3, vote = "n2", promise_us = 1000000}}})
+    assert(s:persist { { hard_state = { term = 3, vote = "n2", promise_us = 1000000 } } })
     s:close()
     s = assert(support.open(disk))
-    assert.are.same({3, "n2", 1000000}, {s:durable().term, s:durable().vote, s:durable().promise_us})
+    assert.are.same(
+      { 3, "n2", 1000000 },
+      { s:durable().term, s:durable().vote, s:durable().promise_us }
+    )
     s:close()
   end)
 end)

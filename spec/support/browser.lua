@@ -10,7 +10,9 @@ local LIMIT_MS = 120000
 local KEYS = { Tab = { 9, "" }, Enter = { 13, "\r" }, Escape = { 27, "" }, [" "] = { 32, " " } }
 
 local function quoted(text)
-  return '"' .. text:gsub('[%c"\\]', function(byte) return ("\\u%04x"):format(byte:byte()) end) .. '"'
+  return '"'
+    .. text:gsub('[%c"\\]', function(byte) return ("\\u%04x"):format(byte:byte()) end)
+    .. '"'
 end
 
 function M.exists()
@@ -20,39 +22,92 @@ end
 
 local function hear(self, message)
   local id, method = message:match '^{"id":(%d+)', message:match '^{"method":"(.-)"'
-  if tonumber(id) == self.id then self.timer:start(0, 0, function() self.resume(message) end) end
-  if method == "Network.requestWillBeSent" then table.insert(self.requests, message:match '"request":{"url":"(.-)"') end
-  if method == "Runtime.exceptionThrown" or method == "Log.entryAdded" and message:find '"source":"security"' then
+  if tonumber(id) == self.id then
+    self.timer:start(0, 0, function() self.resume(message) end)
+  end
+  if method == "Network.requestWillBeSent" then
+    table.insert(self.requests, message:match '"request":{"url":"(.-)"')
+  end
+  if
+    method == "Runtime.exceptionThrown"
+    or method == "Log.entryAdded" and message:find '"source":"security"'
+  then
     table.insert(self.errors, message)
   end
 end
 
--- Chromium with that page open, until the end of the block. It writes only to the folder, and resolves only *.test.
--- `requests` lists the URLs that the page has asked for, `errors` its exceptions and what its policy has blocked.
--- `detours` maps ports of *.test to the ports that Chromium connects to in their place.
+-- Chromium with that page open, until the end of the block. It writes only to the folder, and
+-- resolves only *.test. `requests` lists the URLs that the page has asked for, `errors` its
+-- exceptions and what its policy has blocked. `detours` maps ports of *.test to the ports that
+-- Chromium connects to in their place.
 function M.open(folder, url, detours)
   local rules = "MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
-  for port, other in pairs(detours or {}) do rules = ("MAP *.test:%d 127.0.0.1:%d, %s"):format(port, other, rules) end
-  local arguments = { "-u", "LD_PRELOAD", "HOME=" .. folder, "XDG_CONFIG_HOME=" .. folder, "XDG_CACHE_HOME=" .. folder,
+  for port, other in pairs(detours or {}) do
+    rules = ("MAP *.test:%d 127.0.0.1:%d, %s"):format(port, other, rules)
+  end
+  local arguments = {
+    "-u",
+    "LD_PRELOAD",
+    "HOME=" .. folder,
+    "XDG_CONFIG_HOME=" .. folder,
+    "XDG_CACHE_HOME=" .. folder,
     "TMPDIR=.", -- it makes a socket there, whose path must be short
-    "chromium", "--headless", "--disable-gpu", "--no-first-run", "--no-proxy-server", "--password-store=basic",
-    "--disable-background-networking", "--disable-component-update", "--user-data-dir=" .. folder .. "/profile",
-    "--host-resolver-rules=" .. rules, "--remote-debugging-pipe", "--no-startup-window" }
-  if uv.getuid() == 0 then arguments[#arguments + 1] = "--no-sandbox" end -- it does not start as root otherwise
-  local self = setmetatable({ log = folder .. "/chromium.log", input = uv.new_pipe(), output = uv.new_pipe(), id = 0,
-    session = "", timer = uv.new_timer(), requests = {}, errors = {} }, M)
+    "chromium",
+    "--headless",
+    "--disable-gpu",
+    "--no-first-run",
+    "--no-proxy-server",
+    "--password-store=basic",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--user-data-dir=" .. folder .. "/profile",
+    "--host-resolver-rules=" .. rules,
+    "--remote-debugging-pipe",
+    "--no-startup-window",
+  }
+  -- it does not start as root otherwise
+  if uv.getuid() == 0 then arguments[#arguments + 1] = "--no-sandbox" end
+  local self = setmetatable(
+    {
+      log = folder .. "/chromium.log",
+      input = uv.new_pipe(),
+      output = uv.new_pipe(),
+      id = 0,
+      session = "",
+      timer = uv.new_timer(),
+      requests = {},
+      errors = {},
+    },
+    M
+  )
   local log, rest = assert(uv.fs_open(self.log, "a", 420)), ""
-  self.handle, self.pid = assert(uv.spawn("env", { args = arguments, cwd = folder, detached = true,
-    stdio = { log, log, log, self.input, self.output } }, function() self.exited = true end))
+  self.handle, self.pid = assert(
+    uv.spawn(
+      "env",
+      {
+        args = arguments,
+        cwd = folder,
+        detached = true,
+        stdio = { log, log, log, self.input, self.output },
+      },
+      function() self.exited = true end
+    )
+  )
   uv.fs_close(log)
   self.output:read_start(function(_, bytes)
     rest = rest .. (bytes or "")
-    for message in (rest:match "^.*\0" or ""):gmatch "(.-)\0" do hear(self, message) end
+    for message in (rest:match "^.*\0" or ""):gmatch "(.-)\0" do
+      hear(self, message)
+    end
     rest = rest:gsub("^.*\0", "")
   end)
   local target = self:call("Target.createTarget", '"url":"about:blank"'):match '"targetId":".-"'
-  self.session = self:call("Target.attachToTarget", target .. ',"flatten":true'):match '"sessionId":".-"' .. ","
-  for _, domain in ipairs { "Network", "Runtime", "Log" } do self:call(domain .. ".enable", "") end
+  self.session = self
+    :call("Target.attachToTarget", target .. ',"flatten":true')
+    :match '"sessionId":".-"' .. ","
+  for _, domain in ipairs { "Network", "Runtime", "Log" } do
+    self:call(domain .. ".enable", "")
+  end
   self:call("Emulation.setFocusEmulationEnabled", '"enabled":true')
   self:go(url)
   return self
@@ -61,38 +116,60 @@ end
 function M:__close()
   uv.kill(-self.pid, "sigkill") -- with its other processes, which would go on writing to the folder
   cluster.eventually("Chromium ends", function() return self.exited end)
-  for _, handle in ipairs { self.handle, self.timer, self.input, self.output } do handle:close() end
+  for _, handle in ipairs { self.handle, self.timer, self.input, self.output } do
+    handle:close()
+  end
 end
 
 -- `parameters` is the inside of a JSON object. Returns the answer's JSON.
 function M:call(method, parameters)
   self.id = self.id + 1
-  self.input:write(('{"id":%d,%s"method":"%s","params":{%s}}\0'):format(self.id, self.session, method, parameters))
+  self.input:write(
+    ('{"id":%d,%s"method":"%s","params":{%s}}\0'):format(
+      self.id,
+      self.session,
+      method,
+      parameters
+    )
+  )
   return cluster.await(function(resume)
     self.resume = resume
     self.timer:start(self.exited and 0 or LIMIT_MS, 0, resume)
-  end) or error(("Chromium does not answer %s:\n%s"):format(method, cluster.read_file(self.log)))
+  end) or error(
+    ("Chromium does not answer %s:\n%s"):format(method, cluster.read_file(self.log))
+  )
 end
 
 function M:go(url) self:call("Page.navigate", '"url":' .. quoted(url)) end
 
 function M:resize(width, height)
-  self:call("Emulation.setDeviceMetricsOverride",
-    ('"width":%d,"height":%d,"deviceScaleFactor":1,"mobile":false'):format(width, height))
+  self:call(
+    "Emulation.setDeviceMetricsOverride",
+    ('"width":%d,"height":%d,"deviceScaleFactor":1,"mobile":false'):format(width, height)
+  )
 end
 
 -- The value of a JavaScript expression as text; nil if it throws.
 function M:eval(expression)
-  local text = self:call("Runtime.evaluate", '"expression":' .. quoted("encodeURIComponent(" .. expression .. ")"))
+  local text = self
+    :call(
+      "Runtime.evaluate",
+      '"expression":' .. quoted("encodeURIComponent(" .. expression .. ")")
+    )
     :match '"result":{"type":"string","value":"(.-)"'
-  return text and (text:gsub("%%(%x%x)", function(hex) return string.char(tonumber(hex, 16)) end))
+  return text
+    and (text:gsub("%%(%x%x)", function(hex) return string.char(tonumber(hex, 16)) end))
 end
 
--- Waits until the visible text of the element matches the pattern. Each run of white space is one space.
+-- Waits until the visible text of the element matches the pattern. Each run of white space is one
+-- space.
 function M:sees(selector, pattern)
   cluster.eventually(("%s shows %s"):format(selector, pattern), function()
-    local text = self:eval(("(e => e.checkVisibility() ? e.innerText : '')(document.querySelector(%s))")
-      :format(quoted(selector)))
+    local text = self:eval(
+      ("(e => e.checkVisibility() ? e.innerText : '')(document.querySelector(%s))"):format(
+        quoted(selector)
+      )
+    )
     return text and text:gsub("%s+", " "):find(pattern), self.errors[1] or text
   end, LIMIT_MS)
 end
@@ -108,7 +185,8 @@ function M:type(text) self:call("Input.insertText", '"text":' .. quoted(text)) e
 -- Presses Tab until the focus is on the control whose label begins with `name`.
 function M:reach(name)
   for _ = 1, 100 do
-    local label = self:eval "(e => e.ariaLabel ?? (e.labels?.[0] ?? e).innerText)(document.activeElement)"
+    local label =
+      self:eval "(e => e.ariaLabel ?? (e.labels?.[0] ?? e).innerText)(document.activeElement)"
     if label:sub(1, #name) == name then return end
     self:press "Tab"
   end

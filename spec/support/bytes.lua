@@ -1,4 +1,5 @@
--- Bytes as hex and back; and the two ways to test every format: cut short, and with one bit flipped.
+-- Bytes as hex and back; and the two ways to test every format: cut short, and with one bit
+-- flipped.
 local bytes = {}
 
 function bytes.hex(binary)
@@ -7,7 +8,9 @@ end
 
 -- Blanks are ignored.
 function bytes.unhex(text)
-  return (text:gsub("%s", ""):gsub("%x%x", function(pair) return string.char(tonumber(pair, 16)) end))
+  return (
+    text:gsub("%s", ""):gsub("%x%x", function(pair) return string.char(tonumber(pair, 16)) end)
+  )
 end
 
 -- for size, prefix in bytes.prefixes(binary): every proper prefix, from none to all but one.

@@ -1,34 +1,52 @@
--- Three real nodes under callgrind, with their clocks stopped (still.c): counts the instructions and allocations of
--- some work, in all threads. With MOONCLAVE_KEEP=1 the profiles stay in the cluster's folder, for callgrind_annotate.
+-- Three real nodes under callgrind, with their clocks stopped (still.c): counts the instructions
+-- and allocations of some work, in all threads. With MOONCLAVE_KEEP=1 the profiles stay in the
+-- cluster's folder, for callgrind_annotate.
 local cluster = require "support.cluster"
 
 local M = {}
-local ALLOCATORS = { malloc = true, calloc = true, realloc = true, posix_memalign = true, aligned_alloc = true }
+local ALLOCATORS =
+  { malloc = true, calloc = true, realloc = true, posix_memalign = true, aligned_alloc = true }
 
 local function wrap(c, name, program, arguments)
-  return "env", { "LD_PRELOAD=" .. c.folder .. "/still.so", "valgrind", "--tool=callgrind", "--vgdb=no",
-    "--dump-before=end_profile", "--compress-strings=no", "--callgrind-out-file=" .. c.folder .. "/profile." .. name,
-    c.options.program or program, table.unpack(arguments) }
+  return "env",
+    {
+      "LD_PRELOAD=" .. c.folder .. "/still.so",
+      "valgrind",
+      "--tool=callgrind",
+      "--vgdb=no",
+      "--dump-before=end_profile",
+      "--compress-strings=no",
+      "--callgrind-out-file=" .. c.folder .. "/profile." .. name,
+      c.options.program or program,
+      table.unpack(arguments),
+    }
 end
 
 -- The nodes run the built-in kv of `program`. The default is this build.
 function M.cluster(program) return cluster.new { wrap = wrap, program = program, app = false } end
 
--- Starts the nodes, and stops their clocks at a moment when all follow one leader. Returns its name.
+-- Starts the nodes, and stops their clocks at a moment when all follow one leader. Returns its
+-- name.
 function M.start(c)
-  local code, text = cluster.execute("gcc",
-    { "-O1", "-shared", "-fPIC", "-o", c.folder .. "/still.so", "spec/support/still.c" })
+  local code, text = cluster.execute(
+    "gcc",
+    { "-O1", "-shared", "-fPIC", "-o", c.folder .. "/still.so", "spec/support/still.c" }
+  )
   assert(code == 0, text)
   c:start()
   local function toggle()
-    for _, name in ipairs(c.names) do c:signal(name, "sigurg") end
+    for _, name in ipairs(c.names) do
+      c:signal(name, "sigurg")
+    end
   end
   return cluster.eventually("all nodes follow one leader", function()
     local leader = c:leader()
     toggle()
     for _, name in ipairs(c.names) do
       local status = c:status(name) or ""
-      if not (status:find('"leader":"' .. leader .. '"') and status:find '"ready":true') then return toggle() end
+      if not (status:find('"leader":"' .. leader .. '"') and status:find '"ready":true') then
+        return toggle()
+      end
     end
     return leader
   end)

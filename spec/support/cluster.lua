@@ -1,14 +1,16 @@
--- Real nodes for the specs: starts `moonclave start` processes on free ports of 127.0.0.1 with a temporary folder, and
--- sends HTTP requests from coroutines on one libuv loop. At the end it stops every process and removes the folder.
+-- Real nodes for the specs: starts `moonclave start` processes on free ports of 127.0.0.1 with a
+-- temporary folder, and sends HTTP requests from coroutines on one libuv loop. At the end it stops
+-- every process and removes the folder.
 --
 --   cluster.it("stores a value", function()
 --     local c <close> = cluster.new { nodes = 3 }
 --     c:start()
---     local answer = c:http("n1", "PUT", "/kv/a", "1") -- { status, body, headers } or nil, "refused"|"lost"|"timeout"
+--     local answer = c:http("n1", "PUT", "/kv/a", "1") -- { status, body, headers } or nil,
+--     "refused"|"lost"|"timeout"
 --   end)
 --
--- Nothing here waits for a fixed time: each wait is for a condition, with a limit that is only reached if something
--- hangs.
+-- Nothing here waits for a fixed time: each wait is for a condition, with a limit that is only
+-- reached if something hangs.
 local uv = require "luv"
 
 local M = {}
@@ -24,8 +26,11 @@ function M.run(body)
     ok, problem = xpcall(body, debug.traceback)
     done = true
   end)
-  while not done do uv.run("once") end
-  uv.run("nowait") -- closes what was closed last: at the interpreter's end luv would free that twice
+  while not done do
+    uv.run("once")
+  end
+  -- closes what was closed last: at the interpreter's end luv would free that twice
+  uv.run("nowait")
   if not ok then error(problem, 0) end
 end
 
@@ -42,8 +47,8 @@ function M.spawn(body)
   return thread
 end
 
--- Suspends this coroutine until the callback passed to `begin` is called; returns its arguments. Only the first call
--- counts.
+-- Suspends this coroutine until the callback passed to `begin` is called; returns its arguments.
+-- Only the first call counts.
 local function await(begin)
   local thread = coroutine.running()
   local answered, waiting, results = false, false, nil
@@ -91,12 +96,14 @@ function M.all(bodies)
   if problem then error(problem, 0) end
 end
 
--- Runs `count` clients for as long as `body` runs. Each is called as client(number, going), and must return once
--- going() is false.
+-- Runs `count` clients for as long as `body` runs. Each is called as client(number, going), and
+-- must return once going() is false.
 function M.with_clients(count, client, body)
   local bodies, over = {}, false
   local function going() return not over end
-  for i = 1, count do bodies[i] = function() client(i, going) end end
+  for i = 1, count do
+    bodies[i] = function() client(i, going) end
+  end
   bodies[count + 1] = function()
     local ok, problem = xpcall(body, debug.traceback)
     over = true
@@ -105,7 +112,8 @@ function M.with_clients(count, client, body)
   M.all(bodies)
 end
 
--- Calls `condition` until it returns a true value, and returns that. After the limit raises an error with `what`.
+-- Calls `condition` until it returns a true value, and returns that. After the limit raises an
+-- error with `what`.
 function M.eventually(what, condition, limit_ms)
   local deadline = uv.hrtime() + (limit_ms or LIMIT_MS) * 1000000
   local last
@@ -120,9 +128,9 @@ end
 
 -- ---- files and ports ----
 
--- Ports are below the range that the system uses for outgoing connections: a free port in that range may be taken
--- before the node opens it. To avoid conflicts between parallel runs, a cluster also holds the UDP port of the same
--- number.
+-- Ports are below the range that the system uses for outgoing connections: a free port in that
+-- range may be taken before the node opens it. To avoid conflicts between parallel runs, a cluster
+-- also holds the UDP port of the same number.
 local random = math.random
 math.randomseed(uv.hrtime() ~ (uv.os_getpid() << 20))
 
@@ -135,7 +143,9 @@ end
 
 local function are_free(port, count, claims)
   local claim, server = uv.new_udp(), uv.new_tcp()
-  local free = claim:bind("127.0.0.1", port) and server:bind("127.0.0.1", port) and server:listen(1, function() end)
+  local free = claim:bind("127.0.0.1", port)
+    and server:bind("127.0.0.1", port)
+    and server:listen(1, function() end)
   server:close()
   if free and claims then
     claims[#claims + 1] = claim
@@ -211,16 +221,21 @@ function M.process(path, arguments, options)
   local file = assert(uv.fs_open(log, "a", 420))
   local process = { log = log }
   local environment
-  if os.getenv "LD_PRELOAD" then -- the sanitizers are linked into the program itself: no preload in children
+  if os.getenv "LD_PRELOAD" then
+    -- the sanitizers are linked into the program itself: no preload in children
     environment = {}
     for name, value in pairs(uv.os_environ()) do
       if name ~= "LD_PRELOAD" then environment[#environment + 1] = name .. "=" .. value end
     end
   end
   local handle, pid = uv.spawn(path, {
-    args = arguments, cwd = options.cwd, env = environment, stdio = { nil, file, file },
+    args = arguments,
+    cwd = options.cwd,
+    env = environment,
+    stdio = { nil, file, file },
   }, function(code, signal)
-    process.exited, process.code, process.signal = true, signal == 0 and code or 128 + signal, signal
+    process.exited, process.code, process.signal =
+      true, signal == 0 and code or 128 + signal, signal
     process.handle:close()
     if process.on_exit then process.on_exit() end
   end)
@@ -249,7 +264,10 @@ function M.wait(process, limit_ms)
   end)
   process.on_exit = nil
   if not process.exited then
-    error("process " .. process.pid .. " did not end; its log:\n" .. M.read_file(process.log), 2)
+    error(
+      "process " .. process.pid .. " did not end; its log:\n" .. M.read_file(process.log),
+      2
+    )
   end
   return process.code, process.signal
 end
@@ -269,7 +287,11 @@ function M.moonclave(...) return M.execute(M.program, { ... }) end
 
 -- Starts a program of Node.js that may use the packages of spec/redis/package.json.
 function M.nodejs(arguments, options)
-  return M.process("env", { "NODE_PATH=build/redis/node_modules", "node", table.unpack(arguments) }, options)
+  return M.process(
+    "env",
+    { "NODE_PATH=build/redis/node_modules", "node", table.unpack(arguments) },
+    options
+  )
 end
 
 -- ---- HTTP ----
@@ -278,9 +300,7 @@ local client = {}
 client.__index = client
 
 -- A keep-alive connection to a port. Not connected until the first request.
-function M.client(port)
-  return setmetatable({ port = port, buffer = "" }, client)
-end
+function M.client(port) return setmetatable({ port = port, buffer = "" }, client) end
 
 function client:close()
   local socket = self.socket
@@ -299,12 +319,16 @@ local function parse_response(text, head_only)
   local length = head_only and 0 or tonumber(headers["content-length"] or 0)
   local body_from = head_end + 4
   if #text < body_from - 1 + length then return nil end
-  return { status = status, headers = headers, body = text:sub(body_from, body_from - 1 + length) },
+  return {
+    status = status,
+    headers = headers,
+    body = text:sub(body_from, body_from - 1 + length),
+  },
     text:sub(body_from + length)
 end
 
--- One request. Answer: { status, headers, body }; or nil and "refused" (never sent), "lost" (sent, connection broke),
--- "timeout" (sent, no answer within limit_ms).
+-- One request. Answer: { status, headers, body }; or nil and "refused" (never sent), "lost" (sent,
+-- connection broke), "timeout" (sent, no answer within limit_ms).
 function client:request(method, path, body, options)
   options = options or {}
   return await(function(resume)
@@ -329,7 +353,9 @@ function client:request(method, path, body, options)
     end
     local function send()
       local lines = { method .. " " .. path .. " HTTP/1.1", "host: 127.0.0.1" }
-      for name, value in pairs(options.headers or {}) do lines[#lines + 1] = name .. ": " .. value end
+      for name, value in pairs(options.headers or {}) do
+        lines[#lines + 1] = name .. ": " .. value
+      end
       if body then lines[#lines + 1] = "content-length: " .. #body end
       lines[#lines + 1] = "\r\n"
       sent = true
@@ -356,26 +382,37 @@ local cluster = {}
 cluster.__index = cluster
 cluster.__close = function(self) self:close() end
 
--- options: nodes (3), app ("examples/kv"; false: none given), flags (list, for every node), redis (true: all nodes
--- serve the port `redis_port`, each at its own `redis_host`; n1 has 127.0.0.1).
+-- options: nodes (3), app ("examples/kv"; false: none given), flags (list, for every node), redis
+-- (true: all nodes serve the port `redis_port`, each at its own `redis_host`; n1 has 127.0.0.1).
 function M.new(options)
   options = options or {}
   local self = setmetatable({
-    folder = M.folder(), nodes = {}, names = {}, flags = options.flags or {}, app = options.app, options = options,
+    folder = M.folder(),
+    nodes = {},
+    names = {},
+    flags = options.flags or {},
+    app = options.app,
+    options = options,
     claims = {},
   }, cluster)
   if self.app == nil then self.app = uv.cwd() .. "/examples/kv" end
   for i = 1, options.nodes or 3 do
     local name = "n" .. i
     self.names[i] = name
-    self.nodes[name] = { id = name, port = free_port(self.claims), http_port = free_port(self.claims),
-       data = self.folder .. "/" .. name, redis_host = options.redis and "127.0.0." .. i }
+    self.nodes[name] = {
+      id = name,
+      port = free_port(self.claims),
+      http_port = free_port(self.claims),
+      data = self.folder .. "/" .. name,
+      redis_host = options.redis and "127.0.0." .. i,
+    }
   end
   self.redis_port = options.redis and free_port(self.claims)
   return self
 end
 
--- A new cluster whose nodes are all ready. `options` as for `new`. Leaves no process running if a node fails to start.
+-- A new cluster whose nodes are all ready. `options` as for `new`. Leaves no process running if a
+-- node fails to start.
 function M.started(options)
   local self = M.new(options)
   local ok, problem = xpcall(self.start, debug.traceback, self)
@@ -398,7 +435,9 @@ end
 function cluster:peers()
   local list = {}
   for _, name in ipairs(self.names) do
-    if not self.nodes[name].join then list[#list + 1] = name .. "=127.0.0.1:" .. self.nodes[name].port end
+    if not self.nodes[name].join then
+      list[#list + 1] = name .. "=127.0.0.1:" .. self.nodes[name].port
+    end
   end
   return table.concat(list, ",")
 end
@@ -406,11 +445,17 @@ end
 -- Adds a node that will be started with --join to the named nodes. It needs no app.
 function cluster:join(name, ...)
   local addresses = {}
-  for i, member in ipairs { ... } do addresses[i] = "127.0.0.1:" .. self.nodes[member].port end
+  for i, member in ipairs { ... } do
+    addresses[i] = "127.0.0.1:" .. self.nodes[member].port
+  end
   if not self.nodes[name] then
     self.names[#self.names + 1] = name
-    self.nodes[name] = { id = name, port = free_port(self.claims), http_port = free_port(self.claims),
-      data = self.folder .. "/" .. name }
+    self.nodes[name] = {
+      id = name,
+      port = free_port(self.claims),
+      http_port = free_port(self.claims),
+      data = self.folder .. "/" .. name,
+    }
   end
   self.nodes[name].join = table.concat(addresses, ",")
   self:launch(name)
@@ -418,24 +463,36 @@ end
 
 -- Gives the named nodes other addresses, from their next start on.
 function cluster:move(...)
-  for _, name in ipairs { ... } do self.nodes[name].port = free_port(self.claims) end
+  for _, name in ipairs { ... } do
+    self.nodes[name].port = free_port(self.claims)
+  end
 end
 
 function cluster:arguments(name, extra)
   local node = self.nodes[name]
   local arguments = { "start" }
-  if not self.options.patient then arguments[2] = "--policy-stable-ms=300" end -- who joins is to vote soon
+  -- who joins is to vote soon
+  if not self.options.patient then arguments[2] = "--policy-stable-ms=300" end
   if self.app and not node.join then arguments[#arguments + 1] = self.app end
   for _, flag in ipairs {
-    "--id=" .. name, "--addr=127.0.0.1:" .. node.port, "--http-port=" .. node.http_port,
-    node.join and "--join=" .. node.join or "--peers=" .. self:peers(), "--data=" .. node.data,
+    "--id=" .. name,
+    "--addr=127.0.0.1:" .. node.port,
+    "--http-port=" .. node.http_port,
+    node.join and "--join=" .. node.join or "--peers=" .. self:peers(),
+    "--data=" .. node.data,
   } do
     arguments[#arguments + 1] = flag
   end
-  if node.join and self.options.label then arguments[#arguments + 1] = "--label=" .. self.options.label end
-  if node.redis_host then arguments[#arguments + 1] = ("--redis=%s:%d"):format(node.redis_host, self.redis_port) end
+  if node.join and self.options.label then
+    arguments[#arguments + 1] = "--label=" .. self.options.label
+  end
+  if node.redis_host then
+    arguments[#arguments + 1] = ("--redis=%s:%d"):format(node.redis_host, self.redis_port)
+  end
   for _, list in ipairs { self.flags, extra or {} } do
-    for _, flag in ipairs(list) do arguments[#arguments + 1] = flag end
+    for _, flag in ipairs(list) do
+      arguments[#arguments + 1] = flag
+    end
   end
   return arguments
 end
@@ -447,7 +504,9 @@ function cluster:launch(...)
     local node = self.nodes[name]
     assert(not node.process or node.process.exited, name .. " runs already")
     local program, arguments = M.program, self:arguments(name)
-    if self.options.wrap then program, arguments = self.options.wrap(self, name, program, arguments) end
+    if self.options.wrap then
+      program, arguments = self.options.wrap(self, name, program, arguments)
+    end
     node.process = M.process(program, arguments, { log = self.folder .. "/" .. name .. ".log" })
   end
 end
@@ -455,7 +514,10 @@ end
 function cluster:ready(name)
   local node = self.nodes[name]
   if node.process.exited then
-    error(name .. " has ended with code " .. tostring(node.process.code) .. ":\n" .. self:log(name), 0)
+    error(
+      name .. " has ended with code " .. tostring(node.process.code) .. ":\n" .. self:log(name),
+      0
+    )
   end
   local answer = self:http(name, "GET", "/readyz", nil, { limit_ms = 2000 })
   return answer and answer.status == 200
@@ -482,44 +544,48 @@ function cluster:http(name, method, path, body, options)
   return answer, why
 end
 
-function cluster:client(name)
-  return M.client(self.nodes[name].http_port)
-end
+function cluster:client(name) return M.client(self.nodes[name].http_port) end
 
 function cluster:kill(...)
-  for _, name in ipairs { ... } do M.signal(self.nodes[name].process, "sigkill") end
-  for _, name in ipairs { ... } do M.wait(self.nodes[name].process) end
+  for _, name in ipairs { ... } do
+    M.signal(self.nodes[name].process, "sigkill")
+  end
+  for _, name in ipairs { ... } do
+    M.wait(self.nodes[name].process)
+  end
 end
 
 -- Stops the named nodes with SIGTERM, and waits for them. Each must end with exit code 0.
 function cluster:stop(...)
-  for _, name in ipairs { ... } do self:signal(name, "sigterm") end
+  for _, name in ipairs { ... } do
+    self:signal(name, "sigterm")
+  end
   for _, name in ipairs { ... } do
     local code, signal = M.wait(self.nodes[name].process)
     assert(code == 0 and signal == 0, self:log(name))
   end
 end
 
-function cluster:signal(name, signal)
-  M.signal(self.nodes[name].process, signal)
-end
+function cluster:signal(name, signal) M.signal(self.nodes[name].process, signal) end
 
-function cluster:log(name)
-  return M.read_file(self.folder .. "/" .. name .. ".log")
-end
+function cluster:log(name) return M.read_file(self.folder .. "/" .. name .. ".log") end
 
--- The value at `path` ("/v1/status") as its JSON text; fields are picked with patterns by the specs.
+-- The value at `path` ("/v1/status") as its JSON text; fields are picked with patterns by the
+-- specs.
 function cluster:status(name)
   local answer = self:http(name, "GET", "/v1/status", nil, { limit_ms = 5000 })
   return answer and answer.status == 200 and answer.body or nil
 end
 
--- The members as a node sees them, with their "role" or "address": "n1 voter, n4 learner"; nil if it does not answer.
+-- The members as a node sees them, with their "role" or "address": "n1 voter, n4 learner"; nil if
+-- it does not answer.
 function cluster:members(name, field)
   local answer = self:http(name, "GET", "/v1/members", nil, { limit_ms = 3000 })
   if not answer or answer.status ~= 200 then return nil end
   local list = {}
-  for address, id, role in answer.body:gmatch '"address":"([^"]*)".-"id":"([^"]+)".-"role":"([^"]+)"' do
+  for address, id, role in
+    answer.body:gmatch '"address":"([^"]*)".-"id":"([^"]+)".-"role":"([^"]+)"'
+  do
     list[#list + 1] = id .. " " .. (field == "address" and address or role)
   end
   return table.concat(list, ", ")
@@ -554,7 +620,9 @@ function cluster:close()
       M.wait(process)
     end
   end
-  for _, claim in ipairs(self.claims) do claim:close() end
+  for _, claim in ipairs(self.claims) do
+    claim:close()
+  end
   self.claims = {}
   if not os.getenv "MOONCLAVE_KEEP" then M.remove(self.folder) end
 end

@@ -1,5 +1,6 @@
--- Counts what a "put" or a linearizable "get" of examples/kv costs a cluster of callgrind.lua. The requests are those
--- of `moonclave bench`. They arrive in batches at one node after another, so two thirds are forwarded.
+-- Counts what a "put" or a linearizable "get" of examples/kv costs a cluster of callgrind.lua. The
+-- requests are those of `moonclave bench`. They arrive in batches at one node after another, so two
+-- thirds are forwarded.
 local uv = require "luv"
 local callgrind = require "support.callgrind"
 local channel = require "moonclave.channel"
@@ -12,7 +13,9 @@ local ANSWER = "\x94\1\7\xc0" -- a response to request 7 without an error
 
 local function connect(node)
   local socket = uv.new_tcp()
-  local problem = cluster.await(function(resume) socket:connect("127.0.0.1", node.port, resume) end)
+  local problem = cluster.await(
+    function(resume) socket:connect("127.0.0.1", node.port, resume) end
+  )
   assert(not problem, problem)
   return socket
 end
@@ -25,7 +28,9 @@ local function exchange(socket, requests)
     socket:read_start(function(_, bytes)
       if not bytes then return resume() end
       answers = answers .. bytes
-      if select(2, answers:gsub(ANSWER .. ".\xa8revision", "")) == #requests then resume(true) end
+      if select(2, answers:gsub(ANSWER .. ".\xa8revision", "")) == #requests then
+        resume(true)
+      end
     end)
     socket:write(table.concat(requests))
   end)
@@ -42,7 +47,10 @@ local function send(c, method, rounds)
       local requests = {}
       for i = 1, BATCH do
         sent = sent + 1
-        local arguments = { key = ("k%08x"):format(sent * 7919 % KEYS), value = method == "put" and VALUE or nil }
+        local arguments = {
+          key = ("k%08x"):format(sent * 7919 % KEYS),
+          value = method == "put" and VALUE or nil,
+        }
         requests[i] = channel.pack { 0, 7, method, { arguments } }
       end
       exchange(socket, requests)
@@ -51,8 +59,8 @@ local function send(c, method, rounds)
   end
 end
 
--- Creates the keys, and fills pools, buffers and the 1,024 entries that the log keeps in memory. Gets make little
--- garbage, so their pools fill slowly.
+-- Creates the keys, and fills pools, buffers and the 1,024 entries that the log keeps in memory.
+-- Gets make little garbage, so their pools fill slowly.
 function M.warm_up(c, method) send(c, method, method == "get" and 3 * ROUNDS or ROUNDS) end
 
 -- Returns the instructions and the allocations of all nodes together for one request.

@@ -1,4 +1,5 @@
--- Checks of how a call has ended. Each takes the call's results, and returns those that it has not checked.
+-- Checks of how a call has ended. Each takes the call's results, and returns those that it has not
+-- checked.
 --
 --   local text = expect.failure("corrupt", formats.entry_decode(bytes))
 --   local text = expect.exit(2, cluster.moonclave "nonsense")
@@ -6,14 +7,20 @@ local M = {}
 
 -- The call has returned nil and the error code `wanted`.
 function M.failure(wanted, result, code, ...)
-  if result ~= nil then error(("expected the error %s, got the result %s"):format(wanted, result), 2) end
-  if code ~= wanted then error(("expected the error %s, got %s: %s"):format(wanted, code, (...)), 2) end
+  if result ~= nil then
+    error(("expected the error %s, got the result %s"):format(wanted, result), 2)
+  end
+  if code ~= wanted then
+    error(("expected the error %s, got %s: %s"):format(wanted, code, (...)), 2)
+  end
   return ...
 end
 
 -- The program has ended with the exit code `wanted`.
 function M.exit(wanted, code, ...)
-  if code ~= wanted then error(("expected exit code %d, got %s:\n%s"):format(wanted, code, (...)), 2) end
+  if code ~= wanted then
+    error(("expected exit code %d, got %s:\n%s"):format(wanted, code, (...)), 2)
+  end
   return ...
 end
 

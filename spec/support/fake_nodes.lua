@@ -1,6 +1,7 @@
--- Nodes that a spec plays, for the client library. Each speaks msgpack-RPC on its own port. They share one state
--- machine, a counter that keeps replies by session and by key, as the real one does. The spec decides what a node does
--- with a request: it may lose the request or the answer, send only a part, disconnect, or keep silent.
+-- Nodes that a spec plays, for the client library. Each speaks msgpack-RPC on its own port. They
+-- share one state machine, a counter that keeps replies by session and by key, as the real one
+-- does. The spec decides what a node does with a request: it may lose the request or the answer,
+-- send only a part, disconnect, or keep silent.
 local base = require "native.base"
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
@@ -11,8 +12,8 @@ local M = {}
 
 local LARGE, QUIET_MS = 256 * 1024, 20 -- a large request is looked at when nothing more comes
 
--- The system's lua5.4, for cluster.process: program, arguments. If the modules were built with a sanitizer, its runtime
--- must be loaded first.
+-- The system's lua5.4, for cluster.process: program, arguments. If the modules were built with a
+-- sanitizer, its runtime must be loaded first.
 function M.lua(arguments)
   local all = { "lua5.4", table.unpack(arguments) }
   if os.getenv "LD_PRELOAD" then
@@ -29,8 +30,10 @@ machine.__index = machine
 
 -- window: of sessions it opens
 function M.machine(window)
-  return setmetatable({ total = 0, done = 0, sessions = {}, next_session = 100, kept = {}, window = window or 128 },
-    machine)
+  return setmetatable(
+    { total = 0, done = 0, sessions = {}, next_session = 100, kept = {}, window = window or 128 },
+    machine
+  )
 end
 
 local function once(self, name, act)
@@ -46,12 +49,16 @@ end
 -- result; or nil, an error
 function machine:command(arguments, options)
   local function act()
-    if arguments.refuse then return base.null, { code = arguments.refuse, message = "as asked", rejected = true } end
+    if arguments.refuse then
+      return base.null, { code = arguments.refuse, message = "as asked", rejected = true }
+    end
     return self:add(arguments.by)
   end
   if options.key then return once(self, "key " .. options.key, act) end
   if not options.session then return act() end
-  if not self.sessions[options.session] then return nil, { code = "session_expired", message = "expired" } end
+  if not self.sessions[options.session] then
+    return nil, { code = "session_expired", message = "expired" }
+  end
   return once(self, options.session .. "/" .. options.sequence, act)
 end
 
@@ -69,7 +76,8 @@ function machine:serve(method, params)
     self.sessions[arguments.session] = nil
     return { closed = true }
   end
-  return nil, { code = "no_such_command", message = "the app has no command '" .. method .. "'" }
+  return nil,
+    { code = "no_such_command", message = "the app has no command '" .. method .. "'" }
 end
 
 -- ---- nodes ----
@@ -92,8 +100,12 @@ end
 -- The whole answer as bytes.
 local function answer_bytes(self, request)
   local params = base.unpack(request.params)
-  if request.method == "members" then return wire.rpc_result(request.id, base.pack(members_of(self.nodes))) end
-  if request.method == "events" then return wire.rpc_result(request.id, base.pack(self:events(params[1] or {}))) end
+  if request.method == "members" then
+    return wire.rpc_result(request.id, base.pack(members_of(self.nodes)))
+  end
+  if request.method == "events" then
+    return wire.rpc_result(request.id, base.pack(self:events(params[1] or {})))
+  end
   local result, err = self.machine:serve(request.method, params)
   if err then return wire.rpc_error(request.id, base.pack(err)) end
   return wire.rpc_result(request.id, base.pack(result))
@@ -112,7 +124,8 @@ end
 -- The spec's `fault(request)` returns one of these:
 --   nil                          no fault
 --   { lose = true }              the request is not done, and never answered
---   { first = n, after = how }   it is done; n bytes of the answer are sent, and then: "close", "reset", or nothing
+--   { first = n, after = how }   it is done; n bytes of the answer are sent, and then: "close",
+--                                "reset", or nothing
 --   { bytes = text }             these instead of an answer; it is not done
 --   { err = code }               this refusal; it is not done
 --   { by_byte = true }           it is done, and answered one byte at a time
@@ -120,7 +133,8 @@ local function serve(self, connection, request)
   self.seen[#self.seen + 1] = request.method
   local fault = self.fault and self.fault(request) or {}
   if fault.err then
-    local err = type(fault.err) == "table" and fault.err or { code = fault.err, message = "as the spec wants it" }
+    local err = type(fault.err) == "table" and fault.err
+      or { code = fault.err, message = "as the spec wants it" }
     connection:write(wire.rpc_error(request.id, base.pack(err)))
   elseif fault.bytes then
     connection:write(fault.bytes)
@@ -146,13 +160,16 @@ end
 local function take(self, connection, input)
   local found, left = wire.rpc_parse(input, #input, 64 * 1024 * 1024)
   for _, request in ipairs(found) do
-    if self.connections[connection] == true then cluster.spawn(function() serve(self, connection, request) end) end
+    if self.connections[connection] == true then
+      cluster.spawn(function() serve(self, connection, request) end)
+    end
   end
   return left > 0 and input:sub(-left) or ""
 end
 
 local function accept(self)
-  local connection, parts, size, timer = self.path and uv.new_pipe(false) or uv.new_tcp(), {}, 0, nil
+  local connection, parts, size, timer =
+    self.path and uv.new_pipe(false) or uv.new_tcp(), {}, 0, nil
   self.server:accept(connection)
   self.connections[connection] = true
   if self.deaf then return end
@@ -175,18 +192,28 @@ local function accept(self)
   end)
 end
 
--- Answers `events`. A node keeps its newest four events. Waits as long as the request says, within a coroutine.
+-- Answers `events`. A node keeps its newest four events. Waits as long as the request says, within
+-- a coroutine.
 function node:events(ask)
   local restarted = ask.boot_id ~= nil and ask.boot_id ~= self.boot_id
   local after = restarted and 0 or ask.after or self.happened
   local lost = math.max(0, self.happened - 4 - after)
   local until_ms = uv.now() + ask.wait_ms
-  while self.happened <= after and not restarted and uv.now() < until_ms do cluster.sleep(5) end
+  while self.happened <= after and not restarted and uv.now() < until_ms do
+    cluster.sleep(5)
+  end
   local list = {}
   for number = after + lost + 1, self.happened do
-    list[#list + 1] = { id = number, node = self.id, type = "role", time_ms = number, data = { term = number } }
+    list[#list + 1] =
+      { id = number, node = self.id, type = "role", time_ms = number, data = { term = number } }
   end
-  return { events = list, boot_id = self.boot_id, lost = lost, next = self.happened, restarted = restarted }
+  return {
+    events = list,
+    boot_id = self.boot_id,
+    lost = lost,
+    next = self.happened,
+    restarted = restarted,
+  }
 end
 
 -- On a port; or at the path of a unix socket.
@@ -205,23 +232,42 @@ function node:listen(path)
 end
 
 function node:close()
-  for connection in pairs(self.connections) do drop(self, connection) end
+  for connection in pairs(self.connections) do
+    drop(self, connection)
+  end
   if not self.server:is_closing() then self.server:close() end
 end
 
 -- Starts so many nodes with one state machine; n1 leads. Closing the list closes all nodes.
 function M.nodes(count, counter)
-  local nodes = setmetatable({ machine = counter or M.machine() }, { __close = function(self)
-    for _, one in ipairs(self) do one:close() end
-  end })
+  local nodes = setmetatable({ machine = counter or M.machine() }, {
+    __close = function(self)
+      for _, one in ipairs(self) do
+        one:close()
+      end
+    end,
+  })
   for i = 1, count do
-    nodes[i] = setmetatable({ id = "n" .. i, leads = i == 1, nodes = nodes, machine = nodes.machine, connections = {},
-      seen = {}, boot_id = i, happened = 0 }, node)
+    nodes[i] = setmetatable(
+      {
+        id = "n" .. i,
+        leads = i == 1,
+        nodes = nodes,
+        machine = nodes.machine,
+        connections = {},
+        seen = {},
+        boot_id = i,
+        happened = 0,
+      },
+      node
+    )
     nodes[i]:listen()
   end
   function nodes.addresses()
     local list = {}
-    for i, one in ipairs(nodes) do list[i] = one.address end
+    for i, one in ipairs(nodes) do
+      list[i] = one.address
+    end
     return list
   end
   return nodes
@@ -235,7 +281,8 @@ function M.connect(nodes, options)
   return assert(moonclave.connect(options))
 end
 
--- Runs body(client, nodes) with so many fake nodes. options: for connect, and the window of sessions.
+-- Runs body(client, nodes) with so many fake nodes. options: for connect, and the window of
+-- sessions.
 function M.with(count, options, body)
   cluster.run(function()
     local nodes <close> = M.nodes(count, M.machine(options.window))

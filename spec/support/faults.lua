@@ -1,16 +1,25 @@
--- Five ways in which a handler fails, and an app that has them: for spec/node/workers_spec.lua and the benchmark.
--- `says`: what the log calls the fault. `traced`: the fault is in Lua code, so the log has a traceback.
+-- Five ways in which a handler fails, and an app that has them: for spec/node/workers_spec.lua and
+-- the benchmark. `says`: what the log calls the fault. `traced`: the fault is in Lua code, so the
+-- log has a traceback.
 local cluster = require "support.cluster"
 local uv = require "luv"
 
 local M = {
   { name = "pattern", says = "stalled", code = [[("a"):rep(1000000):find "a*b"]] },
-  { name = "loop", says = "stalled", traced = true,
-    code = [[while 1 do pcall(coroutine.wrap(function() while {} do end end)) end]] },
+  {
+    name = "loop",
+    says = "stalled",
+    traced = true,
+    code = [[while 1 do pcall(coroutine.wrap(function() while {} do end end)) end]],
+  },
   { name = "execute", says = "stalled", code = [[os.execute "sleep 60"]] },
   { name = "crash", says = "crashed", code = [[require "native.crash" ()]] },
-  { name = "leak", says = "ran out of memory", traced = true,
-    code = [[while true do kept[#kept + 1] = ("x"):rep(99999) end]] },
+  {
+    name = "leak",
+    says = "ran out of memory",
+    traced = true,
+    code = [[while true do kept[#kept + 1] = ("x"):rep(99999) end]],
+  },
 }
 
 local FSM = [[
@@ -32,7 +41,8 @@ function M.write(folder, more)
   local text = API
   for _, fault in ipairs(M) do
     fault.line = select(2, text:gsub("\n", "")) + 1
-    text = text .. ('routes["GET /%s"] = function() %s return 200 end\n'):format(fault.name, fault.code)
+    text = text
+      .. ('routes["GET /%s"] = function() %s return 200 end\n'):format(fault.name, fault.code)
   end
   cluster.write_file(folder .. "/fsm.lua", FSM)
   cluster.write_file(folder .. "/api.lua", text .. (more or "") .. "\nreturn api\n")

@@ -1,8 +1,10 @@
 -- Clients of the key-value example, whose history is checked for linearizability.
 --
 --   local load <close> = history.start(c, { clients = 4, seed = 7 })  -- within cluster.run
---   load:enough(40)                          -- returns once so many more operations were acknowledged
---   load:finish()                            -- all have ended; raises unless what they saw is linearizable
+--   load:enough(40)                          -- returns once so many more operations were
+--                                            acknowledged
+--   load:finish()                            -- all have ended; raises unless what they saw is
+--                                            linearizable
 local cluster = require "support.cluster"
 local generator = require "support.generator"
 local linearizable = require "moonclave.linearizable"
@@ -32,7 +34,8 @@ local function one(load, random, name, count)
     if answer and answer.status == 200 then op.result = answer.body end
   else
     op.kind, op.value = draw <= 7 and "write" or "append", name .. "-" .. count .. ";"
-    local method, path = draw <= 7 and "PUT" or "POST", "/kv/" .. key .. (draw <= 7 and "" or "/append")
+    local method, path =
+      draw <= 7 and "PUT" or "POST", "/kv/" .. key .. (draw <= 7 and "" or "/append")
     answer, why = load.c:http(node, method, path, op.value, { limit_ms = 3000 })
   end
   op.outcome = M.outcome_of(answer, why)
@@ -45,14 +48,20 @@ local function one(load, random, name, count)
 end
 
 function M.start(c, options)
-  local load = setmetatable({ c = c, history = {}, acknowledged = 0, over = false, running = options.clients }, Load)
+  local load = setmetatable(
+    { c = c, history = {}, acknowledged = 0, over = false, running = options.clients },
+    Load
+  )
   for i = 1, options.clients do
     cluster.spawn(function()
       local random, count = generator(options.seed * 1000 + i), 0
       while not load.over do
         count = count + 1
         local ok, problem = xpcall(one, debug.traceback, load, random, "c" .. i, count)
-        if not ok then load.problem = load.problem or problem break end
+        if not ok then
+          load.problem = load.problem or problem
+          break
+        end
       end
       load.running = load.running - 1
     end)
@@ -65,7 +74,10 @@ Load.__close = function(self) self.over = true end
 -- Waits until so many more operations were acknowledged.
 function Load:enough(count)
   local from = self.acknowledged
-  cluster.eventually("clients are answered", function() return self.acknowledged >= from + count end)
+  cluster.eventually(
+    "clients are answered",
+    function() return self.acknowledged >= from + count end
+  )
 end
 
 function Load:finish()
@@ -80,7 +92,9 @@ function Load:finish()
     for _, name in ipairs(self.c.names) do
       local seen = cluster.eventually("an answer from " .. name, function()
         local answer = self.c:http(name, "GET", "/kv/" .. key)
-        return answer and (answer.status == 200 or answer.status == 404) and answer.status .. " " .. answer.body
+        return answer
+          and (answer.status == 200 or answer.status == 404)
+          and answer.status .. " " .. answer.body
       end)
       first = first or seen
       assert(seen == first, name .. " holds " .. seen .. ", another " .. first)

@@ -1,15 +1,18 @@
--- The programs of spec/oidc, which need `scripts/deps --all`. Call these functions within cluster.run.
+-- The programs of spec/oidc, which need `scripts/deps --all`. Call these functions within
+-- cluster.run.
 --
 --   local provider <close> = oidc.start { audience = "chat" }
---   local access_token, id_token = provider:tokens "ada" -- for { issuer = provider.issuer, audience = "chat" }
---   provider:change_keys()
+--   local access_token, id_token = provider:tokens "ada" -- for { issuer = provider.issuer,
+--   audience = "chat" } provider:change_keys()
 local cluster = require "support.cluster"
 
 local M = {}
 local provider = {}
 provider.__index = provider
 
-local function nodejs(...) return "env", { "NODE_PATH=build/oidc/node_modules", "node", "--no-warnings", ... } end
+local function nodejs(...)
+  return "env", { "NODE_PATH=build/oidc/node_modules", "node", "--no-warnings", ... }
+end
 
 -- Runs tokens.js with these arguments, and returns what it has printed.
 function M.jose(...)
@@ -18,14 +21,21 @@ function M.jose(...)
   return text
 end
 
--- Starts a provider, whose URL is in the field `issuer`. options: audience, which is also the id of its client;
--- redirect_uris, a list, for a browser. That goes to ISSUER/auth with PKCE, scope=openid+app and login_hint=USER.
+-- Starts a provider, whose URL is in the field `issuer`. options: audience, which is also the id of
+-- its client; redirect_uris, a list, for a browser. That goes to ISSUER/auth with PKCE,
+-- scope=openid+app and login_hint=USER.
 function M.start(options)
   local self = setmetatable({ claims = {} }, provider)
   self.port = cluster.free_port(self.claims)
   self.issuer = "http://127.0.0.1:" .. self.port
-  self.process = cluster.process(nodejs("spec/oidc/provider.js", tostring(self.port), options.audience,
-    table.unpack(options.redirect_uris or {})))
+  self.process = cluster.process(
+    nodejs(
+      "spec/oidc/provider.js",
+      tostring(self.port),
+      options.audience,
+      table.unpack(options.redirect_uris or {})
+    )
+  )
   local up, problem = pcall(cluster.eventually, "the provider listens", function()
     assert(not self.process.exited, cluster.read_file(self.process.log))
     return (pcall(self.key_fetches, self))
@@ -58,7 +68,9 @@ function provider:close()
   cluster.signal(self.process, "sigkill")
   cluster.wait(self.process)
   os.remove(self.process.log)
-  for _, claim in ipairs(self.claims) do claim:close() end
+  for _, claim in ipairs(self.claims) do
+    claim:close()
+  end
   self.claims = {}
 end
 provider.__close = provider.close

@@ -1,11 +1,15 @@
--- Follows a Markdown page as a person would: each command must print what the page shows. Only the ports are replaced.
+-- Follows a Markdown page as a person would: each command must print what the page shows. Only the
+-- ports are replaced.
 --
---   $ COMMAND                 is run; the lines below it are its output, in which `...` stands for any text
+--   $ COMMAND                 is run; the lines below it are its output, in which `...` stands for
+--                             any text
 --   $ COMMAND & name=$!       runs until `kill $name`, or until the page ends
 --   ```console varies         in this block, numbers, hashes and the width of columns may differ
---   ```text                   needs a fault or a package: the spec that has it uses `quotes` and `command`
+--   ```text                   needs a fault or a package: the spec that has it uses `quotes` and
+--                             `command`
 --   moonclave cluster app     in a ```sh block or in the text, starts three nodes
---   Save this as `FILE`:      before a block, writes that file. A ```lua block needs this line or the next
+--   Save this as `FILE`:      before a block, writes that file. A ```lua block needs this line or
+--                             the next
 --   Add this to `FILE`, before its last line:
 local cluster = require "support.cluster"
 local commands = require "moonclave.cli.shell.commands"
@@ -13,12 +17,14 @@ local commands = require "moonclave.cli.shell.commands"
 local reader = {}
 reader.__index = reader
 
-local PORTS = { "5001", "5002", "5003", "9091", "9092", "9093", "5004", "9094", "6380", "6381", "6382" }
+local PORTS =
+  { "5001", "5002", "5003", "9091", "9092", "9093", "5004", "9094", "6380", "6381", "6382" }
 local READ_ONLY = { health = true, status = true, events = true }
 local UNITS = { us = "", ms = "", s = "", bytes = "", kB = "", MB = "" }
 
 function reader.new(folder)
-  local self = setmetatable({ folder = folder, claims = {}, jobs = {}, real = {}, shown = {} }, reader)
+  local self =
+    setmetatable({ folder = folder, claims = {}, jobs = {}, real = {}, shown = {} }, reader)
   self.port = cluster.free_port(self.claims, #PORTS)
   for i, port in ipairs(PORTS) do
     local real = tostring(self.port + i - 1)
@@ -35,77 +41,118 @@ end
 
 function reader:__close()
   if self.nodes then stop(self.nodes, "sigterm") end
-  for _, job in pairs(self.jobs) do stop(job, "sigkill") end
-  for _, claim in ipairs(self.claims) do claim:close() end
+  for _, job in pairs(self.jobs) do
+    stop(job, "sigkill")
+  end
+  for _, claim in ipairs(self.claims) do
+    claim:close()
+  end
 end
 
 function reader:start(app, redis)
   if self.nodes then stop(self.nodes, "sigterm") end
-  self.nodes = cluster.process(cluster.program, { "cluster", app, "--port=" .. self.port,
-    "--http-port=" .. self.port + 3, redis and "--redis-port=" .. self.real["6380"] or nil }, { cwd = self.folder })
+  self.nodes = cluster.process(cluster.program, {
+    "cluster",
+    app,
+    "--port=" .. self.port,
+    "--http-port=" .. self.port + 3,
+    redis and "--redis-port=" .. self.real["6380"] or nil,
+  }, { cwd = self.folder })
   cluster.eventually("the cluster is ready", function()
     local output = cluster.read_file(self.nodes.log)
     return output:find "The cluster is ready", output
   end)
 end
 
--- Adds --addr after the name of a command that connects. `second` is the next word with its space, which is a part of
--- the name if `first` is a group.
+-- Adds --addr after the name of a command that connects. `second` is the next word with its space,
+-- which is a part of the name if `first` is a group.
 local function with_address(first, second)
   local name, rest = first, second
-  if commands.load(first .. second) then name, rest = first .. second, "" end
-  return (commands.load(name) or {}).connects and ("moonclave %s --addr 127.0.0.1:5001%s"):format(name, rest)
+  if commands.load(first .. second) then
+    name, rest = first .. second, ""
+  end
+  return (commands.load(name) or {}).connects
+    and ("moonclave %s --addr 127.0.0.1:5001%s"):format(name, rest)
 end
 
 -- The arguments of sh for a command. The default address is a port like any other.
 function reader:shell(command)
-  local line = command:find "%-%-addr" and command or command:gsub("moonclave (%l+)( ?[%l-]*)", with_address)
+  local line = command:find "%-%-addr" and command
+    or command:gsub("moonclave (%l+)( ?[%l-]*)", with_address)
   if line:find "^busted" or line:find "^lua5" then -- they load modules that may need the sanitizers
     line = ("LD_PRELOAD='%s' %s"):format(os.getenv "LD_PRELOAD" or "", line)
   end
-  return { "-c", ("PATH='%s':$PATH; curl() { command curl -s --noproxy '*' \"$@\"; }; %s")
-    :format(cluster.program:match "^(.*)/", (line:gsub("%w+", self.real))) }
+  return {
+    "-c",
+    ("PATH='%s':$PATH; curl() { command curl -s --noproxy '*' \"$@\"; }; %s"):format(
+      cluster.program:match "^(.*)/",
+      (line:gsub("%w+", self.real))
+    ),
+  }
 end
 
 local function without_numbers(text)
-  return (text:gsub(("%x"):rep(16) .. "+", "0"):gsub("%f[%w]t?%d+%.%d+", "0"):gsub("%f[%w]t?%d+", "0")
-    :gsub("0 (%a+)", function(unit) return UNITS[unit] and "0" end):gsub("%s+", " "))
+  return (
+    text
+      :gsub(("%x"):rep(16) .. "+", "0")
+      :gsub("%f[%w]t?%d+%.%d+", "0")
+      :gsub("%f[%w]t?%d+", "0")
+      :gsub("0 (%a+)", function(unit) return UNITS[unit] and "0" end)
+      :gsub("%s+", " ")
+  )
 end
 
 local function pattern_of(shown) return (shown:gsub("%p", "%%%0"):gsub("%%%.%%%.%%%.", ".*")) end
 
 -- The first ```text block of a guide's page that contains `part`.
 local function block_with(topic, part)
-  for block in cluster.read_file("lua/moonclave/guide/" .. topic .. ".md"):gmatch "```text(\n.-)```" do
+  for block in
+    cluster.read_file("lua/moonclave/guide/" .. topic .. ".md"):gmatch "```text(\n.-)```"
+  do
     if block:find(part, 1, true) then return block end
   end
   error(("%s.md has no block with: %s"):format(topic, part))
 end
 
--- Raises unless `text` contains `shown`. Numbers, node names, data folders and line breaks may differ.
+-- Raises unless `text` contains `shown`. Numbers, node names, data folders and line breaks may
+-- differ.
 local function contains(text, shown)
   local function plain(one)
-    return without_numbers((one:gsub(pattern_of(cluster.program), "moonclave"):gsub("%S*/n%d%f[%W]", "DATA")
-      :gsub("%f[%w]n%d", "node")))
+    return without_numbers(
+      (
+        one
+          :gsub(pattern_of(cluster.program), "moonclave")
+          :gsub("%S*/n%d%f[%W]", "DATA")
+          :gsub("%f[%w]n%d", "node")
+      )
+    )
   end
-  assert(plain(text):find(pattern_of(plain(shown:match "^%s*(.-)%s*$"))), text .. "\nThe guide shows:" .. shown)
+  assert(
+    plain(text):find(pattern_of(plain(shown:match "^%s*(.-)%s*$"))),
+    text .. "\nThe guide shows:" .. shown
+  )
 end
 
 -- Raises unless `text` contains the block that has `part`.
 function reader.quotes(topic, part, text) contains(text, block_with(topic, part)) end
 
--- Runs the command that begins with `start`, and returns its exit code and output. `adapt` adapts the line to the spec.
--- If it ends with `code` (default 0), it must have printed what is shown.
+-- Runs the command that begins with `start`, and returns its exit code and output. `adapt` adapts
+-- the line to the spec. If it ends with `code` (default 0), it must have printed what is shown.
 function reader.command(topic, start, adapt, code)
-  local line, shown = block_with(topic, "\n$ " .. start):gsub("\n%$ ", "\0")
+  local line, shown = block_with(topic, "\n$ " .. start)
+    :gsub("\n%$ ", "\0")
     :match("\0(" .. pattern_of(start) .. "[^\n\0]*)([^\0]*)")
-  local ended, text = cluster.execute("sh", { "-c", ("moonclave() { '%s' \"$@\"; }; "):format(cluster.program)
-    .. adapt(line) }, { limit_ms = 120000 })
+  local ended, text = cluster.execute(
+    "sh",
+    { "-c", ("moonclave() { '%s' \"$@\"; }; "):format(cluster.program) .. adapt(line) },
+    { limit_ms = 120000 }
+  )
   if ended == (code or 0) then contains(text, shown) end
   return ended, text
 end
 
--- A command that only reads is repeated until it prints what is shown: people type more slowly than a spec.
+-- A command that only reads is repeated until it prints what is shown: people type more slowly than
+-- a spec.
 function reader:type(command, shown, varies)
   local job, name = command:match "^(.*) & (%w+)=%$!$"
   if job then
@@ -123,10 +170,14 @@ function reader:type(command, shown, varies)
   local pattern = "^" .. pattern_of(plain(shown)) .. "%s*$"
   local function prints_it()
     local _, text = cluster.execute("sh", self:shell(command), { cwd = self.folder })
-    text = text:gsub(":%d+", self.shown):gsub(self.folder:gsub("%p", "%%%0"), "/srv"):gsub("\r\n", "\n")
+    text = text
+      :gsub(":%d+", self.shown)
+      :gsub(self.folder:gsub("%p", "%%%0"), "/srv")
+      :gsub("\r\n", "\n")
     return plain(text):find(pattern), ("$ %s\n%s"):format(command, text)
   end
-  local only_reads = READ_ONLY[command:match "^moonclave (%l+)"] or command:find "^moonclave member list"
+  local only_reads = READ_ONLY[command:match "^moonclave (%l+)"]
+    or command:find "^moonclave member list"
   if only_reads or command:find "^curl" and not command:find " %-[dX] " then
     return cluster.eventually(shown, prints_it)
   end
@@ -139,7 +190,9 @@ function reader:save(before, block)
   local name = added or before:match "Save this as `([^`]*)`:%s*$"
   if not name then return false end
   local path = self.folder .. "/" .. name
-  if added then block = cluster.read_file(path):gsub("[^\n]*\n$", function(last) return block .. last end) end
+  if added then
+    block = cluster.read_file(path):gsub("[^\n]*\n$", function(last) return block .. last end)
+  end
   cluster.write_file(path, (block:gsub("%w+", self.real)))
   return true
 end
@@ -148,7 +201,9 @@ end
 function reader:follow(page)
   local count = 0
   for before, kind, note, block in cluster.read_file(page):gmatch "(.-)```(%l*) ?(%l*)\n(.-)```" do
-    local app, flags = (kind == "sh" and block or before):match "moonclave cluster (%l[%w/.]*%w)([^`\n]*)"
+    local app, flags = (kind == "sh" and block or before):match(
+      "moonclave cluster (%l[%w/.]*%w)([^`\n]*)"
+    )
     if app then self:start(app, flags:find "redis%-port 6380") end
     assert(self:save(before, block) or kind ~= "lua", "this snippet is not saved:\n" .. block)
     local typed = kind == "text" and "" or "\n" .. block:gsub("\\\n", "")

@@ -1,5 +1,5 @@
--- A busted output handler: prints one line for each spec file, and failures in full. Writes the counts for scripts/test
--- to the file MOONCLAVE_COUNTS: "passed failed skipped".
+-- A busted output handler: prints one line for each spec file, and failures in full. Writes the
+-- counts for scripts/test to the file MOONCLAVE_COUNTS: "passed failed skipped".
 return function(options)
   local busted = require "busted"
   local handler = require "busted.outputHandlers.base"()
@@ -18,40 +18,72 @@ return function(options)
 
   function handler.testEnd(_, _, status)
     file_tests = file_tests + 1
-    if status == "failure" or status == "error" then
-      file_failures = file_failures + 1
-    end
+    if status == "failure" or status == "error" then file_failures = file_failures + 1 end
     return nil, true
   end
 
   function handler.fileEnd(element)
-    out(string.format("%-56s %4d tests  %3d failed  %6.1f s\n", element.name, file_tests, file_failures,
-      clock() - file_began))
+    out(
+      string.format(
+        "%-56s %4d tests  %3d failed  %6.1f s\n",
+        element.name,
+        file_tests,
+        file_failures,
+        clock() - file_began
+      )
+    )
     return nil, true
   end
 
   local function describe(kind, failure)
     local message = failure.message
-    if type(message) == "table" then message = message.message or require "pl.pretty".write(message) end
-    out("\n", kind, ": ", failure.name or "?", "\n  ", failure.trace and failure.trace.short_src or "?", ":",
-      tostring(failure.trace and failure.trace.currentline or "?"), "\n  ",
-      (tostring(message or "no message"):gsub("\n", "\n  ")), "\n")
+    if type(message) == "table" then
+      message = message.message or require "pl.pretty".write(message)
+    end
+    out(
+      "\n",
+      kind,
+      ": ",
+      failure.name or "?",
+      "\n  ",
+      failure.trace and failure.trace.short_src or "?",
+      ":",
+      tostring(failure.trace and failure.trace.currentline or "?"),
+      "\n  ",
+      (tostring(message or "no message"):gsub("\n", "\n  ")),
+      "\n"
+    )
     if options.verbose and failure.trace and failure.trace.traceback then
       out("  ", (failure.trace.traceback:gsub("\n", "\n  ")), "\n")
     end
   end
 
   function handler.suiteEnd()
-    for _, failure in ipairs(handler.failures) do describe("FAILED", failure) end
-    for _, failure in ipairs(handler.errors) do describe("ERROR", failure) end
+    for _, failure in ipairs(handler.failures) do
+      describe("FAILED", failure)
+    end
+    for _, failure in ipairs(handler.errors) do
+      describe("ERROR", failure)
+    end
     for _, pending in ipairs(handler.pendings) do
-      out("skipped: ", pending.name or "?", type(pending.message) == "string" and ": " .. pending.message or "", "\n")
+      out(
+        "skipped: ",
+        pending.name or "?",
+        type(pending.message) == "string" and ": " .. pending.message or "",
+        "\n"
+      )
     end
     local path = os.getenv "MOONCLAVE_COUNTS"
     if path then
       local file = assert(io.open(path, "w"))
-      file:write(string.format("%d %d %d\n", handler.successesCount, handler.failuresCount + handler.errorsCount,
-        handler.pendingsCount))
+      file:write(
+        string.format(
+          "%d %d %d\n",
+          handler.successesCount,
+          handler.failuresCount + handler.errorsCount,
+          handler.pendingsCount
+        )
+      )
       file:close()
     end
     return nil, true

@@ -3,8 +3,8 @@
 --   local client <close> = resp.connect(port)
 --   client:call("SET", "a", 1)                     -- { ok = "OK" }
 --
--- Replies are strings, integers, floats, booleans, lists, resp.null, and tables with one field: ok, err, map (a flat
--- list), set, push, text or big_number.
+-- Replies are strings, integers, floats, booleans, lists, resp.null, and tables with one field: ok,
+-- err, map (a flat list), set, push, text or big_number.
 local cluster = require "support.cluster"
 local uv = require "luv"
 
@@ -25,7 +25,9 @@ local FIELDS = { ["%"] = "map", ["~"] = "set", [">"] = "push" }
 
 function M.encode(command)
   local parts = { "*" .. #command .. "\r\n" }
-  for i, word in ipairs(command) do parts[i + 1] = "$" .. #tostring(word) .. "\r\n" .. word .. "\r\n" end
+  for i, word in ipairs(command) do
+    parts[i + 1] = "$" .. #tostring(word) .. "\r\n" .. word .. "\r\n"
+  end
   return table.concat(parts)
 end
 
@@ -56,7 +58,9 @@ client.__index = client
 -- Nil and the reason if nothing listens there. The default host is 127.0.0.1.
 function M.connect(port, host)
   local self = setmetatable({ socket = uv.new_tcp(), input = "", at = 1 }, client)
-  local problem = cluster.await(function(resume) self.socket:connect(host or "127.0.0.1", port, resume) end)
+  local problem = cluster.await(
+    function(resume) self.socket:connect(host or "127.0.0.1", port, resume) end
+  )
   if problem then return self:close(), problem end
   self.socket:nodelay(true)
   return self
@@ -67,11 +71,14 @@ function client:close()
 end
 client.__close = client.close
 
-function client:write(bytes) self.socket:write(bytes, function() end) end
+function client:write(bytes)
+  self.socket:write(bytes, function() end)
+end
 
 function client:send(command) self:write(M.encode(command)) end
 
--- The next reply and its bytes; or nil and "closed" or "timeout". The socket is read only during this call.
+-- The next reply and its bytes; or nil and "closed" or "timeout". The socket is read only during
+-- this call.
 function client:receive(limit_ms)
   while true do
     local after, value = M.decode(self.input, self.at)
@@ -83,7 +90,9 @@ function client:receive(limit_ms)
     local timer = uv.new_timer()
     local chunk, why = cluster.await(function(resume)
       timer:start(limit_ms or LIMIT_MS, 0, function() resume(nil, "timeout") end)
-      if not self.socket:read_start(function(_, read) resume(read, "closed") end) then resume(nil, "closed") end
+      if not self.socket:read_start(function(_, read) resume(read, "closed") end) then
+        resume(nil, "closed")
+      end
     end)
     timer:close()
     self.socket:read_stop()

@@ -1,5 +1,6 @@
--- A terminal for specs: runs a program in tmux, sends keys, and reads the screen as text. Each has its own tmux server,
--- which ends when the screen is closed. Nothing sleeps: specs wait for text on the screen.
+-- A terminal for specs: runs a program in tmux, sends keys, and reads the screen as text. Each has
+-- its own tmux server, which ends when the screen is closed. Nothing sleeps: specs wait for text on
+-- the screen.
 --
 --   local screen <close> = M.open({ "moonclave", "repl" }, { columns = 80, rows = 24 })
 --   screen:type "members()\n"          as text; "\n" is Enter
@@ -19,9 +20,18 @@ screen.__index = screen
 
 function screen:tmux(...)
   local words = {}
-  for i, word in ipairs { ... } do words[i] = shell.quote(word) end
-  local pipe = assert(io.popen(("env -u LD_PRELOAD -u TMUX tmux -L %s -f %s %s 2>&1"):format(self.name,
-    self.configuration, table.concat(words, " "))))
+  for i, word in ipairs { ... } do
+    words[i] = shell.quote(word)
+  end
+  local pipe = assert(
+    io.popen(
+      ("env -u LD_PRELOAD -u TMUX tmux -L %s -f %s %s 2>&1"):format(
+        self.name,
+        self.configuration,
+        table.concat(words, " ")
+      )
+    )
+  )
   local text = pipe:read "a"
   return text, pipe:close()
 end
@@ -30,17 +40,40 @@ end
 function M.open(command, options)
   options = options or {}
   opened = opened + 1
-  local self = setmetatable({ name = ("moonclave-%d-%d"):format(uv.os_getpid(), opened), configuration = os.tmpname(),
-    status = os.tmpname() }, screen)
-  cluster.write_file(self.configuration, "set-option -g remain-on-exit on\n") -- so that its last words can be read
+  local self = setmetatable(
+    {
+      name = ("moonclave-%d-%d"):format(uv.os_getpid(), opened),
+      configuration = os.tmpname(),
+      status = os.tmpname(),
+    },
+    screen
+  )
+  -- so that its last words can be read
+  cluster.write_file(self.configuration, "set-option -g remain-on-exit on\n")
   local words = { "env", "-u", "NO_COLOR", "TERM=screen-256color", "LC_ALL=C.UTF-8" }
-  for name, value in pairs(options.environment or {}) do words[#words + 1] = name .. "=" .. value end
-  for _, word in ipairs(command) do words[#words + 1] = word end
-  for i = 1, #words do words[i] = shell.quote(words[i]) end
-  -- The exit code comes in a file, since tmux may report it very late. The shell ignores Ctrl-C; the program gets it.
+  for name, value in pairs(options.environment or {}) do
+    words[#words + 1] = name .. "=" .. value
+  end
+  for _, word in ipairs(command) do
+    words[#words + 1] = word
+  end
+  for i = 1, #words do
+    words[i] = shell.quote(words[i])
+  end
+  -- The exit code comes in a file, since tmux may report it very late. The shell ignores Ctrl-C;
+  -- the program gets it.
   local line = ("trap : INT; %s; echo $? >%s"):format(table.concat(words, " "), self.status)
-  local text, ok = self:tmux("new-session", "-d", "-s", "main", "-x", tostring(options.columns or 80), "-y",
-    tostring(options.rows or 24), line)
+  local text, ok = self:tmux(
+    "new-session",
+    "-d",
+    "-s",
+    "main",
+    "-x",
+    tostring(options.columns or 80),
+    "-y",
+    tostring(options.rows or 24),
+    line
+  )
   assert(ok, text)
   return self
 end
@@ -67,16 +100,20 @@ function screen:resize(columns, rows)
   self:tmux("resize-window", "-t", "main", "-x", tostring(columns), "-y", tostring(rows))
 end
 
--- The screen, without blanks at the ends of lines and empty lines at its end. `escapes`: with colours.
+-- The screen, without blanks at the ends of lines and empty lines at its end. `escapes`: with
+-- colours.
 function screen:text(escapes)
-  local text = self:tmux("capture-pane", "-p", "-t", "main", table.unpack(escapes and { "-e" } or {}))
+  local text =
+    self:tmux("capture-pane", "-p", "-t", "main", table.unpack(escapes and { "-e" } or {}))
   return (text:gsub("[ \t]+\n", "\n"):gsub("\n+$", ""))
 end
 
 -- The last `count` lines of it.
 function screen:tail(count)
   local lines = {}
-  for line in (self:text() .. "\n"):gmatch "(.-)\n" do lines[#lines + 1] = line end
+  for line in (self:text() .. "\n"):gmatch "(.-)\n" do
+    lines[#lines + 1] = line
+  end
   return table.concat(lines, "\n", math.max(1, #lines - count + 1))
 end
 
@@ -92,9 +129,11 @@ end
 
 -- Waits until the program has ended. Returns its exit code.
 function screen:ended()
-  return cluster.eventually("the program ends", function()
-    return math.tointeger(tonumber(cluster.read_file(self.status))), self:text()
-  end, LIMIT_MS)
+  return cluster.eventually(
+    "the program ends",
+    function() return math.tointeger(tonumber(cluster.read_file(self.status))), self:text() end,
+    LIMIT_MS
+  )
 end
 
 function screen:close()

@@ -4,7 +4,7 @@ local M = {}
 -- Runs a command. Returns its exit code and its output.
 function M.run(format, ...)
   local command = select("#", ...) > 0 and format:format(...) or format
-  local pipe = assert(io.popen("{ " .. command .. "\n} 2>&1; echo \"exit $?\""))
+  local pipe = assert(io.popen("{ " .. command .. '\n} 2>&1; echo "exit $?"'))
   local text = pipe:read "a"
   pipe:close()
   local printed, code = text:match "^(.*)exit (%d+)\n$"
@@ -29,11 +29,16 @@ function M.run_apart(command)
   return code, printed, complaint
 end
 
--- Runs `moonclave` with a list of arguments, as M.run_apart does. Its standard input is the file `input`, or empty.
+-- Runs `moonclave` with a list of arguments, as M.run_apart does. Its standard input is the file
+-- `input`, or empty.
 function M.moonclave(arguments, input)
   local words = { M.quote(M.program) }
-  for i, word in ipairs(arguments) do words[i + 1] = M.quote(word) end
-  return M.run_apart(("env -u LD_PRELOAD %s <%s"):format(table.concat(words, " "), input or "/dev/null"))
+  for i, word in ipairs(arguments) do
+    words[i + 1] = M.quote(word)
+  end
+  return M.run_apart(
+    ("env -u LD_PRELOAD %s <%s"):format(table.concat(words, " "), input or "/dev/null")
+  )
 end
 
 -- Runs a command and returns its standard output only, whatever its exit code.
@@ -46,7 +51,9 @@ function M.has(tool) return (M.run("command -v '%s'", tool)) == 0 end
 
 function M.lines(text)
   local list = {}
-  for line in text:gmatch "[^\n]+" do list[#list + 1] = line end
+  for line in text:gmatch "[^\n]+" do
+    list[#list + 1] = line
+  end
   return list
 end
 
@@ -63,16 +70,23 @@ function M.write(path, text)
   file:close()
 end
 
--- A new folder with a space in its name, without links in its path; removed at the end of a block it is `<close>` in.
+-- A new folder with a space in its name, without links in its path; removed at the end of a block
+-- it is `<close>` in.
 function M.folder()
-  local path = M.must "cd \"${TMPDIR:-/tmp}\" && mktemp -d \"$(pwd -P)/moonclave spec XXXXXX\"":sub(1, -2)
+  local path = M.must 'cd "${TMPDIR:-/tmp}" && mktemp -d "$(pwd -P)/moonclave spec XXXXXX"'
+    :sub(1, -2)
   local function remove() M.run("rm -rf '%s'", path) end
-  return setmetatable({ path = path, remove = remove }, { __close = remove, __tostring = function() return path end })
+  return setmetatable(
+    { path = path, remove = remove },
+    { __close = remove, __tostring = function() return path end }
+  )
 end
 
 -- Everything below a folder, sorted; folders end with a slash.
 function M.tree(path)
-  local list = M.lines(M.must("cd '%s' && find . -mindepth 1 -type d -printf '%%P/\\n' -o -printf '%%P\\n'", path))
+  local list = M.lines(
+    M.must("cd '%s' && find . -mindepth 1 -type d -printf '%%P/\\n' -o -printf '%%P\\n'", path)
+  )
   table.sort(list)
   return list
 end

@@ -1,13 +1,15 @@
 /*
- * Preloaded into a node by the rehearsals (support/shim.lua): a disk that fills, a disk that stalls, and a wall clock
- * that jumps, as a file tells while the node runs. The file, named by MOONCLAVE_SHIM, has three numbers: 1 where writes
- * to the node's database are refused with "no space left", how many milliseconds a sync of it takes, and how many
- * milliseconds the wall clock is ahead (or, with a minus, behind). It is read before each call that it bears on.
+ * Preloaded into a node by the rehearsals (support/shim.lua): a disk that fills, a disk that
+ * stalls, and a wall clock that jumps, as a file tells while the node runs. The file, named by
+ * MOONCLAVE_SHIM, has three numbers: 1 where writes to the node's database are refused with "no
+ * space left", how many milliseconds a sync of it takes, and how many milliseconds the wall clock
+ * is ahead (or, with a minus, behind). It is read before each call that it bears on.
  *
- * With a fourth number, 1, writes with O_DIRECT are refused as invalid. A fifth is the free space in MiB. A sixth
- * says how the writes of batches to the journal fail: see enum batch_fault.
+ * With a fourth number, 1, writes with O_DIRECT are refused as invalid. A fifth is the free space
+ * in MiB. A sixth says how the writes of batches to the journal fail: see enum batch_fault.
  *
- * MOONCLAVE_SHIM_HOSTS is a line of a hosts file with any number of addresses: "name=address,address".
+ * MOONCLAVE_SHIM_HOSTS is a line of a hosts file with any number of addresses:
+ * "name=address,address".
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -39,8 +41,8 @@ static struct orders read_orders(void)
     ssize_t size = read(file, text, sizeof text - 1);
     close(file);
     text[size > 0 ? size : 0] = 0;
-    sscanf(text, "%d %ld %ld %d %ld %d", &orders.full, &orders.sync_ms, &orders.clock_ms, &orders.no_direct,
-           &orders.free_mib, &orders.batch_fault);
+    sscanf(text, "%d %ld %ld %d %ld %d", &orders.full, &orders.sync_ms, &orders.clock_ms,
+           &orders.no_direct, &orders.free_mib, &orders.batch_fault);
     return orders;
 }
 
@@ -122,19 +124,23 @@ int fsync(int file)
 
 int statvfs(const char *path, struct statvfs *found)
 {
-    int status = ((int (*)(const char *, struct statvfs *))dlsym(RTLD_NEXT, "statvfs"))(path, found);
+    int status =
+        ((int (*)(const char *, struct statvfs *))dlsym(RTLD_NEXT, "statvfs"))(path, found);
     long free_mib = read_orders().free_mib;
-    if (status == 0 && free_mib > 0) found->f_bavail = ((fsblkcnt_t)free_mib << 20) / found->f_frsize;
+    if (status == 0 && free_mib > 0)
+        found->f_bavail = ((fsblkcnt_t)free_mib << 20) / found->f_frsize;
     return status;
 }
 
-/* Each address is resolved by itself, and the answers are put in a row: glibc frees them one by one. */
-int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **found)
+/* Each address is resolved by itself, and the answers are put in a row: glibc frees them one by
+ * one. */
+int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints,
+                struct addrinfo **found)
 {
     static int (*next)(const char *, const char *, const struct addrinfo *, struct addrinfo **);
     if (!next)
-        next = (int (*)(const char *, const char *, const struct addrinfo *, struct addrinfo **))dlsym(RTLD_NEXT,
-                                                                                                       "getaddrinfo");
+        next = (int (*)(const char *, const char *, const struct addrinfo *,
+                        struct addrinfo **))dlsym(RTLD_NEXT, "getaddrinfo");
     const char *line = getenv("MOONCLAVE_SHIM_HOSTS");
     size_t size = name ? strlen(name) : 0;
     int numeric = hints && hints->ai_flags & AI_NUMERICHOST;
@@ -154,7 +160,8 @@ int getaddrinfo(const char *name, const char *service, const struct addrinfo *hi
     while ((address = strsep(&rest, ",")) != NULL) {
         int status = next(address, service, hints, found);
         if (status != 0) return status;
-        while (*found) found = &(*found)->ai_next;
+        while (*found)
+            found = &(*found)->ai_next;
     }
     return 0;
 }

@@ -1,17 +1,21 @@
--- Full or stalled disks and jumping clocks for the nodes of support.cluster. A small library (shim.c, compiled once) is
--- preloaded into each node, and reads from a file what to do.
+-- Full or stalled disks and jumping clocks for the nodes of support.cluster. A small library
+-- (shim.c, compiled once) is preloaded into each node, and reads from a file what to do.
 --
 --   local c <close> = cluster.new { wrap = shim.wrap }
---   shim.set(c, "n1", { full = true })          -- writes to its database are refused: no space left
---   shim.set(c, "n1", { sync_ms = 60000 })      -- a sync takes so long, or until it is told otherwise
+--   shim.set(c, "n1", { full = true })          -- writes to its database are refused: no space
+--                                               left
+--   shim.set(c, "n1", { sync_ms = 60000 })      -- a sync takes so long, or until it is told
+--                                               otherwise
 --   shim.set(c, "n1", { clock_ms = -3600000 })  -- its wall clock is an hour behind
 --   shim.set(c, "n1", { no_direct = true })     -- its file system refuses O_DIRECT
 --   shim.set(c, "n1", { free_mib = 40 })        -- its file system reports so much free space
---   shim.set(c, "n1", { batches = "io_error" }) -- writes of batches to its journal fail: see BATCH_FAULTS
+--   shim.set(c, "n1", { batches = "io_error" }) -- writes of batches to its journal fail: see
+--   BATCH_FAULTS
 --   shim.set(c, "n1", {})                       -- all is well
 --
--- With the option `hosts = "name=address,address"` that name has these addresses, for the nodes and shim.execute.
--- With `hosts = "/folder"` each name is a file in that folder, which holds its current address.
+-- With the option `hosts = "name=address,address"` that name has these addresses, for the nodes and
+-- shim.execute. With `hosts = "/folder"` each name is a file in that folder, which holds its
+-- current address.
 local cluster = require "support.cluster"
 
 local M = {}
@@ -35,10 +39,16 @@ end
 function M.wrap(c, name, program, arguments)
   local orders = c.folder .. "/" .. name .. ".shim"
   if cluster.read_file(orders) == "" then cluster.write_file(orders, "0 0 0\n") end
-  local wrapped = { "LD_PRELOAD=" .. assert(M.library()), "MOONCLAVE_SHIM=" .. orders,
+  local wrapped = {
+    "LD_PRELOAD=" .. assert(M.library()),
+    "MOONCLAVE_SHIM=" .. orders,
     "MOONCLAVE_SHIM_HOSTS=" .. (c.options.hosts or ""),
-    "ASAN_OPTIONS=verify_asan_link_order=0:" .. (os.getenv "ASAN_OPTIONS" or ""), program }
-  for _, argument in ipairs(arguments) do wrapped[#wrapped + 1] = argument end
+    "ASAN_OPTIONS=verify_asan_link_order=0:" .. (os.getenv "ASAN_OPTIONS" or ""),
+    program,
+  }
+  for _, argument in ipairs(arguments) do
+    wrapped[#wrapped + 1] = argument
+  end
   return "/usr/bin/env", wrapped
 end
 
@@ -48,11 +58,14 @@ function M.execute(c, arguments)
   return cluster.execute(program, wrapped)
 end
 
--- Makes a process compute differently from others, which the sandbox lets no app do by itself. Compiles `path`.so, a
--- library that gives `x % 12345.0` the value of the C `expression`, in which `calls` counts these operations from 1.
--- Returns the list of assignments for `env` that load it. LD_PRELOAD allows no space in the path.
+-- Makes a process compute differently from others, which the sandbox lets no app do by itself.
+-- Compiles `path`.so, a library that gives `x % 12345.0` the value of the C `expression`, in which
+-- `calls` counts these operations from 1. Returns the list of assignments for `env` that load it.
+-- LD_PRELOAD allows no space in the path.
 function M.wrong_modulo(path, expression)
-  cluster.write_file(path .. ".c", ([[
+  cluster.write_file(
+    path .. ".c",
+    ([[
     #include <dlfcn.h>
     double fmod(double x, double y)
     {
@@ -60,16 +73,34 @@ function M.wrong_modulo(path, expression)
         if (y != 12345) return ((double (*)(double, double))dlsym(RTLD_NEXT, "fmod"))(x, y);
         calls++;
         return %s;
-    }]]):format(expression))
-  assert(os.execute(("env -u LD_PRELOAD cc -D_GNU_SOURCE -shared -fPIC -o '%s.so' '%s.c' -ldl"):format(path, path)))
+    }]]):format(expression)
+  )
+  assert(
+    os.execute(
+      ("env -u LD_PRELOAD cc -D_GNU_SOURCE -shared -fPIC -o '%s.so' '%s.c' -ldl"):format(
+        path,
+        path
+      )
+    )
+  )
   return { "ASAN_OPTIONS=verify_asan_link_order=0", "LD_PRELOAD=" .. path .. ".so" }
 end
 
--- Takes effect at the node's next call. The file is replaced atomically, so that a node never reads half of it.
+-- Takes effect at the node's next call. The file is replaced atomically, so that a node never reads
+-- half of it.
 function M.set(c, name, orders)
   local path = c.folder .. "/" .. name .. ".shim"
-  cluster.write_file(path .. ".new", ("%d %d %d %d %d %d\n"):format(orders.full and 1 or 0, orders.sync_ms or 0,
-    orders.clock_ms or 0, orders.no_direct and 1 or 0, orders.free_mib or 0, BATCH_FAULTS[orders.batches] or 0))
+  cluster.write_file(
+    path .. ".new",
+    ("%d %d %d %d %d %d\n"):format(
+      orders.full and 1 or 0,
+      orders.sync_ms or 0,
+      orders.clock_ms or 0,
+      orders.no_direct and 1 or 0,
+      orders.free_mib or 0,
+      BATCH_FAULTS[orders.batches] or 0
+    )
+  )
   assert(os.rename(path .. ".new", path))
 end
 

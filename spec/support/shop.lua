@@ -1,7 +1,9 @@
--- What surrounds a real cluster of examples/orders: a payment service, the workers of examples/workers, and an audit.
+-- What surrounds a real cluster of examples/orders: a payment service, the workers of
+-- examples/workers, and an audit.
 --
--- An order's fate follows from its number: the payment service refuses some, some are large and get their approval or
--- not, and some ask for an item that is sold out. The service also fails some first attempts, after it has charged.
+-- An order's fate follows from its number: the payment service refuses some, some are large and get
+-- their approval or not, and some ask for an item that is sold out. The service also fails some
+-- first attempts, after it has charged.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
 local uv = require "luv"
@@ -10,17 +12,24 @@ local M = {}
 local shop = {}
 shop.__index = shop
 
-local WORKERS = { Lua = { "lua5.4", "worker.lua" }, Python = { "python3", "worker.py" },
-  Node = { "node", "worker.mjs" } }
+local WORKERS = {
+  Lua = { "lua5.4", "worker.lua" },
+  Python = { "python3", "worker.py" },
+  Node = { "node", "worker.mjs" },
+}
 local AGENTS = { LuaSocket = "Lua", Python = "Python", node = "Node", undici = "Node" }
-local FATES = { [3] = "payment_refused", [7] = "approved", [11] = "not_approved", [13] = "sold_out" }
+local FATES =
+  { [3] = "payment_refused", [7] = "approved", [11] = "not_approved", [13] = "sold_out" }
 
 local function fate_of(number) return FATES[number % 20] or "sold" end
 
 local function order_of(number)
   local fate = fate_of(number)
-  return { id = "o" .. number, item = fate == "sold_out" and "gold" or "tea",
-    cents = number % 997 + (fate:find "approved" and 100001 or 1) }
+  return {
+    id = "o" .. number,
+    item = fate == "sold_out" and "gold" or "tea",
+    cents = number % 997 + (fate:find "approved" and 100001 or 1),
+  }
 end
 
 -- ---- the payment service ----
@@ -36,14 +45,20 @@ function shop:book(path, body)
 end
 
 function shop:respond(head, body)
-  local key, worker = head:lower():match "\nidempotency%-key: (%x+)", AGENTS[head:match "\n[Uu]ser%-[Aa]gent: (%a+)"]
+  local key, worker =
+    head:lower():match "\nidempotency%-key: (%x+)",
+    AGENTS[head:match "\n[Uu]ser%-[Aa]gent: (%a+)"]
   self.requests[worker or "api.lua"] = (self.requests[worker or "api.lua"] or 0) + 1
   if self.replies[key] then
     self.repeated = self.repeated + 1
     return self.replies[key]
   end
   local status, text, number = self:book(head:match "^POST (%S+)", json.decode(body))
-  self.replies[key] = ("HTTP/1.1 %d X\r\ncontent-length: %d\r\n\r\n%s"):format(status, #text, text)
+  self.replies[key] = ("HTTP/1.1 %d X\r\ncontent-length: %d\r\n\r\n%s"):format(
+    status,
+    #text,
+    text
+  )
   return number % 20 == 1 and "HTTP/1.1 503 X\r\ncontent-length: 0\r\n\r\n" or self.replies[key]
 end
 
@@ -58,17 +73,33 @@ function shop:accept()
     end
     buffer = buffer .. bytes
     local head, body = buffer:match "^(.-)\r\n\r\n(.*)"
-    if not head or #body < tonumber(head:lower():match "\ncontent%-length: (%d+)") then return end
+    if not head or #body < tonumber(head:lower():match "\ncontent%-length: (%d+)") then
+      return
+    end
     buffer = ""
     socket:write(self:respond(head, body))
   end)
 end
 
----Starts the payment service, and sets PAY_URL. So call it before the cluster `c` starts. Close the result.
----It counts `requests` by the worker's name, and those that are `repeated`.
+---Starts the payment service, and sets PAY_URL. So call it before the cluster `c` starts. Close the
+---result. It counts `requests` by the worker's name, and those that are `repeated`.
 function M.open(c)
-  local self = setmetatable({ c = c, server = uv.new_tcp(), sockets = {}, workers = {}, replies = {}, requests = {},
-    keys = { ["/charges"] = {}, ["/refunds"] = {} }, cents = 0, repeated = 0, idle = {}, turn = 0 }, shop)
+  local self = setmetatable(
+    {
+      c = c,
+      server = uv.new_tcp(),
+      sockets = {},
+      workers = {},
+      replies = {},
+      requests = {},
+      keys = { ["/charges"] = {}, ["/refunds"] = {} },
+      cents = 0,
+      repeated = 0,
+      idle = {},
+      turn = 0,
+    },
+    shop
+  )
   assert(self.server:bind("127.0.0.1", 0))
   assert(self.server:listen(1024, function() self:accept() end))
   self.sigpipe = uv.new_signal()
@@ -78,9 +109,15 @@ function M.open(c)
 end
 
 function shop:__close()
-  for name in pairs(self.workers) do self:dismiss(name) end
-  for socket in pairs(self.sockets) do socket:close() end
-  for _, connection in ipairs(self.idle) do connection:close() end
+  for name in pairs(self.workers) do
+    self:dismiss(name)
+  end
+  for socket in pairs(self.sockets) do
+    socket:close()
+  end
+  for _, connection in ipairs(self.idle) do
+    connection:close()
+  end
   self.server:close()
   self.sigpipe:close()
   uv.os_unsetenv "PAY_URL"
@@ -94,7 +131,8 @@ function shop:hire(name, first)
   for i, node in ipairs { first, table.unpack(c:others(first)) } do
     arguments[i + 1] = "http://127.0.0.1:" .. c.nodes[node].http_port
   end
-  self.workers[name] = cluster.process(WORKERS[name][1], arguments, { log = ("%s/%s.log"):format(c.folder, name) })
+  self.workers[name] =
+    cluster.process(WORKERS[name][1], arguments, { log = ("%s/%s.log"):format(c.folder, name) })
 end
 
 function shop:dismiss(name)
@@ -106,11 +144,14 @@ end
 ---Raises if a worker has ended.
 function shop:check_workers()
   for name, worker in pairs(self.workers) do
-    if worker.exited then error(("the worker in %s has ended:\n%s"):format(name, cluster.read_file(worker.log))) end
+    if worker.exited then
+      error(("the worker in %s has ended:\n%s"):format(name, cluster.read_file(worker.log)))
+    end
   end
 end
 
----Sends a command or query, such as "query/totals", to any node until it has an outcome. Returns the decoded body.
+---Sends a command or query, such as "query/totals", to any node until it has an outcome. Returns
+---the decoded body.
 function shop:ask(path, arguments, key)
   local body, options = json.encode(arguments), { headers = { ["idempotency-key"] = key } }
   return cluster.eventually(path .. " has an outcome", function()
@@ -137,7 +178,11 @@ function shop:order(number)
   local order, fate = order_of(number), fate_of(number)
   self:ask("command/order", order, order.id)
   if not fate:find "approved" then return end
-  self:ask("command/flows.signal", { id = order.id, name = "approved", value = fate == "approved" }, "s" .. number)
+  self:ask(
+    "command/flows.signal",
+    { id = order.id, name = "approved", value = fate == "approved" },
+    "s" .. number
+  )
 end
 
 -- ---- the audit ----
@@ -154,21 +199,33 @@ function shop:is_quiet()
   return counts.running + counts.undoing == 0, json.encode(counts)
 end
 
----Raises unless the orders from 1 to `count` have met their fates, each with one key for a charge or refund, and
----stock and money add up. Returns the number of sold orders, and their cents.
+---Raises unless the orders from 1 to `count` have met their fates, each with one key for a charge
+---or refund, and stock and money add up. Returns the number of sold orders, and their cents.
 function shop:audit(count)
   local statuses, page, sold, cents = {}, {}, 0, 0
   repeat
     page = self:ask("query/flows.list", { limit = 500, after = page.after })
-    for _, workflow in ipairs(page.workflows) do statuses[workflow.id] = workflow.status end
+    for _, workflow in ipairs(page.workflows) do
+      statuses[workflow.id] = workflow.status
+    end
   until not page.after
   for number = 1, count do
     local fate, order = fate_of(number), order_of(number)
     local is_sold = fate == "sold" or fate == "approved"
     expect("the status of " .. order.id, statuses[order.id], is_sold and "done" or "failed")
-    expect("keys that charged " .. order.id, self.keys["/charges"][number] or 0, fate == "sold_out" and 0 or 1)
-    expect("keys that refunded " .. order.id, self.keys["/refunds"][number] or 0, fate == "not_approved" and 1 or 0)
-    if is_sold then sold, cents = sold + 1, cents + order.cents end
+    expect(
+      "keys that charged " .. order.id,
+      self.keys["/charges"][number] or 0,
+      fate == "sold_out" and 0 or 1
+    )
+    expect(
+      "keys that refunded " .. order.id,
+      self.keys["/refunds"][number] or 0,
+      fate == "not_approved" and 1 or 0
+    )
+    if is_sold then
+      sold, cents = sold + 1, cents + order.cents
+    end
   end
   local totals = self:ask("query/totals", {})
   expect("items sold", totals.sold, sold)

@@ -1,4 +1,5 @@
--- Raw connections for specs about clients that misbehave: they send some bytes, and read only when they are told to.
+-- Raw connections for specs about clients that misbehave: they send some bytes, and read only when
+-- they are told to.
 --
 --   local crowd <close> = sockets.crowd()
 --   local one = crowd:open(port, "GET / HTTP/1.1\r\n\r\n")
@@ -11,8 +12,8 @@ local M = {}
 local socket = {}
 socket.__index = socket
 
--- Reads until `done(text)` is true of all that has come, or the connection ends. `done` may also be a plain text to
--- find. Returns all that has come, and whether the connection has ended.
+-- Reads until `done(text)` is true of all that has come, or the connection ends. `done` may also be
+-- a plain text to find. Returns all that has come, and whether the connection has ended.
 function socket:read_until(done)
   local function is_done()
     if type(done) == "string" then return self.text:find(done, 1, true) end
@@ -37,13 +38,21 @@ crowd.__index = crowd
 
 function M.crowd() return setmetatable({}, crowd) end
 
--- Connects to a port of 127.0.0.1 or to the path of a unix socket, and begins to send a string or a list of strings.
+-- Connects to a port of 127.0.0.1 or to the path of a unix socket, and begins to send a string or a
+-- list of strings.
 function crowd:open(port, bytes)
   local is_path = type(port) == "string"
-  local one = setmetatable({ stream = is_path and uv.new_pipe() or uv.new_tcp(), text = "", ended = false }, socket)
+  local one = setmetatable(
+    { stream = is_path and uv.new_pipe() or uv.new_tcp(), text = "", ended = false },
+    socket
+  )
   self[#self + 1] = one
   local problem = cluster.await(function(resume)
-    if is_path then one.stream:connect(port, resume) else one.stream:connect("127.0.0.1", port, resume) end
+    if is_path then
+      one.stream:connect(port, resume)
+    else
+      one.stream:connect("127.0.0.1", port, resume)
+    end
   end)
   assert(not problem, problem)
   if bytes then one.stream:write(bytes, function() end) end

@@ -1,7 +1,8 @@
 /*
- * Preloaded into a node whose instructions are counted (support/callgrind.lua). SIGURG stops the clocks of the process,
- * and the next SIGURG lets them run again. While they are stopped no timer fires and no time slice ends, so the work of
- * the node does not depend on the speed of the machine.
+ * Preloaded into a node whose instructions are counted (support/callgrind.lua). SIGURG stops the
+ * clocks of the process, and the next SIGURG lets them run again. While they are stopped no timer
+ * fires and no time slice ends, so the work of the node does not depend on the speed of the
+ * machine.
  */
 #define _GNU_SOURCE
 #include <pthread.h>
@@ -17,11 +18,13 @@ static atomic_bool stopped;
 static void toggle(int number)
 {
     (void)number;
-    for (int clock = 0; clock <= CLOCK_BOOTTIME; clock++) syscall(SYS_clock_gettime, clock, &stopped_at[clock]);
+    for (int clock = 0; clock <= CLOCK_BOOTTIME; clock++)
+        syscall(SYS_clock_gettime, clock, &stopped_at[clock]);
     stopped = !stopped;
 }
 
-/* callgrind ends a profile when this function is called. It does not notice the entry into a signal handler. */
+/* callgrind ends a profile when this function is called. It does not notice the entry into a signal
+ * handler. */
 __attribute__((noipa)) static void end_profile(void)
 {
 }
@@ -40,14 +43,17 @@ __attribute__((constructor)) static void begin(void)
 
 int clock_gettime(clockid_t clock, struct timespec *now)
 {
-    if (!stopped || clock < 0 || clock > CLOCK_BOOTTIME) return (int)syscall(SYS_clock_gettime, clock, now);
+    if (!stopped || clock < 0 || clock > CLOCK_BOOTTIME)
+        return (int)syscall(SYS_clock_gettime, clock, now);
     *now = stopped_at[clock];
     return 0;
 }
 
 /* The kernel's clock runs on, so a deadline by a stopped clock would always have passed. */
-int pthread_cond_timedwait(pthread_cond_t *condition, pthread_mutex_t *mutex, const struct timespec *until)
+int pthread_cond_timedwait(pthread_cond_t *condition, pthread_mutex_t *mutex,
+                           const struct timespec *until)
 {
     if (stopped) return pthread_cond_wait(condition, mutex);
-    return pthread_cond_clockwait(condition, mutex, CLOCK_MONOTONIC, until); /* the clock that libuv chooses */
+    /* the clock that libuv chooses */
+    return pthread_cond_clockwait(condition, mutex, CLOCK_MONOTONIC, until);
 }

@@ -1,5 +1,6 @@
--- Parses the output of strace for one process (-f -ttt -xx -s 1000000 -y). Returns the calls in the order in which they
--- began: { name, fd, path, arguments, data, began, ended, result }, with times in seconds; data: the bytes of a write.
+-- Parses the output of strace for one process (-f -ttt -xx -s 1000000 -y). Returns the calls in the
+-- order in which they began: { name, fd, path, arguments, data, began, ended, result }, with times
+-- in seconds; data: the bytes of a write.
 local M = {}
 
 local function bytes_of(hex)
@@ -11,9 +12,17 @@ local function parse_call(text, began)
   if not name then return nil end
   local fd, path = arguments:match "^(%d+)<(.-)>"
   local data = {}
-  for quoted in arguments:gmatch '"([^"]*)"' do data[#data + 1] = bytes_of(quoted) end
-  return { name = name, fd = tonumber(fd), path = path and bytes_of(path), data = table.concat(data), began = began,
-    arguments = arguments }
+  for quoted in arguments:gmatch '"([^"]*)"' do
+    data[#data + 1] = bytes_of(quoted)
+  end
+  return {
+    name = name,
+    fd = tonumber(fd),
+    path = path and bytes_of(path),
+    data = table.concat(data),
+    began = began,
+    arguments = arguments,
+  }
 end
 
 function M.read(path)

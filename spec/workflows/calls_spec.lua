@@ -2,13 +2,17 @@
 local apps = require "workflows.support"
 
 local function caller(action_options)
-  return apps.new('function flows.define.main(flow, options) return flow:call("x", flow.id, options) end',
-    ("{ actions = { x = %s } }"):format(action_options or "{}"))
+  return apps.new(
+    'function flows.define.main(flow, options) return flow:call("x", flow.id, options) end',
+    ("{ actions = { x = %s } }"):format(action_options or "{}")
+  )
 end
 
 local function ids(calls)
   local list = {}
-  for i, call in ipairs(calls) do list[i] = call.id end
+  for i, call in ipairs(calls) do
+    list[i] = call.id
+  end
   return table.concat(list, " ")
 end
 
@@ -31,16 +35,20 @@ describe("a call", function()
     assert.equal("right", app:get "w".result)
   end)
 
-  it("has the same key when history is repeated from a backup, unless it is of another action", function()
-    local function key_of(action)
-      local app = apps.new 'function flows.define.main(flow) flow:call(flow:wait "action") end'
-      app:start "w"
-      app:signal("w", "action", action)
-      return app:take(action)[1].key
+  it(
+    "has the same key when history is repeated from a backup, unless it is of another action",
+    function()
+      local function key_of(action)
+        local app =
+          apps.new 'function flows.define.main(flow) flow:call(flow:wait "action") end'
+        app:start "w"
+        app:signal("w", "action", action)
+        return app:take(action)[1].key
+      end
+      assert.equal(key_of "ship", key_of "ship")
+      assert.not_equal(key_of "ship", key_of "refund")
     end
-    assert.equal(key_of "ship", key_of "ship")
-    assert.not_equal(key_of "ship", key_of "refund")
-  end)
+  )
 
   it("pauses twice as long after each failure, and fails after its tries", function()
     local app = caller()
@@ -54,7 +62,10 @@ describe("a call", function()
     app:answer(app:take "x"[1], { failure = "busy" })
     app:must("flows.retry", { id = "w" })
     app:answer(app:take "x"[1], { failure = "down" })
-    assert.same({ code = "call_failed", message = "the last of 4 attempts of x failed: down" }, app:get "w".error)
+    assert.same(
+      { code = "call_failed", message = "the last of 4 attempts of x failed: down" },
+      app:get "w".error
+    )
   end)
 
   it("goes on after an answer that is too large or malformed", function()
@@ -71,22 +82,35 @@ describe("a call", function()
 
   it("is taken by the command that answers the call before it", function()
     local app = apps.new 'function flows.define.main(flow) flow:call "x" flow:call "y" end'
-    for i = 1, 3 do app:start("w" .. i) end
+    for i = 1, 3 do
+      app:start("w" .. i)
+    end
     local answers = {}
-    for i, call in ipairs(app:take "x") do answers[i] = { key = call.key, attempt = call.attempt } end
-    local reply = app:must("flows.work", { answers = answers, actions = { "x", "y" }, take = 2, lease_ms = 50 })
-    assert.same({ "w1 w2", 50, true }, { ids(reply.calls), reply.calls[1].lease_ms, reply.more })
+    for i, call in ipairs(app:take "x") do
+      answers[i] = { key = call.key, attempt = call.attempt }
+    end
+    local reply = app:must(
+      "flows.work",
+      { answers = answers, actions = { "x", "y" }, take = 2, lease_ms = 50 }
+    )
+    assert.same(
+      { "w1 w2", 50, true },
+      { ids(reply.calls), reply.calls[1].lease_ms, reply.more }
+    )
   end)
 
-  it("changes the result of flows.ready, also if a worker has missed the moment without calls", function()
-    local app, query = caller(), { actions = { "y", "x" } }
-    assert.is_false(app:query("flows.ready", query))
-    app:start "a"
-    local seen = assert(app:query("flows.ready", query))
-    app:take "x"
-    app:start "b"
-    assert.not_equal(seen, assert(app:query("flows.ready", query)))
-  end)
+  it(
+    "changes the result of flows.ready, also if a worker has missed the moment without calls",
+    function()
+      local app, query = caller(), { actions = { "y", "x" } }
+      assert.is_false(app:query("flows.ready", query))
+      app:start "a"
+      local seen = assert(app:query("flows.ready", query))
+      app:take "x"
+      app:start "b"
+      assert.not_equal(seen, assert(app:query("flows.ready", query)))
+    end
+  )
 
   it("whose workflow fails the whole command is parked, and the others go on", function()
     local app = apps.new [[
@@ -94,7 +118,9 @@ describe("a call", function()
     app:start("bad", 9 << 20)
     app:start("good", 1)
     local answers = {}
-    for i, call in ipairs(app:take "x") do answers[i] = { key = call.key, attempt = call.attempt } end
+    for i, call in ipairs(app:take "x") do
+      answers[i] = { key = call.key, attempt = call.attempt }
+    end
     assert.equal("command_failed", app:refusal("flows.work", { answers = answers }))
     app:must("flows.work", { answers = answers, careful = true })
     app:pass(0, true)
@@ -105,7 +131,9 @@ end)
 describe("limits", function()
   it("of concurrency count for each group, and the groups take turns", function()
     local app = caller "{ concurrency = 2 }"
-    for _, id in ipairs { "a1", "a2", "a3", "a4", "b1" } do app:start(id, { group = id:sub(1, 1) }) end
+    for _, id in ipairs { "a1", "a2", "a3", "a4", "b1" } do
+      app:start(id, { group = id:sub(1, 1) })
+    end
     local calls = app:take "x"
     assert.equal("a1 b1 a2", ids(calls))
     app:must("flows.cancel", { id = "a1", force = true })
@@ -114,26 +142,36 @@ describe("limits", function()
     assert.equal("a3", ids(app:take "x"))
   end)
 
-  it("of rate count the attempts in any period, and not those that waited for a worker", function()
-    local app = caller "{ rate = 2, per_ms = 1000 }"
-    for i = 1, 5 do app:start("w" .. i) end
-    app:pass(5000)
-    assert.equal(1, #app:must("flows.work", { actions = { "x" } }).calls)
-    app:pass(500)
-    assert.equal("w2", ids(app:take "x"))
-    app:pass(500)
-    assert.equal("w3", ids(app:take "x"))
-  end)
+  it(
+    "of rate count the attempts in any period, and not those that waited for a worker",
+    function()
+      local app = caller "{ rate = 2, per_ms = 1000 }"
+      for i = 1, 5 do
+        app:start("w" .. i)
+      end
+      app:pass(5000)
+      assert.equal(1, #app:must("flows.work", { actions = { "x" } }).calls)
+      app:pass(500)
+      assert.equal("w2", ids(app:take "x"))
+      app:pass(500)
+      assert.equal("w3", ids(app:take "x"))
+    end
+  )
 
   it("change for the calls that wait, by a deploy", function()
     local app = caller "{ concurrency = 1 }"
-    for i = 1, 3 do app:start("w" .. i) end
+    for i = 1, 3 do
+      app:start("w" .. i)
+    end
     assert.equal("w1", ids(app:take "x"))
     assert(app:deploy 'function flows.define.main(flow) flow:call "x" end')
     assert.equal("w2 w3", ids(app:take "x"))
   end)
 
   it("must be valid", function()
-    assert.error_matches(function() caller "{ concurrency = 0 }" end, "actions.x: the option concurrency must be an")
+    assert.error_matches(
+      function() caller "{ concurrency = 0 }" end,
+      "actions.x: the option concurrency must be an"
+    )
   end)
 end)

@@ -3,21 +3,47 @@ local apps = require "workflows.support"
 
 local function main(body) return "function flows.define.main(flow, input) " .. body .. " end" end
 
-local OLD = main 'flow:undo("other") flow:all { function() flow:now() end } flow:wait "go" return "old"'
-  .. " function fsm.commands.other() end"
+local OLD = main(
+  'flow:undo("other") flow:all { function() flow:now() end } flow:wait "go" return "old"'
+) .. " function fsm.commands.other() end"
 
 describe("a deploy", function()
   local function changed(from, to) return (OLD:gsub(from:gsub("%p", "%%%0"), to)) end
 
   for _, row in ipairs {
-    { "a new step", "flow:wait", "flow:sleep(1) flow:wait", 'fsm.lua:1: step 3 was wait "go", and is now sleep' },
+    {
+      "a new step",
+      "flow:wait",
+      "flow:sleep(1) flow:wait",
+      'fsm.lua:1: step 3 was wait "go", and is now sleep',
+    },
     { "another name", '"go"', '"stop"', 'step 3 was wait "go", and is now wait "stop"' },
-    { "a missing step", 'flow:wait "go"', "", 'step 3 was wait "go", and is no longer reached' },
-    { "a new step in a finished branch", "flow:now()", "flow:now() flow:now()", "step 3 was wait" },
-    { "a bug before the wait", "flow:wait", "input.x() flow:wait", "fsm.lua:1: attempt to index" },
+    {
+      "a missing step",
+      'flow:wait "go"',
+      "",
+      'step 3 was wait "go", and is no longer reached',
+    },
+    {
+      "a new step in a finished branch",
+      "flow:now()",
+      "flow:now() flow:now()",
+      "step 3 was wait",
+    },
+    {
+      "a bug before the wait",
+      "flow:wait",
+      "input.x() flow:wait",
+      "fsm.lua:1: attempt to index",
+    },
     { "an endless loop", "flow:wait", "while flow do end flow:wait", "more than" },
     { "a missing workflow", "define.main", "define.second", "the app no longer defines main" },
-    { "a missing command of an undo", "commands.other", "commands.second", "its undo needs the command other" },
+    {
+      "a missing command of an undo",
+      "commands.other",
+      "commands.second",
+      "its undo needs the command other",
+    },
   } do
     it("is refused for " .. row[1], function()
       local app = apps.new(OLD)
@@ -29,21 +55,31 @@ describe("a deploy", function()
     end)
   end
 
-  it("may change what a workflow has not reached, and moves the line at which it waits", function()
-    local app = apps.new(OLD)
-    app:start "w"
-    assert(app:deploy("\n\n" .. changed('return "old"', 'return flow:now() and "new"')))
-    assert.equal(3, app:get "w".waits[1].line)
-    assert.equal("new", app:signal("w", "go").result)
-  end)
+  it(
+    "may change what a workflow has not reached, and moves the line at which it waits",
+    function()
+      local app = apps.new(OLD)
+      app:start "w"
+      assert(app:deploy("\n\n" .. changed('return "old"', 'return flow:now() and "new"')))
+      assert.equal(3, app:get "w".waits[1].line)
+      assert.equal("new", app:signal("w", "go").result)
+    end
+  )
 
   it("may change the steps of a new version", function()
     local app = apps.new(OLD)
     app:start "old"
-    assert(app:deploy(changed("flow:wait", 'if flow.version >= 2 then flow:wait "first" end flow:wait')
-      .. " flows.versions.main = 2"))
+    assert(
+      app:deploy(
+        changed("flow:wait", 'if flow.version >= 2 then flow:wait "first" end flow:wait')
+          .. " flows.versions.main = 2"
+      )
+    )
     app:start "new"
-    assert.same({ "done", "running" }, { app:signal("old", "go").status, app:signal("new", "go").status })
+    assert.same(
+      { "done", "running" },
+      { app:signal("old", "go").status, app:signal("new", "go").status }
+    )
   end)
 
   it("wakes the parked workflows, which see their events in the order of arrival", function()
@@ -54,30 +90,45 @@ describe("a deploy", function()
     local app = apps.new((source:gsub("BUG", "error 'bug'")))
     for i = 1, 150 do
       app:start("w" .. i)
-      for _, name in ipairs { "go", "b", "a" } do app:signal("w" .. i, name) end
+      for _, name in ipairs { "go", "b", "a" } do
+        app:signal("w" .. i, name)
+      end
     end
     assert.equal(150, app:query "flows.counts".parked)
     assert(app:deploy((source:gsub("BUG", ""))))
     assert.same({ 150, 3 }, { app:query "flows.counts".done, app:get "w99".result })
   end)
 
-  it("stays within migrate_steps_max if that is 2,000 times check_max, as by default", function()
-    local source, options = main "flow:sleep(1000)", "{ check_max = 500 }"
-    local app = apps.new(source, options, { migrate_steps_max = 2000 * 500 })
-    for i = 1, 500 do app:start("w" .. i, { ("a"):rep(30):byte(1, -1) }) end
-    assert(app:deploy(source, options))
-  end)
+  it(
+    "stays within migrate_steps_max if that is 2,000 times check_max, as by default",
+    function()
+      local source, options = main "flow:sleep(1000)", "{ check_max = 500 }"
+      local app = apps.new(source, options, { migrate_steps_max = 2000 * 500 })
+      for i = 1, 500 do
+        app:start("w" .. i, { ("a"):rep(30):byte(1, -1) })
+      end
+      assert(app:deploy(source, options))
+    end
+  )
 
-  it("takes samples after check_max, and a workflow that was left out is parked if it differs", function()
-    local source = main 'if input == "odd" then flow:wait "a" else flow:wait "b" end'
-    local app = apps.new(source)
-    for i = 1, 9 do app:start("w" .. i, i == 9 and "odd") end
-    assert.matches("8 open workflows would break", select(2, app:deploy((source:gsub('"b"', '"c"')))))
-    assert.is_nil((app:deploy(source:gsub('"b"', '"c"'), "{ check_max = 2 }")))
-    assert(app:deploy(source:gsub('"a"', '"c"'), "{ check_max = 2 }"))
-    assert.matches("7 open workflows were not replayed", app.machine:logged())
-    assert.equal("parked", app:signal("w9", "a").status)
-    assert(app:deploy(source))
-    assert.equal("done", app:get "w9".status)
-  end)
+  it(
+    "takes samples after check_max, and a workflow that was left out is parked if it differs",
+    function()
+      local source = main 'if input == "odd" then flow:wait "a" else flow:wait "b" end'
+      local app = apps.new(source)
+      for i = 1, 9 do
+        app:start("w" .. i, i == 9 and "odd")
+      end
+      assert.matches(
+        "8 open workflows would break",
+        select(2, app:deploy((source:gsub('"b"', '"c"'))))
+      )
+      assert.is_nil((app:deploy(source:gsub('"b"', '"c"'), "{ check_max = 2 }")))
+      assert(app:deploy(source:gsub('"a"', '"c"'), "{ check_max = 2 }"))
+      assert.matches("7 open workflows were not replayed", app.machine:logged())
+      assert.equal("parked", app:signal("w9", "a").status)
+      assert(app:deploy(source))
+      assert.equal("done", app:get "w9".status)
+    end
+  )
 end)

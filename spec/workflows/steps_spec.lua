@@ -1,7 +1,9 @@
 -- The steps of a workflow, and its life from the start to the end.
 local apps = require "workflows.support"
 
-local function main(body, ...) return apps.new("function flows.define.main(flow, input) " .. body .. " end", ...) end
+local function main(body, ...)
+  return apps.new("function flows.define.main(flow, input) " .. body .. " end", ...)
+end
 
 local function has(text, part) assert.matches(part, text, 1, true) end
 
@@ -22,11 +24,17 @@ describe("a workflow", function()
     app:pass(990)
     assert.equal("running", app:get "w".status)
     app:pass(10)
-    assert.same({ "done", call.input, "a b" }, { app:get "w".status, app:get "w".result, app:notes() })
+    assert.same(
+      { "done", call.input, "a b" },
+      { app:get "w".status, app:get "w".result, app:notes() }
+    )
   end)
 
   it("starts once for an id, until its result has expired", function()
-    local app = main([[flow:command("note", { text = input }) return flow:wait "go"]], "{ keep_ms = 1000 }")
+    local app = main(
+      [[flow:command("note", { text = input }) return flow:wait "go"]],
+      "{ keep_ms = 1000 }"
+    )
     local again = { id = "w", name = "main", input = "b" }
     app:start("w", "a")
     assert.equal("already_started", app:refusal("flows.start", again))
@@ -36,7 +44,10 @@ describe("a workflow", function()
     app:must("flows.start", again)
     assert.equal("a b", app:notes())
     assert.equal("bad_request", app:refusal("flows.start", { id = "x", name = "other" }))
-    assert.equal("too_large", app:refusal("flows.start", { id = "x", name = "main", input = ("x"):rep(300000) }))
+    assert.equal(
+      "too_large",
+      app:refusal("flows.start", { id = "x", name = "main", input = ("x"):rep(300000) })
+    )
   end)
 
   it("that a command starts exists only if the command commits", function()
@@ -52,7 +63,8 @@ describe("a workflow", function()
   end)
 
   it("can start, signal and cancel workflows in its steps, and itself", function()
-    local app = apps.new([[
+    local app = apps.new(
+      [[
       function flows.define.main(flow)
         flow:command("flows.start", { id = "child", name = "child" })
         flow:command("flows.signal", { id = flow.id, name = "own", value = "me" })
@@ -65,7 +77,9 @@ describe("a workflow", function()
         if ended.id == "child" then
           assert(flows.signal { id = "w", name = "child", value = ended.result .. ended.steps[1].kind })
         end
-      end]], '{ ended = "report" }')
+      end]],
+      '{ ended = "report" }'
+    )
     app:start "w"
     app:pass()
     assert.same({ "meitnow", "cancelled" }, { app:notes(), app:get "w".status })
@@ -82,36 +96,63 @@ describe("a workflow", function()
     has(app:get "w".result, "use flow:random")
   end)
 
-  it("leaves math.random and fsm.call to the commands of its steps, and to the command that has woken it", function()
-    local app = apps.new [[
+  it(
+    "leaves math.random and fsm.call to the commands of its steps, "
+      .. "and to the command that has woken it",
+    function()
+      local app = apps.new [[
       function fsm.commands.roll() return fsm.call("note", { text = math.random(1, 1) }) end
       function flows.define.main(flow) flow:command "roll" flow:wait "go" end
       function fsm.commands.begin() return flows.start { id = "w", name = "main" } and fsm.call "roll" end]]
-    assert.same({ 2, "running" }, { app:must "begin", app:get "w".status })
-  end)
-
-  it("takes only values that can be read back, and that fit into the replies for workers", function()
-    local app, deep = main 'return flow:call("x", input)', {}
-    for _ = 2, 20 do deep = { a = deep } end
-    for _, input in ipairs { { { deep } }, { ["a\0"] = 1 }, { ["$bytes"] = "x" }, { ["$float"] = "x" },
-      { ["\xff"] = 1 }, { ["$bytes"] = "YQ==" }, { ["$float"] = "inf" } } do
-      assert.equal("bad_request", app:refusal("flows.start", { id = "w", name = "main", input = input }))
+      assert.same({ 2, "running" }, { app:must "begin", app:get "w".status })
     end
-    app:start("w", deep)
-    app:answer(app:take "x"[1], { result = { "\0\xff" } })
-    assert.same({ deep, { "\0\xff" } }, { app:get "w".input, app:get "w".result })
-  end)
+  )
+
+  it(
+    "takes only values that can be read back, and that fit into the replies for workers",
+    function()
+      local app, deep = main 'return flow:call("x", input)', {}
+      for _ = 2, 20 do
+        deep = { a = deep }
+      end
+      for _, input in ipairs {
+        { { deep } },
+        { ["a\0"] = 1 },
+        { ["$bytes"] = "x" },
+        { ["$float"] = "x" },
+        { ["\xff"] = 1 },
+        { ["$bytes"] = "YQ==" },
+        { ["$float"] = "inf" },
+      } do
+        assert.equal(
+          "bad_request",
+          app:refusal("flows.start", { id = "w", name = "main", input = input })
+        )
+      end
+      app:start("w", deep)
+      app:answer(app:take "x"[1], { result = { "\0\xff" } })
+      assert.same({ deep, { "\0\xff" } }, { app:get "w".input, app:get "w".result })
+    end
+  )
 
   it("that raises the error of a cancelled workflow has failed", function()
     local app = main 'if input then error(input) end flow:wait "go"'
     app:start "child"
-    assert.equal("failed", app:start("parent", app:must("flows.cancel", { id = "child" }).error).status)
+    assert.equal(
+      "failed",
+      app:start("parent", app:must("flows.cancel", { id = "child" }).error).status
+    )
   end)
 
-  it("names the command that has refused", function()
-    assert.same({ code = "taken", message = "the command `note` has refused with `taken`" },
-      main 'flow:command("note", { refuse = "taken" })':start "w".error)
-  end)
+  it(
+    "names the command that has refused",
+    function()
+      assert.same(
+        { code = "taken", message = "the command `note` has refused with `taken`" },
+        main 'flow:command("note", { refuse = "taken" })':start "w".error
+      )
+    end
+  )
 
   it("does not run its steps as the user who has woken it", function()
     local app = apps.new [[
@@ -134,10 +175,13 @@ describe("a workflow", function()
   end)
 
   it("restarts with an empty journal and new keys, and keeps its signals", function()
-    local app = main([[
+    local app = main(
+      [[
       if input == 3 then return flow:wait "early" end
       flow:call "tick"
-      flow:restart(input + 1)]], "{ steps_max = 2 }")
+      flow:restart(input + 1)]],
+      "{ steps_max = 2 }"
+    )
     app:start("w", 0)
     app:signal("w", "early", "kept")
     local keys = {}
@@ -153,40 +197,65 @@ describe("a workflow", function()
   it("takes less than 1 kB while it sleeps", function()
     local app = main [[flow:command("flows.work") flow:sleep(86400000)]]
     local before = app.machine:bytes()
-    for i = 1, 100 do app:start("order-" .. 1000000 + i, { customer = "ann", cents = 450 }) end
+    for i = 1, 100 do
+      app:start("order-" .. 1000000 + i, { customer = "ann", cents = 450 })
+    end
     assert.is_true((app.machine:bytes() - before) / 100 < 1000)
   end)
 end)
 
 describe("signals", function()
-  it("are kept in order until their wait, and refused before the start and after the end", function()
-    local app = main [[flow:sleep(10) return { flow:wait "a", flow:wait "a", flow:wait("b", 50) or "none" }]]
-    local signal = { id = "w", name = "a" }
-    assert.equal("not_found", app:refusal("flows.signal", signal))
-    assert.equal("not_found", select(2, app:query("flows.get", { id = "w" })).code)
-    has(select(2, app:command("flows.cancel", { id = "w" })).message, "it has not started, or has ended")
-    app:start "w"
-    for _, value in ipairs { false, "second", "third" } do app:signal("w", "a", value) end
-    assert.same({ name = "a", value = false }, app:get "w".signals[1])
-    app:pass(10)
-    app:pass(50)
-    assert.same({ { false, "second", "none" }, 1 }, { app:get "w".result, app:get "w".unread })
-    assert.equal("ended", app:refusal("flows.signal", signal))
-  end)
+  it(
+    "are kept in order until their wait, and refused before the start and after the end",
+    function()
+      local app = main(
+        [[flow:sleep(10) return { flow:wait "a", flow:wait "a", flow:wait("b", ]]
+          .. [[50) or "none" }]]
+      )
+      local signal = { id = "w", name = "a" }
+      assert.equal("not_found", app:refusal("flows.signal", signal))
+      assert.equal("not_found", select(2, app:query("flows.get", { id = "w" })).code)
+      has(
+        select(2, app:command("flows.cancel", { id = "w" })).message,
+        "it has not started, or has ended"
+      )
+      app:start "w"
+      for _, value in ipairs { false, "second", "third" } do
+        app:signal("w", "a", value)
+      end
+      assert.same({ name = "a", value = false }, app:get "w".signals[1])
+      app:pass(10)
+      app:pass(50)
+      assert.same(
+        { { false, "second", "none" }, 1 },
+        { app:get "w".result, app:get "w".unread }
+      )
+      assert.equal("ended", app:refusal("flows.signal", signal))
+    end
+  )
 
   it("that have piled up do not share the budget of one wake-up", function()
-    local app = main('flow:wait "go" for i = 1, 40 do assert(flow:wait "n" == i) end', "{ instructions_max = 100000 }")
+    local app = main(
+      'flow:wait "go" for i = 1, 40 do assert(flow:wait "n" == i) end',
+      "{ instructions_max = 100000 }"
+    )
     app:start "w"
-    for i = 1, 40 do app:signal("w", "n", i) end
+    for i = 1, 40 do
+      app:signal("w", "n", i)
+    end
     app:signal("w", "go")
-    for _ = 1, 10 do app:pass(1) end
+    for _ = 1, 10 do
+      app:pass(1)
+    end
     assert.equal("done", app:get "w".status)
   end)
 
   it("are limited, except for the one that is awaited", function()
     local app = main [[return flow:wait "go"]]
     app:start "w"
-    for _ = 1, 100 do app:signal("w", "other") end
+    for _ = 1, 100 do
+      app:signal("w", "other")
+    end
     assert.equal("overloaded", app:refusal("flows.signal", { id = "w", name = "other" }))
     assert.is_true(app:signal("w", "go").result)
   end)
@@ -207,14 +276,19 @@ describe("branches", function()
   it("of flow:all run side by side, in any order", function()
     local app = main(ALL)
     app:start "w"
-    for _, i in ipairs { 3, 1, 2 } do app:answer(app:take("step" .. i)[1], { result = i }) end
-    for i, call in ipairs(app:take "more") do app:answer(call, { result = 10 * i }) end
+    for _, i in ipairs { 3, 1, 2 } do
+      app:answer(app:take("step" .. i)[1], { result = i })
+    end
+    for i, call in ipairs(app:take "more") do
+      app:answer(call, { result = 10 * i })
+    end
     assert.same({ 21, 32, 13 }, app:get "w".result)
   end)
 
   it("of flow:all take hundreds of results in one command", function()
     for _, careful in ipairs { false, true } do
-      local app, answers = main [[
+      local app, answers =
+        main [[
         local branches = {}
         for i = 1, 600 do branches[i] = function() return flow:call("x", i) end end
         return flow:all(branches)[600].n]], {}
@@ -234,7 +308,10 @@ describe("branches", function()
       return flow:all { function() return flow:first { call, call } end }]]
     app:start "w"
     local calls = app:take "x"
-    app:must("flows.work", { answers = { { key = calls[2].key, attempt = 1 }, { key = calls[1].key, attempt = 1 } } })
+    app:must(
+      "flows.work",
+      { answers = { { key = calls[2].key, attempt = 1 }, { key = calls[1].key, attempt = 1 } } }
+    )
     assert.same({ 2 }, app:get "w".result)
   end)
 
@@ -245,7 +322,10 @@ describe("branches", function()
     app:answer(app:take "step2"[1], { error = { code = "no" } })
     assert.same({ "running", {} }, { app:get "w".status, app:take "step3" })
     app:answer(begun, { result = 1 })
-    assert.same({ "failed", "no", "undo1" }, { app:get "w".status, app:get "w".error.code, app:notes() })
+    assert.same(
+      { "failed", "no", "undo1" },
+      { app:get "w".status, app:get "w".error.code, app:notes() }
+    )
     app:assert_no_calls()
   end)
 
@@ -284,11 +364,17 @@ describe("undos", function()
 
   it("run newest first when the workflow fails, and flows.retry begins it again", function()
     local app = charged()
-    assert.same({ "undoing", "last" }, { app:signal("w", "approved", false).status, app:notes() })
+    assert.same(
+      { "undoing", "last" },
+      { app:signal("w", "approved", false).status, app:notes() }
+    )
     assert.equal("ended", app:refusal("flows.signal", { id = "w", name = "approved" }))
     local refund = app:take "refund"[1]
     app:answer(refund, {})
-    assert.same({ "p1", "last first", "declined" }, { refund.input, app:notes(), app:get "w".error.code })
+    assert.same(
+      { "p1", "last first", "declined" },
+      { refund.input, app:notes(), app:get "w".error.code }
+    )
     assert.equal("running", app:must("flows.retry", { id = "w" }).status)
     assert.equal(1, #app:take "charge")
   end)
@@ -296,7 +382,10 @@ describe("undos", function()
   it("follow a cancel, which drops a call that has not begun", function()
     local app = main(SAGA)
     app:start "w"
-    assert.same({ "cancelled", "first" }, { app:must("flows.cancel", { id = "w" }).status, app:notes() })
+    assert.same(
+      { "cancelled", "first" },
+      { app:must("flows.cancel", { id = "w" }).status, app:notes() }
+    )
     assert.equal("ended", app:refusal("flows.cancel", { id = "w" }))
     app:assert_no_calls()
   end)
@@ -308,7 +397,9 @@ describe("undos", function()
     local calls = app:take "charge"
     assert.is_true(app:must("flows.cancel", { id = "w" }).cancelling)
     assert.equal("cancelled", app:must("flows.cancel", { id = "forced", force = true }).status)
-    for _, call in ipairs(calls) do app:answer(call, { result = call.id }) end
+    for _, call in ipairs(calls) do
+      app:answer(call, { result = call.id })
+    end
     local refunds = app:take "refund"
     assert.same({ 1, "w" }, { #refunds, refunds[1].input })
     app:answer(refunds[1], {})
@@ -317,7 +408,10 @@ describe("undos", function()
   end)
 
   it("include that of a call under way, if commands stand between the two", function()
-    for _, charge in ipairs { 'flow:call "charge"', 'flow:all { function() flow:call "charge" end }' } do
+    for _, charge in ipairs {
+      'flow:call "charge"',
+      'flow:all { function() flow:call "charge" end }',
+    } do
       local app = main(charge .. [[
         flow:command("note", { text = "paid" })
         flow:undo("note", { text = "refunded" })
@@ -334,8 +428,14 @@ describe("undos", function()
     local app = charged()
     app:must("flows.cancel", { id = "w" })
     for _, skip in ipairs { false, true } do
-      app:answer(app:take "refund"[1], { error = { code = "closed", message = "the account is closed" } })
-      assert.same({ 'undo "refund" failed: the account is closed', "last" }, { app:get "w".problem, app:notes() })
+      app:answer(
+        app:take "refund"[1],
+        { error = { code = "closed", message = "the account is closed" } }
+      )
+      assert.same(
+        { 'undo "refund" failed: the account is closed', "last" },
+        { app:get "w".problem, app:notes() }
+      )
       app:must("flows.retry", { id = "w", skip = skip })
     end
     assert.same({ "cancelled", "last first" }, { app:get "w".status, app:notes() })
@@ -345,30 +445,92 @@ end)
 describe("a workflow is parked, and its wake-up undone,", function()
   for _, row in ipairs {
     { "by a bug", "\nreturn input.x.y", "fsm.lua:2: attempt to index", "fsm.lua:2" },
-    { "by a bug in a branch, in spite of pcall", "pcall(flow.all, flow, { function() error 'oh' end })", "oh" },
-    { "by a bug in a command", 'pcall(flow.command, flow, "note", 5)', 'command "note" failed: fsm.lua', "fsm.lua:4" },
-    { "by arguments that are not data, in spite of pcall", 'pcall(flow.command, flow, "note", { text = print })',
-      'command "note" failed: .text: a function is not plain data' },
-    { "by math.random", "return math.random(6)", "fsm.lua:1: math.random would differ in each replay: use flow:r" },
-    { "by math.random in a branch", "flow:all { function() flow:random() math.random() end }", "use flow:random" },
-    { "by fsm.call", 'fsm.call("note", {})', "the command `note` would run again in each replay", "fsm.lua:1" },
+    {
+      "by a bug in a branch, in spite of pcall",
+      "pcall(flow.all, flow, { function() error 'oh' end })",
+      "oh",
+    },
+    {
+      "by a bug in a command",
+      'pcall(flow.command, flow, "note", 5)',
+      'command "note" failed: fsm.lua',
+      "fsm.lua:4",
+    },
+    {
+      "by arguments that are not data, in spite of pcall",
+      'pcall(flow.command, flow, "note", { text = print })',
+      'command "note" failed: .text: a function is not plain data',
+    },
+    {
+      "by math.random",
+      "return math.random(6)",
+      "fsm.lua:1: math.random would differ in each replay: use flow:r",
+    },
+    {
+      "by math.random in a branch",
+      "flow:all { function() flow:random() math.random() end }",
+      "use flow:random",
+    },
+    {
+      "by fsm.call",
+      'fsm.call("note", {})',
+      "the command `note` would run again in each replay",
+      "fsm.lua:1",
+    },
     { "by a query of a module", "flows.counts()", "the query `flows.counts` would run again" },
     { "by os.time", "return os.time()", "os.time() is not available" },
-    { "by branches with names", "flow:all { a = function() end }", "flow:all takes one list of functions" },
-    { "by a command that does not exist", 'flow:command "nope"', "the app has no command nope" },
-    { "by a loop of 100,000 steps", "for _ = 1, 100000 do flow:now() end", "more than 1000 steps: call flow:restart" },
-    { "by a journal that is too large", "for _ = 1, 30 do flow:undo('x', ('x'):rep(200000)) end flow:wait 'x'",
-      "the journal has more than" },
-    { "by an endless loop", "while true do end", "instructions_max", options = "{ instructions_max = 100000 }" },
-    { "by a result that is too large", "return ('x'):rep(300000)", "the workflow's result has 300002 bytes" },
-    { "by an input that is not data", 'flow:call("x", print)', 'the input of call "x" is not plain data' },
-    { "by a result with a function", "return { f = print }", "result is not plain data: .f: a function" },
-    { "by a wrong option", 'flow:call("x", 1, { timeout = 5 })', "there is no option timeout, only group, lease_ms" },
+    {
+      "by branches with names",
+      "flow:all { a = function() end }",
+      "flow:all takes one list of functions",
+    },
+    {
+      "by a command that does not exist",
+      'flow:command "nope"',
+      "the app has no command nope",
+    },
+    {
+      "by a loop of 100,000 steps",
+      "for _ = 1, 100000 do flow:now() end",
+      "more than 1000 steps: call flow:restart",
+    },
+    {
+      "by a journal that is too large",
+      "for _ = 1, 30 do flow:undo('x', ('x'):rep(200000)) end flow:wait 'x'",
+      "the journal has more than",
+    },
+    {
+      "by an endless loop",
+      "while true do end",
+      "instructions_max",
+      options = "{ instructions_max = 100000 }",
+    },
+    {
+      "by a result that is too large",
+      "return ('x'):rep(300000)",
+      "the workflow's result has 300002 bytes",
+    },
+    {
+      "by an input that is not data",
+      'flow:call("x", print)',
+      'the input of call "x" is not plain data',
+    },
+    {
+      "by a result with a function",
+      "return { f = print }",
+      "result is not plain data: .f: a function",
+    },
+    {
+      "by a wrong option",
+      'flow:call("x", 1, { timeout = 5 })',
+      "there is no option timeout, only group, lease_ms",
+    },
     { "by a wrong time", 'flow:sleep "1s"', "flow:sleep takes a number of milliseconds" },
     { "by a missing colon", 'flow.call "x"', "write flow:call(...), with a colon" },
   } do
     it(row[1], function()
-      local app = main('flow:wait "go" flow:command("note", { text = "a" }) ' .. row[2], row.options)
+      local app =
+        main('flow:wait "go" flow:command("note", { text = "a" }) ' .. row[2], row.options)
       app:start("w", {})
       assert.same({ "parked", "" }, { app:signal("w", "go").status, app:notes() })
       has(app:get "w".problem, row[3])
@@ -383,20 +545,31 @@ describe("a workflow is parked, and its wake-up undone,", function()
     app:signal("w", "go", 7)
     app:signal("w", "go", 8)
     local run = app:get "w"
-    assert.same({ { place = "1", kind = "wait", name = "go", done = true, result = 7 },
-      { place = "2", kind = "command", name = "note", failed = true } }, run.steps)
+    assert.same({
+      { place = "1", kind = "wait", name = "go", done = true, result = 7 },
+      { place = "2", kind = "command", name = "note", failed = true },
+    }, run.steps)
     assert.same({ {}, { { name = "go", value = 8 } } }, { run.waits, run.signals })
     assert.equal("fsm.lua:4\nfsm.lua:1", run.traceback)
     assert(app:deploy 'function flows.define.main(flow) flow:wait "go" flow:wait "other" end')
-    assert.same({ "running", "other" }, { app:get "w".status, app:get "w".steps[#app:get "w".steps].name })
+    assert.same(
+      { "running", "other" },
+      { app:get "w".status, app:get "w".steps[#app:get "w".steps].name }
+    )
   end)
 
   it("and keeps no text that differs between releases of Lua", function()
-    local app = main([[if input == 1 then for _ in 5 do end end
+    local app = main(
+      [[if input == 1 then for _ in 5 do end end
       if input == 2 then return setmetatable({}, { __add = 5 }) + 1 end
-      while true do end]], "{ instructions_max = 100000 }")
+      while true do end]],
+      "{ instructions_max = 100000 }"
+    )
     for i = 1, 2 do
-      assert.equal(("fsm.lua:%d: attempt to call a number value"):format(i), app:start("w" .. i, i).problem)
+      assert.equal(
+        ("fsm.lua:%d: attempt to call a number value"):format(i),
+        app:start("w" .. i, i).problem
+      )
     end
     assert.does_not.match("fsm.lua", app:start("w3", 3).problem)
   end)
@@ -419,8 +592,12 @@ describe("flows.result", function()
     end
     assert.same({}, { app:query("flows.result", { id = "failed" }) }) -- it is undoing
     app:answer(app:take "refund"[1], {})
-    local done, failed = app:query("flows.result", { id = "done" }), app:query("flows.result", { id = "failed" })
-    assert.same({ "done", 7, "failed", "no" }, { done.status, done.result, failed.status, failed.error.code })
+    local done, failed =
+      app:query("flows.result", { id = "done" }), app:query("flows.result", { id = "failed" })
+    assert.same(
+      { "done", 7, "failed", "no" },
+      { done.status, done.result, failed.status, failed.error.code }
+    )
     assert.equal("not_found", select(2, app:query("flows.result", { id = "other" })).code)
   end)
 end)
@@ -428,7 +605,9 @@ end)
 describe("flows.list", function()
   it("ends a page before large inputs spend the budget of the query", function()
     local app = main 'flow:wait "go"'
-    for i = 11, 20 do app:start("w" .. i, ("x"):rep(250000)) end
+    for i = 11, 20 do
+      app:start("w" .. i, ("x"):rep(250000))
+    end
     assert.equal("w19", app:query "flows.list".after)
   end)
 
@@ -438,15 +617,23 @@ describe("flows.list", function()
         function() return flow:call "a" end,
         function() return flow:wait("b", 100) end,
       }]]
-    for i = 1, 5 do app:start("w" .. i, i % 2 == 0) end
+    for i = 1, 5 do
+      app:start("w" .. i, i % 2 == 0)
+    end
     local ids, page = {}, {}
     repeat
       page = app:query("flows.list", { limit = 2, after = page.after })
-      for _, one in ipairs(page.workflows) do ids[#ids + 1] = one.id end
+      for _, one in ipairs(page.workflows) do
+        ids[#ids + 1] = one.id
+      end
     until not page.after
     assert.equal("w1 w2 w3 w4 w5", table.concat(ids, " "))
     assert.equal(2, #app:query("flows.list", { status = "done" }).workflows)
-    local call, wait = table.unpack(app:query("flows.list", { prefix = "w3" }).workflows[1].waits)
-    assert.same({ "fsm.lua", 3, 0, 4, app.time + 100 }, { call.file, call.line, call.attempt, wait.line, wait.due })
+    local call, wait =
+      table.unpack(app:query("flows.list", { prefix = "w3" }).workflows[1].waits)
+    assert.same(
+      { "fsm.lua", 3, 0, 4, app.time + 100 },
+      { call.file, call.line, call.attempt, wait.line, wait.due }
+    )
   end)
 end)

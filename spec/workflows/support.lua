@@ -1,4 +1,5 @@
--- An app with workflows in a state machine, without a cluster. The spec plays clients and workers, and sets the clock.
+-- An app with workflows in a state machine, without a cluster. The spec plays clients and workers,
+-- and sets the clock.
 local assert = require "luassert"
 local fsm = require "native.machine"
 
@@ -6,7 +7,8 @@ local M = {}
 M.__index = M
 
 -- The spec's own source begins in line 1. The command `note` appends its text to the query `notes`.
-local SOURCE = 'local fsm = require "moonclave.app" { version = 1 }; ' .. [[
+local SOURCE = 'local fsm = require "moonclave.app" { version = 1 }; '
+  .. [[
 local flows = fsm.use("flows", require "moonclave.workflows", %s); %s
 function fsm.init() return { notes = moonclave.array {} } end
 function fsm.commands.note(state, note)
@@ -45,13 +47,15 @@ end
 
 function M:query(name, arguments) return outcome(self.machine:query(name, arguments or {})) end
 
----Lets time pass, and then a few milliseconds for the timers that timers have set. Those that fail raise, unless
----`may_fail`.
+---Lets time pass, and then a few milliseconds for the timers that timers have set. Those that fail
+---raise, unless `may_fail`.
 function M:pass(ms, may_fail)
   for _, step in ipairs { ms or 0, 1, 1, 1 } do
     self.time = self.time + step
     for _, timer in ipairs(self.machine:advance(self:entry())) do
-      if timer.code ~= "ok" and not may_fail then error(timer.command .. ": " .. timer.reply.message) end
+      if timer.code ~= "ok" and not may_fail then
+        error(timer.command .. ": " .. timer.reply.message)
+      end
     end
   end
 end
@@ -75,9 +79,13 @@ function M:must(name, arguments) return must(self:command(name, arguments)) end
 function M:refusal(name, arguments) return (select(2, self:command(name, arguments)) or {}).code end
 
 ---Starts the workflow `main`.
-function M:start(id, input) return self:must("flows.start", { id = id, name = "main", input = input }) end
+function M:start(id, input)
+  return self:must("flows.start", { id = id, name = "main", input = input })
+end
 
-function M:signal(id, name, value) return self:must("flows.signal", { id = id, name = name, value = value }) end
+function M:signal(id, name, value)
+  return self:must("flows.signal", { id = id, name = name, value = value })
+end
 
 function M:get(id) return must(self:query("flows.get", { id = id })) end
 

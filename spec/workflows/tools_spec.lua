@@ -5,7 +5,11 @@ local expect = require "support.expect"
 local moonclave = require "moonclave"
 local resp = require "support.resp"
 
-local function has(text, ...) for _, part in ipairs { ... } do assert.matches(part, text, 1, true) end end
+local function has(text, ...)
+  for _, part in ipairs { ... } do
+    assert.matches(part, text, 1, true)
+  end
+end
 
 local FSM = apps.source [[
 function flows.define.main(flow, input)
@@ -22,19 +26,48 @@ describe("a node with parked workflows", function()
 
   local function debug(index, ...)
     cluster.write_file(folder .. "/input", table.concat({ ... }, "\n"))
-    return expect.exit(0, cluster.execute("sh", { "-c",
-      ("'%s' inspect replay --addr %s --debug %d <%s/input"):format(cluster.program, c:address "n1", index, folder) }))
+    return expect.exit(
+      0,
+      cluster.execute(
+        "sh",
+        {
+          "-c",
+          ("'%s' inspect replay --addr %s --debug %d <%s/input"):format(
+            cluster.program,
+            c:address "n1",
+            index,
+            folder
+          ),
+        }
+      )
+    )
   end
 
   lazy_setup(function()
     cluster.run(function()
       folder = cluster.folder()
       cluster.write_file(folder .. "/fsm.lua", FSM)
-      cluster.write_file(folder .. "/api.lua", 'return { access = { ["quota.take"] = "internal" } }')
+      cluster.write_file(
+        folder .. "/api.lua",
+        'return { access = { ["quota.take"] = "internal" } }'
+      )
       c = cluster.started { nodes = 1, app = folder, redis = true }
-      c:http("n1", "POST", "/v1/command/flows.start", '{"id":"a","name":"main","input":{"n":42}}')
-      c:http("n1", "POST", "/v1/command/flows.start", '{"id":"b","name":"main","input":{"m":43}}')
-      cluster.eventually("api.lua is loaded", function() return c:log "n1":find "the app is loaded" end)
+      c:http(
+        "n1",
+        "POST",
+        "/v1/command/flows.start",
+        '{"id":"a","name":"main","input":{"n":42}}'
+      )
+      c:http(
+        "n1",
+        "POST",
+        "/v1/command/flows.start",
+        '{"id":"b","name":"main","input":{"m":43}}'
+      )
+      cluster.eventually(
+        "api.lua is loaded",
+        function() return c:log "n1":find "the app is loaded" end
+      )
     end)
   end)
 
@@ -46,24 +79,47 @@ describe("a node with parked workflows", function()
   end)
 
   cluster.it("logs a warning", function()
-    cluster.eventually("it is logged", function() return c:log "n1":find "WARN +fsm +the workflow a .main. is park" end)
+    cluster.eventually(
+      "it is logged",
+      function() return c:log "n1":find "WARN +fsm +the workflow a .main. is park" end
+    )
   end)
 
   cluster.it("is debugged in the app's own files, up to the bug", function()
     local text = debug(IN_WORKFLOW, "break 5", "continue", "continue", "input.n")
-    has(text, "-- command flows.start\nfsm.lua:2 in", "breakpoint 1 at fsm.lua:5", "-- error: fsm.lua:3: attempt to",
-      "input.n\n42\n")
-    has(debug(IN_COMMAND, "continue", "given.m"), "-- error: fsm.lua:5: attempt to", "given.m\n43\n")
+    has(
+      text,
+      "-- command flows.start\nfsm.lua:2 in",
+      "breakpoint 1 at fsm.lua:5",
+      "-- error: fsm.lua:3: attempt to",
+      "input.n\n42\n"
+    )
+    has(
+      debug(IN_COMMAND, "continue", "given.m"),
+      "-- error: fsm.lua:5: attempt to",
+      "given.m\n43\n"
+    )
   end)
 
-  cluster.it("cannot replay a SELECT", function()
-    has(expect.exit(1, cluster.moonclave("inspect", "replay", "--addr", c:address "n1", "--query=ids")), "is a SELECT")
-  end)
+  cluster.it(
+    "cannot replay a SELECT",
+    function()
+      has(
+        expect.exit(
+          1,
+          cluster.moonclave("inspect", "replay", "--addr", c:address "n1", "--query=ids")
+        ),
+        "is a SELECT"
+      )
+    end
+  )
 
   cluster.it("explains an internal command at the prompt", function()
     local function repl(text) return cluster.moonclave("repl", c:address "n1", "-e", text) end
     has(expect.exit(1, repl "quota.take{}"), "quota.take does not exist, or is internal")
-    for _, text in ipairs { 'help "quota"', "quota", "query" } do has(expect.exit(0, repl(text)), "used") end
+    for _, text in ipairs { 'help "quota"', "quota", "query" } do
+      has(expect.exit(0, repl(text)), "used")
+    end
   end)
 
   cluster.it("refuses the internal commands of modules over RPC and the Redis port", function()

@@ -1,6 +1,6 @@
 /*
- * Slices, growing buffers and reference-counted blobs; buffer.h says who owns what. A buffer doubles when it grows, so
- * that appending n bytes one at a time costs n moves, not n squared.
+ * Slices, growing buffers and reference-counted blobs; buffer.h says who owns what. A buffer
+ * doubles when it grows, so that appending n bytes one at a time costs n moves, not n squared.
  */
 #include "base/buffer.h"
 
@@ -76,7 +76,8 @@ void buffer_reserve(struct buffer *buffer, size_t more)
     size_t needed = buffer->size + more;
     if (needed <= buffer->capacity) return;
     size_t capacity = buffer->capacity ? buffer->capacity : CAPACITY_MIN;
-    while (capacity < needed) capacity *= 2;
+    while (capacity < needed)
+        capacity *= 2;
     buffer->data = memory_resize(buffer->data, capacity, 1);
     buffer->capacity = capacity;
 }
@@ -94,7 +95,8 @@ void buffer_append_integer(struct buffer *buffer, int64_t number)
 {
     char text[20], *end = text + sizeof text, *at = end;
     uint64_t rest = number < 0 ? 0 - (uint64_t)number : (uint64_t)number;
-    do *--at = (char)('0' + rest % 10);
+    do
+        *--at = (char)('0' + rest % 10);
     while ((rest /= 10) > 0);
     if (number < 0) *--at = '-';
     buffer_append(buffer, at, (size_t)(end - at));
@@ -106,11 +108,14 @@ void buffer_append_format(struct buffer *buffer, const char *format, ...)
     va_start(arguments, format);
     va_copy(again, arguments);
     size_t available = buffer->capacity - buffer->size;
-    int size = vsnprintf(available > 0 ? (char *)buffer->data + buffer->size : NULL, available, format, arguments);
+    int size = vsnprintf(available > 0 ? (char *)buffer->data + buffer->size : NULL, available,
+                         format, arguments);
     va_end(arguments);
     assert(size >= 0);
-    buffer_reserve(buffer, (size_t)size + 1); /* vsnprintf writes a final zero: beyond size, never part of it */
-    if ((size_t)size >= available) vsnprintf((char *)buffer->data + buffer->size, (size_t)size + 1, format, again);
+    /* vsnprintf writes a final zero: beyond size, never part of it */
+    buffer_reserve(buffer, (size_t)size + 1);
+    if ((size_t)size >= available)
+        vsnprintf((char *)buffer->data + buffer->size, (size_t)size + 1, format, again);
     va_end(again);
     buffer->size += (size_t)size;
 }

@@ -1,6 +1,6 @@
 /*
- * Bytes: slices (borrowed), buffers (owned and growing), blobs (immutable and reference-counted). A blob's count is not
- * atomic: only the event loop's thread takes and drops references.
+ * Bytes: slices (borrowed), buffers (owned and growing), blobs (immutable and reference-counted). A
+ * blob's count is not atomic: only the event loop's thread takes and drops references.
  */
 #ifndef MOONCLAVE_BASE_BUFFER_H
 #define MOONCLAVE_BASE_BUFFER_H
@@ -11,7 +11,8 @@
 #include <string.h>
 #include <strings.h>
 
-/* For the few functions that run many times per request: inlines all that they call within their file. */
+/* For the few functions that run many times per request: inlines all that they call within their
+ * file. */
 #define INLINE_CALLS __attribute__((flatten))
 
 /* Borrowed bytes. data may be null when size is 0. */
@@ -32,12 +33,13 @@ static inline bool slice_equal(struct slice a, struct slice b)
 {
     return a.size == b.size && (a.size == 0 || memcmp(a.data, b.data, a.size) == 0);
 }
-static inline bool slice_is_word(struct slice text, const char *word) /* equal without regard to case? */
+/* equal without regard to case? */
+static inline bool slice_is_word(struct slice text, const char *word)
 {
     return text.size == strlen(word) && strncasecmp((const char *)text.data, word, text.size) == 0;
 }
-/* Copies the bytes to `out` as a C string. Returns false and leaves `out` alone if they do not fit or contain a zero.
- */
+/* Copies the bytes to `out` as a C string. Returns false and leaves `out` alone if they do not fit
+ * or contain a zero. */
 static inline bool slice_to_text(struct slice text, char *out, size_t size)
 {
     if (text.size >= size || memchr(text.data, 0, text.size) != NULL) return false;
@@ -47,9 +49,11 @@ static inline bool slice_to_text(struct slice text, char *out, size_t size)
 }
 int slice_compare(struct slice a, struct slice b);         /* bytewise; a prefix comes first */
 bool slice_is_listed(struct slice word, const char *list); /* is it in a list like "GET, HEAD"? */
-/* Returns the part of *text before the first separator, or all of it, and advances *text past that separator. */
+/* Returns the part of *text before the first separator, or all of it, and advances *text past that
+ * separator. */
 struct slice slice_split(struct slice *text, char separator);
-/* Is this a 64-bit integer in canonical decimal form: "10" or "-3", not "010", "+10", "1.0" or " 1"? */
+/* Is this a 64-bit integer in canonical decimal form: "10" or "-3", not "010", "+10", "1.0" or "
+ * 1"? */
 bool slice_integer(struct slice text, int64_t *integer);
 
 /* Owned bytes that grow. Zero-initialise ({0}); free with buffer_deinit. */
@@ -59,11 +63,13 @@ struct buffer {
     size_t capacity;
 };
 
-void buffer_deinit(struct buffer *buffer);               /* frees; the buffer is empty again */
-void buffer_reserve(struct buffer *buffer, size_t more); /* ensures capacity for `more` bytes after size */
+void buffer_deinit(struct buffer *buffer); /* frees; the buffer is empty again */
+/* ensures capacity for `more` bytes after size */
+void buffer_reserve(struct buffer *buffer, size_t more);
 void buffer_append(struct buffer *buffer, const void *data, size_t size);
 void buffer_append_integer(struct buffer *buffer, int64_t number); /* in decimal */
-void buffer_append_format(struct buffer *buffer, const char *format, ...) __attribute__((format(printf, 2, 3)));
+void buffer_append_format(struct buffer *buffer, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
 void buffer_consume(struct buffer *buffer, size_t size); /* removes the first `size` bytes */
 static inline void buffer_append_slice(struct buffer *buffer, struct slice slice)
 {
@@ -78,11 +84,13 @@ static inline void buffer_append_byte(struct buffer *buffer, uint8_t byte)
     if (buffer->size == buffer->capacity) buffer_reserve(buffer, 1);
     buffer->data[buffer->size++] = byte;
 }
-static inline void buffer_clear(struct buffer *buffer) /* empties the buffer, and keeps its memory */
+/* empties the buffer, and keeps its memory */
+static inline void buffer_clear(struct buffer *buffer)
 {
     buffer->size = 0;
 }
-static inline struct slice buffer_slice(const struct buffer *buffer) /* valid until the next change */
+/* valid until the next change */
+static inline struct slice buffer_slice(const struct buffer *buffer)
 {
     return slice_of(buffer->data, buffer->size);
 }
@@ -97,8 +105,8 @@ struct blob {
 struct blob *blob_new(const void *data, size_t size); /* copies; the caller gets one reference */
 struct blob *blob_new_empty(size_t size);             /* the caller fills it before sharing it */
 struct blob *blob_ref(struct blob *blob);             /* adds a reference; null is allowed */
-void blob_unref(struct blob *blob);                   /* drops a reference, frees at 0; null is allowed */
-size_t blob_count(void);                              /* how many exist, to find leaks */
+void blob_unref(struct blob *blob); /* drops a reference, frees at 0; null is allowed */
+size_t blob_count(void);            /* how many exist, to find leaks */
 
 /* Little-endian integers at unaligned addresses. Each is one load or store. */
 #if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__

@@ -1,4 +1,5 @@
-/* Functions for the error table: everything is read from the rows in error.h. No state, no allocation. */
+/* Functions for the error table: everything is read from the rows in error.h. No state, no
+ * allocation. */
 #include "base/error.h"
 
 #include "base/buffer.h"
@@ -8,7 +9,7 @@
 #include <string.h>
 
 #ifdef NDEBUG
-#error "Moonclave's assertions protect its data, and stay on in every build: remove -DNDEBUG from CFLAGS"
+#error "Assertions protect the data, and stay on in every build: remove -DNDEBUG from CFLAGS"
 #endif
 
 enum outcome { DEFINITE, UNKNOWN };
@@ -22,10 +23,12 @@ struct error_row {
 };
 
 static const struct error_row rows[] = {
-#define X(name, number, text, http, outcome, help) [number] = {text, help, ERROR_##name, http, outcome},
+#define X(name, number, text, http, outcome, help) \
+    [number] = {text, help, ERROR_##name, http, outcome},
     ERROR_TABLE(X)
 #undef X
-#define X(name, number, text, client, message) [number] = {text, message, .for_client = ERROR_##client},
+#define X(name, number, text, client, message) \
+    [number] = {text, message, .for_client = ERROR_##client},
         PRIVATE_ERROR_TABLE(X)
 #undef X
 };
@@ -47,14 +50,16 @@ enum error_code error_set(struct error *error, enum error_code code, const char 
 void error_text_end(char *text)
 {
     size_t end = strlen(text), begin = end;
-    while (begin > 0 && end - begin < 3 && ((unsigned char)text[begin - 1] & 0xc0) == 0x80) begin--;
+    while (begin > 0 && end - begin < 3 && ((unsigned char)text[begin - 1] & 0xc0) == 0x80)
+        begin--;
     if (begin == 0) return;
     unsigned char first = (unsigned char)text[begin - 1];
     size_t wanted = first >= 0xf0 ? 4 : first >= 0xe0 ? 3 : first >= 0xc0 ? 2 : 0;
     if (end - begin + 1 < wanted) text[begin - 1] = 0;
 }
 
-/* An unknown number, for example from a newer peer, is treated as the worst case: internal, outcome unknown. */
+/* An unknown number, for example from a newer peer, is treated as the worst case: internal, outcome
+ * unknown. */
 static const struct error_row *row_of(enum error_code code)
 {
     unsigned number = (unsigned)code;

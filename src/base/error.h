@@ -1,13 +1,13 @@
 /*
- * Every error that Moonclave can report. Adding one is adding a row to one of two tables. Numbers are frozen, because
- * nodes send them to each other. Messages of refused entries are part of the chain that nodes compare, so they are
- * frozen too.
+ * Every error that Moonclave can report. Adding one is adding a row to one of two tables. Numbers
+ * are frozen, because nodes send them to each other. Messages of refused entries are part of the
+ * chain that nodes compare, so they are frozen too.
  *
  * The outcome tells a client whether its command may still take effect:
  *   DEFINITE  certainly not done, now or later
  *   UNKNOWN   may have been done, or may still be done
- * It is about this request only. If an earlier request with the same session and sequence, or the same key, had an
- * unknown outcome, that does not change when a retry is refused.
+ * It is about this request only. If an earlier request with the same session and sequence, or the
+ * same key, had an unknown outcome, that does not change when a retry is refused.
  */
 #ifndef MOONCLAVE_BASE_ERROR_H
 #define MOONCLAVE_BASE_ERROR_H
@@ -16,7 +16,8 @@
 #include <stddef.h>
 
 /* clang-format off */
-/* The errors that clients see: name, number, code, HTTP status, outcome, and the default message. */
+/* The errors that clients see: name, number, code, HTTP status, outcome, and the default
+ * message. */
 #define ERROR_TABLE(X) \
     X(OK,                    0, "ok",                   200, DEFINITE, "done") \
     X(REJECTED,              1, "rejected",             409, DEFINITE, "the state machine refused the command") \
@@ -44,8 +45,8 @@
     X(STATE_FULL,           31, "state_full",           507, DEFINITE, "the state has reached state_bytes_max, or the size that the disks allow: nothing was changed") \
     X(FORBIDDEN,            32, "forbidden",            403, DEFINITE, "this needs another role")
 
-/* The errors within a node, between nodes, and of the command line: name, number, code, the error that a client sees
- * instead, and the default message. */
+/* The errors within a node, between nodes, and of the command line: name, number, code, the error
+ * that a client sees instead, and the default message. */
 #define PRIVATE_ERROR_TABLE(X) \
     X(IO,      15, "io_error", INTERNAL,    "the disk failed: this node stops") \
     X(CORRUPT, 16, "corrupt",  INTERNAL,    "stored data is damaged: this node stops") \
@@ -63,25 +64,29 @@ enum error_code {
 
 #define ERROR_TEXT_MAX 512
 
-/* A failure, as reported to a person: what happened, where, and what to do. Plain memory, nothing to free. */
+/* A failure, as reported to a person: what happened, where, and what to do. Plain memory, nothing
+ * to free. */
 struct error {
     enum error_code code;
     char text[ERROR_TEXT_MAX];
 };
 
-/* Sets the code and the formatted text, truncated if too long (error_text_end). `error` may be null. Returns code. */
+/* Sets the code and the formatted text, truncated if too long (error_text_end). `error` may be
+ * null. Returns code. */
 enum error_code error_set(struct error *error, enum error_code code, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
-/* Removes an incomplete character from the end of a truncated text, so that it stays valid UTF-8. */
+/* Removes an incomplete character from the end of a truncated text, so that it stays valid
+ * UTF-8. */
 void error_text_end(char *text);
 
-/* The error that a client sees for `code`: one of ERROR_TABLE. It also gives the HTTP status and the outcome. */
+/* The error that a client sees for `code`: one of ERROR_TABLE. It also gives the HTTP status and
+ * the outcome. */
 enum error_code error_for_client(enum error_code code);
-const char *error_name(enum error_code code);                   /* "not_leader"; "internal" for an unknown number */
-const char *error_help(enum error_code code);                   /* the default message */
-int error_http_status(enum error_code code);                    /* for example 503 */
-bool error_is_definite(enum error_code code);                   /* was the request certainly not done? */
-bool error_from_number(unsigned number, enum error_code *code); /* false: no such row */
+const char *error_name(enum error_code code); /* "not_leader"; "internal" for an unknown number */
+const char *error_help(enum error_code code); /* the default message */
+int error_http_status(enum error_code code);  /* for example 503 */
+bool error_is_definite(enum error_code code); /* was the request certainly not done? */
+bool error_from_number(unsigned number, enum error_code *code);             /* false: no such row */
 bool error_from_name(const char *name, size_t size, enum error_code *code); /* false: no such row */
 
 #endif

@@ -1,5 +1,6 @@
 /*
- * The fields of a struct as rows, for code that encodes, decodes or shows it. A new field is a member and a row.
+ * The fields of a struct as rows, for code that encodes, decodes or shows it. A new field is a
+ * member and a row.
  */
 #ifndef MOONCLAVE_BASE_FIELDS_H
 #define MOONCLAVE_BASE_FIELDS_H

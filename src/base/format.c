@@ -3,12 +3,14 @@
 
 #include <inttypes.h>
 
-/* Most readers check the level before the checksum, whose offset depends on the level. So the cause may be damage. */
+/* Most readers check the level before the checksum, whose offset depends on the level. So the cause
+ * may be damage. */
 enum error_code format_check(uint64_t found, const char *what, struct error *error)
 {
     if (found == FORMAT_LEVEL) return ERROR_OK;
     return error_set(error, ERROR_VERSION,
-                     "%s: format level %" PRIu64 ", but this program (moonclave %s) reads only level %d: use the "
+                     "%s: format level %" PRIu64
+                     ", but this program (moonclave %s) reads only level %d: use the "
                      "release that wrote it; if that is this release, the data is damaged",
                      what, found, MOONCLAVE_VERSION, FORMAT_LEVEL);
 }

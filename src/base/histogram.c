@@ -7,7 +7,8 @@
 void histogram_observe(struct histogram *histogram, uint64_t duration_us)
 {
     size_t at = 0;
-    if (duration_us > UINT64_C(1) << FIRST_BITS) at = (size_t)(64 - __builtin_clzll(duration_us - 1)) - FIRST_BITS;
+    if (duration_us > UINT64_C(1) << FIRST_BITS)
+        at = (size_t)(64 - __builtin_clzll(duration_us - 1)) - FIRST_BITS;
     if (at >= HISTOGRAM_BUCKETS) at = HISTOGRAM_BUCKETS - 1;
     histogram->counts[at]++;
     histogram->sum_us += duration_us;
@@ -22,7 +23,8 @@ uint64_t histogram_bound_us(size_t at)
 uint64_t histogram_count(const struct histogram *histogram)
 {
     uint64_t count = 0;
-    for (size_t i = 0; i < HISTOGRAM_BUCKETS; i++) count += histogram->counts[i];
+    for (size_t i = 0; i < HISTOGRAM_BUCKETS; i++)
+        count += histogram->counts[i];
     return count;
 }
 
@@ -46,7 +48,8 @@ uint64_t histogram_quantile_us(const struct histogram *histogram, unsigned permi
 
 /* ---- the last seconds ---- */
 
-void histogram_recent_observe(struct histogram_recent *recent, uint64_t now_us, uint64_t duration_us)
+void histogram_recent_observe(struct histogram_recent *recent, uint64_t now_us,
+                              uint64_t duration_us)
 {
     uint64_t number = now_us / HISTOGRAM_WINDOW_US;
     size_t at = number % 2;
@@ -62,7 +65,8 @@ struct histogram histogram_recent_read(const struct histogram_recent *recent, ui
     for (size_t window = 0; window < 2; window++) {
         const struct histogram *of = &recent->windows[window];
         if (recent->numbers[window] != number && recent->numbers[window] + 1 != number) continue;
-        for (size_t i = 0; i < HISTOGRAM_BUCKETS; i++) sum.counts[i] += of->counts[i];
+        for (size_t i = 0; i < HISTOGRAM_BUCKETS; i++)
+            sum.counts[i] += of->counts[i];
         sum.sum_us += of->sum_us;
         if (of->max_us > sum.max_us) sum.max_us = of->max_us;
     }

@@ -1,6 +1,7 @@
 /*
- * Durations in fixed, exponential buckets: how many took at most 64 us, 128 us, ... 67 s, or longer. Recording one is a
- * bit scan and three additions: no memory, no clock, no lock. To record on one thread and read on another, use a lock.
+ * Durations in fixed, exponential buckets: how many took at most 64 us, 128 us, ... 67 s, or
+ * longer. Recording one is a bit scan and three additions: no memory, no clock, no lock. To record
+ * on one thread and read on another, use a lock.
  */
 #ifndef MOONCLAVE_BASE_HISTOGRAM_H
 #define MOONCLAVE_BASE_HISTOGRAM_H
@@ -21,19 +22,20 @@ void histogram_observe(struct histogram *histogram, uint64_t duration_us);
 /* The upper bound of bucket `at`, in microseconds; UINT64_MAX for the last one. */
 uint64_t histogram_bound_us(size_t at);
 uint64_t histogram_count(const struct histogram *histogram);
-/* Estimates a quantile: `permille` of 1000 durations were at most this long. Assumes that durations are spread
- * evenly within a bucket. 0: nothing was recorded. */
+/* Estimates a quantile: `permille` of 1000 durations were at most this long. Assumes that durations
+ * are spread evenly within a bucket. 0: nothing was recorded. */
 uint64_t histogram_quantile_us(const struct histogram *histogram, unsigned permille);
 
-/* Covers the last 5 to 10 seconds. Two histograms alternate, and reading adds the current one and the one before. The
- * caller provides the clock. Zero-initialise. */
+/* Covers the last 5 to 10 seconds. Two histograms alternate, and reading adds the current one and
+ * the one before. The caller provides the clock. Zero-initialise. */
 #define HISTOGRAM_WINDOW_US UINT64_C(5000000)
 struct histogram_recent {
     struct histogram windows[2];
     uint64_t numbers[2]; /* the time slot of each histogram */
 };
 
-void histogram_recent_observe(struct histogram_recent *recent, uint64_t now_us, uint64_t duration_us);
+void histogram_recent_observe(struct histogram_recent *recent, uint64_t now_us,
+                              uint64_t duration_us);
 struct histogram histogram_recent_read(const struct histogram_recent *recent, uint64_t now_us);
 
 #endif

@@ -1,4 +1,5 @@
-/* Log lines: formats and cleans them, and writes them. Nothing is allocated, so it works when memory is out. */
+/* Log lines: formats and cleans them, and writes them. Nothing is allocated, so it works when
+ * memory is out. */
 #include "base/log.h"
 
 #include "base/hash.h"
@@ -15,7 +16,8 @@
 #include <time.h>
 #include <unistd.h>
 
-#define LINE_MAX_SIZE  (LOG_TEXT_MAX + 128) /* the text, with time, level and component before it */
+#define LINE_MAX_SIZE (LOG_TEXT_MAX + 128) /* the text, with time, level and component before it \
+                                            */
 #define JSON_LINE_SIZE (2 * LOG_TEXT_MAX + 1024)
 
 static const char *const names[] = {"debug", "info", "warn", "error"};
@@ -52,17 +54,18 @@ static size_t json_head(char *line, size_t size, enum log_level level, const cha
     stamp_now(stamp, sizeof stamp);
     const char *role = atomic_load_explicit(&current_role, memory_order_acquire);
     int used = snprintf(line, size, "{\"time\":\"%s\",\"level\":\"%s\"", stamp, names[level]);
-    if (log_node != NULL) used += snprintf(line + used, size - (size_t)used, ",\"node\":\"%.64s\"", log_node);
+    if (log_node != NULL)
+        used += snprintf(line + used, size - (size_t)used, ",\"node\":\"%.64s\"", log_node);
     if (role != NULL)
-        used += snprintf(line + used, size - (size_t)used, ",\"role\":\"%s\",\"term\":%" PRIu64, role,
-                         atomic_load_explicit(&current_term, memory_order_relaxed));
+        used += snprintf(line + used, size - (size_t)used, ",\"role\":\"%s\",\"term\":%" PRIu64,
+                         role, atomic_load_explicit(&current_term, memory_order_relaxed));
     used += snprintf(line + used, size - (size_t)used, ",\"component\":\"%.24s\"", component);
     return (size_t)used;
 }
 
-/* Writes the text with quotes. Control characters were removed before (clean). If the text is not valid UTF-8, which
- * truncation may cause, other characters than ASCII become '?'. The line is large enough for every text of
- * LOG_TEXT_MAX. */
+/* Writes the text with quotes. Control characters were removed before (clean). If the text is not
+ * valid UTF-8, which truncation may cause, other characters than ASCII become '?'. The line is
+ * large enough for every text of LOG_TEXT_MAX. */
 static size_t json_text(char *line, size_t size, const char *text)
 {
     bool valid = utf8_valid(slice_text(text));
@@ -97,8 +100,8 @@ static void write_as_text(enum log_level level, const char *component, const cha
 {
     char stamp[40], line[LINE_MAX_SIZE];
     stamp_now(stamp, sizeof stamp);
-    int size =
-        snprintf(line, sizeof line, "%s %s %-6.24s %.*s\n", stamp, columns[level], component, LOG_TEXT_MAX, text);
+    int size = snprintf(line, sizeof line, "%s %s %-6.24s %.*s\n", stamp, columns[level], component,
+                        LOG_TEXT_MAX, text);
     write_line(line, (size_t)size);
 }
 
@@ -107,9 +110,11 @@ void log_write_event(const char *type, const char *data, size_t size)
     char line[JSON_LINE_SIZE];
     if (!log_as_json || log_threshold > LOG_LEVEL_INFO) return;
     size_t used = json_head(line, sizeof line, LOG_LEVEL_INFO, "event");
-    used += (size_t)snprintf(line + used, sizeof line - used, ",\"text\":\"%s\",\"event\":\"%s\"", type, type);
+    used += (size_t)snprintf(line + used, sizeof line - used, ",\"text\":\"%s\",\"event\":\"%s\"",
+                             type, type);
     if (size < sizeof line - used - 16)
-        used += (size_t)snprintf(line + used, sizeof line - used, ",\"data\":%.*s", (int)size, data);
+        used +=
+            (size_t)snprintf(line + used, sizeof line - used, ",\"data\":%.*s", (int)size, data);
     memcpy(line + used, "}\n", 3);
     access_redact(line);
     write_line(line, used + 2);
@@ -119,7 +124,8 @@ void log_write_event(const char *type, const char *data, size_t size)
 static void clean(char *text)
 {
     size_t size = strlen(text);
-    while (size && text[size - 1] == '\n') text[--size] = 0;
+    while (size && text[size - 1] == '\n')
+        text[--size] = 0;
     for (size_t i = 0; i < size; i++) {
         if ((unsigned char)text[i] < 0x20 || text[i] == 0x7f) text[i] = ' ';
     }

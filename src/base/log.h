@@ -24,21 +24,24 @@ bool log_level_from_name(const char *name, enum log_level *level);
 /* Lines below this level are dropped before formatting. Initially INFO. */
 extern enum log_level log_threshold;
 
-/* If not null, receives the lines instead of stderr; set it before threads start. `text` is borrowed for the call. It
- * has no newline and no control characters, so text from clients cannot forge a line. */
+/* If not null, receives the lines instead of stderr; set it before threads start. `text` is
+ * borrowed for the call. It has no newline and no control characters, so text from clients cannot
+ * forge a line. */
 extern void (*log_sink)(enum log_level level, const char *component, const char *text);
 
-/* If true, each line is a JSON object with "time", "level", "node", "role", "term", "component" and "text". Set it
- * before threads start. */
+/* If true, each line is a JSON object with "time", "level", "node", "role", "term", "component" and
+ * "text". Set it before threads start. */
 extern bool log_as_json;
 extern const char *log_node; /* this node's id; null: none */
 /* Sets the role and term of later JSON lines. `role` must be a literal. Any thread may call it. */
 void log_set_role(const char *role, uint64_t term);
-/* If log_as_json is set, logs an event. `data` is a JSON value, which is omitted if it is too long. */
+/* If log_as_json is set, logs an event. `data` is a JSON value, which is omitted if it is too
+ * long. */
 void log_write_event(const char *type, const char *data, size_t size);
 
 #define LOG_ID_SIZE 17
-void log_new_id(char id[LOG_ID_SIZE]); /* Writes an id by which a client's error can be found in the log. */
+/* Writes an id by which a client's error can be found in the log. */
+void log_new_id(char id[LOG_ID_SIZE]);
 
 /* Logs one line. `component` names its source, such as "raft" or "net". Preserves errno. */
 void log_write(enum log_level level, const char *component, const char *format, ...)

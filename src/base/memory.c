@@ -72,12 +72,13 @@ static size_t whole_pages(size_t size)
     return (size + MEMORY_HUGE_PAGE - 1) / MEMORY_HUGE_PAGE * MEMORY_HUGE_PAGE;
 }
 
-/* Maps more than needed and keeps the highest aligned part. That part usually adjoins the previous mapping, so the
- * kernel merges them: their number is limited. */
+/* Maps more than needed and keeps the highest aligned part. That part usually adjoins the previous
+ * mapping, so the kernel merges them: their number is limited. */
 void *memory_map(size_t size, bool huge)
 {
     size_t kept = whole_pages(size);
-    char *mapped = mmap(NULL, kept + MEMORY_HUGE_PAGE, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    char *mapped = mmap(NULL, kept + MEMORY_HUGE_PAGE, PROT_READ | PROT_WRITE,
+                        MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     if (mapped == MAP_FAILED) memory_fail(size);
     size_t after = (uintptr_t)mapped % MEMORY_HUGE_PAGE, before = MEMORY_HUGE_PAGE - after;
     munmap(mapped, before);
@@ -95,7 +96,8 @@ void memory_advise_huge(void *memory, size_t size, bool huge)
 #endif
 }
 
-/* The system rounds the size up to whole pages, so a range that shares a page with others is left alone. */
+/* The system rounds the size up to whole pages, so a range that shares a page with others is left
+ * alone. */
 void memory_release(void *memory, size_t size)
 {
     size_t page = (size_t)sysconf(_SC_PAGESIZE);
@@ -118,7 +120,8 @@ void memory_unmap(void *memory, size_t size)
 #define SANITIZED 0
 #endif
 
-#define FREE_LISTS     64 /* List n holds blocks of 16 n + 8 bytes, which is how glibc's malloc rounds. */
+/* List n holds blocks of 16 n + 8 bytes, which is how glibc's malloc rounds. */
+#define FREE_LISTS     64
 #define FREE_BYTES_MAX ((size_t)4 << 20)
 
 /* Each free block begins with a pointer to the next block of its list. */
@@ -143,7 +146,8 @@ static void *take_unused(size_t list)
 static void free_unused(void)
 {
     for (size_t list = 0; list < FREE_LISTS; list++) {
-        while (unused.lists[list]) free(take_unused(list));
+        while (unused.lists[list])
+            free(take_unused(list));
     }
 }
 
@@ -176,7 +180,8 @@ void block_free(void *block, size_t size)
     if (unused.bytes >= FREE_BYTES_MAX) free_unused();
 }
 
-/* By itself glibc returns only the end of a heap. The allocators of musl and macOS return free pages unasked. */
+/* By itself glibc returns only the end of a heap. The allocators of musl and macOS return free
+ * pages unasked. */
 void memory_trim(void)
 {
     free_unused();

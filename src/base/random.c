@@ -1,6 +1,7 @@
 /*
- * xoshiro256** by Blackman and Vigna, seeded through splitmix64 as they advise (a state of all zeros would stay there).
- * Integer arithmetic only, so that a seed means the same run on every machine.
+ * xoshiro256** by Blackman and Vigna, seeded through splitmix64 as they advise (a state of all
+ * zeros would stay there). Integer arithmetic only, so that a seed means the same run on every
+ * machine.
  */
 #include "base/random.h"
 
@@ -16,7 +17,8 @@ static uint64_t splitmix(uint64_t *state)
 
 void random_init(struct random *random, uint64_t seed)
 {
-    for (int i = 0; i < 4; i++) random->state[i] = splitmix(&seed);
+    for (int i = 0; i < 4; i++)
+        random->state[i] = splitmix(&seed);
 }
 
 static uint64_t rotate(uint64_t value, int by)

@@ -7,7 +7,8 @@
 size_t suggest_distance(const char *a, const char *b)
 {
     size_t row[SUGGEST_NAME_MAX + 1], size = strlen(b);
-    for (size_t j = 0; j <= size; j++) row[j] = j;
+    for (size_t j = 0; j <= size; j++)
+        row[j] = j;
     for (size_t i = 1; a[i - 1] != 0; i++) {
         size_t diagonal = row[0];
         row[0] = i;
@@ -30,6 +31,7 @@ bool suggest_is_near(const char *wrong, const char *name, size_t *distance)
     *distance = suggest_distance(wrong, name);
     if (size >= 3 && strncmp(wrong, name, size) == 0) *distance = 1;
     size_t max = (size + 1) / 3 + 1;
-    if (wrong[0] != name[0]) max = size < 6 ? 1 : size / 3; /* the first character is seldom mistyped */
+    /* the first character is seldom mistyped */
+    if (wrong[0] != name[0]) max = size < 6 ? 1 : size / 3;
     return *distance <= max && *distance < size;
 }

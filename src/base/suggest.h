@@ -7,9 +7,11 @@
 
 #define SUGGEST_NAME_MAX 64 /* longer names are not compared */
 
-/* Returns the edit distance of two names of at most SUGGEST_NAME_MAX bytes. `-` and `_` count as equal. */
+/* Returns the edit distance of two names of at most SUGGEST_NAME_MAX bytes. `-` and `_` count as
+ * equal. */
 size_t suggest_distance(const char *a, const char *b);
-/* Is `wrong` so similar to `name` that this may be meant? *distance is for comparing several names. */
+/* Is `wrong` so similar to `name` that this may be meant? *distance is for comparing several
+ * names. */
 bool suggest_is_near(const char *wrong, const char *name, size_t *distance);
 
 #endif

@@ -48,8 +48,10 @@ static enum error_code decode_piece(struct slice text, struct buffer *decoded, s
     return code;
 }
 
-/* Decoding never makes text longer: reserving memory for all of it at once keeps the slices valid. */
-static enum error_code read_pairs(struct slice query, struct pair *pairs, size_t *count, struct buffer *decoded)
+/* Decoding never makes text longer: reserving memory for all of it at once keeps the slices
+ * valid. */
+static enum error_code read_pairs(struct slice query, struct pair *pairs, size_t *count,
+                                  struct buffer *decoded)
 {
     buffer_reserve(decoded, query.size + 1);
     while (query.size > 0) {

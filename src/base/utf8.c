@@ -1,13 +1,13 @@
 /*
- * Validating UTF-8 by table 3-7 of Unicode 15: no overlong forms, no surrogates, nothing above U+10FFFF. Every written
- * string passes here, so plain ASCII is checked eight bytes at a time.
+ * Validating UTF-8 by table 3-7 of Unicode 15: no overlong forms, no surrogates, nothing above
+ * U+10FFFF. Every written string passes here, so plain ASCII is checked eight bytes at a time.
  */
 #include "base/msgpack/mp.h"
 
 #define HIGH_BITS UINT64_C(0x8080808080808080)
 
-/* Returns the size of the character at `at`, or 0 if it is not valid. The range of the second byte excludes overlong
- * forms and surrogates. */
+/* Returns the size of the character at `at`, or 0 if it is not valid. The range of the second byte
+ * excludes overlong forms and surrogates. */
 static size_t sequence_size(const uint8_t *at, size_t available)
 {
     uint8_t first = at[0];
@@ -29,12 +29,14 @@ static bool is_ascii(const uint8_t *at, size_t size)
 {
     uint64_t bits = 0;
     if (size < 8) {
-        while (size > 0) bits |= at[--size];
+        while (size > 0)
+            bits |= at[--size];
         return bits < 0x80;
     }
     for (; size > 32 && (bits & HIGH_BITS) == 0; at += 32, size -= 32)
         bits = get_u64(at) | get_u64(at + 8) | get_u64(at + 16) | get_u64(at + 24);
-    for (; size > 8 && (bits & HIGH_BITS) == 0; at += 8, size -= 8) bits |= get_u64(at);
+    for (; size > 8 && (bits & HIGH_BITS) == 0; at += 8, size -= 8)
+        bits |= get_u64(at);
     return ((bits | get_u64(at + size - 8)) & HIGH_BITS) == 0;
 }
 
@@ -43,7 +45,9 @@ bool utf8_valid(struct slice bytes)
     if (is_ascii(bytes.data, bytes.size)) return true;
     for (size_t at = 0, size; at < bytes.size; at += size) {
         size_t left = bytes.size - at;
-        size = left >= 8 && (get_u64(bytes.data + at) & HIGH_BITS) == 0 ? 8 : sequence_size(bytes.data + at, left);
+        size = left >= 8 && (get_u64(bytes.data + at) & HIGH_BITS) == 0
+                   ? 8
+                   : sequence_size(bytes.data + at, left);
         if (size == 0) return false;
     }
     return true;
@@ -52,7 +56,8 @@ bool utf8_valid(struct slice bytes)
 size_t utf8_prefix_size(struct slice text, size_t max)
 {
     if (text.size <= max) return text.size;
-    while (max > 0 && (text.data[max] & 0xc0) == 0x80) max--;
+    while (max > 0 && (text.data[max] & 0xc0) == 0x80)
+        max--;
     return max;
 }
 

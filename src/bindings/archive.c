@@ -1,31 +1,46 @@
 /*
  * moonclave.archive: reads and checks backups and exports, for lua/moonclave/cli.
  *
- *   reader() -> reader                Checks a backup while it is read. Keeps the state in memory until it is closed.
- *   reader(true) -> reader            Checks only the checksums, and keeps nothing. Its finish returns true.
- *   from_json(text) -> bytes, value   Parses JSON as a node does (protocol/http/json.h). The bytes are its msgpack.
- *   to_json(bytes, at, size) -> text, after   Converts the msgpack value at a position, if it has at most that size.
- *   select(folder, select) -> rows    Runs a SELECT (base/types/select.h) on the tables.db in a folder.
- *   check_tables(folder) -> true      Checks that tables.db as a node does before it restores the file.
+ *   reader() -> reader                Checks a backup while it is read. Keeps the state in memory
+ *                                     until it is closed.
+ *   reader(true) -> reader            Checks only the checksums, and keeps nothing. Its finish
+ *                                     returns true.
+ *   from_json(text) -> bytes, value   Parses JSON as a node does (protocol/http/json.h). The bytes
+ *                                     are its msgpack.
+ *   to_json(bytes, at, size) -> text, after   Converts the msgpack value at a position, if it has
+ *                                             at most that size.
+ *   select(folder, select) -> rows    Runs a SELECT (base/types/select.h) on the tables.db in a
+ *                                     folder.
+ *   check_tables(folder) -> true      Checks that tables.db as a node does before it restores the
+ *                                     file.
  *   checksum(bytes) -> integer        Returns the hash that protects a history.
- *   check_log(bytes, index, chain) -> log    Checks entries (raft/entry.h) that should follow the one with this index
- *                                     and chain; without a chain, any entry of that index. Returns the part that does,
- * as { size, index and chain of its last entry, unusual = list of its SKIPs, REWINDs and RESTOREs }, with `problem`, a
- * text, if more bytes follow. `foreign` is true if these are a sound entry of another history.
+ *   check_log(bytes, index, chain) -> log    Checks entries (raft/entry.h) that should follow the
+ *                                            one with this index
+ *                                     and chain; without a chain, any entry of that index. Returns
+ *                                     the part that does,
+ * as { size, index and chain of its last entry, unusual = list of its SKIPs, REWINDs and RESTOREs
+ * }, with `problem`, a text, if more bytes follow. `foreign` is true if these are a sound entry of
+ * another history.
  *
- *   reader:feed(bytes) -> data, rows  Returns the parts of the snapshot, and of the file of the SQL tables, that are in
- *                                     these bytes.
- *   reader:finish() -> about          Must follow the last byte. Returns { app, bytes, checksum, cluster, format_level,
- *                                     index, items, keys, servers and outgoing (common/trees.h), sessions, settings,
- *                                     state_hash, tables, term, time_ms }. Hashes and the cluster are 16 hexadecimal
- *                                     digits. `tables` is the size of that file, if the app has tables. With the
- *                                     argument true, the file need not be there.
- *   reader:rest() -> bytes, offset    Returns the bytes after the end of the backup, and where they begin.
- *   reader:system() -> app            Returns { bundle, config, init = the entry that loaded the app, last = the last
- *                                     entry, fence_offset, rewind_ms, error = why the app does not load, or nil }.
- *   reader:state(take) -> hash        Calls take(bytes) for each piece of the app's state, for a machine to restore.
- *   reader:origin() -> cluster, meta  Returns what the first step of a restore needs (host/replica/restore_log.c).
- *                                     With the argument true, that restore leaves the SQL tables empty.
+ *   reader:feed(bytes) -> data, rows  Returns the parts of the snapshot, and of the file of the SQL
+ *                                     tables, that are in these bytes.
+ *   reader:finish() -> about          Must follow the last byte. Returns { app, bytes, checksum,
+ *                                     cluster, format_level, index, items, keys, servers and
+ *                                     outgoing (common/trees.h), sessions, settings, state_hash,
+ *                                     tables, term, time_ms }. Hashes and the cluster are 16
+ *                                     hexadecimal digits. `tables` is the size of that file, if the
+ *                                     app has tables. With the argument true, the file need not be
+ *                                     there.
+ *   reader:rest() -> bytes, offset    Returns the bytes after the end of the backup, and where they
+ *                                     begin.
+ *   reader:system() -> app            Returns { bundle, config, init = the entry that loaded the
+ *                                     app, last = the last entry, fence_offset, rewind_ms, error =
+ *                                     why the app does not load, or nil }.
+ *   reader:state(take) -> hash        Calls take(bytes) for each piece of the app's state, for a
+ *                                     machine to restore.
+ *   reader:origin() -> cluster, meta  Returns what the first step of a restore needs
+ *                                     (host/replica/restore_log.c). With the argument true, that
+ *                                     restore leaves the SQL tables empty.
  *   reader:close()
  *
  * Functions that fail return nil, the error's code and its text.
@@ -95,7 +110,8 @@ static int feed(lua_State *L)
         struct slice data;
         size_t used;
         code = backup_reader_feed(&reader->backup, bytes, &used, &data, &error);
-        if (code == ERROR_OK && !reader->keeps_nothing) code = trees_feed(&reader->trees, data, &error);
+        if (code == ERROR_OK && !reader->keeps_nothing)
+            code = trees_feed(&reader->trees, data, &error);
         if (code == ERROR_OK) buffer_append_slice(&all, data);
         bytes = slice_of(bytes.data + used, bytes.size - used);
     }
@@ -125,7 +141,8 @@ static uint64_t count_values(const struct state_table *table)
     struct state_value value;
     uint64_t count = 0;
     state_scan(&cursor, table, &(struct state_range){0});
-    while (state_scan_next(&cursor, &key, &value)) count += value.type == STATE_TABLE ? count_values(value.table) : 1;
+    while (state_scan_next(&cursor, &key, &value))
+        count += value.type == STATE_TABLE ? count_values(value.table) : 1;
     return count;
 }
 
@@ -135,7 +152,8 @@ static void set_settings(lua_State *L, const struct settings *settings)
     const struct setting_row *rows = settings_rows(&count);
     lua_newtable(L);
     for (unsigned i = 0; i < count; i++) {
-        if (rows[i].scope == SETTING_REPLICATED) set_u64(L, rows[i].name, settings_get(settings, &rows[i]));
+        if (rows[i].scope == SETTING_REPLICATED)
+            set_u64(L, rows[i].name, settings_get(settings, &rows[i]));
     }
     lua_setfield(L, -2, "settings");
 }
@@ -154,11 +172,13 @@ static enum error_code check_whole(const struct reader *reader, struct error *er
 
 static enum error_code check_tables(const struct reader *reader, struct error *error)
 {
-    const struct raft_snapshot_meta *state = &reader->backup.head.meta, *rows = &reader->tables.head.meta;
+    const struct raft_snapshot_meta *state = &reader->backup.head.meta,
+                                    *rows = &reader->tables.head.meta;
     if (reader->backup.stage != BACKUP_WHOLE || !state->has_tables) return ERROR_OK;
     if (reader->tables.position == 0)
         return error_set(error, ERROR_CORRUPT,
-                         "it ends before the rows of its SQL tables: `restore --without-rows` restores the rest");
+                         "it ends before the rows of its SQL tables: `restore --without-rows` "
+                         "restores the rest");
     if (backup_reader_end(&reader->tables, error) != ERROR_OK) return ERROR_CORRUPT;
     if (rows->index == state->index && rows->state_hash == state->state_hash) return ERROR_OK;
     return error_set(error, ERROR_CORRUPT, "its SQL tables are those of another backup");
@@ -170,9 +190,11 @@ static int finish(lua_State *L)
     const struct backup_head *head = &reader->backup.head;
     const struct system *system = &reader->trees.system;
     struct error error;
-    if (!lua_toboolean(L, 2) && check_tables(reader, &error) != ERROR_OK) return push_failure(L, &error);
+    if (!lua_toboolean(L, 2) && check_tables(reader, &error) != ERROR_OK)
+        return push_failure(L, &error);
     if (reader->keeps_nothing)
-        return backup_reader_end(&reader->backup, &error) == ERROR_OK ? push_boolean(L, true) : push_failure(L, &error);
+        return backup_reader_end(&reader->backup, &error) == ERROR_OK ? push_boolean(L, true)
+                                                                      : push_failure(L, &error);
     if (check_whole(reader, &error) != ERROR_OK) return push_failure(L, &error);
     struct raft_configuration members = {0};
     if (raft_configuration_decode(head->meta.configuration, &members, NULL) != ERROR_OK) {
@@ -255,7 +277,8 @@ static int rest(lua_State *L)
 {
     const struct reader *reader = check_reader(L);
     push_slice(L, buffer_slice(&reader->rest));
-    return 1 + push_u64(L, reader->tables.position > 0 ? reader->tables.position : reader->backup.position);
+    return 1 + push_u64(L, reader->tables.position > 0 ? reader->tables.position
+                                                       : reader->backup.position);
 }
 
 static int select_rows(lua_State *L)
@@ -276,9 +299,11 @@ static int select_rows(lua_State *L)
 
 static int check_database(lua_State *L)
 {
-    struct store_tables *tables = store_tables_new(&(struct store_tables_options){.folder = luaL_checkstring(L, 1)});
+    struct store_tables *tables =
+        store_tables_new(&(struct store_tables_options){.folder = luaL_checkstring(L, 1)});
     struct tables_report report;
-    store_tables_run(tables, &(struct tables_job){.kind = TABLES_CHECK, .file = TABLES_OWN}, &report);
+    store_tables_run(tables, &(struct tables_job){.kind = TABLES_CHECK, .file = TABLES_OWN},
+                     &report);
     store_tables_free(tables);
     lua_pushboolean(L, true);
     return report.error.code == ERROR_OK ? 1 : push_failure(L, &report.error);
@@ -301,10 +326,13 @@ static int check_log(lua_State *L)
     lua_newtable(L);
     lua_newtable(L);
     for (; at < bytes.size; at += size, index++, chain = entry.chain, chained = true) {
-        if (raft_entry_decode(slice_of(bytes.data + at, bytes.size - at), &entry, &size, &error) != ERROR_OK) break;
+        if (raft_entry_decode(slice_of(bytes.data + at, bytes.size - at), &entry, &size, &error) !=
+            ERROR_OK)
+            break;
         foreign = entry.index != index + 1 || (chained && !raft_entry_follows(&entry, chain));
         if (foreign) break;
-        if (entry.type != RAFT_SKIP && entry.type != RAFT_REWIND && entry.type != RAFT_RESTORE) continue;
+        if (entry.type != RAFT_SKIP && entry.type != RAFT_REWIND && entry.type != RAFT_RESTORE)
+            continue;
         push_slice(L, slice_of(bytes.data + at, size));
         append_item(L);
     }
@@ -313,7 +341,8 @@ static int check_log(lua_State *L)
     set_u64(L, "index", index);
     if (chained) set_u64(L, "chain", chain);
     set_boolean(L, "foreign", foreign);
-    if (at < bytes.size) set_text(L, "problem", foreign ? "the next entry is of another history" : error.text);
+    if (at < bytes.size)
+        set_text(L, "problem", foreign ? "the next entry is of another history" : error.text);
     return 1;
 }
 
@@ -331,21 +360,32 @@ static int to_json(lua_State *L)
     struct slice bytes = check_slice(L, 1), value;
     size_t at = (size_t)luaL_checkinteger(L, 2) - 1, size = (size_t)luaL_checkinteger(L, 3);
     luaL_argcheck(L, at < bytes.size, 2, "out of range");
-    struct mp_reader reader = mp_reader_of(slice_of(bytes.data + at, size < bytes.size - at ? size : bytes.size - at));
+    struct mp_reader reader =
+        mp_reader_of(slice_of(bytes.data + at, size < bytes.size - at ? size : bytes.size - at));
     struct buffer text = {0};
-    bool done = mp_skip(&reader, &value) && json_from_value(value, &text, &(struct error){0}) == ERROR_OK;
+    bool done =
+        mp_skip(&reader, &value) && json_from_value(value, &text, &(struct error){0}) == ERROR_OK;
     return push_buffer(L, &text) && done ? 1 + push_u64(L, at + value.size + 1) : 0;
 }
 
 int luaopen_moonclave_archive(lua_State *L)
 {
     static const luaL_Reg reader[] = {
-        {"feed", feed}, {"finish", finish},      {"system", get_system}, {"state", read_state},     {"origin", origin},
-        {"rest", rest}, {"close", close_reader}, {"__gc", close_reader}, {"__close", close_reader}, {NULL, NULL},
+        {"feed", feed},
+        {"finish", finish},
+        {"system", get_system},
+        {"state", read_state},
+        {"origin", origin},
+        {"rest", rest},
+        {"close", close_reader},
+        {"__gc", close_reader},
+        {"__close", close_reader},
+        {NULL, NULL},
     };
-    static const luaL_Reg functions[] = {
-        {"reader", new_reader},   {"checksum", checksum}, {"select", select_rows},  {"check_tables", check_database},
-        {"from_json", from_json}, {"to_json", to_json},   {"check_log", check_log}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"reader", new_reader},   {"checksum", checksum},
+                                         {"select", select_rows},  {"check_tables", check_database},
+                                         {"from_json", from_json}, {"to_json", to_json},
+                                         {"check_log", check_log}, {NULL, NULL}};
     define_type(L, READER, reader);
     luaL_newlib(L, functions);
     return 1;

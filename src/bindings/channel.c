@@ -1,31 +1,41 @@
 /*
- * moonclave.channel: a msgpack-RPC connection that never waits, for the client library (lua/moonclave/client). It
- * writes requests and reads answers. Lua decides who waits for which answer, and what is sent again.
+ * moonclave.channel: a msgpack-RPC connection that never waits, for the client library
+ * (lua/moonclave/client). It writes requests and reads answers. Lua decides who waits for which
+ * answer, and what is sent again.
  *
- *   open(address, token) -> channel    Begins to connect to "127.0.0.1:5001", "[::1]:5001", "unix:/path" or "/path",
- *                                      with TLS if there is a token. Fails with nil and the reason.
- *   resolve(address, numeric) -> list  Turns HOST:PORT into addresses for `open`. Fails with nil and the reason. The
- *                                      system's resolver may take long. With `numeric` it is not asked, and a name
- *                                      returns nil, nil, host, port.
- *   pack(value) -> bytes               Raises an error if the value is not plain data. Nil becomes an empty array.
- *   unpack(bytes) -> list, count       Reads msgpack values that follow each other. Raises an error for other bytes.
+ *   open(address, token) -> channel    Begins to connect to "127.0.0.1:5001", "[::1]:5001",
+ *                                      "unix:/path" or "/path", with TLS if there is a token. Fails
+ *                                      with nil and the reason.
+ *   resolve(address, numeric) -> list  Turns HOST:PORT into addresses for `open`. Fails with nil
+ *                                      and the reason. The system's resolver may take long. With
+ *                                      `numeric` it is not asked, and a name returns nil, nil,
+ *                                      host, port.
+ *   pack(value) -> bytes               Raises an error if the value is not plain data. Nil becomes
+ *                                      an empty array.
+ *   unpack(bytes) -> list, count       Reads msgpack values that follow each other. Raises an error
+ *                                      for other bytes.
  *   set() -> set                       Makes a set of channels that are waited for together.
  *   clock() -> seconds                 Reads the monotonic clock.
  *   random() -> number                 Returns a number from 0 up to, but not including, 1.
  *
- *   channel:send(method, params) -> id, offset    Queues a request with packed params, which ends at this offset.
- *   channel:written() -> offset        Returns how many bytes were written. A request that ends later is not sent yet.
- *   channel:work()                     Connects, reads and writes as far as possible without waiting.
+ *   channel:send(method, params) -> id, offset    Queues a request with packed params, which ends
+ *                                                 at this offset.
+ *   channel:written() -> offset        Returns how many bytes were written. A request that ends
+ *                                      later is not sent yet.
+ *   channel:work()                     Connects, reads and writes as far as possible without
+ *                                      waiting.
  *   channel:flush()                    Only writes.
  *   channel:next() -> id, error, result    Returns the next answer, or nothing.
  *   channel:state() -> state, reason, unauthorized
- *                                      The state is "connecting", "open" or "closed". `unauthorized` is true if the
- *                                      node has refused the token.
+ *                                      The state is "connecting", "open" or "closed".
+ *                                      `unauthorized` is true if the node has refused the token.
  *   channel:close()
  *
  *   set:add(channel)                   Adds a channel until that is closed.
- *   set:wait(seconds)                  Waits until one of the channels has worked, or a signal arrives.
- *   set:fd() -> descriptor             For other event loops: it is readable when wait(0) has something to do.
+ *   set:wait(seconds)                  Waits until one of the channels has worked, or a signal
+ *                                      arrives.
+ *   set:fd() -> descriptor             For other event loops: it is readable when wait(0) has
+ *                                      something to do.
  *   set:close()
  *
  * A channel that the other side has closed keeps the answers that have been read.
@@ -57,9 +67,10 @@
 #define ELEMENTS_MAX     (1u << 24)
 #define READ_SIZE        65536
 #define KEPT_MAX         (1u << 20) /* a larger buffer is freed when it is empty */
-#define EVENTS_MAX       32         /* One wait handles so many events. The next wait finds the others. */
-#define LOST_MS          10000      /* the connection ends if sent data is not acknowledged for so long */
-#define SECONDS_MAX      86400.0
+#define EVENTS_MAX       32 /* One wait handles so many events. The next wait finds the others. */
+/* the connection ends if sent data is not acknowledged for so long */
+#define LOST_MS     10000
+#define SECONDS_MAX 86400.0
 
 enum channel_state { CONNECTING, OPEN, CLOSED };
 
@@ -70,9 +81,10 @@ struct channel {
     uint32_t events; /* the events that the set waits for */
     uint32_t last_id;
     struct rpc_parser parser;
-    struct tls *tls;             /* null: the connection is not encrypted */
-    bool connected;              /* TCP is connected. The TLS handshake may still be under way. */
-    struct buffer plain, sealed; /* `plain` is encrypted into `output`, and `sealed` is decrypted into `input`. */
+    struct tls *tls; /* null: the connection is not encrypted */
+    bool connected;  /* TCP is connected. The TLS handshake may still be under way. */
+    /* `plain` is encrypted into `output`, and `sealed` is decrypted into `input`. */
+    struct buffer plain, sealed;
     struct buffer output, input;
     size_t output_written, input_taken; /* The buffers begin with so many bytes that are done. */
     uint64_t queued, written;           /* bytes since the channel was opened */
@@ -144,7 +156,9 @@ static int resolve(lua_State *L)
     append_item(L);
     if (unix_path(address)) return 1;
     if (!raft_address_split(address, host, &port) || port == 0)
-        return push_reason(L, "not an address: it is HOST:PORT, as in 127.0.0.1:5001, or the path of a unix socket");
+        return push_reason(
+            L,
+            "not an address: it is HOST:PORT, as in 127.0.0.1:5001, or the path of a unix socket");
     int status = lookup(address, AI_NUMERICHOST, &list);
     if (status != 0 && lua_toboolean(L, 2)) {
         lua_pushnil(L), lua_pushnil(L);
@@ -153,7 +167,9 @@ static int resolve(lua_State *L)
         return 4;
     }
     if (status != 0) status = lookup(address, 0, &list);
-    if (status != 0) return push_reason(L, lua_pushfstring(L, "the host is not known: %s", gai_strerror(status)));
+    if (status != 0)
+        return push_reason(L,
+                           lua_pushfstring(L, "the host is not known: %s", gai_strerror(status)));
     lua_Integer count = 0;
     for (const struct addrinfo *at = list; at != NULL; at = at->ai_next) {
         char number[NI_MAXHOST], service[NI_MAXSERV];
@@ -196,12 +212,14 @@ static int open_channel(lua_State *L)
     *channel = (struct channel){.state = CONNECTING, .fd = -1, .set = -1};
     if (!path && !lua_isnoneornil(L, 2)) {
         struct credential credential;
-        if (!token_read(check_slice(L, 2), &credential)) return push_reason(L, "its token is not valid");
+        if (!token_read(check_slice(L, 2), &credential))
+            return push_reason(L, "its token is not valid");
         channel->tls = tls_connect(&credential);
     }
     if (path) {
         struct sockaddr_un at = {.sun_family = AF_UNIX};
-        if (strlen(path) >= sizeof at.sun_path) return push_reason(L, "a unix socket's path has at most 107 bytes");
+        if (strlen(path) >= sizeof at.sun_path)
+            return push_reason(L, "a unix socket's path has at most 107 bytes");
         strcpy(at.sun_path, path);
         begin(channel, (const struct sockaddr *)&at, sizeof at);
     } else {
@@ -220,11 +238,13 @@ static void continue_connect(struct channel *channel)
     int problem = 0;
     socklen_t size = sizeof problem, own_size = sizeof own, peer_size = sizeof peer;
     if (getsockopt(channel->fd, SOL_SOCKET, SO_ERROR, &problem, &size) != 0) problem = errno;
-    if (problem == 0 && getpeername(channel->fd, (struct sockaddr *)&peer, &peer_size) != 0) return; /* pending */
-    /* If nobody listens on a port of this machine, the socket may get that port itself, and connect to itself. */
+    /* pending */
+    if (problem == 0 && getpeername(channel->fd, (struct sockaddr *)&peer, &peer_size) != 0) return;
+    /* If nobody listens on a port of this machine, the socket may get that port itself, and connect
+     * to itself. */
     if (problem == 0 && peer.ss_family != AF_UNIX &&
-        getsockname(channel->fd, (struct sockaddr *)&own, &own_size) == 0 && own_size == peer_size &&
-        memcmp(&own, &peer, own_size) == 0)
+        getsockname(channel->fd, (struct sockaddr *)&own, &own_size) == 0 &&
+        own_size == peer_size && memcmp(&own, &peer, own_size) == 0)
         problem = ECONNREFUSED;
     if (problem == 0)
         connected(channel);
@@ -234,7 +254,8 @@ static void continue_connect(struct channel *channel)
 
 /* ---- bytes ---- */
 
-/* Removes the bytes that are done once they are the larger half, so that each byte is moved about once. */
+/* Removes the bytes that are done once they are the larger half, so that each byte is moved about
+ * once. */
 static void drop_front(struct buffer *buffer, size_t *done)
 {
     if (*done < buffer->size - *done) return;
@@ -248,7 +269,8 @@ static void drop_front(struct buffer *buffer, size_t *done)
 static void write_output(struct channel *channel)
 {
     if (channel->tls != NULL) tls_encrypt(channel->tls, &channel->plain, &channel->output);
-    while (channel->state != CLOSED && channel->connected && channel->output_written < channel->output.size) {
+    while (channel->state != CLOSED && channel->connected &&
+           channel->output_written < channel->output.size) {
         ssize_t size = send(channel->fd, channel->output.data + channel->output_written,
                             channel->output.size - channel->output_written, MSG_NOSIGNAL);
         if (size > 0) {
@@ -267,7 +289,8 @@ static void write_output(struct channel *channel)
 static void decrypt(struct channel *channel)
 {
     struct error error;
-    enum error_code code = tls_decrypt(channel->tls, buffer_slice(&channel->sealed), &channel->input, &error);
+    enum error_code code =
+        tls_decrypt(channel->tls, buffer_slice(&channel->sealed), &channel->input, &error);
     channel->unauthorized = code == ERROR_UNAUTHORIZED;
     if (code != ERROR_OK)
         disconnect(channel, error.text);
@@ -290,10 +313,10 @@ static void read_input(struct channel *channel)
             if (channel->tls != NULL) decrypt(channel);
             if ((size_t)size < capacity) return;
         } else if (size == 0) {
-            disconnect(channel,
-                       channel->state == OPEN
-                           ? "it closed the connection"
-                           : "it closed the connection before authenticating: does the node have a --secret-file?");
+            disconnect(channel, channel->state == OPEN
+                                    ? "it closed the connection"
+                                    : "it closed the connection before authenticating: does the "
+                                      "node have a --secret-file?");
         } else if (errno == EAGAIN) {
             return;
         } else if (errno != EINTR) {
@@ -305,11 +328,13 @@ static void read_input(struct channel *channel)
 static void make_progress(struct channel *channel)
 {
     if (channel->state == CONNECTING) continue_connect(channel);
-    read_input(channel); /* Reading comes first, because a failed write would hide answers that have arrived. */
+    /* Reading comes first, because a failed write would hide answers that have arrived. */
+    read_input(channel);
     write_output(channel);
 }
 
-/* Tells the set which events to wait for. They are level-triggered: what is not read now is reported again. */
+/* Tells the set which events to wait for. They are level-triggered: what is not read now is
+ * reported again. */
 static void update_events(struct channel *channel)
 {
     if (channel->set < 0) return;
@@ -454,8 +479,8 @@ static int next_answer(lua_State *L)
 {
     struct channel *channel = to_channel(L, 1);
     if (channel->input.size == channel->input_taken) return 0;
-    struct slice bytes =
-        slice_of(channel->input.data + channel->input_taken, channel->input.size - channel->input_taken);
+    struct slice bytes = slice_of(channel->input.data + channel->input_taken,
+                                  channel->input.size - channel->input_taken);
     struct mp_limits limits = rpc_limits(ANSWER_BYTES_MAX);
     struct rpc_message message;
     struct error error;
@@ -465,17 +490,17 @@ static int next_answer(lua_State *L)
     enum error_code code = rpc_next(&channel->parser, bytes, &limits, &message, &size, &error);
     if (code == ERROR_OK && size == 0) return 0;
     if (code == ERROR_OK && message.type == RPC_RESPONSE) {
-        struct mp_reader reason = mp_reader_of(message.error), result = mp_reader_of(message.result);
+        struct mp_reader reason = mp_reader_of(message.error),
+                         result = mp_reader_of(message.result);
         lua_pushinteger(L, message.id);
         if (value_push(L, &reason) && value_push_data(L, &result)) {
             channel->input_taken += size;
             return 3;
         }
     }
-    disconnect(channel,
-               code == ERROR_TOO_LARGE
-                   ? error.text
-                   : "the server does not speak msgpack-RPC: is this the node's --addr, and not its HTTP port?");
+    disconnect(channel, code == ERROR_TOO_LARGE ? error.text
+                                                : "the server does not speak msgpack-RPC: is this "
+                                                  "the node's --addr, and not its HTTP port?");
     buffer_clear(&channel->input);
     channel->input_taken = 0;
     return 0;

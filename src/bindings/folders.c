@@ -1,36 +1,44 @@
 /*
- * moonclave.folders: the data folders of stopped nodes, for the commands that inspect them or recover from one.
+ * moonclave.folders: the data folders of stopped nodes, for the commands that inspect them or
+ * recover from one.
  *
- *   open(path) -> folder      Holds the folder's lock until it is closed. Refuses the folder of a running node.
+ *   open(path) -> folder      Holds the folder's lock until it is closed. Refuses the folder of a
+ *                             running node.
  *   entry(bytes) -> entry     Decodes an entry, as folder:entries does.
  *
- *   folder:about() -> table   Returns these fields, each of which is nil if it cannot be read: folder (the path), id,
- *                             incarnation, cluster, term, voted_for; first_entry and last_entry, unless the log is
- *                             empty; committed, an index that is known to be committed; last_index and last_term, the
- *                             end of the log or else of the snapshot; snapshot = { index, term, size, state_hash };
- *                             servers, outgoing and servers_index, from the newest configuration; exposed, which
- *                             is true if other users can read the data; volatile, as from store_why_volatile; and
- *                             disk = { free, total, needed }: the bytes that the node has or can get, and needs.
- *   folder:tables() -> table  Checks the file of the SQL tables. Returns { needed, index, rows, hash }, or { needed,
- *                             damage }, or nil if the node has no tables. `needed` is the index that the file must
- *                             have.
+ *   folder:about() -> table   Returns these fields, each of which is nil if it cannot be read:
+ *                             folder (the path), id, incarnation, cluster, term, voted_for;
+ *                             first_entry and last_entry, unless the log is empty; committed, an
+ *                             index that is known to be committed; last_index and last_term, the
+ *                             end of the log or else of the snapshot; snapshot = { index, term,
+ *                             size, state_hash }; servers, outgoing and servers_index, from the
+ *                             newest configuration; exposed, which is true if other users can read
+ *                             the data; volatile, as from store_why_volatile; and disk = { free,
+ *                             total, needed }: the bytes that the node has or can get, and needs.
+ *   folder:tables() -> table  Checks the file of the SQL tables. Returns { needed, index, rows,
+ *                             hash }, or { needed, damage }, or nil if the node has no tables.
+ *                             `needed` is the index that the file must have.
  *   folder:entries(first, last, take, backwards, with_bytes)
- *                             Calls take(entry) for each entry of the log, until it returns true. An entry has index,
- *                             term, type, time_ms, chain; session and sequence, or key; payload, of a command
- *                             { command, arguments, user }; a configuration also has servers and outgoing. If the
- *                             payload is not a value, it is a string, and raw is true. A damaged entry is { index,
- *                             damaged }. If with_bytes is true, an entry also has its encoding, as `bytes`.
+ *                             Calls take(entry) for each entry of the log, until it returns true.
+ *                             An entry has index, term, type, time_ms, chain; session and sequence,
+ *                             or key; payload, of a command { command, arguments, user }; a
+ *                             configuration also has servers and outgoing. If the payload is not a
+ *                             value, it is a string, and raw is true. A damaged entry is { index,
+ *                             damaged }. If with_bytes is true, an entry also has its encoding, as
+ *                             `bytes`.
  *   folder:snapshot(oldest) -> index, meta, pieces
- *                             Returns the newest or the oldest snapshot: its encoded meta, and a list of its bytes.
+ *                             Returns the newest or the oldest snapshot: its encoded meta, and a
+ *                             list of its bytes.
  *   folder:check(progress) -> findings
- *                             Returns all damage as a list of { part, code, file, index, offset, text }. Calls
- *                             progress(done, total) meanwhile, unless that is nil.
- *   folder:recover() -> table Copies the files, makes the node the only member of a new cluster, and closes the folder.
+ *                             Returns all damage as a list of { part, code, file, index, offset,
+ *                             text }. Calls progress(done, total) meanwhile, unless that is nil.
+ *   folder:recover() -> table Copies the files, makes the node the only member of a new cluster,
+ *   and closes the folder.
  *                             Returns { copy, cluster, index, term }
  *   folder:close()
  *
- * common/trees.h describes a server. Hashes and clusters are 16 hexadecimal digits, as in a node's status. Errors are
- * raised as { code, message }.
+ * common/trees.h describes a server. Hashes and clusters are 16 hexadecimal digits, as in a node's
+ * status. Errors are raised as { code, message }.
  */
 #include "base/memory.h"
 #include "host/host.h"
@@ -68,7 +76,8 @@ struct folder {
 
 /* ---- opening ---- */
 
-static bool note_end(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
+static bool note_end(void *context, raft_index index, const struct raft_entry *entry,
+                     const struct error *damage)
 {
     struct folder *folder = context;
     (void)damage;
@@ -83,7 +92,8 @@ static bool note_configuration(void *context, raft_index index, const struct raf
     struct folder *folder = context;
     (void)damage;
     if (entry == NULL || entry->type != RAFT_CONFIGURATION) return true;
-    if (raft_configuration_decode(entry->payload.bytes, &folder->members, NULL) != ERROR_OK) return true;
+    if (raft_configuration_decode(entry->payload.bytes, &folder->members, NULL) != ERROR_OK)
+        return true;
     folder->members_index = index;
     return false;
 }
@@ -93,8 +103,10 @@ static int open_folder(lua_State *L)
     const char *path = luaL_checkstring(L, 1);
     struct folder *folder = new_object(L, FOLDER, sizeof *folder, 0);
     struct error error;
-    if (store_inspect_open(path, &folder->inspection, &error) != ERROR_OK) raise_if_failed(L, &error);
-    const struct store_overview *overview = folder->overview = store_inspect_overview(folder->inspection);
+    if (store_inspect_open(path, &folder->inspection, &error) != ERROR_OK)
+        raise_if_failed(L, &error);
+    const struct store_overview *overview = folder->overview =
+        store_inspect_overview(folder->inspection);
     const struct raft_snapshot_meta *snapshot = &overview->meta.snapshot;
     /* Rows up to the base are about to be removed. */
     raft_index base = overview->has[STORE_META_BASE] ? overview->meta.base.index : 0;
@@ -105,7 +117,8 @@ static int open_folder(lua_State *L)
     }
     store_inspect_rows(folder->inspection, base + 1, INT64_MAX, true, note_end, folder, NULL);
     raft_index since = folder->members_index > base ? folder->members_index : base;
-    store_inspect_rows(folder->inspection, since + 1, INT64_MAX, true, note_configuration, folder, NULL);
+    store_inspect_rows(folder->inspection, since + 1, INT64_MAX, true, note_configuration, folder,
+                       NULL);
     return 1;
 }
 
@@ -214,15 +227,16 @@ static bool set_value(lua_State *L, const char *name, struct slice bytes)
     return true;
 }
 
-/* A command is [name, arguments] or [name, arguments, user]. It is not read as one value, which could then be nested
- * too deeply. */
+/* A command is [name, arguments] or [name, arguments, user]. It is not read as one value, which
+ * could then be nested too deeply. */
 static bool set_command(lua_State *L, struct slice payload)
 {
     struct mp_reader reader = mp_reader_of(payload);
     struct slice name, arguments, user = {0};
     uint32_t count;
-    if (!mp_read_array(&reader, &count) || count < 2 || !mp_read_string(&reader, &name) || !utf8_valid(name) ||
-        !mp_skip(&reader, &arguments) || (count == 3 && !mp_skip(&reader, &user)) || !mp_at_end(&reader))
+    if (!mp_read_array(&reader, &count) || count < 2 || !mp_read_string(&reader, &name) ||
+        !utf8_valid(name) || !mp_skip(&reader, &arguments) ||
+        (count == 3 && !mp_skip(&reader, &user)) || !mp_at_end(&reader))
         return false;
     lua_createtable(L, 0, 2);
     set_slice(L, "command", name);
@@ -258,7 +272,8 @@ static void push_entry(lua_State *L, const struct raft_entry *entry)
         set_boolean(L, "raw", true);
     }
     if (entry->type != RAFT_CONFIGURATION) return;
-    if (raft_configuration_decode(payload, &configuration, NULL) == ERROR_OK) set_configuration(L, &configuration);
+    if (raft_configuration_decode(payload, &configuration, NULL) == ERROR_OK)
+        set_configuration(L, &configuration);
     raft_configuration_deinit(&configuration);
 }
 
@@ -267,7 +282,8 @@ static int decode_entry(lua_State *L)
     struct raft_entry entry;
     struct error error;
     size_t size;
-    if (raft_entry_decode(check_slice(L, 1), &entry, &size, &error) != ERROR_OK) raise_if_failed(L, &error);
+    if (raft_entry_decode(check_slice(L, 1), &entry, &size, &error) != ERROR_OK)
+        raise_if_failed(L, &error);
     push_entry(L, &entry);
     set_slice(L, "bytes", check_slice(L, 1));
     return 1;
@@ -275,11 +291,12 @@ static int decode_entry(lua_State *L)
 
 struct reading {
     lua_State *L; /* `take` is at index 4 */
-    int result;   /* The status of the last call. After an error, the error is on top of the stack. */
+    int result; /* The status of the last call. After an error, the error is on top of the stack. */
     bool with_bytes;
 };
 
-static bool take_entry(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
+static bool take_entry(void *context, raft_index index, const struct raft_entry *entry,
+                       const struct error *damage)
 {
     struct reading *reading = context;
     lua_State *L = reading->L;
@@ -309,13 +326,15 @@ static int entries(lua_State *L)
 {
     const struct folder *folder = check_folder(L);
     const struct store_overview *overview = folder->overview;
-    raft_index first = (raft_index)luaL_checkinteger(L, 2), last = (raft_index)luaL_checkinteger(L, 3);
+    raft_index first = (raft_index)luaL_checkinteger(L, 2),
+               last = (raft_index)luaL_checkinteger(L, 3);
     struct reading reading = {.L = L, .with_bytes = lua_toboolean(L, 6)};
     struct error error;
     luaL_checktype(L, 4, LUA_TFUNCTION);
-    if (overview->has[STORE_META_BASE] && first <= overview->meta.base.index) first = overview->meta.base.index + 1;
-    enum error_code code =
-        store_inspect_rows(folder->inspection, first, last, lua_toboolean(L, 5), take_entry, &reading, &error);
+    if (overview->has[STORE_META_BASE] && first <= overview->meta.base.index)
+        first = overview->meta.base.index + 1;
+    enum error_code code = store_inspect_rows(folder->inspection, first, last, lua_toboolean(L, 5),
+                                              take_entry, &reading, &error);
     if (reading.result != LUA_OK) return lua_error(L);
     if (code != ERROR_OK) raise_if_failed(L, &error);
     return 0;
@@ -390,17 +409,23 @@ static bool feed(void *context, struct slice bytes)
     return trees_feed(&feeding->trees, bytes, &feeding->error) == ERROR_OK;
 }
 
-/* Checks the snapshot as a starting node does, unless damage has been found in its bytes already. */
+/* Checks the snapshot as a starting node does, unless damage has been found in its bytes
+ * already. */
 static void check_trees(const struct folder *folder, struct checking *checking)
 {
     const struct store_overview *overview = folder->overview;
-    struct store_finding finding = {
-        .part = STORE_PART_SNAPSHOT, .file = overview->folder, .index = overview->meta.snapshot.index};
+    struct store_finding finding = {.part = STORE_PART_SNAPSHOT,
+                                    .file = overview->folder,
+                                    .index = overview->meta.snapshot.index};
     struct feeding feeding = {0};
-    if (checking->snapshot || !overview->has[STORE_META_SNAPSHOT] || overview->meta.snapshot.index == 0) return;
+    if (checking->snapshot || !overview->has[STORE_META_SNAPSHOT] ||
+        overview->meta.snapshot.index == 0)
+        return;
     trees_init(&feeding.trees, &overview->meta.snapshot);
-    enum error_code code = store_inspect_snapshot(folder->inspection, false, feed, &feeding, &feeding.error);
-    if (code == ERROR_OK && feeding.error.code == ERROR_OK) trees_finish(&feeding.trees, &feeding.error);
+    enum error_code code =
+        store_inspect_snapshot(folder->inspection, false, feed, &feeding, &feeding.error);
+    if (code == ERROR_OK && feeding.error.code == ERROR_OK)
+        trees_finish(&feeding.trees, &feeding.error);
     trees_deinit(&feeding.trees);
     finding.code = feeding.error.code;
     snprintf(finding.text, sizeof finding.text, "%s", feeding.error.text);
@@ -424,15 +449,18 @@ static int check(lua_State *L)
 
 struct recovery {
     char *folder, *copy;
-    struct identity identity; /* The identity and the end of the log are those before the recovery. */
+    /* The identity and the end of the log are those before the recovery. */
+    struct identity identity;
     struct log_end end;
     uint64_t cluster; /* the new one */
     struct raft_entry entry;
     struct buffer first, next; /* Encoded configurations. `next` is the payload of the entry. */
 };
 
-/* Makes a configuration with this node as its only voter, without the labels that nodes set themselves. */
-static void only_self(const struct folder *folder, const struct raft_server *self, struct raft_configuration *own)
+/* Makes a configuration with this node as its only voter, without the labels that nodes set
+ * themselves. */
+static void only_self(const struct folder *folder, const struct raft_server *self,
+                      struct raft_configuration *own)
 {
     raft_configuration_init(own);
     struct raft_server *server = raft_configuration_insert(own, self);
@@ -453,15 +481,18 @@ static void set_label(struct raft_configuration *own, const char *name, uint64_t
 }
 
 /*
- * One transaction writes an entry and three rows. The entry is a configuration with this node alone, in a term higher
- * than any that the node has seen. It is the last of the log: to commit it, the leader commits everything before it.
- * The rows are the term, the first configuration, and its hash, which is the cluster's name (host/members/bootstrap.c).
- * The new first configuration has this node, the previous cluster, and a random number, so that two recoveries never
- * give the same name. Messages of the lost servers carry the old name and are ignored (host/members/members.c), however
- * high their terms. The incarnation stays the same, since earlier configurations in the log identify the node by it.
- * The entry's flag, time and seed move fences and session ids past those of the lost entries (host/replica/offsets.h).
+ * One transaction writes an entry and three rows. The entry is a configuration with this node
+ * alone, in a term higher than any that the node has seen. It is the last of the log: to commit it,
+ * the leader commits everything before it. The rows are the term, the first configuration, and its
+ * hash, which is the cluster's name (host/members/bootstrap.c). The new first configuration has
+ * this node, the previous cluster, and a random number, so that two recoveries never give the same
+ * name. Messages of the lost servers carry the old name and are ignored (host/members/members.c),
+ * however high their terms. The incarnation stays the same, since earlier configurations in the log
+ * identify the node by it. The entry's flag, time and seed move fences and session ids past those
+ * of the lost entries (host/replica/offsets.h).
  */
-static void plan(const struct folder *folder, const struct raft_server *self, struct recovery *recovery)
+static void plan(const struct folder *folder, const struct raft_server *self,
+                 struct recovery *recovery)
 {
     const struct store_overview *overview = folder->overview;
     const struct log_end *end = &folder->end;
@@ -485,7 +516,8 @@ static void plan(const struct folder *folder, const struct raft_server *self, st
     recovery->entry = (struct raft_entry){
         .type = RAFT_CONFIGURATION,
         .flags = RAFT_ENTRY_RECOVERY,
-        .term = 1 + (overview->meta.hard_state.term > end->term ? overview->meta.hard_state.term : end->term),
+        .term = 1 + (overview->meta.hard_state.term > end->term ? overview->meta.hard_state.term
+                                                                : end->term),
         .index = end->index + 1,
         .time_ms = now_ms > end->time_ms ? now_ms : end->time_ms,
         .seed = nonce,
@@ -508,7 +540,8 @@ static enum error_code write_recovery(const struct recovery *recovery, struct er
     change.hard_state.promise_us = durable->hard_state.promise_us;
     if (durable->last_index != recovery->end.index || durable->last_chain != recovery->end.chain ||
         store_identity(store)->cluster != recovery->identity.cluster)
-        code = error_set(error, ERROR_UNAVAILABLE, "%s has changed in the meantime: check it again", recovery->folder);
+        code = error_set(error, ERROR_UNAVAILABLE, "%s has changed in the meantime: check it again",
+                         recovery->folder);
     else
         code = store_recover(store, &change, error);
     store_close(store);
@@ -532,7 +565,8 @@ static int recover(lua_State *L)
         close_folder(L);
         code = write_recovery(&recovery, &why);
         if (code != ERROR_OK)
-            error_set(&error, code, "%.240s; the original folder is in %.240s", why.text, recovery.copy);
+            error_set(&error, code, "%.240s; the original folder is in %.240s", why.text,
+                      recovery.copy);
     }
     if (code == ERROR_OK) {
         lua_createtable(L, 0, 4);
@@ -551,11 +585,19 @@ static int recover(lua_State *L)
 
 int luaopen_moonclave_folders(lua_State *L)
 {
-    static const luaL_Reg functions[] = {{"open", open_folder}, {"entry", decode_entry}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"open", open_folder}, {"entry", decode_entry}, {NULL, NULL}};
     static const luaL_Reg methods[] = {
-        {"about", about},          {"entries", entries}, {"snapshot", read_snapshot}, {"tables", check_tables},
-        {"check", check},          {"recover", recover}, {"close", close_folder},     {"__gc", close_folder},
-        {"__close", close_folder}, {NULL, NULL},
+        {"about", about},
+        {"entries", entries},
+        {"snapshot", read_snapshot},
+        {"tables", check_tables},
+        {"check", check},
+        {"recover", recover},
+        {"close", close_folder},
+        {"__gc", close_folder},
+        {"__close", close_folder},
+        {NULL, NULL},
     };
     define_type(L, FOLDER, methods);
     luaL_newlib(L, functions);

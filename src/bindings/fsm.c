@@ -1,7 +1,8 @@
 /*
- * moonclave.fsm: state machines and bundles, for `moonclave check`, `sim` and specs. What a state machine logs is kept
- * until `logged` is called. `ranges` has the functions of script/ranges.h, for plain tables, and `pure` the modules of
- * script/pure.h. `watch`, `inside` and `lines` are described in lua/moonclave/watch/README.md.
+ * moonclave.fsm: state machines and bundles, for `moonclave check`, `sim` and specs. What a state
+ * machine logs is kept until `logged` is called. `ranges` has the functions of script/ranges.h, for
+ * plain tables, and `pure` the modules of script/pure.h. `watch`, `inside` and `lines` are
+ * described in lua/moonclave/watch/README.md.
  */
 #include "base/types/batch.h"
 #include "bindings/common/machine.h"
@@ -21,8 +22,8 @@ static void keep_line(void *context, const char *text)
 
 /* ---- bundles ---- */
 
-/* bundle(path) or bundle({path = contents}): bytes, or nil, code, text. After the bytes, bundle(path, true) also
- * returns the files that it leaves out, one on each line. */
+/* bundle(path) or bundle({path = contents}): bytes, or nil, code, text. After the bytes,
+ * bundle(path, true) also returns the files that it leaves out, one on each line. */
 static int make_bundle(lua_State *L)
 {
     struct buffer out = {0}, left_out = {0};
@@ -34,7 +35,8 @@ static int make_bundle(lua_State *L)
     } else {
         size_t count = 0;
         luaL_checktype(L, 1, LUA_TTABLE);
-        for (lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1)) count++;
+        for (lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1))
+            count++;
         struct bundle_source *files = lua_newuserdatauv(L, count * sizeof *files, 0);
         for (count = 0, lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1)) {
             luaL_argcheck(L, lua_type(L, -2) == LUA_TSTRING && lua_type(L, -1) == LUA_TSTRING, 1,
@@ -98,7 +100,8 @@ static int machine_load(lua_State *L)
     struct machine_entry entry = check_entry(L, 4);
     struct slice config = push_encoded(L, 3);
     struct error error;
-    return push_error(L, self->machine.load(self->fsm, &entry, check_slice(L, 2), config, &error), &error);
+    return push_error(L, self->machine.load(self->fsm, &entry, check_slice(L, 2), config, &error),
+                      &error);
 }
 
 /* machine:apply(entry, name, arguments, user): code, reply, the reply's bytes */
@@ -111,14 +114,15 @@ static int machine_apply(lua_State *L)
     return push_reply(L, self->machine.apply(self->fsm, &entry, body, &reply), &reply);
 }
 
-/* machine:advance(entry): fires what is due at the entry's time, as a node does before it applies the entry. Returns
- * the timers, as a list of { command, code, reply }. */
+/* machine:advance(entry): fires what is due at the entry's time, as a node does before it applies
+ * the entry. Returns the timers, as a list of { command, code, reply }. */
 static int machine_advance(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 2);
     lua_newtable(L);
-    while (entry.time_ms != MACHINE_NEVER && self->machine.advance(self->fsm, entry.time_ms) <= entry.time_ms) {
+    while (entry.time_ms != MACHINE_NEVER &&
+           self->machine.advance(self->fsm, entry.time_ms) <= entry.time_ms) {
         struct machine_timer timer;
         struct buffer reply = {0};
         enum error_code code = self->machine.fire(self->fsm, &entry, false, &timer, &reply);
@@ -169,9 +173,10 @@ static int scan_next(lua_State *L)
     return 5;
 }
 
-/* machine:scan(table): an iterator over the sorted keys and values of a table of the state; nil is the root. A nested
- * table is a pointer, followed by its number of keys, its height, and whether it is an object. The caller must keep the
- * machine alive and unchanged while it uses an iterator or a pointer. */
+/* machine:scan(table): an iterator over the sorted keys and values of a table of the state; nil is
+ * the root. A nested table is a pointer, followed by its number of keys, its height, and whether it
+ * is an object. The caller must keep the machine alive and unchanged while it uses an iterator or a
+ * pointer. */
 static int machine_scan(lua_State *L)
 {
     const struct state_table *table = check_table(L);
@@ -180,11 +185,13 @@ static int machine_scan(lua_State *L)
     return 1;
 }
 
-/* machine:encode(table, bytes_max): the table, by default the whole state, as msgpack; nil if it is larger */
+/* machine:encode(table, bytes_max): the table, by default the whole state, as msgpack; nil if it is
+ * larger */
 static int machine_encode(lua_State *L)
 {
     struct buffer out = {0};
-    bool fits = state_encode_within(check_table(L), &out, (size_t)luaL_optinteger(L, 3, LUA_MAXINTEGER));
+    bool fits =
+        state_encode_within(check_table(L), &out, (size_t)luaL_optinteger(L, 3, LUA_MAXINTEGER));
     push_buffer(L, &out);
     return fits;
 }
@@ -215,17 +222,20 @@ static int machine_sql(lua_State *L)
     return sql.size > 0 ? push_data(L, sql) : 0;
 }
 
-/* machine:changes(index): the list of the changes of SQL tables (base/types/rows.h) by that entry, and their bytes */
+/* machine:changes(index): the list of the changes of SQL tables (base/types/rows.h) by that entry,
+ * and their bytes */
 static int machine_changes(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
     struct slice bytes = self->machine.changes(self->fsm, (uint64_t)luaL_checkinteger(L, 2));
     lua_newtable(L);
-    for (struct mp_reader reader = mp_reader_of(bytes); value_push_data(L, &reader);) append_item(L);
+    for (struct mp_reader reader = mp_reader_of(bytes); value_push_data(L, &reader);)
+        append_item(L);
     return 1 + push_slice(L, bytes);
 }
 
-/* machine:check_select(statement): what tables_check_select says about it on the app's tables; or nil, code, text */
+/* machine:check_select(statement): what tables_check_select says about it on the app's tables; or
+ * nil, code, text */
 static int machine_check_select(lua_State *L)
 {
     struct slice schema = {0}, sql = check_slice(L, 2);
@@ -244,7 +254,8 @@ static int machine_logged(lua_State *L)
     return push_buffer(L, &self->logged);
 }
 
-/* machine:traceback(): where the last call's error was raised, a line for each frame; "" if no script raised it */
+/* machine:traceback(): where the last call's error was raised, a line for each frame; "" if no
+ * script raised it */
 static int machine_traceback(lua_State *L)
 {
     return push_slice(L, fsm_traceback(check_machine(L, 1)->fsm));
@@ -281,14 +292,15 @@ static int machine_snapshot_end(lua_State *L)
     return 0;
 }
 
-/* machine:restore_begin(bundle, entry): code, text. restore_feed(bytes): code, text or how many bytes were used.
- * restore_finish(entry, hash): code, text */
+/* machine:restore_begin(bundle, entry): code, text. restore_feed(bytes): code, text or how many
+ * bytes were used. restore_finish(entry, hash): code, text */
 static int machine_restore_begin(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 3);
     struct error error;
-    return push_error(L, self->machine.restore_begin(self->fsm, &entry, check_slice(L, 2), &error), &error);
+    return push_error(L, self->machine.restore_begin(self->fsm, &entry, check_slice(L, 2), &error),
+                      &error);
 }
 
 static int machine_restore_feed(lua_State *L)
@@ -319,7 +331,8 @@ static int machine_upgrade_whole(lua_State *L)
     struct machine_entry entry = check_entry(L, 3);
     struct machine_versions versions;
     struct error error;
-    enum error_code code = self->machine.upgrade(self->fsm, &entry, check_slice(L, 2), &versions, &error);
+    enum error_code code =
+        self->machine.upgrade(self->fsm, &entry, check_slice(L, 2), &versions, &error);
     return push_upgrade(L, code, &error, &versions);
 }
 

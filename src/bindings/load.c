@@ -1,17 +1,21 @@
 /*
- * moonclave.load: the load generator of `moonclave bench` (net/load.h), and the two protocols that it uses.
+ * moonclave.load: the load generator of `moonclave bench` (net/load.h), and the two protocols that
+ * it uses.
  *
- *   open(options) -> load   The options are { servers = { { host, port }, ... }, clients, pipeline, keys, reads, http,
- *                           token, put, get }. With a token, msgpack-RPC is encrypted. `put` and `get` are requests as
- *                           bytes, in which KEY and the 32-bit id of msgpack-RPC are replaced. Another C module may
- *                           supply `protocol`, a struct load_protocol, and `job`, a struct load_job for the requests
- *                           `take` and `ack`.
+ *   open(options) -> load   The options are { servers = { { host, port }, ... }, clients, pipeline,
+ *                           keys, reads, http, token, put, get }. With a token, msgpack-RPC is
+ *                           encrypted. `put` and `get` are requests as bytes, in which KEY and the
+ *                           32-bit id of msgpack-RPC are replaced. Another C module may supply
+ *                           `protocol`, a struct load_protocol, and `job`, a struct load_job for
+ *                           the requests `take` and `ack`.
  *   load:run(phase, seconds) -> ended, state
- *                           Runs "connect", "fill", "warmup", "measure" or "drain" for up to this time.
+ *                           Runs "connect", "fill", "warmup", "measure" or "drain" for up to this
+ *                           time.
  *   load:close() -> state   Requests without an answer count as errors.
  *
- * A state is { connected, filled, jobs, why, server, refused, wrong_protocol, put = figures, get = figures, errors =
- * { { code, count }, ... } }. Figures are { succeeded, failed, p50_ms, p99_ms, p99_9_ms, max_ms }.
+ * A state is { connected, filled, jobs, why, server, refused, wrong_protocol, put = figures, get =
+ * figures, errors = { { code, count }, ... } }. Figures are { succeeded, failed, p50_ms, p99_ms,
+ * p99_9_ms, max_ms }.
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
@@ -42,7 +46,8 @@ static void rpc_stamp(uint8_t *request, uint32_t id, uint32_t serial)
     memcpy(request + 3, &id, sizeof id); /* the id follows the bytes 0x94, 0x00, 0xce */
 }
 
-/* Reads only the first bytes of a complete message: [1, id, nil, result] is 0x94 0x01 id 0xc0 ... */
+/* Reads only the first bytes of a complete message: [1, id, nil, result] is 0x94 0x01 id 0xc0
+ * ... */
 static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
 {
     static const struct mp_limits limits = {
@@ -59,7 +64,8 @@ static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_
     answer->failed = reader.at[0] != 0xc0;
     answer->empty = reader.end - reader.at == 2 && reader.at[1] == 0xc0;
     struct slice error = slice_of(reader.at, (size_t)(reader.end - reader.at));
-    if (answer->failed && !mp_get_text(error, "code", answer->code, sizeof answer->code)) strcpy(answer->code, "?");
+    if (answer->failed && !mp_get_text(error, "code", answer->code, sizeof answer->code))
+        strcpy(answer->code, "?");
     return (ptrdiff_t)size;
 }
 
@@ -132,7 +138,8 @@ static void read_servers(lua_State *L, struct load_options *options)
         lua_geti(L, -2, (lua_Integer)i + 1);
         lua_geti(L, -1, 1);
         lua_geti(L, -2, 2);
-        servers[i] = (struct load_server){luaL_checkstring(L, -2), (uint16_t)luaL_checkinteger(L, -1)};
+        servers[i] =
+            (struct load_server){luaL_checkstring(L, -2), (uint16_t)luaL_checkinteger(L, -1)};
         lua_pop(L, 3);
     }
     options->servers = servers;
@@ -153,10 +160,12 @@ static int open_load(lua_State *L)
         .keys = field_u64(L, 1, "keys"),
         .reads = field_u64(L, 1, "reads"),
     };
-    if (lua_getfield(L, 1, "protocol") == LUA_TLIGHTUSERDATA) options.protocol = lua_touserdata(L, -1);
+    if (lua_getfield(L, 1, "protocol") == LUA_TLIGHTUSERDATA)
+        options.protocol = lua_touserdata(L, -1);
     if (lua_getfield(L, 1, "job") == LUA_TLIGHTUSERDATA) {
         const struct load_job *job = lua_touserdata(L, -1);
-        options.job = (struct load_job){field_slice(L, 1, "take"), field_slice(L, 1, "ack"), job->receipt};
+        options.job =
+            (struct load_job){field_slice(L, 1, "take"), field_slice(L, 1, "ack"), job->receipt};
     }
     lua_pop(L, 2);
     read_servers(L, &options);
@@ -217,7 +226,8 @@ static int run(lua_State *L)
     enum load_phase phase = (enum load_phase)luaL_checkoption(L, 2, NULL, phases);
     double seconds = luaL_checknumber(L, 3);
     luaL_argcheck(L, self->load != NULL, 1, "the load is closed");
-    lua_pushboolean(L, load_run(self->load, phase, seconds > 0 ? (uint64_t)(seconds * 1000 + 0.5) : 0));
+    lua_pushboolean(
+        L, load_run(self->load, phase, seconds > 0 ? (uint64_t)(seconds * 1000 + 0.5) : 0));
     return 1 + push_state(L, &self->state);
 }
 
@@ -233,7 +243,8 @@ int luaopen_moonclave_load(lua_State *L)
 {
     static const luaL_Reg functions[] = {{"open", open_load}, {NULL, NULL}};
     static const luaL_Reg methods[] = {
-        {"run", run}, {"close", close_load}, {"__gc", close_load}, {"__close", close_load}, {NULL, NULL},
+        {"run", run}, {"close", close_load}, {"__gc", close_load}, {"__close", close_load},
+        {NULL, NULL},
     };
     define_type(L, LOAD, methods);
     luaL_newlib(L, functions);

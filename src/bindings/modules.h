@@ -1,4 +1,5 @@
-/* The list of modules. A stock Lua finds each in its .so file. The program has them linked in (library_module). */
+/* The list of modules. A stock Lua finds each in its .so file. The program has them linked in
+ * (library_module). */
 #ifndef MOONCLAVE_BINDINGS_MODULES_H
 #define MOONCLAVE_BINDINGS_MODULES_H
 
@@ -10,7 +11,8 @@ struct lua_State;
     X(sockets) X(tty) X(workers)
 /* clang-format on */
 
-#define X(name) __attribute__((visibility("default"))) int luaopen_moonclave_##name(struct lua_State *L);
+#define X(name) \
+    __attribute__((visibility("default"))) int luaopen_moonclave_##name(struct lua_State *L);
 MODULE_TABLE(X)
 #undef X
 

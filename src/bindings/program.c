@@ -1,29 +1,40 @@
 /*
  * moonclave.program: what the commands in Lua need from the program and from the system.
  *
- *   settings() -> list               Returns the rows of base/types/settings.h as { name, initial, unit, help, text =
- *                                    the initial value as people write it, scope = "node" or "cluster" }.
- *   setting(name, text) -> number    Parses a value: "64MiB" is 67108864. Fails with nil and the reason.
- *   format(name, number) -> text     Formats a setting's value. Returns nil if there is no such setting.
- *   check(values) -> true            Checks that settings { name = number } agree. Fails with nil and the reason.
- *   address(text) -> host, port      Splits "127.0.0.1:5001" or "[::1]:5001". Returns nil if it is not an address.
+ *   settings() -> list               Returns the rows of base/types/settings.h as { name, initial,
+ *                                    unit, help, text = the initial value as people write it, scope
+ *                                    = "node" or "cluster" }.
+ *   setting(name, text) -> number    Parses a value: "64MiB" is 67108864. Fails with nil and the
+ *                                    reason.
+ *   format(name, number) -> text     Formats a setting's value. Returns nil if there is no such
+ *                                    setting.
+ *   check(values) -> true            Checks that settings { name = number } agree. Fails with nil
+ *                                    and the reason.
+ *   address(text) -> host, port      Splits "127.0.0.1:5001" or "[::1]:5001". Returns nil if it is
+ *                                    not an address.
  *   event_types() -> names           Returns the names of base/types/event.h.
- *   judge(report) -> report          Evaluates a node's health report again (host/requests/health_report.h).
- *   nearest(wrong, names) -> name    Returns the name that is closest to a mistyped one, or nil if none is close.
- *   path(file) -> text               Returns the absolute path of a file without links, or nil. The default file is
- *                                    the running program.
+ *   judge(report) -> report          Evaluates a node's health report again
+ *                                    (host/requests/health_report.h).
+ *   nearest(wrong, names) -> name    Returns the name that is closest to a mistyped one, or nil if
+ *                                    none is close.
+ *   path(file) -> text               Returns the absolute path of a file without links, or nil. The
+ *                                    default file is the running program.
  *   is_special(path) -> boolean      Returns whether the path exists and is not a regular file.
- *   protect_output(path...)          Turns SIGPIPE and SIGXFSZ into errors of `write`. Until the next call, SIGINT and
- *                                    SIGTERM remove these files and empty folders, and then end the program.
+ *   protect_output(path...)          Turns SIGPIPE and SIGXFSZ into errors of `write`. Until the
+ *                                    next call, SIGINT and SIGTERM remove these files and empty
+ *                                    folders, and then end the program.
  *
  * These functions fail as those of `io` do, with nil, a message and errno:
  *
  *   folder(path) -> names            Returns the sorted names of the files in a folder.
  *   make_folder(path) -> true        Creates a folder. errno is `EEXIST` if the name is taken.
- *   temporary_folder(path) -> path   Creates a folder, and replaces the XXXXXX at the end of its path.
- *   open_private(path, mode) -> file    Opens a file with the mode "w" or "a". Only its owner may read a new file.
+ *   temporary_folder(path) -> path   Creates a folder, and replaces the XXXXXX at the end of its
+ *                                    path.
+ *   open_private(path, mode) -> file    Opens a file with the mode "w" or "a". Only its owner may
+ *                                       read a new file.
  *   sync(file) -> true               Makes the bytes of a file durable.
- *   lock(file) -> true               Locks a file until it is closed. Fails if another process has the lock.
+ *   lock(file) -> true               Locks a file until it is closed. Fails if another process has
+ *                                    the lock.
  *   sync_parent(path) -> true        Makes the name of a file durable.
  */
 #include "base/types/event.h"
@@ -70,7 +81,8 @@ static int setting(lua_State *L)
     struct error error;
     const char *name = luaL_checkstring(L, 1);
     settings_init(&values);
-    if (settings_set_text(&values, name, luaL_checkstring(L, 2), &error) != ERROR_OK) return push_reason(L, error.text);
+    if (settings_set_text(&values, name, luaL_checkstring(L, 2), &error) != ERROR_OK)
+        return push_reason(L, error.text);
     return push_u64(L, settings_get(&values, settings_find(name)));
 }
 
@@ -91,7 +103,8 @@ static int check(lua_State *L)
     lua_settop(L, 1);
     enum error_code code = ERROR_OK;
     for (lua_pushnil(L); code == ERROR_OK && lua_next(L, 1); lua_pop(L, 1))
-        code = settings_set(&values, luaL_checkstring(L, 2), (uint64_t)luaL_checkinteger(L, 3), &error);
+        code = settings_set(&values, luaL_checkstring(L, 2), (uint64_t)luaL_checkinteger(L, 3),
+                            &error);
     if (code == ERROR_OK) code = settings_check(&values, &error);
     if (code != ERROR_OK) return push_reason(L, error.text);
     return push_boolean(L, true);
@@ -181,7 +194,8 @@ static int push_file(lua_State *L, int descriptor)
 {
     FILE *file = descriptor >= 0 ? fdopen(descriptor, "w") : NULL;
     if (file == NULL) return luaL_fileresult(L, false, NULL);
-    *(luaL_Stream *)new_object(L, LUA_FILEHANDLE, sizeof(luaL_Stream), 0) = (luaL_Stream){file, close_file};
+    *(luaL_Stream *)new_object(L, LUA_FILEHANDLE, sizeof(luaL_Stream), 0) =
+        (luaL_Stream){file, close_file};
     return 1;
 }
 
@@ -208,7 +222,8 @@ static int sync_parent(lua_State *L)
 }
 
 #define PARTIALS_MAX 8
-static const char *volatile partials[PARTIALS_MAX]; /* The registry keeps these strings for the signal handler. */
+/* The registry keeps these strings for the signal handler. */
+static const char *volatile partials[PARTIALS_MAX];
 
 /* After the files are removed, the program ends as it would have without this handler. */
 static void remove_partial(int number)
@@ -220,7 +235,8 @@ static void remove_partial(int number)
     raise(number);
 }
 
-/* A signal that already has a handler does not end the program, and the caller removes the file itself. */
+/* A signal that already has a handler does not end the program, and the caller removes the file
+ * itself. */
 static int protect_output(lua_State *L)
 {
     static const int numbers[] = {SIGINT, SIGTERM};
@@ -236,7 +252,8 @@ static int protect_output(lua_State *L)
     signal(SIGXFSZ, SIG_IGN);
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
         struct sigaction old;
-        if (sigaction(numbers[i], NULL, &old) == 0 && old.sa_handler == SIG_DFL) signal(numbers[i], remove_partial);
+        if (sigaction(numbers[i], NULL, &old) == 0 && old.sa_handler == SIG_DFL)
+            signal(numbers[i], remove_partial);
     }
     return 0;
 }

@@ -1,28 +1,36 @@
 /*
- * moonclave.replica: a host without Raft, disk or network, for `inspect replay` and `restore --to`. It applies entries
- * with the code of a running node, so sessions, settings, deploys and restores have the same outcomes. Entries are
- * bytes (raft/entry.h).
+ * moonclave.replica: a host without Raft, disk or network, for `inspect replay` and `restore --to`.
+ * It applies entries with the code of a running node, so sessions, settings, deploys and restores
+ * have the same outcomes. Entries are bytes (raft/entry.h).
  *
  *   new() -> replica
- *   path_hash(parent, key) -> hash    Calls state_path_hash (state/state.h). No arguments stand for the root.
- *   replica:restore(meta, pieces)     Starts from a snapshot: its encoded meta, and a list of its bytes.
+ *   path_hash(parent, key) -> hash    Calls state_path_hash (state/state.h). No arguments stand for
+ *                                     the root.
+ *   replica:restore(meta, pieces)     Starts from a snapshot: its encoded meta, and a list of its
+ *                                     bytes.
  *   replica:skip(entry)               Announces a SKIP, before the entry that it skips is applied.
- *   replica:apply(entry) -> outcome   Returns { code, answer, bytes (of the answer), ran (the app was called),
- *                                     took_us, loaded (it brought an app), written = list of { path_hash, key },
- *                                     timers = list of { answer, body = { name, argument }, code, due, late_ms,
- *                                     timer }, logged = list of the lines of log(...), rows = list of the changes of
- *                                     SQL tables (base/types/rows.h), schema = theirs before the entry, or nil }
- *   replica:query(body) -> outcome    Takes [name, arguments] as msgpack. Returns { code, answer, logged, selects }.
- *   replica:upgrade(bundle) -> from, to    Switches to another app, and ignores later DEPLOYs. Needs an app.
+ *   replica:apply(entry) -> outcome   Returns { code, answer, bytes (of the answer), ran (the app
+ *                                     was called), took_us, loaded (it brought an app), written =
+ *                                     list of { path_hash, key }, timers = list of { answer, body =
+ *                                     { name, argument }, code, due, late_ms, timer }, logged =
+ *                                     list of the lines of log(...), rows = list of the changes of
+ *                                     SQL tables (base/types/rows.h), schema = theirs before the
+ *                                     entry, or nil }
+ *   replica:query(body) -> outcome    Takes [name, arguments] as msgpack. Returns { code, answer,
+ *                                     logged, selects }.
+ *   replica:upgrade(bundle) -> from, to    Switches to another app, and ignores later DEPLOYs.
+ *                                          Needs an app.
  *   replica:get(keys) -> value;  replica:hash() -> 16 hexadecimal digits
  *
- *   replica:advance(entries, last, before_ms, timed_after, folder) -> { index, time_ms, stopped, restored }
- *       Applies consecutive entries up to the index `last`. Those after the index `timed_after` must also be before
- *       that replicated time. Writes their rows to the tables.db in the folder. `stopped`: an entry is beyond these
- *       limits. `restored`: the entry at `index` has restored a backup with SQL tables, whose rows are not in the log.
+ *   replica:advance(entries, last, before_ms, timed_after, folder) -> { index, time_ms, stopped,
+ *   restored }
+ *       Applies consecutive entries up to the index `last`. Those after the index `timed_after`
+ *       must also be before that replicated time. Writes their rows to the tables.db in the folder.
+ *       `stopped`: an entry is beyond these limits. `restored`: the entry at `index` has restored a
+ *       backup with SQL tables, whose rows are not in the log.
  *   replica:write_backup(file, cluster, tables) -> true
- *       Writes the state as a backup of that cluster, an integer. `tables` is the path of the tables.db. Fails as the
- *       functions of `io` do.
+ *       Writes the state as a backup of that cluster, an integer. `tables` is the path of the
+ *       tables.db. Fails as the functions of `io` do.
  *
  * Errors are raised as { code, message }.
  */
@@ -105,7 +113,8 @@ static void ignore_job(void *context, const struct host_snapshot_job *job)
 static int new_replica(lua_State *L)
 {
     struct replica *replica = lua_newuserdatauv(L, sizeof *replica, 0);
-    const struct host_options options = {.identity = {.id = "replay", .incarnation = 1}, .address = ""};
+    const struct host_options options = {.identity = {.id = "replay", .incarnation = 1},
+                                         .address = ""};
     const struct host_ports ports = {.context = replica,
                                      .now_us = processor_us,
                                      .fatal = on_fatal,
@@ -190,7 +199,8 @@ static void push_value(lua_State *L, struct slice bytes)
     value_push_null(L);
 }
 
-/* Notes a write in a buffer, because Lua must not collect garbage or raise an error inside a commit. */
+/* Notes a write in a buffer, because Lua must not collect garbage or raise an error inside a
+ * commit. */
 static void note_write(void *context, const struct state_table *table, const struct state_key *key)
 {
     mp_write_array(context, key != NULL ? 2 : 1);
@@ -198,18 +208,22 @@ static void note_write(void *context, const struct state_table *table, const str
     if (key != NULL) tree_write_key(*key, context);
 }
 
-/* Sets a field to the list of the msgpack values that follow each other in `values`, and frees those. */
+/* Sets a field to the list of the msgpack values that follow each other in `values`, and frees
+ * those. */
 static void set_list(lua_State *L, const char *name, struct buffer *values)
 {
     lua_newtable(L);
-    for (struct mp_reader reader = mp_reader_of(buffer_slice(values)); value_push_data(L, &reader);) append_item(L);
+    for (struct mp_reader reader = mp_reader_of(buffer_slice(values)); value_push_data(L, &reader);)
+        append_item(L);
     buffer_deinit(values);
     lua_setfield(L, -2, name);
 }
 
 static void check_follows(struct host *host, const struct raft_entry *entry)
 {
-    if (entry->index == host->apply->applied + 1 && raft_entry_follows(entry, host->apply->log_chain)) return;
+    if (entry->index == host->apply->applied + 1 &&
+        raft_entry_follows(entry, host->apply->log_chain))
+        return;
     host_fail(host, ERROR_CORRUPT,
               "entry %" PRIu64 " does not continue the state at index %" PRIu64
               ": the backup is of another history, or the log is damaged",
@@ -222,7 +236,8 @@ static int apply(lua_State *L)
     struct host *host = replica->host;
     struct raft_entry entry = check_entry(L);
     struct buffer written = {0}, rows = {0};
-    const struct state_observer observer = {.wrote = note_write, .context = &written, .exact = true};
+    const struct state_observer observer = {
+        .wrote = note_write, .context = &written, .exact = true};
     check_follows(host, &entry);
     raise_if_failed(L, &replica->error);
     if (replica->upgraded && entry.type == RAFT_DEPLOY) entry.type = RAFT_NOOP;
@@ -245,7 +260,8 @@ static int apply(lua_State *L)
     set_list(L, "timers", &replica->fired);
     set_list(L, "logged", &replica->logged);
     raise_if_failed(L, &replica->error);
-    while (host->apply->sweeps) restore_sweep(host);
+    while (host->apply->sweeps)
+        restore_sweep(host);
     set_text(L, "code", error_name(code));
     set_u64(L, "took_us", took_us);
     set_boolean(L, "ran", host->system->entry.index == entry.index);
@@ -262,7 +278,8 @@ static int query(lua_State *L)
     struct buffer reply = {0};
     buffer_clear(&replica->logged);
     lua_newtable(L);
-    set_text(L, "code", error_name(replica->host->machine.query(replica->fsm, check_slice(L, 2), &reply)));
+    set_text(L, "code",
+             error_name(replica->host->machine.query(replica->fsm, check_slice(L, 2), &reply)));
     if (replica->host->machine.selects(replica->fsm)) set_boolean(L, "selects", true);
     set_data(L, "answer", buffer_slice(&reply));
     set_list(L, "logged", &replica->logged);
@@ -279,7 +296,8 @@ static int upgrade(lua_State *L)
     if (!host->apply->app_loaded) return 0;
     struct machine_entry entry = host->system->entry;
     entry.may_drop = true; /* A replica has no rows to lose. */
-    error.code = host->machine.upgrade(host->machine.context, &entry, check_slice(L, 2), &versions, &error);
+    error.code =
+        host->machine.upgrade(host->machine.context, &entry, check_slice(L, 2), &versions, &error);
     raise_if_failed(L, &error);
     replica->upgraded = true;
     lua_pushinteger(L, versions.from);
@@ -295,7 +313,8 @@ static void write_rows(struct replica *replica, const char *folder, struct slice
     struct host_applied applied = host_applied(replica->host);
     const struct tables_job write = {
         .kind = TABLES_WRITE, .position = {applied.index, applied.state_hash}, .bytes = rows};
-    struct store_tables *tables = store_tables_new(&(struct store_tables_options){.folder = folder});
+    struct store_tables *tables =
+        store_tables_new(&(struct store_tables_options){.folder = folder});
     struct tables_report report;
     store_tables_run(tables, &(struct tables_job){.kind = TABLES_OPEN}, &report);
     if (report.error.code == ERROR_OK) store_tables_run(tables, &write, &report);
@@ -308,23 +327,26 @@ static int advance(lua_State *L)
     struct replica *replica = check_replica(L);
     struct host *host = replica->host;
     struct slice bytes = check_slice(L, 2);
-    uint64_t last = (uint64_t)luaL_checkinteger(L, 3), before_ms = (uint64_t)luaL_checkinteger(L, 4);
+    uint64_t last = (uint64_t)luaL_checkinteger(L, 3),
+             before_ms = (uint64_t)luaL_checkinteger(L, 4);
     raft_index timed_after = (raft_index)luaL_checkinteger(L, 5);
     const char *folder = luaL_checkstring(L, 6);
     struct buffer rows = {0};
     struct raft_entry entry;
     bool stopped = false, restored = false;
-    for (size_t size; bytes.size > 0 && !restored; bytes = slice_of(bytes.data + size, bytes.size - size)) {
+    for (size_t size; bytes.size > 0 && !restored;
+         bytes = slice_of(bytes.data + size, bytes.size - size)) {
         if (raft_entry_decode(bytes, &entry, &size, &replica->error) != ERROR_OK) break;
         check_follows(host, &entry);
-        stopped = entry.index > last ||
-                  (entry.index > timed_after && system_time_ms(host->system, entry.time_ms) >= before_ms);
+        stopped = entry.index > last || (entry.index > timed_after &&
+                                         system_time_ms(host->system, entry.time_ms) >= before_ms);
         if (!stopped && !host->dead) apply_whole(host, &entry);
         if (stopped || host->dead) break;
         buffer_append_slice(&rows, host->machine.changes(replica->fsm, entry.index));
         buffer_clear(&replica->fired);
         buffer_clear(&replica->logged);
-        while (host->apply->sweeps) restore_sweep(host);
+        while (host->apply->sweeps)
+            restore_sweep(host);
         restored = host->system->restored_index == entry.index && host->tables->declared;
         if (entry.type != RAFT_CONFIGURATION) continue;
         buffer_clear(&replica->configuration);
@@ -343,7 +365,8 @@ static int advance(lua_State *L)
     return 1;
 }
 
-/* Writes all that is in `data` with a head and checksums, and closes `data`, which may be null. False: see errno. */
+/* Writes all that is in `data` with a head and checksums, and closes `data`, which may be null.
+ * False: see errno. */
 static bool write_part(FILE *file, struct backup_head *head, FILE *data)
 {
     struct backup_writer writer;
@@ -352,7 +375,8 @@ static bool write_part(FILE *file, struct backup_head *head, FILE *data)
     bool written = data != NULL;
     backup_write_begin(&writer, head, &out);
     while (written && writer.offset < writer.size) {
-        size_t size = writer.size - writer.offset < sizeof block ? writer.size - writer.offset : sizeof block;
+        size_t size =
+            writer.size - writer.offset < sizeof block ? writer.size - writer.offset : sizeof block;
         written = fread(block, size, 1, data) == 1;
         backup_write(&writer, slice_of(block, size), &out);
         written = written && fwrite(out.data, out.size, 1, file) == 1;
@@ -374,14 +398,16 @@ static int write_backup(lua_State *L)
                                .app_hash = host->system->app_hash};
     struct buffer state = {0};
     struct stat rows;
-    host->snapshots->meta = (struct raft_snapshot_meta){.index = host->apply->applied,
-                                                        .term = host->apply->term,
-                                                        .chain = host->apply->log_chain,
-                                                        .configuration = buffer_slice(&replica->configuration),
-                                                        .configuration_index = replica->configuration_index,
-                                                        .has_tables = host->tables->declared};
+    host->snapshots->meta =
+        (struct raft_snapshot_meta){.index = host->apply->applied,
+                                    .term = host->apply->term,
+                                    .chain = host->apply->log_chain,
+                                    .configuration = buffer_slice(&replica->configuration),
+                                    .configuration_index = replica->configuration_index,
+                                    .has_tables = host->tables->declared};
     snapshot_begin_parts(host);
-    for (bool more = true; more;) more = snapshot_encode(host, &state);
+    for (bool more = true; more;)
+        more = snapshot_encode(host, &state);
     head.meta = host->snapshots->meta;
     head.meta.size = state.size;
     bool written = write_part(file, &head, fmemopen(state.data, state.size, "rb"));
@@ -396,7 +422,8 @@ static int write_backup(lua_State *L)
 
 static struct state_key check_key(lua_State *L, int at)
 {
-    return lua_isinteger(L, at) ? state_key_integer(lua_tointeger(L, at)) : state_key_string(check_slice(L, at));
+    return lua_isinteger(L, at) ? state_key_integer(lua_tointeger(L, at))
+                                : state_key_string(check_slice(L, at));
 }
 
 static int get(lua_State *L)
@@ -428,11 +455,13 @@ static int path_hash(lua_State *L)
 
 int luaopen_moonclave_replica(lua_State *L)
 {
-    static const luaL_Reg functions[] = {{"new", new_replica}, {"path_hash", path_hash}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"new", new_replica}, {"path_hash", path_hash}, {NULL, NULL}};
     static const luaL_Reg methods[] = {
-        {"restore", restore},           {"skip", skip},         {"apply", apply}, {"query", query},
-        {"upgrade", upgrade},           {"get", get},           {"hash", hash},   {"advance", advance},
-        {"write_backup", write_backup}, {"__gc", free_replica}, {NULL, NULL},
+        {"restore", restore},   {"skip", skip},       {"apply", apply},
+        {"query", query},       {"upgrade", upgrade}, {"get", get},
+        {"hash", hash},         {"advance", advance}, {"write_backup", write_backup},
+        {"__gc", free_replica}, {NULL, NULL},
     };
     define_type(L, REPLICA, methods);
     luaL_newlib(L, functions);

@@ -1,12 +1,13 @@
 /*
- * moonclave.scripts: loads api.lua and policy.lua as a node does, for `moonclave check` and `deploy`. Both functions
- * return true; or nil, the error's code and its text.
+ * moonclave.scripts: loads api.lua and policy.lua as a node does, for `moonclave check` and
+ * `deploy`. Both functions return true; or nil, the error's code and its text.
  *
  *   check_policy(bundle)
- *   check_api(bundle, config, names, node)   Also calls start(config) and stop(). `config` and `names` are msgpack
- *                                            bytes, as for api_load. node(what) returns the bytes of "status",
- *                                            "members" or "config", or nil; node("log", text) gets a line of the log.
- *                                            If `node` raises an error, check_api raises it.
+ *   check_api(bundle, config, names, node)   Also calls start(config) and stop(). `config` and
+ *                                            `names` are msgpack bytes, as for api_load. node(what)
+ *                                            returns the bytes of "status", "members" or "config",
+ *                                            or nil; node("log", text) gets a line of the log. If
+ *                                            `node` raises an error, check_api raises it.
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
@@ -15,7 +16,8 @@
 
 enum { BUNDLE = 1, CONFIG, NAMES, NODE, FAILURE }; /* the stack of check_api */
 
-/* An error must not jump through the API VM, so the first one stays on the stack, and ends further calls. */
+/* An error must not jump through the API VM, so the first one stays on the stack, and ends further
+ * calls. */
 static void call_node(lua_State *L, const char *what, const char *text, struct buffer *out)
 {
     if (lua_gettop(L) == FAILURE) return;
@@ -41,8 +43,10 @@ static void write_log(void *L, enum log_level level, const char *text)
 /* No handler runs, so the ports for requests and responses are not needed. */
 static int check_api(lua_State *L)
 {
-    const struct api_ports ports = {.context = L, .get_report = get_report, .log = write_log, .memory_max = 1u << 30};
-    struct slice bundle = check_slice(L, BUNDLE), config = check_slice(L, CONFIG), names = check_slice(L, NAMES);
+    const struct api_ports ports = {
+        .context = L, .get_report = get_report, .log = write_log, .memory_max = 1u << 30};
+    struct slice bundle = check_slice(L, BUNDLE), config = check_slice(L, CONFIG),
+                 names = check_slice(L, NAMES);
     struct error error;
     lua_settop(L, NODE);
     struct api *api = api_new(&ports);
@@ -55,12 +59,14 @@ static int check_api(lua_State *L)
 static int check_policy(lua_State *L)
 {
     struct error error;
-    return policy_check(check_slice(L, 1), &error) == ERROR_OK ? push_boolean(L, true) : push_failure(L, &error);
+    return policy_check(check_slice(L, 1), &error) == ERROR_OK ? push_boolean(L, true)
+                                                               : push_failure(L, &error);
 }
 
 int luaopen_moonclave_scripts(lua_State *L)
 {
-    static const luaL_Reg functions[] = {{"check_api", check_api}, {"check_policy", check_policy}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"check_api", check_api}, {"check_policy", check_policy}, {NULL, NULL}};
     luaL_newlib(L, functions);
     return 1;
 }

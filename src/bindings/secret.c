@@ -1,10 +1,14 @@
 /*
- * moonclave.secret: the cluster's secret and its tokens (secure/secret.h), for commands. `path` names a file of
- * secrets, of which the first is used. Functions that fail return nil, the error's code and its text.
+ * moonclave.secret: the cluster's secret and its tokens (secure/secret.h), for commands. `path`
+ * names a file of secrets, of which the first is used. Functions that fail return nil, the error's
+ * code and its text.
  *
- *   make() -> text                            Makes a secret. If stdout is a file, makes that file private.
- *   operator(path) -> text                    Returns the token that proves that its bearer has the secret.
- *   token(path, role, name, until) -> text    Returns a token that is valid until this time, in seconds since 1970.
+ *   make() -> text                            Makes a secret. If stdout is a file, makes that file
+ *                                             private.
+ *   operator(path) -> text                    Returns the token that proves that its bearer has the
+ *                                             secret.
+ *   token(path, role, name, until) -> text    Returns a token that is valid until this time, in
+ *                                             seconds since 1970.
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
@@ -17,7 +21,8 @@ static int make(lua_State *L)
 {
     char text[SECRET_TEXT_SIZE + 1];
     struct stat output;
-    if (fstat(STDOUT_FILENO, &output) == 0 && S_ISREG(output.st_mode)) (void)fchmod(STDOUT_FILENO, S_IRUSR | S_IWUSR);
+    if (fstat(STDOUT_FILENO, &output) == 0 && S_ISREG(output.st_mode))
+        (void)fchmod(STDOUT_FILENO, S_IRUSR | S_IWUSR);
     secret_make(text);
     return push_text(L, text);
 }
@@ -44,7 +49,8 @@ static int token(lua_State *L)
     if (!role_from_name(check_slice(L, 2), &access.role))
         error_set(&error, ERROR_USAGE, "a role is read, write, operate or admin");
     else if (!access_name_valid(name) || !access_identity(&access, identity))
-        error_set(&error, ERROR_USAGE, "a name is 1 to %d letters, digits, - and _", ACCESS_NAME_MAX);
+        error_set(&error, ERROR_USAGE, "a name is 1 to %d letters, digits, - and _",
+                  ACCESS_NAME_MAX);
     else
         return push_token(L, luaL_checkstring(L, 1), identity);
     return push_failure(L, &error);
@@ -57,7 +63,8 @@ static int operator(lua_State *L)
 
 int luaopen_moonclave_secret(lua_State *L)
 {
-    static const luaL_Reg functions[] = {{"make", make}, {"operator", operator}, {"token", token}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"make", make},
+                                         {"operator", operator}, {"token", token}, {NULL, NULL}};
     luaL_newlib(L, functions);
     return 1;
 }

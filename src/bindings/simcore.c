@@ -1,17 +1,20 @@
 /*
- * moonclave.simcore: the simulator, for lua/moonclave/sim.lua and lua/moonclave/sim/. Times are virtual microseconds,
- * and nodes count from 0.
+ * moonclave.simcore: the simulator, for lua/moonclave/sim.lua and lua/moonclave/sim/. Times are
+ * virtual microseconds, and nodes count from 0.
  *
  *   run(options) -> result      Runs a simulation to its end.
- *   new(options) -> simulation  Makes one that the caller advances, and also drives if it is `manual`.
- *   states() -> table           Maps each cell of the coverage tables to whether the code can reach it.
+ *   new(options) -> simulation  Makes one that the caller advances, and also drives if it is
+ *                               `manual`.
+ *   states() -> table           Maps each cell of the coverage tables to whether the code can reach
+ *                               it.
  *   faults(), calms() -> names  The i-th name stands for bit i - 1 of the option `kinds` or `calm`.
  *   moments() -> kinds, types   Describes what the option `moment` gets (sim/moments.c).
  *   pack(value) -> bytes; unpack(bytes) -> value
  *
- * The options are those of struct sim_options, under the names in sim/options.c. `bundle` has the bytes of the app.
- * If `trace` is true, the result has the lines of the trace. If it is a path, they are written there at once, and so
- * survive an assert. The options may have these functions, whose errors `run` and `advance` raise:
+ * The options are those of struct sim_options, under the names in sim/options.c. `bundle` has the
+ * bytes of the app. If `trace` is true, the result has the lines of the trace. If it is a path,
+ * they are written there at once, and so survive an assert. The options may have these functions,
+ * whose errors `run` and `advance` raise:
  *
  *   next(client, random) -> nil, or kind, name, arguments, consistency, timeout_ms, user
  *   state(index, state) -> true, or false and why
@@ -74,7 +77,8 @@ static struct simulation *check_simulation(lua_State *L)
 static struct simulation *enter(lua_State *L)
 {
     struct simulation *self = check_simulation(L);
-    if (self->L) luaL_error(L, "the simulation is running: this cannot be called from its own functions");
+    if (self->L)
+        luaL_error(L, "the simulation is running: this cannot be called from its own functions");
     self->L = L;
     return self;
 }
@@ -159,7 +163,8 @@ static int run(lua_State *L)
 static unsigned check_node(lua_State *L, const struct simulation *self, int at)
 {
     lua_Integer node = luaL_checkinteger(L, at);
-    luaL_argcheck(L, node >= 0 && node < (lua_Integer)sim_nodes(self->sim), at, "there is no such node");
+    luaL_argcheck(L, node >= 0 && node < (lua_Integer)sim_nodes(self->sim), at,
+                  "there is no such node");
     return (unsigned)node;
 }
 
@@ -232,8 +237,8 @@ static int simulation_live_reply(lua_State *L)
 static int simulation_send_bytes(lua_State *L)
 {
     struct simulation *self = check_simulation(L);
-    return push_boolean(
-        L, simulation_send(self->sim, check_node(L, self, 2), (uint64_t)luaL_checkinteger(L, 3), check_slice(L, 4)));
+    return push_boolean(L, simulation_send(self->sim, check_node(L, self, 2),
+                                           (uint64_t)luaL_checkinteger(L, 3), check_slice(L, 4)));
 }
 
 /* inject(name, node, amount): see SIM_INJECTION_TABLE */
@@ -263,7 +268,8 @@ static int simulation_admin(lua_State *L)
 static int simulation_admin_done(lua_State *L)
 {
     struct reply reply;
-    if (!sim_admin_done(check_simulation(L)->sim, (uint64_t)luaL_checkinteger(L, 2), &reply)) return 0;
+    if (!sim_admin_done(check_simulation(L)->sim, (uint64_t)luaL_checkinteger(L, 2), &reply))
+        return 0;
     lua_newtable(L);
     if (reply.body.size > 0) set_data(L, reply.code == ERROR_OK ? "result" : "error", reply.body);
     return 1;
@@ -314,7 +320,8 @@ static int states(lua_State *L)
     char name[96];
     bool expected;
     lua_newtable(L);
-    for (unsigned cell = 0; sim_cell_name(cell, name, sizeof name, &expected); cell++) set_boolean(L, name, expected);
+    for (unsigned cell = 0; sim_cell_name(cell, name, sizeof name, &expected); cell++)
+        set_boolean(L, name, expected);
     return 1;
 }
 
@@ -376,8 +383,10 @@ int luaopen_moonclave_simcore(struct lua_State *L)
         {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"run", run},     {"new", simulation_new}, {"states", states}, {"faults", faults},
-        {"calms", calms}, {"pack", pack},          {"unpack", unpack}, {"moments", push_moment_names},
+        {"run", run},       {"new", simulation_new},
+        {"states", states}, {"faults", faults},
+        {"calms", calms},   {"pack", pack},
+        {"unpack", unpack}, {"moments", push_moment_names},
         {NULL, NULL},
     };
     define_type(L, SIMULATION, methods);

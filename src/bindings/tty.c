@@ -2,12 +2,15 @@
  * moonclave.tty: the terminal, for the REPL, `top` and questions.
  *
  *   isatty(fd) -> boolean
- *   size(fd) -> columns, rows       The default fd is standard output. Returns 80 and 24 if it is not a terminal.
- *   raw(on) -> boolean              Turns raw mode on or off. In raw mode keys arrive one by one and are not shown, and
- *                                   signals are caught for keys(). Returns whether there is a terminal.
- *   keys(seconds, max, fd) -> text  Returns up to `max` bytes that were typed. Otherwise returns nil and "resized",
- *                                   "interrupted" (Ctrl-C) or "ended" (another signal, or the terminal is gone); or
- *                                   only nil, if the time is over or `fd` is readable.
+ *   size(fd) -> columns, rows       The default fd is standard output. Returns 80 and 24 if it is
+ *                                   not a terminal.
+ *   raw(on) -> boolean              Turns raw mode on or off. In raw mode keys arrive one by one
+ *                                   and are not shown, and signals are caught for keys(). Returns
+ *                                   whether there is a terminal.
+ *   keys(seconds, max, fd) -> text  Returns up to `max` bytes that were typed. Otherwise returns
+ *                                   nil and "resized", "interrupted" (Ctrl-C) or "ended" (another
+ *                                   signal, or the terminal is gone); or only nil, if the time is
+ *                                   over or `fd` is readable.
  *   suspend()                       Does what Ctrl-Z does in other programs. Call raw(false) first.
  *   width(code) -> columns          Returns how many columns the terminal uses for this character.
  *   interruptible(f, ...)           Is like pcall, but Ctrl-C raises the value `interrupted` in f.
@@ -28,7 +31,8 @@
 #define SECONDS_MAX 86400
 
 static volatile sig_atomic_t interrupted, ended, resized;
-static lua_State *interruptible_state; /* Ctrl-C raises an error in this state, unless it is null. */
+/* Ctrl-C raises an error in this state, unless it is null. */
+static lua_State *interruptible_state;
 static const char interrupted_value;
 
 static void raise_interrupted(lua_State *L, lua_Debug *where)
@@ -43,8 +47,8 @@ static void note_signal(int number)
 {
     *(number == SIGINT ? &interrupted : number == SIGWINCH ? &resized : &ended) = 1;
     if (number == SIGINT && interruptible_state != NULL)
-        lua_sethook(interruptible_state, raise_interrupted, LUA_MASKCALL | LUA_MASKRET | LUA_MASKLINE | LUA_MASKCOUNT,
-                    1);
+        lua_sethook(interruptible_state, raise_interrupted,
+                    LUA_MASKCALL | LUA_MASKRET | LUA_MASKLINE | LUA_MASKCOUNT, 1);
 }
 
 /* The handler has no SA_RESTART, so that a signal ends a wait. */
@@ -119,8 +123,10 @@ static int keys(lua_State *L)
                              {.fd = (int)luaL_optinteger(L, 3, -1), .events = POLLIN}};
     char typed[KEYS_MAX];
     luaL_argcheck(L, max > 0 && max <= KEYS_MAX, 2, "1 to 256 bytes");
-    int timeout_ms = seconds > 0 ? (int)((seconds < SECONDS_MAX ? seconds : SECONDS_MAX) * 1000) + 1 : 0;
-    if (!interrupted && !ended && !resized && poll(polls, 2, timeout_ms) > 0 && polls[0].revents != 0) {
+    int timeout_ms =
+        seconds > 0 ? (int)((seconds < SECONDS_MAX ? seconds : SECONDS_MAX) * 1000) + 1 : 0;
+    if (!interrupted && !ended && !resized && poll(polls, 2, timeout_ms) > 0 &&
+        polls[0].revents != 0) {
         ssize_t length = read(STDIN_FILENO, typed, (size_t)max);
         if (length > 0) return push_slice(L, slice_of(typed, (size_t)length));
         if (length == 0 || errno != EINTR) ended = 1;
@@ -139,7 +145,8 @@ static int suspend(lua_State *L)
     return 0;
 }
 
-/* Only this function uses a locale. It is not set for the process, because Lua's string functions would follow it. */
+/* Only this function uses a locale. It is not set for the process, because Lua's string functions
+ * would follow it. */
 static int width(lua_State *L)
 {
     static locale_t characters;

@@ -1,25 +1,32 @@
 /*
- * moonclave.workers: child processes that send messages, for work that uses every core and may die of an assert.
+ * moonclave.workers: child processes that send messages, for work that uses every core and may die
+ * of an assert.
  *
  *   start(f) -> worker        Forks. The child runs f(send), and sends messages by send(bytes).
  *   run(file, words, terminal) -> worker
- *                             Forks. The child runs the program `file` with these words, its name first. Its standard
- *                             input ends when this process ends, and Ctrl-C does not reach it. If `terminal` is true,
- *                             the child uses the terminal instead.
- *   wait(workers, seconds)    Waits until one of the workers has sent or printed something, or has ended.
- *   take_signal() -> number   Returns SIGINT, SIGTERM or SIGHUP, if one has arrived since the last call. From the first
- *                             call on, these signals and SIGPIPE have no other effect.
+ *                             Forks. The child runs the program `file` with these words, its name
+ *                             first. Its standard input ends when this process ends, and Ctrl-C
+ *                             does not reach it. If `terminal` is true, the child uses the terminal
+ *                             instead.
+ *   wait(workers, seconds)    Waits until one of the workers has sent or printed something, or has
+ *                             ended.
+ *   take_signal() -> number   Returns SIGINT, SIGTERM or SIGHUP, if one has arrived since the last
+ *                             call. From the first call on, these signals and SIGPIPE have no other
+ *                             effect.
  *   cores() -> number         Returns the number of processors.
  *
  *   worker:take() -> bytes    Returns the next message, or nil if none has arrived.
- *   worker:ended() -> table   Returns nil while the child runs or sends, and then { status or signal, output }.
+ *   worker:ended() -> table   Returns nil while the child runs or sends, and then { status or
+ *                             signal, output }.
  *   worker:printed() -> text  Returns what a program has printed since the last call.
- *   worker:pid() -> number    Returns the process id, or 0 after the end. A program leads its own process group.
+ *   worker:pid() -> number    Returns the process id, or 0 after the end. A program leads its own
+ *                             process group.
  *   worker:terminate()        Sends SIGTERM.
- *   worker:kill()             Sends SIGKILL, also to the rest of a program's group, and waits for the end.
+ *   worker:kill()             Sends SIGKILL, also to the rest of a program's group, and waits for
+ *                             the end.
  *
- * A worker is killed when it is collected. Of the output of a function, only the last 16 KiB are kept. A message is its
- * length (4 bytes, little-endian) and its bytes.
+ * A worker is killed when it is collected. Of the output of a function, only the last 16 KiB are
+ * kept. A message is its length (4 bytes, little-endian) and its bytes.
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
@@ -96,11 +103,13 @@ static void run_function(lua_State *L, int messages, int output)
     _exit(status == LUA_OK ? 0 : 1);
 }
 
-/* One of the pipes is open while the program runs: `output` or, if it has the terminal, `messages`. */
+/* One of the pipes is open while the program runs: `output` or, if it has the terminal,
+ * `messages`. */
 static void run_program(lua_State *L, int messages, int output)
 {
     const char *words[WORDS_MAX + 1] = {0};
-    for (int i = 0; i < WORDS_MAX && lua_geti(L, 2, i + 1) == LUA_TSTRING; i++) words[i] = lua_tostring(L, -1);
+    for (int i = 0; i < WORDS_MAX && lua_geti(L, 2, i + 1) == LUA_TSTRING; i++)
+        words[i] = lua_tostring(L, -1);
     signal(SIGPIPE, SIG_DFL);
     if (lua_toboolean(L, 3)) {
         fcntl(messages, F_SETFD, 0);
@@ -133,7 +142,8 @@ static int start_child(lua_State *L, void (*child)(lua_State *L, int messages, i
     struct worker *worker = new_object(L, WORKER, sizeof *worker, 0);
     *worker = (struct worker){.messages = -1, .output = -1};
     int messages[2], output[2];
-    if (pipe2(messages, O_CLOEXEC) != 0) return luaL_error(L, "no pipe for a child process: %s", strerror(errno));
+    if (pipe2(messages, O_CLOEXEC) != 0)
+        return luaL_error(L, "no pipe for a child process: %s", strerror(errno));
     if (pipe2(output, O_CLOEXEC) != 0) {
         close(messages[0]), close(messages[1]);
         return luaL_error(L, "no pipe for a child process: %s", strerror(errno));
@@ -289,8 +299,10 @@ static int wait_for(lua_State *L)
     for (lua_Integer i = 1; i <= workers; i++) {
         lua_geti(L, 1, i);
         const struct worker *worker = to_worker(L, -1);
-        if (worker->messages >= 0) polls[count++] = (struct pollfd){.fd = worker->messages, .events = POLLIN};
-        if (worker->output >= 0) polls[count++] = (struct pollfd){.fd = worker->output, .events = POLLIN};
+        if (worker->messages >= 0)
+            polls[count++] = (struct pollfd){.fd = worker->messages, .events = POLLIN};
+        if (worker->output >= 0)
+            polls[count++] = (struct pollfd){.fd = worker->output, .events = POLLIN};
         lua_pop(L, 1);
     }
     if (count > 0) (void)poll(polls, count, timeout_ms);
@@ -311,7 +323,8 @@ static int take_signal(lua_State *L)
 {
     static const int numbers[] = {SIGINT, SIGTERM, SIGHUP};
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
-        struct sigaction action = {.sa_handler = note_signal}; /* without SA_RESTART, so that it ends a wait */
+        /* without SA_RESTART, so that it ends a wait */
+        struct sigaction action = {.sa_handler = note_signal};
         sigaction(numbers[i], &action, NULL);
     }
     signal(SIGPIPE, SIG_IGN);

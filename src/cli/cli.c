@@ -1,6 +1,6 @@
 /*
- * The program: Lua reads the command line and runs the command (lua/moonclave/cli). A node runs without that Lua state:
- * it is started here, after the state is closed.
+ * The program: Lua reads the command line and runs the command (lua/moonclave/cli). A node runs
+ * without that Lua state: it is started here, after the state is closed.
  */
 #include "cli/cli.h"
 
@@ -60,7 +60,8 @@ static const struct row rows[] = {
     ROW(stop_with_stdin, BOOLEAN),
 };
 
-/* Reads a string as a C string, in place: moves it back by one byte, over its header, so that a zero fits after it. */
+/* Reads a string as a C string, in place: moves it back by one byte, over its header, so that a
+ * zero fits after it. */
 static bool read_text(struct mp_reader *reader, const char **text)
 {
     struct slice value;
@@ -76,11 +77,13 @@ static bool read_list(struct mp_reader *reader, struct node_list *list)
 {
     uint32_t count;
     if (!mp_read_array(reader, &count) || count > NODE_LIST_MAX) return false;
-    while (list->count < count && read_text(reader, &list->items[list->count])) list->count++;
+    while (list->count < count && read_text(reader, &list->items[list->count]))
+        list->count++;
     return list->count == count;
 }
 
-/* Reads { { name, value, is it from the command line? }, ... }. A later value replaces an earlier one. */
+/* Reads { { name, value, is it from the command line? }, ... }. A later value replaces an earlier
+ * one. */
 static bool read_settings(struct mp_reader *reader, struct node_options *options)
 {
     uint32_t count, three;
@@ -90,15 +93,18 @@ static bool read_settings(struct mp_reader *reader, struct node_options *options
     struct error error;
     if (!mp_read_array(reader, &count)) return false;
     for (uint32_t i = 0; i < count; i++) {
-        if (!mp_read_array(reader, &three) || !read_text(reader, &name) || !mp_read_u64(reader, &value) ||
-            !mp_read_boolean(reader, &flag) || settings_set(&options->settings, name, value, &error) != ERROR_OK)
+        if (!mp_read_array(reader, &three) || !read_text(reader, &name) ||
+            !mp_read_u64(reader, &value) || !mp_read_boolean(reader, &flag) ||
+            settings_set(&options->settings, name, value, &error) != ERROR_OK)
             return false;
-        options->sources.of[settings_index(settings_find(name))] = flag ? SETTING_FLAG : SETTING_FILE;
+        options->sources.of[settings_index(settings_find(name))] =
+            flag ? SETTING_FLAG : SETTING_FILE;
     }
     return true;
 }
 
-static bool read_field(struct mp_reader *reader, const struct row *row, struct node_options *options)
+static bool read_field(struct mp_reader *reader, const struct row *row,
+                       struct node_options *options)
 {
     void *field = (char *)options + row->offset;
     switch (row->kind) {
@@ -111,7 +117,8 @@ static bool read_field(struct mp_reader *reader, const struct row *row, struct n
     return false;
 }
 
-/* Runs a node with the options that the command `start` has checked. Modifies the bytes. Returns the exit code. */
+/* Runs a node with the options that the command `start` has checked. Modifies the bytes. Returns
+ * the exit code. */
 static int start_node(struct slice map)
 {
     static const uint8_t no_config = 0x80;
@@ -124,8 +131,10 @@ static int start_node(struct slice map)
     for (uint32_t i = 0; valid && i < count; i++) {
         size_t at = 0;
         valid = read_text(&reader, &name);
-        while (valid && at < sizeof rows / sizeof *rows && strcmp(rows[at].name, name) != 0) at++;
-        valid = valid && at < sizeof rows / sizeof *rows && read_field(&reader, &rows[at], &options);
+        while (valid && at < sizeof rows / sizeof *rows && strcmp(rows[at].name, name) != 0)
+            at++;
+        valid =
+            valid && at < sizeof rows / sizeof *rows && read_field(&reader, &rows[at], &options);
     }
     assert(valid);
     return (int)node_run(&options);
@@ -134,11 +143,14 @@ static int start_node(struct slice map)
 /* ---- commands ---- */
 
 /* Stores the name by which the program was called ("build/moonclave"), quoted if a shell needs it.
- * Messages use it in the commands that they suggest, because in a source tree the program may not be on PATH. */
+ * Messages use it in the commands that they suggest, because in a source tree the program may not
+ * be on PATH. */
 static void note_program(const char *name)
 {
     size_t size = strlen(name);
-    bool plain = strspn(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_./@%+=:,-") == size;
+    bool plain =
+        strspn(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_./@%+=:,-") ==
+        size;
     if (size == 0 || size + 2 >= sizeof program || strchr(name, '\'') != NULL) return;
     snprintf(program, sizeof program, plain ? "%s" : "'%s'", name);
 }
@@ -163,7 +175,8 @@ int cli_main(int argc, char **argv)
     mp_write_map(&options, 1);
     mp_write_text(&options, "words");
     mp_write_array(&options, argc > 1 ? (uint32_t)argc - 1 : 0);
-    for (int i = 1; i < argc; i++) mp_write_text(&options, argv[i]);
+    for (int i = 1; i < argc; i++)
+        mp_write_text(&options, argv[i]);
     const struct library_command command = {
         .module = "moonclave.cli.shell",
         .program = program,

@@ -1,14 +1,16 @@
 /*
- * The host is a replica without its I/O. It feeds events into the Raft core and carries out the effects, keeps waiting
- * clients, forwards requests to the leader, applies committed entries, and handles bootstrap, membership and stopping.
+ * The host is a replica without its I/O. It feeds events into the Raft core and carries out the
+ * effects, keeps waiting clients, forwards requests to the leader, applies committed entries, and
+ * handles bootstrap, membership and stopping.
  *
- * All I/O goes through struct host_ports, which `node` implements on libuv and a log thread, and `sim` on a virtual
- * world. A port function only notes what is to be done and returns; it never calls back into the host. Completions
- * arrive later, as calls from outside. After any calls the owner calls host_turn once: it proposes all waiting commands
- * in one step, asks for all reads in one round, and applies a slice of entries.
+ * All I/O goes through struct host_ports, which `node` implements on libuv and a log thread, and
+ * `sim` on a virtual world. A port function only notes what is to be done and returns; it never
+ * calls back into the host. Completions arrive later, as calls from outside. After any calls the
+ * owner calls host_turn once: it proposes all waiting commands in one step, asks for all reads in
+ * one round, and applies a slice of entries.
  *
- * The host runs on one thread; only a long call of the machine runs on another (ports.background). Memory handed to
- * `persist` stays valid until its completion is reported.
+ * The host runs on one thread; only a long call of the machine runs on another (ports.background).
+ * Memory handed to `persist` stays valid until its completion is reported.
  */
 #ifndef MOONCLAVE_HOST_HOST_H
 #define MOONCLAVE_HOST_HOST_H
@@ -29,34 +31,40 @@
 struct host;
 struct sessions;
 
-/* Labels with this prefix are reserved for the program. A cluster that `repair recover` started has two of them on
- * the only server of its first configuration: the id of the old cluster, and a random number. */
+/* Labels with this prefix are reserved for the program. A cluster that `repair recover` started has
+ * two of them on the only server of its first configuration: the id of the old cluster, and a
+ * random number. */
 #define HOST_OWN_LABELS     "moonclave."
 #define HOST_RECOVERED_FROM HOST_OWN_LABELS "recovered_from"
 #define HOST_RECOVERY       HOST_OWN_LABELS "recovery"
 
-uint64_t host_cluster_of(struct slice first_configuration); /* Returns the id of the cluster, never 0. */
+/* Returns the id of the cluster, never 0. */
+uint64_t host_cluster_of(struct slice first_configuration);
 
-/* A peer to connect to. Members come first, sorted by id. An address without an id is also tried: the transport reports
- * who answers there with host_receive_hello, and is told the id once it is known. An uninitialized host knows no ids,
- * only the addresses of --peers. */
+/* A peer to connect to. Members come first, sorted by id. An address without an id is also tried:
+ * the transport reports who answers there with host_receive_hello, and is told the id once it is
+ * known. An uninitialized host knows no ids, only the addresses of --peers. */
 struct host_peer {
     struct raft_id id;
     char address[ADDRESS_MAX + 1];
 };
 
 /*
- * Work on snapshot files. It is done in the order given, in the background, while the disk goes on with the log.
- * FINISH, INSTALL and COMPACT have a second part that is done in the order of the log's writes.
+ * Work on snapshot files. It is done in the order given, in the background, while the disk goes on
+ * with the log. FINISH, INSTALL and COMPACT have a second part that is done in the order of the
+ * log's writes.
  */
 enum host_snapshot_kind {
-    HOST_SNAPSHOT_BEGIN,   /* begin a snapshot of this node; its hashes and size are not known yet */
-    HOST_SNAPSHOT_WRITE,   /* append bytes to it */
-    HOST_SNAPSHOT_FINISH,  /* sync it, then make it the one to start from; meta lacks only the size */
-    HOST_SNAPSHOT_ABORT,   /* delete the unfinished one, if any */
-    HOST_SNAPSHOT_READ,    /* read bytes of the complete snapshot at meta.index */
-    HOST_SNAPSHOT_RECEIVE, /* append bytes received from the leader; without bytes: report how many there are */
-    HOST_SNAPSHOT_INSTALL, /* sync the received one, then in one transaction begin the log after it */
+    HOST_SNAPSHOT_BEGIN, /* begin a snapshot of this node; its hashes and size are not known yet */
+    HOST_SNAPSHOT_WRITE, /* append bytes to it */
+    /* sync it, then make it the one to start from; meta lacks only the size */
+    HOST_SNAPSHOT_FINISH,
+    HOST_SNAPSHOT_ABORT, /* delete the unfinished one, if any */
+    HOST_SNAPSHOT_READ,  /* read bytes of the complete snapshot at meta.index */
+    /* append bytes received from the leader; without bytes: report how many there are */
+    HOST_SNAPSHOT_RECEIVE,
+    /* sync the received one, then in one transaction begin the log after it */
+    HOST_SNAPSHOT_INSTALL,
     HOST_SNAPSHOT_COMPACT, /* delete the log up to up_to, then all snapshots before meta.index */
 };
 #define HOST_SNAPSHOT_KINDS 8
@@ -64,7 +72,8 @@ enum host_snapshot_kind {
 struct host_snapshot_job {
     enum host_snapshot_kind kind;
     uint64_t token; /* repeated in the report; 0: no report (ABORT, COMPACT) */
-    /* For BEGIN, FINISH, RECEIVE and INSTALL; READ and COMPACT use only the index. The configuration is borrowed. */
+    /* For BEGIN, FINISH, RECEIVE and INSTALL; READ and COMPACT use only the index. The
+     * configuration is borrowed. */
     struct raft_snapshot_meta meta;
     uint64_t offset;           /* READ, RECEIVE */
     size_t max_bytes;          /* READ */
@@ -72,9 +81,10 @@ struct host_snapshot_job {
     raft_index up_to;          /* COMPACT */
 };
 
-/* The result of a job. DISK_FULL means that the job was not done: an unfinished snapshot of this node is deleted and
- * its later jobs are refused, and a received one stays as it was. UNAVAILABLE means that too many snapshots are being
- * read, or that there is none at that index. Any other error ends the node. */
+/* The result of a job. DISK_FULL means that the job was not done: an unfinished snapshot of this
+ * node is deleted and its later jobs are refused, and a received one stays as it was. UNAVAILABLE
+ * means that too many snapshots are being read, or that there is none at that index. Any other
+ * error ends the node. */
 struct host_snapshot_report {
     enum host_snapshot_kind kind;
     uint64_t token;
@@ -94,16 +104,18 @@ struct host_disk {
 
 /* What the owner deletes before it measures the disk. */
 struct host_release {
-    bool spare;                /* the history, and files that are only kept to be used again */
-    bool history;              /* the snapshots and the log before the newest snapshot, kept only for replays */
-    bool incoming;             /* a snapshot that was received in part */
-    raft_index backups_before; /* snapshots before this index that only backups read; those backups fail */
+    bool spare;    /* the history, and files that are only kept to be used again */
+    bool history;  /* the snapshots and the log before the newest snapshot, kept only for replays */
+    bool incoming; /* a snapshot that was received in part */
+    /* snapshots before this index that only backups read; those backups fail */
+    raft_index backups_before;
 };
 
 /* Returns the disk space that a node needs for snapshots of this size (core/space.h). */
 uint64_t host_disk_needed(uint64_t snapshot_bytes, uint64_t overhead_bytes);
 
-/* What the comparison of states has shown (replica/README.md). Only a consistent node answers from its state. */
+/* What the comparison of states has shown (replica/README.md). Only a consistent node answers from
+ * its state. */
 enum host_consistency {
     HOST_CONSISTENT,
     HOST_DISPUTED, /* a voter has another state, and no majority agrees */
@@ -115,8 +127,9 @@ enum host_consistency {
 struct host_divergence_dump {
     struct raft_snapshot_meta meta;
     uint64_t cluster, time_ms, app_hash;
-    struct buffer *state;  /* a snapshot's bytes; the port may take them */
-    struct slice commands; /* the result of host_last_commands when the difference was found; may be empty */
+    struct buffer *state; /* a snapshot's bytes; the port may take them */
+    /* the result of host_last_commands when the difference was found; may be empty */
+    struct slice commands;
 };
 
 /* A SELECT that is to run on the tables' file. Borrowed for the call. */
@@ -133,74 +146,88 @@ struct host_ports {
     uint64_t (*now_us)(void *context);  /* monotonic */
     uint64_t (*wall_ms)(void *context); /* wall clock since 1970, never 0 */
 
-    /* These work on the log, in the order called. They complete with host_persisted, host_bootstrapped and
-     * host_log_read. */
+    /* These work on the log, in the order called. They complete with host_persisted,
+     * host_bootstrapped and host_log_read. */
     void (*persist)(void *context, const struct raft_persist *persist);
     void (*bootstrap)(void *context, struct slice configuration, uint64_t cluster); /* copies */
-    void (*log_read)(void *context, uint64_t token, raft_index first, raft_index last, size_t max_bytes);
+    void (*log_read)(void *context, uint64_t token, raft_index first, raft_index last,
+                     size_t max_bytes);
     /* Starts a job on snapshot files, which completes with host_snapshot_done. */
     void (*snapshot)(void *context, const struct host_snapshot_job *job);
-    /* Starts a job on the file of the SQL tables, and copies it. It completes with host_tables_done. Null means that
-     * this host keeps no rows. */
+    /* Starts a job on the file of the SQL tables, and copies it. It completes with
+     * host_tables_done. Null means that this host keeps no rows. */
     void (*tables)(void *context, const struct tables_job *job);
-    /* Measures the disk after all writes and jobs given so far, and completes with host_disk_measured. One measurement
-     * is pending at most. Null means that the node does not plan its disk. */
+    /* Measures the disk after all writes and jobs given so far, and completes with
+     * host_disk_measured. One measurement is pending at most. Null means that the node does not
+     * plan its disk. */
     void (*measure_disk)(void *context, const struct host_release *release);
 
-    /* These send to a peer, best effort; arguments are borrowed for the call. A forwarded request arrives at most once,
-     * and only at the process it was sent to, because a command must not be done twice. For a request that was
-     * certainly not sent, the port may later call host_forward_reply with UNAVAILABLE. */
+    /* These send to a peer, best effort; arguments are borrowed for the call. A forwarded request
+     * arrives at most once, and only at the process it was sent to, because a command must not be
+     * done twice. For a request that was certainly not sent, the port may later call
+     * host_forward_reply with UNAVAILABLE. */
     void (*send)(void *context, const struct raft_message *message); /* to message->to */
-    void (*forward)(void *context, const struct raft_id *to, uint64_t request_id, const struct request *request);
-    void (*forward_reply)(void *context, const struct raft_id *to, uint64_t request_id, const struct reply *reply);
-    /* Sends a msgpack map about states or disks. It arrives at the peer's host_receive_state_note. */
+    void (*forward)(void *context, const struct raft_id *to, uint64_t request_id,
+                    const struct request *request);
+    void (*forward_reply)(void *context, const struct raft_id *to, uint64_t request_id,
+                          const struct reply *reply);
+    /* Sends a msgpack map about states or disks. It arrives at the peer's
+     * host_receive_state_note. */
     void (*send_state_note)(void *context, const struct raft_id *to, struct slice note);
-    /* Asks the leader for a clock entry (requests/live.c). It arrives at host_receive_clock_request, without a reply.
-     */
+    /* Asks the leader for a clock entry (requests/live.c). It arrives at
+     * host_receive_clock_request, without a reply. */
     void (*send_clock_request)(void *context, const struct raft_id *to);
-    /* Sets the peers to connect to, and copies them. Each call also means that the hello may have changed, so the
-     * transport sends it again on open connections. */
+    /* Sets the peers to connect to, and copies them. Each call also means that the hello may have
+     * changed, so the transport sends it again on open connections. */
     void (*peers)(void *context, const struct host_peer *peers, size_t count);
 
-    /* Calls run(job) on another thread, so that Raft goes on during a long call of the machine. One job at a time. It
-     * completes with host_background_done. background_wait blocks until the job has returned, and then there is no
-     * completion. Both may be null: calls of the machine then run at once, however long they take. */
+    /* Calls run(job) on another thread, so that Raft goes on during a long call of the machine. One
+     * job at a time. It completes with host_background_done. background_wait blocks until the job
+     * has returned, and then there is no completion. Both may be null: calls of the machine then
+     * run at once, however long they take. */
     void (*background)(void *context, void (*run)(void *job), void *job);
     void (*background_wait)(void *context);
 
-    /* Runs a SELECT in the background, on the tables' file as it is then. Many may be pending. Each completes with
-     * host_selected, unless it is cancelled. Both may be null if the machine has no tables. */
+    /* Runs a SELECT in the background, on the tables' file as it is then. Many may be pending. Each
+     * completes with host_selected, unless it is cancelled. Both may be null if the machine has no
+     * tables. */
     void (*select)(void *context, const struct host_select *select);
     void (*cancel_select)(void *context, uint64_t token);
-    /* Prepares the SELECTs of an app that is to be deployed. It is called in the background, like a call of the
-     * machine. SCRIPT: one is not valid. TIMEOUT: the call was interrupted. May be null. */
+    /* Prepares the SELECTs of an app that is to be deployed. It is called in the background, like a
+     * call of the machine. SCRIPT: one is not valid. TIMEOUT: the call was interrupted. May be
+     * null. */
     enum error_code (*check_selects)(void *context, struct slice bundle, struct error *error);
 
-    /* Reports that the machine is about to apply this entry, or with 0 that it has returned. If the process dies, the
-     * last index reported here is the entry that crashed it, and the next process passes it in
-     * host_options.crash_marker. It is called for every command, so it must be cheap. May be null. */
+    /* Reports that the machine is about to apply this entry, or with 0 that it has returned. If the
+     * process dies, the last index reported here is the entry that crashed it, and the next process
+     * passes it in host_options.crash_marker. It is called for every command, so it must be cheap.
+     * May be null. */
     void (*applying)(void *context, raft_index index);
     /* Reports the reply of a timer's command, for a replay. May be null. */
     void (*fired)(void *context, const struct machine_timer *timer, const struct reply *reply);
 
-    /* Stores the consistency of the state on the disk (CONSISTENT, DISPUTED or DIVERGED) durably before it returns. The
-     * next process passes it in host_options.consistency. dump_divergence saves a wrong state. Both may be null. */
+    /* Stores the consistency of the state on the disk (CONSISTENT, DISPUTED or DIVERGED) durably
+     * before it returns. The next process passes it in host_options.consistency. dump_divergence
+     * saves a wrong state. Both may be null. */
     void (*store_consistency)(void *context, enum host_consistency consistency);
     void (*dump_divergence)(void *context, const struct host_divergence_dump *evidence);
 
-    /* Asks for a call of host_timer at that time, instead of the time asked for before. 0 cancels the timer. */
+    /* Asks for a call of host_timer at that time, instead of the time asked for before. 0 cancels
+     * the timer. */
     void (*timer)(void *context, uint64_t at_us);
     /* Answers a request. It is called exactly once for each host_submit that is not cancelled. */
     void (*reply)(void *context, uint64_t request_id, const struct reply *reply);
-    /* Returns how many bytes of large results can be sent now to that peer, or with null to this node's clients. With
-     * 0, queries with such results wait (requests/large.c). May be null: they never wait. */
+    /* Returns how many bytes of large results can be sent now to that peer, or with null to this
+     * node's clients. With 0, queries with such results wait (requests/large.c). May be null: they
+     * never wait. */
     size_t (*result_space)(void *context, const struct raft_id *peer);
     /* Role, term or leader has changed. */
     void (*role)(void *context, enum raft_role role, raft_term term, const struct raft_id *leader);
     /* The app has loaded, for the first time or in another version. */
     void (*loaded)(void *context, struct slice bundle, struct slice config);
-    /* Asks the membership policy (members/README.md describes the view, which must be copied). The owner answers later,
-     * at most once, with host_policy_decided; without an answer the host asks again. Null means no policy. */
+    /* Asks the membership policy (members/README.md describes the view, which must be copied). The
+     * owner answers later, at most once, with host_policy_decided; without an answer the host asks
+     * again. Null means no policy. */
     void (*policy)(void *context, uint64_t request_id, struct slice view);
     void (*stopped)(void *context); /* host_stop is complete */
     /* Some settings have changed; borrowed for the call. May be null. */
@@ -208,26 +235,31 @@ struct host_ports {
     /* The node must stop at once with an error. The host does nothing any more. */
     void (*fatal)(void *context, const struct error *error);
     void (*log)(void *context, enum log_level level, const char *text);
-    /* Reports an event for operators (base/types/event.h). `data` is a msgpack map, borrowed. May be null. */
+    /* Reports an event for operators (base/types/event.h). `data` is a msgpack map, borrowed. May
+     * be null. */
     void (*event)(void *context, enum event_type type, struct slice data);
 };
 
-/* The entry that was being applied when this node crashed, and how many times in a row that happened. */
+/* The entry that was being applied when this node crashed, and how many times in a row that
+ * happened. */
 struct host_crash_marker {
     raft_index index; /* 0: none */
     unsigned count;
 };
 
 struct host_options {
-    struct identity identity;         /* from the store: id, incarnation, cluster (0 while uninitialized) */
-    struct slice first_configuration; /* from the store: the one at index 0; empty while uninitialized. Copied */
-    const char *address;              /* advertised host:port */
-    const char *const *peers;         /* --peers: host:port or id=host:port; null: not given. Copied */
+    struct identity identity; /* from the store: id, incarnation, cluster (0 while uninitialized) */
+    /* from the store: the one at index 0; empty while uninitialized. Copied */
+    struct slice first_configuration;
+    const char *address;      /* advertised host:port */
+    const char *const *peers; /* --peers: host:port or id=host:port; null: not given. Copied */
     size_t peer_count;
     const char *const *join; /* --join: addresses of members; null: not given. Copied */
     size_t join_count;
-    bool auto_join;      /* with `peers`: an uninitialized node joins the cluster if that exists already */
-    bool was_removed;    /* with `auto_join`: the node has set data aside, so a cluster exists, and it founds none */
+    /* with `peers`: an uninitialized node joins the cluster if that exists already */
+    bool auto_join;
+    /* with `auto_join`: the node has set data aside, so a cluster exists, and it founds none */
+    bool was_removed;
     struct slice labels; /* for --join: a msgpack map of texts, or empty. Copied */
     struct slice bundle; /* the local app (script/bundle.h), or empty. Copied */
     struct slice config; /* the app's config: one msgpack value. Copied */
@@ -236,10 +268,12 @@ struct host_options {
     uint64_t seed;         /* the seed of all randomness in the host */
     struct host_crash_marker crash_marker;
     enum host_consistency consistency; /* as last passed to ports.store_consistency */
-    bool has_upload;                   /* an earlier process has left the SQL tables of a backup on the disk */
-    bool redact_state;     /* keys and values of the state appear only in the log, not in events or host_divergence */
+    bool has_upload; /* an earlier process has left the SQL tables of a backup on the disk */
+    /* keys and values of the state appear only in the log, not in events or host_divergence */
+    bool redact_state;
     size_t apply_slice_us; /* time limit for applying in one turn; 0: none */
-    /* Where each setting came from; copied. Null means that every setting that is not the default came from a flag. */
+    /* Where each setting came from; copied. Null means that every setting that is not the default
+     * came from a flag. */
     const struct setting_sources *sources;
 };
 
@@ -248,81 +282,104 @@ struct host *host_new(const struct host_options *options, const struct settings 
                       const struct host_ports *ports, const struct machine *machine);
 void host_free(struct host *host);
 
-/* Starts from what the disk holds. An uninitialized node bootstraps or joins a cluster (members/README.md). */
+/* Starts from what the disk holds. An uninitialized node bootstraps or joins a cluster
+ * (members/README.md). */
 void host_start(struct host *host, const struct raft_durable *durable);
 
-/* The owner calls this at the end of each turn of its loop. If it returns true, call it again without sleeping. */
+/* The owner calls this at the end of each turn of its loop. If it returns true, call it again
+ * without sleeping. */
 bool host_turn(struct host *host);
 void host_timer(struct host *host);
 
 /* ---- completions of the disk ---- */
-/* With OK, every write up to `sequence` is durable. With DISK_FULL, this write and all later ones were rolled back. Any
- * other code ends the node with `error`, here and in the next two functions. */
-void host_persisted(struct host *host, uint64_t sequence, enum error_code code, const struct error *error);
+/* With OK, every write up to `sequence` is durable. With DISK_FULL, this write and all later ones
+ * were rolled back. Any other code ends the node with `error`, here and in the next two
+ * functions. */
+void host_persisted(struct host *host, uint64_t sequence, enum error_code code,
+                    const struct error *error);
 void host_bootstrapped(struct host *host, enum error_code code, const struct error *error);
-void host_log_read(struct host *host, uint64_t token, const struct raft_entry *entries, size_t count,
-                   enum error_code code, const struct error *error);
+void host_log_read(struct host *host, uint64_t token, const struct raft_entry *entries,
+                   size_t count, enum error_code code, const struct error *error);
 void host_snapshot_done(struct host *host, const struct host_snapshot_report *report);
-void host_tables_done(struct host *host, const struct tables_job *job, const struct tables_report *report);
-void host_disk_measured(struct host *host, const struct host_disk *disk); /* null: the disk cannot be measured */
+void host_tables_done(struct host *host, const struct tables_job *job,
+                      const struct tables_report *report);
+/* null: the disk cannot be measured */
+void host_disk_measured(struct host *host, const struct host_disk *disk);
 
 /* ---- the SQL tables (replica/README.md) ---- */
 /* Ports may call these functions, because they do not enter the host. */
 struct host_tables {
     bool declared; /* the app has or has had tables */
-    bool readable; /* the file belongs to the state, and is not ahead of it. A read must begin and end while it is */
-    bool lacking;  /* the node applies nothing until it has a copy of the file */
-    bool full;     /* the last write has found the disk full */
-    bool delayed;  /* a long write, such as a new index, keeps the file behind the state */
-    raft_index reached;  /* a read that begins now sees the rows of all entries up to here; 0: not readable */
-    uint64_t generation; /* changes when the file is replaced */
+    /* the file belongs to the state, and is not ahead of it. A read must begin and end while it
+     * is */
+    bool readable;
+    bool lacking; /* the node applies nothing until it has a copy of the file */
+    bool full;    /* the last write has found the disk full */
+    bool delayed; /* a long write, such as a new index, keeps the file behind the state */
+    /* a read that begins now sees the rows of all entries up to here; 0: not readable */
+    raft_index reached;
+    uint64_t generation;               /* changes when the file is replaced */
     uint64_t copied_bytes, copy_bytes; /* of the copy that is being fetched; 0: none */
 };
 #define TABLES_LOST_ADVICE \
-    "If none does, start the members that are down. If no member has the rows, start a new cluster and restore a " \
+    "If none does, start the members that are down. If no member has the rows, start a new " \
+    "cluster and restore a " \
     "backup"
 struct host_tables host_tables(const struct host *host);
-/* A backup begins (+1), goes on (0) or ends (-1) reading the copy that the answer to its request has named. */
+/* A backup begins (+1), goes on (0) or ends (-1) reading the copy that the answer to its request
+ * has named. */
 void host_tables_hold(struct host *host, uint64_t copy, int change);
 
 /* ---- the background ---- */
 void host_background_done(struct host *host);
 void host_selected(struct host *host, uint64_t token, const struct select_outcome *outcome);
-/* Returns true while the machine runs in the background. Nobody may look at the machine or its state then. */
+/* Returns true while the machine runs in the background. Nobody may look at the machine or its
+ * state then. */
 bool host_machine_busy(const struct host *host);
 
 /* ---- network ---- */
-/* Fills in the hello that this node sends first on a connection. Its configuration is borrowed until the next call on
- * the host. This changes nothing, and may be called at any time. */
+/* Fills in the hello that this node sends first on a connection. Its configuration is borrowed
+ * until the next call on the host. This changes nothing, and may be called at any time. */
 void host_hello(struct host *host, struct hello *hello);
-/* Checks the hello of a peer, on a connection in either direction. Returns OK if the connection may be used. Otherwise
- * refuse it with `error`, whose text is for the logs of both sides. */
-enum error_code host_receive_hello(struct host *host, const struct hello *hello, struct error *error);
-/* A peer refused this node (HELLO_REFUSED). After WIPED an uninitialized node takes no part in the cluster, unless it
- * may join: then it keeps asking until the server that had its id is removed. A member ignores WIPED. */
-void host_refused(struct host *host, const struct raft_id *by, enum error_code code, const char *text);
-/* These take messages from a peer whose hello was accepted. `from` is the identity in that hello. */
-void host_receive(struct host *host, const struct identity *from, const struct raft_message *message);
-void host_forwarded(struct host *host, const struct identity *from, uint64_t request_id, const struct request *request);
-void host_forward_reply(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply);
+/* Checks the hello of a peer, on a connection in either direction. Returns OK if the connection may
+ * be used. Otherwise refuse it with `error`, whose text is for the logs of both sides. */
+enum error_code host_receive_hello(struct host *host, const struct hello *hello,
+                                   struct error *error);
+/* A peer refused this node (HELLO_REFUSED). After WIPED an uninitialized node takes no part in the
+ * cluster, unless it may join: then it keeps asking until the server that had its id is removed. A
+ * member ignores WIPED. */
+void host_refused(struct host *host, const struct raft_id *by, enum error_code code,
+                  const char *text);
+/* These take messages from a peer whose hello was accepted. `from` is the identity in that
+ * hello. */
+void host_receive(struct host *host, const struct identity *from,
+                  const struct raft_message *message);
+void host_forwarded(struct host *host, const struct identity *from, uint64_t request_id,
+                    const struct request *request);
+void host_forward_reply(struct host *host, const struct identity *from, uint64_t request_id,
+                        const struct reply *reply);
 void host_receive_state_note(struct host *host, const struct identity *from, struct slice note);
 void host_receive_clock_request(struct host *host, const struct identity *from);
-void host_peer_lost(struct host *host, const struct raft_id *id); /* The connection to that node broke. */
-/* No connection to or from that node is left, and its address refuses a new one: its process seems to have ended. */
+/* The connection to that node broke. */
+void host_peer_lost(struct host *host, const struct raft_id *id);
+/* No connection to or from that node is left, and its address refuses a new one: its process seems
+ * to have ended. */
 void host_peer_gone(struct host *host, const struct raft_id *id);
-void host_peer_reached(struct host *host, const struct raft_id *id); /* A new connection to it is open. */
-/* Data from that peer has been arriving for half a heartbeat without an end: the link is slow, and later messages
- * wait. The transport repeats this call every half heartbeat while that lasts. */
+/* A new connection to it is open. */
+void host_peer_reached(struct host *host, const struct raft_id *id);
+/* Data from that peer has been arriving for half a heartbeat without an end: the link is slow, and
+ * later messages wait. The transport repeats this call every half heartbeat while that lasts. */
 void host_peer_arriving(struct host *host, const struct identity *from);
 
 /* ---- clients ---- */
-/* Copies the request, and answers it exactly once through ports.reply, never from within this call. The caller chooses
- * request_id, which must be unique among the waiting requests. */
+/* Copies the request, and answers it exactly once through ports.reply, never from within this call.
+ * The caller chooses request_id, which must be unique among the waiting requests. */
 void host_submit(struct host *host, uint64_t request_id, const struct request *request);
-/* The request gets no reply; its command may still take effect. An unknown request id is ignored. */
+/* The request gets no reply; its command may still take effect. An unknown request id is
+ * ignored. */
 void host_cancel(struct host *host, uint64_t request_id);
-/* The request's client sends no more, and has probably left. A SELECT ends after a second, also on the leader.
- * Other requests are not affected, and an unknown request id is ignored. */
+/* The request's client sends no more, and has probably left. A SELECT ends after a second, also on
+ * the leader. Other requests are not affected, and an unknown request id is ignored. */
 void host_client_ended(struct host *host, uint64_t request_id);
 
 #define HOST_LARGE_RESULT_BYTES 65536 /* a result is large from this size on */
@@ -335,66 +392,78 @@ struct host_memory {
 struct host_memory host_memory(const struct host *host);
 
 /* ---- the membership policy ---- */
-/* Takes the policy's answer to a view: a msgpack array of [verb, text] (members/README.md). The host refuses unsafe
- * actions. `problem` is null unless the policy has failed; then nothing changes. */
-void host_policy_decided(struct host *host, uint64_t request_id, struct slice actions, const struct error *problem);
+/* Takes the policy's answer to a view: a msgpack array of [verb, text] (members/README.md). The
+ * host refuses unsafe actions. `problem` is null unless the policy has failed; then nothing
+ * changes. */
+void host_policy_decided(struct host *host, uint64_t request_id, struct slice actions,
+                         const struct error *problem);
 
 /* Returns whether the tokens of this name are revoked, as far as this node has applied its log. */
 bool host_revoked(const struct host *host, const char *name);
 
-/* Stops gracefully: refuses new requests with SHUTTING_DOWN, answers the waiting ones, finishes all writes, then calls
- * ports.stopped. */
+/* Stops gracefully: refuses new requests with SHUTTING_DOWN, answers the waiting ones, finishes all
+ * writes, then calls ports.stopped. */
 void host_stop(struct host *host);
-/* Announces a stop (members/leaving.c). The node works as before; call host_stop once host_may_stop returns true. */
+/* Announces a stop (members/leaving.c). The node works as before; call host_stop once host_may_stop
+ * returns true. */
 void host_leave(struct host *host);
 bool host_leaving(const struct host *host);
 bool host_may_stop(const struct host *host);
-/* Returns whether the host has begun to stop by itself, because this node was removed from the cluster. */
+/* Returns whether the host has begun to stop by itself, because this node was removed from the
+ * cluster. */
 bool host_was_removed(const struct host *host);
 
-/* Returns whether this node is a member, knows the leader, has loaded the app, and has applied all entries that were
- * committed when it first knew the leader and the app. */
+/* Returns whether this node is a member, knows the leader, has loaded the app, and has applied all
+ * entries that were committed when it first knew the leader and the app. */
 bool host_ready(const struct host *host);
 bool host_votes(const struct host *host); /* in the newest configuration that this node has */
 bool host_is_leader(const struct host *host);
-/* Returns the term in which this node leads, as the app sees it in ctx.term and task.term, for a request's fence.
- * Returns 0 if this node does not lead, or has not yet applied the entries of earlier leaders. */
+/* Returns the term in which this node leads, as the app sees it in ctx.term and task.term, for a
+ * request's fence. Returns 0 if this node does not lead, or has not yet applied the entries of
+ * earlier leaders. */
 uint64_t host_fence_term(const struct host *host);
 /* Returns the id of this node's cluster, or 0 while the node is uninitialized. */
 uint64_t host_cluster(const struct host *host);
-/* Returns the address of a member, from its hello or else from the configuration, or "". The text is borrowed. */
+/* Returns the address of a member, from its hello or else from the configuration, or "". The text
+ * is borrowed. */
 const char *host_member_address(const struct host *host, const char *id);
-/* Returns the address of a process that was refused in the last minute for using this id, or null. It is borrowed. */
+/* Returns the address of a process that was refused in the last minute for using this id, or null.
+ * It is borrowed. */
 const char *host_duplicate_address(const struct host *host, const char *id);
-/* Returns the address of a node of another cluster that was refused in the last minute, or null. It is borrowed. */
+/* Returns the address of a node of another cluster that was refused in the last minute, or null. It
+ * is borrowed. */
 const char *host_foreign_address(const struct host *host);
 /* Has the connection to this member broken since its last hello? */
 bool host_member_lost(const struct host *host, const char *id);
-/* Returns what another member runs on, from its last hello, or null if that is not known. It is borrowed. */
+/* Returns what another member runs on, from its last hello, or null if that is not known. It is
+ * borrowed. */
 const struct platform *host_platform(struct host *host, const char *id);
-/* Returns the entry before which this node has halted because it crashed the node (replica/skip.c), or 0. */
+/* Returns the entry before which this node has halted because it crashed the node (replica/skip.c),
+ * or 0. */
 raft_index host_halted(const struct host *host);
-/* These append the status as a msgpack map, and the members as an array of maps. The guide lists the keys. */
+/* These append the status as a msgpack map, and the members as an array of maps. The guide lists
+ * the keys. */
 void host_status(const struct host *host, struct buffer *out);
 void host_members(const struct host *host, struct buffer *out);
-/* Appends the newest commands of the log that are in memory, at most HOST_LAST_COMMANDS, oldest first, as an array of
- * [index, time_ms, seed, session, [name, arguments]]. `moonclave deploy` tries a new version with them. `previous` has
- * consecutive entries from the end of the log as it was when this node started. */
+/* Appends the newest commands of the log that are in memory, at most HOST_LAST_COMMANDS, oldest
+ * first, as an array of [index, time_ms, seed, session, [name, arguments]]. `moonclave deploy`
+ * tries a new version with them. `previous` has consecutive entries from the end of the log as it
+ * was when this node started. */
 #define HOST_LAST_COMMANDS 200
-void host_last_commands(const struct host *host, const struct raft_entry *previous, size_t previous_count,
-                        struct buffer *out);
+void host_last_commands(const struct host *host, const struct raft_entry *previous,
+                        size_t previous_count, struct buffer *out);
 /* Appends every setting as this node knows it (replica/README.md). */
 void host_config(const struct host *host, struct buffer *out);
-/* These three let the owner read the settings in force, the core (null while the node is uninitialized) and the
- * sessions. */
+/* These three let the owner read the settings in force, the core (null while the node is
+ * uninitialized) and the sessions. */
 const struct settings *host_settings(const struct host *host);
 const struct raft *host_raft(const struct host *host);
 const struct sessions *host_sessions(const struct host *host);
 
 /* Returns the last index that is committed and durable here. It may not be applied yet. */
 raft_index host_committed(const struct host *host);
-/* On a leader that lacks committed entries (members/loss.c), returns the last such index, and in *by the server that
- * has them. Returns 0 if no loss is known. */
+/* On a leader that lacks committed entries (members/loss.c), returns the last such index, and in
+ * *by the server that has them. Returns 0 if no loss is known. */
 raft_index host_lost(const struct host *host, const char **by);
 
 /* What two replicas must agree on at an applied index. */
@@ -411,7 +480,8 @@ struct host_difference {
     char key[HOST_SHOWN_MAX]; /* "prices.7"; "": not known */
     char ours[HOST_SHOWN_MAX], theirs[HOST_SHOWN_MAX];
 };
-/* Commands that this node answered from a state which was later found wrong. The repair undoes what they did here. */
+/* Commands that this node answered from a state which was later found wrong. The repair undoes what
+ * they did here. */
 #define HOST_COMMAND_MAX 32
 struct host_answer {
     raft_index index;
@@ -421,7 +491,8 @@ struct host_answer {
 struct host_undone {
     uint64_t count;           /* 0: none */
     struct host_answer first; /* the oldest of these answers */
-    bool certain;             /* the states diverged at that entry, so it had another effect on the other nodes */
+    /* the states diverged at that entry, so it had another effect on the other nodes */
+    bool certain;
 };
 struct host_divergence {
     enum host_consistency consistency;
@@ -434,26 +505,29 @@ struct host_divergence {
 };
 const struct host_divergence *host_divergence(const struct host *host);
 #define HOST_UNDONE_TEXT_MAX 256
-void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEXT_MAX]); /* "answered 'put' ..." */
+/* "answered 'put' ..." */
+void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEXT_MAX]);
 const char *host_consistency_name(enum host_consistency consistency);
 bool host_member_diverged(const struct host *host, const char *id); /* as that member reports */
 
-/* Sets *off_ms to how far the wall clock of member `id` is ahead of the clocks of a majority, or with `id` null to how
- * far the replicated time is ahead. If the majority allows a range of times, the replicated time is the reference while
- * it is in that range. Returns false if the offset is not known; only a leader knows it. */
+/* Sets *off_ms to how far the wall clock of member `id` is ahead of the clocks of a majority, or
+ * with `id` null to how far the replicated time is ahead. If the majority allows a range of times,
+ * the replicated time is the reference while it is in that range. Returns false if the offset is
+ * not known; only a leader knows it. */
 bool host_clock_off(const struct host *host, const char *id, int64_t *off_ms);
-/* Returns the time by the wall clocks of a majority, in milliseconds since 1970. Until a leader has told it, returns
- * this node's wall clock. */
+/* Returns the time by the wall clocks of a majority, in milliseconds since 1970. Until a leader has
+ * told it, returns this node's wall clock. */
 uint64_t host_wall_ms(const struct host *host);
 void host_clock_text(int64_t off_ms, char *out, size_t size); /* "1.5 days ahead", "3.2 s behind" */
-#define HOST_CLOCK_OFF_MS 2000                                /* operators are warned of clocks that are further off */
+#define HOST_CLOCK_OFF_MS 2000 /* operators are warned of clocks that are further off */
 
 /* Counters since the start, for specs and metrics. */
 struct host_counters {
-    uint64_t live_runs;     /* of live queries */
-    uint64_t long_calls;    /* calls of the machine that ran in the background */
-    uint64_t proposals;     /* entries proposed here as the leader */
-    uint64_t propose_steps; /* PROPOSE events; proposals / propose_steps is the mean size of a batch */
+    uint64_t live_runs;  /* of live queries */
+    uint64_t long_calls; /* calls of the machine that ran in the background */
+    uint64_t proposals;  /* entries proposed here as the leader */
+    /* PROPOSE events; proposals / propose_steps is the mean size of a batch */
+    uint64_t propose_steps;
     uint64_t reads, read_rounds;
     uint64_t applied;
     uint64_t append_messages, append_entries; /* appends sent, and the entries in them */
@@ -462,16 +536,18 @@ struct host_counters {
     uint64_t steps;                     /* events given to the core */
     uint64_t transfers;                 /* started because the disk was stalled or slow */
     uint64_t slow_writes, slow_applies; /* slower than slow_disk_ms, slow_apply_ms */
-    uint64_t policy_asked, policy_failed, policy_done, policy_refused; /* two counts of views, two of actions */
+    /* two counts of views, two of actions */
+    uint64_t policy_asked, policy_failed, policy_done, policy_refused;
 };
 struct host_counters host_counters(const struct host *host);
 
 /* Histograms of durations since the start. */
 struct host_timings {
-    struct histogram proposal;   /* a local client's command, from arrival to answer */
-    struct histogram commit;     /* a batch proposed here, until it is committed and durable here */
-    struct histogram apply;      /* one entry */
-    struct histogram read_round; /* until a majority has confirmed the read, or the leader has sent an index */
+    struct histogram proposal; /* a local client's command, from arrival to answer */
+    struct histogram commit;   /* a batch proposed here, until it is committed and durable here */
+    struct histogram apply;    /* one entry */
+    /* until a majority has confirmed the read, or the leader has sent an index */
+    struct histogram read_round;
 };
 const struct host_timings *host_timings(const struct host *host);
 
@@ -495,6 +571,7 @@ struct host_load {
     const char *slowest;        /* and the command that it ran, or ""; borrowed from the host */
 };
 struct host_load host_load(const struct host *host);
-void host_limits(const struct host *host, struct limits *limits); /* Fills in the rows of the host and its machine. */
+/* Fills in the rows of the host and its machine. */
+void host_limits(const struct host *host, struct limits *limits);
 
 #endif

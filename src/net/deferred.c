@@ -51,7 +51,8 @@ bool net_may_log(const struct net *net, struct log_gate *gate, const char *text)
         return false;
     }
     if (gate->held_back > 0)
-        log_write(LOG_LEVEL_WARN, "node", "%u lines like the next one were left out", gate->held_back);
+        log_write(LOG_LEVEL_WARN, "node", "%u lines like the next one were left out",
+                  gate->held_back);
     *gate = (struct log_gate){.next_ms = now + LOG_GATE_MS, .last_hash = hash, .last_ms = now};
     return true;
 }

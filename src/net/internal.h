@@ -9,10 +9,10 @@
 
 /* How long turns take, in microseconds of the loop's clock. */
 struct net_turn_times {
-    uint64_t end_us, slept_us;      /* the end of the last turn, and the total time slept until then */
-    uint64_t window_us;             /* when the current window began */
+    uint64_t end_us, slept_us; /* the end of the last turn, and the total time slept until then */
+    uint64_t window_us;        /* when the current window began */
     uint64_t longest_us, before_us; /* in this window and the previous one */
-    uint64_t served_us;             /* the sum of all turns, of which a long one counts only in part */
+    uint64_t served_us; /* the sum of all turns, of which a long one counts only in part */
 };
 
 struct net {
@@ -21,14 +21,16 @@ struct net {
     uv_prepare_t prepare;
     uv_idle_t idle;
     uv_async_t async;
-    TAILQ_HEAD(, net_stream) dirty;     /* streams with something to flush, in the order in which they got it */
+    /* streams with something to flush, in the order in which they got it */
+    TAILQ_HEAD(, net_stream) dirty;
     TAILQ_HEAD(, net_stream) finishing; /* oldest first */
     TAILQ_HEAD(, deferred) deferred;
     struct net_counters counters;
     struct net_turn_times turn_times;
     struct net_usage usage;
     LIST_HEAD(, net_stream) holders; /* the clients' streams that hold more than a few bytes */
-    struct net_stream *appending;    /* its owner may have appended output since it was counted; null: none */
+    /* its owner may have appended output since it was counted; null: none */
+    struct net_stream *appending;
     bool frugal;
     bool again;          /* net_request_turn */
     struct buffer plain; /* a stream's decrypted input, while its owner reads it */
@@ -73,11 +75,11 @@ struct net_stream {
 
     struct tls *tls; /* null: not encrypted */
     bool tls_failed;
-    struct buffer plain;                    /* gathered in this turn, to be encrypted into `output` */
-    struct buffer output;                   /* gathered in this turn */
-    struct buffer flight;                   /* output that the system could not take at once */
-    size_t flight_start;                    /* bytes at the start of `flight` that the system has taken already */
-    bool writing;                           /* `flight` is being written */
+    struct buffer plain;  /* gathered in this turn, to be encrypted into `output` */
+    struct buffer output; /* gathered in this turn */
+    struct buffer flight; /* output that the system could not take at once */
+    size_t flight_start;  /* bytes at the start of `flight` that the system has taken already */
+    bool writing;         /* `flight` is being written */
     struct piece *first_piece, *last_piece; /* the backlog, which follows `plain` and `output` */
     size_t backlog_shared;                  /* shared bytes of the backlog that are not taken yet */
     size_t backlog_own;                     /* the bytes after each piece but the last */
@@ -99,19 +101,22 @@ struct net_stream {
 struct net_stream *stream_new(struct net *net);
 /* Once connected or accepted: names the stream, sets options, starts reading. */
 int stream_begin(struct net_stream *stream);
-void streams_flush(struct net *net);                          /* writes the output of all streams */
-int stream_descriptor(const struct net_stream *stream);       /* returns -1 once the stream is closed */
-void stream_fail(struct net_stream *stream, const char *why); /* closes the stream, and tells its owner */
+void streams_flush(struct net *net);                    /* writes the output of all streams */
+int stream_descriptor(const struct net_stream *stream); /* returns -1 once the stream is closed */
+/* closes the stream, and tells its owner */
+void stream_fail(struct net_stream *stream, const char *why);
 
 /* Moves the next part of the backlog, which must not be empty, to `out`. */
 void backlog_take(struct net_stream *stream, struct buffer *out);
 void backlog_clear(struct net_stream *stream);
-/* Returns the stream's share of the backlog's shared memory, which is divided equally among its users. */
+/* Returns the stream's share of the backlog's shared memory, which is divided equally among its
+ * users. */
 size_t backlog_share(const struct net_stream *stream);
 
-void usage_count(struct net_stream *stream);               /* call it when the stream's buffers have changed */
+void usage_count(struct net_stream *stream); /* call it when the stream's buffers have changed */
 void usage_moved(struct net_stream *stream, size_t bytes); /* so many bytes were sent or received */
-void usage_note_flight(struct net_stream *stream);         /* notes how much of `flight` the system has taken */
+/* notes how much of `flight` the system has taken */
+void usage_note_flight(struct net_stream *stream);
 
 /* Writes the "host:port" of a socket address. */
 void net_address_name(const struct sockaddr *address, char *name, size_t size);
@@ -119,8 +124,8 @@ void net_address_name(const struct sockaddr *address, char *name, size_t size);
 bool net_address_numeric(const char *host, uint16_t port, struct sockaddr_storage *address);
 
 /* Asks the resolver; without `resolved` it blocks. */
-int net_resolve(struct net *net, uv_getaddrinfo_t *request, uv_getaddrinfo_cb resolved, const char *host,
-                uint16_t port);
+int net_resolve(struct net *net, uv_getaddrinfo_t *request, uv_getaddrinfo_cb resolved,
+                const char *host, uint16_t port);
 
 /* The addresses of a name, in the resolver's order. Any beyond the limit are dropped. */
 #define NET_ADDRESSES_MAX 8
@@ -128,7 +133,8 @@ struct net_addresses {
     struct sockaddr_storage items[NET_ADDRESSES_MAX];
     size_t count;
 };
-/* Copies the resolver's result without duplicates, because a hosts file may list an address twice. */
+/* Copies the resolver's result without duplicates, because a hosts file may list an address
+ * twice. */
 void net_addresses_copy(struct net_addresses *addresses, const struct addrinfo *found);
 
 #endif

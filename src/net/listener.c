@@ -30,8 +30,8 @@ static struct net_listener *listener_new(struct net *net, net_accept accept, voi
     return made;
 }
 
-/* When there are no descriptors left, libuv accepts with a reserved one and closes it at once, so that the loop does
- * not spin. */
+/* When there are no descriptors left, libuv accepts with a reserved one and closes it at once, so
+ * that the loop does not spin. */
 static void incoming(uv_stream_t *tcp, int status)
 {
     struct net_listener *listener = tcp->data;
@@ -49,11 +49,11 @@ static void incoming(uv_stream_t *tcp, int status)
     listener->accept(listener->context, stream);
 }
 
-/* Clients may use any address of the name: ::1 or 127.0.0.1. Addresses that this machine does not have (IPv6 is off,
- * an old line in the hosts file) are left out, if there is another. An address in use by another process is an
- * error: some clients would reach that process. */
-static int listen_on_all(struct net *net, struct net_addresses *addresses, net_accept accept, void *context,
-                         struct net_listener **listener)
+/* Clients may use any address of the name: ::1 or 127.0.0.1. Addresses that this machine does not
+ * have (IPv6 is off, an old line in the hosts file) are left out, if there is another. An address
+ * in use by another process is an error: some clients would reach that process. */
+static int listen_on_all(struct net *net, struct net_addresses *addresses, net_accept accept,
+                         void *context, struct net_listener **listener)
 {
     struct net_listener *first = NULL;
     int absent = UV_EADDRNOTAVAIL;
@@ -86,26 +86,29 @@ static const char *advice(int status)
     }
 }
 
-enum error_code net_listen(struct net *net, const char *host, uint16_t port, net_accept accept, void *context,
-                           struct net_listener **listener, struct error *error)
+enum error_code net_listen(struct net *net, const char *host, uint16_t port, net_accept accept,
+                           void *context, struct net_listener **listener, struct error *error)
 {
     struct net_addresses addresses = {.count = 1};
     if (!net_address_numeric(host, port, &addresses.items[0])) {
         uv_getaddrinfo_t request;
-        int failure = net_resolve(net, &request, NULL, host, port); /* blocks, which is harmless at the start */
+        /* blocks, which is harmless at the start */
+        int failure = net_resolve(net, &request, NULL, host, port);
         if (failure != 0)
-            return error_set(error, ERROR_UNAVAILABLE, "cannot resolve %s: %s: give a name or address of this machine",
-                             host, uv_strerror(failure));
+            return error_set(error, ERROR_UNAVAILABLE,
+                             "cannot resolve %s: %s: give a name or address of this machine", host,
+                             uv_strerror(failure));
         net_addresses_copy(&addresses, request.addrinfo);
         uv_freeaddrinfo(request.addrinfo);
     }
     int status = listen_on_all(net, &addresses, accept, context, listener);
     if (status == 0) return ERROR_OK;
-    return error_set(error, ERROR_UNAVAILABLE, "cannot listen on %s:%u: %s: %s", host, (unsigned)port,
-                     uv_strerror(status), advice(status));
+    return error_set(error, ERROR_UNAVAILABLE, "cannot listen on %s:%u: %s: %s", host,
+                     (unsigned)port, uv_strerror(status), advice(status));
 }
 
-/* Returns a bound unix socket that only its owner may use, from the moment it is created; or -1 with errno. */
+/* Returns a bound unix socket that only its owner may use, from the moment it is created; or -1
+ * with errno. */
 static int local_socket(const char *path)
 {
     struct sockaddr_un address = {.sun_family = AF_UNIX};
@@ -127,11 +130,13 @@ static int local_socket(const char *path)
     return -1;
 }
 
-enum error_code net_listen_local(struct net *net, const char *path, net_accept accept, void *context,
-                                 struct net_listener **listener, struct error *error)
+enum error_code net_listen_local(struct net *net, const char *path, net_accept accept,
+                                 void *context, struct net_listener **listener, struct error *error)
 {
     int descriptor = local_socket(path);
-    if (descriptor < 0) return error_set(error, ERROR_UNAVAILABLE, "cannot listen on %s: %s", path, strerror(errno));
+    if (descriptor < 0)
+        return error_set(error, ERROR_UNAVAILABLE, "cannot listen on %s: %s", path,
+                         strerror(errno));
     struct net_listener *made = listener_new(net, accept, context);
     int status = uv_tcp_open(&made->tcp, descriptor); /* any stream socket will do */
     if (status != 0)
@@ -140,7 +145,8 @@ enum error_code net_listen_local(struct net *net, const char *path, net_accept a
         status = uv_listen((uv_stream_t *)&made->tcp, BACKLOG, incoming);
     if (status != 0) {
         net_listener_close(made);
-        return error_set(error, ERROR_UNAVAILABLE, "cannot listen on %s: %s", path, uv_strerror(status));
+        return error_set(error, ERROR_UNAVAILABLE, "cannot listen on %s: %s", path,
+                         uv_strerror(status));
     }
     *listener = made;
     return ERROR_OK;

@@ -30,8 +30,9 @@ struct connection {
     size_t failures;
     struct mp_scan scan;
     struct slot *slots; /* a request's id is its slot's number */
-    size_t first, next; /* the oldest in flight, if answers come in order; start of the search for a free slot */
-    uint32_t serial;    /* requests sent on this stream */
+    /* the oldest in flight, if answers come in order; start of the search for a free slot */
+    size_t first, next;
+    uint32_t serial; /* requests sent on this stream */
     size_t in_flight;
     size_t held; /* failed, to be sent again by the retry timer */
 };
@@ -46,7 +47,8 @@ struct load {
     struct random random;
     size_t key_end[LOAD_OPERATIONS]; /* the offset after the key's digits in each request */
     struct connection *connections;
-    size_t depth, slots; /* the limit on requests in flight per connection: in this phase, and in any */
+    /* the limit on requests in flight per connection: in this phase, and in any */
+    size_t depth, slots;
     size_t in_flight;
     uint64_t fill_next;   /* the next key to write in FILL */
     struct buffer refill; /* keys whose write failed: u32 each */
@@ -54,7 +56,8 @@ struct load {
 
 /* ---- figures ---- */
 
-/* Each value below SUB_BUCKETS has its own bucket. Above that, each doubling has SUB_BUCKETS buckets. */
+/* Each value below SUB_BUCKETS has its own bucket. Above that, each doubling has SUB_BUCKETS
+ * buckets. */
 static unsigned bucket_of(uint64_t ns)
 {
     if (ns < SUB_BUCKETS) return (unsigned)ns;
@@ -75,7 +78,8 @@ uint64_t load_quantile_ns(const struct load_stats *figures, double part)
     uint64_t wanted = (uint64_t)(part * (double)figures->sampled), seen = 0;
     for (unsigned i = 0; i < LOAD_BUCKETS; i++) {
         seen += figures->buckets[i];
-        if (seen > wanted) return bucket_middle(i) < figures->longest_ns ? bucket_middle(i) : figures->longest_ns;
+        if (seen > wanted)
+            return bucket_middle(i) < figures->longest_ns ? bucket_middle(i) : figures->longest_ns;
     }
     return figures->longest_ns;
 }
@@ -83,7 +87,8 @@ uint64_t load_quantile_ns(const struct load_stats *figures, double part)
 static void count_error(struct load_state *state, const char *code)
 {
     size_t i = 0;
-    while (i < state->error_count && strcmp(state->errors[i].code, code) != 0) i++;
+    while (i < state->error_count && strcmp(state->errors[i].code, code) != 0)
+        i++;
     if (i == LOAD_ERRORS_MAX) code = "others", i--;
     if (i == state->error_count) state->error_count++;
     snprintf(state->errors[i].code, LOAD_WHY_MAX, "%s", code);
@@ -136,7 +141,8 @@ static bool next_request(struct load *load, enum load_operation *operation, uint
     return true;
 }
 
-static void write_request(struct connection *connection, enum load_operation operation, uint32_t id, uint32_t key)
+static void write_request(struct connection *connection, enum load_operation operation, uint32_t id,
+                          uint32_t key)
 {
     static const char digits[] = "0123456789abcdef";
     const struct load *load = connection->load;
@@ -144,8 +150,10 @@ static void write_request(struct connection *connection, enum load_operation ope
     struct buffer *out = net_stream_output(connection->stream);
     buffer_append_slice(out, request);
     uint8_t *at = out->data + out->size - request.size;
-    for (uint8_t *digit = at + load->key_end[operation]; key != 0; key >>= 4) *--digit = (uint8_t)digits[key & 15];
-    if (load->options.protocol->stamp != NULL) load->options.protocol->stamp(at, id, connection->serial++);
+    for (uint8_t *digit = at + load->key_end[operation]; key != 0; key >>= 4)
+        *--digit = (uint8_t)digits[key & 15];
+    if (load->options.protocol->stamp != NULL)
+        load->options.protocol->stamp(at, id, connection->serial++);
 }
 
 static size_t next_slot(const struct load *load, size_t slot)
@@ -160,11 +168,14 @@ static void fill(struct connection *connection, uint64_t now_ns)
     enum load_operation operation;
     uint32_t key;
     if (connection->stream == NULL) return;
-    while (connection->in_flight + connection->held < load->depth && next_request(load, &operation, &key)) {
-        while (connection->slots[connection->next].busy) connection->next = next_slot(load, connection->next);
+    while (connection->in_flight + connection->held < load->depth &&
+           next_request(load, &operation, &key)) {
+        while (connection->slots[connection->next].busy)
+            connection->next = next_slot(load, connection->next);
         size_t id = connection->next;
         connection->next = next_slot(load, id);
-        connection->slots[id] = (struct slot){.sent_ns = now_ns, .key = key, .operation = operation, .busy = true};
+        connection->slots[id] =
+            (struct slot){.sent_ns = now_ns, .key = key, .operation = operation, .busy = true};
         connection->in_flight++;
         load->in_flight++;
         write_request(connection, operation, (uint32_t)id, key);
@@ -202,7 +213,8 @@ static void continue_job(struct connection *connection, struct slot *slot, struc
 }
 
 /* false: the answer matches no request. */
-static bool take_answer(struct connection *connection, struct load_answer *answer, struct slice bytes, uint64_t now_ns)
+static bool take_answer(struct connection *connection, struct load_answer *answer,
+                        struct slice bytes, uint64_t now_ns)
 {
     struct load *load = connection->load;
     size_t id = answer->id;
@@ -239,7 +251,8 @@ static void received(void *context)
         struct load_answer answer;
         struct slice rest = slice_of(bytes.data + taken, bytes.size - taken);
         size = load->options.protocol->scan(&connection->scan, rest, &answer);
-        if (size < 0 || (size > 0 && !take_answer(connection, &answer, slice_of(rest.data, (size_t)size), now_ns))) {
+        if (size < 0 || (size > 0 && !take_answer(connection, &answer,
+                                                  slice_of(rest.data, (size_t)size), now_ns))) {
             load->state->wrong_protocol = true;
             load->state->server = connection->server;
             disconnect(connection, "connection_lost");
@@ -318,7 +331,8 @@ bool load_run(struct load *load, enum load_phase phase, uint64_t ms)
     load->depth = phase == LOAD_FILL ? load->slots : load->options.pipeline;
     uv_update_time(&load->loop);
     uv_timer_start(&load->timer, time_is_up, ms, 0);
-    for (size_t i = 0; i < load->options.clients; i++) fill(&load->connections[i], uv_hrtime());
+    for (size_t i = 0; i < load->options.clients; i++)
+        fill(&load->connections[i], uv_hrtime());
     uv_run(&load->loop, UV_RUN_DEFAULT);
     return is_over(load);
 }
@@ -349,7 +363,8 @@ struct load *load_new(const struct load_options *options, struct load_state *sta
     struct load *load = memory_zero(1, sizeof *load);
     load->options = *options;
     load->state = state;
-    load->slots = options->reads > 0 && options->pipeline < FILL_DEPTH ? FILL_DEPTH : options->pipeline;
+    load->slots =
+        options->reads > 0 && options->pipeline < FILL_DEPTH ? FILL_DEPTH : options->pipeline;
     for (int i = 0; i < LOAD_OPERATIONS; i++) {
         struct slice request = options->requests[i];
         const uint8_t *key = memmem(request.data, request.size, LOAD_KEY, sizeof LOAD_KEY - 1);
@@ -360,7 +375,8 @@ struct load *load_new(const struct load_options *options, struct load_state *sta
     random_init(&load->random, uv_hrtime());
     int status = uv_loop_init(&load->loop);
     assert(status == 0);
-    load->net = net_new(&load->loop, &(struct net_hooks){.context = load, .turn = turn_ends, .lean = true});
+    load->net =
+        net_new(&load->loop, &(struct net_hooks){.context = load, .turn = turn_ends, .lean = true});
     uv_timer_init(&load->loop, &load->timer);
     uv_timer_init(&load->loop, &load->retry);
     load->timer.data = load->retry.data = load;
@@ -378,7 +394,8 @@ struct load *load_new(const struct load_options *options, struct load_state *sta
 
 void load_close(struct load *load)
 {
-    for (size_t i = 0; i < load->options.clients; i++) disconnect(&load->connections[i], "no_answer");
+    for (size_t i = 0; i < load->options.clients; i++)
+        disconnect(&load->connections[i], "no_answer");
     uv_close((uv_handle_t *)&load->timer, NULL);
     uv_close((uv_handle_t *)&load->retry, NULL);
     net_close(load->net);
@@ -386,7 +403,8 @@ void load_close(struct load *load)
     net_free(load->net);
     int status = uv_loop_close(&load->loop);
     assert(status == 0);
-    for (size_t i = 0; i < load->options.clients; i++) memory_free(load->connections[i].slots);
+    for (size_t i = 0; i < load->options.clients; i++)
+        memory_free(load->connections[i].slots);
     memory_free(load->connections);
     buffer_deinit(&load->refill);
     memory_free(load);

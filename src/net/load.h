@@ -1,10 +1,11 @@
 /*
- * A load generator for benchmarks: each of many connections keeps some requests in flight, and sends the next
- * one after each answer. A request that failed is sent again a moment later, so that a cluster without a leader
- * is not flooded; a connection that is lost goes to the next server.
+ * A load generator for benchmarks: each of many connections keeps some requests in flight, and
+ * sends the next one after each answer. A request that failed is sent again a moment later, so that
+ * a cluster without a leader is not flooded; a connection that is lost goes to the next server.
  *
- * The load shares the machine with what it measures, so it is cheap: one thread, and no allocation per request.
- * Requests are bytes in which only a key and an id change; the protocol's `scan` finds the answers.
+ * The load shares the machine with what it measures, so it is cheap: one thread, and no allocation
+ * per request. Requests are bytes in which only a key and an id change; the protocol's `scan` finds
+ * the answers.
  */
 #ifndef MOONCLAVE_NET_LOAD_H
 #define MOONCLAVE_NET_LOAD_H
@@ -34,11 +35,11 @@ struct load_answer {
 struct load_protocol {
     bool has_ids;          /* false: answers come in order */
     struct slice greeting; /* the first bytes on each connection */
-    /* Numbers a request. `id` is used again after its answer; `serial` counts the connection's requests from 0. May be
-     * null. */
+    /* Numbers a request. `id` is used again after its answer; `serial` counts the connection's
+     * requests from 0. May be null. */
     void (*stamp)(uint8_t *request, uint32_t id, uint32_t serial);
-    /* The answer at the start of `bytes`: its size, 0 where more bytes are needed, -1 where it is not an answer. `scan`
-     * is the connection's own. */
+    /* The answer at the start of `bytes`: its size, 0 where more bytes are needed, -1 where it is
+     * not an answer. `scan` is the connection's own. */
     ptrdiff_t (*scan)(struct mp_scan *scan, struct slice bytes, struct load_answer *answer);
 };
 
@@ -47,7 +48,8 @@ struct load_server {
     uint16_t port;
 };
 
-/* Makes each put a job of three requests: the put, `take`, and `ack`. Needs a pipeline of 1, and no reads. */
+/* Makes each put a job of three requests: the put, `take`, and `ack`. Needs a pipeline of 1, and no
+ * reads. */
 struct load_job {
     struct slice take, ack;
     /* Appends the end of the ack, which names the job in the answer to the take. */
@@ -95,9 +97,10 @@ struct load_state {
         uint64_t count;
     } errors[LOAD_ERRORS_MAX];
     size_t error_count;
-    bool refused, wrong_protocol; /* fatal: no server accepts connections; a server does not speak the protocol */
-    size_t server;                /* the server that caused either */
-    char why[LOAD_WHY_MAX];       /* the last failure while connecting or filling */
+    /* fatal: no server accepts connections; a server does not speak the protocol */
+    bool refused, wrong_protocol;
+    size_t server;          /* the server that caused either */
+    char why[LOAD_WHY_MAX]; /* the last failure while connecting or filling */
 };
 
 struct load;

@@ -1,6 +1,6 @@
 /*
- * The end of a turn. libuv runs timers before the prepare handles, and these right before it sleeps in poll: at
- * that moment all input has been handled, and nothing has slept since.
+ * The end of a turn. libuv runs timers before the prepare handles, and these right before it sleeps
+ * in poll: at that moment all input has been handled, and nothing has slept since.
  */
 #include "net/internal.h"
 
@@ -33,7 +33,8 @@ static void measure(struct net *net)
     struct net_turn_times *times = &net->turn_times;
     uint64_t now_us = net_now_us(), slept_us = uv_metrics_idle_time(net->loop) / 1000;
     uint64_t whole_us = now_us - times->end_us, sleep_us = slept_us - times->slept_us;
-    uint64_t busy_us = whole_us > sleep_us ? whole_us - sleep_us : 0; /* the two clocks are rounded separately */
+    /* the two clocks are rounded separately */
+    uint64_t busy_us = whole_us > sleep_us ? whole_us - sleep_us : 0;
     bool first = times->end_us == 0;
     times->end_us = now_us;
     times->slept_us = slept_us;
@@ -71,7 +72,8 @@ struct net *net_new(uv_loop_t *loop, const struct net_hooks *hooks)
     TAILQ_INIT(&net->deferred);
     TAILQ_INIT(&net->finishing);
     net->scratch = memory_alloc(NET_SCRATCH_SIZE);
-    if (!hooks->lean) uv_loop_configure(loop, UV_METRICS_IDLE_TIME); /* costs a system call before each sleep */
+    /* costs a system call before each sleep */
+    if (!hooks->lean) uv_loop_configure(loop, UV_METRICS_IDLE_TIME);
     uv_prepare_init(loop, &net->prepare);
     uv_idle_init(loop, &net->idle);
     int status = uv_async_init(loop, &net->async, woken);
@@ -88,10 +90,12 @@ void net_close(struct net *net)
     uv_close((uv_handle_t *)&net->async, NULL);
 }
 
-/* Streams that finish may still have output, which is flushed here: the prepare handle is closed. */
+/* Streams that finish may still have output, which is flushed here: the prepare handle is
+ * closed. */
 void net_drain(struct net *net)
 {
-    do streams_flush(net);
+    do
+        streams_flush(net);
     while (uv_run(net->loop, UV_RUN_ONCE) != 0);
     streams_flush(net);
 }
@@ -151,7 +155,8 @@ struct net_counters net_counters(const struct net *net)
 {
     struct net_counters counters = net->counters;
     const struct net_turn_times *times = &net->turn_times;
-    counters.turn_us_max = times->longest_us > times->before_us ? times->longest_us : times->before_us;
+    counters.turn_us_max =
+        times->longest_us > times->before_us ? times->longest_us : times->before_us;
     return counters;
 }
 
@@ -178,7 +183,8 @@ bool net_address_numeric(const char *host, uint16_t port, struct sockaddr_storag
            uv_ip6_addr(host, port, (struct sockaddr_in6 *)address) == 0;
 }
 
-int net_resolve(struct net *net, uv_getaddrinfo_t *request, uv_getaddrinfo_cb resolved, const char *host, uint16_t port)
+int net_resolve(struct net *net, uv_getaddrinfo_t *request, uv_getaddrinfo_cb resolved,
+                const char *host, uint16_t port)
 {
     char service[8];
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM};
@@ -194,7 +200,8 @@ void net_addresses_copy(struct net_addresses *addresses, const struct addrinfo *
         memset(address, 0, sizeof *address);
         memcpy(address, found->ai_addr, found->ai_addrlen);
         size_t same = 0;
-        while (memcmp(&addresses->items[same], address, sizeof *address) != 0) same++;
+        while (memcmp(&addresses->items[same], address, sizeof *address) != 0)
+            same++;
         if (same == addresses->count) addresses->count++;
     }
 }

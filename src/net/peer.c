@@ -1,16 +1,18 @@
 /*
- * Outgoing connections that reconnect: resolve, connect, give the stream to the owner; when it is lost, wait and
- * begin again.
+ * Outgoing connections that reconnect: resolve, connect, give the stream to the owner; when it is
+ * lost, wait and begin again.
  *
- * The wait doubles from 20 ms to 1 s and is shortened by a random part of its half, so that nodes that lost each
- * other at the same time do not reconnect at the same time. An address that does not answer within 2 s is given
- * up; the system would wait for minutes. After a connection that has worked for a while, the first attempt is made at
- * once: a refusal tells the owner that the process has ended.
+ * The wait doubles from 20 ms to 1 s and is shortened by a random part of its half, so that nodes
+ * that lost each other at the same time do not reconnect at the same time. An address that does not
+ * answer within 2 s is given up; the system would wait for minutes. After a connection that has
+ * worked for a while, the first attempt is made at once: a refusal tells the owner that the process
+ * has ended.
  *
- * A name may have several addresses, some of them dead (::1 and 127.0.0.1, an old line in the hosts file). They
- * are tried in the resolver's order, the next one after a quarter of a second (RFC 8305 §5) or as soon as the
- * last one has failed; the first to connect is used. The next attempt begins with the address that worked or, if
- * that was not a node, with the one after it. The address from which the peer has connected is one more.
+ * A name may have several addresses, some of them dead (::1 and 127.0.0.1, an old line in the hosts
+ * file). They are tried in the resolver's order, the next one after a quarter of a second (RFC 8305
+ * §5) or as soon as the last one has failed; the first to connect is used. The next attempt begins
+ * with the address that worked or, if that was not a node, with the one after it. The address from
+ * which the peer has connected is one more.
  */
 #include "net/internal.h"
 
@@ -31,18 +33,20 @@ enum peer_state { PEER_WAITING, PEER_RESOLVING, PEER_CONNECTING, PEER_UP, PEER_C
 
 struct net_peer {
     struct net *net;
-    uv_timer_t timer; /* waiting: the backoff; connecting: the next address, or the end; up: until net_peer_confirm */
+    /* waiting: the backoff; connecting: the next address, or the end; up: until net_peer_confirm */
+    uv_timer_t timer;
     uv_getaddrinfo_t resolving;
     bool resolver_busy; /* its callback is still to come: the memory must stay */
     bool timer_closed;
-    bool confirmed;                                /* net_peer_confirm was called for the current connection */
-    uint64_t up_ms;                                /* when that connection was made */
-    bool refused;                                  /* an address has refused the current attempt */
-    struct net_addresses addresses;                /* of the current attempt */
-    struct net_stream *streams[NET_ADDRESSES_MAX]; /* one for each address while it is tried, else null */
-    size_t tried;                                  /* addresses tried so far, starting at `first` */
-    size_t first;                                  /* where the next attempt begins */
-    struct sockaddr_storage seen;                  /* from net_peer_seen, with the peer's port; zero: none */
+    bool confirmed;                 /* net_peer_confirm was called for the current connection */
+    uint64_t up_ms;                 /* when that connection was made */
+    bool refused;                   /* an address has refused the current attempt */
+    struct net_addresses addresses; /* of the current attempt */
+    /* one for each address while it is tried, else null */
+    struct net_stream *streams[NET_ADDRESSES_MAX];
+    size_t tried;                 /* addresses tried so far, starting at `first` */
+    size_t first;                 /* where the next attempt begins */
+    struct sockaddr_storage seen; /* from net_peer_seen, with the peer's port; zero: none */
     enum peer_state state;
     uint64_t backoff_ms;
     struct random random;
@@ -76,7 +80,8 @@ static void attempt_failed(struct net_peer *peer, const char *why)
     peer->seen = (struct sockaddr_storage){0};
     wait_and_retry(peer);
     peer->events->failed(peer->context, why);
-    if (peer->refused && peer->state == PEER_WAITING && peer->events->refused) peer->events->refused(peer->context);
+    if (peer->refused && peer->state == PEER_WAITING && peer->events->refused)
+        peer->events->refused(peer->context);
 }
 
 static void attempt_timed_out(uv_timer_t *timer)
@@ -102,7 +107,8 @@ static void connected(uv_connect_t *request, int status)
     if (stream->closing) return;
     struct net_peer *peer = stream->context;
     size_t index = 0;
-    while (peer->streams[index] != stream) index++;
+    while (peer->streams[index] != stream)
+        index++;
     assert(peer->state == PEER_CONNECTING && index < NET_ADDRESSES_MAX);
     peer->streams[index] = NULL;
     if (status == 0) status = stream_begin(stream);
@@ -143,8 +149,8 @@ static void connect_next(struct net_peer *peer, int status)
         size_t index = (peer->first + peer->tried++) % addresses->count;
         struct net_stream *stream = stream_new(peer->net);
         stream->context = peer;
-        status = uv_tcp_connect(&stream->connect, &stream->tcp, (const struct sockaddr *)&addresses->items[index],
-                                connected);
+        status = uv_tcp_connect(&stream->connect, &stream->tcp,
+                                (const struct sockaddr *)&addresses->items[index], connected);
         if (status == 0) {
             bool last = peer->tried == addresses->count;
             peer->streams[index] = stream;
@@ -172,7 +178,8 @@ static void timer_closed(uv_handle_t *handle)
     maybe_free(peer);
 }
 
-/* Appends `seen` to the addresses of the attempt. Returns false if there is none, or it is among them. */
+/* Appends `seen` to the addresses of the attempt. Returns false if there is none, or it is among
+ * them. */
 static bool add_seen(struct net_peer *peer)
 {
     struct net_addresses *addresses = &peer->addresses;
@@ -242,9 +249,11 @@ void net_peer_lost(struct net_peer *peer)
 {
     assert(peer->state == PEER_UP);
     if (!peer->confirmed) peer->first++;
-    if (!peer->confirmed && peer->first == peer->addresses.count) peer->seen = (struct sockaddr_storage){0};
+    if (!peer->confirmed && peer->first == peer->addresses.count)
+        peer->seen = (struct sockaddr_storage){0};
     wait_and_retry(peer);
-    if (peer->confirmed && uv_now(peer->net->loop) - peer->up_ms >= BACKOFF_MS_MIN) net_peer_retry_now(peer);
+    if (peer->confirmed && uv_now(peer->net->loop) - peer->up_ms >= BACKOFF_MS_MIN)
+        net_peer_retry_now(peer);
 }
 
 void net_peer_confirm(struct net_peer *peer)
@@ -268,7 +277,8 @@ void net_peer_seen(struct net_peer *peer, const char *ip)
     if (!net_address_numeric(ip, peer->port, &source)) return;
     peer->seen = source;
     if (peer->state != PEER_CONNECTING || !add_seen(peer)) return;
-    close_streams(peer); /* an old address may never answer, so the attempt begins again, with the new one */
+    /* an old address may never answer, so the attempt begins again, with the new one */
+    close_streams(peer);
     peer->first = peer->addresses.count - 1;
     peer->tried = 0;
     connect_next(peer, 0);

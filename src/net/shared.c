@@ -1,9 +1,9 @@
 /*
  * Output that many streams send, but that exists once. See net.h.
  *
- * A stream's backlog is what follows its output buffer: pieces of shared bytes, each with the stream's own bytes that
- * come after it. The stream copies a small part of the first piece whenever it has sent all else, so the same code
- * serves streams with and without TLS.
+ * A stream's backlog is what follows its output buffer: pieces of shared bytes, each with the
+ * stream's own bytes that come after it. The stream copies a small part of the first piece whenever
+ * it has sent all else, so the same code serves streams with and without TLS.
  */
 #include "net/internal.h"
 
@@ -69,7 +69,8 @@ static void drop_first_piece(struct net_stream *stream)
 void backlog_take(struct net_stream *stream, struct buffer *out)
 {
     struct piece *piece = stream->first_piece;
-    size_t left = piece->shared->bytes.size - piece->sent, size = left < PART_BYTES ? left : PART_BYTES;
+    size_t left = piece->shared->bytes.size - piece->sent,
+           size = left < PART_BYTES ? left : PART_BYTES;
     buffer_append(out, piece->shared->bytes.data + piece->sent, size);
     piece->sent += size;
     stream->backlog_shared -= size;
@@ -80,7 +81,8 @@ void backlog_take(struct net_stream *stream, struct buffer *out)
 
 void backlog_clear(struct net_stream *stream)
 {
-    while (stream->first_piece != NULL) drop_first_piece(stream);
+    while (stream->first_piece != NULL)
+        drop_first_piece(stream);
 }
 
 size_t backlog_share(const struct net_stream *stream)

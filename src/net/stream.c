@@ -1,10 +1,11 @@
 /*
  * Streams: bytes in, bytes out, one write call per turn.
  *
- * In: a stream without unread input reads into the scratch memory of the loop and shows its owner that memory;
- * only what the owner leaves is copied to `rest`. So idle connections hold no input memory, and complete messages
- * are never copied. Out: owners append to `output`, which streams_flush writes at the end of the turn. What the
- * system does not take moves to `flight`, which libuv sends when it can; meanwhile `output` collects again.
+ * In: a stream without unread input reads into the scratch memory of the loop and shows its owner
+ * that memory; only what the owner leaves is copied to `rest`. So idle connections hold no input
+ * memory, and complete messages are never copied. Out: owners append to `output`, which
+ * streams_flush writes at the end of the turn. What the system does not take moves to `flight`,
+ * which libuv sends when it can; meanwhile `output` collects again.
  */
 #include "net/internal.h"
 
@@ -143,9 +144,9 @@ void net_stream_finish(struct net_stream *stream)
 }
 
 /*
- * Closing a socket with unread input makes the system send a reset, which can overtake the last answer: a client
- * that is still sending a request that is too large would never read why it was refused. So the stream says that
- * it sends no more, and reads on for a moment.
+ * Closing a socket with unread input makes the system send a reset, which can overtake the last
+ * answer: a client that is still sending a request that is too large would never read why it was
+ * refused. So the stream says that it sends no more, and reads on for a moment.
  */
 static void all_sent(struct net_stream *stream)
 {
@@ -154,7 +155,8 @@ static void all_sent(struct net_stream *stream)
         return;
     }
     stream->lingering = true;
-    if (uv_shutdown(&stream->shutdown, (uv_stream_t *)&stream->tcp, linger) != 0) net_stream_close(stream);
+    if (uv_shutdown(&stream->shutdown, (uv_stream_t *)&stream->tcp, linger) != 0)
+        net_stream_close(stream);
 }
 
 void stream_fail(struct net_stream *stream, const char *why)
@@ -236,7 +238,8 @@ static void alloc_input(uv_handle_t *handle, size_t suggested, uv_buf_t *memory)
         memory->len = stream->rest.capacity - stream->rest.size;
     }
     bool reserved = stream->usage.charged > stream->rest.size + 2 * FRUGAL_READ;
-    if (stream->net->frugal && stream->usage.tracking == NET_CLIENT && !reserved) memory->len = FRUGAL_READ;
+    if (stream->net->frugal && stream->usage.tracking == NET_CLIENT && !reserved)
+        memory->len = FRUGAL_READ;
 }
 
 /* Copies what the owner left in the scratch memory. */
@@ -248,7 +251,8 @@ static void keep_rest(struct net_stream *stream)
     usage_count(stream);
 }
 
-/* Ends a stream whose TLS has failed. The owner is notified at once; the other side gets the alert in the output. */
+/* Ends a stream whose TLS has failed. The owner is notified at once; the other side gets the alert
+ * in the output. */
 static void fail_tls(struct net_stream *stream, const char *why)
 {
     const struct net_stream_events *events = stream->events;
@@ -259,7 +263,8 @@ static void fail_tls(struct net_stream *stream, const char *why)
     events->closed(context, why);
 }
 
-/* Decrypts into the loop's buffer, or appends to the stream's unconsumed input. true: there is new input. */
+/* Decrypts into the loop's buffer, or appends to the stream's unconsumed input. true: there is new
+ * input. */
 static bool decrypt(struct net_stream *stream, struct slice received)
 {
     struct net *net = stream->net;
@@ -317,7 +322,8 @@ void net_stream_secure(struct net_stream *stream, struct tls *tls)
     net_stream_consume(stream, input.size);
     stream->fresh = slice_of(NULL, 0);
     stream->tls = tls;
-    if (received.size > 0 && decrypt(stream, buffer_slice(&received))) stream->events->received(stream->context);
+    if (received.size > 0 && decrypt(stream, buffer_slice(&received)))
+        stream->events->received(stream->context);
     keep_rest(stream);
     buffer_deinit(&received);
 }
@@ -372,7 +378,8 @@ struct net_stream *net_stream_open(struct net *net, int socket)
     return stream;
 }
 
-void net_stream_bind(struct net_stream *stream, const struct net_stream_events *events, void *context)
+void net_stream_bind(struct net_stream *stream, const struct net_stream_events *events,
+                     void *context)
 {
     assert(events->received != NULL && events->closed != NULL);
     stream->events = events;
@@ -402,7 +409,8 @@ void net_stream_want_drained(struct net_stream *stream)
 
 size_t net_stream_queued(const struct net_stream *stream)
 {
-    size_t queued = stream->plain.size + stream->output.size + stream->flight.size - stream->flight_start;
+    size_t queued =
+        stream->plain.size + stream->output.size + stream->flight.size - stream->flight_start;
     if (stream->last_piece == NULL) return queued;
     return queued + stream->backlog_shared + stream->backlog_own + stream->last_piece->after.size;
 }
@@ -456,20 +464,24 @@ static void write_later(struct net_stream *stream, size_t done)
     stream->output = empty;
     stream->writing = true;
     stream->flight_start = done;
-    uv_buf_t bytes = {.base = (char *)stream->flight.data + done, .len = stream->flight.size - done};
+    uv_buf_t bytes = {.base = (char *)stream->flight.data + done,
+                      .len = stream->flight.size - done};
     int status = uv_write(&stream->write, (uv_stream_t *)&stream->tcp, &bytes, 1, written);
     count_write(stream, 0);
     stream->usage.flight_left = bytes.len;
     if (status != 0) stream_fail(stream, uv_strerror(status));
 }
 
-/* Sends the gathered output, with the next part of the backlog. Returns false unless the system has taken all of it. */
+/* Sends the gathered output, with the next part of the backlog. Returns false unless the system has
+ * taken all of it. */
 static bool send_output(struct net_stream *stream)
 {
-    if (stream->first_piece != NULL) backlog_take(stream, stream->tls != NULL ? &stream->plain : &stream->output);
+    if (stream->first_piece != NULL)
+        backlog_take(stream, stream->tls != NULL ? &stream->plain : &stream->output);
     if (stream->tls != NULL) {
         tls_encrypt(stream->tls, &stream->plain, &stream->output);
-        if (stream->plain.size == 0 && stream->usage.tracking != NET_UNTRACKED) trim(stream, &stream->plain);
+        if (stream->plain.size == 0 && stream->usage.tracking != NET_UNTRACKED)
+            trim(stream, &stream->plain);
         if (stream->finishing && stream->plain.size == 0 && stream->first_piece == NULL)
             tls_end(stream->tls, &stream->output);
     }

@@ -1,6 +1,7 @@
 /*
- * The app's scripts: the machine that runs fsm.lua (the host calls it), the server, the workers with api.lua, and the
- * VM of the membership policy. What the host asks the policy is answered at the end of the turn.
+ * The app's scripts: the machine that runs fsm.lua (the host calls it), the server, the workers
+ * with api.lua, and the VM of the membership policy. What the host asks the policy is answered at
+ * the end of the turn.
  */
 #include "node/internal.h"
 
@@ -44,8 +45,8 @@ void app_open(struct node *node)
     };
     const struct server_ports ports = ports_for_server(node);
     node->server = server_new(&server, &ports);
-    node->workers = workers_new(&(struct workers_options){&node->loop, node->net, node->server, &options->settings,
-                                                          node->api_user, node->api_group});
+    node->workers = workers_new(&(struct workers_options){
+        &node->loop, node->net, node->server, &options->settings, node->api_user, node->api_group});
 }
 
 void app_close(struct node *node)
@@ -62,7 +63,8 @@ static void warn_if_local_app_differs(struct node *node, struct slice bundle)
     const char *path = node->options->app;
     if (path != NULL && bundle_read(path, &local, NULL, NULL) == ERROR_OK &&
         bundle_hash(buffer_slice(&local)) != bundle_hash(bundle)) {
-        log_write(LOG_LEVEL_WARN, "app", "the app in %s is not the cluster's: the node runs the cluster's", path);
+        log_write(LOG_LEVEL_WARN, "app",
+                  "the app in %s is not the cluster's: the node runs the cluster's", path);
     }
     buffer_deinit(&local);
 }
@@ -73,8 +75,8 @@ void app_load(struct node *node)
     const struct slice bundle = buffer_slice(&server_app(node->server)->bundle);
     server_api_loading(node->server);
     warn_if_local_app_differs(node, bundle);
-    /* A policy that does not load fails at every question until another version comes: the membership stays as it
-     * is. */
+    /* A policy that does not load fails at every question until another version comes: the
+     * membership stays as it is. */
     if (policy_vm_load(node->policy, bundle, &error) != ERROR_OK)
         log_write(LOG_LEVEL_ERROR, "policy", "%s: the membership stays as it is", error.text);
     workers_load(node->workers, fsm_names(node->fsm));
@@ -88,9 +90,11 @@ enum error_code app_check_selects(const struct fsm *fsm, struct slice bundle, st
     enum error_code code = fsm_sql_of(fsm, bundle, &declared);
     (void)mp_map_get(buffer_slice(&declared), "queries", &queries);
     struct mp_reader all = mp_reader_of(queries);
-    bool has_queries = mp_map_get(buffer_slice(&declared), "tables", &schema) && mp_read_map(&all, &(uint32_t){0});
+    bool has_queries =
+        mp_map_get(buffer_slice(&declared), "tables", &schema) && mp_read_map(&all, &(uint32_t){0});
     if (code != ERROR_TIMEOUT) code = ERROR_OK;
-    while (has_queries && code == ERROR_OK && mp_read_string(&all, &name) && mp_read_string(&all, &sql)) {
+    while (has_queries && code == ERROR_OK && mp_read_string(&all, &name) &&
+           mp_read_string(&all, &sql)) {
         if (tables_check_select(schema, sql, &plan, &why) == ERROR_OK) continue;
         code = error_set(error, ERROR_SCRIPT, "fsm.lua: sql.queries.%.*s: %.300s", (int)name.size,
                          (const char *)name.data, why.text);
@@ -109,9 +113,11 @@ static void decide(void *context)
     struct buffer actions = {0};
     struct error error;
     if (node->policy != NULL) {
-        if (server_app(node->server)->load_due) app_load(node); /* the app's policy may have come in this very turn */
+        /* the app's policy may have come in this very turn */
+        if (server_app(node->server)->load_due) app_load(node);
         enum error_code code = policy_vm_decide(node->policy, question->bytes, &actions, &error);
-        host_policy_decided(node->host, question->request_id, buffer_slice(&actions), code != ERROR_OK ? &error : NULL);
+        host_policy_decided(node->host, question->request_id, buffer_slice(&actions),
+                            code != ERROR_OK ? &error : NULL);
     }
     buffer_deinit(&actions);
     memory_free(question);

@@ -13,11 +13,13 @@ struct raft_status node_raft_status(const struct node *node)
     return status;
 }
 
-void node_defer_bytes(struct node *node, void (*run)(void *bytes), uint64_t request_id, struct slice bytes)
+void node_defer_bytes(struct node *node, void (*run)(void *bytes), uint64_t request_id,
+                      struct slice bytes)
 {
     struct deferred_bytes *copy = memory_alloc(sizeof *copy + bytes.size);
     if (bytes.size > 0) memcpy(copy + 1, bytes.data, bytes.size);
-    *copy = (struct deferred_bytes){{.run = run, .context = copy}, node, request_id, slice_of(copy + 1, bytes.size)};
+    *copy = (struct deferred_bytes){
+        {.run = run, .context = copy}, node, request_id, slice_of(copy + 1, bytes.size)};
     net_defer(node->net, &copy->deferred);
 }
 

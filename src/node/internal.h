@@ -1,8 +1,8 @@
 /*
  * What the files of node/ share: the struct that holds a node, and the functions of each file.
  *
- * The one rule to know: a port of the host never calls back into the host. What follows from an answer is passed to
- * net_defer, and done at the end of the turn.
+ * The one rule to know: a port of the host never calls back into the host. What follows from an
+ * answer is passed to net_defer, and done at the end of the turn.
  */
 #ifndef MOONCLAVE_NODE_INTERNAL_H
 #define MOONCLAVE_NODE_INTERNAL_H
@@ -55,12 +55,14 @@ struct node {
     uint64_t deadline_us; /* when the host wants to be called; 0: never */
     uint64_t armed_us;    /* when the timer will fire; 0: not running */
     uv_timer_t stop_timer, trim_timer;
-    uint64_t trimmed_ms, trim_read_bytes; /* when malloc was last trimmed; all input until the last check */
+    /* when malloc was last trimmed; all input until the last check */
+    uint64_t trimmed_ms, trim_read_bytes;
     uv_signal_t signals[2];
     uv_pipe_t standard_input; /* its loop is null: not watched */
 
     raft_index leader_commit; /* as in the last hello of a leader */
-    bool exposed; /* store_is_exposed, at the start; asked again only while true, because the disk may stall */
+    /* store_is_exposed, at the start; asked again only while true, because the disk may stall */
+    bool exposed;
     const char *volatile_data; /* store_why_volatile, unless the data is meant to be temporary */
     bool stopping, stopped;
     bool rejoins; /* the node was removed, and starts again with an empty data folder */
@@ -77,9 +79,11 @@ struct node {
 };
 
 /* ---- internal.c ---- */
-struct raft_status node_raft_status(const struct node *node); /* all zero while the node is uninitialized */
+/* all zero while the node is uninitialized */
+struct raft_status node_raft_status(const struct node *node);
 /* Calls `run` at the end of the turn, with a struct deferred_bytes that has a copy of `bytes`. */
-void node_defer_bytes(struct node *node, void (*run)(void *bytes), uint64_t request_id, struct slice bytes);
+void node_defer_bytes(struct node *node, void (*run)(void *bytes), uint64_t request_id,
+                      struct slice bytes);
 void node_suggest_doctor(const struct node *node); /* prints what to do about damaged data */
 /* Logs the error, and ends the process at once. */
 _Noreturn void node_fatal(void *node, const struct error *error);
@@ -87,8 +91,9 @@ _Noreturn void node_fatal(void *node, const struct error *error);
 /* ---- ports.c ---- */
 struct host_ports ports_for_host(struct node *node);
 struct server_ports ports_for_server(struct node *node);
-void ports_start_threads(struct node *node); /* starts the threads for the log, snapshots and long calls */
-void ports_stopped(void *node);              /* ends the event loop after this turn */
+/* starts the threads for the log, snapshots and long calls */
+void ports_start_threads(struct node *node);
+void ports_stopped(void *node); /* ends the event loop after this turn */
 
 /* ---- trim.c: returns freed memory to the system ---- */
 void trim_open(struct node *node);
@@ -97,30 +102,31 @@ void trim_close(struct node *node);
 /* ---- machine_thread.c ---- */
 void machine_thread_open(struct node *node);
 void machine_thread_run(void *node, void (*run)(void *job), void *job); /* host_ports.background */
-void machine_thread_wait(void *node);                                   /* host_ports.background_wait */
-void machine_thread_collect(struct node *node);                         /* tells the host if the job has returned */
-void machine_thread_close(struct node *node);                           /* no job may be running */
+void machine_thread_wait(void *node);           /* host_ports.background_wait */
+void machine_thread_collect(struct node *node); /* tells the host if the job has returned */
+void machine_thread_close(struct node *node);   /* no job may be running */
 
 /* ---- disk/tables_thread.c ---- */
 void tables_thread_submit(void *node, const struct tables_job *job);     /* host_ports.tables */
 void tables_thread_collect(struct node *node);                           /* passes on the reports */
 void tables_thread_select(void *node, const struct host_select *select); /* host_ports.select */
-void tables_thread_cancel_select(void *node, uint64_t token);            /* host_ports.cancel_select */
+void tables_thread_cancel_select(void *node, uint64_t token); /* host_ports.cancel_select */
 void tables_thread_close(struct node *node);
 
 /* ---- app.c: the scripts ---- */
 void app_open(struct node *node);
-/* See host_ports.check_selects. `fsm` gives the settings. An app that does not load passes, because all nodes refuse
- * it alike. */
+/* See host_ports.check_selects. `fsm` gives the settings. An app that does not load passes, because
+ * all nodes refuse it alike. */
 enum error_code app_check_selects(const struct fsm *fsm, struct slice bundle, struct error *error);
 void app_load(struct node *node); /* loads the app that host_ports.loaded has announced */
 void app_close(struct node *node);
 /* host_ports.policy: who may be a member; answered at the end of the turn. */
 void policy_ask(void *node, uint64_t request_id, struct slice view);
 
-/* ---- disk/crash_marker.c: a page in the data folder that says which entry is being applied ---- */
-/* Opens or creates the page, and reports what earlier processes crashed on. On failure, logs the error, and the node
- * runs without the page. */
+/* ---- disk/crash_marker.c: a page in the data folder that says which entry is being applied
+ * ---- */
+/* Opens or creates the page, and reports what earlier processes crashed on. On failure, logs the
+ * error, and the node runs without the page. */
 struct host_crash_marker crash_marker_open(struct node *node);
 void crash_marker_set(void *node, raft_index index); /* host_ports.applying */
 /* After a graceful stop the next process may once more try an entry that this one has halted at. */
@@ -128,7 +134,8 @@ void crash_marker_close(struct node *node);
 
 /* ---- disk/divergence_dump.c ---- */
 enum host_consistency divergence_marker_read(const struct node *node);
-void divergence_marker_write(void *node, enum host_consistency consistency); /* host_ports.store_consistency */
+/* host_ports.store_consistency */
+void divergence_marker_write(void *node, enum host_consistency consistency);
 void divergence_dump_begin(void *node, const struct host_divergence_dump *dump);
 void divergence_dump_wait(struct node *node); /* until the files are written */
 
@@ -139,15 +146,17 @@ void listener_close(struct node *node);
 
 /* ---- disk/backup.c: a snapshot as a file, to a client ---- */
 /* The first six are described in struct server_ports. */
-struct backup *backup_begin(void *node, const struct request *options, backup_answer *answer, void *context,
-                            struct error *error);
+struct backup *backup_begin(void *node, const struct request *options, backup_answer *answer,
+                            void *context, struct error *error);
 struct backup *backup_log(void *node, raft_index first, backup_answer *answer, void *context);
 void backup_archived(void *node, raft_index index, uint64_t age_ms);
-bool backup_is_busy(const struct backup *backup);         /* an answer is still to come; null is allowed */
-void backup_next(struct backup *backup);                  /* not while it is busy */
-void backup_end(struct backup *backup);                   /* null is allowed */
-void backups_unpin(struct node *node, raft_index before); /* Backups of older snapshots fail once those are deleted. */
-bool backups_own(uint64_t token); /* is this the token of a read for a backup? Then backups_read takes the report */
+bool backup_is_busy(const struct backup *backup); /* an answer is still to come; null is allowed */
+void backup_next(struct backup *backup);          /* not while it is busy */
+void backup_end(struct backup *backup);           /* null is allowed */
+/* Backups of older snapshots fail once those are deleted. */
+void backups_unpin(struct node *node, raft_index before);
+/* is this the token of a read for a backup? Then backups_read takes the report */
+bool backups_own(uint64_t token);
 void backups_read(struct node *node, const struct host_snapshot_report *report);
 void backups_read_tables(struct node *node, uint64_t token, const struct tables_report *report);
 
@@ -157,8 +166,10 @@ void peers_close(struct node *node);
 /* For host_ports: peers (takes effect later), send, forward, forward_reply and send_state_note. */
 void peers_set(void *node, const struct host_peer *peers, size_t count);
 void peers_send(void *node, const struct raft_message *message);
-void peers_forward(void *node, const struct raft_id *to, uint64_t request_id, const struct request *request);
-void peers_forward_reply(void *node, const struct raft_id *to, uint64_t request_id, const struct reply *reply);
+void peers_forward(void *node, const struct raft_id *to, uint64_t request_id,
+                   const struct request *request);
+void peers_forward_reply(void *node, const struct raft_id *to, uint64_t request_id,
+                         const struct reply *reply);
 void peers_send_clock_request(void *node, const struct raft_id *to);
 void peers_send_state_note(void *node, const struct raft_id *to, struct slice note);
 /* false: the frame was certainly not sent. */
@@ -166,10 +177,10 @@ bool peers_send_frame(void *node, const struct raft_id *to, const struct wire_fr
 /* Returns how many more bytes of large results may be queued for that node. */
 size_t peers_result_space(struct node *node, const struct raft_id *to);
 bool peers_connected(void *node, const struct raft_id *id); /* can frames be sent to that node? */
-void peers_trim(struct node *node);         /* frees the empty buffers of the connections to other nodes */
+void peers_trim(struct node *node); /* frees the empty buffers of the connections to other nodes */
 void peers_resend_hello(struct node *node); /* this node's hello has changed */
-/* After the secrets have changed: reconnects with the first secret, and uses the old connections until then. Call it
- * repeatedly for a while, to cover connections that are still being set up. */
+/* After the secrets have changed: reconnects with the first secret, and uses the old connections
+ * until then. Call it repeatedly for a while, to cover connections that are still being set up. */
 void peers_renew(void *node);
 void peers_close_revoked(void *node); /* closes connections whose secret is not accepted any more */
 /* Takes over the stream, with its first bytes still unread. */

@@ -1,6 +1,7 @@
 /*
- * The thread for long calls of the state machine (host_ports.background). It runs one job at a time, and sleeps
- * otherwise. The host decides what each thread may touch meanwhile; the mutex orders their work before and after.
+ * The thread for long calls of the state machine (host_ports.background). It runs one job at a
+ * time, and sleeps otherwise. The host decides what each thread may touch meanwhile; the mutex
+ * orders their work before and after.
  */
 #include "node/internal.h"
 
@@ -9,14 +10,16 @@
 
 #include <assert.h>
 
-#define STACK_BYTES (8u << 20) /* as much as the main thread usually has: scripts nest as deeply on both */
+/* as much as the main thread usually has: scripts nest as deeply on both */
+#define STACK_BYTES (8u << 20)
 
 struct machine_thread {
     struct net *net;
     uv_thread_t id;
     bool busy; /* a job was given and its end is not reported yet; only the event loop uses this */
     uv_mutex_t memory_mutex;
-    struct state_lock memory_lock; /* the host's own trees share their memory with the app's state */
+    /* the host's own trees share their memory with the app's state */
+    struct state_lock memory_lock;
 
     uv_mutex_t mutex; /* guards the fields below */
     uv_cond_t changed;
@@ -57,7 +60,8 @@ static void thread_main(void *context)
 
 void machine_thread_open(struct node *node)
 {
-    const uv_thread_options_t options = {.flags = UV_THREAD_HAS_STACK_SIZE, .stack_size = STACK_BYTES};
+    const uv_thread_options_t options = {.flags = UV_THREAD_HAS_STACK_SIZE,
+                                         .stack_size = STACK_BYTES};
     struct machine_thread *thread = node->machine_thread = memory_zero(1, sizeof *thread);
     thread->net = node->net;
     thread->memory_lock = (struct state_lock){&thread->memory_mutex, acquire, release};
@@ -85,7 +89,8 @@ void machine_thread_wait(void *node)
 {
     struct machine_thread *thread = ((struct node *)node)->machine_thread;
     uv_mutex_lock(&thread->mutex);
-    while (thread->run != NULL) uv_cond_wait(&thread->changed, &thread->mutex);
+    while (thread->run != NULL)
+        uv_cond_wait(&thread->changed, &thread->mutex);
     uv_mutex_unlock(&thread->mutex);
     state_share_memory(NULL);
     thread->busy = false;

@@ -1,9 +1,9 @@
 /*
  * The machine's memory, or the lowest limit of the process's control group and all groups above it.
- * /proc/self/cgroup names the group, in one line per hierarchy: "0::/path" is version 2, with the limit in
- * memory.max; "4:memory:/path" is version 1, with the limit in memory.limit_in_bytes. In a container the path may
- * be the host's, which does not exist there: then the root of the mount is the container's own group. A limit
- * that cannot be read is ignored.
+ * /proc/self/cgroup names the group, in one line per hierarchy: "0::/path" is version 2, with the
+ * limit in memory.max; "4:memory:/path" is version 1, with the limit in memory.limit_in_bytes. In a
+ * container the path may be the host's, which does not exist there: then the root of the mount is
+ * the container's own group. A limit that cannot be read is ignored.
  */
 #include "node/memory_limit.h"
 
@@ -45,7 +45,8 @@ uint64_t memory_limit_bytes(const char *root)
 {
     char path[GROUP_PATH_MAX], line[GROUP_PATH_MAX];
     long pages = sysconf(_SC_PHYS_PAGES), page_size = sysconf(_SC_PAGESIZE);
-    uint64_t lowest = pages > 0 && page_size > 0 ? (uint64_t)pages * (uint64_t)page_size : UINT64_MAX;
+    uint64_t lowest =
+        pages > 0 && page_size > 0 ? (uint64_t)pages * (uint64_t)page_size : UINT64_MAX;
     snprintf(path, sizeof path, "%s/proc/self/cgroup", root);
     FILE *groups = fopen(path, "r");
     while (groups != NULL && fgets(line, sizeof line, groups) != NULL) {
@@ -57,10 +58,12 @@ uint64_t memory_limit_bytes(const char *root)
         bool version_2 = controllers[1] == 0;
         struct slice names = slice_text(controllers + 1); /* such as "cpu,memory" */
         bool has_memory = version_2;
-        while (names.size > 0) has_memory |= slice_equal(slice_split(&names, ','), slice_text("memory"));
+        while (names.size > 0)
+            has_memory |= slice_equal(slice_split(&names, ','), slice_text("memory"));
         if (!has_memory) continue;
         snprintf(path, sizeof path, "%s/sys/fs/cgroup%s", root, version_2 ? "" : "/memory");
-        uint64_t allowed = lowest_limit(path, group, version_2 ? "memory.max" : "memory.limit_in_bytes");
+        uint64_t allowed =
+            lowest_limit(path, group, version_2 ? "memory.max" : "memory.limit_in_bytes");
         if (allowed < lowest) lowest = allowed;
     }
     if (groups != NULL) fclose(groups);

@@ -1,8 +1,9 @@
 /*
  * Runs a node: check the app, open the disk, listen, run the loop, stop.
  *
- * In one turn of the loop, all sockets are read and their requests submitted to the host. At the end of the turn
- * the host proposes them in one step, its answers are passed on, and every connection makes one write call.
+ * In one turn of the loop, all sockets are read and their requests submitted to the host. At the
+ * end of the turn the host proposes them in one step, its answers are passed on, and every
+ * connection makes one write call.
  */
 #include "node/internal.h"
 
@@ -33,7 +34,8 @@
 #define LAST_ENTRIES_BYTES (4u << 20)
 #define DEFERRED_ROUNDS    4 /* how often deferred calls may submit new requests within one turn */
 
-void __lsan_do_leak_check(void) __attribute__((weak)); /* null unless the program is linked with a leak checker */
+/* null unless the program is linked with a leak checker */
+void __lsan_do_leak_check(void) __attribute__((weak));
 
 static uint64_t random_number(void)
 {
@@ -61,7 +63,8 @@ struct aside {
     char from[PATH_MAX], to[PATH_MAX + sizeof ASIDE];
 };
 
-/* Finds where `folder` really is, so that a symbolic link to it stays, and where it is set aside. */
+/* Finds where `folder` really is, so that a symbolic link to it stays, and where it is set
+ * aside. */
 static bool find_aside(const char *folder, struct aside *aside)
 {
     if (realpath(folder, aside->from) == NULL) return false;
@@ -81,20 +84,23 @@ static int remove_entry(const char *path, const struct stat *status, int type, s
     return position->level > 0 ? remove(path) : 0;
 }
 
-/* Renames the data folder to FOLDER.removed in one step, and makes an empty one. What an earlier removal has left there
- * is deleted, or else a node that is removed again and again would fill its disk. */
+/* Renames the data folder to FOLDER.removed in one step, and makes an empty one. What an earlier
+ * removal has left there is deleted, or else a node that is removed again and again would fill its
+ * disk. */
 static enum error_code set_aside(const char *folder, struct error *error)
 {
     struct aside aside;
-    bool has_room = find_aside(folder, &aside) &&
-                    (nftw(aside.to, remove_entry, 8, FTW_DEPTH | FTW_PHYS | FTW_MOUNT) == 0 || errno == ENOENT);
+    bool has_room =
+        find_aside(folder, &aside) &&
+        (nftw(aside.to, remove_entry, 8, FTW_DEPTH | FTW_PHYS | FTW_MOUNT) == 0 || errno == ENOENT);
     if (!has_room || rename(aside.from, aside.to) != 0 || mkdir(aside.from, 0700) != 0)
         return error_set(error, ERROR_IO,
-                         "%s cannot be set aside: %s. Move its files away; if it is a mount point, give --data a "
+                         "%s cannot be set aside: %s. Move its files away; if it is a mount point, "
+                         "give --data a "
                          "folder inside it",
                          folder, strerror(errno));
-    log_write(LOG_LEVEL_WARN, "node", "the old data is now in %s, until the next removal: this node joins again",
-              aside.to);
+    log_write(LOG_LEVEL_WARN, "node",
+              "the old data is now in %s, until the next removal: this node joins again", aside.to);
     return ERROR_OK;
 }
 
@@ -109,9 +115,12 @@ static bool turn(void *context)
     server_machine_idle(node->server);
     net_run_deferred(node->net);
     bool more = host_turn(node->host);
-    /* A host that has more to do gets its next turn when the messages and writes of this one have left. */
-    for (int i = 0; i < DEFERRED_ROUNDS && net_run_deferred(node->net) && !more; i++) more = host_turn(node->host);
-    if (host_may_stop(node->host) && !node->stopping) node_stop(node, "the cluster can do without this node");
+    /* A host that has more to do gets its next turn when the messages and writes of this one have
+     * left. */
+    for (int i = 0; i < DEFERRED_ROUNDS && net_run_deferred(node->net) && !more; i++)
+        more = host_turn(node->host);
+    if (host_may_stop(node->host) && !node->stopping)
+        node_stop(node, "the cluster can do without this node");
     log_thread_set_committed(node->log_thread, host_committed(node->host));
     if (server_app(node->server)->load_due) app_load(node);
     workers_turn(node->workers, host_ready(node->host) ? host_fence_term(node->host) : 0);
@@ -136,7 +145,8 @@ static void woken(void *context)
 static void stop_overdue(uv_timer_t *timer)
 {
     struct node *node = timer->data;
-    log_write(LOG_LEVEL_WARN, "node", "requests are still under way after %" PRIu64 " ms (stop_timeout_ms): stops now",
+    log_write(LOG_LEVEL_WARN, "node",
+              "requests are still under way after %" PRIu64 " ms (stop_timeout_ms): stops now",
               node->options->settings.stop_timeout_ms);
     node->status = EXIT_FAILED;
     ports_stopped(node);
@@ -168,7 +178,8 @@ static void signalled(uv_signal_t *handle, int number)
         node_stop(node, number == SIGINT ? "interrupted" : "told to stop");
         return;
     }
-    log_write(LOG_LEVEL_INFO, "node", "told to stop: serves for another %" PRIu64 " ms (stop_delay_ms)", delay_ms);
+    log_write(LOG_LEVEL_INFO, "node",
+              "told to stop: serves for another %" PRIu64 " ms (stop_delay_ms)", delay_ms);
     server_leave(node->server);
     host_leave(node->host);
     net_request_turn(node->net);
@@ -214,10 +225,12 @@ static void watch_signals(struct node *node)
 static enum error_code read_last_entries(struct node *node, struct error *error)
 {
     raft_index last = store_durable(node->store)->last_index;
-    for (raft_index count = last < HOST_LAST_COMMANDS ? last : HOST_LAST_COMMANDS; count > 0; count /= 2) {
+    for (raft_index count = last < HOST_LAST_COMMANDS ? last : HOST_LAST_COMMANDS; count > 0;
+         count /= 2) {
         raft_index first = last - count + 1, base = store_durable(node->store)->base.index;
         if (first <= base) first = base + 1;
-        enum error_code code = store_read(node->store, first, last, LAST_ENTRIES_BYTES, &node->last_entries, error);
+        enum error_code code =
+            store_read(node->store, first, last, LAST_ENTRIES_BYTES, &node->last_entries, error);
         if (code != ERROR_OK || first + node->last_entries.count == last + 1) return code;
         store_entries_free(&node->last_entries);
     }
@@ -263,15 +276,17 @@ static struct host *make_host(struct node *node, struct slice bundle)
         .apply_slice_us = APPLY_SLICE_US,
         .sources = &options->sources,
     };
-    snprintf(host_options.platform.lua, sizeof host_options.platform.lua, "%s", library_lua_release());
+    snprintf(host_options.platform.lua, sizeof host_options.platform.lua, "%s",
+             library_lua_release());
     const struct host_ports ports = ports_for_host(node);
     struct machine machine;
     fsm_machine(node->fsm, &machine);
     return host_new(&host_options, &options->settings, &ports, &machine);
 }
 
-/* The order matters. Connections close first, because they cancel their requests in the host. The snapshot thread stops
- * before the log thread, to which it passes steps. The log thread stops before the host, whose entries it reads. */
+/* The order matters. Connections close first, because they cancel their requests in the host. The
+ * snapshot thread stops before the log thread, to which it passes steps. The log thread stops
+ * before the host, whose entries it reads. */
 static void close_all(struct node *node)
 {
     server_close(node->server);
@@ -287,7 +302,8 @@ static void close_all(struct node *node)
     machine_thread_close(node);
     snapshot_thread_free(node->snapshot_thread);
     log_thread_free(node->log_thread);
-    if (node->rejoins || __lsan_do_leak_check != NULL) fsm_free(node->fsm); /* freeing can take seconds */
+    /* freeing can take seconds */
+    if (node->rejoins || __lsan_do_leak_check != NULL) fsm_free(node->fsm);
     divergence_dump_wait(node);
     crash_marker_close(node);
     net_run_deferred(node->net); /* the remaining calls only free their memory */
@@ -314,21 +330,25 @@ static enum exit_status serve(struct node *node, struct slice bundle)
     watch_signals(node);
     if (code == ERROR_OK) {
         const struct node_options *options = node->options;
-        log_write(LOG_LEVEL_INFO, "node", "%s: moonclave %s, nodes and RPC on %s, HTTP on %s, data in %s", options->id,
-                  MOONCLAVE_VERSION, options->address, options->http ? options->http : "no port (--http-port)",
-                  options->data);
-        if (options->redis != NULL) log_write(LOG_LEVEL_INFO, "node", "Redis clients on %s", options->redis);
+        log_write(LOG_LEVEL_INFO, "node",
+                  "%s: moonclave %s, nodes and RPC on %s, HTTP on %s, data in %s", options->id,
+                  MOONCLAVE_VERSION, options->address,
+                  options->http ? options->http : "no port (--http-port)", options->data);
+        if (options->redis != NULL)
+            log_write(LOG_LEVEL_INFO, "node", "Redis clients on %s", options->redis);
         if (options->insecure)
-            log_write(LOG_LEVEL_WARN, "node", "--insecure: any client that reaches this node has full control");
+            log_write(LOG_LEVEL_WARN, "node",
+                      "--insecure: any client that reaches this node has full control");
         if (node->volatile_data != NULL)
-            log_write(LOG_LEVEL_WARN, "node", "%s is on %s: put the data folder on a disk", options->data,
-                      node->volatile_data);
+            log_write(LOG_LEVEL_WARN, "node", "%s is on %s: put the data folder on a disk",
+                      options->data, node->volatile_data);
         host_start(node->host, store_durable(node->store));
         net_request_turn(node->net);
-        while (!node->stopped) uv_run(&node->loop, UV_RUN_ONCE);
+        while (!node->stopped)
+            uv_run(&node->loop, UV_RUN_ONCE);
         workers_wait(node->workers);
-        node->rejoins =
-            options->auto_join && host_was_removed(node->host) && !node->stopping && !host_leaving(node->host);
+        node->rejoins = options->auto_join && host_was_removed(node->host) && !node->stopping &&
+                        !host_leaving(node->host);
         log_write(LOG_LEVEL_INFO, "node", "%s: stopped", options->id);
     } else {
         node->status = print_error(&error);
@@ -341,7 +361,8 @@ static enum exit_status run(struct node *node, struct slice bundle)
 {
     const struct net_hooks hooks = {.context = node, .turn = turn, .woken = woken};
     if (uv_loop_init(&node->loop) != 0)
-        return print_error(&(struct error){.code = ERROR_INTERNAL, .text = "the event loop cannot be created"});
+        return print_error(
+            &(struct error){.code = ERROR_INTERNAL, .text = "the event loop cannot be created"});
     node->net = net_new(&node->loop, &hooks);
     enum exit_status status = serve(node, bundle);
     net_close(node->net);
@@ -362,13 +383,16 @@ static enum exit_status open_and_run(struct node *node, struct slice bundle)
                                           .id = node->options->id,
                                           .incarnation = random_number() | 1,
                                           .history = true,
-                                          .trailing_entries = node->options->settings.trailing_entries};
+                                          .trailing_entries =
+                                              node->options->settings.trailing_entries};
     struct error error;
     store_tables_set_temporary_folder(options.folder);
     enum error_code code = store_open(&options, &node->store, &error);
     if (code == ERROR_OK) code = read_last_entries(node, &error);
-    if (code == ERROR_OK && store_identity(node->store)->cluster == 0 && store_tables_exist(options.folder, TABLES_OWN))
-        code = error_set(&error, ERROR_USAGE, "%s has SQL tables, but no log that they belong to: move %s* away",
+    if (code == ERROR_OK && store_identity(node->store)->cluster == 0 &&
+        store_tables_exist(options.folder, TABLES_OWN))
+        code = error_set(&error, ERROR_USAGE,
+                         "%s has SQL tables, but no log that they belong to: move %s* away",
                          options.folder, TABLES_FILE);
     node->exposed = store_is_exposed(options.folder);
     if (!node->options->temporary_data) node->volatile_data = store_why_volatile(options.folder);
@@ -398,9 +422,12 @@ static enum error_code find_api_user(struct node *node, struct error *error)
     const char *name = node->options->api_user;
     if (name == NULL) return ERROR_OK;
     const struct passwd *user = getpwnam(name);
-    if (user == NULL) return error_set(error, ERROR_USAGE, "--api-user %s: there is no such user", name);
+    if (user == NULL)
+        return error_set(error, ERROR_USAGE, "--api-user %s: there is no such user", name);
     if (user->pw_uid == geteuid()) return ERROR_OK;
-    if (geteuid() != 0) return error_set(error, ERROR_USAGE, "--api-user %s: start the node as root for that", name);
+    if (geteuid() != 0)
+        return error_set(error, ERROR_USAGE, "--api-user %s: start the node as root for that",
+                         name);
     node->api_user = user->pw_uid;
     node->api_group = user->pw_gid;
     return ERROR_OK;
@@ -432,7 +459,8 @@ enum exit_status node_run(const struct node_options *options)
             if (code != ERROR_OK) error_set(&error, code, "%s: %s", options->app, reason.text);
         }
     }
-    enum exit_status status = code == ERROR_OK ? run_and_rejoin(&node, buffer_slice(&bundle)) : print_error(&error);
+    enum exit_status status =
+        code == ERROR_OK ? run_and_rejoin(&node, buffer_slice(&bundle)) : print_error(&error);
     buffer_deinit(&bundle);
     return status;
 }

@@ -30,12 +30,13 @@ struct node_list {
 
 struct node_options {
     const char *id;
-    const char *address;     /* host:port to listen on, for nodes and RPC clients */
-    const char *advertise;   /* host:port that others are told */
-    struct node_list peers;  /* every first member, this one included */
-    struct node_list join;   /* members, for an uninitialized node that is to join */
-    bool auto_join;          /* with peers: joins a cluster that exists, and joins again after a removal */
-    const char *policy;      /* the module of the library that stands in for the default policy, or null */
+    const char *address;    /* host:port to listen on, for nodes and RPC clients */
+    const char *advertise;  /* host:port that others are told */
+    struct node_list peers; /* every first member, this one included */
+    struct node_list join;  /* members, for an uninitialized node that is to join */
+    bool auto_join; /* with peers: joins a cluster that exists, and joins again after a removal */
+    /* the module of the library that stands in for the default policy, or null */
+    const char *policy;
     struct slice labels;     /* with join: one msgpack map; empty: none */
     const char *http;        /* host:port; null: no HTTP */
     const char *redis;       /* host:port; null: no Redis port */
@@ -48,12 +49,12 @@ struct node_options {
     struct setting_sources sources; /* where each setting comes from */
     const char *tls_cert, *tls_key; /* of the HTTP and Redis ports; null: they do not speak TLS */
     const char *app_secrets;        /* the folder with the files of api.secrets, or null */
-    struct node_list origins;       /* of web pages that may send requests: "https://shop.example" */
-    bool temporary_data;            /* the data may be lost: a folder on tmpfs draws no warning */
-    bool insecure;                  /* no secret, although other machines can reach the node */
-    const char *log_level;          /* null: info */
-    bool log_json;                  /* log lines are JSON objects */
-    bool stop_with_stdin;           /* the end of standard input is a request to stop */
+    struct node_list origins; /* of web pages that may send requests: "https://shop.example" */
+    bool temporary_data;      /* the data may be lost: a folder on tmpfs draws no warning */
+    bool insecure;            /* no secret, although other machines can reach the node */
+    const char *log_level;    /* null: info */
+    bool log_json;            /* log lines are JSON objects */
+    bool stop_with_stdin;     /* the end of standard input is a request to stop */
 };
 
 /* Runs until the node is told to stop, or has to. Reports only to the log. */

@@ -1,12 +1,13 @@
 /*
  * Keeps a reader of stderr or stdout that does not read from stopping the node or its workers.
  *
- * Such a descriptor is shared with other processes, so it must stay blocking. It is replaced by a pipe of the node's
- * own, which the workers and their programs inherit. One thread empties that pipe into a queue, and a second one writes
- * the queue to the real descriptor. A full queue loses its oldest lines. A regular file is written to directly.
+ * Such a descriptor is shared with other processes, so it must stay blocking. It is replaced by a
+ * pipe of the node's own, which the workers and their programs inherit. One thread empties that
+ * pipe into a queue, and a second one writes the queue to the real descriptor. A full queue loses
+ * its oldest lines. A regular file is written to directly.
  *
- * When the process ends, also by a crash, it gives the reader a moment to take the rest. What is left then has the last
- * words of the node, so it goes to a file in the data folder.
+ * When the process ends, also by a crash, it gives the reader a moment to take the rest. What is
+ * left then has the last words of the node, so it goes to a file in the data folder.
  */
 #include "node/output.h"
 
@@ -31,7 +32,8 @@
 #define FINISH_MS      1000
 #define FINISH_STEP_MS 2
 
-void __sanitizer_set_death_callback(void (*callback)(void)) __attribute__((weak)); /* null without a sanitizer */
+/* null without a sanitizer */
+void __sanitizer_set_death_callback(void (*callback)(void)) __attribute__((weak));
 
 struct relay {
     const char *name;
@@ -55,17 +57,20 @@ static char rest_path[PATH_MAX];
 static void note_dropped(struct relay *relay, const char *bytes, size_t size)
 {
     uint64_t lines = 0;
-    for (size_t i = 0; i < size; i++) lines += bytes[i] == '\n';
+    for (size_t i = 0; i < size; i++)
+        lines += bytes[i] == '\n';
     relay->unreported += lines;
     dropped += lines;
 }
 
-/* Moves the queue to the start of its memory. At most half of that stays filled, so that this is seldom needed. */
+/* Moves the queue to the start of its memory. At most half of that stays filled, so that this is
+ * seldom needed. */
 static void make_room(struct relay *relay)
 {
     size_t first = relay->first;
     if (relay->end - first > QUEUE_BYTES / 2) {
-        const char *line_end = memchr(relay->queue + relay->end - QUEUE_BYTES / 2, '\n', QUEUE_BYTES / 2);
+        const char *line_end =
+            memchr(relay->queue + relay->end - QUEUE_BYTES / 2, '\n', QUEUE_BYTES / 2);
         first = line_end != NULL ? (size_t)(line_end + 1 - relay->queue) : relay->end;
         note_dropped(relay, relay->queue + relay->first, first - relay->first);
     }
@@ -85,11 +90,14 @@ static ssize_t take_input(struct relay *relay)
     return size;
 }
 
-/* Takes whole lines, as many as a pipe writes in one piece, so that they do not mix with those of other processes. */
+/* Takes whole lines, as many as a pipe writes in one piece, so that they do not mix with those of
+ * other processes. */
 static void take_piece(struct relay *relay)
 {
-    size_t size = relay->end - relay->first < PIPE_BUF ? relay->end - relay->first : PIPE_BUF, whole = size;
-    while (whole > 0 && relay->queue[relay->first + whole - 1] != '\n') whole--;
+    size_t size = relay->end - relay->first < PIPE_BUF ? relay->end - relay->first : PIPE_BUF,
+           whole = size;
+    while (whole > 0 && relay->queue[relay->first + whole - 1] != '\n')
+        whole--;
     if (whole > 0) size = whole;
     memcpy(relay->piece, relay->queue + relay->first, size);
     relay->piece_size = size;
@@ -128,7 +136,8 @@ static void *run_writer(void *context)
     pthread_mutex_lock(&relay->lock);
     for (;;) {
         relay->piece_size = 0;
-        while (relay->first == relay->end) pthread_cond_wait(&relay->filled, &relay->lock);
+        while (relay->first == relay->end)
+            pthread_cond_wait(&relay->filled, &relay->lock);
         take_piece(relay);
         pthread_mutex_unlock(&relay->lock);
         bool written = write_all(relay->output, relay->piece, relay->piece_size);
@@ -138,8 +147,8 @@ static void *run_writer(void *context)
         uint64_t lines = relay->unreported;
         relay->unreported = 0;
         pthread_mutex_unlock(&relay->lock);
-        log_write(LOG_LEVEL_WARN, "node", "%" PRIu64 " lines were dropped, because %s was not read", lines,
-                  relay->name);
+        log_write(LOG_LEVEL_WARN, "node", "%" PRIu64 " lines were dropped, because %s was not read",
+                  lines, relay->name);
         pthread_mutex_lock(&relay->lock);
     }
     return NULL;
@@ -160,7 +169,8 @@ static bool start_thread(void *(*run)(void *), struct relay *relay)
 
 /* ---- starting and finishing ---- */
 
-/* Without descriptors or threads the node writes directly. It will soon fail to start for the same reason. */
+/* Without descriptors or threads the node writes directly. It will soon fail to start for the same
+ * reason. */
 static void relay_start(int descriptor, const char *name)
 {
     struct relay *relay = &relays[relay_count];
@@ -211,9 +221,11 @@ void output_start(const char *folder)
     static const int crashes[] = {SIGABRT, SIGSEGV, SIGBUS, SIGFPE, SIGILL};
     struct stat errors, output;
     if (relay_count > 0) return;
-    bool relays_errors = can_block(STDERR_FILENO, &errors), relays_output = can_block(STDOUT_FILENO, &output);
+    bool relays_errors = can_block(STDERR_FILENO, &errors),
+         relays_output = can_block(STDOUT_FILENO, &output);
     if (relays_errors) relay_start(STDERR_FILENO, "stderr");
-    if (relays_errors && relays_output && errors.st_dev == output.st_dev && errors.st_ino == output.st_ino)
+    if (relays_errors && relays_output && errors.st_dev == output.st_dev &&
+        errors.st_ino == output.st_ino)
         dup2(STDERR_FILENO, STDOUT_FILENO);
     else if (relays_output)
         relay_start(STDOUT_FILENO, "stdout");
@@ -241,10 +253,12 @@ void output_finish(void)
 {
     int file = -1, left_ms = FINISH_MS;
     for (struct relay *relay = relays; relay < relays + relay_count; relay++) {
-        for (; !is_drained(relay) && left_ms > 0; left_ms -= FINISH_STEP_MS) poll(NULL, 0, FINISH_STEP_MS);
+        for (; !is_drained(relay) && left_ms > 0; left_ms -= FINISH_STEP_MS)
+            poll(NULL, 0, FINISH_STEP_MS);
         pthread_mutex_lock(&relay->lock);
         bool unread = relay->piece_size > 0 || relay->first < relay->end;
-        if (unread && file < 0) file = open(rest_path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+        if (unread && file < 0)
+            file = open(rest_path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
         if (file >= 0) write_all(file, relay->piece, relay->piece_size);
         if (file >= 0) write_all(file, relay->queue + relay->first, relay->end - relay->first);
         pthread_mutex_unlock(&relay->lock);

@@ -4,10 +4,12 @@
 
 #include <stdint.h>
 
-/* Takes over both descriptors until the process ends. `folder` is the data folder; the text is copied. */
+/* Takes over both descriptors until the process ends. `folder` is the data folder; the text is
+ * copied. */
 void output_start(const char *folder);
-/* Waits at most a second for the reader, and saves what it has not taken as unread.log in the data folder. `exit`,
- * crashes and the reports of a sanitizer do that by themselves: call it before `_exit`. */
+/* Waits at most a second for the reader, and saves what it has not taken as unread.log in the data
+ * folder. `exit`, crashes and the reports of a sanitizer do that by themselves: call it before
+ * `_exit`. */
 void output_finish(void);
 uint64_t output_dropped_lines(void); /* since the start */
 

@@ -1,4 +1,5 @@
-/* The ports of the host and of the server: they pass on what those ask for. Nothing here calls the host back. */
+/* The ports of the host and of the server: they pass on what those ask for. Nothing here calls the
+ * host back. */
 #include "node/monitor/monitor.h"
 
 #include <inttypes.h>
@@ -27,7 +28,8 @@ static void bootstrap(void *context, struct slice configuration, uint64_t cluste
     log_thread_bootstrap(((struct node *)context)->log_thread, configuration, cluster);
 }
 
-static void log_read(void *context, uint64_t token, raft_index first, raft_index last, size_t max_bytes)
+static void log_read(void *context, uint64_t token, raft_index first, raft_index last,
+                     size_t max_bytes)
 {
     log_thread_read(((struct node *)context)->log_thread, token, first, last, max_bytes);
 }
@@ -54,12 +56,13 @@ static void measure_disk(void *context, const struct host_release *release)
 static void timer_fired(uv_timer_t *handle);
 
 /*
- * The host changes its deadline at nearly every step, mostly to a later time. The timer is set again only for an
- * earlier one: when it fires too early, it is set again.
+ * The host changes its deadline at nearly every step, mostly to a later time. The timer is set
+ * again only for an earlier one: when it fires too early, it is set again.
  */
 static void arm(struct node *node)
 {
-    if (node->deadline_us == 0 || (node->armed_us != 0 && node->armed_us <= node->deadline_us)) return;
+    if (node->deadline_us == 0 || (node->armed_us != 0 && node->armed_us <= node->deadline_us))
+        return;
     uint64_t now = net_now_us();
     uint64_t wait_ms = node->deadline_us <= now ? 0 : (node->deadline_us - now + 999) / 1000;
     node->armed_us = node->deadline_us;
@@ -217,7 +220,8 @@ struct server_ports ports_for_server(struct node *node)
 
 /* ---- what the two threads report ---- */
 
-static void persisted(void *context, uint64_t sequence, enum error_code code, const struct error *error)
+static void persisted(void *context, uint64_t sequence, enum error_code code,
+                      const struct error *error)
 {
     host_persisted(((struct node *)context)->host, sequence, code, error);
 }
@@ -229,8 +233,8 @@ static void bootstrapped(void *context, enum error_code code, const struct error
     if (code == ERROR_OK) peers_resend_hello(node); /* the hello names a cluster now */
 }
 
-static void log_was_read(void *context, uint64_t token, const struct raft_entry *entries, size_t count,
-                         enum error_code code, const struct error *error)
+static void log_was_read(void *context, uint64_t token, const struct raft_entry *entries,
+                         size_t count, enum error_code code, const struct error *error)
 {
     host_log_read(((struct node *)context)->host, token, entries, count, code, error);
 }
@@ -251,6 +255,6 @@ void ports_start_threads(struct node *node)
     const struct snapshot_thread_events snapshots = {node, snapshot_done, node_fatal};
     machine_thread_open(node);
     node->log_thread = log_thread_start(node->store, &log, net_wake, node->net);
-    node->snapshot_thread =
-        snapshot_thread_start(node->store, node->log_thread, node->options->data, &snapshots, net_wake, node->net);
+    node->snapshot_thread = snapshot_thread_start(
+        node->store, node->log_thread, node->options->data, &snapshots, net_wake, node->net);
 }

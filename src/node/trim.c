@@ -1,7 +1,8 @@
 /*
- * Returns freed memory to the system, every few seconds: Lua's garbage, the empty slabs of the state, the empty
- * buffers for other nodes, and the free pages of malloc. Slabs are released in short steps. Malloc cannot be trimmed in
- * steps, so that is done often, while little has gathered, and less often if it takes long.
+ * Returns freed memory to the system, every few seconds: Lua's garbage, the empty slabs of the
+ * state, the empty buffers for other nodes, and the free pages of malloc. Slabs are released in
+ * short steps. Malloc cannot be trimmed in steps, so that is done often, while little has gathered,
+ * and less often if it takes long.
  */
 #include "node/internal.h"
 
@@ -14,15 +15,17 @@
 #define PAUSE_MIN_MS  2000
 #define PAUSE_MAX_MS  20000
 #define FLOW_BYTES    (8 << 20) /* of input between two checks: more postpones trimming */
-#define PAUSE_FACTOR  100       /* the pause after trimming malloc, as a multiple of the processor time that it took */
+/* the pause after trimming malloc, as a multiple of the processor time that it took */
+#define PAUSE_FACTOR 100
 
-/* A node that receives much data needs its free pages again at once, and a page fault costs more than copying the page.
- * It still trims after PAUSE_MAX_MS. */
+/* A node that receives much data needs its free pages again at once, and a page fault costs more
+ * than copying the page. It still trims after PAUSE_MAX_MS. */
 static bool reuses_pages(struct node *node)
 {
     uint64_t before = node->trim_read_bytes;
     node->trim_read_bytes = net_counters(node->net).read_bytes;
-    return node->trim_read_bytes - before > FLOW_BYTES && net_turn_ms(node->net) - node->trimmed_ms < PAUSE_MAX_MS;
+    return node->trim_read_bytes - before > FLOW_BYTES &&
+           net_turn_ms(node->net) - node->trimmed_ms < PAUSE_MAX_MS;
 }
 
 static void trim(uv_timer_t *timer)
@@ -41,7 +44,8 @@ static void trim(uv_timer_t *timer)
         peers_trim(node);
         memory_trim();
         node->trimmed_ms = net_turn_ms(node->net);
-        pause_ms = PAUSE_MIN_MS + (budget_clock_ns(CLOCK_THREAD_CPUTIME_ID) - began_ns) * PAUSE_FACTOR / 1000000;
+        pause_ms = PAUSE_MIN_MS +
+                   (budget_clock_ns(CLOCK_THREAD_CPUTIME_ID) - began_ns) * PAUSE_FACTOR / 1000000;
     }
     uv_timer_start(timer, trim, pause_ms < PAUSE_MAX_MS ? pause_ms : PAUSE_MAX_MS, 0);
 }

@@ -1,10 +1,12 @@
 /*
- * Configurations: which servers are in the cluster, and which of them vote (§6; Ongaro §4). membership.c decides when
- * they change. Here are majorities, the steps between configurations, and their bytes.
+ * Configurations: which servers are in the cluster, and which of them vote (§6; Ongaro §4).
+ * membership.c decides when they change. Here are majorities, the steps between configurations, and
+ * their bytes.
  *
- * The paper's rule for several changes at once: while a joint configuration is in force, agreement needs a majority of
- * the old voters and a majority of the new ones. Every quorum in this program comes from raft_quorum_index, which takes
- * the lower of both, so no other code deals with joint configurations.
+ * The paper's rule for several changes at once: while a joint configuration is in force, agreement
+ * needs a majority of the old voters and a majority of the new ones. Every quorum in this program
+ * comes from raft_quorum_index, which takes the lower of both, so no other code deals with joint
+ * configurations.
  */
 #include "raft/configuration.h"
 
@@ -38,7 +40,8 @@ static void server_deinit(struct raft_server *server)
 
 void raft_configuration_deinit(struct raft_configuration *configuration)
 {
-    for (size_t i = 0; i < configuration->server_count; i++) server_deinit(&configuration->servers[i]);
+    for (size_t i = 0; i < configuration->server_count; i++)
+        server_deinit(&configuration->servers[i]);
     memory_free(configuration->servers);
     memory_free(configuration->outgoing);
     raft_configuration_init(configuration);
@@ -50,13 +53,13 @@ static void server_copy(struct raft_server *to, const struct raft_server *from)
     to->addresses = memory_zero(from->address_count, sizeof *to->addresses);
     for (size_t i = 0; i < from->address_count; i++) {
         const struct raft_address *address = &from->addresses[i];
-        to->addresses[i] =
-            (struct raft_address){memory_copy_text(address->kind), memory_copy_text(address->host), address->port};
+        to->addresses[i] = (struct raft_address){memory_copy_text(address->kind),
+                                                 memory_copy_text(address->host), address->port};
     }
     to->labels = memory_zero(from->label_count, sizeof *to->labels);
     for (size_t i = 0; i < from->label_count; i++) {
-        to->labels[i] =
-            (struct raft_label){memory_copy_text(from->labels[i].name), memory_copy_text(from->labels[i].value)};
+        to->labels[i] = (struct raft_label){memory_copy_text(from->labels[i].name),
+                                            memory_copy_text(from->labels[i].value)};
     }
 }
 
@@ -84,13 +87,15 @@ const struct raft_server *raft_configuration_find(const struct raft_configuratio
     return NULL;
 }
 
-bool raft_configuration_stays_voter(const struct raft_configuration *configuration, const struct raft_id *id)
+bool raft_configuration_stays_voter(const struct raft_configuration *configuration,
+                                    const struct raft_id *id)
 {
     const struct raft_server *server = raft_configuration_find(configuration, id);
     return server && server->role == RAFT_VOTER;
 }
 
-bool raft_configuration_is_voter(const struct raft_configuration *configuration, const struct raft_id *id)
+bool raft_configuration_is_voter(const struct raft_configuration *configuration,
+                                 const struct raft_id *id)
 {
     if (raft_configuration_stays_voter(configuration, id)) return true;
     for (size_t i = 0; i < configuration->outgoing_count; i++) {
@@ -122,7 +127,8 @@ bool raft_configuration_same(const struct raft_configuration *a, const struct ra
 /* Keeps `values` in descending order. */
 static void insert(raft_index *values, size_t count, raft_index value)
 {
-    for (; count > 0 && values[count - 1] < value; count--) values[count] = values[count - 1];
+    for (; count > 0 && values[count - 1] < value; count--)
+        values[count] = values[count - 1];
     values[count] = value;
 }
 
@@ -133,19 +139,23 @@ static raft_index majority(const raft_index *values, size_t count)
 }
 
 raft_index raft_quorum_index(const struct raft_configuration *configuration,
-                             raft_index (*value)(void *context, const struct raft_id *id), void *context)
+                             raft_index (*value)(void *context, const struct raft_id *id),
+                             void *context)
 {
     size_t voters = 0, old_voters = configuration->outgoing_count;
     size_t capacity = configuration->server_count + old_voters;
     raft_index on_stack[VOTERS_ON_STACK];
-    raft_index *values = capacity > VOTERS_ON_STACK ? memory_alloc(capacity * sizeof *values) : on_stack;
+    raft_index *values =
+        capacity > VOTERS_ON_STACK ? memory_alloc(capacity * sizeof *values) : on_stack;
     for (size_t i = 0; i < configuration->server_count; i++) {
         const struct raft_server *server = &configuration->servers[i];
         if (server->role == RAFT_VOTER) insert(values, voters++, value(context, &server->id));
     }
     raft_index index = voters > 0 ? majority(values, voters) : 0;
-    for (size_t i = 0; i < old_voters; i++) insert(values, i, value(context, &configuration->outgoing[i]));
-    if (old_voters > 0 && majority(values, old_voters) < index) index = majority(values, old_voters);
+    for (size_t i = 0; i < old_voters; i++)
+        insert(values, i, value(context, &configuration->outgoing[i]));
+    if (old_voters > 0 && majority(values, old_voters) < index)
+        index = majority(values, old_voters);
     if (values != on_stack) memory_free(values);
     return index;
 }
@@ -175,13 +185,15 @@ bool raft_server_address(const struct raft_server *server, const char *kind, cha
         const struct raft_address *address = &server->addresses[i];
         if (strcmp(address->kind, kind) != 0) continue;
         bool bracketed = strchr(address->host, ':') != NULL;
-        int size = snprintf(out, ADDRESS_MAX + 1, bracketed ? "[%s]:%u" : "%s:%u", address->host, address->port);
+        int size = snprintf(out, ADDRESS_MAX + 1, bracketed ? "[%s]:%u" : "%s:%u", address->host,
+                            address->port);
         return size <= ADDRESS_MAX;
     }
     return false;
 }
 
-/* Printable ASCII without separators: a name, an IPv4 address, or (in brackets) an IPv6 address with its zone. */
+/* Printable ASCII without separators: a name, an IPv4 address, or (in brackets) an IPv6 address
+ * with its zone. */
 static bool host_valid(const char *host, size_t size, bool bracketed)
 {
     for (size_t i = 0; i < size; i++) {
@@ -222,11 +234,13 @@ bool raft_address_split(const char *text, char *host, uint16_t *port)
     return true;
 }
 
-static enum error_code parse_address(const char *text, char *host, uint16_t *port, struct error *error)
+static enum error_code parse_address(const char *text, char *host, uint16_t *port,
+                                     struct error *error)
 {
     if (raft_address_split(text, host, port) && *port != 0) return ERROR_OK;
     return error_set(error, ERROR_BAD_REQUEST,
-                     "\"%s\" is not an address: it must be host:port, or [host]:port for IPv6", text);
+                     "\"%s\" is not an address: it must be host:port, or [host]:port for IPv6",
+                     text);
 }
 
 /* ---- changes of one server ---- */
@@ -243,32 +257,38 @@ struct raft_server *raft_configuration_insert(struct raft_configuration *configu
                                               const struct raft_server *server)
 {
     size_t position = 0, count = configuration->server_count++;
-    while (position < count && strcmp(configuration->servers[position].id.text, server->id.text) < 0) position++;
-    configuration->servers = memory_resize(configuration->servers, count + 1, sizeof *configuration->servers);
+    while (position < count &&
+           strcmp(configuration->servers[position].id.text, server->id.text) < 0)
+        position++;
+    configuration->servers =
+        memory_resize(configuration->servers, count + 1, sizeof *configuration->servers);
     struct raft_server *copy = &configuration->servers[position];
     memmove(copy + 1, copy, (count - position) * sizeof *copy);
     server_copy(copy, server);
     return copy;
 }
 
-enum error_code raft_configuration_add(struct raft_configuration *configuration, const char *id, uint64_t incarnation,
-                                       const char *address, enum raft_server_role role, struct error *error)
+enum error_code raft_configuration_add(struct raft_configuration *configuration, const char *id,
+                                       uint64_t incarnation, const char *address,
+                                       enum raft_server_role role, struct error *error)
 {
     char kind[] = "node", host[ADDRESS_MAX + 1];
     struct raft_address node = {kind, host, 0};
     if (!id_valid(id))
-        return error_set(error, ERROR_BAD_REQUEST, "\"%s\" is not a valid id: 1 to %d of letters, digits, - _ .", id,
-                         ID_MAX);
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "\"%s\" is not a valid id: 1 to %d of letters, digits, - _ .", id, ID_MAX);
     enum error_code code = parse_address(address, host, &node.port, error);
     if (code) return code;
-    struct raft_server server = {raft_id_of(id), incarnation, role, .addresses = &node, .address_count = 1};
+    struct raft_server server = {raft_id_of(id), incarnation, role, .addresses = &node,
+                                 .address_count = 1};
     if (raft_configuration_find(configuration, &server.id))
         return error_set(error, ERROR_BAD_REQUEST, "the id %s is taken", id);
     raft_configuration_insert(configuration, &server);
     return ERROR_OK;
 }
 
-static struct raft_server *server_named(struct raft_configuration *configuration, const char *id, struct error *error)
+static struct raft_server *server_named(struct raft_configuration *configuration, const char *id,
+                                        struct error *error)
 {
     for (size_t i = 0; i < configuration->server_count; i++) {
         if (strcmp(configuration->servers[i].id.text, id) == 0) return &configuration->servers[i];
@@ -277,7 +297,8 @@ static struct raft_server *server_named(struct raft_configuration *configuration
     return NULL;
 }
 
-enum error_code raft_configuration_remove(struct raft_configuration *configuration, const char *id, struct error *error)
+enum error_code raft_configuration_remove(struct raft_configuration *configuration, const char *id,
+                                          struct error *error)
 {
     struct raft_server *server = server_named(configuration, id, error);
     if (!server) return ERROR_NOT_FOUND;
@@ -285,8 +306,9 @@ enum error_code raft_configuration_remove(struct raft_configuration *configurati
     return ERROR_OK;
 }
 
-enum error_code raft_configuration_set_role(struct raft_configuration *configuration, const char *id,
-                                            enum raft_server_role role, struct error *error)
+enum error_code raft_configuration_set_role(struct raft_configuration *configuration,
+                                            const char *id, enum raft_server_role role,
+                                            struct error *error)
 {
     struct raft_server *server = server_named(configuration, id, error);
     if (!server) return ERROR_NOT_FOUND;
@@ -294,8 +316,9 @@ enum error_code raft_configuration_set_role(struct raft_configuration *configura
     return ERROR_OK;
 }
 
-enum error_code raft_configuration_set_priority(struct raft_configuration *configuration, const char *id,
-                                                uint32_t priority, struct error *error)
+enum error_code raft_configuration_set_priority(struct raft_configuration *configuration,
+                                                const char *id, uint32_t priority,
+                                                struct error *error)
 {
     struct raft_server *server = server_named(configuration, id, error);
     if (!server) return ERROR_NOT_FOUND;
@@ -303,8 +326,9 @@ enum error_code raft_configuration_set_priority(struct raft_configuration *confi
     return ERROR_OK;
 }
 
-enum error_code raft_configuration_set_address(struct raft_configuration *configuration, const char *id,
-                                               const char *kind, const char *address, struct error *error)
+enum error_code raft_configuration_set_address(struct raft_configuration *configuration,
+                                               const char *id, const char *kind,
+                                               const char *address, struct error *error)
 {
     char host[ADDRESS_MAX + 1];
     uint16_t port = 0;
@@ -313,9 +337,11 @@ enum error_code raft_configuration_set_address(struct raft_configuration *config
     enum error_code code = parse_address(address, host, &port, error);
     if (code) return code;
     size_t position = 0;
-    while (position < server->address_count && strcmp(server->addresses[position].kind, kind) != 0) position++;
+    while (position < server->address_count && strcmp(server->addresses[position].kind, kind) != 0)
+        position++;
     if (position == server->address_count) {
-        server->addresses = memory_resize(server->addresses, position + 1, sizeof *server->addresses);
+        server->addresses =
+            memory_resize(server->addresses, position + 1, sizeof *server->addresses);
         server->addresses[position] = (struct raft_address){.kind = memory_copy_text(kind)};
         server->address_count++;
     }
@@ -325,14 +351,16 @@ enum error_code raft_configuration_set_address(struct raft_configuration *config
     return ERROR_OK;
 }
 
-enum error_code raft_configuration_set_label(struct raft_configuration *configuration, const char *id, const char *name,
-                                             const char *value, struct error *error)
+enum error_code raft_configuration_set_label(struct raft_configuration *configuration,
+                                             const char *id, const char *name, const char *value,
+                                             struct error *error)
 {
     struct raft_server *server = server_named(configuration, id, error);
     if (!server) return ERROR_NOT_FOUND;
     if (name[0] == 0) return error_set(error, ERROR_BAD_REQUEST, "a label has a name");
     size_t position = 0;
-    while (position < server->label_count && strcmp(server->labels[position].name, name) < 0) position++;
+    while (position < server->label_count && strcmp(server->labels[position].name, name) < 0)
+        position++;
     struct raft_label *label = &server->labels[position];
     if (position < server->label_count && strcmp(label->name, name) == 0) {
         memory_free(label->name);
@@ -360,7 +388,8 @@ static size_t lost_votes(const struct raft_configuration *from, const struct raf
 }
 
 /* Makes `next` a copy of `like` without outgoing voters. */
-static void begin_next(struct raft_configuration *next, const struct raft_configuration *like, raft_index previous)
+static void begin_next(struct raft_configuration *next, const struct raft_configuration *like,
+                       raft_index previous)
 {
     raft_configuration_copy(next, like);
     next->previous = previous;
@@ -369,10 +398,11 @@ static void begin_next(struct raft_configuration *next, const struct raft_config
     next->outgoing_count = 0;
 }
 
-/* Majorities that differ by one voter overlap: one step is enough (Ongaro §4.1). Otherwise the old voters are needed
- * too, and those that will be dropped stay among the servers until then (§6). */
+/* Majorities that differ by one voter overlap: one step is enough (Ongaro §4.1). Otherwise the old
+ * voters are needed too, and those that will be dropped stay among the servers until then (§6). */
 void raft_configuration_next(const struct raft_configuration *from, raft_index previous,
-                             const struct raft_configuration *wanted, struct raft_configuration *next)
+                             const struct raft_configuration *wanted,
+                             struct raft_configuration *next)
 {
     assert(!raft_configuration_joint(from));
     begin_next(next, wanted, previous);
@@ -381,8 +411,10 @@ void raft_configuration_next(const struct raft_configuration *from, raft_index p
     for (size_t i = 0; i < from->server_count; i++) {
         const struct raft_server *server = &from->servers[i];
         if (server->role != RAFT_VOTER) continue;
-        next->outgoing[next->outgoing_count++] = server->id; /* the servers are in order, and so are these */
-        if (!raft_configuration_find(next, &server->id)) raft_configuration_insert(next, server)->role = RAFT_LEAVING;
+        /* the servers are in order, and so are these */
+        next->outgoing[next->outgoing_count++] = server->id;
+        if (!raft_configuration_find(next, &server->id))
+            raft_configuration_insert(next, server)->role = RAFT_LEAVING;
     }
 }
 
@@ -399,9 +431,10 @@ void raft_configuration_settled(const struct raft_configuration *joint, raft_ind
 /* ---- encoding: keys in bytewise order ---- */
 
 /*
- * A configuration's bytes: a canonical msgpack map (configuration.h). They travel in entries, in snapshot metas and in
- * the first hello, and the cluster's id is their hash. So equal configurations must have equal bytes, and bytes that
- * are not exactly what encode would write are refused.
+ * A configuration's bytes: a canonical msgpack map (configuration.h). They travel in entries, in
+ * snapshot metas and in the first hello, and the cluster's id is their hash. So equal
+ * configurations must have equal bytes, and bytes that are not exactly what encode would write are
+ * refused.
  */
 
 static void write_address(struct buffer *out, const struct raft_address *address)
@@ -416,7 +449,8 @@ static void write_server(struct buffer *out, const struct raft_server *server)
 {
     struct mp_map map = mp_map_begin(out);
     mp_write_array(mp_put(&map, "addresses"), (uint32_t)server->address_count);
-    for (size_t i = 0; i < server->address_count; i++) write_address(out, &server->addresses[i]);
+    for (size_t i = 0; i < server->address_count; i++)
+        write_address(out, &server->addresses[i]);
     mp_put_text(&map, "id", server->id.text);
     mp_put_u64(&map, "incarnation", server->incarnation);
     struct mp_map labels = mp_put_map(&map, "labels");
@@ -432,10 +466,12 @@ void raft_configuration_encode(const struct raft_configuration *configuration, s
 {
     struct mp_map map = mp_map_begin(out);
     mp_write_array(mp_put(&map, "outgoing"), (uint32_t)configuration->outgoing_count);
-    for (size_t i = 0; i < configuration->outgoing_count; i++) mp_write_text(out, configuration->outgoing[i].text);
+    for (size_t i = 0; i < configuration->outgoing_count; i++)
+        mp_write_text(out, configuration->outgoing[i].text);
     mp_put_u64(&map, "previous", configuration->previous);
     mp_write_array(mp_put(&map, "servers"), (uint32_t)configuration->server_count);
-    for (size_t i = 0; i < configuration->server_count; i++) write_server(out, &configuration->servers[i]);
+    for (size_t i = 0; i < configuration->server_count; i++)
+        write_server(out, &configuration->servers[i]);
     mp_put_u64(&map, "version", FORMAT_LEVEL);
 }
 
@@ -449,9 +485,11 @@ static enum error_code malformed(struct error *error, const char *what)
 static enum error_code unknown_key(struct error *error, const char *where, struct slice key)
 {
     return error_set(error, ERROR_VERSION,
-                     "configuration: the %skey \"%.*s\" is not known to this program (moonclave, format level %d): a "
+                     "configuration: the %skey \"%.*s\" is not known to this program (moonclave, "
+                     "format level %d): a "
                      "newer one wrote it",
-                     where, (int)(key.size < 64 ? key.size : 64), (const char *)key.data, FORMAT_LEVEL);
+                     where, (int)(key.size < 64 ? key.size : 64), (const char *)key.data,
+                     FORMAT_LEVEL);
 }
 
 static bool key_is(struct slice key, const char *name)
@@ -459,11 +497,13 @@ static bool key_is(struct slice key, const char *name)
     return slice_equal(key, slice_text(name));
 }
 
-/* Returns a copy that the caller owns. Null: the value is not a string, or it contains a zero byte. */
+/* Returns a copy that the caller owns. Null: the value is not a string, or it contains a zero
+ * byte. */
 static char *read_text(struct mp_reader *reader)
 {
     struct slice text;
-    if (!mp_read_string(reader, &text) || (text.size && memchr(text.data, 0, text.size))) return NULL;
+    if (!mp_read_string(reader, &text) || (text.size && memchr(text.data, 0, text.size)))
+        return NULL;
     char *copy = memory_alloc(text.size + 1);
     if (text.size) memcpy(copy, text.data, text.size);
     copy[text.size] = 0;
@@ -482,15 +522,20 @@ static enum error_code read_id(struct mp_reader *reader, struct raft_id *id, str
 {
     struct slice text = {0};
     *id = (struct raft_id){{0}};
-    if (!mp_read_string(reader, &text) || text.size > ID_MAX) return malformed(error, "an id is not valid");
+    if (!mp_read_string(reader, &text) || text.size > ID_MAX)
+        return malformed(error, "an id is not valid");
     memcpy(id->text, text.data, text.size);
-    return id_valid(id->text) && strlen(id->text) == text.size ? ERROR_OK : malformed(error, "an id is not valid");
+    return id_valid(id->text) && strlen(id->text) == text.size
+               ? ERROR_OK
+               : malformed(error, "an id is not valid");
 }
 
-static enum error_code read_labels(struct mp_reader *reader, struct raft_server *server, struct error *error)
+static enum error_code read_labels(struct mp_reader *reader, struct raft_server *server,
+                                   struct error *error)
 {
     uint32_t count;
-    if (server->labels || !mp_read_map(reader, &count)) return malformed(error, "labels is not a map");
+    if (server->labels || !mp_read_map(reader, &count))
+        return malformed(error, "labels is not a map");
     for (; count > 0; count--) {
         size_t last = server->label_count;
         server->labels = memory_resize(server->labels, last + 1, sizeof *server->labels);
@@ -505,42 +550,48 @@ static enum error_code read_labels(struct mp_reader *reader, struct raft_server 
     return ERROR_OK;
 }
 
-static enum error_code read_addresses(struct mp_reader *reader, struct raft_server *server, struct error *error)
+static enum error_code read_addresses(struct mp_reader *reader, struct raft_server *server,
+                                      struct error *error)
 {
     uint32_t count;
-    if (server->addresses || !mp_read_array(reader, &count)) return malformed(error, "addresses is not a list");
+    if (server->addresses || !mp_read_array(reader, &count))
+        return malformed(error, "addresses is not a list");
     for (; count > 0; count--) {
         uint32_t fields = 0, port;
         size_t last = server->address_count;
         server->addresses = memory_resize(server->addresses, last + 1, sizeof *server->addresses);
         struct raft_address *address = &server->addresses[server->address_count++];
         *address = (struct raft_address){0};
-        bool good = mp_read_array(reader, &fields) && fields == 3 && (address->kind = read_text(reader)) &&
-                    (address->host = read_text(reader)) && read_u32(reader, UINT16_MAX, &port);
+        bool good = mp_read_array(reader, &fields) && fields == 3 &&
+                    (address->kind = read_text(reader)) && (address->host = read_text(reader)) &&
+                    read_u32(reader, UINT16_MAX, &port);
         if (!good) return malformed(error, "an address is not [kind, host, port]");
         address->port = (uint16_t)port;
     }
     return ERROR_OK;
 }
 
-static enum error_code read_server_field(struct mp_reader *reader, struct slice key, struct raft_server *server,
-                                         struct error *error)
+static enum error_code read_server_field(struct mp_reader *reader, struct slice key,
+                                         struct raft_server *server, struct error *error)
 {
     if (key_is(key, "id")) return read_id(reader, &server->id, error);
     if (key_is(key, "addresses")) return read_addresses(reader, server, error);
     if (key_is(key, "labels")) return read_labels(reader, server, error);
     if (key_is(key, "incarnation"))
-        return mp_read_u64(reader, &server->incarnation) ? ERROR_OK
-                                                         : malformed(error, "an incarnation is not a number");
+        return mp_read_u64(reader, &server->incarnation)
+                   ? ERROR_OK
+                   : malformed(error, "an incarnation is not a number");
     if (key_is(key, "priority"))
-        return read_u32(reader, UINT32_MAX, &server->priority) ? ERROR_OK
-                                                               : malformed(error, "a priority is not a number");
+        return read_u32(reader, UINT32_MAX, &server->priority)
+                   ? ERROR_OK
+                   : malformed(error, "a priority is not a number");
     if (key_is(key, "role")) {
         uint32_t role;
         if (!read_u32(reader, UINT32_MAX, &role)) return malformed(error, "a role is not a number");
         if (role > RAFT_LEAVING) {
             return error_set(error, ERROR_VERSION,
-                             "configuration: server %s has role %u, which this program (moonclave, format level %d) "
+                             "configuration: server %s has role %u, which this program (moonclave, "
+                             "format level %d) "
                              "does not know: a newer one wrote it",
                              server->id.text, role, FORMAT_LEVEL);
         }
@@ -550,23 +601,27 @@ static enum error_code read_server_field(struct mp_reader *reader, struct slice 
     return unknown_key(error, "server ", key);
 }
 
-static enum error_code read_server(struct mp_reader *reader, struct raft_server *server, struct error *error)
+static enum error_code read_server(struct mp_reader *reader, struct raft_server *server,
+                                   struct error *error)
 {
     uint32_t count;
     if (!mp_read_map(reader, &count)) return malformed(error, "a server is not a map");
     for (; count > 0; count--) {
         struct slice key;
-        if (!mp_read_string(reader, &key)) return malformed(error, "a server's key is not a string");
+        if (!mp_read_string(reader, &key))
+            return malformed(error, "a server's key is not a string");
         enum error_code code = read_server_field(reader, key, server, error);
         if (code) return code;
     }
     return raft_id_none(&server->id) ? malformed(error, "a server has no id") : ERROR_OK;
 }
 
-static enum error_code read_servers(struct mp_reader *reader, struct raft_configuration *out, struct error *error)
+static enum error_code read_servers(struct mp_reader *reader, struct raft_configuration *out,
+                                    struct error *error)
 {
     uint32_t count;
-    if (out->servers || !mp_read_array(reader, &count)) return malformed(error, "servers is not a list");
+    if (out->servers || !mp_read_array(reader, &count))
+        return malformed(error, "servers is not a list");
     for (; count > 0; count--) {
         out->servers = memory_resize(out->servers, out->server_count + 1, sizeof *out->servers);
         struct raft_server *server = &out->servers[out->server_count++];
@@ -579,10 +634,12 @@ static enum error_code read_servers(struct mp_reader *reader, struct raft_config
     return ERROR_OK;
 }
 
-static enum error_code read_outgoing(struct mp_reader *reader, struct raft_configuration *out, struct error *error)
+static enum error_code read_outgoing(struct mp_reader *reader, struct raft_configuration *out,
+                                     struct error *error)
 {
     uint32_t count;
-    if (out->outgoing || !mp_read_array(reader, &count)) return malformed(error, "outgoing is not a list");
+    if (out->outgoing || !mp_read_array(reader, &count))
+        return malformed(error, "outgoing is not a list");
     for (; count > 0; count--) {
         struct raft_id id;
         enum error_code code = read_id(reader, &id, error);
@@ -596,7 +653,8 @@ static enum error_code read_outgoing(struct mp_reader *reader, struct raft_confi
     return ERROR_OK;
 }
 
-static enum error_code read_configuration(struct mp_reader *reader, struct raft_configuration *configuration,
+static enum error_code read_configuration(struct mp_reader *reader,
+                                          struct raft_configuration *configuration,
                                           struct error *error)
 {
     uint32_t count;
@@ -608,7 +666,8 @@ static enum error_code read_configuration(struct mp_reader *reader, struct raft_
         if (key_is(key, "outgoing")) {
             code = read_outgoing(reader, configuration, error);
         } else if (key_is(key, "previous")) {
-            if (!mp_read_u64(reader, &configuration->previous)) code = malformed(error, "previous is not an index");
+            if (!mp_read_u64(reader, &configuration->previous))
+                code = malformed(error, "previous is not an index");
         } else if (key_is(key, "servers")) {
             code = read_servers(reader, configuration, error);
         } else if (key_is(key, "version")) {
@@ -641,7 +700,8 @@ static bool is_canonical(const struct raft_configuration *configuration, struct 
     return same;
 }
 
-enum error_code raft_configuration_decode(struct slice bytes, struct raft_configuration *configuration,
+enum error_code raft_configuration_decode(struct slice bytes,
+                                          struct raft_configuration *configuration,
                                           struct error *error)
 {
     enum error_code code = check_version(bytes, error);
@@ -650,7 +710,8 @@ enum error_code raft_configuration_decode(struct slice bytes, struct raft_config
     struct mp_reader reader = mp_reader_of(bytes);
     code = read_configuration(&reader, &read, error);
     if (code == ERROR_OK && !is_canonical(&read, bytes))
-        code = error_set(error, ERROR_CORRUPT, "configuration: its bytes are not in canonical form");
+        code =
+            error_set(error, ERROR_CORRUPT, "configuration: its bytes are not in canonical form");
     if (code) {
         raft_configuration_deinit(&read);
         return code;

@@ -1,4 +1,5 @@
-/* The state of a server, and the functions that the files of the core call in each other. Private to raft/. */
+/* The state of a server, and the functions that the files of the core call in each other. Private
+ * to raft/. */
 #ifndef MOONCLAVE_RAFT_CORE_H
 #define MOONCLAVE_RAFT_CORE_H
 
@@ -8,12 +9,13 @@
 #include "raft/raft.h"
 
 /*
- * The other servers of the effective configuration: what a leader knows about its followers (nextIndex and matchIndex
- * in Figure 2), and a candidate about its votes. Volatile: reset at each election.
+ * The other servers of the effective configuration: what a leader knows about its followers
+ * (nextIndex and matchIndex in Figure 2), and a candidate about its votes. Volatile: reset at each
+ * election.
  *
- * A leader probes a peer (one append at a time, until it knows where the logs agree), then replicates to it (appends
- * follow each other without waiting, as many as the window holds), or sends it a snapshot if the log lacks what it
- * needs.
+ * A leader probes a peer (one append at a time, until it knows where the logs agree), then
+ * replicates to it (appends follow each other without waiting, as many as the window holds), or
+ * sends it a snapshot if the log lacks what it needs.
  */
 enum raft_progress { RAFT_PROBE, RAFT_REPLICATE, RAFT_SNAPSHOT };
 
@@ -23,7 +25,8 @@ struct raft_flight {
     size_t bytes;
 };
 
-/* A peer catches up in rounds (Ongaro §4.2.1). A round sends what the log held when the round began. */
+/* A peer catches up in rounds (Ongaro §4.2.1). A round sends what the log held when the round
+ * began. */
 struct raft_catch_up {
     raft_index target; /* of the round under way; 0: none is */
     uint64_t began_us;
@@ -32,7 +35,8 @@ struct raft_catch_up {
     uint64_t round_us; /* how long the last one took */
 };
 
-/* A snapshot that is being sent (install.c). The fields are valid only while the progress is RAFT_SNAPSHOT. */
+/* A snapshot that is being sent (install.c). The fields are valid only while the progress is
+ * RAFT_SNAPSHOT. */
 struct raft_sending {
     raft_index index; /* of the snapshot */
     uint64_t begun_us;
@@ -56,20 +60,20 @@ struct raft_peer {
     uint64_t departed_until_us;
 
     enum raft_progress progress;
-    raft_index next;         /* nextIndex: the next entry to send, above match */
-    raft_index match;        /* matchIndex: up to here its log is the leader's, and durable */
-    uint64_t match_round;    /* the newest heartbeat round when it last moved up */
-    bool forgot;             /* it has lost entries that it acknowledged in this term: never counts */
-    uint64_t forgot_us;      /* when that was found out */
-    bool paused;             /* probing: an append is in flight, or nothing may be sent until it answers */
-    bool send_heartbeat;     /* at the end of this step */
-    uint64_t round;          /* the newest heartbeat round that it has echoed */
-    uint64_t answered_us;    /* when it last answered in this term; 0: never */
-    uint64_t contact_us;     /* that, or a later sign of life (slow_link.c) */
-    bool declines;           /* its last answer said that it would not take over leadership */
-    uint64_t ignored_us;     /* when it last failed to take over leadership in this term; 0: never */
-    raft_index commit_sent;  /* the newest commit index it was told */
-    bool eager;              /* it wants to hear of commits at once */
+    raft_index next;      /* nextIndex: the next entry to send, above match */
+    raft_index match;     /* matchIndex: up to here its log is the leader's, and durable */
+    uint64_t match_round; /* the newest heartbeat round when it last moved up */
+    bool forgot;          /* it has lost entries that it acknowledged in this term: never counts */
+    uint64_t forgot_us;   /* when that was found out */
+    bool paused; /* probing: an append is in flight, or nothing may be sent until it answers */
+    bool send_heartbeat;    /* at the end of this step */
+    uint64_t round;         /* the newest heartbeat round that it has echoed */
+    uint64_t answered_us;   /* when it last answered in this term; 0: never */
+    uint64_t contact_us;    /* that, or a later sign of life (slow_link.c) */
+    bool declines;          /* its last answer said that it would not take over leadership */
+    uint64_t ignored_us;    /* when it last failed to take over leadership in this term; 0: never */
+    raft_index commit_sent; /* the newest commit index it was told */
+    bool eager;             /* it wants to hear of commits at once */
     uint64_t log_read_token; /* of its outstanding READ_LOG; 0: none */
     uint64_t lease_until_us; /* it helps no other candidate before this; 0: no promise */
     struct raft_catch_up catch_up;
@@ -88,7 +92,8 @@ struct raft_peers {
     struct raft_peer_status *status; /* the array that raft_status returns */
 };
 
-/* A waiting read: this server's, with the owner's context, or another server's, with its request's identity. */
+/* A waiting read: this server's, with the owner's context, or another server's, with its request's
+ * identity. */
 struct raft_context {
     uint64_t number;
     struct raft_id from; /* empty for the owner's reads */
@@ -101,12 +106,13 @@ struct raft_contexts {
 /* Reads at a leader (reads.c). A read is confirmed by any round that began after it. */
 #define RAFT_ROUNDS_KEPT 32
 struct raft_reads {
-    uint64_t round;                      /* the newest round; numbers ascend while the process runs */
-    uint64_t began_us[RAFT_ROUNDS_KEPT]; /* when the newest rounds began, by their number modulo the size */
-    uint64_t asked_round;                /* the round that confirms `asked` */
-    raft_index index;                    /* the reads of that round are answered from this index */
-    struct raft_contexts asked;          /* the reads that wait for asked_round */
-    struct raft_contexts waiting;        /* the reads that wait for the next round */
+    uint64_t round; /* the newest round; numbers ascend while the process runs */
+    /* when the newest rounds began, by their number modulo the size */
+    uint64_t began_us[RAFT_ROUNDS_KEPT];
+    uint64_t asked_round;         /* the round that confirms `asked` */
+    raft_index index;             /* the reads of that round are answered from this index */
+    struct raft_contexts asked;   /* the reads that wait for asked_round */
+    struct raft_contexts waiting; /* the reads that wait for the next round */
 };
 
 /* Reads at a follower, which asks its leader for an index. One request is outstanding at a time. */
@@ -129,7 +135,8 @@ struct raft_transfer {
 };
 #define RAFT_OFFER_TIMEOUTS 4 /* election timeouts to lead before leadership is offered */
 
-/* An early election: the server believes that nobody leads, and does not wait for its timeout (election.c). */
+/* An early election: the server believes that nobody leads, and does not wait for its timeout
+ * (election.c). */
 struct raft_early_election {
     bool just_started;    /* it has met neither a leader nor a candidate since its start */
     uint64_t campaign_us; /* its turn to ask for pre-votes */
@@ -147,7 +154,8 @@ struct raft_following {
 
 /* The snapshots that can be read: the newest, and older ones that are being sent (snapshot.c). */
 struct raft_snapshots {
-    struct raft_snapshot_meta *metas; /* ascending, the newest last; their configurations are owned */
+    /* ascending, the newest last; their configurations are owned */
+    struct raft_snapshot_meta *metas;
     size_t count;
     uint64_t token;       /* of the last CHUNK_READ, CHUNK_WRITE or SNAPSHOT_INSTALL */
     uint64_t attempt;     /* the number of the last attempt to send a snapshot */
@@ -173,7 +181,8 @@ struct raft_arena {
     size_t count, capacity;
     struct raft_entry *entries; /* from LOG_READ, on their way into an append; with references */
     size_t entry_count;
-    struct raft_entry chunk; /* a payload that a message or CHUNK_WRITE points to, with a reference */
+    /* a payload that a message or CHUNK_WRITE points to, with a reference */
+    struct raft_entry chunk;
 };
 
 /* What the last effects reported to the owner. */
@@ -214,10 +223,11 @@ struct raft {
     struct raft_incoming incoming;
     struct raft_asking asking;
     struct raft_early_election early;
-    bool own_vote;                /* its own vote counts: it is durable, or need not be */
-    bool by_transfer;             /* the candidate got TIMEOUT_NOW, so voters accept it at once */
-    uint64_t silent_until_us;     /* a promise made before a restart may bind it until then */
-    uint64_t heard_us;            /* the leader's last message or sign of life, while `leader` is another server */
+    bool own_vote;            /* its own vote counts: it is durable, or need not be */
+    bool by_transfer;         /* the candidate got TIMEOUT_NOW, so voters accept it at once */
+    uint64_t silent_until_us; /* a promise made before a restart may bind it until then */
+    /* the leader's last message or sign of life, while `leader` is another server */
+    uint64_t heard_us;
     uint64_t waiting_since_us;    /* the election timeout runs from here */
     uint64_t election_timeout_us; /* drawn at random for each wait */
     uint64_t slow_until_us;       /* a link counts as slow until then (slow_link.c) */
@@ -241,18 +251,23 @@ struct raft {
     struct raft_emitted emitted;
 };
 
-/* Handlers change the state and may emit answers. Other effects are found at the end of the step. */
+/* Handlers change the state and may emit answers. Other effects are found at the end of the
+ * step. */
 typedef enum error_code raft_event_handler(struct raft *raft, const struct raft_event *event);
 typedef enum error_code raft_message_handler(struct raft *raft, const struct raft_message *message);
 
 /* All functions that return a deadline return 0 if there is none. */
 
 /* ---- raft.c: effects ---- */
-struct raft_effect *raft_emit(struct raft *raft, enum raft_effect_type type); /* fill it before emitting another */
+/* fill it before emitting another */
+struct raft_effect *raft_emit(struct raft *raft, enum raft_effect_type type);
 void raft_send(struct raft *raft, const struct raft_message *message);
-struct raft_message raft_message_to(const struct raft *raft, enum raft_message_type type, const struct raft_id *to);
-/* These two keep entries or a chunk alive for this step's messages. Each may be called once in a step. */
-const struct raft_entry *raft_arena_entries(struct raft_arena *arena, const struct raft_entry *entries, size_t count);
+struct raft_message raft_message_to(const struct raft *raft, enum raft_message_type type,
+                                    const struct raft_id *to);
+/* These two keep entries or a chunk alive for this step's messages. Each may be called once in a
+ * step. */
+const struct raft_entry *raft_arena_entries(struct raft_arena *arena,
+                                            const struct raft_entry *entries, size_t count);
 struct raft_payload raft_arena_chunk(struct raft_arena *arena, const struct raft_payload *bytes);
 
 /* ---- election.c ---- */
@@ -268,35 +283,43 @@ void raft_restart_election_timeout(struct raft *raft);
 void raft_election_timer(struct raft *raft);
 uint64_t raft_election_deadline(const struct raft *raft);
 void raft_dropped_remember(struct raft *raft, struct raft_position dropped); /* called at START */
-void raft_dropped_forget(struct raft *raft);                                 /* called after each step */
-void raft_lease_remember(struct raft *raft);                                 /* called at START */
-void raft_lease_promise(struct raft *raft);                                  /* called on hearing the leader */
-uint64_t raft_lease_promised(const struct raft *raft); /* the duration of a promise in microseconds; 0: no leases */
+void raft_dropped_forget(struct raft *raft); /* called after each step */
+void raft_lease_remember(struct raft *raft); /* called at START */
+void raft_lease_promise(struct raft *raft);  /* called on hearing the leader */
+/* the duration of a promise in microseconds; 0: no leases */
+uint64_t raft_lease_promised(const struct raft *raft);
 
 /* ---- follower.c ---- */
 raft_message_handler raft_receive_append;
-raft_message_handler raft_hear_leader;                 /* for any message from the leader of this or a later term */
+raft_message_handler raft_hear_leader; /* for any message from the leader of this or a later term */
 void raft_ack_durable(struct raft *raft);              /* called after PERSISTED */
 raft_index raft_known_commit(const struct raft *raft); /* the log is committed up to this index */
-/* Returns CORRUPT, which stops the node: the leader has an entry of `term` where this log has a committed one. */
+/* Returns CORRUPT, which stops the node: the leader has an entry of `term` where this log has a
+ * committed one. */
 enum error_code raft_contradicted(const struct raft *raft, raft_index index, raft_term term);
 
 /* ---- leader.c ---- */
 raft_event_handler raft_propose, raft_log_was_read, raft_unreachable;
 raft_message_handler raft_receive_append_result;
-struct raft_peer *raft_peers_find(const struct raft_peers *peers, const struct raft_id *id); /* null: none */
-/* Finds a peer that counts in quorums. Returns null for a server that has lost acknowledged entries. */
-const struct raft_peer *raft_peers_counted(const struct raft_peers *peers, const struct raft_id *id);
+/* null: none */
+struct raft_peer *raft_peers_find(const struct raft_peers *peers, const struct raft_id *id);
+/* Finds a peer that counts in quorums. Returns null for a server that has lost acknowledged
+ * entries. */
+const struct raft_peer *raft_peers_counted(const struct raft_peers *peers,
+                                           const struct raft_id *id);
 /* Forgets what is in flight: sending begins again at `next`, in this progress. */
 void raft_peer_restart(struct raft_peer *peer, enum raft_progress progress, raft_index next);
 void raft_begin_leadership(struct raft *raft);
 void raft_end_leadership(struct raft *raft);
-void raft_append_own(struct raft *raft, struct raft_entry *entry); /* assigns the entry's term, index and chain */
-void raft_replicate(struct raft *raft);                            /* sends what every peer may be sent */
-void raft_heartbeat_all(struct raft *raft);                        /* the heartbeats leave at the end of this step */
-void raft_matched(struct raft *raft, struct raft_peer *peer, raft_index match); /* `match` is durable at the peer */
+/* assigns the entry's term, index and chain */
+void raft_append_own(struct raft *raft, struct raft_entry *entry);
+void raft_replicate(struct raft *raft);     /* sends what every peer may be sent */
+void raft_heartbeat_all(struct raft *raft); /* the heartbeats leave at the end of this step */
+/* `match` is durable at the peer */
+void raft_matched(struct raft *raft, struct raft_peer *peer, raft_index match);
 void raft_advance_commit(struct raft *raft);
-raft_index raft_durable_at(void *context, const struct raft_id *id); /* up to where a server has the leader's log */
+/* up to where a server has the leader's log */
+raft_index raft_durable_at(void *context, const struct raft_id *id);
 void raft_leader_timer(struct raft *raft);
 uint64_t raft_leader_deadline(const struct raft *raft);
 
@@ -306,7 +329,8 @@ raft_message_handler raft_receive_read_index, raft_receive_read_index_result;
 void raft_advance_reads(struct raft *raft);
 void raft_fail_reads(struct raft *raft);
 void raft_begin_round(struct raft *raft); /* appends carry a new round number from now on */
-void raft_lease_answered(struct raft *raft, struct raft_peer *peer, const struct raft_append_result *result);
+void raft_lease_answered(struct raft *raft, struct raft_peer *peer,
+                         const struct raft_append_result *result);
 uint64_t raft_lease_until(const struct raft *raft);     /* 0: the server has no lease */
 void raft_asking_timer(struct raft *raft);              /* only while a READ_INDEX is outstanding */
 uint64_t raft_asking_deadline(const struct raft *raft); /* only while a READ_INDEX is outstanding */
@@ -314,51 +338,68 @@ void raft_reads_deinit(struct raft *raft);
 
 /* ---- membership.c ---- */
 raft_event_handler raft_configure;
-const struct raft_configuration *raft_effective(const struct raft *raft); /* it decides every quorum */
-bool raft_configuration_pending(const struct raft *raft);                 /* it is not committed, or joint */
-void raft_follow_membership(struct raft *raft);    /* the leader's next step after a configuration is committed */
-void raft_follow_configuration(struct raft *raft); /* makes the peers those of the effective configuration */
+/* it decides every quorum */
+const struct raft_configuration *raft_effective(const struct raft *raft);
+bool raft_configuration_pending(const struct raft *raft); /* it is not committed, or joint */
+/* the leader's next step after a configuration is committed */
+void raft_follow_membership(struct raft *raft);
+/* makes the peers those of the effective configuration */
+void raft_follow_configuration(struct raft *raft);
 void raft_peers_deinit(struct raft_peers *peers);
-raft_index raft_last_for(const struct raft *raft, const struct raft_peer *peer); /* the last entry it may be sent */
-bool raft_held_back(const struct raft *raft, const struct raft_peer *peer);      /* it may not get the whole log */
-/* Begins a round of catching up that ends at `last`, if the peer lacks entries and no round is under way. */
+/* the last entry it may be sent */
+raft_index raft_last_for(const struct raft *raft, const struct raft_peer *peer);
+/* it may not get the whole log */
+bool raft_held_back(const struct raft *raft, const struct raft_peer *peer);
+/* Begins a round of catching up that ends at `last`, if the peer lacks entries and no round is
+ * under way. */
 void raft_catch_up_begin(struct raft *raft, struct raft_peer *peer, raft_index last);
-void raft_catch_up_moved(struct raft *raft, struct raft_peer *peer); /* called when the peer's match has grown */
+/* called when the peer's match has grown */
+void raft_catch_up_moved(struct raft *raft, struct raft_peer *peer);
 bool raft_caught_up(const struct raft *raft, const struct raft_peer *peer);
 bool raft_stuck(const struct raft *raft, const struct raft_peer *peer);
 
 /* ---- transfer.c ---- */
 raft_event_handler raft_request_transfer;
 raft_message_handler raft_receive_timeout_now;
-void raft_advance_transfer(struct raft *raft); /* sends TIMEOUT_NOW once the target has the whole log */
-void raft_transfer_timer(struct raft *raft);   /* abandons a transfer, or begins one to a preferred server */
+/* sends TIMEOUT_NOW once the target has the whole log */
+void raft_advance_transfer(struct raft *raft);
+/* abandons a transfer, or begins one to a preferred server */
+void raft_transfer_timer(struct raft *raft);
 uint64_t raft_transfer_deadline(const struct raft *raft);
-void raft_transfer_at_once(struct raft *raft, raft_index match); /* to the best server that has at least `match` */
-bool raft_declines(const struct raft *raft);                     /* this server would not take over leadership now */
-bool raft_willing(const struct raft *raft, const struct raft_peer *peer); /* it is expected to take over if asked */
+/* to the best server that has at least `match` */
+void raft_transfer_at_once(struct raft *raft, raft_index match);
+bool raft_declines(const struct raft *raft); /* this server would not take over leadership now */
+/* it is expected to take over if asked */
+bool raft_willing(const struct raft *raft, const struct raft_peer *peer);
 
 /* ---- slow_link.c ---- */
 raft_event_handler raft_arriving;
 raft_message_handler raft_receive_receiving;
-bool raft_is_urgent(const struct raft *raft, enum raft_message_type type); /* such a message should overtake data now */
-void raft_send_urgent_heartbeat(struct raft *raft, const struct raft_peer *peer); /* only while a link is slow */
+/* such a message should overtake data now */
+bool raft_is_urgent(const struct raft *raft, enum raft_message_type type);
+/* only while a link is slow */
+void raft_send_urgent_heartbeat(struct raft *raft, const struct raft_peer *peer);
 
 /* ---- snapshot.c ---- */
 raft_event_handler raft_snapshot_taken;
 void raft_snapshots_deinit(struct raft_snapshots *snapshots);
-void raft_snapshots_add(struct raft *raft, const struct raft_snapshot_meta *meta); /* copies it as the newest */
-const struct raft_snapshot_meta *raft_snapshots_newest(const struct raft *raft);   /* null: none */
+/* copies it as the newest */
+void raft_snapshots_add(struct raft *raft, const struct raft_snapshot_meta *meta);
+const struct raft_snapshot_meta *raft_snapshots_newest(const struct raft *raft); /* null: none */
 /* `index` must be that of the newest snapshot, or of one that is being sent. */
 const struct raft_snapshot_meta *raft_snapshots_find(const struct raft *raft, raft_index index);
 void raft_compact(struct raft *raft);
 
 /* ---- install.c ---- */
-raft_event_handler raft_chunk_was_read, raft_chunk_was_written, raft_snapshot_was_installed, raft_snapshot_failed;
+raft_event_handler raft_chunk_was_read, raft_chunk_was_written, raft_snapshot_was_installed,
+    raft_snapshot_failed;
 raft_message_handler raft_receive_install_snapshot, raft_receive_snapshot_result;
-void raft_send_snapshot(struct raft *raft, struct raft_peer *peer); /* begins or continues sending */
+/* begins or continues sending */
+void raft_send_snapshot(struct raft *raft, struct raft_peer *peer);
 void raft_sending_interrupted(struct raft *raft, struct raft_peer *peer);
-void raft_sending_done(struct raft_peer *peer);                             /* the peer can continue from the log */
-bool raft_peer_gone(const struct raft *raft, const struct raft_peer *peer); /* it has been silent for long */
+void raft_sending_done(struct raft_peer *peer); /* the peer can continue from the log */
+/* it has been silent for long */
+bool raft_peer_gone(const struct raft *raft, const struct raft_peer *peer);
 void raft_install(struct raft *raft); /* emits SNAPSHOT_INSTALL once no write is outstanding */
 void raft_incoming_forget(struct raft_incoming *incoming);
 
@@ -387,8 +428,9 @@ static inline bool raft_reads_wait(const struct raft *raft)
 {
     return raft->reads.asked.count > 0 || raft->reads.waiting.count > 0;
 }
-/* While a snapshot is about to replace the log, the log accepts no entries, and the server does not campaign. So the
- * owner's transaction and the core's memory change the same log in the same way. */
+/* While a snapshot is about to replace the log, the log accepts no entries, and the server does not
+ * campaign. So the owner's transaction and the core's memory change the same log in the same
+ * way. */
 static inline bool raft_log_frozen(const struct raft *raft)
 {
     return raft->incoming.complete;

@@ -1,5 +1,6 @@
 /*
- * Elections: who leads, and in which term (§5.1, §5.2, §5.4.1; "RequestVote RPC" and "Rules for Servers" in Figure 2).
+ * Elections: who leads, and in which term (§5.1, §5.2, §5.4.1; "RequestVote RPC" and "Rules for
+ * Servers" in Figure 2).
  *
  *   follower ──timeout──▶ pre-candidate ──quorum──▶ candidate ──quorum──▶ leader
  *      ▲                        │  ▲                   │  │                 │
@@ -8,22 +9,30 @@
  *            a quorum out of reach, a full disk, a configuration without it
  *
  * The paper's rules:
- * - A follower that hears neither a leader nor a candidate that it votes for, for an election timeout, campaigns.
- * - A candidate enters the next term, votes for itself and asks all others. A majority makes it the leader, a message
- *   from a leader makes it a follower, and another timeout begins another election.
- * - A server votes once in a term, first come, first served, and only for a log that is at least as good as its own.
+ * - A follower that hears neither a leader nor a candidate that it votes for, for an election
+ *   timeout, campaigns.
+ * - A candidate enters the next term, votes for itself and asks all others. A majority makes it the
+ *   leader, a message from a leader makes it a follower, and another timeout begins another
+ *   election.
+ * - A server votes once in a term, first come, first served, and only for a log that is at least as
+ *   good as its own.
  *
  * Where this differs from the paper:
- * - Pre-vote (Ongaro §9.6): a server first asks whether it could win. A server that was cut off thus raises no term.
- * - A server that hears a leader ignores other candidates (Ongaro §4.2.3), unless the leader has sent them (§3.10): a
- *   server that was removed, and does not know it, must not depose the leader of the others.
- * - With leases, a voter keeps its promise to a leader even after hearing of a later term, or after a restart (§6.4.1).
- * - A server holds an early election when its leader's process seems to have ended, and after its own start: it asks
- *   for pre-votes before its timeout. If it is wrong, the servers that hear the leader ignore it. An early election
- *   raises one term at most.
- * - A vote request, like a vote, waits until term, vote *and log* are durable. A candidate that asks earlier can crash,
- *   come back with less of a log, campaign in the same term and use a vote that was given to what it has lost.
- * - A server whose disk has dropped the end of its log gives only an unsure vote to a log that may lack those entries.
+ * - Pre-vote (Ongaro §9.6): a server first asks whether it could win. A server that was cut off
+ *   thus raises no term.
+ * - A server that hears a leader ignores other candidates (Ongaro §4.2.3), unless the leader has
+ *   sent them (§3.10): a server that was removed, and does not know it, must not depose the leader
+ *   of the others.
+ * - With leases, a voter keeps its promise to a leader even after hearing of a later term, or after
+ *   a restart (§6.4.1).
+ * - A server holds an early election when its leader's process seems to have ended, and after its
+ *   own start: it asks for pre-votes before its timeout. If it is wrong, the servers that hear the
+ *   leader ignore it. An early election raises one term at most.
+ * - A vote request, like a vote, waits until term, vote *and log* are durable. A candidate that
+ *   asks earlier can crash, come back with less of a log, campaign in the same term and use a vote
+ *   that was given to what it has lost.
+ * - A server whose disk has dropped the end of its log gives only an unsure vote to a log that may
+ *   lack those entries.
  */
 #include "raft/core.h"
 
@@ -31,7 +40,8 @@
 #include <string.h>
 
 #define PREFERRED_MAX 2 /* a server waits for at most this many voters of higher priority */
-#define EARLY_STEPS   5 /* per heartbeat interval; a step should be long enough for a pre-vote and a write */
+/* per heartbeat interval; a step should be long enough for a pre-vote and a write */
+#define EARLY_STEPS 5
 
 const char *raft_role_name(enum raft_role role)
 {
@@ -48,16 +58,20 @@ const char *raft_role_name(enum raft_role role)
 static void assign_role(struct raft *raft, enum raft_role role)
 {
     static const bool legal[4][4] = {
-        [RAFT_FOLLOWER] = {[RAFT_FOLLOWER] = true, [RAFT_PRE_CANDIDATE] = true, [RAFT_CANDIDATE] = true},
-        [RAFT_PRE_CANDIDATE] = {[RAFT_FOLLOWER] = true, [RAFT_PRE_CANDIDATE] = true, [RAFT_CANDIDATE] = true},
-        [RAFT_CANDIDATE] = {[RAFT_FOLLOWER] = true, [RAFT_PRE_CANDIDATE] = true, [RAFT_LEADER] = true},
+        [RAFT_FOLLOWER] =
+            {[RAFT_FOLLOWER] = true, [RAFT_PRE_CANDIDATE] = true, [RAFT_CANDIDATE] = true},
+        [RAFT_PRE_CANDIDATE] =
+            {[RAFT_FOLLOWER] = true, [RAFT_PRE_CANDIDATE] = true, [RAFT_CANDIDATE] = true},
+        [RAFT_CANDIDATE] =
+            {[RAFT_FOLLOWER] = true, [RAFT_PRE_CANDIDATE] = true, [RAFT_LEADER] = true},
         [RAFT_LEADER] = {[RAFT_FOLLOWER] = true},
     };
     assert(legal[raft->role][role]);
     raft->role = role;
 }
 
-/* A new term begins without a vote, or with one's own: both change together, and so are one write. */
+/* A new term begins without a vote, or with one's own: both change together, and so are one
+ * write. */
 static void enter_term(struct raft *raft, raft_term term, const struct raft_id *vote)
 {
     assert(term > raft->hard_state.term);
@@ -80,8 +94,9 @@ static size_t preferred_count(const struct raft *raft)
     return count;
 }
 
-/* The timeout is drawn between the setting and twice that, so that few servers campaign at once (§5.2). A server waits
- * for preferred servers to go first: it adds the setting once, or twice if there are several. */
+/* The timeout is drawn between the setting and twice that, so that few servers campaign at once
+ * (§5.2). A server waits for preferred servers to go first: it adds the setting once, or twice if
+ * there are several. */
 void raft_restart_election_timeout(struct raft *raft)
 {
     uint64_t min_us = raft->settings.election_timeout_us;
@@ -92,14 +107,15 @@ void raft_restart_election_timeout(struct raft *raft)
 
 /* ---- a voter's promise to its leader ---- */
 
-/* For this long after it has heard its leader, this server helps no other candidate. 0: it promises nothing. */
+/* For this long after it has heard its leader, this server helps no other candidate. 0: it promises
+ * nothing. */
 uint64_t raft_lease_promised(const struct raft *raft)
 {
     return raft->settings.leases ? raft->settings.election_timeout_us : 0;
 }
 
-/* The server has heard its leader. The promise is durable before the server answers. A longer promise made before a
- * restart is kept while it may still bind. */
+/* The server has heard its leader. The promise is durable before the server answers. A longer
+ * promise made before a restart is kept while it may still bind. */
 void raft_lease_promise(struct raft *raft)
 {
     uint64_t promise_us = raft_lease_promised(raft);
@@ -108,8 +124,9 @@ void raft_lease_promise(struct raft *raft)
     raft->hard_state.promise_us = promise_us;
 }
 
-/* A restarted server does not know which leader it heard, nor when. So it neither votes nor campaigns for as long as it
- * had promised. This holds for a single voter too: other voters may have been removed just before. */
+/* A restarted server does not know which leader it heard, nor when. So it neither votes nor
+ * campaigns for as long as it had promised. This holds for a single voter too: other voters may
+ * have been removed just before. */
 void raft_lease_remember(struct raft *raft)
 {
     raft->silent_until_us = raft->now_us + raft->hard_state.promise_us;
@@ -118,16 +135,19 @@ void raft_lease_remember(struct raft *raft)
 /* ---- entries that the disk has dropped ---- */
 
 /*
- * After a power loss a disk cannot always tell a torn write, which nobody has acknowledged, from an acknowledged write
- * that was damaged. It drops the write, and reports where the log would end with it (raft_durable.dropped).
+ * After a power loss a disk cannot always tell a torn write, which nobody has acknowledged, from an
+ * acknowledged write that was damaged. It drops the write, and reports where the log would end with
+ * it (raft_durable.dropped).
  *
- * The server then votes as if it still had those entries: its vote for a log that does not reach that position, its own
- * included, is unsure. A majority of sure votes elects a leader as usual. Unsure votes count only if all voters grant
- * theirs. No voter has a better log then, so nothing that still exists is lost. That lets a cluster go on after a power
- * loss that has torn the last write on every server.
+ * The server then votes as if it still had those entries: its vote for a log that does not reach
+ * that position, its own included, is unsure. A majority of sure votes elects a leader as usual.
+ * Unsure votes count only if all voters grant theirs. No voter has a better log then, so nothing
+ * that still exists is lost. That lets a cluster go on after a power loss that has torn the last
+ * write on every server.
  *
- * To hear a leader is not enough to end this state, because the leader may fail before it has sent the entries again.
- * It ends when the log reaches the position: with the same entries, or with an entry of a later term.
+ * To hear a leader is not enough to end this state, because the leader may fail before it has sent
+ * the entries again. It ends when the log reaches the position: with the same entries, or with an
+ * entry of a later term.
  */
 
 static struct raft_position log_end(const struct raft *raft)
@@ -140,8 +160,9 @@ static bool may_lack_dropped(const struct raft *raft, struct raft_position end)
     return raft->dropped.index == RAFT_INDEX_UNKNOWN || !raft_position_reaches(end, raft->dropped);
 }
 
-/* Only an entry of a later term reaches an unknown position. The server enters the next term, so that there is an
- * election, and such an entry, even under a stable leader. It gives its vote in that term to nobody else. */
+/* Only an entry of a later term reaches an unknown position. The server enters the next term, so
+ * that there is an election, and such an entry, even under a stable leader. It gives its vote in
+ * that term to nobody else. */
 void raft_dropped_remember(struct raft *raft, struct raft_position dropped)
 {
     raft->dropped = dropped;
@@ -157,8 +178,9 @@ void raft_dropped_forget(struct raft *raft)
 
 /* ---- becoming a follower ---- */
 
-/* A higher term makes any server a follower (§5.1). That alone does not restart the election timeout: only a
- * leader's message or a granted vote does (§5.2). Otherwise a server that can never win could block the others. */
+/* A higher term makes any server a follower (§5.1). That alone does not restart the election
+ * timeout: only a leader's message or a granted vote does (§5.2). Otherwise a server that can never
+ * win could block the others. */
 void raft_become_follower(struct raft *raft, raft_term term, const struct raft_id *leader)
 {
     assert(term >= raft->hard_state.term);
@@ -183,25 +205,29 @@ static uint64_t early_step_us(const struct raft *raft)
     return (raft->settings.heartbeat_us + EARLY_STEPS - 1) / EARLY_STEPS;
 }
 
-/* Servers begin an early election together. To avoid a split vote they take turns: by priority, then by id. */
-static bool goes_before(const struct raft *raft, const struct raft_id *one, const struct raft_id *other)
+/* Servers begin an early election together. To avoid a split vote they take turns: by priority,
+ * then by id. */
+static bool goes_before(const struct raft *raft, const struct raft_id *one,
+                        const struct raft_id *other)
 {
     const struct raft_server *a = raft_configuration_find(raft_effective(raft), one);
     const struct raft_server *b = raft_configuration_find(raft_effective(raft), other);
     if (!a || !b || a->role != RAFT_VOTER) return false;
-    return a->priority != b->priority ? a->priority > b->priority : strcmp(one->text, other->text) < 0;
+    return a->priority != b->priority ? a->priority > b->priority
+                                      : strcmp(one->text, other->text) < 0;
 }
 
 /* Counts the voters that go before this server. */
 static size_t rank(const struct raft *raft)
 {
     size_t count = 0;
-    for (size_t i = 0; i < raft->peers.count; i++) count += goes_before(raft, &raft->peers.peers[i].id, &raft->id);
+    for (size_t i = 0; i < raft->peers.count; i++)
+        count += goes_before(raft, &raft->peers.peers[i].id, &raft->id);
     return count;
 }
 
-/* Schedules this server's turn `steps` after its promises have ended. Until then the leader may be alive, and may
- * answer reads by its lease. */
+/* Schedules this server's turn `steps` after its promises have ended. Until then the leader may be
+ * alive, and may answer reads by its lease. */
 static void schedule_early(struct raft *raft, size_t steps)
 {
     uint64_t free_us = raft_max(raft->silent_until_us, raft->heard_us + raft_lease_promised(raft));
@@ -209,7 +235,8 @@ static void schedule_early(struct raft *raft, size_t steps)
     raft->early.until_us = raft->early.campaign_us + raft->settings.election_timeout_us;
 }
 
-/* A follower forgets a leader that is gone, and so answers other candidates, until it hears that leader again. */
+/* A follower forgets a leader that is gone, and so answers other candidates, until it hears that
+ * leader again. */
 enum error_code raft_gone(struct raft *raft, const struct raft_event *event)
 {
     if (raft->role != RAFT_FOLLOWER || !raft_id_equal(&raft->leader, &event->peer)) return ERROR_OK;
@@ -219,7 +246,8 @@ enum error_code raft_gone(struct raft *raft, const struct raft_event *event)
     return ERROR_OK;
 }
 
-/* A leader makes itself known at once. A server that has just started leaves it one step to do so. */
+/* A leader makes itself known at once. A server that has just started leaves it one step to do
+ * so. */
 enum error_code raft_reached(struct raft *raft, const struct raft_event *event)
 {
     struct raft_peer *peer = raft_peers_find(&raft->peers, &event->peer);
@@ -238,10 +266,11 @@ static bool votes_in(const struct raft *raft, const struct raft_configuration *c
 }
 
 /* Only voters campaign, and only while their disk takes writes. Two cases need care:
- * - A configuration that takes this server's vote away may not be committed. The server then campaigns as a voter of
- *   the one before it, since it may be the only one that has that entry (membership.c); its own vote does not count.
- * - A server that has joined again under its old id finds its earlier incarnation in the log, and must not use that
- *   vote. */
+ * - A configuration that takes this server's vote away may not be committed. The server then
+ *   campaigns as a voter of the one before it, since it may be the only one that has that entry
+ *   (membership.c); its own vote does not count.
+ * - A server that has joined again under its old id finds its earlier incarnation in the log, and
+ *   must not use that vote. */
 bool raft_may_campaign(const struct raft *raft)
 {
     if (raft_log_frozen(raft) || raft->gate.refused) return false;
@@ -263,20 +292,22 @@ static void ask(struct raft *raft, const struct raft_peer *peer)
     raft_gate_hold(raft, &message);
 }
 
-/* Requests are repeated until they are answered (§5.1): one may be lost, or may arrive while a voter is still bound by
- * its promise to the old leader. A voter grants its vote again to the same candidate. In an early election all voters
- * are asked again, so that they keep deferring their own turns. */
+/* Requests are repeated until they are answered (§5.1): one may be lost, or may arrive while a
+ * voter is still bound by its promise to the old leader. A voter grants its vote again to the same
+ * candidate. In an early election all voters are asked again, so that they keep deferring their own
+ * turns. */
 static void ask_for_votes(struct raft *raft)
 {
-    raft->ask_again_us = raft->now_us + (is_early(raft) ? early_step_us(raft) : raft->settings.heartbeat_us);
+    raft->ask_again_us =
+        raft->now_us + (is_early(raft) ? early_step_us(raft) : raft->settings.heartbeat_us);
     for (size_t i = 0; i < raft->peers.count; i++) {
         const struct raft_peer *peer = &raft->peers.peers[i];
         if (peer->voter && (!peer->granted || is_early(raft))) ask(raft, peer);
     }
 }
 
-/* A candidate enters the next term and votes for itself; that vote counts once it is durable. A pre-candidate does
- * neither, so its own pre-vote counts at once. */
+/* A candidate enters the next term and votes for itself; that vote counts once it is durable. A
+ * pre-candidate does neither, so its own pre-vote counts at once. */
 static void campaign(struct raft *raft, enum raft_role role, bool by_transfer)
 {
     assign_role(raft, role);
@@ -287,7 +318,8 @@ static void campaign(struct raft *raft, enum raft_role role, bool by_transfer)
     raft->leader = (struct raft_id){{0}};
     raft_fail_reads(raft);
     raft->following = (struct raft_following){.verified = raft->commit_index};
-    for (size_t i = 0; i < raft->peers.count; i++) raft->peers.peers[i].granted = false;
+    for (size_t i = 0; i < raft->peers.count; i++)
+        raft->peers.peers[i].granted = false;
     raft_restart_election_timeout(raft);
     ask_for_votes(raft);
 }
@@ -352,8 +384,8 @@ void raft_campaign_at_once(struct raft *raft)
     campaign(raft, RAFT_CANDIDATE, true);
 }
 
-/* A granted pre-vote is of the term that was asked for, which nobody has entered yet. A refusal is of the voter's own
- * term: a higher one has made this server a follower by now (raft.c). */
+/* A granted pre-vote is of the term that was asked for, which nobody has entered yet. A refusal is
+ * of the voter's own term: a higher one has made this server a follower by now (raft.c). */
 enum error_code raft_receive_vote(struct raft *raft, const struct raft_message *message)
 {
     const struct raft_vote *vote = &message->vote;
@@ -376,7 +408,8 @@ static uint64_t campaign_due(const struct raft *raft)
     return raft_max(raft->waiting_since_us + raft->election_timeout_us, raft->silent_until_us);
 }
 
-/* Begins a new campaign if no leader was heard, or no candidate has won, for an election timeout. */
+/* Begins a new campaign if no leader was heard, or no candidate has won, for an election
+ * timeout. */
 void raft_election_timer(struct raft *raft)
 {
     if (!raft_may_campaign(raft)) return;
@@ -396,30 +429,34 @@ uint64_t raft_election_deadline(const struct raft *raft)
 
 /* ---- the side that votes ---- */
 
-/* A server that hears a leader ignores a vote request, including its term. Otherwise a server that was cut off or
- * removed could depose that leader. If the leader itself asks, it no longer leads.
+/* A server that hears a leader ignores a vote request, including its term. Otherwise a server that
+ * was cut off or removed could depose that leader. If the leader itself asks, it no longer leads.
  *
- * With leases the voter's promise counts, even if the voter no longer knows to whom it was given: it may have heard of
- * a higher term since, or have restarted. */
+ * With leases the voter's promise counts, even if the voter no longer knows to whom it was given:
+ * it may have heard of a higher term since, or have restarted. */
 static bool ignores_candidate(const struct raft *raft, const struct raft_message *message)
 {
     if (message->request_vote.transfer) return false;
-    if (raft->role == RAFT_LEADER) return true; /* it has a quorum, or will notice within an election timeout */
+    /* it has a quorum, or will notice within an election timeout */
+    if (raft->role == RAFT_LEADER) return true;
     if (raft->now_us < raft->silent_until_us) return true;
     if (raft_id_none(&raft->leader) && !raft->settings.leases) return false;
     if (raft_id_equal(&raft->leader, &message->from)) return false;
     return raft->now_us - raft->heard_us < raft->settings.election_timeout_us;
 }
 
-/* The log with the later last term is better; with equal terms the longer log is (§5.4.1). So a new leader has every
- * committed entry: a majority has it, and at least one of them voted for this leader. */
+/* The log with the later last term is better; with equal terms the longer log is (§5.4.1). So a new
+ * leader has every committed entry: a majority has it, and at least one of them voted for this
+ * leader. */
 static bool up_to_date(const struct raft *raft, const struct raft_request_vote *request)
 {
-    return raft_position_reaches((struct raft_position){request->last_term, request->last_index}, log_end(raft));
+    return raft_position_reaches((struct raft_position){request->last_term, request->last_index},
+                                 log_end(raft));
 }
 
-/* One vote per term, which the same candidate may be given again (§5.2). A server that knows the term's leader gives
- * none: that leader already has a majority, so another vote would only cost a write. */
+/* One vote per term, which the same candidate may be given again (§5.2). A server that knows the
+ * term's leader gives none: that leader already has a majority, so another vote would only cost a
+ * write. */
 static bool free_to_vote(const struct raft *raft, const struct raft_id *candidate)
 {
     const struct raft_id *vote = &raft->hard_state.vote;
@@ -427,12 +464,15 @@ static bool free_to_vote(const struct raft *raft, const struct raft_id *candidat
     return raft_id_none(vote) && raft_id_none(&raft->leader);
 }
 
-/* Of two servers with equal logs in an early election, only the one whose turn is first gets the other's pre-vote. */
+/* Of two servers with equal logs in an early election, only the one whose turn is first gets the
+ * other's pre-vote. */
 static bool goes_first(const struct raft *raft, const struct raft_message *message)
 {
     const struct raft_request_vote *request = &message->request_vote;
-    bool equal = request->last_index == raft->log.last_index && request->last_term == raft_log_last_term(&raft->log);
-    return equal && is_early(raft) && raft_may_campaign(raft) && goes_before(raft, &raft->id, &message->from);
+    bool equal = request->last_index == raft->log.last_index &&
+                 request->last_term == raft_log_last_term(&raft->log);
+    return equal && is_early(raft) && raft_may_campaign(raft) &&
+           goes_before(raft, &raft->id, &message->from);
 }
 
 /* In an early election a server defers its own turn after it has granted a pre-vote. */
@@ -447,7 +487,8 @@ static void grant(struct raft *raft, const struct raft_message *message)
 {
     if (raft->role != RAFT_FOLLOWER) raft_become_follower(raft, message->term, NULL);
     assert(message->term == raft->hard_state.term);
-    assert(raft_id_none(&raft->hard_state.vote) || raft_id_equal(&raft->hard_state.vote, &message->from));
+    assert(raft_id_none(&raft->hard_state.vote) ||
+           raft_id_equal(&raft->hard_state.vote, &message->from));
     raft->hard_state.vote = message->from;
     raft_restart_election_timeout(raft);
 }
@@ -455,7 +496,8 @@ static void grant(struct raft *raft, const struct raft_message *message)
 static void answer(struct raft *raft, const struct raft_message *request, bool granted)
 {
     struct raft_message message = raft_message_to(raft, RAFT_VOTE, &request->from);
-    const struct raft_position end = {request->request_vote.last_term, request->request_vote.last_index};
+    const struct raft_position end = {request->request_vote.last_term,
+                                      request->request_vote.last_index};
     message.vote.pre = request->request_vote.pre;
     message.vote.granted = granted;
     message.vote.unsure = granted && may_lack_dropped(raft, end);
@@ -463,8 +505,9 @@ static void answer(struct raft *raft, const struct raft_message *request, bool g
     raft_gate_hold(raft, &message);
 }
 
-/* The candidate need not be in this server's configuration (Ongaro §4.1): it may be in a later one that needs this
- * server's vote. A learner votes for the same reason: the candidate decides whose votes count. */
+/* The candidate need not be in this server's configuration (Ongaro §4.1): it may be in a later one
+ * that needs this server's vote. A learner votes for the same reason: the candidate decides whose
+ * votes count. */
 enum error_code raft_receive_request_vote(struct raft *raft, const struct raft_message *message)
 {
     const struct raft_request_vote *request = &message->request_vote;

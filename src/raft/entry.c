@@ -1,6 +1,6 @@
 /*
- * An entry's bytes: entry.h has the layout, and what each hash covers. Decoding borrows: the payload stays where it is,
- * and the caller that keeps the entry keeps the payload's blob alive.
+ * An entry's bytes: entry.h has the layout, and what each hash covers. Decoding borrows: the
+ * payload stays where it is, and the caller that keeps the entry keeps the payload's blob alive.
  */
 #include "raft/entry.h"
 
@@ -34,8 +34,10 @@ static void put_provenance(const struct provenance *provenance, uint8_t *out)
 static void take_provenance(struct raft_entry *entry)
 {
     struct slice bytes = entry->payload.bytes;
-    entry->provenance = (struct provenance){get_u64(bytes.data), get_u64(bytes.data + 8), get_u64(bytes.data + 16)};
-    entry->payload.bytes = slice_of(bytes.data + RAFT_ENTRY_PROVENANCE_SIZE, bytes.size - RAFT_ENTRY_PROVENANCE_SIZE);
+    entry->provenance =
+        (struct provenance){get_u64(bytes.data), get_u64(bytes.data + 8), get_u64(bytes.data + 16)};
+    entry->payload.bytes =
+        slice_of(bytes.data + RAFT_ENTRY_PROVENANCE_SIZE, bytes.size - RAFT_ENTRY_PROVENANCE_SIZE);
 }
 
 static uint64_t digest_of(const struct raft_entry *entry)
@@ -109,21 +111,25 @@ void raft_entry_encode(const struct raft_entry *entry, struct buffer *out)
     buffer_append_slice(out, entry->payload.bytes);
 }
 
-/* The format level is checked first: at another level the fields after it may be elsewhere. The type is checked after
- * the checksum: an intact but unknown type was written by a newer program, and is not damage. */
-enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, size_t *size, struct error *error)
+/* The format level is checked first: at another level the fields after it may be elsewhere. The
+ * type is checked after the checksum: an intact but unknown type was written by a newer program,
+ * and is not damage. */
+enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, size_t *size,
+                                  struct error *error)
 {
     if (bytes.size == 0) return error_set(error, ERROR_CORRUPT, "entry: no bytes");
     const uint8_t *at = bytes.data;
     if (at[AT_FORMAT] != FORMAT_LEVEL) return format_check(at[AT_FORMAT], "entry", error);
     if (bytes.size < RAFT_ENTRY_HEADER_SIZE) {
-        return error_set(error, ERROR_CORRUPT, "entry: cut short: %zu bytes of a header of %d", bytes.size,
-                         RAFT_ENTRY_HEADER_SIZE);
+        return error_set(error, ERROR_CORRUPT, "entry: cut short: %zu bytes of a header of %d",
+                         bytes.size, RAFT_ENTRY_HEADER_SIZE);
     }
     uint32_t payload_size = get_u32(at + AT_PAYLOAD_SIZE);
     if (payload_size > bytes.size - RAFT_ENTRY_HEADER_SIZE) {
-        return error_set(error, ERROR_CORRUPT, "entry %llu: cut short: %zu bytes of a payload of %u",
-                         (unsigned long long)get_u64(at + AT_INDEX), bytes.size - RAFT_ENTRY_HEADER_SIZE, payload_size);
+        return error_set(error, ERROR_CORRUPT,
+                         "entry %llu: cut short: %zu bytes of a payload of %u",
+                         (unsigned long long)get_u64(at + AT_INDEX),
+                         bytes.size - RAFT_ENTRY_HEADER_SIZE, payload_size);
     }
     struct raft_entry read = {
         .type = at[AT_TYPE],
@@ -150,7 +156,8 @@ enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, 
     }
     if (at[AT_TYPE] >= RAFT_ENTRY_TYPES) {
         return error_set(error, ERROR_VERSION,
-                         "entry %llu: type %u is not known to this program (moonclave, format level %d): a newer one "
+                         "entry %llu: type %u is not known to this program (moonclave, format "
+                         "level %d): a newer one "
                          "wrote it",
                          (unsigned long long)get_u64(at + AT_INDEX), at[AT_TYPE], FORMAT_LEVEL);
     }

@@ -1,5 +1,6 @@
 /*
- * An entry's bytes, the same on disk, on the wire and for the hash chain. Little-endian, 72 bytes and the payload:
+ * An entry's bytes, the same on disk, on the wire and for the hash chain. Little-endian, 72 bytes
+ * and the payload:
  *
  *    0  u8   format level        24  u64  time_ms
  *    1  u8   type                32  u64  seed
@@ -9,11 +10,12 @@
  *   16  u64  index               64  u64  checksum
  *   72  payload
  *
- * With RAFT_ENTRY_PROVENANCE three u64 come before the payload, and count in its size: owner, request_hash and
- * inputs_hash. The digest of such an entry is XXH3(these 24 bytes, XXH3(payload)).
+ * With RAFT_ENTRY_PROVENANCE three u64 come before the payload, and count in its size: owner,
+ * request_hash and inputs_hash. The digest of such an entry is XXH3(these 24 bytes, XXH3(payload)).
  *
- * digest = XXH3(payload); chain = XXH3(previous chain, bytes 0..55, digest); checksum = XXH3(bytes 0..63, digest).
- * So the payload is hashed once, the checksum covers every byte, and the chain binds the whole log before it.
+ * digest = XXH3(payload); chain = XXH3(previous chain, bytes 0..55, digest); checksum = XXH3(bytes
+ * 0..63, digest). So the payload is hashed once, the checksum covers every byte, and the chain
+ * binds the whole log before it.
  */
 #ifndef MOONCLAVE_RAFT_ENTRY_H
 #define MOONCLAVE_RAFT_ENTRY_H
@@ -24,11 +26,13 @@
 #define RAFT_ENTRY_HEADER_SIZE     72
 #define RAFT_ENTRY_PROVENANCE_SIZE 24
 
-/* Returns the chain value of `entry` after an entry with chain `previous` (0 before the first entry of a log). */
+/* Returns the chain value of `entry` after an entry with chain `previous` (0 before the first entry
+ * of a log). */
 uint64_t raft_entry_chain(const struct raft_entry *entry, uint64_t previous);
 /* Sets the chain value and the digest of a new entry. */
 void raft_entry_link(struct raft_entry *entry, uint64_t previous);
-/* Is entry->chain right? Uses the digest if it is known, while raft_entry_chain always reads the payload. */
+/* Is entry->chain right? Uses the digest if it is known, while raft_entry_chain always reads the
+ * payload. */
 bool raft_entry_follows(const struct raft_entry *entry, uint64_t previous);
 
 static inline size_t raft_entry_size(const struct raft_entry *entry) /* of all its bytes */
@@ -36,11 +40,14 @@ static inline size_t raft_entry_size(const struct raft_entry *entry) /* of all i
     size_t provenance = entry->flags & RAFT_ENTRY_PROVENANCE ? RAFT_ENTRY_PROVENANCE_SIZE : 0;
     return RAFT_ENTRY_HEADER_SIZE + provenance + entry->payload.bytes.size;
 }
-void raft_entry_encode(const struct raft_entry *entry, struct buffer *out); /* appends all its bytes */
+/* appends all its bytes */
+void raft_entry_encode(const struct raft_entry *entry, struct buffer *out);
 
-/* Reads one entry from the start of `bytes`; *size is what it took. The payload points into `bytes` (blob null).
- * OK; CORRUPT: checksum or length wrong; VERSION: unknown version or type (the text says which). */
-enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, size_t *size, struct error *error);
+/* Reads one entry from the start of `bytes`; *size is what it took. The payload points into `bytes`
+ * (blob null). OK; CORRUPT: checksum or length wrong; VERSION: unknown version or type (the text
+ * says which). */
+enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, size_t *size,
+                                  struct error *error);
 
 const char *raft_entry_type_name(unsigned type); /* "command"; "?" if unknown */
 

@@ -3,17 +3,23 @@
  *
  * The paper gives the receiver five rules. raft_receive_append keeps them in this order:
  *   1. Refuse a leader of an older term.
- *   2. Refuse where this log has no entry of prev_term at prev_index. Logs that agree there agree in all before it.
- *   3. Where an entry contradicts the leader's (same index, other term), remove it and everything after it.
+ *   2. Refuse where this log has no entry of prev_term at prev_index. Logs that agree there agree
+ *      in all before it.
+ *   3. Where an entry contradicts the leader's (same index, other term), remove it and everything
+ *      after it.
  *   4. Append the entries that are new.
- *   5. Move the commit index up to the leader's, but never past the last entry that this message has verified.
+ *   5. Move the commit index up to the leader's, but never past the last entry that this message
+ *      has verified.
  *
  * Where this differs from the paper:
- * - A refusal carries a hint, so that the leader goes back term by term, not entry by entry (§5.3 suggests it).
- * - The disk works in the background. An answer covers durable entries only. While some are not durable yet it
- *   waits, and then covers all that became durable together. A heartbeat is answered at once.
- * - The paper proves that no leader contradicts a committed entry. The proof needs disks that keep what they have
- *   written, and some do not. So this node checks, and stops rather than remove such an entry.
+ * - A refusal carries a hint, so that the leader goes back term by term, not entry by entry (§5.3
+ *   suggests it).
+ * - The disk works in the background. An answer covers durable entries only. While some are not
+ *   durable yet it waits, and then covers all that became durable together. A heartbeat is answered
+ *   at once.
+ * - The paper proves that no leader contradicts a committed entry. The proof needs disks that keep
+ *   what they have written, and some do not. So this node checks, and stops rather than remove such
+ *   an entry.
  */
 #include "raft/core.h"
 #include "raft/entry.h"
@@ -22,14 +28,15 @@
 
 /* ---- hearing the leader ---- */
 
-/* A term has one leader (Election Safety, Figure 3). Its message makes every other server in that term a follower,
- * candidates too, and restarts the election timeout (§5.2). */
+/* A term has one leader (Election Safety, Figure 3). Its message makes every other server in that
+ * term a follower, candidates too, and restarts the election timeout (§5.2). */
 enum error_code raft_hear_leader(struct raft *raft, const struct raft_message *message)
 {
     bool present = message->term == raft->hard_state.term;
     bool known = raft_id_equal(&raft->leader, &message->from);
     if (present && !known && !raft_id_none(&raft->leader)) {
-        return error_set(raft->error, ERROR_CORRUPT, "a second leader in term %llu: %s, while %s leads",
+        return error_set(raft->error, ERROR_CORRUPT,
+                         "a second leader in term %llu: %s, while %s leads",
                          (unsigned long long)message->term, message->from.text, raft->leader.text);
     }
     if (!present || !known) raft_become_follower(raft, message->term, &message->from);
@@ -48,18 +55,21 @@ raft_index raft_known_commit(const struct raft *raft)
 
 enum error_code raft_contradicted(const struct raft *raft, raft_index index, raft_term term)
 {
-    return error_set(raft->error, ERROR_CORRUPT,
-                     "%s, the leader of term %llu, has lost committed entries: entry %llu is committed here in term "
-                     "%llu, and it has one of term %llu there. This node keeps what it has, up to entry %llu",
-                     raft->leader.text, (unsigned long long)raft->hard_state.term, (unsigned long long)index,
-                     (unsigned long long)raft_log_term_at(&raft->log, index), (unsigned long long)term,
-                     (unsigned long long)raft->log.last_index);
+    return error_set(
+        raft->error, ERROR_CORRUPT,
+        "%s, the leader of term %llu, has lost committed entries: entry %llu is committed here in "
+        "term "
+        "%llu, and it has one of term %llu there. This node keeps what it has, up to entry %llu",
+        raft->leader.text, (unsigned long long)raft->hard_state.term, (unsigned long long)index,
+        (unsigned long long)raft_log_term_at(&raft->log, index), (unsigned long long)term,
+        (unsigned long long)raft->log.last_index);
 }
 
 /* ---- answers ---- */
 
-/* While entries are being written, the answer names the last of them. A leader that probes would otherwise take the
- * answer to each heartbeat as a sign that they were lost, and send them again. */
+/* While entries are being written, the answer names the last of them. A leader that probes would
+ * otherwise take the answer to each heartbeat as a sign that they were lost, and send them
+ * again. */
 static void answer_success(struct raft *raft)
 {
     const struct raft_following *following = &raft->following;
@@ -76,11 +86,11 @@ static void answer_success(struct raft *raft)
     raft_gate_hold(raft, &message);
 }
 
-/* The hint is the last entry here that the leader's log could also have: at prev_index that log has prev_term, so no
- * entry before it is of a later term.
+/* The hint is the last entry here that the leader's log could also have: at prev_index that log has
+ * prev_term, so no entry before it is of a later term.
  *
- * The answer is in the present term. A round of an older term is not echoed: its leader may have restarted, lead again,
- * and count its rounds from the beginning. */
+ * The answer is in the present term. A round of an older term is not echoed: its leader may have
+ * restarted, lead again, and count its rounds from the beginning. */
 static void answer_failure(struct raft *raft, const struct raft_message *request)
 {
     const struct raft_append *append = &request->append;
@@ -102,33 +112,38 @@ static void answer_failure(struct raft *raft, const struct raft_message *request
 
 /* ---- the five rules ---- */
 
-/* No leader sends entries that are not contiguous, or of a later term than the message: these are dropped. */
+/* No leader sends entries that are not contiguous, or of a later term than the message: these are
+ * dropped. */
 static bool well_formed(const struct raft_message *message)
 {
     const struct raft_append *append = &message->append;
     raft_term term = append->prev_term;
     for (size_t i = 0; i < append->entry_count; i++) {
         const struct raft_entry *entry = &append->entries[i];
-        if (entry->index != append->prev_index + 1 + i || entry->term < term || entry->term == 0) return false;
+        if (entry->index != append->prev_index + 1 + i || entry->term < term || entry->term == 0)
+            return false;
         term = entry->term;
     }
     return term <= message->term;
 }
 
-/* Rule 2: does this log agree with the leader's up to prev_index? What a snapshot covers here is committed, so every
- * later leader has it (Leader Completeness, Figure 3): it need not be compared. */
+/* Rule 2: does this log agree with the leader's up to prev_index? What a snapshot covers here is
+ * committed, so every later leader has it (Leader Completeness, Figure 3): it need not be
+ * compared. */
 static enum error_code agree(struct raft *raft, const struct raft_append *append, bool *agreed)
 {
     raft_index prev = append->prev_index;
-    *agreed = prev < raft->log.base.index ||
-              (prev <= raft->log.last_index && raft_log_term_at(&raft->log, prev) == append->prev_term);
+    *agreed =
+        prev < raft->log.base.index ||
+        (prev <= raft->log.last_index && raft_log_term_at(&raft->log, prev) == append->prev_term);
     if (*agreed || prev > raft_known_commit(raft)) return ERROR_OK;
     return raft_contradicted(raft, prev, append->prev_term);
 }
 
-/* Rule 3: counts the entries that this log already has, up to the first contradiction. Equal terms at equal indexes
- * must mean equal entries (Log Matching, Figure 3): the hash chain proves it. */
-static enum error_code skip_known(const struct raft *raft, const struct raft_append *append, size_t *known)
+/* Rule 3: counts the entries that this log already has, up to the first contradiction. Equal terms
+ * at equal indexes must mean equal entries (Log Matching, Figure 3): the hash chain proves it. */
+static enum error_code skip_known(const struct raft *raft, const struct raft_append *append,
+                                  size_t *known)
 {
     size_t i = 0;
     for (; i < append->entry_count; i++) {
@@ -141,7 +156,8 @@ static enum error_code skip_known(const struct raft *raft, const struct raft_app
         if (conflict) break;
         uint64_t chain;
         if (raft_log_chain_at(&raft->log, entry->index, &chain) && chain != entry->chain) {
-            return error_set(raft->error, ERROR_CORRUPT, "entry %llu of term %llu is not what the leader has there",
+            return error_set(raft->error, ERROR_CORRUPT,
+                             "entry %llu of term %llu is not what the leader has there",
                              (unsigned long long)entry->index, (unsigned long long)entry->term);
         }
     }
@@ -149,8 +165,8 @@ static enum error_code skip_known(const struct raft *raft, const struct raft_app
     return ERROR_OK;
 }
 
-/* Rule 4: appends. Right after a truncation only the disk may know the chain. Then the first entry is accepted by its
- * checksum alone, and the following ones are checked again. */
+/* Rule 4: appends. Right after a truncation only the disk may know the chain. Then the first entry
+ * is accepted by its checksum alone, and the following ones are checked again. */
 static enum error_code append_new(struct raft *raft, const struct raft_append *append, size_t known)
 {
     struct raft_log *log = &raft->log;
@@ -171,7 +187,8 @@ static enum error_code append_new(struct raft *raft, const struct raft_append *a
 /* Rules 3 and 4. `taken` counts the entries that are in the log afterwards, new or not.
  *
  * Only a contradiction removes anything. A late or repeated append may be shorter than the log. */
-static enum error_code take_entries(struct raft *raft, const struct raft_append *append, size_t *taken)
+static enum error_code take_entries(struct raft *raft, const struct raft_append *append,
+                                    size_t *taken)
 {
     size_t known = 0;
     enum error_code code = skip_known(raft, append, &known);
@@ -226,7 +243,8 @@ enum error_code raft_receive_append(struct raft *raft, const struct raft_message
     raft_index verified = append->prev_index + taken;
     following->verified = raft_max(following->verified, verified);
 
-    /* 5. Entries after that one may still be another leader's: this message does not commit them. */
+    /* 5. Entries after that one may still be another leader's: this message does not commit
+     *    them. */
     raft->commit_index = raft_max(raft->commit_index, raft_min(append->commit, verified));
 
     if (append->entry_count > 0 && verified > raft->gate.durable.index) {

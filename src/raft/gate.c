@@ -1,6 +1,7 @@
 /*
- * The gate between the core and its disk (gate.h). Term, vote and log are "updated on stable storage before responding
- * to RPCs" (Figure 2). Here the disk works in the background, so the messages wait for it, not the server.
+ * The gate between the core and its disk (gate.h). Term, vote and log are "updated on stable
+ * storage before responding to RPCs" (Figure 2). Here the disk works in the background, so the
+ * messages wait for it, not the server.
  *
  * A step emits at most one PERSIST. Numbers ascend by one and are never reused.
  */
@@ -13,7 +14,8 @@
 
 static bool hard_state_equal(const struct raft_hard_state *a, const struct raft_hard_state *b)
 {
-    return a->term == b->term && raft_id_equal(&a->vote, &b->vote) && a->promise_us == b->promise_us;
+    return a->term == b->term && raft_id_equal(&a->vote, &b->vote) &&
+           a->promise_us == b->promise_us;
 }
 
 static struct raft_disk_state *newest_disk_state(struct raft_gate *gate)
@@ -29,20 +31,23 @@ bool raft_gate_hard_state_durable(const struct raft *raft)
 bool raft_gate_stalled(const struct raft *raft)
 {
     const struct raft_gate *gate = &raft->gate;
-    return gate->write_count > 0 && raft->now_us - gate->waiting_us >= raft->settings.election_timeout_us;
+    return gate->write_count > 0 &&
+           raft->now_us - gate->waiting_us >= raft->settings.election_timeout_us;
 }
 
 bool raft_gate_idle(const struct raft *raft)
 {
     const struct raft_gate *gate = &raft->gate;
-    return gate->write_count == 0 && !gate->refused; /* the last flush has emitted all that was unwritten */
+    /* the last flush has emitted all that was unwritten */
+    return gate->write_count == 0 && !gate->refused;
 }
 
 /* ---- writing: the difference between the core's memory and what was emitted before ---- */
 
 static void drop_entries(struct raft_write *write)
 {
-    for (size_t i = 0; i < write->entry_count; i++) raft_entry_drop(&write->entries[i]);
+    for (size_t i = 0; i < write->entry_count; i++)
+        raft_entry_drop(&write->entries[i]);
     memory_free(write->entries);
 }
 
@@ -62,8 +67,8 @@ static void fill_entries(struct raft_write *write, const struct raft_log *log, r
 static bool has_unwritten(struct raft *raft)
 {
     const struct raft_disk_state *given = newest_disk_state(&raft->gate);
-    return !hard_state_equal(&given->hard_state, &raft->hard_state) || given->index < raft->log.last_index ||
-           given->last > given->index;
+    return !hard_state_equal(&given->hard_state, &raft->hard_state) ||
+           given->index < raft->log.last_index || given->last > given->index;
 }
 
 static void emit_persist(struct raft *raft)
@@ -71,10 +76,12 @@ static void emit_persist(struct raft *raft)
     struct raft_gate *gate = &raft->gate;
     struct raft_disk_state given = *newest_disk_state(gate);
     if (gate->write_count == 0) gate->waiting_us = raft->now_us;
-    gate->writes = memory_grow(gate->writes, gate->write_count, &gate->write_capacity, sizeof *gate->writes);
+    gate->writes =
+        memory_grow(gate->writes, gate->write_count, &gate->write_capacity, sizeof *gate->writes);
     struct raft_write *write = &gate->writes[gate->write_count++];
     write->sequence = ++gate->sequence;
-    write->disk = (struct raft_disk_state){raft->hard_state, raft->log.last_index, raft->log.last_index};
+    write->disk =
+        (struct raft_disk_state){raft->hard_state, raft->log.last_index, raft->log.last_index};
     fill_entries(write, &raft->log, given.index + 1);
     gate->retrying = gate->retry_due;
     gate->retry_due = false;
@@ -108,7 +115,8 @@ void raft_gate_hold(struct raft *raft, const struct raft_message *message)
     gate->held[position] = (struct raft_held){*message, raft->hard_state.term, true, 0};
 }
 
-/* Tells each message held in this step which write it waits for. On a full disk that is the next write. */
+/* Tells each message held in this step which write it waits for. On a full disk that is the next
+ * write. */
 static void number_fresh(struct raft *raft)
 {
     struct raft_gate *gate = &raft->gate;
@@ -210,7 +218,8 @@ void raft_gate_installed(struct raft_gate *gate, raft_index index)
 
 void raft_gate_deinit(struct raft_gate *gate)
 {
-    for (size_t i = 0; i < gate->write_count; i++) drop_entries(&gate->writes[i]);
+    for (size_t i = 0; i < gate->write_count; i++)
+        drop_entries(&gate->writes[i]);
     memory_free(gate->writes);
     memory_free(gate->held);
 }

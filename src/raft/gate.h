@@ -1,15 +1,18 @@
 /*
- * The gate between the core and its disk tracks which writes are outstanding and what is durable. It holds back the
- * messages that must wait until something is durable.
+ * The gate between the core and its disk tracks which writes are outstanding and what is durable.
+ * It holds back the messages that must wait until something is durable.
  *
- * A disk state is what the disk holds after a write: the hard state, and up to where its log agrees with the core's.
- * The durable state moves with PERSISTED; the newest state is that of the last write emitted. The next write is always
- * the difference between the core's memory and the newest state. So no list of changes can become inconsistent, and
- * after a refusal (refused writes are forgotten) the difference covers everything again.
+ * A disk state is what the disk holds after a write: the hard state, and up to where its log agrees
+ * with the core's. The durable state moves with PERSISTED; the newest state is that of the last
+ * write emitted. The next write is always the difference between the core's memory and the newest
+ * state. So no list of changes can become inconsistent, and after a refusal (refused writes are
+ * forgotten) the difference covers everything again.
  *
- * A truncation lowers the index of every disk state, so a late completion never vouches for a replaced entry.
+ * A truncation lowers the index of every disk state, so a late completion never vouches for a
+ * replaced entry.
  *
- * Writes keep copies of their entries with references to the payloads, so the log may change in the meantime.
+ * Writes keep copies of their entries with references to the payloads, so the log may change in the
+ * meantime.
  */
 #ifndef MOONCLAVE_RAFT_GATE_H
 #define MOONCLAVE_RAFT_GATE_H
@@ -21,7 +24,8 @@ struct raft;
 struct raft_disk_state {
     struct raft_hard_state hard_state;
     raft_index index; /* every entry up to here is the core's */
-    raft_index last;  /* where the disk's log ends; after `index` it holds what was truncated since */
+    /* where the disk's log ends; after `index` it holds what was truncated since */
+    raft_index last;
 };
 
 struct raft_write {
@@ -60,9 +64,10 @@ struct raft_gate {
 
 void raft_gate_deinit(struct raft_gate *gate);
 
-/* Holds a message until the present term and vote are durable, which may be at the end of this step. Writes are carried
- * out in order, so a candidate's log, which is older than its term, is durable with it. One message of each kind is
- * held for each peer; a newer one replaces it. Appends are never held: a leader's term is durable before it leads. */
+/* Holds a message until the present term and vote are durable, which may be at the end of this
+ * step. Writes are carried out in order, so a candidate's log, which is older than its term, is
+ * durable with it. One message of each kind is held for each peer; a newer one replaces it. Appends
+ * are never held: a leader's term is durable before it leads. */
 void raft_gate_hold(struct raft *raft, const struct raft_message *message);
 /* Ends a step: emits the difference as one PERSIST, then sends the held messages that may leave. */
 void raft_gate_flush(struct raft *raft);
@@ -71,11 +76,13 @@ void raft_gate_flush(struct raft *raft);
 void raft_gate_truncated(struct raft_gate *gate, raft_index from);
 /* Returns true if no write is outstanding or refused, so that the disk's log equals the core's. */
 bool raft_gate_idle(const struct raft *raft);
-/* Notes that the disk's log is now the empty one after `index`. No write of entries is outstanding. */
+/* Notes that the disk's log is now the empty one after `index`. No write of entries is
+ * outstanding. */
 void raft_gate_installed(struct raft_gate *gate, raft_index index);
 /* Handles PERSISTED. Returns false if the report covers no outstanding write. */
 bool raft_gate_persisted(struct raft_gate *gate, uint64_t sequence, uint64_t now_us);
-/* Handles PERSIST_REFUSED, with the result of raft_gate_persisted. Nothing else is written until a retry succeeds. */
+/* Handles PERSIST_REFUSED, with the result of raft_gate_persisted. Nothing else is written until a
+ * retry succeeds. */
 bool raft_gate_refused(struct raft_gate *gate, uint64_t sequence, uint64_t retry_us);
 /* Returns true if writes are outstanding, and none has completed for an election timeout. */
 bool raft_gate_stalled(const struct raft *raft);

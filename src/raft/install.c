@@ -1,20 +1,24 @@
 /*
- * InstallSnapshot (§7; "InstallSnapshot RPC" in Figure 13): a snapshot for a follower that needs more than the leader's
- * log holds.
+ * InstallSnapshot (§7; "InstallSnapshot RPC" in Figure 13): a snapshot for a follower that needs
+ * more than the leader's log holds.
  *
- * The paper's rules: the leader sends the snapshot in chunks, in order. The follower writes them, and after the last
- * one the snapshot replaces its log. If its log already has the snapshot's last entry, the entries after it stay.
+ * The paper's rules: the leader sends the snapshot in chunks, in order. The follower writes them,
+ * and after the last one the snapshot replaces its log. If its log already has the snapshot's last
+ * entry, the entries after it stay.
  *
  * Where this differs from the paper:
- * - The leader first offers the snapshot, by a chunk without bytes. The follower answers with the offset from which it
- *   wants the rest: an earlier attempt, leader or process may have left a part on its disk.
- * - Chunks follow each other without waiting, as many as the window holds. A lost chunk shows as an answer without
- *   progress, or as silence. Then a new attempt begins, with a new offer, and answers to the old one are ignored. A
- *   slow disk or network must not be mistaken for silence, or no answer would ever count: the leader measures how long
- *   answers take, and waits longer after each failed attempt.
- * - A follower that has all that the snapshot covers says so and installs nothing. So an install always replaces a log
- *   that lacks the snapshot's last entry, or has another one there. Nothing of that log may remain: no entry, and no
- *   configuration. Where the other entry was committed, the snapshot contradicts it, and the node stops.
+ * - The leader first offers the snapshot, by a chunk without bytes. The follower answers with the
+ *   offset from which it wants the rest: an earlier attempt, leader or process may have left a part
+ *   on its disk.
+ * - Chunks follow each other without waiting, as many as the window holds. A lost chunk shows as an
+ *   answer without progress, or as silence. Then a new attempt begins, with a new offer, and
+ *   answers to the old one are ignored. A slow disk or network must not be mistaken for silence, or
+ *   no answer would ever count: the leader measures how long answers take, and waits longer after
+ *   each failed attempt.
+ * - A follower that has all that the snapshot covers says so and installs nothing. So an install
+ *   always replaces a log that lacks the snapshot's last entry, or has another one there. Nothing
+ *   of that log may remain: no entry, and no configuration. Where the other entry was committed,
+ *   the snapshot contradicts it, and the node stops.
  */
 #include "raft/core.h"
 #include "raft/snapshot_meta.h"
@@ -23,9 +27,10 @@
 
 #include <assert.h>
 
-#define ANSWER_HEARTBEATS   2  /* heartbeats without an answer after which an attempt has failed */
-#define ANSWER_TIMEOUTS_MAX 2  /* election timeouts: the upper limit of that time */
-#define GIVEN_UP_TIMEOUTS   10 /* election timeouts of silence after which the follower counts as gone */
+#define ANSWER_HEARTBEATS   2 /* heartbeats without an answer after which an attempt has failed */
+#define ANSWER_TIMEOUTS_MAX 2 /* election timeouts: the upper limit of that time */
+/* election timeouts of silence after which the follower counts as gone */
+#define GIVEN_UP_TIMEOUTS 10
 
 /* ---- the leader: when sending begins and ends ---- */
 
@@ -39,7 +44,8 @@ void raft_sending_interrupted(struct raft *raft, struct raft_peer *peer)
     sending->heard_us = raft->now_us;
 }
 
-/* The follower has all that only the snapshot held. The log after it is kept for the follower (snapshot.c). */
+/* The follower has all that only the snapshot held. The log after it is kept for the follower
+ * (snapshot.c). */
 void raft_sending_done(struct raft_peer *peer)
 {
     raft_peer_restart(peer, RAFT_REPLICATE, peer->match + 1);
@@ -55,7 +61,8 @@ bool raft_peer_gone(const struct raft *raft, const struct raft_peer *peer)
 
 /* ---- the leader sends ---- */
 
-static void send_chunk(struct raft *raft, const struct raft_peer *peer, const struct raft_payload *chunk)
+static void send_chunk(struct raft *raft, const struct raft_peer *peer,
+                       const struct raft_payload *chunk)
 {
     const struct raft_sending *sending = &peer->sending;
     const struct raft_snapshot_meta *meta = raft_snapshots_find(raft, sending->index);
@@ -73,7 +80,8 @@ static void send_chunk(struct raft *raft, const struct raft_peer *peer, const st
     raft_send(raft, &message);
 }
 
-/* Begins a new attempt: with the same snapshot if part of it has arrived or it is held, otherwise with the newest. */
+/* Begins a new attempt: with the same snapshot if part of it has arrived or it is held, otherwise
+ * with the newest. */
 static void offer(struct raft *raft, struct raft_peer *peer)
 {
     static const struct raft_payload nothing = {0};
@@ -103,7 +111,8 @@ static void read_next(struct raft *raft, struct raft_peer *peer)
     effect->chunk.token = sending->read_token;
     effect->chunk.snapshot = *meta;
     effect->chunk.offset = sending->next;
-    effect->chunk.max_bytes = (size_t)raft_min(settings->snapshot_chunk_bytes, meta->size - sending->next);
+    effect->chunk.max_bytes =
+        (size_t)raft_min(settings->snapshot_chunk_bytes, meta->size - sending->next);
 }
 
 static void begin_sending(struct raft *raft, struct raft_peer *peer)
@@ -126,7 +135,8 @@ static void drive(struct raft *raft, struct raft_peer *peer)
 {
     struct raft_sending *sending = &peer->sending;
     const struct raft_snapshot_meta *meta = raft_snapshots_find(raft, sending->index);
-    bool quiet = raft->now_us - sending->heard_us >= sending->timeout_us && sending->read_token == 0;
+    bool quiet =
+        raft->now_us - sending->heard_us >= sending->timeout_us && sending->read_token == 0;
     if (quiet && !sending->interrupted) {
         uint64_t max_us = ANSWER_TIMEOUTS_MAX * raft->settings.election_timeout_us;
         sending->timeout_us = raft_min(2 * sending->timeout_us, max_us);
@@ -138,9 +148,9 @@ static void drive(struct raft *raft, struct raft_peer *peer)
     }
 }
 
-/* Runs at the end of a step for a follower that needs a snapshot, and sends what may be sent. Sending ends when the
- * follower's log reaches the leader's (by this snapshot or otherwise), when leadership ends, or after a long silence.
- * Heartbeats continue meanwhile. */
+/* Runs at the end of a step for a follower that needs a snapshot, and sends what may be sent.
+ * Sending ends when the follower's log reaches the leader's (by this snapshot or otherwise), when
+ * leadership ends, or after a long silence. Heartbeats continue meanwhile. */
 void raft_send_snapshot(struct raft *raft, struct raft_peer *peer)
 {
     if (peer->progress != RAFT_SNAPSHOT) begin_sending(raft, peer);
@@ -161,7 +171,8 @@ static struct raft_peer *reader_of(struct raft *raft, uint64_t token)
     return NULL;
 }
 
-/* Handles CHUNK_READ. No bytes mean that this snapshot cannot be read, and the next attempt uses the newest. */
+/* Handles CHUNK_READ. No bytes mean that this snapshot cannot be read, and the next attempt uses
+ * the newest. */
 enum error_code raft_chunk_was_read(struct raft *raft, const struct raft_event *event)
 {
     const struct raft_payload *chunk = &event->chunk.bytes;
@@ -191,7 +202,8 @@ static void adapt_timeout(const struct raft *raft, struct raft_sending *sending)
     sending->timeout_us = raft_min(raft_max(raft_max(twice_us, min_us), less_us), max_us);
 }
 
-/* Each chunk moves the offset forward. Any other answer means a gap or a duplicate, and needs a new offer. */
+/* Each chunk moves the offset forward. Any other answer means a gap or a duplicate, and needs a new
+ * offer. */
 static void wanted(struct raft_sending *sending, uint64_t offset)
 {
     if (sending->offered) {
@@ -227,7 +239,8 @@ enum error_code raft_receive_snapshot_result(struct raft *raft, const struct raf
         return ERROR_OK;
     }
     struct raft_sending *sending = &peer->sending;
-    if (peer->progress != RAFT_SNAPSHOT || result->index != sending->index || result->attempt != sending->attempt ||
+    if (peer->progress != RAFT_SNAPSHOT || result->index != sending->index ||
+        result->attempt != sending->attempt ||
         result->offset > raft_snapshots_find(raft, sending->index)->size) {
         return ERROR_OK;
     }
@@ -250,8 +263,8 @@ void raft_incoming_forget(struct raft_incoming *incoming)
 }
 
 /* Sends `result`, with the snapshot's index and term filled in. */
-static void answer(struct raft *raft, const struct raft_id *to, const struct raft_snapshot_meta *meta,
-                   struct raft_snapshot_result result)
+static void answer(struct raft *raft, const struct raft_id *to,
+                   const struct raft_snapshot_meta *meta, struct raft_snapshot_result result)
 {
     struct raft_message message = raft_message_to(raft, RAFT_SNAPSHOT_RESULT, to);
     result.index = meta->index;
@@ -265,26 +278,31 @@ static void answer_progress(struct raft *raft, enum raft_snapshot_status status,
     const struct raft_incoming *incoming = &raft->incoming;
     if (incoming->leader_term != raft->hard_state.term) return; /* the sender no longer leads */
     answer(raft, &incoming->from, &incoming->meta,
-           (struct raft_snapshot_result){.attempt = incoming->attempt, .status = status, .offset = offset});
+           (struct raft_snapshot_result){
+               .attempt = incoming->attempt, .status = status, .offset = offset});
 }
 
-/* The log covers the snapshot if its index is committed, or if the log has the snapshot's last entry: then everything
- * before that is the leader's too (Log Matching). An index past the log's end has no term. */
+/* The log covers the snapshot if its index is committed, or if the log has the snapshot's last
+ * entry: then everything before that is the leader's too (Log Matching). An index past the log's
+ * end has no term. */
 static bool log_covers(const struct raft *raft, const struct raft_snapshot_meta *meta)
 {
     if (meta->index <= raft->commit_index) return true;
     return raft_log_term_at(&raft->log, meta->index) == meta->term;
 }
 
-/* What a snapshot covers is committed. The answer waits until all of it is durable: the leader asks again. */
-static void answer_installed(struct raft *raft, const struct raft_id *to, const struct raft_snapshot_meta *meta)
+/* What a snapshot covers is committed. The answer waits until all of it is durable: the leader asks
+ * again. */
+static void answer_installed(struct raft *raft, const struct raft_id *to,
+                             const struct raft_snapshot_meta *meta)
 {
     struct raft_following *following = &raft->following;
     following->verified = raft_max(following->verified, meta->index);
     raft->commit_index = raft_max(raft->commit_index, meta->index);
     raft_index match = raft_min(following->verified, raft->gate.durable.index);
     if (match < meta->index) return;
-    answer(raft, to, meta, (struct raft_snapshot_result){.status = RAFT_SNAPSHOT_INSTALLED, .match = match});
+    answer(raft, to, meta,
+           (struct raft_snapshot_result){.status = RAFT_SNAPSHOT_INSTALLED, .match = match});
 }
 
 /* ---- the follower receives ---- */
@@ -305,8 +323,8 @@ static enum error_code begin_incoming(struct raft *raft, const struct raft_messa
 {
     struct raft_incoming *incoming = &raft->incoming;
     struct raft_configuration configuration = {0};
-    enum error_code code =
-        raft_configuration_decode(message->install_snapshot.meta.configuration, &configuration, raft->error);
+    enum error_code code = raft_configuration_decode(message->install_snapshot.meta.configuration,
+                                                     &configuration, raft->error);
     raft_configuration_deinit(&configuration);
     if (code) return code;
     raft_incoming_forget(incoming);
@@ -326,7 +344,8 @@ static void write_chunk(struct raft *raft, const struct raft_install_snapshot *i
     effect->chunk.offset = install->offset;
     effect->chunk.last = install->last;
     effect->chunk.bytes = (struct raft_payload){0};
-    if (install->chunk.bytes.size) effect->chunk.bytes = raft_arena_chunk(&raft->arena, &install->chunk);
+    if (install->chunk.bytes.size)
+        effect->chunk.bytes = raft_arena_chunk(&raft->arena, &install->chunk);
 }
 
 /* Asks the disk how much has been written. A repeated offer is answered once. */
@@ -362,7 +381,8 @@ enum error_code raft_receive_install_snapshot(struct raft *raft, const struct ra
     /* A stale leader is refused: the answer tells it the newer term. */
     if (message->term < raft->hard_state.term) {
         answer(raft, &message->from, meta,
-               (struct raft_snapshot_result){.attempt = install->attempt, .status = RAFT_SNAPSHOT_REFUSED});
+               (struct raft_snapshot_result){.attempt = install->attempt,
+                                             .status = RAFT_SNAPSHOT_REFUSED});
         return ERROR_OK;
     }
     if (!well_formed(message)) return ERROR_OK;
@@ -376,10 +396,12 @@ enum error_code raft_receive_install_snapshot(struct raft *raft, const struct ra
         answer_installed(raft, &message->from, meta);
         return ERROR_OK;
     }
-    if (meta->index <= raft_known_commit(raft)) return raft_contradicted(raft, meta->index, meta->term);
+    if (meta->index <= raft_known_commit(raft))
+        return raft_contradicted(raft, meta->index, meta->term);
 
     /* Another term means another leader, or the same one after a restart. */
-    if (incoming->leader_term != message->term || !raft_snapshot_meta_equal(&incoming->meta, meta)) {
+    if (incoming->leader_term != message->term ||
+        !raft_snapshot_meta_equal(&incoming->meta, meta)) {
         code = begin_incoming(raft, message);
         if (code) return code;
     }
@@ -393,8 +415,9 @@ enum error_code raft_receive_install_snapshot(struct raft *raft, const struct ra
 
 /* ---- the follower installs ---- */
 
-/* All bytes are written. A server that campaigns by now must not lose its log: a leader, if there is one, will offer
- * again. Meanwhile a delayed append may have brought the snapshot's last entry. */
+/* All bytes are written. A server that campaigns by now must not lose its log: a leader, if there
+ * is one, will offer again. Meanwhile a delayed append may have brought the snapshot's last
+ * entry. */
 static void written(struct raft *raft)
 {
     struct raft_incoming *incoming = &raft->incoming;
@@ -409,13 +432,14 @@ static void written(struct raft *raft)
     }
 }
 
-/* Handles CHUNK_WRITTEN, which says how much has been written; chunks continue from there. Reports from before the
- * newest offer are ignored, and so are all reports once everything is written. */
+/* Handles CHUNK_WRITTEN, which says how much has been written; chunks continue from there. Reports
+ * from before the newest offer are ignored, and so are all reports once everything is written. */
 enum error_code raft_chunk_was_written(struct raft *raft, const struct raft_event *event)
 {
     struct raft_incoming *incoming = &raft->incoming;
     uint64_t token = event->chunk.token, offset = event->chunk.offset;
-    if (incoming->meta.index == 0 || incoming->complete || token < incoming->offer_token) return ERROR_OK;
+    if (incoming->meta.index == 0 || incoming->complete || token < incoming->offer_token)
+        return ERROR_OK;
     assert(offset <= incoming->meta.size);
     if (token == incoming->offer_token) incoming->asking = false;
     if (token == raft->snapshots.token) incoming->given = offset;
@@ -427,7 +451,8 @@ enum error_code raft_chunk_was_written(struct raft *raft, const struct raft_even
     return ERROR_OK;
 }
 
-/* Runs at the end of a step. The snapshot replaces the log only once all writes to that log are done. */
+/* Runs at the end of a step. The snapshot replaces the log only once all writes to that log are
+ * done. */
 void raft_install(struct raft *raft)
 {
     struct raft_incoming *incoming = &raft->incoming;

@@ -1,23 +1,28 @@
 /*
- * The leader: proposals, AppendEntries and commit (§5.3, §5.4.2; "Rules for Servers, Leaders" in Figure 2).
+ * The leader: proposals, AppendEntries and commit (§5.3, §5.4.2; "Rules for Servers, Leaders" in
+ * Figure 2).
  *
  * The paper's rules:
  * - Upon election, and whenever nothing else is sent, send heartbeats, so that nobody campaigns.
  * - Append a client's command to the log, and answer once it is applied.
- * - Send each follower what it lacks, from nextIndex (`next`) on. Once it has that, nextIndex and matchIndex (`match`)
- *   move up. If its log disagrees before nextIndex, nextIndex moves down, and the leader tries again.
- * - An entry *of the present term* that is on a majority is committed, and everything before it is, too.
+ * - Send each follower what it lacks, from nextIndex (`next`) on. Once it has that, nextIndex and
+ *   matchIndex (`match`) move up. If its log disagrees before nextIndex, nextIndex moves down, and
+ *   the leader tries again.
+ * - An entry *of the present term* that is on a majority is committed, and everything before it is,
+ *   too.
  *
  * Where this differs from the paper:
- * - The leader begins its term with an empty entry. In the paper that is for reads (§8); it also commits the entries of
- *   earlier terms without waiting for a client.
- * - The leader's disk writes entries while they are sent to the followers (Ongaro §10.2.1). The leader counts itself
- *   like any other server: up to what is durable.
- * - While the logs are not known to agree, a follower is probed: one append at a time. Then appends follow each other
- *   without waiting, while the window (messages and bytes) is open. Entries proposed while it is full are then sent as
- *   one append. A follower that needs what the log no longer holds is sent a snapshot (install.c).
- * - A heartbeat is an append without entries, after all that was sent. A follower that lacks some of that refuses it,
- *   and says where to continue. So a lost append is noticed even if it was the last.
+ * - The leader begins its term with an empty entry. In the paper that is for reads (§8); it also
+ *   commits the entries of earlier terms without waiting for a client.
+ * - The leader's disk writes entries while they are sent to the followers (Ongaro §10.2.1). The
+ *   leader counts itself like any other server: up to what is durable.
+ * - While the logs are not known to agree, a follower is probed: one append at a time. Then appends
+ *   follow each other without waiting, while the window (messages and bytes) is open. Entries
+ *   proposed while it is full are then sent as one append. A follower that needs what the log no
+ *   longer holds is sent a snapshot (install.c).
+ * - A heartbeat is an append without entries, after all that was sent. A follower that lacks some
+ *   of that refuses it, and says where to continue. So a lost append is noticed even if it was the
+ *   last.
  * - A leader that has not heard from a quorum for an election timeout steps down (Ongaro §6.2).
  */
 #include "raft/core.h"
@@ -27,9 +32,10 @@
 
 #include <assert.h>
 
-#define WINDOW_FULL_APPENDS  16 /* the window in bytes, as appends of append_bytes_max */
-#define COMMIT_PUSH_FRACTION 8  /* of a heartbeat: an idle follower may learn of a commit this late */
-#define EAGER_UNDER_WAY_MAX  8  /* entries; with more, the next append or commit is not far */
+#define WINDOW_FULL_APPENDS 16 /* the window in bytes, as appends of append_bytes_max */
+/* of a heartbeat: an idle follower may learn of a commit this late */
+#define COMMIT_PUSH_FRACTION 8
+#define EAGER_UNDER_WAY_MAX  8 /* entries; with more, the next append or commit is not far */
 
 /* ---- what a leader knows about its followers ---- */
 
@@ -60,7 +66,8 @@ void raft_peer_restart(struct raft_peer *peer, enum raft_progress progress, raft
 
 static void flight_push(struct raft_peer *peer, struct raft_flight flight)
 {
-    peer->flights = memory_grow(peer->flights, peer->flight_count, &peer->flight_capacity, sizeof *peer->flights);
+    peer->flights = memory_grow(peer->flights, peer->flight_count, &peer->flight_capacity,
+                                sizeof *peer->flights);
     peer->flights[peer->flight_count++] = flight;
     peer->flight_bytes += flight.bytes;
 }
@@ -71,7 +78,8 @@ static void flights_acknowledged(struct raft_peer *peer, raft_index match)
     while (done < peer->flight_count && peer->flights[done].last <= match)
         peer->flight_bytes -= peer->flights[done++].bytes;
     peer->flight_count -= done;
-    if (done > 0) memmove(peer->flights, peer->flights + done, peer->flight_count * sizeof *peer->flights);
+    if (done > 0)
+        memmove(peer->flights, peer->flights + done, peer->flight_count * sizeof *peer->flights);
 }
 
 /* ---- proposals ---- */
@@ -94,30 +102,38 @@ void raft_append_own(struct raft *raft, struct raft_entry *entry)
 static size_t bytes_of(const struct raft_entry *entries, size_t count)
 {
     size_t bytes = 0;
-    for (size_t i = 0; i < count; i++) bytes += raft_entry_size(&entries[i]);
+    for (size_t i = 0; i < count; i++)
+        bytes += raft_entry_size(&entries[i]);
     return bytes;
 }
 
-/* A batch is appended as a whole or not at all. An overloaded leader refuses it, to limit its memory. */
+/* A batch is appended as a whole or not at all. An overloaded leader refuses it, to limit its
+ * memory. */
 enum error_code raft_propose(struct raft *raft, const struct raft_event *event)
 {
     struct raft_entry *entries = event->propose.entries;
     size_t count = event->propose.entry_count;
-    if (raft->gate.refused) return error_set(raft->error, ERROR_DISK_FULL, "%s", error_help(ERROR_DISK_FULL));
+    if (raft->gate.refused)
+        return error_set(raft->error, ERROR_DISK_FULL, "%s", error_help(ERROR_DISK_FULL));
     if (raft->role != RAFT_LEADER) {
         bool known = !raft_id_none(&raft->leader);
-        return error_set(raft->error, ERROR_NOT_LEADER, known ? "%s leads" : "%sno leader is known", raft->leader.text);
+        return error_set(raft->error, ERROR_NOT_LEADER, known ? "%s leads" : "%sno leader is known",
+                         raft->leader.text);
     }
     if (raft_transferring(raft)) {
-        return error_set(raft->error, ERROR_UNAVAILABLE, "leadership is being transferred to %s: try again",
+        return error_set(raft->error, ERROR_UNAVAILABLE,
+                         "leadership is being transferred to %s: try again",
                          raft->transfer.target.text);
     }
-    /* A single entry always fits when nothing is waiting: a limit smaller than one entry must not block it forever. An
-     * operator's admin requests are small, and must not wait for many commands. */
+    /* A single entry always fits when nothing is waiting: a limit smaller than one entry must not
+     * block it forever. An operator's admin requests are small, and must not wait for many
+     * commands. */
     bool admin = entries[0].type == RAFT_SETTINGS || entries[0].type == RAFT_SKIP;
     bool alone = count == 1 && (raft->uncommitted_bytes == 0 || admin);
-    if (!alone && raft->uncommitted_bytes + bytes_of(entries, count) > raft->settings.uncommitted_bytes_max) {
-        return error_set(raft->error, ERROR_OVERLOADED, "%zu bytes wait to be committed: uncommitted_bytes_max is %zu",
+    if (!alone &&
+        raft->uncommitted_bytes + bytes_of(entries, count) > raft->settings.uncommitted_bytes_max) {
+        return error_set(raft->error, ERROR_OVERLOADED,
+                         "%zu bytes wait to be committed: uncommitted_bytes_max is %zu",
                          raft->uncommitted_bytes, raft->settings.uncommitted_bytes_max);
     }
     for (size_t i = 0; i < count; i++) {
@@ -129,7 +145,8 @@ enum error_code raft_propose(struct raft *raft, const struct raft_event *event)
 
 /* ---- commit ---- */
 
-/* Returns the index up to which a server has the leader's log on its disk. `context` is the core. */
+/* Returns the index up to which a server has the leader's log on its disk. `context` is the
+ * core. */
 raft_index raft_durable_at(void *context, const struct raft_id *id)
 {
     const struct raft *raft = context;
@@ -138,8 +155,8 @@ raft_index raft_durable_at(void *context, const struct raft_id *id)
     return peer ? peer->match : 0;
 }
 
-/* Proposals count against the limit until they are committed *and* durable here: until then they are kept in memory,
- * and this disk may be slower than a quorum of others. */
+/* Proposals count against the limit until they are committed *and* durable here: until then they
+ * are kept in memory, and this disk may be slower than a quorum of others. */
 static void settle(struct raft *raft)
 {
     raft_index settled = raft_min(raft->commit_index, raft->gate.durable.index);
@@ -152,7 +169,8 @@ static void settle(struct raft *raft)
     }
 }
 
-/* Tells eager followers of a commit without the delay of push_commit. Under load a later append does that. */
+/* Tells eager followers of a commit without the delay of push_commit. Under load a later append
+ * does that. */
 static void notify_eager(struct raft *raft)
 {
     if (raft->log.last_index - raft->commit_index > EAGER_UNDER_WAY_MAX) return;
@@ -162,18 +180,21 @@ static void notify_eager(struct raft *raft)
     }
 }
 
-/* An entry of an earlier term may be on a majority and still be replaced (Figure 8). So the leader commits only entries
- * of its own term by counting; that commits everything before them (§5.4.2). */
+/* An entry of an earlier term may be on a majority and still be replaced (Figure 8). So the leader
+ * commits only entries of its own term by counting; that commits everything before them
+ * (§5.4.2). */
 void raft_advance_commit(struct raft *raft)
 {
     if (raft->role != RAFT_LEADER) return;
     raft_index index = raft_quorum_index(raft_effective(raft), raft_durable_at, raft);
-    if (index > raft->commit_index && raft_log_term_at(&raft->log, index) == raft->hard_state.term) {
+    if (index > raft->commit_index &&
+        raft_log_term_at(&raft->log, index) == raft->hard_state.term) {
         assert(index <= raft->log.last_index);
         raft->commit_index = index;
         notify_eager(raft);
         if (raft->commit_push_us == 0)
-            raft->commit_push_us = raft->now_us + raft->settings.heartbeat_us / COMMIT_PUSH_FRACTION;
+            raft->commit_push_us =
+                raft->now_us + raft->settings.heartbeat_us / COMMIT_PUSH_FRACTION;
         if (raft_reads_wait(raft)) raft_advance_reads(raft);
     }
     settle(raft);
@@ -182,7 +203,8 @@ void raft_advance_commit(struct raft *raft)
 /* ---- sending, at the end of a step ---- */
 
 /* The commit index in a message never goes past what the follower can verify by that message. */
-static void send_append(struct raft *raft, struct raft_peer *peer, const struct raft_entry *entries, size_t count)
+static void send_append(struct raft *raft, struct raft_peer *peer, const struct raft_entry *entries,
+                        size_t count)
 {
     struct raft_message message = raft_message_to(raft, RAFT_APPEND, &peer->id);
     raft_index prev = raft_max(peer->next - 1, raft->log.base.index);
@@ -198,7 +220,8 @@ static void send_append(struct raft *raft, struct raft_peer *peer, const struct 
     raft_send(raft, &message);
 }
 
-static void send_run(struct raft *raft, struct raft_peer *peer, const struct raft_entry *entries, size_t count)
+static void send_run(struct raft *raft, struct raft_peer *peer, const struct raft_entry *entries,
+                     size_t count)
 {
     assert(count > 0 && entries[0].index == peer->next);
     send_append(raft, peer, entries, count);
@@ -210,18 +233,20 @@ static void send_run(struct raft *raft, struct raft_peer *peer, const struct raf
     peer->next += count;
 }
 
-/* A probed follower is paused until it answers, a replicating one while its window is full. Both are also paused while
- * they need an entry that is no longer on this disk. */
+/* A probed follower is paused until it answers, a replicating one while its window is full. Both
+ * are also paused while they need an entry that is no longer on this disk. */
 static bool sendable(const struct raft *raft, const struct raft_peer *peer, raft_index last)
 {
     if (peer->paused || peer->next > last) return false;
     if (peer->progress == RAFT_PROBE) return true;
     if (peer->progress == RAFT_SNAPSHOT) return false;
     return peer->flight_count < raft->settings.append_window &&
-           (peer->flight_count == 0 || peer->flight_bytes < WINDOW_FULL_APPENDS * raft->settings.append_bytes_max);
+           (peer->flight_count == 0 ||
+            peer->flight_bytes < WINDOW_FULL_APPENDS * raft->settings.append_bytes_max);
 }
 
-/* Asks the disk for entries that are no longer in memory. Each follower has one such request at a time. */
+/* Asks the disk for entries that are no longer in memory. Each follower has one such request at a
+ * time. */
 static void ask_disk(struct raft *raft, struct raft_peer *peer, raft_index last)
 {
     peer->log_read_token = ++raft->log_read_token;
@@ -236,7 +261,8 @@ static void ask_disk(struct raft *raft, struct raft_peer *peer, raft_index last)
 static void send_entries(struct raft *raft, struct raft_peer *peer, raft_index last)
 {
     while (peer->log_read_token == 0 && sendable(raft, peer, last)) {
-        assert(peer->next > raft->log.base.index); /* otherwise the peer gets a snapshot, or is paused */
+        /* otherwise the peer gets a snapshot, or is paused */
+        assert(peer->next > raft->log.base.index);
         if (peer->next < raft_log_tail_first(&raft->log)) {
             ask_disk(raft, peer, last);
             return;
@@ -272,8 +298,9 @@ static struct raft_peer *reader_of(struct raft *raft, uint64_t token)
     return NULL;
 }
 
-/* Handles LOG_READ. Much may have changed since the request, so the entries are sent only if they are still the next
- * ones. No entries mean that a snapshot has replaced them, and the follower is paused until it answers. */
+/* Handles LOG_READ. Much may have changed since the request, so the entries are sent only if they
+ * are still the next ones. No entries mean that a snapshot has replaced them, and the follower is
+ * paused until it answers. */
 enum error_code raft_log_was_read(struct raft *raft, const struct raft_event *event)
 {
     const struct raft_entry *entries = event->log_read.entries;
@@ -285,7 +312,8 @@ enum error_code raft_log_was_read(struct raft *raft, const struct raft_event *ev
         peer->paused = true;
         return ERROR_OK;
     }
-    if (entries[0].index != peer->next || !sendable(raft, peer, raft_last_for(raft, peer))) return ERROR_OK;
+    if (entries[0].index != peer->next || !sendable(raft, peer, raft_last_for(raft, peer)))
+        return ERROR_OK;
     for (size_t i = 0; i < count; i++) {
         raft_index index = peer->next + i;
         raft_term term = raft_log_term_at(&raft->log, index);
@@ -315,10 +343,11 @@ enum error_code raft_unreachable(struct raft *raft, const struct raft_event *eve
 
 /* ---- followers that lose what they acknowledged ---- */
 
-/* A follower that has lost entries has also forgotten its later promises: maybe a vote in a later term, for a log that
- * contradicts what it acknowledges now. So in this term it counts in no quorum: for entries, rounds, leases or contact.
- * It is sent the log again, because others rely on its having it. A leader without a quorum steps down an election
- * timeout later (which leaves time to send), and the next term begins with what is on the disks. */
+/* A follower that has lost entries has also forgotten its later promises: maybe a vote in a later
+ * term, for a log that contradicts what it acknowledges now. So in this term it counts in no
+ * quorum: for entries, rounds, leases or contact. It is sent the log again, because others rely on
+ * its having it. A leader without a quorum steps down an election timeout later (which leaves time
+ * to send), and the next term begins with what is on the disks. */
 static void lost(struct raft *raft, struct raft_peer *peer, raft_index last)
 {
     if (!peer->forgot) {
@@ -329,17 +358,20 @@ static void lost(struct raft *raft, struct raft_peer *peer, raft_index last)
         peer->forgot_us = raft->now_us;
     }
     peer->forgot = true;
-    peer->match = 0; /* its later acknowledgements are recorded, but do not count: it may lose more */
+    /* its later acknowledgements are recorded, but do not count: it may lose more */
+    peer->match = 0;
     peer->catch_up = (struct raft_catch_up){0};
     peer->returning = false;
     raft_peer_restart(peer, RAFT_PROBE, last + 1);
 }
 
-/* The paper trusts disks. Here a leader notices when a follower's disk has lost the end of its log without reporting
- * an error (bug 39). Within a term, a follower's log never ends before what it acknowledged to that term's leader.
- * An answer that says so may just be old; but not if it echoes a heartbeat round that began after the
- * acknowledgement arrived. So if an answer looks like a loss, the leader begins such a round: its answer is proof. */
-static void notice_loss(struct raft *raft, struct raft_peer *peer, const struct raft_append_result *result)
+/* The paper trusts disks. Here a leader notices when a follower's disk has lost the end of its log
+ * without reporting an error (bug 39). Within a term, a follower's log never ends before what it
+ * acknowledged to that term's leader. An answer that says so may just be old; but not if it echoes
+ * a heartbeat round that began after the acknowledgement arrived. So if an answer looks like a
+ * loss, the leader begins such a round: its answer is proof. */
+static void notice_loss(struct raft *raft, struct raft_peer *peer,
+                        const struct raft_append_result *result)
 {
     if (peer->departed || result->last_index >= peer->match) return;
     if (result->round > peer->match_round) {
@@ -361,14 +393,17 @@ void raft_matched(struct raft *raft, struct raft_peer *peer, raft_index match)
     raft_catch_up_moved(raft, peer);
 }
 
-/* Probing ends once an entry that was sent is durable at the follower, or there is nothing to send. A follower that
- * accepts no entries (its disk is full) gets one append per heartbeat that it answers, not a window of them. */
-static void succeeded(struct raft *raft, struct raft_peer *peer, const struct raft_append_result *result)
+/* Probing ends once an entry that was sent is durable at the follower, or there is nothing to send.
+ * A follower that accepts no entries (its disk is full) gets one append per heartbeat that it
+ * answers, not a window of them. */
+static void succeeded(struct raft *raft, struct raft_peer *peer,
+                      const struct raft_append_result *result)
 {
     raft_matched(raft, peer, result->match);
     peer->eager = result->eager;
     if (peer->progress == RAFT_SNAPSHOT) {
-        /* The follower no longer needs the snapshot: it has those entries, maybe from another leader. */
+        /* The follower no longer needs the snapshot: it has those entries, maybe from another
+         * leader. */
         if (peer->match >= raft->log.base.index) raft_sending_done(peer);
     } else if (peer->progress == RAFT_REPLICATE) {
         flights_acknowledged(peer, peer->match);
@@ -381,19 +416,23 @@ static void succeeded(struct raft *raft, struct raft_peer *peer, const struct ra
     }
 }
 
-/* nextIndex moves back to where the logs may agree. The hint says that the follower has nothing of the leader's log
- * from conflict_index on, and no term above conflict_term before it. A refusal counts only if it is about what was sent
- * last (probing), or about what is not matched yet (replicating).
+/* nextIndex moves back to where the logs may agree. The hint says that the follower has nothing of
+ * the leader's log from conflict_index on, and no term above conflict_term before it. A refusal
+ * counts only if it is about what was sent last (probing), or about what is not matched yet
+ * (replicating).
  *
- * A probe that makes no progress waits for the next heartbeat. Otherwise a follower that asks again for what it has
- * acknowledged would be answered in an endless loop. Where the log begins later, a snapshot is due. */
-static void refused(struct raft *raft, struct raft_peer *peer, const struct raft_append_result *result)
+ * A probe that makes no progress waits for the next heartbeat. Otherwise a follower that asks again
+ * for what it has acknowledged would be answered in an endless loop. Where the log begins later, a
+ * snapshot is due. */
+static void refused(struct raft *raft, struct raft_peer *peer,
+                    const struct raft_append_result *result)
 {
     if (peer->progress == RAFT_SNAPSHOT) return;
     bool probing = peer->progress == RAFT_PROBE;
     bool stray = probing ? result->prev_index != peer->next - 1 : result->prev_index <= peer->match;
     if (stray || result->conflict_index == 0) return;
-    raft_index maybe = raft_log_last_at_most(&raft->log, result->conflict_index - 1, result->conflict_term);
+    raft_index maybe =
+        raft_log_last_at_most(&raft->log, result->conflict_index - 1, result->conflict_term);
     if (result->conflict_index <= raft->log.base.index) maybe = result->conflict_index - 1;
     raft_index next = raft_max(raft_min(maybe + 1, result->prev_index), peer->match + 1);
     bool further = !probing || next < peer->next;
@@ -407,7 +446,8 @@ enum error_code raft_receive_append_result(struct raft *raft, const struct raft_
     if (raft->role != RAFT_LEADER) return ERROR_OK;
     if (message->term != raft->hard_state.term) return ERROR_OK;
     struct raft_peer *peer = raft_peers_find(&raft->peers, &message->from);
-    if (!peer || result->match > raft->log.last_index || result->round > raft->reads.round) return ERROR_OK;
+    if (!peer || result->match > raft->log.last_index || result->round > raft->reads.round)
+        return ERROR_OK;
     notice_loss(raft, peer, result);
     peer->contact_us = peer->answered_us = raft->now_us;
     peer->declines = result->declines;
@@ -419,14 +459,16 @@ enum error_code raft_receive_append_result(struct raft *raft, const struct raft_
     } else {
         refused(raft, peer, result);
     }
-    if (peer->next <= raft->log.base.index) peer->paused = false; /* the follower answers, and needs a snapshot */
+    /* the follower answers, and needs a snapshot */
+    if (peer->next <= raft->log.base.index) peer->paused = false;
     if (raft_reads_wait(raft)) raft_advance_reads(raft);
     return ERROR_OK;
 }
 
 /* ---- a term of leadership ---- */
 
-/* Upon election nothing is known of the followers: nextIndex is the end of the log, matchIndex 0 (Figure 2). */
+/* Upon election nothing is known of the followers: nextIndex is the end of the log, matchIndex 0
+ * (Figure 2). */
 static void forget_progress(struct raft *raft)
 {
     for (size_t i = 0; i < raft->peers.count; i++) {
@@ -453,7 +495,8 @@ void raft_begin_leadership(struct raft *raft)
     raft->quorum_check_us = raft->now_us + raft->settings.election_timeout_us;
     raft->commit_push_us = 0;
     raft->lease_forgone = false;
-    raft->offer_transfer_us = raft->now_us + RAFT_OFFER_TIMEOUTS * raft->settings.election_timeout_us;
+    raft->offer_transfer_us =
+        raft->now_us + RAFT_OFFER_TIMEOUTS * raft->settings.election_timeout_us;
     forget_progress(raft);
 
     raft->settled_index = raft_min(raft->commit_index, raft->gate.durable.index);
@@ -462,8 +505,8 @@ void raft_begin_leadership(struct raft *raft)
     for (raft_index index = first; index <= raft->log.last_index; index++)
         raft->uncommitted_bytes += raft_entry_size(raft_log_entry(&raft->log, index));
 
-    /* The first entry of the term commits those of earlier terms (§5.4.2, §8). It is also the first heartbeat;
-     * followers that may not have it yet get a heartbeat without entries. */
+    /* The first entry of the term commits those of earlier terms (§5.4.2, §8). It is also the first
+     * heartbeat; followers that may not have it yet get a heartbeat without entries. */
     struct raft_entry noop = {.type = RAFT_NOOP};
     raft_append_own(raft, &noop);
     raft->term_start = raft->log.last_index;
@@ -486,17 +529,19 @@ void raft_end_leadership(struct raft *raft)
 
 void raft_heartbeat_all(struct raft *raft)
 {
-    for (size_t i = 0; i < raft->peers.count; i++) raft->peers.peers[i].send_heartbeat = true;
+    for (size_t i = 0; i < raft->peers.count; i++)
+        raft->peers.peers[i].send_heartbeat = true;
 }
 
-/* Under load the next append carries the commit index. An idle follower is told soon, not a whole heartbeat later, so
- * that acknowledged writes can soon be read on every server. */
+/* Under load the next append carries the commit index. An idle follower is told soon, not a whole
+ * heartbeat later, so that acknowledged writes can soon be read on every server. */
 static void push_commit(struct raft *raft)
 {
     raft->commit_push_us = 0;
     for (size_t i = 0; i < raft->peers.count; i++) {
         struct raft_peer *peer = &raft->peers.peers[i];
-        if (peer->progress == RAFT_REPLICATE && peer->commit_sent < raft->commit_index) peer->send_heartbeat = true;
+        if (peer->progress == RAFT_REPLICATE && peer->commit_sent < raft->commit_index)
+            peer->send_heartbeat = true;
     }
 }
 
@@ -513,7 +558,8 @@ void raft_leader_timer(struct raft *raft)
 {
     if (raft->peers.count == 0) return;
 
-    /* A leader that cannot reach a quorum may have been replaced. It steps down, so that clients look elsewhere. */
+    /* A leader that cannot reach a quorum may have been replaced. It steps down, so that clients
+     * look elsewhere. */
     if (raft->now_us >= raft->quorum_check_us) {
         raft_index contact_us = raft_quorum_index(raft_effective(raft), contact_with, raft);
         raft->quorum_check_us = contact_us + raft->settings.election_timeout_us;
@@ -525,8 +571,8 @@ void raft_leader_timer(struct raft *raft)
     raft_transfer_timer(raft);
     if (raft->commit_push_us != 0 && raft->now_us >= raft->commit_push_us) push_commit(raft);
 
-    /* Heartbeats keep the others from campaigning (§5.2). With leases each one is a round of its own, so an answer
-     * shows when the heartbeat that it answers was sent. */
+    /* Heartbeats keep the others from campaigning (§5.2). With leases each one is a round of its
+     * own, so an answer shows when the heartbeat that it answers was sent. */
     if (raft->now_us < raft->heartbeat_due_us) return;
     raft->heartbeat_due_us = raft->now_us + raft->settings.heartbeat_us;
     if (raft->settings.leases) raft_begin_round(raft);

@@ -1,6 +1,6 @@
 /*
- * The log (log.h): arithmetic on indexes and terms, all of it in memory. The paper's rules for logs (§5.3, "Log
- * Matching" in Figure 3) are kept by follower.c and leader.c, which append.
+ * The log (log.h): arithmetic on indexes and terms, all of it in memory. The paper's rules for logs
+ * (§5.3, "Log Matching" in Figure 3) are kept by follower.c and leader.c, which append.
  */
 #include "raft/log.h"
 
@@ -15,12 +15,14 @@
 
 /* ---- terms ---- */
 
-/* The run that holds `index`, an index within the log. Nearly every question is about the newest run. */
+/* The run that holds `index`, an index within the log. Nearly every question is about the newest
+ * run. */
 static size_t run_of(const struct raft_log *log, raft_index index)
 {
     assert(log->run_count > 0 && log->runs[0].first <= index);
     size_t run = log->run_count - 1;
-    while (log->runs[run].first > index) run--;
+    while (log->runs[run].first > index)
+        run--;
     return run;
 }
 
@@ -65,7 +67,8 @@ static void forget_runs(struct raft_log *log, raft_index base)
 
 /* ---- configurations ---- */
 
-const struct raft_configuration *raft_log_configuration(const struct raft_log *log, raft_index *index)
+const struct raft_configuration *raft_log_configuration(const struct raft_log *log,
+                                                        raft_index *index)
 {
     return raft_log_configuration_at(log, UINT64_MAX, index);
 }
@@ -73,10 +76,12 @@ const struct raft_configuration *raft_log_configuration(const struct raft_log *l
 const struct raft_configuration *raft_log_configuration_before(const struct raft_log *log)
 {
     size_t count = log->configuration_count;
-    return count > 1 ? &log->configurations[count - 2].configuration : &log->snapshot_configuration.configuration;
+    return count > 1 ? &log->configurations[count - 2].configuration
+                     : &log->snapshot_configuration.configuration;
 }
 
-const struct raft_configuration *raft_log_configuration_at(const struct raft_log *log, raft_index index, raft_index *at)
+const struct raft_configuration *raft_log_configuration_at(const struct raft_log *log,
+                                                           raft_index index, raft_index *at)
 {
     const struct raft_log_configuration *found = &log->snapshot_configuration;
     for (size_t i = 0; i < log->configuration_count; i++) {
@@ -86,16 +91,19 @@ const struct raft_configuration *raft_log_configuration_at(const struct raft_log
     return &found->configuration;
 }
 
-static enum error_code add_configuration(struct raft_log *log, const struct raft_entry *entry, struct error *error)
+static enum error_code add_configuration(struct raft_log *log, const struct raft_entry *entry,
+                                         struct error *error)
 {
     struct raft_configuration configuration = {0};
     struct error inner = {ERROR_OK, ""};
     enum error_code code = raft_configuration_decode(entry->payload.bytes, &configuration, &inner);
     if (code)
-        return error_set(error, code, "configuration entry %llu: %s", (unsigned long long)entry->index, inner.text);
-    log->configurations = memory_grow(log->configurations, log->configuration_count, &log->configuration_capacity,
-                                      sizeof *log->configurations);
-    log->configurations[log->configuration_count++] = (struct raft_log_configuration){entry->index, configuration};
+        return error_set(error, code, "configuration entry %llu: %s",
+                         (unsigned long long)entry->index, inner.text);
+    log->configurations = memory_grow(log->configurations, log->configuration_count,
+                                      &log->configuration_capacity, sizeof *log->configurations);
+    log->configurations[log->configuration_count++] =
+        (struct raft_log_configuration){entry->index, configuration};
     log->configuration_changes++;
     return ERROR_OK;
 }
@@ -107,7 +115,8 @@ static void forget_configurations(struct raft_log *log, raft_index upto)
         raft_configuration_deinit(&log->configurations[count++].configuration);
     if (count == 0) return;
     log->configuration_count -= count;
-    memmove(log->configurations, log->configurations + count, log->configuration_count * sizeof *log->configurations);
+    memmove(log->configurations, log->configurations + count,
+            log->configuration_count * sizeof *log->configurations);
 }
 
 /* ---- the tail ---- */
@@ -143,8 +152,8 @@ bool raft_log_chain_at(const struct raft_log *log, raft_index index, uint64_t *c
     return true;
 }
 
-const struct raft_entry *raft_log_slice(const struct raft_log *log, raft_index first, raft_index last, size_t max_bytes,
-                                        size_t *count)
+const struct raft_entry *raft_log_slice(const struct raft_log *log, raft_index first,
+                                        raft_index last, size_t max_bytes, size_t *count)
 {
     assert(first >= raft_log_tail_first(log) && first <= last && last <= log->last_index);
     const struct raft_entry *entries = slot_of(log, first);
@@ -209,7 +218,8 @@ void raft_log_trim(struct raft_log *log, raft_index limit, size_t bytes_max)
 
 /* ---- changes ---- */
 
-enum error_code raft_log_append(struct raft_log *log, const struct raft_entry *entry, struct error *error)
+enum error_code raft_log_append(struct raft_log *log, const struct raft_entry *entry,
+                                struct error *error)
 {
     assert(entry->index == log->last_index + 1);
     assert(entry->term >= raft_log_last_term(log));
@@ -229,11 +239,14 @@ enum error_code raft_log_append(struct raft_log *log, const struct raft_entry *e
 void raft_log_truncate(struct raft_log *log, raft_index from)
 {
     assert(from > log->base.index && from <= log->last_index);
-    while (log->last_index >= from && log->tail_count > 0) drop_entry(log, log->last_index--);
+    while (log->last_index >= from && log->tail_count > 0)
+        drop_entry(log, log->last_index--);
     log->last_index = from - 1;
     log->last_known = false;
-    while (log->run_count > 0 && log->runs[log->run_count - 1].first >= from) log->run_count--;
-    while (log->configuration_count > 0 && log->configurations[log->configuration_count - 1].index >= from) {
+    while (log->run_count > 0 && log->runs[log->run_count - 1].first >= from)
+        log->run_count--;
+    while (log->configuration_count > 0 &&
+           log->configurations[log->configuration_count - 1].index >= from) {
         raft_configuration_deinit(&log->configurations[--log->configuration_count].configuration);
         log->configuration_changes++;
     }
@@ -279,21 +292,25 @@ void raft_log_install(struct raft_log *log, const struct raft_snapshot_meta *met
     log->run_count = 0;
     forget_configurations(log, UINT64_MAX);
     raft_configuration_deinit(&log->snapshot_configuration.configuration);
-    log->snapshot_configuration = (struct raft_log_configuration){meta->configuration_index, configuration};
+    log->snapshot_configuration =
+        (struct raft_log_configuration){meta->configuration_index, configuration};
     log->configuration_changes++;
 }
 
 /* ---- loading ---- */
 
-static enum error_code load_runs(struct raft_log *log, const struct raft_durable *durable, struct error *error)
+static enum error_code load_runs(struct raft_log *log, const struct raft_durable *durable,
+                                 struct error *error)
 {
     raft_index expected = log->base.index + 1;
     raft_term min_term = log->base.term;
     for (size_t i = 0; i < durable->run_count; i++) {
         const struct raft_term_run *run = &durable->runs[i];
-        bool in_order = i == 0 ? run->first == expected : run->first >= expected && run->term != min_term;
+        bool in_order =
+            i == 0 ? run->first == expected : run->first >= expected && run->term != min_term;
         if (!in_order || run->term < min_term || run->term == 0 || run->first > log->last_index) {
-            return error_set(error, ERROR_CORRUPT, "the log's terms are out of order at index %llu (term %llu)",
+            return error_set(error, ERROR_CORRUPT,
+                             "the log's terms are out of order at index %llu (term %llu)",
                              (unsigned long long)run->first, (unsigned long long)run->term);
         }
         push_run(log, run->first, run->term, 0);
@@ -303,12 +320,14 @@ static enum error_code load_runs(struct raft_log *log, const struct raft_durable
     if (log->run_count == 0 && log->last_index > log->base.index)
         return error_set(error, ERROR_CORRUPT, "the log's terms are missing");
     if (min_term > durable->hard_state.term) {
-        return error_set(error, ERROR_CORRUPT, "the log reaches term %llu, but the stored term is %llu",
-                         (unsigned long long)min_term, (unsigned long long)durable->hard_state.term);
+        return error_set(
+            error, ERROR_CORRUPT, "the log reaches term %llu, but the stored term is %llu",
+            (unsigned long long)min_term, (unsigned long long)durable->hard_state.term);
     }
     raft_term term = raft_log_term_at(log, durable->snapshot.index);
     if (term != durable->snapshot.term) {
-        return error_set(error, ERROR_CORRUPT, "the log has term %llu at %llu, where its snapshot ends in term %llu",
+        return error_set(error, ERROR_CORRUPT,
+                         "the log has term %llu at %llu, where its snapshot ends in term %llu",
                          (unsigned long long)term, (unsigned long long)durable->snapshot.index,
                          (unsigned long long)durable->snapshot.term);
     }
@@ -321,14 +340,17 @@ static enum error_code load_configurations(struct raft_log *log, const struct ra
     struct slice bytes = durable->snapshot.configuration;
     log->snapshot_configuration.index = durable->snapshot.configuration_index;
     if (bytes.size > 0) {
-        enum error_code code = raft_configuration_decode(bytes, &log->snapshot_configuration.configuration, error);
+        enum error_code code =
+            raft_configuration_decode(bytes, &log->snapshot_configuration.configuration, error);
         if (code) return code;
     }
     raft_index after = log->base.index;
     for (size_t i = 0; i < durable->configuration_count; i++) {
         const struct raft_entry *entry = &durable->configurations[i];
-        if (entry->index <= after || entry->index > log->last_index || entry->type != RAFT_CONFIGURATION) {
-            return error_set(error, ERROR_CORRUPT, "the log's configurations are out of order at index %llu",
+        if (entry->index <= after || entry->index > log->last_index ||
+            entry->type != RAFT_CONFIGURATION) {
+            return error_set(error, ERROR_CORRUPT,
+                             "the log's configurations are out of order at index %llu",
                              (unsigned long long)entry->index);
         }
         after = entry->index;
@@ -339,16 +361,19 @@ static enum error_code load_configurations(struct raft_log *log, const struct ra
     return ERROR_OK;
 }
 
-enum error_code raft_log_load(struct raft_log *log, const struct raft_durable *durable, struct error *error)
+enum error_code raft_log_load(struct raft_log *log, const struct raft_durable *durable,
+                              struct error *error)
 {
     const struct raft_snapshot_meta *snapshot = &durable->snapshot;
     if (durable->last_index < snapshot->index) {
         return error_set(error, ERROR_CORRUPT, "the log ends at %llu, before its snapshot at %llu",
-                         (unsigned long long)durable->last_index, (unsigned long long)snapshot->index);
+                         (unsigned long long)durable->last_index,
+                         (unsigned long long)snapshot->index);
     }
     if (durable->base.index > snapshot->index) {
-        return error_set(error, ERROR_CORRUPT, "the log begins after %llu, its snapshot ends at %llu",
-                         (unsigned long long)durable->base.index, (unsigned long long)snapshot->index);
+        return error_set(
+            error, ERROR_CORRUPT, "the log begins after %llu, its snapshot ends at %llu",
+            (unsigned long long)durable->base.index, (unsigned long long)snapshot->index);
     }
     log->base = durable->base;
     log->last_index = durable->last_index;

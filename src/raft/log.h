@@ -1,14 +1,16 @@
 /*
  * The core's view of the log: index-and-term arithmetic for the whole log, entries for its tail.
  *
- * - Terms of the whole log are kept as runs (first index, term): a log of a million entries and three terms is three
- *   runs. The base is the entry before the first: index 0, or where the log was compacted. The snapshot's index is the
- *   base or, while entries are kept for slow followers, after it.
- * - The tail is a ring of the newest entries, one slot per index (index modulo capacity), each with a reference to its
- *   payload. Everything not yet durable or not yet applied is in it. So are entries that a follower lacks, up to
- *   log_cache_bytes_max, and a few more (raft.c). Older entries are on the disk only.
- * - Every CONFIGURATION entry after the snapshot is kept decoded. The effective configuration is the last of them, or
- *   the snapshot's: a function of the log, never stored beside it.
+ * - Terms of the whole log are kept as runs (first index, term): a log of a million entries and
+ *   three terms is three runs. The base is the entry before the first: index 0, or where the log
+ *   was compacted. The snapshot's index is the base or, while entries are kept for slow followers,
+ *   after it.
+ * - The tail is a ring of the newest entries, one slot per index (index modulo capacity), each with
+ *   a reference to its payload. Everything not yet durable or not yet applied is in it. So are
+ *   entries that a follower lacks, up to log_cache_bytes_max, and a few more (raft.c). Older
+ *   entries are on the disk only.
+ * - Every CONFIGURATION entry after the snapshot is kept decoded. The effective configuration is
+ *   the last of them, or the snapshot's: a function of the log, never stored beside it.
  *
  * What is durable is the gate's concern (gate.h), not the log's.
  */
@@ -37,7 +39,8 @@ struct raft_log {
     raft_index last_index; /* base.index when empty */
     uint64_t last_chain;
     uint64_t last_time_ms;
-    bool last_known;           /* are last_chain and last_time_ms known? Not between a truncation and the next append */
+    /* are last_chain and last_time_ms known? Not between a truncation and the next append */
+    bool last_known;
     struct raft_log_run *runs; /* the first may begin before the log does */
     size_t run_count, run_capacity;
     struct raft_log_configuration *configurations;
@@ -51,41 +54,52 @@ struct raft_log {
 };
 
 void raft_log_deinit(struct raft_log *log); /* drops every reference */
-/* Loads what the disk holds into a zeroed log. CORRUPT or VERSION, with a text: the data contradicts itself. */
-enum error_code raft_log_load(struct raft_log *log, const struct raft_durable *durable, struct error *error);
+/* Loads what the disk holds into a zeroed log. CORRUPT or VERSION, with a text: the data
+ * contradicts itself. */
+enum error_code raft_log_load(struct raft_log *log, const struct raft_durable *durable,
+                              struct error *error);
 
-raft_term raft_log_term_at(const struct raft_log *log, raft_index index); /* 0: not known, or index 0 */
+/* 0: not known, or index 0 */
+raft_term raft_log_term_at(const struct raft_log *log, raft_index index);
 raft_term raft_log_last_term(const struct raft_log *log);
-/* The largest index up to `index` whose term is at most `term`: where a log that has `term` at `index` could still
- * agree with this one. At least the base's index. */
+/* The largest index up to `index` whose term is at most `term`: where a log that has `term` at
+ * `index` could still agree with this one. At least the base's index. */
 raft_index raft_log_last_at_most(const struct raft_log *log, raft_index index, raft_term term);
 /* The chain value of the entry at `index`. false: only the disk knows it. */
 bool raft_log_chain_at(const struct raft_log *log, raft_index index, uint64_t *chain);
 
 /* The effective configuration. `index` may be null. */
-const struct raft_configuration *raft_log_configuration(const struct raft_log *log, raft_index *index);
-/* The configuration before the effective one (the effective one itself, if the log holds no other). */
+const struct raft_configuration *raft_log_configuration(const struct raft_log *log,
+                                                        raft_index *index);
+/* The configuration before the effective one (the effective one itself, if the log holds no
+ * other). */
 const struct raft_configuration *raft_log_configuration_before(const struct raft_log *log);
 /* The configuration in force at `index`, at or after the snapshot. `at` may be null. */
-const struct raft_configuration *raft_log_configuration_at(const struct raft_log *log, raft_index index,
-                                                           raft_index *at);
+const struct raft_configuration *raft_log_configuration_at(const struct raft_log *log,
+                                                           raft_index index, raft_index *at);
 
-raft_index raft_log_tail_first(const struct raft_log *log); /* last_index + 1 when nothing is in memory */
-const struct raft_entry *raft_log_entry(const struct raft_log *log, raft_index index); /* null: not in the tail */
-/* Returns entries of the tail from `first` on that are contiguous in memory: up to `last` and max_bytes, but at least
- * one. Returns fewer where the ring wraps: call again for the rest. */
-const struct raft_entry *raft_log_slice(const struct raft_log *log, raft_index first, raft_index last, size_t max_bytes,
-                                        size_t *count);
+/* last_index + 1 when nothing is in memory */
+raft_index raft_log_tail_first(const struct raft_log *log);
+/* null: not in the tail */
+const struct raft_entry *raft_log_entry(const struct raft_log *log, raft_index index);
+/* Returns entries of the tail from `first` on that are contiguous in memory: up to `last` and
+ * max_bytes, but at least one. Returns fewer where the ring wraps: call again for the rest. */
+const struct raft_entry *raft_log_slice(const struct raft_log *log, raft_index first,
+                                        raft_index last, size_t max_bytes, size_t *count);
 
-/* Appends at last_index + 1 and takes a reference to the payload (or copies a borrowed one). `entry` carries term,
- * index and chain. CORRUPT or VERSION: a configuration that cannot be read; nothing changed. */
-enum error_code raft_log_append(struct raft_log *log, const struct raft_entry *entry, struct error *error);
-/* Removes every entry from `from` on (within the log). An append must follow: until then last_chain is unknown. */
+/* Appends at last_index + 1 and takes a reference to the payload (or copies a borrowed one).
+ * `entry` carries term, index and chain. CORRUPT or VERSION: a configuration that cannot be read;
+ * nothing changed. */
+enum error_code raft_log_append(struct raft_log *log, const struct raft_entry *entry,
+                                struct error *error);
+/* Removes every entry from `from` on (within the log). An append must follow: until then last_chain
+ * is unknown. */
 void raft_log_truncate(struct raft_log *log, raft_index from);
 /* Drops entries up to `limit` from the tail, oldest first, until it has no more than bytes_max. */
 void raft_log_trim(struct raft_log *log, raft_index limit, size_t bytes_max);
 
-/* A snapshot at an index within the log was taken. Its configuration is in force if no later entry holds one. */
+/* A snapshot at an index within the log was taken. Its configuration is in force if no later entry
+ * holds one. */
 void raft_log_snapshot(struct raft_log *log, const struct raft_snapshot_meta *meta);
 /* Forgets the entries up to `index`, which a snapshot covers. */
 void raft_log_compact(struct raft_log *log, raft_index index);

@@ -1,22 +1,27 @@
 /*
- * Membership: which servers belong to the cluster, and how that changes (§6; Ongaro §4, and his correction of 2015).
+ * Membership: which servers belong to the cluster, and how that changes (§6; Ongaro §4, and his
+ * correction of 2015).
  *
  * The paper's rules:
  * - A server uses the newest configuration in its log, committed or not.
- * - One voter more or less is one entry: majorities before and after it overlap (Ongaro §4.1). Several at once go
- *   through a joint configuration, which needs a majority of the old voters and one of the new (§6).
- * - Only one change is under way at a time, and a leader takes none before it has committed an entry of its term.
- *   Without the latter rule, leaders of different terms could make two majorities that do not overlap (2015).
+ * - One voter more or less is one entry: majorities before and after it overlap (Ongaro §4.1).
+ *   Several at once go through a joint configuration, which needs a majority of the old voters and
+ *   one of the new (§6).
+ * - Only one change is under way at a time, and a leader takes none before it has committed an
+ *   entry of its term. Without the latter rule, leaders of different terms could make two
+ *   majorities that do not overlap (2015).
  * - A new server first catches up without a vote (Ongaro §4.2.1).
- * - A leader that is not in the new configuration keeps leading, without counting itself, until that configuration is
- *   committed. Then it steps down (§6).
+ * - A leader that is not in the new configuration keeps leading, without counting itself, until
+ *   that configuration is committed. Then it steps down (§6).
  *
  * Where this differs from the paper:
- * - An entry that takes a server's vote away reaches that server only once it is committed. If the leader died earlier,
- *   the server could be the only one with the entry: no other server could win against its log, and it could not win
- *   without the dead leader, whose vote it may now need (two of two). A server that has the entry anyway still
- *   campaigns while the entry may be undone (Ongaro §4.2.2).
- * - Removed servers are told so, and stop campaigning. In the paper they campaign until they are shut down.
+ * - An entry that takes a server's vote away reaches that server only once it is committed. If the
+ *   leader died earlier, the server could be the only one with the entry: no other server could win
+ *   against its log, and it could not win without the dead leader, whose vote it may now need (two
+ *   of two). A server that has the entry anyway still campaigns while the entry may be undone
+ *   (Ongaro §4.2.2).
+ * - Removed servers are told so, and stop campaigning. In the paper they campaign until they are
+ *   shut down.
  */
 #include "raft/core.h"
 
@@ -24,7 +29,8 @@
 
 #include <string.h>
 
-#define DEPARTED_TIMEOUTS 4 /* election timeouts during which a removed server still gets messages */
+/* election timeouts during which a removed server still gets messages */
+#define DEPARTED_TIMEOUTS 4
 #define STUCK_TIMEOUTS    4 /* election timeouts without an entry taken */
 
 const struct raft_configuration *raft_effective(const struct raft *raft)
@@ -41,7 +47,8 @@ bool raft_configuration_pending(const struct raft *raft)
 
 /* ---- how much of the log each server may be sent ---- */
 
-static bool new_majority_has(const struct raft *raft, const struct raft_configuration *newest, raft_index index)
+static bool new_majority_has(const struct raft *raft, const struct raft_configuration *newest,
+                             raft_index index)
 {
     size_t voters = 0, have = 0;
     for (size_t i = 0; i < newest->server_count; i++) {
@@ -53,9 +60,10 @@ static bool new_majority_has(const struct raft *raft, const struct raft_configur
     return have > voters / 2;
 }
 
-/* Returns the last entry that the server may be sent. A server that loses its vote gets the entry that takes it, and
- * later ones, only once that entry is committed. A joint configuration cannot be committed without the outgoing voters:
- * they get it once a majority of the remaining voters has it. */
+/* Returns the last entry that the server may be sent. A server that loses its vote gets the entry
+ * that takes it, and later ones, only once that entry is committed. A joint configuration cannot be
+ * committed without the outgoing voters: they get it once a majority of the remaining voters has
+ * it. */
 raft_index raft_last_for(const struct raft *raft, const struct raft_peer *peer)
 {
     raft_index index;
@@ -75,7 +83,8 @@ bool raft_held_back(const struct raft *raft, const struct raft_peer *peer)
 
 /* ---- catching up in rounds (Ongaro §4.2.1) ---- */
 
-/* Each round sends what the log held when the round began. If the server is fast enough, each round is shorter. */
+/* Each round sends what the log held when the round began. If the server is fast enough, each round
+ * is shorter. */
 void raft_catch_up_begin(struct raft *raft, struct raft_peer *peer, raft_index last)
 {
     struct raft_catch_up *catch_up = &peer->catch_up;
@@ -94,8 +103,9 @@ void raft_catch_up_moved(struct raft *raft, struct raft_peer *peer)
     catch_up->target = 0;
 }
 
-/* A server whose last round took less than an election timeout may become a voter: it would delay a commit no longer
- * than an election does. So may one that lacks nothing: no further round begins until something is proposed. */
+/* A server whose last round took less than an election timeout may become a voter: it would delay a
+ * commit no longer than an election does. So may one that lacks nothing: no further round begins
+ * until something is proposed. */
 bool raft_caught_up(const struct raft *raft, const struct raft_peer *peer)
 {
     const struct raft_catch_up *catch_up = &peer->catch_up;
@@ -122,16 +132,21 @@ static const struct {
 } refusals[] = {
     [RAFT_REFUSAL_NOT_LEADER] = {ERROR_NOT_LEADER, "this node does not lead"},
     [RAFT_REFUSAL_DISK_FULL] = {ERROR_DISK_FULL, "the disk is full"},
-    [RAFT_REFUSAL_PENDING] = {ERROR_UNAVAILABLE, "another change of membership is not complete yet"},
-    [RAFT_REFUSAL_TOO_EARLY] = {ERROR_UNAVAILABLE, "this leader has not committed an entry of its term yet"},
+    [RAFT_REFUSAL_PENDING] = {ERROR_UNAVAILABLE,
+                              "another change of membership is not complete yet"},
+    [RAFT_REFUSAL_TOO_EARLY] = {ERROR_UNAVAILABLE,
+                                "this leader has not committed an entry of its term yet"},
     [RAFT_REFUSAL_TRANSFER] = {ERROR_UNAVAILABLE, "a leadership transfer is in progress"},
     [RAFT_REFUSAL_STALE] = {ERROR_CONFLICT, "the membership is not the expected one any more"},
-    [RAFT_REFUSAL_MALFORMED] = {ERROR_BAD_REQUEST, "the servers must be sorted by id, none twice, each a voter or a "
-                                                   "learner with an incarnation and an address"},
+    [RAFT_REFUSAL_MALFORMED] = {ERROR_BAD_REQUEST,
+                                "the servers must be sorted by id, none twice, each a voter or a "
+                                "learner with an incarnation and an address"},
     [RAFT_REFUSAL_NO_VOTERS] = {ERROR_BAD_REQUEST, "no voter would be left"},
     [RAFT_REFUSAL_NO_CHANGE] = {ERROR_BAD_REQUEST, "that changes nothing"},
-    [RAFT_REFUSAL_INCARNATION] = {ERROR_BAD_REQUEST, "a server that lost its disk is to be removed, then added"},
-    [RAFT_REFUSAL_NOT_CAUGHT_UP] = {ERROR_UNAVAILABLE, "a new voter must be a learner that has caught up"},
+    [RAFT_REFUSAL_INCARNATION] = {ERROR_BAD_REQUEST,
+                                  "a server that lost its disk is to be removed, then added"},
+    [RAFT_REFUSAL_NOT_CAUGHT_UP] = {ERROR_UNAVAILABLE,
+                                    "a new voter must be a learner that has caught up"},
 };
 
 static enum raft_refusal check_servers(const struct raft_configuration *wanted)
@@ -141,14 +156,16 @@ static enum raft_refusal check_servers(const struct raft_configuration *wanted)
         const struct raft_server *server = &wanted->servers[i];
         bool sorted = i == 0 || strcmp(server[-1].id.text, server->id.text) < 0;
         bool known = server->role == RAFT_VOTER || server->role == RAFT_LEARNER;
-        if (!sorted || !known || !id_valid(server->id.text) || server->incarnation == 0 || server->address_count == 0)
+        if (!sorted || !known || !id_valid(server->id.text) || server->incarnation == 0 ||
+            server->address_count == 0)
             return RAFT_REFUSAL_MALFORMED;
         if (server->role == RAFT_VOTER) voters++;
     }
     return voters > 0 ? RAFT_REFUSAL_NONE : RAFT_REFUSAL_NO_VOTERS;
 }
 
-static enum raft_refusal check_difference(const struct raft *raft, const struct raft_configure *change)
+static enum raft_refusal check_difference(const struct raft *raft,
+                                          const struct raft_configure *change)
 {
     const struct raft_configuration *now = raft_effective(raft);
     const struct raft_configuration *wanted = change->wanted;
@@ -179,12 +196,14 @@ static enum raft_refusal refusal_of(const struct raft *raft, const struct raft_c
 }
 
 /* The new configuration is in force at once, for as long as its entry is in the log. */
-static void append_configuration(struct raft *raft, struct raft_configuration *next, struct raft_entry *entry)
+static void append_configuration(struct raft *raft, struct raft_configuration *next,
+                                 struct raft_entry *entry)
 {
     struct buffer bytes = {0};
     raft_configuration_encode(next, &bytes);
     entry->type = RAFT_CONFIGURATION;
-    entry->payload = (struct raft_payload){NULL, buffer_slice(&bytes)}; /* the log makes its own copy */
+    /* the log makes its own copy */
+    entry->payload = (struct raft_payload){NULL, buffer_slice(&bytes)};
     raft_append_own(raft, entry);
     buffer_deinit(&bytes);
     raft_configuration_deinit(next);
@@ -195,7 +214,8 @@ enum error_code raft_configure(struct raft *raft, const struct raft_event *event
     struct raft_configure *change = event->configure;
     change->refusal = refusal_of(raft, change);
     if (change->refusal)
-        return error_set(raft->error, refusals[change->refusal].code, "%s", refusals[change->refusal].text);
+        return error_set(raft->error, refusals[change->refusal].code, "%s",
+                         refusals[change->refusal].text);
     raft_index previous;
     const struct raft_configuration *from = raft_log_configuration(&raft->log, &previous);
     struct raft_configuration next = {0};
@@ -209,8 +229,9 @@ enum error_code raft_configure(struct raft *raft, const struct raft_event *event
 
 /* ---- what follows from a change ---- */
 
-/* Once a joint configuration is committed, the leader appends the final one (§6). Once a final one is committed, a
- * leader that is no longer a voter steps down. Both need a committed entry of this term. */
+/* Once a joint configuration is committed, the leader appends the final one (§6). Once a final one
+ * is committed, a leader that is no longer a voter steps down. Both need a committed entry of this
+ * term. */
 void raft_follow_membership(struct raft *raft)
 {
     raft_index index;
@@ -222,7 +243,8 @@ void raft_follow_membership(struct raft *raft)
         raft_configuration_settled(effective, index, &next);
         append_configuration(raft, &next, &entry);
     } else if (!raft_configuration_stays_voter(effective, &raft->id)) {
-        raft_replicate(raft); /* other servers may have been removed with it: only this leader can tell them */
+        /* other servers may have been removed with it: only this leader can tell them */
+        raft_replicate(raft);
         raft_transfer_at_once(raft, raft->log.last_index);
         raft_become_follower(raft, raft->hard_state.term, NULL);
     }
@@ -245,7 +267,8 @@ static void add_peer(struct raft *raft, const struct raft_peers *before, const s
     peer->voter = raft_configuration_is_voter(raft_effective(raft), id);
 }
 
-/* The most recently removed come first, then those removed earlier: so the ones that expire first come last. */
+/* The most recently removed come first, then those removed earlier: so the ones that expire first
+ * come last. */
 static void keep_departed(struct raft_peers *peers, struct raft_peers *before, uint64_t until_us)
 {
     for (size_t i = 0; i < before->count; i++) {
@@ -260,8 +283,8 @@ static void keep_departed(struct raft_peers *peers, struct raft_peers *before, u
     }
 }
 
-/* Remaining servers keep their progress; a server that returns starts over. Removed ones are kept as departed until
- * `departed_until_us` (0: they are dropped). */
+/* Remaining servers keep their progress; a server that returns starts over. Removed ones are kept
+ * as departed until `departed_until_us` (0: they are dropped). */
 static void renew_peers(struct raft *raft, uint64_t departed_until_us)
 {
     const struct raft_configuration *configuration = raft_effective(raft);
@@ -270,15 +293,18 @@ static void renew_peers(struct raft *raft, uint64_t departed_until_us)
     peers->peers = memory_zero(capacity, sizeof *peers->peers);
     peers->count = 0;
     peers->status = memory_resize(peers->status, capacity, sizeof *peers->status);
-    for (size_t i = 0; i < configuration->server_count; i++) add_peer(raft, &before, &configuration->servers[i].id);
-    for (size_t i = 0; i < configuration->outgoing_count; i++) add_peer(raft, &before, &configuration->outgoing[i]);
+    for (size_t i = 0; i < configuration->server_count; i++)
+        add_peer(raft, &before, &configuration->servers[i].id);
+    for (size_t i = 0; i < configuration->outgoing_count; i++)
+        add_peer(raft, &before, &configuration->outgoing[i]);
     if (departed_until_us > 0) keep_departed(peers, &before, departed_until_us);
-    for (size_t i = 0; i < before.count; i++) memory_free(before.peers[i].flights);
+    for (size_t i = 0; i < before.count; i++)
+        memory_free(before.peers[i].flights);
     memory_free(before.peers);
 }
 
-/* A leader tells removed servers for a while that they are removed, by sending the committed entry itself. New voters
- * have an election timeout to answer before they count as out of reach. */
+/* A leader tells removed servers for a while that they are removed, by sending the committed entry
+ * itself. New voters have an election timeout to answer before they count as out of reach. */
 void raft_follow_configuration(struct raft *raft)
 {
     struct raft_peers *peers = &raft->peers;
@@ -288,7 +314,8 @@ void raft_follow_configuration(struct raft *raft)
     uint64_t departed_until_us = leads ? raft->now_us + DEPARTED_TIMEOUTS * timeout_us : 0;
     for (size_t i = 0; leads && i < peers->count; i++) {
         struct raft_peer *peer = &peers->peers[i];
-        if (peer->departed && raft_held_back(raft, peer)) peer->departed_until_us = departed_until_us;
+        if (peer->departed && raft_held_back(raft, peer))
+            peer->departed_until_us = departed_until_us;
     }
     while (peers->count > 0 && peers->peers[peers->count - 1].departed &&
            (!leads || peers->peers[peers->count - 1].departed_until_us <= raft->now_us)) {
@@ -303,7 +330,8 @@ void raft_follow_configuration(struct raft *raft)
 
 void raft_peers_deinit(struct raft_peers *peers)
 {
-    for (size_t i = 0; i < peers->count; i++) memory_free(peers->peers[i].flights);
+    for (size_t i = 0; i < peers->count; i++)
+        memory_free(peers->peers[i].flights);
     memory_free(peers->peers);
     memory_free(peers->status);
 }

@@ -1,12 +1,15 @@
 /*
- * The core's entry point: takes one event, lets one handler change the state, and emits the consequences.
+ * The core's entry point: takes one event, lets one handler change the state, and emits the
+ * consequences.
  *
  * Figure 2's rules for all servers are here:
- * - A higher term, in a request or in an answer, makes a server a follower (§5.1): see raises and follow_term.
+ * - A higher term, in a request or in an answer, makes a server a follower (§5.1): see raises and
+ *   follow_term.
  * - Committed entries are applied, in order: see emit_apply.
  *
- * Read on in election.c (who leads), leader.c and follower.c (AppendEntries), reads.c, membership.c, transfer.c,
- * snapshot.c and install.c, slow_link.c, gate.h (what waits for the disk), log.h.
+ * Read on in election.c (who leads), leader.c and follower.c (AppendEntries), reads.c,
+ * membership.c, transfer.c, snapshot.c and install.c, slow_link.c, gate.h (what waits for the
+ * disk), log.h.
  */
 #include "raft/core.h"
 
@@ -14,7 +17,8 @@
 
 #include <assert.h>
 
-static raft_event_handler on_start, on_timer, on_receive, on_persisted, on_persist_refused, on_applied;
+static raft_event_handler on_start, on_timer, on_receive, on_persisted, on_persist_refused,
+    on_applied;
 static void finish(struct raft *raft);
 static void reset(struct raft_arena *arena);
 
@@ -33,7 +37,8 @@ void raft_adjust(struct raft *raft, const struct raft_settings *settings)
 {
     const struct raft_settings *now = &raft->settings;
     assert(settings->election_timeout_us == now->election_timeout_us);
-    assert(settings->heartbeat_us == now->heartbeat_us && settings->append_bytes_max == now->append_bytes_max);
+    assert(settings->heartbeat_us == now->heartbeat_us &&
+           settings->append_bytes_max == now->append_bytes_max);
     assert(settings->leases == now->leases && settings->clock_drift_ppm == now->clock_drift_ppm);
     assert(settings->append_window > 0);
     assert(settings->snapshot_chunk_bytes > 0 && settings->snapshot_window > 0);
@@ -54,8 +59,8 @@ void raft_free(struct raft *raft)
     memory_free(raft);
 }
 
-enum error_code raft_step(struct raft *raft, const struct raft_event *event, struct raft_effects *effects,
-                          struct error *error)
+enum error_code raft_step(struct raft *raft, const struct raft_event *event,
+                          struct raft_effects *effects, struct error *error)
 {
     static raft_event_handler *const handlers[] = {
         [RAFT_EVENT_START] = on_start,
@@ -87,7 +92,8 @@ enum error_code raft_step(struct raft *raft, const struct raft_event *event, str
     reset(&raft->arena);
     enum error_code code = handlers[event->type](raft, event);
     raft->error = NULL;
-    if (code != ERROR_CORRUPT && code != ERROR_VERSION) finish(raft); /* else the node stops: nothing more goes out */
+    /* else the node stops: nothing more goes out */
+    if (code != ERROR_CORRUPT && code != ERROR_VERSION) finish(raft);
     *effects = (struct raft_effects){raft->arena.effects, raft->arena.count};
     return code;
 }
@@ -103,18 +109,21 @@ static enum error_code on_start(struct raft *raft, const struct raft_event *even
     raft->incarnation = event->start.incarnation;
     random_init(&raft->random, event->start.seed);
     raft->hard_state = durable->hard_state;
-    raft->gate.durable = (struct raft_disk_state){raft->hard_state, raft->log.last_index, raft->log.last_index};
+    raft->gate.durable =
+        (struct raft_disk_state){raft->hard_state, raft->log.last_index, raft->log.last_index};
     raft->commit_index = raft->applied_index = raft->emitted.applied = durable->snapshot.index;
     raft->stored_commit_index = durable->committed;
     if (durable->snapshot.index > 0) raft_snapshots_add(raft, &durable->snapshot);
-    raft->emitted.snapshot_from = durable->snapshot.index; /* the store deletes older ones when it opens */
+    /* the store deletes older ones when it opens */
+    raft->emitted.snapshot_from = durable->snapshot.index;
     raft->settled_index = raft->commit_index;
     raft_lease_remember(raft);
     raft_dropped_remember(raft, durable->dropped);
     raft_restart_election_timeout(raft);
     raft_follow_configuration(raft);
 
-    /* A single voter need not wait for a leader: it campaigns at once, unless a promise may still bind it. */
+    /* A single voter need not wait for a leader: it campaigns at once, unless a promise may still
+     * bind it. */
     if (!raft_may_campaign(raft) || raft->peers.count > 0) return ERROR_OK;
     raft->election_timeout_us = raft->silent_until_us - raft->now_us;
     raft_election_timer(raft);
@@ -157,8 +166,8 @@ static enum error_code on_persisted(struct raft *raft, const struct raft_event *
     return ERROR_OK;
 }
 
-/* A server that cannot write must not lead: it would hold up the others. It tells the best of them to campaign, so that
- * they need not wait for an election timeout. */
+/* A server that cannot write must not lead: it would hold up the others. It tells the best of them
+ * to campaign, so that they need not wait for an election timeout. */
 static enum error_code on_persist_refused(struct raft *raft, const struct raft_event *event)
 {
     uint64_t retry_us = raft->now_us + raft->settings.disk_retry_us;
@@ -178,26 +187,30 @@ static enum error_code on_applied(struct raft *raft, const struct raft_event *ev
 /* ---- messages: what their term means, and who handles them ---- */
 
 struct message_row {
-    bool raises; /* a higher term makes a follower before the handler runs; else the handler decides */
+    /* a higher term makes a follower before the handler runs; else the handler decides */
+    bool raises;
     raft_message_handler *handle;
 };
 
 /* A granted pre-vote is of a term that nobody has entered. */
-static bool raises(const struct raft *raft, const struct message_row *row, const struct raft_message *message)
+static bool raises(const struct raft *raft, const struct message_row *row,
+                   const struct raft_message *message)
 {
     if (message->term <= raft->hard_state.term || !row->raises) return false;
     return message->type != RAFT_VOTE || !(message->vote.pre && message->vote.granted);
 }
 
-/* Answers from outside the configuration are ignored, whatever their term: such servers were removed. */
+/* Answers from outside the configuration are ignored, whatever their term: such servers were
+ * removed. */
 static bool from_nonmember(const struct raft *raft, const struct raft_message *message)
 {
     return !raft_configuration_find(raft_effective(raft), &message->from) &&
            !raft_configuration_is_voter(raft_effective(raft), &message->from);
 }
 
-/* A server without a vote may be in a later term, because it campaigned before it was demoted. Only a leader of a still
- * later term can lead it. So its leader campaigns again at once, before others time out (bug 20). */
+/* A server without a vote may be in a later term, because it campaigned before it was demoted. Only
+ * a leader of a still later term can lead it. So its leader campaigns again at once, before others
+ * time out (bug 20). */
 static void follow_term(struct raft *raft, const struct raft_message *message)
 {
     bool led = raft->role == RAFT_LEADER;
@@ -221,7 +234,8 @@ static enum error_code on_receive(struct raft *raft, const struct raft_event *ev
         [RAFT_RECEIVING] = {false, raft_receive_receiving},
     };
     const struct raft_message *message = event->message;
-    if ((size_t)message->type >= sizeof rows / sizeof *rows || !rows[message->type].handle) return ERROR_OK;
+    if ((size_t)message->type >= sizeof rows / sizeof *rows || !rows[message->type].handle)
+        return ERROR_OK;
     if (!raft_is_self(raft, &message->to) || raft_is_self(raft, &message->from)) return ERROR_OK;
     const struct message_row *row = &rows[message->type];
     if (raises(raft, row, message)) {
@@ -239,18 +253,22 @@ static void emit_role(struct raft *raft)
     if (emitted->configuration_changes != raft->log.configuration_changes) {
         emitted->configuration_changes = raft->log.configuration_changes;
         struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_CONFIGURATION);
-        effect->configuration.configuration = raft_log_configuration(&raft->log, &effect->configuration.index);
+        effect->configuration.configuration =
+            raft_log_configuration(&raft->log, &effect->configuration.index);
     }
-    const struct raft_role_state part = {raft->role, raft->hard_state.term, raft->leader}, *last = &emitted->part;
-    bool same = last->role == part.role && last->term == part.term && raft_id_equal(&last->leader, &part.leader);
+    const struct raft_role_state part = {raft->role, raft->hard_state.term, raft->leader},
+                                 *last = &emitted->part;
+    bool same = last->role == part.role && last->term == part.term &&
+                raft_id_equal(&last->leader, &part.leader);
     if (emitted->role_emitted && same) return;
     emitted->role_emitted = true;
     emitted->part = part;
     raft_emit(raft, RAFT_EFFECT_ROLE)->role = part;
 }
 
-/* A committed entry is applied once it is durable here as well, so that a restart finds it (the paper's servers write
- * before they acknowledge; here a majority of others may be faster than this disk). */
+/* A committed entry is applied once it is durable here as well, so that a restart finds it (the
+ * paper's servers write before they acknowledge; here a majority of others may be faster than this
+ * disk). */
 static void emit_apply(struct raft *raft)
 {
     raft_index last = raft_min(raft->commit_index, raft->gate.durable.index);
@@ -261,15 +279,18 @@ static void emit_apply(struct raft *raft)
     raft->emitted.applied = last;
 }
 
-/* DEADLINE says when the core must run next. It is emitted only if it is earlier than the last one. So a follower that
- * hears its leader ten times a second wakes once per election timeout, and sets the next deadline. */
+/* DEADLINE says when the core must run next. It is emitted only if it is earlier than the last one.
+ * So a follower that hears its leader ten times a second wakes once per election timeout, and sets
+ * the next deadline. */
 static void emit_deadline(struct raft *raft)
 {
     const struct raft_gate *gate = &raft->gate;
     bool leads = raft->role == RAFT_LEADER;
     uint64_t deadline_us = leads ? raft_leader_deadline(raft) : raft_election_deadline(raft);
-    if (raft->asking.identity != 0) deadline_us = raft_min_deadline(deadline_us, raft_asking_deadline(raft));
-    if (gate->refused && !gate->retrying) deadline_us = raft_min_deadline(deadline_us, gate->retry_us);
+    if (raft->asking.identity != 0)
+        deadline_us = raft_min_deadline(deadline_us, raft_asking_deadline(raft));
+    if (gate->refused && !gate->retrying)
+        deadline_us = raft_min_deadline(deadline_us, gate->retry_us);
     uint64_t emitted_us = raft->emitted.deadline_us;
     if (deadline_us == 0 || (emitted_us != 0 && emitted_us <= deadline_us)) return;
     raft->emitted.deadline_us = deadline_us;
@@ -282,7 +303,8 @@ static void check(const struct raft *raft)
     assert(raft->commit_index >= raft->log.base.index);
     assert(raft->commit_index <= raft->log.last_index);
     assert(raft->gate.durable.index <= raft->log.last_index);
-    assert(raft_log_tail_first(&raft->log) <= raft->gate.durable.index + 1); /* what is not durable is in memory */
+    /* what is not durable is in memory */
+    assert(raft_log_tail_first(&raft->log) <= raft->gate.durable.index + 1);
     assert(raft_log_last_term(&raft->log) <= raft->hard_state.term);
     assert(raft->emitted.applied <= raft->commit_index);
     assert(raft->emitted.applied <= raft->gate.durable.index);
@@ -298,8 +320,9 @@ static void check(const struct raft *raft)
     }
 }
 
-/* Of the applied entries that no follower lacks, only the newest stay: for a follower that is a little slow when this
- * server begins to lead. So new entries reuse memory that is still in the processor's caches. */
+/* Of the applied entries that no follower lacks, only the newest stay: for a follower that is a
+ * little slow when this server begins to lead. So new entries reuse memory that is still in the
+ * processor's caches. */
 static void trim_unneeded(struct raft *raft)
 {
     enum { SPARE_ENTRIES = 1024, SPARE_BYTES = 8 << 20 };
@@ -310,10 +333,12 @@ static void trim_unneeded(struct raft *raft)
     raft_log_trim(&raft->log, unneeded, SPARE_BYTES);
 }
 
-/* Handlers only change the state. Its consequences are found here, by comparing it with what was emitted before. */
+/* Handlers only change the state. Its consequences are found here, by comparing it with what was
+ * emitted before. */
 static void finish(struct raft *raft)
 {
-    /* The tail is trimmed first, because messages will point into it. Applied entries are durable, so they may go. */
+    /* The tail is trimmed first, because messages will point into it. Applied entries are durable,
+     * so they may go. */
     raft_log_trim(&raft->log, raft->applied_index, raft->settings.log_cache_bytes_max);
     trim_unneeded(raft);
     raft_dropped_forget(raft);
@@ -334,7 +359,8 @@ static void finish(struct raft *raft)
 
 static void reset(struct raft_arena *arena)
 {
-    for (size_t i = 0; i < arena->entry_count; i++) raft_entry_drop(&arena->entries[i]);
+    for (size_t i = 0; i < arena->entry_count; i++)
+        raft_entry_drop(&arena->entries[i]);
     arena->entry_count = 0;
     arena->count = 0;
     raft_entry_drop(&arena->chunk);
@@ -344,7 +370,8 @@ static void reset(struct raft_arena *arena)
 struct raft_effect *raft_emit(struct raft *raft, enum raft_effect_type type)
 {
     struct raft_arena *arena = &raft->arena;
-    arena->effects = memory_grow(arena->effects, arena->count, &arena->capacity, sizeof *arena->effects);
+    arena->effects =
+        memory_grow(arena->effects, arena->count, &arena->capacity, sizeof *arena->effects);
     struct raft_effect *effect = &arena->effects[arena->count++];
     effect->type = type;
     return effect;
@@ -356,13 +383,18 @@ void raft_send(struct raft *raft, const struct raft_message *message)
     raft_emit(raft, RAFT_EFFECT_SEND)->message = *message;
 }
 
-struct raft_message raft_message_to(const struct raft *raft, enum raft_message_type type, const struct raft_id *to)
+struct raft_message raft_message_to(const struct raft *raft, enum raft_message_type type,
+                                    const struct raft_id *to)
 {
-    return (struct raft_message){
-        .type = type, .from = raft->id, .to = *to, .term = raft->hard_state.term, .urgent = raft_is_urgent(raft, type)};
+    return (struct raft_message){.type = type,
+                                 .from = raft->id,
+                                 .to = *to,
+                                 .term = raft->hard_state.term,
+                                 .urgent = raft_is_urgent(raft, type)};
 }
 
-const struct raft_entry *raft_arena_entries(struct raft_arena *arena, const struct raft_entry *entries, size_t count)
+const struct raft_entry *raft_arena_entries(struct raft_arena *arena,
+                                            const struct raft_entry *entries, size_t count)
 {
     assert(arena->entry_count == 0); /* growing would move what a message already points to */
     arena->entries = memory_resize(arena->entries, count, sizeof *arena->entries);

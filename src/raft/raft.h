@@ -1,18 +1,22 @@
 /*
- * The Raft core: the protocol as a pure function of its events. No I/O, no clock, no randomness but the seed it is
- * started with, no threads, no globals. The same object runs in production and in the simulator.
+ * The Raft core: the protocol as a pure function of its events. No I/O, no clock, no randomness but
+ * the seed it is started with, no threads, no globals. The same object runs in production and in
+ * the simulator.
  *
  * The contract:
- * - Every effect may be carried out at once, in the order given. Messages that may only leave once something is durable
- *   (votes, vote requests, append results) are held inside and released by PERSISTED: the host cannot send them early.
- * - Persists are numbered. PERSISTED n says that every write up to n is durable. A truncation clamps what earlier
- *   numbers stand for. The leader sends entries while its own disk writes them (Ongaro §10.2.1), and counts itself only
- *   as far as they are durable.
- * - An event is borrowed for the call, except that payload references of entries are taken where they are kept. Effects
- *   point into the core's arena and are valid until the next raft_step on it.
+ * - Every effect may be carried out at once, in the order given. Messages that may only leave once
+ *   something is durable (votes, vote requests, append results) are held inside and released by
+ *   PERSISTED: the host cannot send them early.
+ * - Persists are numbered. PERSISTED n says that every write up to n is durable. A truncation
+ *   clamps what earlier numbers stand for. The leader sends entries while its own disk writes them
+ *   (Ongaro §10.2.1), and counts itself only as far as they are durable.
+ * - An event is borrowed for the call, except that payload references of entries are taken where
+ *   they are kept. Effects point into the core's arena and are valid until the next raft_step on
+ *   it.
  * - Not durable, rebuilt at start: role, leader, commit, progress. Durable: term, vote, log.
- * - Snapshots are the owner's files. The core says what to read, write, install and delete, and never holds more than a
- *   chunk. This folder's README.md lists what the owner does for each effect.
+ * - Snapshots are the owner's files. The core says what to read, write, install and delete, and
+ *   never holds more than a chunk. This folder's README.md lists what the owner does for each
+ *   effect.
  */
 #ifndef MOONCLAVE_RAFT_RAFT_H
 #define MOONCLAVE_RAFT_RAFT_H
@@ -23,11 +27,14 @@
 
 struct raft; /* one server's core */
 
-/* How much a server keeps of what its newest snapshot replaces. The owner lowers this when disk space is short. */
+/* How much a server keeps of what its newest snapshot replaces. The owner lowers this when disk
+ * space is short. */
 enum raft_keep {
-    RAFT_KEEP_TRAILING, /* trailing_entries, and what a follower needs during and after the transfer of a snapshot */
-    RAFT_KEEP_NEEDED,   /* the same, but only while a follower that answers lacks an entry of the snapshot */
-    RAFT_KEEP_NOTHING,  /* such a follower gets the newest snapshot */
+    /* trailing_entries, and what a follower needs during and after the transfer of a snapshot */
+    RAFT_KEEP_TRAILING,
+    /* the same, but only while a follower that answers lacks an entry of the snapshot */
+    RAFT_KEEP_NEEDED,
+    RAFT_KEEP_NOTHING, /* such a follower gets the newest snapshot */
 };
 
 struct raft_settings {
@@ -38,15 +45,19 @@ struct raft_settings {
     size_t append_window; /* messages in flight per follower while replicating; one while probing */
     size_t uncommitted_bytes_max;
     size_t log_cache_bytes_max;
-    bool leases;                 /* reads may be answered by the leader's lease. Voters also keep their promise to a
-                                    leader across a new term or a restart: other leaders' leases rely on it */
-    uint32_t clock_drift_ppm;    /* how far any server's clock rate may be off, in millionths: shortens the lease */
+    /* reads may be answered by the leader's lease. Voters also keep their promise to a leader
+     * across a new term or a restart: other leaders' leases rely on it */
+    bool leases;
+    /* how far any server's clock rate may be off, in millionths: shortens the lease */
+    uint32_t clock_drift_ppm;
     size_t snapshot_chunk_bytes; /* of a snapshot in one message */
     size_t snapshot_window;      /* chunks in flight per follower */
     size_t trailing_entries;     /* kept in the log before a snapshot's end, for slow followers */
     enum raft_keep keep;
-    bool holds_offers;      /* a newer snapshot does not replace one that is offered: a follower is preparing for it */
-    uint64_t slow_write_us; /* a disk that takes this long for a write may be too slow to lead; 0: no disk is */
+    /* a newer snapshot does not replace one that is offered: a follower is preparing for it */
+    bool holds_offers;
+    /* a disk that takes this long for a write may be too slow to lead; 0: no disk is */
+    uint64_t slow_write_us;
 };
 
 /* ---- events ---- */
@@ -58,21 +69,26 @@ enum raft_event_type {
     RAFT_EVENT_PROPOSE,
     RAFT_EVENT_READ,
     RAFT_EVENT_PERSISTED,
-    RAFT_EVENT_PERSIST_REFUSED, /* disk full, rolled back: this write and every later one outstanding was not done */
-    RAFT_EVENT_LOG_READ,        /* answers READ_LOG */
-    RAFT_EVENT_APPLIED,         /* the machine has applied up to index */
-    RAFT_EVENT_UNREACHABLE,     /* the connection to a peer broke: messages may be lost */
-    RAFT_EVENT_GONE,            /* a peer has closed its connections and refuses new ones; it may still be alive */
-    RAFT_EVENT_REACHED,         /* a new connection to a peer takes messages */
-    RAFT_EVENT_ARRIVING,        /* bytes of a peer keep arriving, and its later messages wait behind them */
-    RAFT_EVENT_CONFIGURE,       /* a change of membership, at the leader */
-    RAFT_EVENT_TRANSFER,        /* a transfer of leadership, at the leader */
-    RAFT_EVENT_SNAPSHOT_TAKEN,  /* the owner's snapshot at an applied index is complete and synced, and the node would
-                                   start from it: the log before it may be removed. Ignored when not newer */
-    RAFT_EVENT_CHUNK_READ,      /* answers CHUNK_READ */
-    RAFT_EVENT_CHUNK_WRITTEN,   /* answers CHUNK_WRITE */
+    /* disk full, rolled back: this write and every later one outstanding was not done */
+    RAFT_EVENT_PERSIST_REFUSED,
+    RAFT_EVENT_LOG_READ,    /* answers READ_LOG */
+    RAFT_EVENT_APPLIED,     /* the machine has applied up to index */
+    RAFT_EVENT_UNREACHABLE, /* the connection to a peer broke: messages may be lost */
+    /* a peer has closed its connections and refuses new ones; it may still be alive */
+    RAFT_EVENT_GONE,
+    RAFT_EVENT_REACHED, /* a new connection to a peer takes messages */
+    /* bytes of a peer keep arriving, and its later messages wait behind them */
+    RAFT_EVENT_ARRIVING,
+    RAFT_EVENT_CONFIGURE, /* a change of membership, at the leader */
+    RAFT_EVENT_TRANSFER,  /* a transfer of leadership, at the leader */
+    /* the owner's snapshot at an applied index is complete and synced, and the node would start
+     * from it: the log before it may be removed. Ignored when not newer */
+    RAFT_EVENT_SNAPSHOT_TAKEN,
+    RAFT_EVENT_CHUNK_READ,         /* answers CHUNK_READ */
+    RAFT_EVENT_CHUNK_WRITTEN,      /* answers CHUNK_WRITE */
     RAFT_EVENT_SNAPSHOT_INSTALLED, /* answers SNAPSHOT_INSTALL: durable */
-    RAFT_EVENT_SNAPSHOT_FAILED,    /* answers CHUNK_WRITE or SNAPSHOT_INSTALL: not done (disk full, or damaged bytes) */
+    /* answers CHUNK_WRITE or SNAPSHOT_INSTALL: not done (disk full, or damaged bytes) */
+    RAFT_EVENT_SNAPSHOT_FAILED,
 };
 
 /* How a read is confirmed. Both are linearizable. Without a valid lease, LEASE works like ROUND. */
@@ -86,25 +102,30 @@ enum raft_refusal {
     RAFT_REFUSAL_NONE,
     RAFT_REFUSAL_NOT_LEADER,
     RAFT_REFUSAL_DISK_FULL,
-    RAFT_REFUSAL_PENDING,   /* another change is not committed yet, or still needs two majorities */
-    RAFT_REFUSAL_TOO_EARLY, /* this term has not committed an entry yet (Ongaro 2015): try again soon */
-    RAFT_REFUSAL_TRANSFER,  /* leadership is being transferred */
-    RAFT_REFUSAL_STALE,     /* the configuration has changed since: read it again */
-    RAFT_REFUSAL_MALFORMED, /* ids invalid, duplicate or out of order; no address or incarnation; a leaving role */
+    RAFT_REFUSAL_PENDING, /* another change is not committed yet, or still needs two majorities */
+    /* this term has not committed an entry yet (Ongaro 2015): try again soon */
+    RAFT_REFUSAL_TOO_EARLY,
+    RAFT_REFUSAL_TRANSFER, /* leadership is being transferred */
+    RAFT_REFUSAL_STALE,    /* the configuration has changed since: read it again */
+    /* ids invalid, duplicate or out of order; no address or incarnation; a leaving role */
+    RAFT_REFUSAL_MALFORMED,
     RAFT_REFUSAL_NO_VOTERS, /* no voter would be left */
     RAFT_REFUSAL_NO_CHANGE,
-    RAFT_REFUSAL_INCARNATION,   /* a known id with another incarnation: remove it, then add it */
-    RAFT_REFUSAL_NOT_CAUGHT_UP, /* a new voter is not a learner that has caught up (`forced` skips this check) */
+    RAFT_REFUSAL_INCARNATION, /* a known id with another incarnation: remove it, then add it */
+    /* a new voter is not a learner that has caught up (`forced` skips this check) */
+    RAFT_REFUSAL_NOT_CAUGHT_UP,
 };
 
 /*
- * CONFIGURE. `wanted` is the whole new configuration: servers that are voters or learners, sorted by id; its `previous`
- * and `outgoing` are ignored. One voter more or less is one step (Ongaro §4.1); where several change at once the core
- * goes through a joint configuration (§4.3), and the leader at that time appends the final one automatically.
+ * CONFIGURE. `wanted` is the whole new configuration: servers that are voters or learners, sorted
+ * by id; its `previous` and `outgoing` are ignored. One voter more or less is one step (Ongaro
+ * §4.1); where several change at once the core goes through a joint configuration (§4.3), and the
+ * leader at that time appends the final one automatically.
  *
- * After OK the change is entry `index` of `term`. As with a proposal, it is committed once that index is applied with
- * that term, and not done if that index is applied with another term. Until then the outcome is unknown. A joint change
- * is decided when its joint entry is committed, and complete when the next configuration is.
+ * After OK the change is entry `index` of `term`. As with a proposal, it is committed once that
+ * index is applied with that term, and not done if that index is applied with another term. Until
+ * then the outcome is unknown. A joint change is decided when its joint entry is committed, and
+ * complete when the next configuration is.
  */
 struct raft_configure {
     raft_index expected; /* in: the index of the configuration it replaces (compare-and-set) */
@@ -118,74 +139,89 @@ struct raft_configure {
 
 struct raft_event {
     enum raft_event_type type;
-    uint64_t now_us;      /* never less than in the event before */
-    raft_index keep_from; /* SNAPSHOT_TAKEN: the log before it may go, despite trailing_entries; 0: not given */
+    uint64_t now_us; /* never less than in the event before */
+    /* SNAPSHOT_TAKEN: the log before it may go, despite trailing_entries; 0: not given */
+    raft_index keep_from;
     union {
         struct {
             const struct raft_durable *durable;
             uint64_t seed;
-            uint64_t incarnation; /* of this server: another one means an earlier server with its id. 0: not checked */
+            /* of this server: another one means an earlier server with its id. 0: not checked */
+            uint64_t incarnation;
         } start;
         const struct raft_message *message; /* RECEIVE; message->to is this server */
-        struct {                            /* PROPOSE: the caller sets type, flags, time_ms, seed, session,
-                                               sequence and payload; the core assigns term, index and chain, and
-                                               may raise time_ms so that stamps never go back */
-            struct raft_entry *entries;     /* all accepted or all refused; assigned fields written back */
+        /* PROPOSE: the caller sets type, flags, time_ms, seed, session, sequence and payload; the
+         * core assigns term, index and chain, and may raise time_ms so that stamps never go back */
+        struct {
+            /* all accepted or all refused; assigned fields written back */
+            struct raft_entry *entries;
             size_t entry_count;
         } propose;
         struct { /* READ: answered by READ_READY or READ_FAILED with context, once */
             uint64_t context;
             enum raft_read_mode mode;
-            bool ask; /* a follower may ask its leader for an index; otherwise the read fails at once */
+            /* a follower may ask its leader for an index; otherwise the read fails at once */
+            bool ask;
         } read;
         uint64_t persisted; /* PERSISTED, PERSIST_REFUSED: the number */
         struct {
             uint64_t token;
-            const struct raft_entry *entries; /* from `first` on, as many as fit; 0: no longer in the log */
+            /* from `first` on, as many as fit; 0: no longer in the log */
+            const struct raft_entry *entries;
             size_t entry_count;
         } log_read;
         raft_index applied;
-        struct raft_id peer;                       /* UNREACHABLE, GONE, REACHED, ARRIVING */
-        struct raft_configure *configure;          /* CONFIGURE: written back */
-        struct raft_id target;                     /* TRANSFER: a voter, or "" for the best that takes over */
-        const struct raft_snapshot_meta *snapshot; /* SNAPSHOT_TAKEN; raft_snapshot_prepare has begun it */
+        struct raft_id peer;              /* UNREACHABLE, GONE, REACHED, ARRIVING */
+        struct raft_configure *configure; /* CONFIGURE: written back */
+        struct raft_id target; /* TRANSFER: a voter, or "" for the best that takes over */
+        /* SNAPSHOT_TAKEN; raft_snapshot_prepare has begun it */
+        const struct raft_snapshot_meta *snapshot;
         struct {
-            uint64_t token;            /* as given; a late answer is harmless */
-            struct raft_payload bytes; /* CHUNK_READ: from the requested offset on; none: cannot be read */
-            uint64_t offset;           /* CHUNK_WRITTEN: all bytes before it are there, in order */
-        } chunk;                       /* CHUNK_READ, CHUNK_WRITTEN, SNAPSHOT_INSTALLED, SNAPSHOT_FAILED */
+            uint64_t token; /* as given; a late answer is harmless */
+            /* CHUNK_READ: from the requested offset on; none: cannot be read */
+            struct raft_payload bytes;
+            uint64_t offset; /* CHUNK_WRITTEN: all bytes before it are there, in order */
+        } chunk;             /* CHUNK_READ, CHUNK_WRITTEN, SNAPSHOT_INSTALLED, SNAPSHOT_FAILED */
     };
 };
 
 /* ---- effects ---- */
 
 enum raft_role { RAFT_FOLLOWER, RAFT_PRE_CANDIDATE, RAFT_CANDIDATE, RAFT_LEADER };
-const char *raft_role_name(enum raft_role role); /* "follower", "pre-candidate", "candidate", "leader" */
+/* "follower", "pre-candidate", "candidate", "leader" */
+const char *raft_role_name(enum raft_role role);
 
 enum raft_effect_type {
-    RAFT_EFFECT_PERSIST,     /* report PERSISTED or PERSIST_REFUSED with its number later; after a failed write or
-                                sync the process must stop, without asking the core */
-    RAFT_EFFECT_SEND,        /* best effort: may be lost */
-    RAFT_EFFECT_APPLY,       /* entries first ... last are committed and durable here; each once, in order */
-    RAFT_EFFECT_READ_LOG,    /* answer with LOG_READ: from first on, at most to last and max_bytes, but at least one */
-    RAFT_EFFECT_READ_READY,  /* the state at `index` or later answers the read linearizably */
-    RAFT_EFFECT_READ_FAILED, /* not the leader (any more): ask elsewhere */
-    RAFT_EFFECT_ROLE,        /* role, term or known leader changed */
-    RAFT_EFFECT_CONFIGURATION,   /* the effective configuration changed (on append, on truncation) */
-    RAFT_EFFECT_DEADLINE,        /* raise TIMER at this time; a later DEADLINE replaces it. Emitted only when it must be
-                                  earlier than the last one: a TIMER may find nothing to do and set the next deadline */
-    RAFT_EFFECT_TRANSFER_FAILED, /* the target did not take over in time: this server keeps leading */
-    RAFT_EFFECT_FORGOT,          /* a follower has lost entries that it acknowledged in this term: tell the operator */
-    RAFT_EFFECT_CHUNK_READ,      /* answer with CHUNK_READ: at least one byte, at most max_bytes */
-    RAFT_EFFECT_CHUNK_WRITE,     /* answer with CHUNK_WRITTEN or SNAPSHOT_FAILED. Without bytes: keep what has been
-                                    written of this snapshot, delete any other, and report its size. With bytes: append
-                                    them if they continue what has been written, otherwise drop them, and report the
-                                    offset */
-    RAFT_EFFECT_SNAPSHOT_INSTALL, /* all bytes are written: sync them. In one transaction, make it the snapshot this
-                                     node starts from, and its log the empty one after it. Answer with
-                                     SNAPSHOT_INSTALLED or SNAPSHOT_FAILED. Restore the machine from it before any later
-                                     APPLY */
-    RAFT_EFFECT_COMPACT, /* the log up to up_to, and snapshots before snapshot_from, may be removed at any time */
+    /* report PERSISTED or PERSIST_REFUSED with its number later; after a failed write or sync the
+     * process must stop, without asking the core */
+    RAFT_EFFECT_PERSIST,
+    RAFT_EFFECT_SEND, /* best effort: may be lost */
+    /* entries first ... last are committed and durable here; each once, in order */
+    RAFT_EFFECT_APPLY,
+    /* answer with LOG_READ: from first on, at most to last and max_bytes, but at least one */
+    RAFT_EFFECT_READ_LOG,
+    RAFT_EFFECT_READ_READY,    /* the state at `index` or later answers the read linearizably */
+    RAFT_EFFECT_READ_FAILED,   /* not the leader (any more): ask elsewhere */
+    RAFT_EFFECT_ROLE,          /* role, term or known leader changed */
+    RAFT_EFFECT_CONFIGURATION, /* the effective configuration changed (on append, on truncation) */
+    /* raise TIMER at this time; a later DEADLINE replaces it. Emitted only when it must be earlier
+     * than the last one: a TIMER may find nothing to do and set the next deadline */
+    RAFT_EFFECT_DEADLINE,
+    /* the target did not take over in time: this server keeps leading */
+    RAFT_EFFECT_TRANSFER_FAILED,
+    /* a follower has lost entries that it acknowledged in this term: tell the operator */
+    RAFT_EFFECT_FORGOT,
+    RAFT_EFFECT_CHUNK_READ, /* answer with CHUNK_READ: at least one byte, at most max_bytes */
+    /* answer with CHUNK_WRITTEN or SNAPSHOT_FAILED. Without bytes: keep what has been written of
+     * this snapshot, delete any other, and report its size. With bytes: append them if they
+     * continue what has been written, otherwise drop them, and report the offset */
+    RAFT_EFFECT_CHUNK_WRITE,
+    /* all bytes are written: sync them. In one transaction, make it the snapshot this node starts
+     * from, and its log the empty one after it. Answer with SNAPSHOT_INSTALLED or SNAPSHOT_FAILED.
+     * Restore the machine from it before any later APPLY */
+    RAFT_EFFECT_SNAPSHOT_INSTALL,
+    /* the log up to up_to, and snapshots before snapshot_from, may be removed at any time */
+    RAFT_EFFECT_COMPACT,
 };
 
 /* A server's role, its term, and the leader that it knows. */
@@ -198,8 +234,10 @@ struct raft_role_state {
 struct raft_effect {
     enum raft_effect_type type;
     union {
-        struct raft_persist persist; /* borrowed until reported: the core keeps entries and references alive */
-        struct raft_message message; /* SEND: to message.to; append entries valid until the next step only */
+        /* borrowed until reported: the core keeps entries and references alive */
+        struct raft_persist persist;
+        /* SEND: to message.to; append entries valid until the next step only */
+        struct raft_message message;
         struct {
             raft_index first, last;
         } apply;
@@ -215,7 +253,8 @@ struct raft_effect {
         struct raft_role_state role;
         struct {
             raft_index index;
-            const struct raft_configuration *configuration; /* the core's; valid until the next step */
+            /* the core's; valid until the next step */
+            const struct raft_configuration *configuration;
         } configuration;
         uint64_t deadline_us;
         struct raft_id target; /* TRANSFER_FAILED */
@@ -226,12 +265,13 @@ struct raft_effect {
         } forgot;
         struct {
             uint64_t token;
-            struct raft_snapshot_meta snapshot; /* its configuration, and the bytes: valid until the next step */
+            /* its configuration, and the bytes: valid until the next step */
+            struct raft_snapshot_meta snapshot;
             uint64_t offset;
             size_t max_bytes;          /* CHUNK_READ */
             struct raft_payload bytes; /* CHUNK_WRITE */
             bool last;                 /* CHUNK_WRITE: they end the snapshot */
-        } chunk;                       /* CHUNK_READ, CHUNK_WRITE, SNAPSHOT_INSTALL (token and snapshot) */
+        } chunk; /* CHUNK_READ, CHUNK_WRITE, SNAPSHOT_INSTALL (token and snapshot) */
         struct {
             raft_index up_to, snapshot_from;
         } compact;
@@ -245,34 +285,39 @@ struct raft_effects {
 
 /* ---- calls ---- */
 
-/* Makes a core, which the caller frees with raft_free. `id` must be valid. The first event must be START. */
+/* Makes a core, which the caller frees with raft_free. `id` must be valid. The first event must be
+ * START. */
 struct raft *raft_new(const char *id, const struct raft_settings *settings);
 void raft_free(struct raft *raft); /* drops every payload reference */
-/* Changes the settings between two steps. New limits and sizes apply from the next step on. Timeouts, append_bytes_max,
- * leases and clock drift cannot change: pass the same values. */
+/* Changes the settings between two steps. New limits and sizes apply from the next step on.
+ * Timeouts, append_bytes_max, leases and clock drift cannot change: pass the same values. */
 void raft_adjust(struct raft *raft, const struct raft_settings *settings);
 
 /*
  * One event in, one set of effects out. Returns
  *   OK
  *   NOT_LEADER, OVERLOADED (uncommitted bytes), DISK_FULL   PROPOSE: nothing was appended
- *   UNAVAILABLE   PROPOSE: leadership is being transferred, nothing was appended: to be tried again, here or elsewhere,
- *                 after ROLE or TRANSFER_FAILED
- *   NOT_LEADER, DISK_FULL, UNAVAILABLE (in a moment), CONFLICT (stale), BAD_REQUEST   CONFIGURE: nothing was appended;
+ *   UNAVAILABLE   PROPOSE: leadership is being transferred, nothing was appended: to be tried
+ *                 again, here or elsewhere, after ROLE or TRANSFER_FAILED
+ *   NOT_LEADER, DISK_FULL, UNAVAILABLE (in a moment), CONFLICT (stale), BAD_REQUEST   CONFIGURE:
+ *   nothing was appended;
  *                 configure->refusal says why
- *   NOT_LEADER, UNAVAILABLE (no voter is fit, or a transfer is under way), NOT_FOUND (no such voter)   TRANSFER
+ *   NOT_LEADER, UNAVAILABLE (no voter is fit, or a transfer is under way), NOT_FOUND (no such
+ *   voter)   TRANSFER
  *   CORRUPT       what was received contradicts what is committed or chained: the node must stop
  * With an error the effects may still hold some that must be carried out (a DEADLINE, say).
  */
-enum error_code raft_step(struct raft *raft, const struct raft_event *event, struct raft_effects *effects,
-                          struct error *error);
+enum error_code raft_step(struct raft *raft, const struct raft_event *event,
+                          struct raft_effects *effects, struct error *error);
 
-/* Is one disk so much slower at writing than another that the other's server should lead? Never when its writes take
- * less than min_us. There is a margin, so that leadership does not alternate between equals. */
+/* Is one disk so much slower at writing than another that the other's server should lead? Never
+ * when its writes take less than min_us. There is a margin, so that leadership does not alternate
+ * between equals. */
 bool raft_much_slower(uint64_t slow_us, uint64_t quick_us, uint64_t min_us);
 
-/* Returns the entry at an index while it is in memory (the tail), or null if it must be read from the disk. Everything
- * not yet applied that was received since the start is in memory. Borrowed until the next step. */
+/* Returns the entry at an index while it is in memory (the tail), or null if it must be read from
+ * the disk. Everything not yet applied that was received since the start is in memory. Borrowed
+ * until the next step. */
 const struct raft_entry *raft_entry_at(const struct raft *raft, raft_index index);
 
 /* What a peer is in the effective configuration. */
@@ -290,12 +335,13 @@ struct raft_peer_status {
     size_t in_flight;
     uint64_t contact_us; /* its last answer or sign of life; 0: never in this term */
     /* Catching up in rounds (Ongaro §4.2.1), in this leader's term. */
-    uint64_t rounds;           /* completed rounds */
-    uint64_t round_us;         /* how long the last one took */
-    bool caught_up;            /* the last round took less than an election timeout, and the peer still answers */
-    bool stuck;                /* it lacks entries, but has accepted none for several election timeouts */
-    bool forgot;               /* it has lost entries that it acknowledged in this term: it counts in no quorum */
-    bool willing;              /* it neither declines leadership nor has recently ignored an offer of it */
+    uint64_t rounds;   /* completed rounds */
+    uint64_t round_us; /* how long the last one took */
+    /* the last round took less than an election timeout, and the peer still answers */
+    bool caught_up;
+    bool stuck;  /* it lacks entries, but has accepted none for several election timeouts */
+    bool forgot; /* it has lost entries that it acknowledged in this term: it counts in no quorum */
+    bool willing; /* it neither declines leadership nor has recently ignored an offer of it */
     raft_index snapshot_index; /* of the snapshot being sent to it; 0: none */
     uint64_t snapshot_offset;  /* bytes that have arrived */
     uint64_t snapshot_size;
@@ -308,14 +354,16 @@ struct raft_status {
     struct raft_id leader;
     raft_index snapshot_index; /* of the newest; 0: none */
     raft_term snapshot_term;
-    raft_index installing_index; /* of the leader's snapshot that is being received or installed; 0: none */
-    raft_index first_index;      /* of the log: at most snapshot index + 1 */
+    /* of the leader's snapshot that is being received or installed; 0: none */
+    raft_index installing_index;
+    raft_index first_index; /* of the log: at most snapshot index + 1 */
     raft_index last_index;
     raft_term last_term;
     raft_index commit_index;
     raft_index stored_commit_index; /* the commit index that the disk remembered at the start */
-    struct raft_position dropped;   /* as in raft_durable, until the log has reached that position again */
-    raft_index applied_index;       /* as reported by APPLIED */
+    /* as in raft_durable, until the log has reached that position again */
+    struct raft_position dropped;
+    raft_index applied_index; /* as reported by APPLIED */
     raft_index durable_index;
     uint64_t persist_sequence; /* of the last PERSIST */
     size_t uncommitted_bytes;
@@ -323,30 +371,35 @@ struct raft_status {
     bool disk_full;
     raft_index configuration_index;
     const struct raft_configuration *configuration;
-    bool configuration_pending;           /* not committed here, or joint: no other change is accepted */
-    struct raft_id transfer_target;       /* "": no transfer is under way */
-    uint64_t lease_until_us;              /* of a leader; 0: none */
-    const struct raft_peer_status *peers; /* of a leader: all other servers, in the configuration's order */
+    bool configuration_pending;     /* not committed here, or joint: no other change is accepted */
+    struct raft_id transfer_target; /* "": no transfer is under way */
+    uint64_t lease_until_us;        /* of a leader; 0: none */
+    /* of a leader: all other servers, in the configuration's order */
+    const struct raft_peer_status *peers;
     size_t peer_count;
 };
-/* Fills in the core's view, for status pages, metrics and the simulator. Pointers are valid until the next step. */
+/* Fills in the core's view, for status pages, metrics and the simulator. Pointers are valid until
+ * the next step. */
 void raft_status(const struct raft *raft, struct raft_status *status);
 size_t raft_uncommitted_bytes(const struct raft *raft); /* of a leader's proposals */
 
-/* Begins the meta of a snapshot at an applied index, not before the newest snapshot. Sets index, term, chain (0 when
- * only the disk knows it: take it from the entry applied) and configuration_index. The configuration's bytes go into
- * *configuration, and meta->configuration points to them. The owner sets hashes and size. */
-void raft_snapshot_prepare(const struct raft *raft, raft_index index, struct raft_snapshot_meta *meta,
-                           struct buffer *configuration);
+/* Begins the meta of a snapshot at an applied index, not before the newest snapshot. Sets index,
+ * term, chain (0 when only the disk knows it: take it from the entry applied) and
+ * configuration_index. The configuration's bytes go into *configuration, and meta->configuration
+ * points to them. The owner sets hashes and size. */
+void raft_snapshot_prepare(const struct raft *raft, raft_index index,
+                           struct raft_snapshot_meta *meta, struct buffer *configuration);
 
-/* Copies the newest runs of the log's terms, ascending, at most count_max of them. Returns their number. */
+/* Copies the newest runs of the log's terms, ascending, at most count_max of them. Returns their
+ * number. */
 size_t raft_log_terms(const struct raft *raft, struct raft_term_run *runs, size_t count_max);
 
-/* Returns the log's chain at an index, or 0 if only the disk knows it. The chain of a term's first entry stays known
- * if this process has appended that entry. */
+/* Returns the log's chain at an index, or 0 if only the disk knows it. The chain of a term's first
+ * entry stays known if this process has appended that entry. */
 uint64_t raft_log_chain(const struct raft *raft, raft_index index);
 
-/* Returns the log's term at an index, or 0 if it is not in the log (before the snapshot, past the end). */
+/* Returns the log's term at an index, or 0 if it is not in the log (before the snapshot, past the
+ * end). */
 raft_term raft_log_term(const struct raft *raft, raft_index index);
 
 #endif

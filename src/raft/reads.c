@@ -1,22 +1,27 @@
 /*
- * Reads without the log (§8; ReadIndex and leases: Ongaro §6.4). Linearizable: a read sees every write that was
- * acknowledged before it was asked.
+ * Reads without the log (§8; ReadIndex and leases: Ongaro §6.4). Linearizable: a read sees every
+ * write that was acknowledged before it was asked.
  *
  * A leader may answer from its state when it knows two things:
- * 1. What is committed. A new leader has it in its log, but does not know how far it is committed before an entry
- *    of its own term is. So it answers nothing before that, even as the only server.
- * 2. That it still leads. It begins a heartbeat round after the read was asked. Once a quorum has answered that round,
- *    no newer leader had been elected when it began, and its commit index then covers all acknowledged writes.
+ * 1. What is committed. A new leader has it in its log, but does not know how far it is committed
+ *    before an entry of its own term is. So it answers nothing before that, even as the only
+ *    server.
+ * 2. That it still leads. It begins a heartbeat round after the read was asked. Once a quorum has
+ *    answered that round, no newer leader had been elected when it began, and its commit index then
+ *    covers all acknowledged writes.
  *
- * Reads are batched: reads that arrive during a round wait for the next. Heartbeats carry the round's number.
+ * Reads are batched: reads that arrive during a round wait for the next. Heartbeats carry the
+ * round's number.
  *
- * The lease saves the round (§6.4.1). After hearing its leader, a follower helps no other candidate for a while
- * (election.c). So when a quorum has answered a heartbeat, no other server can lead for that long after the heartbeat
- * *was sent*. The paper uses the leader's own election timeout; here each answer says how long the follower's promise
- * lasts, because settings differ during a rolling restart. Clocks need only run at nearly the same rate:
- * the lease is shortened by the bound that is set.
+ * The lease saves the round (§6.4.1). After hearing its leader, a follower helps no other candidate
+ * for a while (election.c). So when a quorum has answered a heartbeat, no other server can lead for
+ * that long after the heartbeat *was sent*. The paper uses the leader's own election timeout; here
+ * each answer says how long the follower's promise lasts, because settings differ during a rolling
+ * restart. Clocks need only run at nearly the same rate: the lease is shortened by the bound that
+ * is set.
  *
- * A follower asks its leader for an index, and answers from its own state once it has applied that index.
+ * A follower asks its leader for an index, and answers from its own state once it has applied that
+ * index.
  */
 #include "raft/core.h"
 
@@ -26,8 +31,8 @@
 
 static void push(struct raft_contexts *contexts, uint64_t number, const struct raft_id *from)
 {
-    contexts->contexts =
-        memory_grow(contexts->contexts, contexts->count, &contexts->capacity, sizeof *contexts->contexts);
+    contexts->contexts = memory_grow(contexts->contexts, contexts->count, &contexts->capacity,
+                                     sizeof *contexts->contexts);
     struct raft_context *context = &contexts->contexts[contexts->count++];
     *context = (struct raft_context){.number = number};
     if (from) context->from = *from;
@@ -42,12 +47,13 @@ static void ready(struct raft *raft, const struct raft_context *context, raft_in
         return;
     }
     struct raft_message message = raft_message_to(raft, RAFT_READ_INDEX_RESULT, &context->from);
-    message.read_index_result =
-        (struct raft_read_index_result){.identity = context->number, .success = true, .index = index};
+    message.read_index_result = (struct raft_read_index_result){
+        .identity = context->number, .success = true, .index = index};
     raft_send(raft, &message); /* a leader's term is durable */
 }
 
-/* Fails the owner's reads. Other servers are not told: they notice that the leader is silent, or has been replaced. */
+/* Fails the owner's reads. Other servers are not told: they notice that the leader is silent, or
+ * has been replaced. */
 static void fail(struct raft *raft, struct raft_contexts *contexts)
 {
     for (size_t i = 0; i < contexts->count; i++) {
@@ -100,7 +106,8 @@ void raft_advance_reads(struct raft *raft)
     if (raft->commit_index < raft->term_start) return;
     for (;;) {
         if (reads->asked.count > 0 && confirmed(raft)) {
-            for (size_t i = 0; i < reads->asked.count; i++) ready(raft, &reads->asked.contexts[i], reads->index);
+            for (size_t i = 0; i < reads->asked.count; i++)
+                ready(raft, &reads->asked.contexts[i], reads->index);
             reads->asked.count = 0;
         }
         if (reads->asked.count > 0 || reads->waiting.count == 0) return;
@@ -117,13 +124,15 @@ static uint64_t shortened(const struct raft *raft, uint64_t promise_us)
     return promise_us * (MILLION - drift) / (MILLION + drift);
 }
 
-void raft_lease_answered(struct raft *raft, struct raft_peer *peer, const struct raft_append_result *result)
+void raft_lease_answered(struct raft *raft, struct raft_peer *peer,
+                         const struct raft_append_result *result)
 {
     const struct raft_reads *reads = &raft->reads;
     if (result->round == 0) return;
     if (reads->round - result->round >= RAFT_ROUNDS_KEPT) return; /* too old to be of use */
     uint64_t sent_us = reads->began_us[result->round % RAFT_ROUNDS_KEPT];
-    peer->lease_until_us = raft_max(peer->lease_until_us, sent_us + shortened(raft, result->promise_us));
+    peer->lease_until_us =
+        raft_max(peer->lease_until_us, sent_us + shortened(raft, result->promise_us));
 }
 
 static uint64_t promised_until(void *context, const struct raft_id *id)
@@ -134,8 +143,8 @@ static uint64_t promised_until(void *context, const struct raft_id *id)
     return peer ? peer->lease_until_us : 0;
 }
 
-/* No lease holds before this term's first commit, during a transfer of leadership, or after a server was told to
- * campaign in this term: voters accept such a candidate at once. */
+/* No lease holds before this term's first commit, during a transfer of leadership, or after a
+ * server was told to campaign in this term: voters accept such a candidate at once. */
 uint64_t raft_lease_until(const struct raft *raft)
 {
     if (!raft->settings.leases || raft->role != RAFT_LEADER) return 0;
@@ -146,13 +155,15 @@ uint64_t raft_lease_until(const struct raft *raft)
 
 /* ---- a follower asks the leader for an index ---- */
 
-/* One request is outstanding at a time; later reads wait for the next. An unanswered request is not repeated: a new
- * request replaces it, for all waiting reads. So every answer belongs to a request made after the reads it serves. Its
- * identity is random, because a counter could repeat after a restart. */
+/* One request is outstanding at a time; later reads wait for the next. An unanswered request is not
+ * repeated: a new request replaces it, for all waiting reads. So every answer belongs to a request
+ * made after the reads it serves. Its identity is random, because a counter could repeat after a
+ * restart. */
 static void ask(struct raft *raft)
 {
     struct raft_asking *asking = &raft->asking;
-    for (size_t i = 0; i < asking->waiting.count; i++) push(&asking->asked, asking->waiting.contexts[i].number, NULL);
+    for (size_t i = 0; i < asking->waiting.count; i++)
+        push(&asking->asked, asking->waiting.contexts[i].number, NULL);
     asking->waiting.count = 0;
     asking->asked_for_round |= asking->waiting_for_round;
     asking->waiting_for_round = false;
@@ -205,7 +216,8 @@ enum error_code raft_receive_read_index(struct raft *raft, const struct raft_mes
     return ERROR_OK;
 }
 
-enum error_code raft_receive_read_index_result(struct raft *raft, const struct raft_message *message)
+enum error_code raft_receive_read_index_result(struct raft *raft,
+                                               const struct raft_message *message)
 {
     struct raft_asking *asking = &raft->asking;
     const struct raft_read_index_result *result = &message->read_index_result;
@@ -214,7 +226,8 @@ enum error_code raft_receive_read_index_result(struct raft *raft, const struct r
         raft_fail_reads(raft);
         return ERROR_OK;
     }
-    for (size_t i = 0; i < asking->asked.count; i++) ready(raft, &asking->asked.contexts[i], result->index);
+    for (size_t i = 0; i < asking->asked.count; i++)
+        ready(raft, &asking->asked.contexts[i], result->index);
     asking->asked.count = 0;
     asking->asked_for_round = false;
     asking->identity = 0;

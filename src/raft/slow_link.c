@@ -1,17 +1,20 @@
 /*
- * Links with little bandwidth. The paper assumes that a message takes much less time than an election timeout (§5.6).
- * A large entry on a slow link takes longer, and the heartbeats or answers that follow it on the connection are late.
+ * Links with little bandwidth. The paper assumes that a message takes much less time than an
+ * election timeout (§5.6). A large entry on a slow link takes longer, and the heartbeats or answers
+ * that follow it on the connection are late.
  *
- * So the bytes themselves are a sign of life. While they arrive, the owner reports ARRIVING. A follower then does not
- * campaign, and a leader counts the follower as in contact. The sender cannot see that its bytes arrive, so the
- * receiver tells it with RECEIVING, which travels in the other direction and does not wait behind those bytes.
+ * So the bytes themselves are a sign of life. While they arrive, the owner reports ARRIVING. A
+ * follower then does not campaign, and a leader counts the follower as in contact. The sender
+ * cannot see that its bytes arrive, so the receiver tells it with RECEIVING, which travels in the
+ * other direction and does not wait behind those bytes.
  *
- * A sign of life only delays elections, which is always safe. It acknowledges no entry, confirms no read and extends no
- * lease. It counts for a limited time after the last complete message, so a leader whose link does not even carry
- * heartbeats is still replaced. A leader whose link does stays leader, however long its entries take.
+ * A sign of life only delays elections, which is always safe. It acknowledges no entry, confirms no
+ * read and extends no lease. It counts for a limited time after the last complete message, so a
+ * leader whose link does not even carry heartbeats is still replaced. A leader whose link does
+ * stays leader, however long its entries take.
  *
- * Reads and leases need real heartbeats and answers. So for an election timeout after a sign of life these are marked
- * as urgent, and the transport lets them overtake the data.
+ * Reads and leases need real heartbeats and answers. So for an election timeout after a sign of
+ * life these are marked as urgent, and the transport lets them overtake the data.
  */
 #include "raft/core.h"
 
@@ -30,16 +33,19 @@ static bool follower_lives(struct raft *raft, const struct raft_id *id)
     return true;
 }
 
-/* A request for a read index is not replaced yet, because it or its answer is probably still on the link. */
+/* A request for a read index is not replaced yet, because it or its answer is probably still on the
+ * link. */
 static bool leader_lives(struct raft *raft, const struct raft_id *id)
 {
-    if (!raft_id_equal(&raft->leader, id) || !is_recent(raft, raft->following.message_us)) return false;
+    if (!raft_id_equal(&raft->leader, id) || !is_recent(raft, raft->following.message_us))
+        return false;
     raft->heard_us = raft->waiting_since_us = raft->now_us;
     raft->asking.again_us = raft->now_us + raft->settings.heartbeat_us;
     return true;
 }
 
-/* Returns whether the sign of life counts: it is from this server's leader, or from one of its followers. */
+/* Returns whether the sign of life counts: it is from this server's leader, or from one of its
+ * followers. */
 static bool note_sign_of_life(struct raft *raft, const struct raft_id *id)
 {
     bool counts = raft->role == RAFT_LEADER ? follower_lives(raft, id) : leader_lives(raft, id);
@@ -69,8 +75,9 @@ bool raft_is_urgent(const struct raft *raft, enum raft_message_type type)
     return type == RAFT_APPEND_RESULT || type == RAFT_READ_INDEX || type == RAFT_READ_INDEX_RESULT;
 }
 
-/* An ordinary heartbeat follows all entries that were sent, to reveal a lost append. If it overtook them, it would be
- * refused, and they would be sent again. So the leader sends a second one, which follows what is acknowledged. */
+/* An ordinary heartbeat follows all entries that were sent, to reveal a lost append. If it overtook
+ * them, it would be refused, and they would be sent again. So the leader sends a second one, which
+ * follows what is acknowledged. */
 void raft_send_urgent_heartbeat(struct raft *raft, const struct raft_peer *peer)
 {
     if (raft->now_us >= raft->slow_until_us) return;

@@ -1,16 +1,18 @@
 /*
- * Snapshots and log compaction (§7; Ongaro §5): which snapshots exist, and which entries they replace.
+ * Snapshots and log compaction (§7; Ongaro §5): which snapshots exist, and which entries they
+ * replace.
  *
- * The paper's rule: once a snapshot of the applied state is complete, the log up to its last entry may be removed, and
- * older snapshots too. A snapshot keeps that entry's index and term, because the next append is checked against them,
- * and the configuration as of that entry.
+ * The paper's rule: once a snapshot of the applied state is complete, the log up to its last entry
+ * may be removed, and older snapshots too. A snapshot keeps that entry's index and term, because
+ * the next append is checked against them, and the configuration as of that entry.
  *
- * Here the owner writes the snapshot and says when it is complete and synced. Then all that it covers may be removed,
- * except:
+ * Here the owner writes the snapshot and says when it is complete and synced. Then all that it
+ * covers may be removed, except:
  * - a few entries, so that a follower that is a little slow needs no snapshot;
- * - a snapshot that is being sent, however many newer ones are taken, so that sending completes under load (bug 32);
- * - the log after such a snapshot, until its receiver has caught up by appends or is gone. Otherwise it would need the
- *   next one.
+ * - a snapshot that is being sent, however many newer ones are taken, so that sending completes
+ *   under load (bug 32);
+ * - the log after such a snapshot, until its receiver has caught up by appends or is gone.
+ *   Otherwise it would need the next one.
  *
  * A disk that is short of space cannot afford these exceptions (enum raft_keep).
  */
@@ -30,7 +32,8 @@ static bool is_being_sent(const struct raft *raft, raft_index index)
     return false;
 }
 
-/* Adds the newest snapshot, and forgets others that are not being sent. Effects of the last step may point to these. */
+/* Adds the newest snapshot, and forgets others that are not being sent. Effects of the last step
+ * may point to these. */
 void raft_snapshots_add(struct raft *raft, const struct raft_snapshot_meta *meta)
 {
     struct raft_snapshots *snapshots = &raft->snapshots;
@@ -71,8 +74,8 @@ const struct raft_snapshot_meta *raft_snapshots_find(const struct raft *raft, ra
     return &snapshots->metas[i];
 }
 
-void raft_snapshot_prepare(const struct raft *raft, raft_index index, struct raft_snapshot_meta *meta,
-                           struct buffer *configuration)
+void raft_snapshot_prepare(const struct raft *raft, raft_index index,
+                           struct raft_snapshot_meta *meta, struct buffer *configuration)
 {
     const struct raft_log *log = &raft->log;
     assert(index > 0 && index >= log->base.index && index <= raft->emitted.applied);
@@ -80,7 +83,8 @@ void raft_snapshot_prepare(const struct raft *raft, raft_index index, struct raf
     uint64_t chain;
     if (raft_log_chain_at(log, index, &chain)) meta->chain = chain;
     buffer_clear(configuration);
-    raft_configuration_encode(raft_log_configuration_at(log, index, &meta->configuration_index), configuration);
+    raft_configuration_encode(raft_log_configuration_at(log, index, &meta->configuration_index),
+                              configuration);
     meta->configuration = buffer_slice(configuration);
 }
 
@@ -117,7 +121,8 @@ static void keep_nothing_for(struct raft_peer *peer, raft_index newest)
     peer->paused = true;
 }
 
-/* Emits COMPACT when something is no longer needed. What is applied is durable: no such entry is being written. */
+/* Emits COMPACT when something is no longer needed. What is applied is durable: no such entry is
+ * being written. */
 void raft_compact(struct raft *raft)
 {
     const struct raft_snapshot_meta *newest = raft_snapshots_newest(raft);

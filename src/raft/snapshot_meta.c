@@ -27,23 +27,27 @@ void raft_snapshot_meta_encode(const struct raft_snapshot_meta *meta, struct buf
                                meta->state_hash,
                                meta->size,
                                meta->configuration_index};
-    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) put_u64(header + AT_FIELDS + 8 * i, fields[i]);
+    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
+        put_u64(header + AT_FIELDS + 8 * i, fields[i]);
     put_u32(header + AT_CONFIGURATION_SIZE, (uint32_t)meta->configuration.size);
     put_u64(header + AT_CHECKSUM, checksum_of(header, meta->configuration));
     buffer_append(out, header, sizeof header);
     buffer_append_slice(out, meta->configuration);
 }
 
-enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapshot_meta *meta, struct error *error)
+enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapshot_meta *meta,
+                                          struct error *error)
 {
     if (bytes.size == 0) return error_set(error, ERROR_CORRUPT, "snapshot meta: no bytes");
     const uint8_t *at = bytes.data;
     if (format_check(at[AT_FORMAT], "snapshot meta", error) != ERROR_OK) return ERROR_VERSION;
     if (bytes.size < RAFT_SNAPSHOT_META_HEADER_SIZE ||
         get_u32(at + AT_CONFIGURATION_SIZE) != bytes.size - RAFT_SNAPSHOT_META_HEADER_SIZE) {
-        return error_set(error, ERROR_CORRUPT, "snapshot meta: %zu bytes are not the length it says", bytes.size);
+        return error_set(error, ERROR_CORRUPT,
+                         "snapshot meta: %zu bytes are not the length it says", bytes.size);
     }
-    struct slice configuration = {at + RAFT_SNAPSHOT_META_HEADER_SIZE, bytes.size - RAFT_SNAPSHOT_META_HEADER_SIZE};
+    struct slice configuration = {at + RAFT_SNAPSHOT_META_HEADER_SIZE,
+                                  bytes.size - RAFT_SNAPSHOT_META_HEADER_SIZE};
     if (get_u64(at + AT_CHECKSUM) != checksum_of(at, configuration))
         return error_set(error, ERROR_CORRUPT, "snapshot meta: its checksum does not match");
     uint64_t *const fields[] = {&meta->index,
@@ -53,16 +57,19 @@ enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapsh
                                 &meta->state_hash,
                                 &meta->size,
                                 &meta->configuration_index};
-    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) *fields[i] = get_u64(at + AT_FIELDS + 8 * i);
+    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
+        *fields[i] = get_u64(at + AT_FIELDS + 8 * i);
     meta->configuration = configuration;
     meta->has_tables = at[AT_TABLES] != 0;
     return ERROR_OK;
 }
 
-bool raft_snapshot_meta_equal(const struct raft_snapshot_meta *a, const struct raft_snapshot_meta *b)
+bool raft_snapshot_meta_equal(const struct raft_snapshot_meta *a,
+                              const struct raft_snapshot_meta *b)
 {
-    return a->index == b->index && a->term == b->term && a->chain == b->chain && a->system_hash == b->system_hash &&
-           a->state_hash == b->state_hash && a->size == b->size && a->configuration_index == b->configuration_index &&
+    return a->index == b->index && a->term == b->term && a->chain == b->chain &&
+           a->system_hash == b->system_hash && a->state_hash == b->state_hash &&
+           a->size == b->size && a->configuration_index == b->configuration_index &&
            a->has_tables == b->has_tables && slice_equal(a->configuration, b->configuration);
 }
 

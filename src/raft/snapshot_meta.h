@@ -22,18 +22,21 @@
 /* Appends the meta's bytes to `out`. */
 void raft_snapshot_meta_encode(const struct raft_snapshot_meta *meta, struct buffer *out);
 
-/* Decodes `bytes`, which must be exactly one meta; meta->configuration points into them. CORRUPT: they are damaged,
- * cut short or too long. VERSION: they have another format level. */
-enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapshot_meta *meta, struct error *error);
+/* Decodes `bytes`, which must be exactly one meta; meta->configuration points into them. CORRUPT:
+ * they are damaged, cut short or too long. VERSION: they have another format level. */
+enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapshot_meta *meta,
+                                          struct error *error);
 
 /* Returns a copy that owns its configuration's bytes. Free these with memory_free. */
 struct raft_snapshot_meta raft_snapshot_meta_copy(const struct raft_snapshot_meta *meta);
 
-/* Returns true if all fields are equal. Then a partial copy of one snapshot may be continued with bytes of the
- * other. */
-bool raft_snapshot_meta_equal(const struct raft_snapshot_meta *a, const struct raft_snapshot_meta *b);
+/* Returns true if all fields are equal. Then a partial copy of one snapshot may be continued with
+ * bytes of the other. */
+bool raft_snapshot_meta_equal(const struct raft_snapshot_meta *a,
+                              const struct raft_snapshot_meta *b);
 
-/* Returns the checksum of a snapshot's bytes at `offset`. It covers the offset, to detect misplaced chunks too. */
+/* Returns the checksum of a snapshot's bytes at `offset`. It covers the offset, to detect misplaced
+ * chunks too. */
 uint64_t raft_chunk_checksum(uint64_t offset, struct slice bytes);
 
 #endif

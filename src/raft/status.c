@@ -9,7 +9,8 @@ static enum raft_membership membership_of(const struct raft *raft, const struct 
     return server->role == RAFT_VOTER ? RAFT_MEMBERSHIP_VOTER : RAFT_MEMBERSHIP_LEARNER;
 }
 
-static void fill_peer(const struct raft *raft, const struct raft_peer *peer, struct raft_peer_status *status)
+static void fill_peer(const struct raft *raft, const struct raft_peer *peer,
+                      struct raft_peer_status *status)
 {
     static const char *const progresses[] = {
         [RAFT_PROBE] = "probe", [RAFT_REPLICATE] = "replicate", [RAFT_SNAPSHOT] = "snapshot"};
@@ -68,7 +69,8 @@ void raft_status(const struct raft *raft, struct raft_status *status)
         status->snapshot_term = snapshot->term;
     }
     status->configuration = raft_log_configuration(&raft->log, &status->configuration_index);
-    for (size_t i = 0; i < status->peer_count; i++) fill_peer(raft, &raft->peers.peers[i], &raft->peers.status[i]);
+    for (size_t i = 0; i < status->peer_count; i++)
+        fill_peer(raft, &raft->peers.peers[i], &raft->peers.status[i]);
 }
 
 size_t raft_uncommitted_bytes(const struct raft *raft)

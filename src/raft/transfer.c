@@ -1,29 +1,34 @@
 /*
- * Leadership transfer (Ongaro §3.10): to a server that an operator names, to a preferred one, or because a leader
- * must go.
+ * Leadership transfer (Ongaro §3.10): to a server that an operator names, to a preferred one, or
+ * because a leader must go.
  *
  * The paper's steps:
  * 1. The leader accepts no more proposals, so that the target can catch up.
- * 2. Once the target has the whole log, it is told to campaign at once (TimeoutNow), as if its election timeout had
- *    expired.
+ * 2. Once the target has the whole log, it is told to campaign at once (TimeoutNow), as if its
+ *    election timeout had expired.
  * 3. If it does not lead an election timeout later, the old leader continues.
  *
- * Step 2 has a consequence: a server that was told to campaign may do so at any later time, and the voters accept it.
- * So no lease holds in the rest of that term, even if the transfer is abandoned (bugs 5, 6).
+ * Step 2 has a consequence: a server that was told to campaign may do so at any later time, and the
+ * voters accept it. So no lease holds in the rest of that term, even if the transfer is abandoned
+ * (bugs 5, 6).
  *
- * Followers say in their answers whether they would take over, and the leader chooses among those that would. If the
- * target that it has chosen does not lead after half an election timeout, the next best voter gets the other half. A
- * voter that has ignored an offer is the last choice for the next one.
+ * Followers say in their answers whether they would take over, and the leader chooses among those
+ * that would. If the target that it has chosen does not lead after half an election timeout, the
+ * next best voter gets the other half. A voter that has ignored an offer is the last choice for the
+ * next one.
  *
- * Preference is not in the paper. A leader that has led for a while offers leadership to a voter of higher priority
- * that has caught up; preferred servers also campaign first (election.c). Neither prevents the only capable server from
- * leading. A server whose disk is much slower than the leader's gets no offer: it would transfer leadership back.
+ * Preference is not in the paper. A leader that has led for a while offers leadership to a voter of
+ * higher priority that has caught up; preferred servers also campaign first (election.c). Neither
+ * prevents the only capable server from leading. A server whose disk is much slower than the
+ * leader's gets no offer: it would transfer leadership back.
  */
 #include "raft/core.h"
 
-#define STALLED_TIMEOUTS         8  /* election timeouts after a stall of its disk: a server does not take over */
+/* election timeouts after a stall of its disk: a server does not take over */
+#define STALLED_TIMEOUTS         8
 #define TRANSFER_FAILED_TIMEOUTS 16 /* election timeouts until leadership is offered again */
-#define SLOWER_FACTOR            4  /* the margin, so that leadership does not alternate between equal disks */
+/* the margin, so that leadership does not alternate between equal disks */
+#define SLOWER_FACTOR 4
 
 /* ---- choosing the target ---- */
 
@@ -35,8 +40,10 @@ static uint32_t priority_of(const struct raft *raft, const struct raft_id *id)
 
 static bool reachable(const struct raft *raft, const struct raft_peer *peer)
 {
-    if (peer->forgot || !raft_configuration_stays_voter(raft_effective(raft), &peer->id)) return false;
-    return peer->contact_us != 0 && raft->now_us - peer->contact_us < raft->settings.election_timeout_us;
+    if (peer->forgot || !raft_configuration_stays_voter(raft_effective(raft), &peer->id))
+        return false;
+    return peer->contact_us != 0 &&
+           raft->now_us - peer->contact_us < raft->settings.election_timeout_us;
 }
 
 /* Returns when the peer ignored an offer, or 0 if it has not done so recently. */
@@ -51,11 +58,13 @@ bool raft_willing(const struct raft *raft, const struct raft_peer *peer)
     return !peer->declines && ignored_us(raft, peer) == 0;
 }
 
-/* Servers that have ignored offers come last, and take turns. Before them come those that decline. Of the others, those
- * that keep up come first, or the transfer would take too long; then preferred ones; then longer logs. */
+/* Servers that have ignored offers come last, and take turns. Before them come those that decline.
+ * Of the others, those that keep up come first, or the transfer would take too long; then preferred
+ * ones; then longer logs. */
 static bool better(const struct raft *raft, const struct raft_peer *a, const struct raft_peer *b)
 {
-    if (ignored_us(raft, a) != ignored_us(raft, b)) return ignored_us(raft, a) < ignored_us(raft, b);
+    if (ignored_us(raft, a) != ignored_us(raft, b))
+        return ignored_us(raft, a) < ignored_us(raft, b);
     if (a->declines != b->declines) return b->declines;
     bool keeps_up = raft_caught_up(raft, a);
     if (keeps_up != raft_caught_up(raft, b)) return keeps_up;
@@ -76,16 +85,18 @@ static const struct raft_peer *best_of(const struct raft *raft, raft_index match
 }
 
 /* An empty `wanted` asks for the best voter. */
-static enum error_code choose(const struct raft *raft, const struct raft_id *wanted, struct raft_id *target)
+static enum error_code choose(const struct raft *raft, const struct raft_id *wanted,
+                              struct raft_id *target)
 {
     bool any = raft_id_none(wanted);
     const struct raft_peer *peer = any ? best_of(raft, 0) : raft_peers_find(&raft->peers, wanted);
-    if (!peer && any) return error_set(raft->error, ERROR_UNAVAILABLE, "no other voter is there to take over");
+    if (!peer && any)
+        return error_set(raft->error, ERROR_UNAVAILABLE, "no other voter is there to take over");
     if (!peer || !raft_configuration_stays_voter(raft_effective(raft), &peer->id))
         return error_set(raft->error, ERROR_NOT_FOUND, "%s is not another voter", wanted->text);
     if (peer->forgot)
-        return error_set(raft->error, ERROR_UNAVAILABLE, "%s has lost entries that it acknowledged: remove it",
-                         wanted->text);
+        return error_set(raft->error, ERROR_UNAVAILABLE,
+                         "%s has lost entries that it acknowledged: remove it", wanted->text);
     *target = peer->id;
     return ERROR_OK;
 }
@@ -101,7 +112,8 @@ static void begin(struct raft *raft, const struct raft_id *target)
     };
 }
 
-/* The leader has chosen the target itself, so another voter of at least that priority may replace it. */
+/* The leader has chosen the target itself, so another voter of at least that priority may replace
+ * it. */
 static void allow_next(struct raft *raft, uint64_t priority_min)
 {
     raft->transfer.next_us = raft->now_us + raft->settings.election_timeout_us / 2;
@@ -130,7 +142,9 @@ static void try_next(struct raft *raft)
     transfer->next_us = 0;
     note_ignored(raft);
     const struct raft_peer *next = best_of(raft, 0);
-    if (!next || !raft_caught_up(raft, next) || priority_of(raft, &next->id) < transfer->priority_min) return;
+    if (!next || !raft_caught_up(raft, next) ||
+        priority_of(raft, &next->id) < transfer->priority_min)
+        return;
     if (next->declines && !raft_gate_stalled(raft)) return;
     transfer->target = next->id;
     transfer->resend_us = 0;
@@ -142,13 +156,15 @@ static void abandon(struct raft *raft)
     note_ignored(raft);
     raft_emit(raft, RAFT_EFFECT_TRANSFER_FAILED)->target = raft->transfer.target;
     raft->transfer = (struct raft_transfer){0};
-    raft->offer_transfer_us = raft->now_us + TRANSFER_FAILED_TIMEOUTS * raft->settings.election_timeout_us;
+    raft->offer_transfer_us =
+        raft->now_us + TRANSFER_FAILED_TIMEOUTS * raft->settings.election_timeout_us;
 }
 
 enum error_code raft_request_transfer(struct raft *raft, const struct raft_event *event)
 {
     struct raft_id target;
-    if (raft->role != RAFT_LEADER) return error_set(raft->error, ERROR_NOT_LEADER, "this node does not lead");
+    if (raft->role != RAFT_LEADER)
+        return error_set(raft->error, ERROR_NOT_LEADER, "this node does not lead");
     if (raft_transferring(raft))
         return error_set(raft->error, ERROR_UNAVAILABLE, "leadership is being transferred to %s",
                          raft->transfer.target.text);
@@ -159,7 +175,8 @@ enum error_code raft_request_transfer(struct raft *raft, const struct raft_event
     return ERROR_OK;
 }
 
-/* The target is told once it has the whole log, and again with every heartbeat, because the message may be lost. */
+/* The target is told once it has the whole log, and again with every heartbeat, because the message
+ * may be lost. */
 void raft_advance_transfer(struct raft *raft)
 {
     struct raft_transfer *transfer = &raft->transfer;
@@ -174,8 +191,8 @@ void raft_advance_transfer(struct raft *raft)
     send_timeout_now(raft, &peer->id);
 }
 
-/* A leader that must step down skips the paper's steps: it tells the best server with at least `match`, if any, so that
- * the others need not wait for an election timeout. */
+/* A leader that must step down skips the paper's steps: it tells the best server with at least
+ * `match`, if any, so that the others need not wait for an election timeout. */
 void raft_transfer_at_once(struct raft *raft, raft_index match)
 {
     const struct raft_peer *peer = best_of(raft, match);
@@ -201,7 +218,8 @@ static bool was_slow_recently(const struct raft *raft, const struct raft_peer *p
 /* Begins a transfer to a voter of higher priority than this leader's, if one has caught up. */
 static void offer(struct raft *raft)
 {
-    raft->offer_transfer_us = raft->now_us + RAFT_OFFER_TIMEOUTS * raft->settings.election_timeout_us;
+    raft->offer_transfer_us =
+        raft->now_us + RAFT_OFFER_TIMEOUTS * raft->settings.election_timeout_us;
     if (raft_configuration_pending(raft) || raft->commit_index < raft->term_start) return;
     const struct raft_peer *best = best_of(raft, 0);
     if (!best || priority_of(raft, &best->id) <= priority_of(raft, &raft->id)) return;
@@ -226,7 +244,8 @@ void raft_transfer_timer(struct raft *raft)
 uint64_t raft_transfer_deadline(const struct raft *raft)
 {
     const struct raft_transfer *transfer = &raft->transfer;
-    bool resends = transfer->resend_us > raft->now_us; /* otherwise the target still has to catch up */
+    /* otherwise the target still has to catch up */
+    bool resends = transfer->resend_us > raft->now_us;
     uint64_t deadline_us = raft_min_deadline(transfer->deadline_us, transfer->next_us);
     return resends ? raft_min(deadline_us, transfer->resend_us) : deadline_us;
 }
@@ -246,10 +265,11 @@ bool raft_declines(const struct raft *raft)
     return raft->gate.refused || stalls(raft);
 }
 
-/* A TIMEOUT_NOW of an older term is void. The sender may not know everything about this server: it campaigns only if it
- * still may, and if its disk answers. Otherwise the vote request would wait for the disk and later, accepted by all,
- * depose the leader of that time. Nor does the server campaign soon after such a stall, unless the leader's disk is
- * stalled now: leadership would alternate between a preferred server with such a disk and the others. */
+/* A TIMEOUT_NOW of an older term is void. The sender may not know everything about this server: it
+ * campaigns only if it still may, and if its disk answers. Otherwise the vote request would wait
+ * for the disk and later, accepted by all, depose the leader of that time. Nor does the server
+ * campaign soon after such a stall, unless the leader's disk is stalled now: leadership would
+ * alternate between a preferred server with such a disk and the others. */
 enum error_code raft_receive_timeout_now(struct raft *raft, const struct raft_message *message)
 {
     if (message->term != raft->hard_state.term) return ERROR_OK;

@@ -25,87 +25,92 @@ struct raft_id raft_id_of(const char *text)
         .name = "term", FIELD_PLAIN(struct raft_message, term) \
     }
 
-static const struct field message_fields[][17] = {
-    [RAFT_REQUEST_VOTE] =
-        {
-            ENVELOPE,
-            MESSAGE_FIELD(request_vote, pre),
-            MESSAGE_FIELD(request_vote, transfer),
-            MESSAGE_FIELD(request_vote, last_index),
-            MESSAGE_FIELD(request_vote, last_term),
-        },
-    [RAFT_VOTE] =
-        {
-            ENVELOPE,
-            MESSAGE_FIELD(vote, pre),
-            MESSAGE_FIELD(vote, granted),
-            MESSAGE_FIELD(vote, unsure),
-        },
-    [RAFT_APPEND] =
-        {
-            ENVELOPE,
-            MESSAGE_FIELD(append, prev_index),
-            MESSAGE_FIELD(append, prev_term),
-            MESSAGE_FIELD(append, commit),
-            MESSAGE_FIELD(append, round),
-            MESSAGE_FIELD(append, state_index),
-            MESSAGE_FIELD(append, state_chain),
-            MESSAGE_FIELD(append, clock_ms),
-            {.name = "entries", .kind = FIELD_PART},
-        },
-    [RAFT_APPEND_RESULT] =
-        {
-            ENVELOPE,
-            MESSAGE_FIELD(append_result, success),
-            MESSAGE_FIELD(append_result, prev_index),
-            MESSAGE_FIELD(append_result, match),
-            MESSAGE_FIELD(append_result, last_index),
-            MESSAGE_FIELD(append_result, conflict_term),
-            MESSAGE_FIELD(append_result, conflict_index),
-            MESSAGE_FIELD(append_result, round),
-            MESSAGE_FIELD(append_result, state_index),
-            MESSAGE_FIELD(append_result, state_chain),
-            MESSAGE_FIELD(append_result, promise_us),
-            MESSAGE_FIELD(append_result, clock_ms),
-            MESSAGE_FIELD(append_result, eager),
-            MESSAGE_FIELD(append_result, declines),
-        },
-    [RAFT_TIMEOUT_NOW] = {ENVELOPE, MESSAGE_FIELD(timeout_now, stalled)},
-    [RAFT_INSTALL_SNAPSHOT] =
-        {
-            ENVELOPE,
-            MESSAGE_FIELD(install_snapshot, attempt),
-            MESSAGE_FIELD(install_snapshot, offset),
-            MESSAGE_FIELD(install_snapshot, checksum),
-            MESSAGE_FIELD(install_snapshot, last),
-            {.name = "meta", .kind = FIELD_PART},
-            {.name = "chunk", FIELD_AT(struct raft_message, install_snapshot.chunk.bytes), .kind = FIELD_REST},
-        },
-    [RAFT_SNAPSHOT_RESULT] =
-        {
-            ENVELOPE,
-            MESSAGE_FIELD(snapshot_result, index),
-            {.name = "snapshot_term", FIELD_PLAIN(struct raft_message, snapshot_result.term)},
-            MESSAGE_FIELD(snapshot_result, attempt),
-            {.name = "status", FIELD_PLAIN(struct raft_message, snapshot_result.status), .max = RAFT_SNAPSHOT_REFUSED},
-            MESSAGE_FIELD(snapshot_result, offset),
-            MESSAGE_FIELD(snapshot_result, match),
-        },
-    [RAFT_READ_INDEX] =
-        {
-            ENVELOPE,
-            MESSAGE_FIELD(read_index, identity),
-            MESSAGE_FIELD(read_index, lease),
-        },
-    [RAFT_READ_INDEX_RESULT] =
-        {
-            ENVELOPE,
-            MESSAGE_FIELD(read_index_result, identity),
-            MESSAGE_FIELD(read_index_result, success),
-            MESSAGE_FIELD(read_index_result, index),
-            MESSAGE_FIELD(read_index_result, time_ms),
-        },
-    [RAFT_RECEIVING] = {ENVELOPE},
+static const struct field message_fields[][17] =
+    {
+        [RAFT_REQUEST_VOTE] =
+            {
+                ENVELOPE,
+                MESSAGE_FIELD(request_vote, pre),
+                MESSAGE_FIELD(request_vote, transfer),
+                MESSAGE_FIELD(request_vote, last_index),
+                MESSAGE_FIELD(request_vote, last_term),
+            },
+        [RAFT_VOTE] =
+            {
+                ENVELOPE,
+                MESSAGE_FIELD(vote, pre),
+                MESSAGE_FIELD(vote, granted),
+                MESSAGE_FIELD(vote, unsure),
+            },
+        [RAFT_APPEND] =
+            {
+                ENVELOPE,
+                MESSAGE_FIELD(append, prev_index),
+                MESSAGE_FIELD(append, prev_term),
+                MESSAGE_FIELD(append, commit),
+                MESSAGE_FIELD(append, round),
+                MESSAGE_FIELD(append, state_index),
+                MESSAGE_FIELD(append, state_chain),
+                MESSAGE_FIELD(append, clock_ms),
+                {.name = "entries", .kind = FIELD_PART},
+            },
+        [RAFT_APPEND_RESULT] =
+            {
+                ENVELOPE,
+                MESSAGE_FIELD(append_result, success),
+                MESSAGE_FIELD(append_result, prev_index),
+                MESSAGE_FIELD(append_result, match),
+                MESSAGE_FIELD(append_result, last_index),
+                MESSAGE_FIELD(append_result, conflict_term),
+                MESSAGE_FIELD(append_result, conflict_index),
+                MESSAGE_FIELD(append_result, round),
+                MESSAGE_FIELD(append_result, state_index),
+                MESSAGE_FIELD(append_result, state_chain),
+                MESSAGE_FIELD(append_result, promise_us),
+                MESSAGE_FIELD(append_result, clock_ms),
+                MESSAGE_FIELD(append_result, eager),
+                MESSAGE_FIELD(append_result, declines),
+            },
+        [RAFT_TIMEOUT_NOW] = {ENVELOPE, MESSAGE_FIELD(timeout_now, stalled)},
+        [RAFT_INSTALL_SNAPSHOT] =
+            {
+                ENVELOPE,
+                MESSAGE_FIELD(install_snapshot, attempt),
+                MESSAGE_FIELD(install_snapshot, offset),
+                MESSAGE_FIELD(install_snapshot, checksum),
+                MESSAGE_FIELD(install_snapshot, last),
+                {.name = "meta", .kind = FIELD_PART},
+                {.name = "chunk",
+                 FIELD_AT(struct raft_message, install_snapshot.chunk.bytes),
+                 .kind = FIELD_REST},
+            },
+        [RAFT_SNAPSHOT_RESULT] =
+            {
+                ENVELOPE,
+                MESSAGE_FIELD(snapshot_result, index),
+                {.name = "snapshot_term", FIELD_PLAIN(struct raft_message, snapshot_result.term)},
+                MESSAGE_FIELD(snapshot_result, attempt),
+                {.name = "status",
+                 FIELD_PLAIN(struct raft_message, snapshot_result.status),
+                 .max = RAFT_SNAPSHOT_REFUSED},
+                MESSAGE_FIELD(snapshot_result, offset),
+                MESSAGE_FIELD(snapshot_result, match),
+            },
+        [RAFT_READ_INDEX] =
+            {
+                ENVELOPE,
+                MESSAGE_FIELD(read_index, identity),
+                MESSAGE_FIELD(read_index, lease),
+            },
+        [RAFT_READ_INDEX_RESULT] =
+            {
+                ENVELOPE,
+                MESSAGE_FIELD(read_index_result, identity),
+                MESSAGE_FIELD(read_index_result, success),
+                MESSAGE_FIELD(read_index_result, index),
+                MESSAGE_FIELD(read_index_result, time_ms),
+            },
+        [RAFT_RECEIVING] = {ENVELOPE},
 };
 #define MESSAGE_TYPES (sizeof message_fields / sizeof *message_fields)
 

@@ -1,8 +1,10 @@
 /*
- * Raft's types, shared by the core, the store, the wire and the host. Plain data. `store` and `wire` may include only
- * this header of `raft` and those that define bytes: entry.h, configuration.h and snapshot_meta.h.
+ * Raft's types, shared by the core, the store, the wire and the host. Plain data. `store` and
+ * `wire` may include only this header of `raft` and those that define bytes: entry.h,
+ * configuration.h and snapshot_meta.h.
  *
- * Times are in microseconds on this node's monotonic clock (`_us`), or milliseconds on the replicated one (`time_ms`).
+ * Times are in microseconds on this node's monotonic clock (`_us`), or milliseconds on the
+ * replicated one (`time_ms`).
  */
 #ifndef MOONCLAVE_RAFT_TYPES_H
 #define MOONCLAVE_RAFT_TYPES_H
@@ -27,7 +29,8 @@ struct raft_id {
 static inline bool raft_id_equal(const struct raft_id *a, const struct raft_id *b)
 {
     size_t i = 0; /* ids are short: a call of strcmp costs more than this loop */
-    while (a->text[i] == b->text[i] && a->text[i] != '\0') i++;
+    while (a->text[i] == b->text[i] && a->text[i] != '\0')
+        i++;
     return a->text[i] == b->text[i];
 }
 struct raft_id raft_id_of(const char *text); /* asserts id_valid or "" */
@@ -42,7 +45,7 @@ static inline bool raft_id_none(const struct raft_id *id)
 enum raft_entry_type {
     RAFT_NOOP = 0,
     RAFT_CONFIGURATION = 1, /* payload: raft/configuration.h */
-    RAFT_INIT = 2,          /* payload: host/replica/system.h: format level, settings, bundle, config */
+    RAFT_INIT = 2, /* payload: host/replica/system.h: format level, settings, bundle, config */
     RAFT_DEPLOY = 3,
     RAFT_COMMAND = 4,  /* payload: [name, arguments] */
     RAFT_SESSION = 5,  /* payload: session_body_write (base/types/request.h); `session`: its id */
@@ -54,14 +57,20 @@ enum raft_entry_type {
 #define RAFT_ENTRY_TYPES 10
 
 /* Flags of an entry (frozen bits). */
-#define RAFT_ENTRY_KEYED      1  /* COMMAND: (session, sequence) is the hash of an idempotency key */
-#define RAFT_ENTRY_PROVENANCE 2  /* COMMAND, SESSION: `provenance` is stored. Without this flag it is all zero */
-#define RAFT_ENTRY_RECOVERY   4  /* CONFIGURATION: `moonclave repair recover` wrote it; entries may be lost here */
-#define RAFT_ENTRY_NO_GROWTH  8  /* disk space is short: neither this entry nor its timers may make the state larger */
-#define RAFT_ENTRY_FEW_KEYS   16 /* disk space may become short: old idempotency keys are forgotten early */
-#define RAFT_ENTRY_OVERDRAWN  32 /* with NO_GROWTH: there is no space for commands that call ctx.overdraw either */
+#define RAFT_ENTRY_KEYED 1 /* COMMAND: (session, sequence) is the hash of an idempotency key */
+/* COMMAND, SESSION: `provenance` is stored. Without this flag it is all zero */
+#define RAFT_ENTRY_PROVENANCE 2
+/* CONFIGURATION: `moonclave repair recover` wrote it; entries may be lost here */
+#define RAFT_ENTRY_RECOVERY 4
+/* disk space is short: neither this entry nor its timers may make the state larger */
+#define RAFT_ENTRY_NO_GROWTH 8
+/* disk space may become short: old idempotency keys are forgotten early */
+#define RAFT_ENTRY_FEW_KEYS 16
+/* with NO_GROWTH: there is no space for commands that call ctx.overdraw either */
+#define RAFT_ENTRY_OVERDRAWN 32
 
-/* A payload: bytes within a blob that keeps them alive. Copying the struct does not take a reference. */
+/* A payload: bytes within a blob that keeps them alive. Copying the struct does not take a
+ * reference. */
 struct raft_payload {
     struct blob *blob; /* null only when bytes.size is 0, or when the bytes are merely borrowed */
     struct slice bytes;
@@ -72,8 +81,9 @@ struct raft_entry {
     uint16_t flags; /* RAFT_ENTRY_* */
     raft_term term;
     raft_index index;
-    uint64_t time_ms; /* the leader's stamp, never less than the previous entry's; except for the first entry after a
-                         snapshot, so the replicated clock is the greatest stamp applied so far */
+    /* the leader's stamp, never less than the previous entry's; except for the first entry after a
+     * snapshot, so the replicated clock is the greatest stamp applied so far */
+    uint64_t time_ms;
     uint64_t seed;    /* for the script's random numbers; drawn by the leader */
     uint64_t session; /* 0: none */
     uint64_t sequence;
@@ -83,7 +93,8 @@ struct raft_entry {
     uint64_t digest; /* the hash of provenance and payload, kept by entry.c; 0: not known */
 };
 
-static inline void raft_entry_take(const struct raft_entry *entry) /* one more reference to its payload */
+/* one more reference to its payload */
+static inline void raft_entry_take(const struct raft_entry *entry)
 {
     blob_ref(entry->payload.blob);
 }
@@ -97,8 +108,9 @@ static inline void raft_entry_drop(const struct raft_entry *entry)
 enum raft_server_role {
     RAFT_VOTER = 0,
     RAFT_LEARNER = 1,
-    RAFT_LEAVING = 2, /* only in a joint configuration: an outgoing voter that the next
-                         configuration drops; its addresses and incarnation are needed until then */
+    /* only in a joint configuration: an outgoing voter that the next configuration drops; its
+     * addresses and incarnation are needed until then */
+    RAFT_LEAVING = 2,
 };
 
 struct raft_address {
@@ -121,8 +133,9 @@ struct raft_server {
     size_t label_count;
 };
 
-/* Servers sorted by id. `outgoing` holds the voters of the previous configuration while two majorities are needed
- * (joint consensus); empty otherwise. Owned: raft_configuration_deinit frees all of it. */
+/* Servers sorted by id. `outgoing` holds the voters of the previous configuration while two
+ * majorities are needed (joint consensus); empty otherwise. Owned: raft_configuration_deinit frees
+ * all of it. */
 struct raft_configuration {
     raft_index previous; /* index of the previous configuration: a compare-and-set names it */
     struct raft_server *servers;
@@ -136,11 +149,12 @@ struct raft_configuration {
 struct raft_hard_state {
     raft_term term;
     struct raft_id vote; /* whom this node voted for in `term`; "" for nobody */
-    uint64_t promise_us; /* after a restart a promise to a leader may bind it for this long (election.c); 0: none */
+    /* after a restart a promise to a leader may bind it for this long (election.c); 0: none */
+    uint64_t promise_us;
 };
 
-/* What describes a snapshot (snapshot_meta.h has its bytes). At index 0 it is the first configuration of a bootstrapped
- * cluster and no data. */
+/* What describes a snapshot (snapshot_meta.h has its bytes). At index 0 it is the first
+ * configuration of a bootstrapped cluster and no data. */
 struct raft_snapshot_meta {
     raft_index index;
     raft_term term;
@@ -150,7 +164,7 @@ struct raft_snapshot_meta {
     uint64_t size;        /* bytes of data; 0 at index 0 */
     raft_index configuration_index;
     struct slice configuration; /* encoded, as of index; empty in an uninitialized node */
-    bool has_tables;            /* the state goes with rows of SQL tables, which are not in the snapshot */
+    bool has_tables; /* the state goes with rows of SQL tables, which are not in the snapshot */
 };
 
 /* A run of entries of one term. */
@@ -159,8 +173,9 @@ struct raft_term_run {
     raft_term term;
 };
 
-/* The entry before the first one in the log. It was compacted away, but the next entry is checked against it. A log may
- * begin some entries before its snapshot's end (they are kept for slow followers), never after it. */
+/* The entry before the first one in the log. It was compacted away, but the next entry is checked
+ * against it. A log may begin some entries before its snapshot's end (they are kept for slow
+ * followers), never after it. */
 struct raft_log_base {
     raft_index index;
     raft_term term;
@@ -180,7 +195,8 @@ static inline bool raft_position_reaches(struct raft_position end, struct raft_p
     return end.term != other.term ? end.term > other.term : end.index >= other.index;
 }
 
-/* What the core needs to know about the disk, at START. Borrowed for the call. The log begins after base.index. */
+/* What the core needs to know about the disk, at START. Borrowed for the call. The log begins after
+ * base.index. */
 struct raft_durable {
     struct raft_hard_state hard_state;
     struct raft_snapshot_meta snapshot;
@@ -190,21 +206,25 @@ struct raft_durable {
     uint64_t last_time_ms;            /* stamp of the entry at last_index; 0 for an empty log */
     const struct raft_term_run *runs; /* ascending by first; empty for an empty log */
     size_t run_count;
-    const struct raft_entry *configurations; /* every CONFIGURATION entry in the log, ascending, with payload */
+    /* every CONFIGURATION entry in the log, ascending, with payload */
+    const struct raft_entry *configurations;
     size_t configuration_count;
-    const struct raft_entry *skips; /* every SKIP entry in the log, ascending, with payload; the core ignores them */
+    /* every SKIP entry in the log, ascending, with payload; the core ignores them */
+    const struct raft_entry *skips;
     size_t skip_count;
     raft_index last_rewind; /* the last REWIND entry in the log, or 0; the core ignores it */
     raft_index committed;   /* the log up to here was known to be committed: a lower bound */
-    /* The disk has dropped entries that this server may have acknowledged, and the log has not reached this position
-     * again: the last of them. Index 0: none. RAFT_INDEX_UNKNOWN: the disk cannot tell whether or how much it has
-     * dropped; the term is then the server's term at the time when that was found. */
+    /* The disk has dropped entries that this server may have acknowledged, and the log has not
+     * reached this position again: the last of them. Index 0: none. RAFT_INDEX_UNKNOWN: the disk
+     * cannot tell whether or how much it has dropped; the term is then the server's term at the
+     * time when that was found. */
     struct raft_position dropped;
 };
 
-/* One write to the disk: all of it becomes durable together or none of it. In this order: the hard state (where
- * given), truncation (remove every entry from truncate_from on; 0: none), the entries (contiguous). Numbers ascend
- * by one; writes are carried out in that order. Borrowed until the completion is reported. */
+/* One write to the disk: all of it becomes durable together or none of it. In this order: the hard
+ * state (where given), truncation (remove every entry from truncate_from on; 0: none), the entries
+ * (contiguous). Numbers ascend by one; writes are carried out in that order. Borrowed until the
+ * completion is reported. */
 struct raft_persist {
     uint64_t sequence;
     bool has_hard_state;
@@ -212,7 +232,8 @@ struct raft_persist {
     raft_index truncate_from;
     const struct raft_entry *entries;
     size_t entry_count;
-    raft_index committed; /* known to be committed, and already durable: to be remembered, without a sync */
+    /* known to be committed, and already durable: to be remembered, without a sync */
+    raft_index committed;
 };
 
 /* ---- messages between cores ---- */
@@ -238,8 +259,8 @@ enum raft_message_type {
 #undef X
 };
 
-/* RequestVote (§5.2; pre-vote: Ongaro §9.6). For a pre-vote, message.term is the sender's next term, and changes no
- * server's term. */
+/* RequestVote (§5.2; pre-vote: Ongaro §9.6). For a pre-vote, message.term is the sender's next
+ * term, and changes no server's term. */
 struct raft_request_vote {
     bool pre;
     bool transfer; /* a transfer of leadership: exempt from stickiness */
@@ -247,49 +268,60 @@ struct raft_request_vote {
     raft_term last_term;
 };
 
-/* The answer. A granted pre-vote carries the requested term as message.term; a refusal carries the voter's term. */
+/* The answer. A granted pre-vote carries the requested term as message.term; a refusal carries the
+ * voter's term. */
 struct raft_vote {
     bool pre;
     bool granted;
-    bool unsure; /* granted, but the candidate may lack entries that the voter's disk has dropped (election.c) */
+    /* granted, but the candidate may lack entries that the voter's disk has dropped (election.c) */
+    bool unsure;
 };
 
 /* AppendEntries (§5.3); without entries a heartbeat. */
 struct raft_append {
     raft_index prev_index;
     raft_term prev_term;
-    raft_index commit;    /* never past the last entry that this message verifies */
-    uint64_t round;       /* the newest heartbeat round: echoed, it confirms leadership for reads (§6.4) */
+    raft_index commit; /* never past the last entry that this message verifies */
+    /* the newest heartbeat round: echoed, it confirms leadership for reads (§6.4) */
+    uint64_t round;
     uint64_t state_index; /* newest index with a state chain, for divergence detection; 0: none */
     uint64_t state_chain;
-    uint64_t clock_ms; /* the time by the wall clocks of a majority, set and read by the core's owner; 0: unknown */
-    const struct raft_entry *entries; /* with sealed chains; payload references belong to the holder of the message */
+    /* the time by the wall clocks of a majority, set and read by the core's owner; 0: unknown */
+    uint64_t clock_ms;
+    /* with sealed chains; payload references belong to the holder of the message */
+    const struct raft_entry *entries;
     size_t entry_count;
 };
 
-/* The answer. success: every entry up to `match` is the leader's and durable here. Else a conflict hint: the receiver
- * lacks prev_index, or has another term there. */
+/* The answer. success: every entry up to `match` is the leader's and durable here. Else a conflict
+ * hint: the receiver lacks prev_index, or has another term there. */
 struct raft_append_result {
     bool success;
-    raft_index prev_index; /* of the append answered, or the last entry being written: tells stray answers apart */
+    /* of the append answered, or the last entry being written: tells stray answers apart */
+    raft_index prev_index;
     raft_index match;
-    raft_index last_index;     /* of the follower's log */
-    raft_term conflict_term;   /* a hint: the follower's term at conflict_index - 1, the last entry that may agree */
-    raft_index conflict_index; /* from here on its log is not the leader's */
-    uint64_t round;            /* echo */
+    raft_index last_index; /* of the follower's log */
+    /* a hint: the follower's term at conflict_index - 1, the last entry that may agree */
+    raft_term conflict_term;
+    raft_index conflict_index;         /* from here on its log is not the leader's */
+    uint64_t round;                    /* echo */
     uint64_t state_index, state_chain; /* the follower's, as in raft_append */
-    uint64_t promise_us; /* for this long after that round the follower helps no other candidate; 0: no promise */
-    uint64_t clock_ms;   /* the follower's wall clock, set and read by the core's owner; 0: unknown */
-    bool eager;          /* the follower wants to hear of commits at once; set by the core's owner */
-    bool declines;       /* the follower would not take over leadership now; the core's owner may also set it */
+    /* for this long after that round the follower helps no other candidate; 0: no promise */
+    uint64_t promise_us;
+    uint64_t clock_ms; /* the follower's wall clock, set and read by the core's owner; 0: unknown */
+    bool eager;        /* the follower wants to hear of commits at once; set by the core's owner */
+    /* the follower would not take over leadership now; the core's owner may also set it */
+    bool declines;
 };
 
 /* TimeoutNow (Ongaro §3.10): the leader of message.term asks the receiver to campaign at once. */
 struct raft_timeout_now {
-    bool stalled; /* the leader's disk does not answer, so any server whose disk does is a better leader */
+    /* the leader's disk does not answer, so any server whose disk does is a better leader */
+    bool stalled;
 };
 
-/* RECEIVING has no other fields: a message of the receiver is arriving slowly at the sender (slow_link.c). */
+/* RECEIVING has no other fields: a message of the receiver is arriving slowly at the sender
+ * (slow_link.c). */
 
 /* A follower asks for an index to read at (Ongaro §6.4). */
 struct raft_read_index {
@@ -297,24 +329,28 @@ struct raft_read_index {
     bool lease;        /* the leader may answer by its lease, if it has one */
 };
 
-/* The answer. success: a read of the state at `index` or later is linearizable for everything asked before the request
- * was sent. Otherwise the answering server does not lead. */
+/* The answer. success: a read of the state at `index` or later is linearizable for everything asked
+ * before the request was sent. Otherwise the answering server does not lead. */
 struct raft_read_index_result {
     uint64_t identity; /* echo */
     bool success;
     raft_index index;
-    uint64_t time_ms; /* the leader's replicated time, set and read by the core's owner; 0: unknown */
+    /* the leader's replicated time, set and read by the core's owner; 0: unknown */
+    uint64_t time_ms;
 };
 
-/* InstallSnapshot (§7): one chunk of a snapshot. A chunk without bytes is an offer: the receiver answers with the
- * offset from which it wants them. Chunks follow that answer, in order. After a loss the leader makes a new offer. */
+/* InstallSnapshot (§7): one chunk of a snapshot. A chunk without bytes is an offer: the receiver
+ * answers with the offset from which it wants them. Chunks follow that answer, in order. After a
+ * loss the leader makes a new offer. */
 struct raft_install_snapshot {
-    struct raft_snapshot_meta meta; /* which snapshot; the same in every chunk. Borrowed as an append's entries are */
-    uint64_t attempt;               /* ascends within the sender's term; the answer echoes it */
-    uint64_t offset;                /* of the chunk within the snapshot's bytes */
+    /* which snapshot; the same in every chunk. Borrowed as an append's entries are */
+    struct raft_snapshot_meta meta;
+    uint64_t attempt; /* ascends within the sender's term; the answer echoes it */
+    uint64_t offset;  /* of the chunk within the snapshot's bytes */
     struct raft_payload chunk;
-    uint64_t checksum; /* raft_chunk_checksum of the above, from the sender's disk to the receiver's */
-    bool last;         /* the chunk ends the snapshot */
+    /* raft_chunk_checksum of the above, from the sender's disk to the receiver's */
+    uint64_t checksum;
+    bool last; /* the chunk ends the snapshot */
 };
 
 enum raft_snapshot_status {
@@ -336,7 +372,8 @@ struct raft_message {
     enum raft_message_type type;
     struct raft_id from, to;
     raft_term term;
-    bool urgent; /* for the transport, and not sent: the message should overtake earlier ones (slow_link.c) */
+    /* for the transport, and not sent: the message should overtake earlier ones (slow_link.c) */
+    bool urgent;
     union {
         struct raft_request_vote request_vote;
         struct raft_vote vote;
@@ -351,8 +388,8 @@ struct raft_message {
 };
 
 const char *raft_message_name(unsigned type); /* "append"; null if unknown */
-/* Returns a message's fields in the order of the wire, or null for an unknown type. Offsets count from the struct
- * raft_message. */
+/* Returns a message's fields in the order of the wire, or null for an unknown type. Offsets count
+ * from the struct raft_message. */
 const struct field *raft_message_fields(unsigned type);
 
 #endif

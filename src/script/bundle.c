@@ -1,6 +1,6 @@
 /*
- * Reads an app's folder into one msgpack map, and finds files in that map. See bundle.h for the bytes. Paths are
- * sorted, so that the hash does not depend on the directory's order.
+ * Reads an app's folder into one msgpack map, and finds files in that map. See bundle.h for the
+ * bytes. Paths are sorted, so that the hash does not depend on the directory's order.
  */
 #include "script/bundle.h"
 
@@ -21,9 +21,11 @@
 
 #define FOLDERS_DEEP_MAX 12
 #define MAIN_FILE        "fsm.lua"
-#define SHIPPED_MODULES  "app, failures, limiter, locks, queue, scheduler, workflows" /* in lua/moonclave */
+/* in lua/moonclave */
+#define SHIPPED_MODULES "app, failures, limiter, locks, queue, scheduler, workflows"
 #define KEPT_SECRETS \
-    "would go into the log and into every backup: name secrets in api.secrets, or rename the file if it has none"
+    "would go into the log and into every backup: name secrets in api.secrets, or rename the " \
+    "file if it has none"
 
 /* The files read so far; the paths and contents are owned. */
 struct files {
@@ -46,27 +48,32 @@ static bool is_lua(const char *name)
 static bool is_ignored(const char *name, int depth)
 {
     if (strcmp(name, ".well-known") == 0) return false; /* for public/: RFC 8615 */
-    return name[0] == '.' || (depth == 0 && (strcmp(name, "spec") == 0 || strcmp(name, "sim.lua") == 0));
+    return name[0] == '.' ||
+           (depth == 0 && (strcmp(name, "spec") == 0 || strcmp(name, "sim.lua") == 0));
 }
 
-/* Of what package managers install, the app needs only the rocks for Lua 5.4. Nodes have Moonclave's own modules. */
+/* Of what package managers install, the app needs only the rocks for Lua 5.4. Nodes have
+ * Moonclave's own modules. */
 static bool is_tooling(const char *relative)
 {
-    static const char *const folders[] = {"node_modules", "lua_modules/lib/luarocks", "lua_modules/share/lua/5.[!4]",
-                                          ROCKS_FOLDER "moonclave"};
+    static const char *const folders[] = {"node_modules", "lua_modules/lib/luarocks",
+                                          "lua_modules/share/lua/5.[!4]", ROCKS_FOLDER "moonclave"};
     for (size_t i = 0; i < sizeof folders / sizeof *folders; i++) {
         if (fnmatch(folders[i], relative, 0) == 0) return true;
     }
     return false;
 }
 
-static void add_file(struct files *files, const char *path, struct slice contents) /* takes the contents */
+/* takes the contents */
+static void add_file(struct files *files, const char *path, struct slice contents)
 {
     files->list = memory_grow(files->list, files->count, &files->capacity, sizeof *files->list);
-    files->list[files->count++] = (struct bundle_source){.path = memory_copy_text(path), .contents = contents};
+    files->list[files->count++] =
+        (struct bundle_source){.path = memory_copy_text(path), .contents = contents};
 }
 
-static enum error_code read_file(const char *path, const char *relative, struct files *files, struct error *error)
+static enum error_code read_file(const char *path, const char *relative, struct files *files,
+                                 struct error *error)
 {
     struct buffer contents = {0};
     bool read = library_read_path(path, BUNDLE_BYTES_MAX, &contents);
@@ -74,22 +81,26 @@ static enum error_code read_file(const char *path, const char *relative, struct 
     if (!read || files->bytes > BUNDLE_BYTES_MAX) {
         buffer_deinit(&contents);
         if (!read) return error_set(error, ERROR_IO, "cannot read %s: %s", path, strerror(errno));
-        return error_set(error, ERROR_TOO_LARGE,
-                         "%s: the app's files are more than %d bytes. Keep large data and media elsewhere", path,
-                         BUNDLE_BYTES_MAX);
+        return error_set(
+            error, ERROR_TOO_LARGE,
+            "%s: the app's files are more than %d bytes. Keep large data and media elsewhere", path,
+            BUNDLE_BYTES_MAX);
     }
     add_file(files, relative, buffer_slice(&contents));
     return ERROR_OK;
 }
 
 /* Reads a file, or a folder with everything in it.  */
-static enum error_code read_path(const char *path, int depth, struct files *files, struct error *error)
+static enum error_code read_path(const char *path, int depth, struct files *files,
+                                 struct error *error)
 {
     struct stat info;
-    if (stat(path, &info) != 0) return error_set(error, ERROR_IO, "cannot read %s: %s", path, strerror(errno));
+    if (stat(path, &info) != 0)
+        return error_set(error, ERROR_IO, "cannot read %s: %s", path, strerror(errno));
     if (!S_ISDIR(info.st_mode)) {
         const char *relative = depth == 0 ? MAIN_FILE : path + files->root_size;
-        if (strcmp(relative, "secrets.lua") == 0) return error_set(error, ERROR_SCRIPT, "%s " KEPT_SECRETS, path);
+        if (strcmp(relative, "secrets.lua") == 0)
+            return error_set(error, ERROR_SCRIPT, "%s " KEPT_SECRETS, path);
         bool is_public = strncmp(relative, BUNDLE_PUBLIC, strlen(BUNDLE_PUBLIC)) == 0;
         if (depth == 0 || (S_ISREG(info.st_mode) && (is_lua(path) || is_public)))
             return read_file(path, relative, files, error);
@@ -97,7 +108,8 @@ static enum error_code read_path(const char *path, int depth, struct files *file
         return ERROR_OK;
     }
     if (depth > FOLDERS_DEEP_MAX)
-        return error_set(error, ERROR_SCRIPT, "%s: more than %d levels of folders", path, FOLDERS_DEEP_MAX);
+        return error_set(error, ERROR_SCRIPT, "%s: more than %d levels of folders", path,
+                         FOLDERS_DEEP_MAX);
     DIR *folder = opendir(path);
     if (!folder) return error_set(error, ERROR_IO, "cannot read %s: %s", path, strerror(errno));
     enum error_code code = ERROR_OK;
@@ -122,19 +134,24 @@ static void files_deinit(struct files *files)
 
 /* ---- the modules that ship with the program ---- */
 
-/* Adds the library's file for the name of a module, such as "moonclave.locks", unless it is there already. */
+/* Adds the library's file for the name of a module, such as "moonclave.locks", unless it is there
+ * already. */
 static void add_shipped(struct files *files, struct slice name)
 {
     static const char *const forms[] = {".lua", "/init.lua"};
     for (size_t form = 0; form < 2; form++) {
         char path[PATH_MAX], *file = path + strlen(ROCKS_FOLDER);
         struct buffer contents = {0};
-        snprintf(path, sizeof path, ROCKS_FOLDER "%.*s%s", (int)name.size, (const char *)name.data, forms[form]);
-        for (size_t i = 0; i < name.size; i++) file[i] = file[i] == '.' ? '/' : file[i];
+        snprintf(path, sizeof path, ROCKS_FOLDER "%.*s%s", (int)name.size, (const char *)name.data,
+                 forms[form]);
+        for (size_t i = 0; i < name.size; i++)
+            file[i] = file[i] == '.' ? '/' : file[i];
         const char *part = file + strlen("moonclave/");
         bool is_wanted = slice_is_listed(slice_of(part, strcspn(part, "./")), SHIPPED_MODULES);
-        for (size_t i = 0; i < files->count; i++) is_wanted &= strcmp(files->list[i].path, path) != 0;
-        if (is_wanted && library_read(file, &contents)) add_file(files, path, buffer_slice(&contents));
+        for (size_t i = 0; i < files->count; i++)
+            is_wanted &= strcmp(files->list[i].path, path) != 0;
+        if (is_wanted && library_read(file, &contents))
+            add_file(files, path, buffer_slice(&contents));
     }
 }
 
@@ -146,14 +163,16 @@ static void add_named(struct files *files, struct slice text)
         const uint8_t quote = text.data[at - 1], *name = text.data + at;
         if ((quote != '"' && quote != '\'') || memcmp(name, "moonclave.", prefix) != 0) continue;
         size_t size = prefix;
-        while (at + size < text.size && size < NAME_MAX && name[size] > quote) size++;
+        while (at + size < text.size && size < NAME_MAX && name[size] > quote)
+            size++;
         add_shipped(files, slice_of(name, size));
     }
 }
 
 /* ---- an app's bytes ---- */
 
-enum error_code bundle_read(const char *path, struct buffer *out, struct buffer *left_out, struct error *error)
+enum error_code bundle_read(const char *path, struct buffer *out, struct buffer *left_out,
+                            struct error *error)
 {
     struct stat info;
     char single[PATH_MAX];
@@ -162,16 +181,19 @@ enum error_code bundle_read(const char *path, struct buffer *out, struct buffer 
         int size = snprintf(single, sizeof single, "%s.lua", path);
         if (size >= (int)sizeof single || stat(single, &info) != 0) {
             if (library_app(path, out)) return ERROR_OK;
-            return error_set(error, ERROR_NOT_FOUND, "there is no app at %s: %s", path, strerror(why));
+            return error_set(error, ERROR_NOT_FOUND, "there is no app at %s: %s", path,
+                             strerror(why));
         }
         path = single;
     }
     struct files files = {.root_size = strlen(path) + 1, .left_out = left_out};
     enum error_code code = read_path(path, 0, &files, error);
     bool has_main = false;
-    for (size_t i = 0; i < files.count; i++) has_main |= strcmp(files.list[i].path, MAIN_FILE) == 0;
+    for (size_t i = 0; i < files.count; i++)
+        has_main |= strcmp(files.list[i].path, MAIN_FILE) == 0;
     if (!code && !has_main)
-        code = error_set(error, ERROR_SCRIPT, "%s has no " MAIN_FILE ": an app is a folder with one", path);
+        code = error_set(error, ERROR_SCRIPT,
+                         "%s has no " MAIN_FILE ": an app is a folder with one", path);
     if (!code) bundle_make(files.list, files.count, out);
     files_deinit(&files);
     return code;
@@ -196,7 +218,8 @@ void bundle_make(const struct bundle_source *sources, size_t count, struct buffe
     if (count > 0) qsort(all.list, all.count, sizeof *all.list, compare_paths);
     struct mp_map map = mp_map_begin(out);
     struct mp_map contents = mp_put_map(&map, "files");
-    for (size_t i = 0; i < all.count; i++) mp_write_string(mp_put(&contents, all.list[i].path), all.list[i].contents);
+    for (size_t i = 0; i < all.count; i++)
+        mp_write_string(mp_put(&contents, all.list[i].path), all.list[i].contents);
     mp_put_u64(&map, "hash", hash_bytes(out->data + contents.at, out->size - contents.at));
     mp_put_u64(&map, "version", FORMAT_LEVEL);
     files_deinit(&all);
@@ -204,17 +227,22 @@ void bundle_make(const struct bundle_source *sources, size_t count, struct buffe
 
 enum error_code bundle_verify(struct slice bundle, struct error *error)
 {
-    const struct mp_limits limits = {.depth = 2, .elements = BUNDLE_BYTES_MAX, .bytes = BUNDLE_BYTES_MAX + 65536};
+    const struct mp_limits limits = {
+        .depth = 2, .elements = BUNDLE_BYTES_MAX, .bytes = BUNDLE_BYTES_MAX + 65536};
     struct error why = {0};
-    if (mp_check(bundle, &limits, &why)) return error_set(error, ERROR_SCRIPT, "the bundle is damaged: %s", why.text);
+    if (mp_check(bundle, &limits, &why))
+        return error_set(error, ERROR_SCRIPT, "the bundle is damaged: %s", why.text);
     struct slice files, contents;
     uint64_t version;
-    if (!mp_get_u64(bundle, "version", &version)) return error_set(error, ERROR_SCRIPT, "the bundle has no version");
+    if (!mp_get_u64(bundle, "version", &version))
+        return error_set(error, ERROR_SCRIPT, "the bundle has no version");
     if (format_check(version, "the bundle", error) != ERROR_OK) return ERROR_VERSION;
-    if (!mp_map_get(bundle, "files", &files)) return error_set(error, ERROR_SCRIPT, "the bundle has no files");
+    if (!mp_map_get(bundle, "files", &files))
+        return error_set(error, ERROR_SCRIPT, "the bundle has no files");
     if (hash_bytes(files.data, files.size) != bundle_hash(bundle))
         return error_set(error, ERROR_SCRIPT, "the bundle's hash does not fit its files");
-    if (!bundle_file(bundle, MAIN_FILE, &contents)) return error_set(error, ERROR_SCRIPT, "the app has no " MAIN_FILE);
+    if (!bundle_file(bundle, MAIN_FILE, &contents))
+        return error_set(error, ERROR_SCRIPT, "the app has no " MAIN_FILE);
     return ERROR_OK;
 }
 

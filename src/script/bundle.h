@@ -1,8 +1,10 @@
 /*
- * The bundle: the Lua files of an app, its static files, and their hash, as INIT and DEPLOY carry them.
+ * The bundle: the Lua files of an app, its static files, and their hash, as INIT and DEPLOY carry
+ * them.
  *
- * Bytes: canonical msgpack map {"version": 1, "hash": u64, "files": {path: contents}}; paths relative, with '/',
- * sorted; hash = XXH3 of the encoded "files" map. A single .lua file is an app too: the file is its fsm.lua.
+ * Bytes: canonical msgpack map {"version": 1, "hash": u64, "files": {path: contents}}; paths
+ * relative, with '/', sorted; hash = XXH3 of the encoded "files" map. A single .lua file is an app
+ * too: the file is its fsm.lua.
  */
 #ifndef MOONCLAVE_SCRIPT_BUNDLE_H
 #define MOONCLAVE_SCRIPT_BUNDLE_H
@@ -11,17 +13,20 @@
 #include "base/error.h"
 
 #define BUNDLE_BYTES_MAX (4 * 1024 * 1024)
-#define BUNDLE_PUBLIC    "public/"                    /* The folder of the static files. */
-#define ROCKS_FOLDER     "lua_modules/share/lua/5.4/" /* LuaRocks installs an app's libraries here. */
+#define BUNDLE_PUBLIC    "public/" /* The folder of the static files. */
+/* LuaRocks installs an app's libraries here. */
+#define ROCKS_FOLDER "lua_modules/share/lua/5.4/"
 
-/* Reads a folder (all its .lua files at any depth, and all of public/, except hidden files, tests and tools) or a
- * single file; `path` may omit the file's .lua. A path that does not exist may name an app that is compiled in
- * (library_app). NOT_FOUND, SCRIPT (no fsm.lua, or a secrets.lua), TOO_LARGE, IO, with the path and what to do.
- * `left_out`, which may be null, gets a line for each file that is not Lua and not in public/. */
-enum error_code bundle_read(const char *path, struct buffer *out, struct buffer *left_out, struct error *error);
+/* Reads a folder (all its .lua files at any depth, and all of public/, except hidden files, tests
+ * and tools) or a single file; `path` may omit the file's .lua. A path that does not exist may name
+ * an app that is compiled in (library_app). NOT_FOUND, SCRIPT (no fsm.lua, or a secrets.lua),
+ * TOO_LARGE, IO, with the path and what to do. `left_out`, which may be null, gets a line for each
+ * file that is not Lua and not in public/. */
+enum error_code bundle_read(const char *path, struct buffer *out, struct buffer *left_out,
+                            struct error *error);
 
-/* Makes a bundle of files in memory. It adds, as rocks, the modules of this program that the files name. So all nodes
- * run the same code for them, whatever their releases. */
+/* Makes a bundle of files in memory. It adds, as rocks, the modules of this program that the files
+ * name. So all nodes run the same code for them, whatever their releases. */
 struct bundle_source {
     const char *path;
     struct slice contents;

@@ -1,13 +1,17 @@
 /*
- * key(...) and unkey(s): a string whose bytes sort as its parts do. Apps store these strings, so the format is fixed.
+ * key(...) and unkey(s): a string whose bytes sort as its parts do. Apps store these strings, so
+ * the format is fixed.
  *
  *     42      b42!       a letter for the number of digits before the point: a is 1, y is 25
- *     0.25    a0.25!     the first of 15, 16 and 17 significant digits that reads back as the same float
+ *     0.25    a0.25!     the first of 15, 16 and 17 significant digits that reads back as the same
+ *                        float
  *     1e30    z03110...! z and three digits for a greater number of digits; infinity is z999!
- *     -42     Y57_       the mirror image of 42: Z for a, 9 for 0, and an end that sorts after the digits
+ *     -42     Y57_       the mirror image of 42: Z for a, 9 for 0, and an end that sorts after the
+ *                        digits
  *     "a b"   ~a%20b!    bytes up to '%' are escaped, so that the end sorts before all content
  *
- * The decimal form of a float is nearer to it than to any other float. So the order is exact, also with integers.
+ * The decimal form of a float is nearer to it than to any other float. So the order is exact, also
+ * with integers.
  */
 #include "script/ranges.h"
 
@@ -47,7 +51,8 @@ static void write_float(char *out, double number)
     int count = 0;
     for (; *at != 'e'; at++)
         if (*at >= '0' && *at <= '9') digits[count++] = *at;
-    while (count > 1 && digits[count - 1] == '0') count--;
+    while (count > 1 && digits[count - 1] == '0')
+        count--;
     int whole = atoi(at + 1) + 1;
     for (int i = whole > 0 ? 0 : whole - 1; i < count || i < whole; i++) {
         if (i == whole) *out++ = '.';
@@ -72,11 +77,13 @@ static void add_number(lua_State *L, int at, luaL_Buffer *out)
     }
     size_t begin = luaL_bufflen(out), whole = isinf(number) ? 999 : strcspn(digits, ".");
     luaL_addchar(out, whole <= 25 ? (char)('a' + whole - 1) : 'z');
-    for (size_t unit = 100; whole > 25 && unit > 0; unit /= 10) luaL_addchar(out, hex[whole / unit % 10]);
+    for (size_t unit = 100; whole > 25 && unit > 0; unit /= 10)
+        luaL_addchar(out, hex[whole / unit % 10]);
     luaL_addstring(out, digits);
     luaL_addchar(out, '!');
     char *text = luaL_buffaddr(out);
-    for (size_t i = begin; number < 0 && i < luaL_bufflen(out); i++) text[i] = mirror(text[i]);
+    for (size_t i = begin; number < 0 && i < luaL_bufflen(out); i++)
+        text[i] = mirror(text[i]);
 }
 
 static void add_string(lua_State *L, struct slice text, luaL_Buffer *out)
@@ -128,7 +135,9 @@ static void push_string(lua_State *L, const char *part, size_t size)
     luaL_buffinit(L, &out);
     for (size_t i = 1; i < size; i++) {
         bool escaped = part[i] == '%' && i + 2 < size;
-        luaL_addchar(&out, escaped ? (char)strtol((char[]){part[i + 1], part[i + 2], '\0'}, NULL, 16) : part[i]);
+        luaL_addchar(&out, escaped
+                               ? (char)strtol((char[]){part[i + 1], part[i + 2], '\0'}, NULL, 16)
+                               : part[i]);
         if (escaped) i += 2;
     }
     luaL_pushresult(&out);
@@ -159,7 +168,8 @@ int ranges_unkey(lua_State *L)
         part += size + (part[size] != '\0');
     }
     push_key(L, 2);
-    if (!lua_rawequal(L, 1, -1)) return luaL_error(L, "unkey: this string was not made by key(...)");
+    if (!lua_rawequal(L, 1, -1))
+        return luaL_error(L, "unkey: this string was not made by key(...)");
     lua_pop(L, 1);
     return lua_gettop(L) - 1;
 }

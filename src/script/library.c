@@ -15,11 +15,13 @@
 
 #define APP_FILES_MAX 16
 
-/* Made by the Makefile. For each file: its path and a zero; the size of its text in four bytes, in native order; its
- * text. An empty path ends the list. Null in modules in C, which are not linked with it. */
+/* Made by the Makefile. For each file: its path and a zero; the size of its text in four bytes, in
+ * native order; its text. An empty path ends the list. Null in modules in C, which are not linked
+ * with it. */
 extern const char library_files[] __attribute__((weak));
 extern const char library_commit[] __attribute__((weak));
-/* Defined by the linker; null in a program that is linked with `-static`, which cannot load modules in C. */
+/* Defined by the linker; null in a program that is linked with `-static`, which cannot load modules
+ * in C. */
 extern const char _DYNAMIC[] __attribute__((weak));
 
 /* ---- for require ---- */
@@ -51,14 +53,15 @@ static bool installed_folder(char *folder)
 {
     lua_State *L = luaL_newstate();
     luaL_openlibs(L);
-    bool found =
-        !luaL_dostring(L, "return package.searchpath('moonclave.policy', package.path):match '(.*)moonclave/'");
+    bool found = !luaL_dostring(
+        L, "return package.searchpath('moonclave.policy', package.path):match '(.*)moonclave/'");
     if (found) snprintf(folder, PATH_MAX, "%s.", lua_tostring(L, -1));
     lua_close(L);
     return found;
 }
 
-/* Gets the folder to read the library's files from. Returns false if they are read from the program. */
+/* Gets the folder to read the library's files from. Returns false if they are read from the
+ * program. */
 static bool source_folder(char *folder)
 {
     char main_file[PATH_MAX + 32];
@@ -131,7 +134,8 @@ bool library_app(const char *path, struct buffer *out)
 
 bool library_find(lua_State *L, struct slice bundle, const char *name, struct slice *text)
 {
-    static const char *const forms[] = {"%s.lua", "%s/init.lua", ROCKS_FOLDER "%s.lua", ROCKS_FOLDER "%s/init.lua"};
+    static const char *const forms[] = {"%s.lua", "%s/init.lua", ROCKS_FOLDER "%s.lua",
+                                        ROCKS_FOLDER "%s/init.lua"};
     const char *path = luaL_gsub(L, name, ".", "/");
     for (size_t i = 0; i < sizeof forms / sizeof *forms; i++) {
         if (bundle_file(bundle, lua_pushfstring(L, forms[i], path), text)) return true;
@@ -140,7 +144,8 @@ bool library_find(lua_State *L, struct slice bundle, const char *name, struct sl
     return false;
 }
 
-/* Pushes the text of a file of the library. Returns false, and pushes nothing, if the file does not exist. */
+/* Pushes the text of a file of the library. Returns false, and pushes nothing, if the file does not
+ * exist. */
 static bool push_text(lua_State *L, const char *file)
 {
     struct buffer text = {0};
@@ -166,7 +171,8 @@ int library_chunk(lua_State *L)
     return library_push(L, luaL_checkstring(L, 1));
 }
 
-static const char log_file[] = "moonclave/api/log.lua"; /* Its address is the function's key in the registry. */
+/* Its address is the function's key in the registry. */
+static const char log_file[] = "moonclave/api/log.lua";
 
 void library_open_log(lua_State *L)
 {
@@ -194,8 +200,9 @@ const char *library_error_text(lua_State *L, lua_State *from)
 void library_open_pure(lua_State *L, bool global)
 {
     static const luaL_Reg libraries[] = {
-        {LUA_GNAME, luaopen_base},       {LUA_STRLIBNAME, luaopen_string}, {LUA_TABLIBNAME, luaopen_table},
-        {LUA_MATHLIBNAME, luaopen_math}, {LUA_UTF8LIBNAME, luaopen_utf8},  {NULL, NULL},
+        {LUA_GNAME, luaopen_base},       {LUA_STRLIBNAME, luaopen_string},
+        {LUA_TABLIBNAME, luaopen_table}, {LUA_MATHLIBNAME, luaopen_math},
+        {LUA_UTF8LIBNAME, luaopen_utf8}, {NULL, NULL},
     };
     for (const luaL_Reg *row = libraries; row->name != NULL; row++) {
         luaL_requiref(L, row->name, row->func, global);

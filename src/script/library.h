@@ -1,9 +1,11 @@
 /*
- * The Lua library (lua/moonclave) inside the program: its files, and running the commands that are written in Lua.
+ * The Lua library (lua/moonclave) inside the program: its files, and running the commands that are
+ * written in Lua.
  *
- * The files are compiled into the program, which needs no other file to run. In the source tree that the program was
- * built in, the files there are read instead, so that changes need no build. Files installed beside the program are for
- * other Lua programs; the program does not read them, because their version may differ.
+ * The files are compiled into the program, which needs no other file to run. In the source tree
+ * that the program was built in, the files there are read instead, so that changes need no build.
+ * Files installed beside the program are for other Lua programs; the program does not read them,
+ * because their version may differ.
  */
 #ifndef MOONCLAVE_SCRIPT_LIBRARY_H
 #define MOONCLAVE_SCRIPT_LIBRARY_H
@@ -16,33 +18,41 @@
 
 struct lua_State;
 
-/* Lets `require` find the library, and after it modules that are installed beside the program, those in C included. */
+/* Lets `require` find the library, and after it modules that are installed beside the program,
+ * those in C included. */
 void library_open(struct lua_State *L);
 
 /* Opens Lua's base, string, table, math and utf8. With `global` it also sets their global names. */
 void library_open_pure(struct lua_State *L, bool global);
 
-/* Finds the module `name` of an app: "a.b" is a/b.lua or a/b/init.lua, in its folder or else among its rocks. Pushes
- * its path. false: it does not exist. */
+/* Finds the module `name` of an app: "a.b" is a/b.lua or a/b/init.lua, in its folder or else among
+ * its rocks. Pushes its path. false: it does not exist. */
 bool library_find(struct lua_State *L, struct slice bundle, const char *name, struct slice *text);
-/* Pushes a file of this library, such as "moonclave/policy.lua", as a function. false: the file does not exist. */
+/* Pushes a file of this library, such as "moonclave/policy.lua", as a function. false: the file
+ * does not exist. */
 bool library_push(struct lua_State *L, const char *file);
-int library_chunk(struct lua_State *L); /* library_push as a Lua function: (file) -> function, or nothing */
-/* library_log_text replaces the whole stack by one line for the log, and returns it. It runs Lua, and may raise. Call
- * library_open_log first, when the globals are set and the app is not loaded yet. */
+/* library_push as a Lua function: (file) -> function, or nothing */
+int library_chunk(struct lua_State *L);
+/* library_log_text replaces the whole stack by one line for the log, and returns it. It runs Lua,
+ * and may raise. Call library_open_log first, when the globals are set and the app is not loaded
+ * yet. */
 void library_open_log(struct lua_State *L);
 const char *library_log_text(struct lua_State *L);
-/* Takes the error from the top of `from`, and converts it with the function on top of L, which the text replaces. */
+/* Takes the error from the top of `from`, and converts it with the function on top of L, which the
+ * text replaces. */
 const char *library_error_text(struct lua_State *L, struct lua_State *from);
-int library_traceback(struct lua_State *L); /* A message handler, which adds a traceback to the error's text. */
+/* A message handler, which adds a traceback to the error's text. */
+int library_traceback(struct lua_State *L);
 
-/* Appends the contents of any file. false: errno says why. Stops once it has read more than `bytes_max` bytes. */
+/* Appends the contents of any file. false: errno says why. Stops once it has read more than
+ * `bytes_max` bytes. */
 bool library_read_path(const char *path, size_t bytes_max, struct buffer *out);
-/* Appends the text of a file of this library. false: it does not exist. In another program (a stock lua5.4 that has
- * loaded one of our modules) this is the file that `require` finds. */
+/* Appends the text of a file of this library. false: it does not exist. In another program (a stock
+ * lua5.4 that has loaded one of our modules) this is the file that `require` finds. */
 bool library_read(const char *file, struct buffer *out);
 
-/* Appends the bundle of an app that is compiled in, as examples/kv is. false: `path` does not name one. */
+/* Appends the bundle of an app that is compiled in, as examples/kv is. false: `path` does not name
+ * one. */
 bool library_app(const char *path, struct buffer *out);
 
 /* Returns the release of the Lua that is loaded, such as "5.4.4". Nodes report it to each other. */
@@ -63,8 +73,10 @@ struct library_command {
     struct buffer *text; /* receives the text that main returns; may be null */
 };
 
-/* Runs the command with all of Lua's libraries and the module "moonclave.library", whose read(file) is library_read.
- * OK: `status` is what main returned. SCRIPT: the module was not found or raised an error. */
-enum error_code library_run(const struct library_command *command, int *status, struct error *error);
+/* Runs the command with all of Lua's libraries and the module "moonclave.library", whose read(file)
+ * is library_read. OK: `status` is what main returned. SCRIPT: the module was not found or raised
+ * an error. */
+enum error_code library_run(const struct library_command *command, int *status,
+                            struct error *error);
 
 #endif

@@ -11,7 +11,8 @@
 #include "script/sandbox/sandbox.h"
 #include "script/values.h"
 
-#define STEPS_MAX  500000 /* The limit for one view, or for loading. A policy for nine servers takes 1% of it. */
+/* The limit for one view, or for loading. A policy for nine servers takes 1% of it. */
+#define STEPS_MAX  500000
 #define MEMORY_MAX ((uint64_t)64 << 20)
 #define BLOCK_MAX  ((uint64_t)16 << 20)
 #define OWN_FILE   "policy.lua"
@@ -20,11 +21,12 @@
 struct policy_vm {
     struct budget budget; /* must be the first field, for budget_of */
     lua_State *L;
-    struct buffer bundle;      /* require reads modules from it. */
-    struct buffer actions;     /* The actions for the last view. */
-    int modules, load, decide; /* References in the registry. `load` and `decide` are from run.lua. */
-    struct error problem;      /* Why the policy did not load. Its code is OK if it did. */
-    const char *chosen;        /* The module that stands in for the default policy, or null. */
+    struct buffer bundle;  /* require reads modules from it. */
+    struct buffer actions; /* The actions for the last view. */
+    /* References in the registry. `load` and `decide` are from run.lua. */
+    int modules, load, decide;
+    struct error problem; /* Why the policy did not load. Its code is OK if it did. */
+    const char *chosen;   /* The module that stands in for the default policy, or null. */
     void (*log)(void *context, const char *text);
     void *log_context;
 };
@@ -72,7 +74,8 @@ static void run_library(lua_State *L, const char *file, int arguments, int resul
 /* A policy has the sandbox's globals, which run.lua adjusts. It is never frozen. */
 static int open_vm(lua_State *L)
 {
-    static const luaL_Reg own[] = {{"log", base_log}, {"print", base_log}, {"require", base_require}, {NULL, NULL}};
+    static const luaL_Reg own[] = {
+        {"log", base_log}, {"print", base_log}, {"require", base_require}, {NULL, NULL}};
     struct policy_vm *vm = policy_vm_of(L);
     sandbox_push_globals(L);
     luaL_setfuncs(L, own, 0);
@@ -124,10 +127,12 @@ static int decide(lua_State *L)
 }
 
 /* A VM is not used again after the system had no memory for it. */
-static enum error_code run(struct policy_vm *vm, lua_CFunction function, const struct slice *view, struct error *error)
+static enum error_code run(struct policy_vm *vm, lua_CFunction function, const struct slice *view,
+                           struct error *error)
 {
     lua_State *L = vm->L;
-    if (vm->budget.exhausted) return error_set(error, ERROR_SCRIPT, "the system had no memory for the policy");
+    if (vm->budget.exhausted)
+        return error_set(error, ERROR_SCRIPT, "the system had no memory for the policy");
     lua_settop(L, 0);
     lua_pushcfunction(L, function);
     lua_pushlightuserdata(L, (void *)(uintptr_t)view);
@@ -138,13 +143,15 @@ static enum error_code run(struct policy_vm *vm, lua_CFunction function, const s
     budget_finish(&vm->budget, status);
     if (status == LUA_OK) return ERROR_OK;
     enum budget_stop stop = vm->budget.stop;
-    const char *text = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : "it raised an error that is not a string";
+    const char *text = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1)
+                                                      : "it raised an error that is not a string";
     if (stop == BUDGET_STEPS) {
         const char *end = strstr(text, ": more than");
         error_set(error, ERROR_SCRIPT, "%.*s: more than %d steps: is there an endless loop?",
                   (int)(end ? end - text : (long)strlen(text)), text, STEPS_MAX);
     } else if (stop != BUDGET_RUNS && stop != BUDGET_STACK) {
-        error_set(error, ERROR_SCRIPT, "%s: it uses more than %d MiB of memory", OWN_FILE, (int)(MEMORY_MAX >> 20));
+        error_set(error, ERROR_SCRIPT, "%s: it uses more than %d MiB of memory", OWN_FILE,
+                  (int)(MEMORY_MAX >> 20));
     } else {
         error_set(error, ERROR_SCRIPT, "%s", text);
     }
@@ -201,7 +208,8 @@ enum error_code policy_check(struct slice bundle, struct error *error)
     return code;
 }
 
-enum error_code policy_vm_decide(struct policy_vm *vm, struct slice view, struct buffer *actions, struct error *error)
+enum error_code policy_vm_decide(struct policy_vm *vm, struct slice view, struct buffer *actions,
+                                 struct error *error)
 {
     if (vm->problem.code != ERROR_OK) return error_set(error, ERROR_SCRIPT, "%s", vm->problem.text);
     enum error_code code = run(vm, decide, &view, error);

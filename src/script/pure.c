@@ -10,7 +10,13 @@
 #include <time.h>
 
 /* The prices, in steps. A change to one of them changes the outcome of commands. */
-enum { CALL_STEPS = 100, PARSED_BYTE_STEPS = 4, VALUE_STEPS = 40, ITEM_STEPS = 12, FLOAT_STEPS = 300 };
+enum {
+    CALL_STEPS = 100,
+    PARSED_BYTE_STEPS = 4,
+    VALUE_STEPS = 40,
+    ITEM_STEPS = 12,
+    FLOAT_STEPS = 300
+};
 
 static const struct pure_host *host_of(lua_State *L)
 {
@@ -52,12 +58,14 @@ static int encode_json(lua_State *L)
     for (struct mp_reader reader = mp_reader_of(value_text(L, -1)); mp_read(&reader, &item);)
         steps += item.type == MP_FLOAT ? FLOAT_STEPS : ITEM_STEPS;
     struct error error;
-    if (json_from_value(value_text(L, -1), begin(L, steps, 0), &error)) return luaL_error(L, "%s", error.text);
+    if (json_from_value(value_text(L, -1), begin(L, steps, 0), &error))
+        return luaL_error(L, "%s", error.text);
     value_push_text(L, buffer_slice(out));
     return 1;
 }
 
-/* A state machine does not learn what is wrong with a text, because releases of jansson may say that differently. */
+/* A state machine does not learn what is wrong with a text, because releases of jansson may say
+ * that differently. */
 static int decode_json(lua_State *L)
 {
     struct slice text = check_text(L);
@@ -68,7 +76,9 @@ static int decode_json(lua_State *L)
     bool valid = json_to_data(text, out, &error) == ERROR_OK;
     struct mp_reader reader = mp_reader_of(buffer_slice(out));
     if (!valid || !value_push_data(L, &reader))
-        return fail(L, host_of(L)->is_replicated ? "the text is not JSON" : "the text is not JSON: %s", error.text);
+        return fail(L,
+                    host_of(L)->is_replicated ? "the text is not JSON" : "the text is not JSON: %s",
+                    error.text);
     if (lua_isnil(L, -1)) value_push_null(L);
     return 1;
 }
@@ -80,7 +90,8 @@ static void swap_alphabet(struct buffer *text)
 {
     for (size_t i = 0; i < text->size; i++) {
         const char *digit = memchr("+/-_", text->data[i], 4);
-        if (digit) text->data[i] = *digit == '+' ? '-' : *digit == '-' ? '+' : *digit == '/' ? '_' : '/';
+        if (digit)
+            text->data[i] = *digit == '+' ? '-' : *digit == '-' ? '+' : *digit == '/' ? '_' : '/';
     }
 }
 
@@ -103,7 +114,8 @@ static int decode_base64(lua_State *L)
     bool for_url = lua_toboolean(L, lua_upvalueindex(2));
     buffer_append_slice(&text, value_text(L, 1));
     if (for_url) swap_alphabet(&text);
-    if (for_url && text.size % 4 > 1 && text.data[text.size - 1] != '=') buffer_append(&text, "==", 4 - text.size % 4);
+    if (for_url && text.size % 4 > 1 && text.data[text.size - 1] != '=')
+        buffer_append(&text, "==", 4 - text.size % 4);
     bool valid = base64_decode(buffer_slice(&text), out);
     buffer_deinit(&text);
     if (!valid) return fail(L, "the text is not %s", for_url ? "base64url" : "base64");
@@ -123,14 +135,15 @@ static int hash(lua_State *L)
 
 /* ---- dates ---- */
 
-/* Calls the function of lua/moonclave/dates.lua that is the second upvalue. That function returns its errors, so that
- * they are raised here with the line of the script, even after a tail call. */
+/* Calls the function of lua/moonclave/dates.lua that is the second upvalue. That function returns
+ * its errors, so that they are raised here with the line of the script, even after a tail call. */
 static int call_dates(lua_State *L)
 {
     const bool is_replicated = host_of(L)->is_replicated;
     lua_settop(L, 2);
     is_replicated ? lua_pushnil(L) : lua_pushinteger(L, time(NULL));
-    lua_pushboolean(L, is_replicated && (sandbox_is_handle(L, 1) || frozen_has(L, lua_topointer(L, 1))));
+    lua_pushboolean(L, is_replicated &&
+                           (sandbox_is_handle(L, 1) || frozen_has(L, lua_topointer(L, 1))));
     lua_pushvalue(L, lua_upvalueindex(2));
     lua_insert(L, 1);
     lua_call(L, 4, 2);
@@ -143,7 +156,8 @@ static void add_dates(lua_State *L, const struct pure_host *host)
 {
     static const char *const names[] = {"date", "time"};
     luaL_getsubtable(L, -1, "os");
-    if (!library_push(L, "moonclave/dates.lua")) luaL_error(L, "moonclave/dates.lua was not found in Lua's path");
+    if (!library_push(L, "moonclave/dates.lua"))
+        luaL_error(L, "moonclave/dates.lua was not found in Lua's path");
     lua_call(L, 0, 1);
     for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
         lua_pushlightuserdata(L, (void *)(uintptr_t)host);
@@ -172,7 +186,8 @@ void pure_modules(lua_State *L, const struct pure_host *host)
         {"moonclave.sha256", "digest", hash, false},
         {"moonclave.sha256", "hex", hash, true},
     };
-    for (const struct row *row = rows; row < rows + sizeof rows / sizeof *rows; row++, lua_pop(L, 1)) {
+    for (const struct row *row = rows; row < rows + sizeof rows / sizeof *rows;
+         row++, lua_pop(L, 1)) {
         luaL_getsubtable(L, -1, row->module);
         lua_pushlightuserdata(L, (void *)(uintptr_t)host);
         lua_pushboolean(L, row->is_variant);

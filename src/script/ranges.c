@@ -1,7 +1,8 @@
 /*
- * range, count, at and rank. All follow from two questions: how many keys are below this one, and which key has that
- * many below it. A table of the state answers in O(log n). The keys of a plain table are sorted in each call; what
- * that costs depends on the keys alone, not on the order in which Lua keeps them.
+ * range, count, at and rank. All follow from two questions: how many keys are below this one, and
+ * which key has that many below it. A table of the state answers in O(log n). The keys of a plain
+ * table are sorted in each call; what that costs depends on the keys alone, not on the order in
+ * which Lua keeps them.
  */
 #include "script/ranges.h"
 
@@ -30,7 +31,8 @@ void ranges_charge(lua_State *L, uint64_t steps)
 /* ---- the keys of the table at 1 ---- */
 
 struct keys {
-    const struct state_table *table; /* null for a plain table, which owns the strings of `sorted` */
+    /* null for a plain table, which owns the strings of `sorted` */
+    const struct state_table *table;
     struct state_key *sorted;
     lua_Integer count;
 };
@@ -54,7 +56,8 @@ static void note_read(const struct state_table *table, const struct state_range 
     if (state_reading && table) state_read_range(table, range);
 }
 
-/* Returns the keys of the table at 1. It may push values, which must stay on the stack while the keys are used. */
+/* Returns the keys of the table at 1. It may push values, which must stay on the stack while the
+ * keys are used. */
 static struct keys keys_of(lua_State *L, const char *name)
 {
     struct keys keys = {.table = check_table(L)};
@@ -63,15 +66,18 @@ static struct keys keys_of(lua_State *L, const char *name)
         keys.count = (lua_Integer)state_count(keys.table);
         return keys;
     }
-    lua_newtable(L); /* This table keeps the strings, in case a weak table or a finalizer drops them. */
-    for (lua_pushnil(L); lua_next(L, 1); lua_rawseti(L, -3, ++keys.count)) lua_copy(L, -2, -1);
+    /* This table keeps the strings, in case a weak table or a finalizer drops them. */
+    lua_newtable(L);
+    for (lua_pushnil(L); lua_next(L, 1); lua_rawseti(L, -3, ++keys.count))
+        lua_copy(L, -2, -1);
     ranges_charge(L, (uint64_t)keys.count * SORT_STEPS);
     keys.sorted = lua_newuserdatauv(L, (size_t)keys.count * sizeof *keys.sorted, 0);
     uint64_t bytes = 0;
     for (lua_Integer i = 0; i < keys.count; i++, lua_pop(L, 1)) {
         if (lua_rawgeti(L, -2, i + 1) == LUA_TSTRING) bytes += lua_rawlen(L, -1);
         if (!tree_to_key(L, -1, &keys.sorted[i]))
-            luaL_error(L, "%s: the table has a key that is not a string or an integer: use pairs", name);
+            luaL_error(L, "%s: the table has a key that is not a string or an integer: use pairs",
+                       name);
     }
     ranges_charge(L, bytes / BYTES_PER_STEP);
     qsort(keys.sorted, (size_t)keys.count, sizeof *keys.sorted, tree_compare_keys);
@@ -82,7 +88,8 @@ static lua_Integer below(const struct keys *keys, struct state_key key, bool inc
 {
     if (keys->table) return (lua_Integer)state_keys_below(keys->table, key, including);
     lua_Integer count = 0;
-    while (count < keys->count && state_key_compare(keys->sorted[count], key) < including) count++;
+    while (count < keys->count && state_key_compare(keys->sorted[count], key) < including)
+        count++;
     return count;
 }
 
@@ -90,7 +97,8 @@ static lua_Integer below(const struct keys *keys, struct state_key key, bool inc
 static lua_Integer through_prefix(lua_State *L, const struct keys *keys, struct slice prefix)
 {
     ranges_charge(L, prefix.size / BYTES_PER_STEP);
-    while (prefix.size > 0 && prefix.data[prefix.size - 1] == 0xff) prefix.size--;
+    while (prefix.size > 0 && prefix.data[prefix.size - 1] == 0xff)
+        prefix.size--;
     if (prefix.size == 0) return keys->count;
     uint8_t *above = memcpy(lua_newuserdatauv(L, prefix.size, 0), prefix.data, prefix.size);
     above[prefix.size - 1]++;
@@ -109,7 +117,8 @@ static struct span span_of(lua_State *L, const struct keys *keys, const char *na
     const struct state_range *range = &options.range;
     note_read(keys->table, range);
     lua_Integer low = range->from ? below(keys, *range->from, range->from == options.after) : 0;
-    lua_Integer high = range->to ? below(keys, *range->to, range->to != options.after) : keys->count;
+    lua_Integer high =
+        range->to ? below(keys, *range->to, range->to != options.after) : keys->count;
     if (range->prefix.size > 0) {
         lua_Integer begin = below(keys, state_key_string(range->prefix), false);
         lua_Integer end = through_prefix(L, keys, range->prefix);
@@ -117,21 +126,23 @@ static struct span span_of(lua_State *L, const struct keys *keys, const char *na
         if (high > end) high = end;
     }
     lua_Integer count = high - low < options.limit ? high - low : options.limit;
-    return (struct span){range->reverse ? high - 1 : low, count < 0 ? 0 : count, range->reverse ? -1 : 1};
+    return (struct span){range->reverse ? high - 1 : low, count < 0 ? 0 : count,
+                         range->reverse ? -1 : 1};
 }
 
 /* ---- the functions ---- */
 
-/* The iterator over a plain table. Its upvalues are the table, the selected keys, and the position of the last key. It
- * skips keys that have been deleted since. */
+/* The iterator over a plain table. Its upvalues are the table, the selected keys, and the position
+ * of the last key. It skips keys that have been deleted since. */
 static int range_step(lua_State *L)
 {
-    for (lua_Integer position = frozen_position(L) + 1; lua_rawgeti(L, lua_upvalueindex(2), position) != LUA_TNIL;
-         position++) {
+    for (lua_Integer position = frozen_position(L) + 1;
+         lua_rawgeti(L, lua_upvalueindex(2), position) != LUA_TNIL; position++) {
         lua_pushinteger(L, position);
         lua_replace(L, lua_upvalueindex(3));
         lua_pushvalue(L, -1);
-        if (lua_gettable(L, lua_upvalueindex(1)) != LUA_TNIL) return 2; /* The table may have become a handle. */
+        /* The table may have become a handle. */
+        if (lua_gettable(L, lua_upvalueindex(1)) != LUA_TNIL) return 2;
         lua_pop(L, 2);
     }
     return 1;
@@ -173,13 +184,15 @@ static int at(lua_State *L)
 {
     check_table(L);
     lua_Integer position = luaL_checkinteger(L, 2);
-    if (lua_istable(L, 3)) return luaL_error(L, "at: there are no options: a negative position counts from the end");
+    if (lua_istable(L, 3))
+        return luaL_error(L, "at: there are no options: a negative position counts from the end");
     struct keys keys = keys_of(L, "at");
     note_read(keys.table, NULL);
     position += position < 0 ? keys.count : -1;
     lua_pushnil(L);
     if (position < 0 || position >= keys.count) return 1;
-    tree_push_key(L, keys.table ? state_key_at(keys.table, (uint64_t)position) : keys.sorted[position]);
+    tree_push_key(L, keys.table ? state_key_at(keys.table, (uint64_t)position)
+                                : keys.sorted[position]);
     lua_pushvalue(L, -1);
     lua_gettable(L, 1);
     return 2;
@@ -188,7 +201,8 @@ static int at(lua_State *L)
 static int rank(lua_State *L)
 {
     luaL_checkany(L, 2);
-    if (lua_istable(L, 3)) return luaL_error(L, "rank: there are no options: use count(t, { from = ..., to = ... })");
+    if (lua_istable(L, 3))
+        return luaL_error(L, "rank: there are no options: use count(t, { from = ..., to = ... })");
     struct keys keys = keys_of(L, "rank");
     note_read(keys.table, NULL);
     struct state_key key;

@@ -1,4 +1,5 @@
-/* range, count, at and rank (ranges.c), key and unkey (keys.c), for any Lua state. meta/fsm.lua describes them. */
+/* range, count, at and rank (ranges.c), key and unkey (keys.c), for any Lua state. meta/fsm.lua
+ * describes them. */
 #ifndef MOONCLAVE_SCRIPT_RANGES_H
 #define MOONCLAVE_SCRIPT_RANGES_H
 
@@ -8,8 +9,9 @@
 
 /* What differs between Lua states. If all are null, there are only plain tables, and no budget. */
 struct ranges_host {
-    const struct state_table *(*table)(lua_State *L, int at); /* Returns null unless the value is a handle. */
-    lua_CFunction range;                      /* Returns an iterator for a handle and a copy of the options. */
+    /* Returns null unless the value is a handle. */
+    const struct state_table *(*table)(lua_State *L, int at);
+    lua_CFunction range; /* Returns an iterator for a handle and a copy of the options. */
     void (*make_plain)(lua_State *L, int at); /* Replaces a handle by a plain table. */
     void (*charge)(lua_State *L, uint64_t steps);
 };

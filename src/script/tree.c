@@ -37,21 +37,23 @@ bool tree_push_plain(lua_State *L, struct state_value value)
     return true;
 }
 
-bool tree_next(const struct state_table *table, struct state_range range, const struct state_key *last,
-               struct state_key *key, struct state_value *value)
+bool tree_next(const struct state_table *table, struct state_range range,
+               const struct state_key *last, struct state_key *key, struct state_value *value)
 {
     struct state_cursor cursor;
     if (last != NULL && range.reverse) range.to = last;
     if (last != NULL && !range.reverse) range.from = last;
     state_scan(&cursor, table, &range);
     bool found = state_scan_next(&cursor, key, value);
-    return found && last != NULL && state_key_compare(*key, *last) == 0 ? state_scan_next(&cursor, key, value) : found;
+    return found && last != NULL && state_key_compare(*key, *last) == 0
+               ? state_scan_next(&cursor, key, value)
+               : found;
 }
 
 /* ---- ranges ---- */
 
-/* Refuses unknown options, which would have no effect. Reports the first by name: Lua's tables have no order that is
- * the same on every node. */
+/* Refuses unknown options, which would have no effect. Reports the first by name: Lua's tables have
+ * no order that is the same on every node. */
 static void check_options(lua_State *L, const char *function)
 {
     static const char known[] = "from, to, after, prefix, limit";
@@ -62,8 +64,8 @@ static void check_options(lua_State *L, const char *function)
         if (!first || strcmp(name, first) < 0) first = name;
     }
     if (!first) return;
-    luaL_error(L, "%s: there is no option '%s': there are %s and reverse", function, *first ? first : "without a name",
-               known);
+    luaL_error(L, "%s: there is no option '%s': there are %s and reverse", function,
+               *first ? first : "without a name", known);
 }
 
 void tree_take_options(lua_State *L, const char *function)
@@ -81,12 +83,13 @@ void tree_take_options(lua_State *L, const char *function)
 }
 
 /* Returns `key`, or null if the option is absent. */
-static const struct state_key *read_key(lua_State *L, int at, const char *function, const char *name,
-                                        struct state_key *key)
+static const struct state_key *read_key(lua_State *L, int at, const char *function,
+                                        const char *name, struct state_key *key)
 {
     if (lua_getfield(L, at, name) == LUA_TNIL) return NULL;
     if (!tree_to_key(L, -1, key))
-        luaL_error(L, "%s: %s is a string or an integer, not a %s", function, name, luaL_typename(L, -1));
+        luaL_error(L, "%s: %s is a string or an integer, not a %s", function, name,
+                   luaL_typename(L, -1));
     return key;
 }
 

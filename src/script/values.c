@@ -1,7 +1,7 @@
 /*
- * Lua values as msgpack and back. The canonical form has the keys of a map in order, so they are collected and sorted
- * first. A few are collected on the C stack, and their values stay on Lua's. More need a userdata, which an error
- * frees.
+ * Lua values as msgpack and back. The canonical form has the keys of a map in order, so they are
+ * collected and sorted first. A few are collected on the C stack, and their values stay on Lua's.
+ * More need a userdata, which an error frees.
  */
 #include "script/values.h"
 
@@ -17,7 +17,8 @@
 #define METHODS_MAX    256
 #define TABLE_HINT_MAX 4096 /* At most so many slots are reserved before the elements are read. */
 
-/* The path to the current element, for error texts. It is a list on the C stack, from the innermost step outwards. */
+/* The path to the current element, for error texts. It is a list on the C stack, from the innermost
+ * step outwards. */
 struct step {
     const struct step *up;
     struct state_key key;
@@ -36,13 +37,16 @@ struct encoder {
 };
 
 /* The address of each name is the registry's key for the metatable of that tag. */
-static const char *const tag_names[] = {
-    [VALUE_OBJECT] = "object", [VALUE_ARRAY] = "array", [VALUE_UNDECIDED] = "undecided", [VALUE_METATABLE] = "meta"};
+static const char *const tag_names[] = {[VALUE_OBJECT] = "object",
+                                        [VALUE_ARRAY] = "array",
+                                        [VALUE_UNDECIDED] = "undecided",
+                                        [VALUE_METATABLE] = "meta"};
 
 lua_Integer value_count_keys(lua_State *L, int index)
 {
     lua_Integer count = 0;
-    for (lua_pushnil(L); lua_next(L, index); lua_pop(L, 1)) count++;
+    for (lua_pushnil(L); lua_next(L, index); lua_pop(L, 1))
+        count++;
     return count;
 }
 
@@ -66,7 +70,8 @@ static int null_text(lua_State *L)
 
 static int null_misused(lua_State *L)
 {
-    return luaL_error(L, "null is a value without fields that nothing can be done with: compare it first (x == null)");
+    return luaL_error(L, "null is a value without fields that nothing can be done with: compare it "
+                         "first (x == null)");
 }
 
 void value_name_null(lua_State *L)
@@ -106,7 +111,8 @@ bool value_is_refusal(lua_State *L, int index)
 static void default_field(lua_State *L, const char *name, const char *text)
 {
     if (lua_getfield(L, -1, name) == LUA_TNIL) {
-        lua_pushfstring(L, "%s", text); /* lua_pushstring has a cache, which would change a command's steps */
+        /* lua_pushstring has a cache, which would change a command's steps */
+        lua_pushfstring(L, "%s", text);
         lua_setfield(L, -3, name);
     }
     lua_pop(L, 1);
@@ -124,7 +130,8 @@ void value_push_refusal(lua_State *L, int index, const char *message)
     }
     /* Readers ignore a status that is not an integer, so 429.0 would lose its meaning. */
     int is_whole = false;
-    lua_Integer status = lua_getfield(L, -1, "status") == LUA_TNUMBER ? lua_tointegerx(L, -1, &is_whole) : 0;
+    lua_Integer status =
+        lua_getfield(L, -1, "status") == LUA_TNUMBER ? lua_tointegerx(L, -1, &is_whole) : 0;
     lua_pop(L, 1);
     if (is_whole) {
         lua_pushinteger(L, status);
@@ -148,8 +155,9 @@ static bool has_any_event(lua_State *L, int index, const char *const events[3])
     return false;
 }
 
-/* Is it a list whose class only gives it methods, like Penlight's List? Then its elements are all its data. Fields that
- * begin with "_" are the class's own. A class of lists has `..`, which tells an empty list from an empty object. */
+/* Is it a list whose class only gives it methods, like Penlight's List? Then its elements are all
+ * its data. Fields that begin with "_" are the class's own. A class of lists has `..`, which tells
+ * an empty list from an empty object. */
 static bool is_list_with_methods(lua_State *L, int index)
 {
     static const char *const events[] = {"__newindex", "__pairs", "__len"};
@@ -178,8 +186,8 @@ bool value_is_plain(lua_State *L, int index)
     return !has_any_event(L, index, events) || is_list_with_methods(L, index);
 }
 
-/* A stored table may lose the class of a list, or the tag of its JSON type. If a library's tag has metamethods that are
- * not listed here, their loss leads to an error, never to a wrong result. */
+/* A stored table may lose the class of a list, or the tag of its JSON type. If a library's tag has
+ * metamethods that are not listed here, their loss leads to an error, never to a wrong result. */
 bool value_is_storable(lua_State *L, int index)
 {
     static const char *const events[] = {"__newindex", "__eq", "__tostring"};
@@ -212,10 +220,12 @@ void value_set_tag(lua_State *L, int index, enum value_tag tag)
 
 enum value_tag value_tag_of(lua_State *L, int index)
 {
-    if (!lua_istable(L, index) || luaL_getmetafield(L, index, "__jsontype") == LUA_TNIL) return VALUE_UNTAGGED;
+    if (!lua_istable(L, index) || luaL_getmetafield(L, index, "__jsontype") == LUA_TNIL)
+        return VALUE_UNTAGGED;
     const char *name = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : "";
     enum value_tag tag = VALUE_METATABLE;
-    while (tag > VALUE_UNTAGGED && strcmp(name, tag_names[tag]) != 0) tag--;
+    while (tag > VALUE_UNTAGGED && strcmp(name, tag_names[tag]) != 0)
+        tag--;
     lua_pop(L, 1);
     return tag;
 }
@@ -236,7 +246,8 @@ int value_tag_argument(lua_State *L, enum value_tag tag)
         lua_replace(L, 1);
     }
     luaL_checktype(L, 1, LUA_TTABLE);
-    if (lua_getmetatable(L, 1) && !value_has_own_tag(L, 1)) return luaL_error(L, "the table has a metatable already");
+    if (lua_getmetatable(L, 1) && !value_has_own_tag(L, 1))
+        return luaL_error(L, "the table has a metatable already");
     value_set_tag(L, 1, tag);
     lua_settop(L, 1);
     return 1;
@@ -271,9 +282,11 @@ static int table_hint(uint32_t count)
     return count < TABLE_HINT_MAX ? (int)count : TABLE_HINT_MAX;
 }
 
-static bool push_item(lua_State *L, struct mp_reader *reader, const struct mp_item *item, int depth, int nulls_from);
+static bool push_item(lua_State *L, struct mp_reader *reader, const struct mp_item *item, int depth,
+                      int nulls_from);
 
-static bool push_array(lua_State *L, struct mp_reader *reader, uint32_t count, int depth, int nulls_from)
+static bool push_array(lua_State *L, struct mp_reader *reader, uint32_t count, int depth,
+                       int nulls_from)
 {
     lua_createtable(L, table_hint(count), 0);
     for (uint32_t i = 1; i <= count; i++) {
@@ -289,13 +302,15 @@ static bool push_array(lua_State *L, struct mp_reader *reader, uint32_t count, i
     return true;
 }
 
-static bool push_map(lua_State *L, struct mp_reader *reader, uint32_t count, int depth, int nulls_from)
+static bool push_map(lua_State *L, struct mp_reader *reader, uint32_t count, int depth,
+                     int nulls_from)
 {
     bool has_name = false; /* A table with a string key needs no tag to stay a map. */
     lua_createtable(L, 0, table_hint(count));
     for (uint32_t i = 0; i < count; i++) {
         struct mp_item item;
-        if (!mp_read(reader, &item) || (item.type != MP_STRING && item.type != MP_INTEGER)) return false;
+        if (!mp_read(reader, &item) || (item.type != MP_STRING && item.type != MP_INTEGER))
+            return false;
         bool is_name = item.type == MP_STRING;
         tree_push_key(L, is_name ? state_key_string(item.string) : state_key_integer(item.integer));
         if (!mp_read(reader, &item)) return false;
@@ -316,7 +331,8 @@ static bool may_nest(lua_State *L, int depth)
     return depth < VALUE_DEPTH_MAX && lua_checkstack(L, 6);
 }
 
-static bool push_item(lua_State *L, struct mp_reader *reader, const struct mp_item *item, int depth, int nulls_from)
+static bool push_item(lua_State *L, struct mp_reader *reader, const struct mp_item *item, int depth,
+                      int nulls_from)
 {
     switch (item->type) {
     case MP_NIL: lua_pushnil(L); return true;
@@ -325,7 +341,8 @@ static bool push_item(lua_State *L, struct mp_reader *reader, const struct mp_it
     case MP_UNSIGNED: lua_pushnumber(L, (lua_Number)item->unsigned_integer); return true;
     case MP_FLOAT: lua_pushnumber(L, item->number); return true;
     case MP_STRING: value_push_text(L, item->string); return true;
-    case MP_ARRAY: return may_nest(L, depth) && push_array(L, reader, item->count, depth, nulls_from);
+    case MP_ARRAY:
+        return may_nest(L, depth) && push_array(L, reader, item->count, depth, nulls_from);
     case MP_MAP: return may_nest(L, depth) && push_map(L, reader, item->count, depth, nulls_from);
     }
     return false;
@@ -336,7 +353,9 @@ static bool push(lua_State *L, struct mp_reader *reader, int nulls_from)
 {
     int top = lua_gettop(L);
     struct mp_item item;
-    if (lua_checkstack(L, 4) && mp_read(reader, &item) && push_item(L, reader, &item, 0, nulls_from)) return true;
+    if (lua_checkstack(L, 4) && mp_read(reader, &item) &&
+        push_item(L, reader, &item, 0, nulls_from))
+        return true;
     lua_settop(L, top);
     return false;
 }
@@ -373,7 +392,8 @@ void value_encode(lua_State *L, int index, struct buffer *out)
 
 static void encode(struct encoder *encoder, int index, int depth, const struct step *where);
 
-static void encode_array(struct encoder *encoder, int index, lua_Integer count, int depth, const struct step *where)
+static void encode_array(struct encoder *encoder, int index, lua_Integer count, int depth,
+                         const struct step *where)
 {
     lua_State *L = encoder->L;
     mp_write_array(encoder->out, (uint32_t)count);
@@ -407,7 +427,8 @@ static void add_path(luaL_Buffer *text, const struct step *where)
     luaL_addvalue(text);
 }
 
-static _Noreturn void refuse(struct encoder *encoder, const struct step *where, const char *format, const char *what)
+static _Noreturn void refuse(struct encoder *encoder, const struct step *where, const char *format,
+                             const char *what)
 {
     lua_State *L = encoder->L;
     luaL_Buffer text;
@@ -428,7 +449,8 @@ static void refuse_duplicates(struct encoder *encoder, const struct member *memb
                               const struct step *where)
 {
     size_t integers = 0;
-    while (integers < count && !members[integers].key.is_string) integers++;
+    while (integers < count && !members[integers].key.is_string)
+        integers++;
     for (size_t i = integers; integers > 0 && i < count; i++) {
         struct state_key integer_key = {.is_string = false};
         if (!slice_integer(members[i].key.string, &integer_key.integer)) continue;
@@ -450,8 +472,8 @@ static struct member *push_members(lua_State *L, int index, size_t count)
     return members;
 }
 
-static void encode_map(struct encoder *encoder, int index, const struct member *members, size_t count, int depth,
-                       const struct step *where)
+static void encode_map(struct encoder *encoder, int index, const struct member *members,
+                       size_t count, int depth, const struct step *where)
 {
     lua_State *L = encoder->L;
     refuse_duplicates(encoder, members, count, where);
@@ -476,8 +498,8 @@ static void insert_member(struct member *members, size_t count, struct member me
     members[count] = member;
 }
 
-/* One pass counts the keys, finds the largest, and collects the first few. The keys are 1..n if the count and the
- * largest are equal and all keys are positive integers. */
+/* One pass counts the keys, finds the largest, and collects the first few. The keys are 1..n if the
+ * count and the largest are equal and all keys are positive integers. */
 static void encode_table(struct encoder *encoder, int index, int depth, const struct step *where)
 {
     lua_State *L = encoder->L;
@@ -509,13 +531,16 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
             lua_pop(L, 1);
         }
     }
-    if (count > FEW_KEYS) lua_settop(L, top); /* Which keys came first differs between nodes, and a census sees them. */
+    /* Which keys came first differs between nodes, and a census sees them. */
+    if (count > FEW_KEYS) lua_settop(L, top);
     if (count > UINT32_MAX) refuse(encoder, where, "a table of over 2^32 keys is too large", NULL);
     if (!valid) refuse(encoder, where, "a key is a string or an integer, nothing else", NULL);
-    if (array && last == (int64_t)count && tag != VALUE_OBJECT && !(tag == VALUE_UNDECIDED && count == 0))
+    if (array && last == (int64_t)count && tag != VALUE_OBJECT &&
+        !(tag == VALUE_UNDECIDED && count == 0))
         encode_array(encoder, index, last, depth, where);
     else
-        encode_map(encoder, index, count > FEW_KEYS ? push_members(L, index, count) : few, count, depth, where);
+        encode_map(encoder, index, count > FEW_KEYS ? push_members(L, index, count) : few, count,
+                   depth, where);
     lua_settop(L, top);
 }
 
@@ -532,7 +557,8 @@ static void encode(struct encoder *encoder, int index, int depth, const struct s
         refuse(encoder, where, "the value is too large: block_bytes_max is %s", limit);
     }
     if (type == LUA_TSTRING) {
-        if (text.size > UINT32_MAX) refuse(encoder, where, "a string of over 4 GiB is too large", NULL);
+        if (text.size > UINT32_MAX)
+            refuse(encoder, where, "a string of over 4 GiB is too large", NULL);
         mp_write_string(encoder->out, text);
     } else if (type == LUA_TNUMBER) {
         if (lua_isinteger(L, index))

@@ -15,7 +15,8 @@ void base64_encode(struct slice bytes, struct buffer *out)
     }
 }
 
-/* OpenSSL accepts several texts for the same bytes, so the result is encoded again and compared with the text. */
+/* OpenSSL accepts several texts for the same bytes, so the result is encoded again and compared
+ * with the text. */
 bool base64_decode(struct slice text, struct buffer *out)
 {
     if (text.size == 0) return true;

@@ -17,13 +17,16 @@ static bool outcome(bool succeeded)
 
 bool crypto_hmac(struct slice key, struct slice text, uint8_t out[CRYPTO_HASH_SIZE])
 {
-    return outcome(HMAC(EVP_sha256(), key.data, (int)key.size, text.data, text.size, out, NULL) != NULL);
+    return outcome(HMAC(EVP_sha256(), key.data, (int)key.size, text.data, text.size, out, NULL) !=
+                   NULL);
 }
 
-bool crypto_scrypt(struct slice password, struct slice salt, const uint64_t cost[3], uint8_t out[CRYPTO_HASH_SIZE])
+bool crypto_scrypt(struct slice password, struct slice salt, const uint64_t cost[3],
+                   uint8_t out[CRYPTO_HASH_SIZE])
 {
-    return outcome(EVP_PBE_scrypt((const char *)password.data, password.size, salt.data, salt.size, cost[0], cost[1],
-                                  cost[2], SCRYPT_BYTES_MAX, out, CRYPTO_HASH_SIZE) == 1);
+    return outcome(EVP_PBE_scrypt((const char *)password.data, password.size, salt.data, salt.size,
+                                  cost[0], cost[1], cost[2], SCRYPT_BYTES_MAX, out,
+                                  CRYPTO_HASH_SIZE) == 1);
 }
 
 bool crypto_equal(struct slice a, struct slice b)
@@ -34,10 +37,12 @@ bool crypto_equal(struct slice a, struct slice b)
 EVP_PKEY *crypto_key_read(struct slice bytes, char kind[32], int *bits)
 {
     EVP_PKEY *key = NULL;
-    OSSL_DECODER_CTX *decoder = OSSL_DECODER_CTX_new_for_pkey(&key, NULL, NULL, NULL, 0, NULL, NULL);
+    OSSL_DECODER_CTX *decoder =
+        OSSL_DECODER_CTX_new_for_pkey(&key, NULL, NULL, NULL, 0, NULL, NULL);
     bool read = decoder != NULL && OSSL_DECODER_from_data(decoder, &bytes.data, &bytes.size) == 1;
     OSSL_DECODER_CTX_free(decoder);
-    if (read && !EVP_PKEY_get_group_name(key, kind, 32, NULL)) snprintf(kind, 32, "%s", EVP_PKEY_get0_type_name(key));
+    if (read && !EVP_PKEY_get_group_name(key, kind, 32, NULL))
+        snprintf(kind, 32, "%s", EVP_PKEY_get0_type_name(key));
     if (read) *bits = EVP_PKEY_get_bits(key);
     return outcome(read) ? key : NULL;
 }
@@ -50,8 +55,8 @@ void crypto_key_free(EVP_PKEY *key)
 static bool begin(EVP_MD_CTX *context, struct crypto_scheme scheme, bool signs)
 {
     EVP_PKEY_CTX *options = NULL;
-    if (context == NULL || (signs ? EVP_DigestSignInit_ex : EVP_DigestVerifyInit_ex)(context, &options, scheme.digest,
-                                                                                     NULL, NULL, scheme.key, NULL) != 1)
+    if (context == NULL || (signs ? EVP_DigestSignInit_ex : EVP_DigestVerifyInit_ex)(
+                               context, &options, scheme.digest, NULL, NULL, scheme.key, NULL) != 1)
         return false;
     return !scheme.pss || (EVP_PKEY_CTX_set_rsa_padding(options, RSA_PKCS1_PSS_PADDING) > 0 &&
                            EVP_PKEY_CTX_set_rsa_pss_saltlen(options, RSA_PSS_SALTLEN_DIGEST) > 0);
@@ -72,8 +77,9 @@ bool crypto_sign(struct crypto_scheme scheme, struct slice text, struct buffer *
 bool crypto_verify(struct crypto_scheme scheme, struct slice text, struct slice signature)
 {
     EVP_MD_CTX *context = EVP_MD_CTX_new();
-    bool valid = begin(context, scheme, false) && /* a malformed signature gives -1, not 0 */
-                 EVP_DigestVerify(context, signature.data, signature.size, text.data, text.size) == 1;
+    bool valid =
+        begin(context, scheme, false) && /* a malformed signature gives -1, not 0 */
+        EVP_DigestVerify(context, signature.data, signature.size, text.data, text.size) == 1;
     EVP_MD_CTX_free(context);
     return outcome(valid);
 }

@@ -10,7 +10,9 @@ void digest_append(const char *algorithm, struct slice bytes, bool as_text, stru
     uint8_t digest[EVP_MAX_MD_SIZE];
     size_t size;
     if (!EVP_Q_digest(NULL, algorithm, NULL, bytes.data, bytes.size, digest, &size)) {
-        fprintf(stderr, "moonclave: OpenSSL cannot compute %s: check the providers in its configuration\n", algorithm);
+        fprintf(stderr,
+                "moonclave: OpenSSL cannot compute %s: check the providers in its configuration\n",
+                algorithm);
         abort();
     }
     if (!as_text) buffer_append(out, digest, size);

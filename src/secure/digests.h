@@ -4,8 +4,9 @@
 
 #include "base/buffer.h"
 
-/* Appends the "SHA256" or "SHA1" of the bytes, as bytes or as lowercase hexadecimal digits. SHA-1 can be forged:
- * protect nothing with it. Aborts if OpenSSL fails, because a state machine must get the same result on every node. */
+/* Appends the "SHA256" or "SHA1" of the bytes, as bytes or as lowercase hexadecimal digits. SHA-1
+ * can be forged: protect nothing with it. Aborts if OpenSSL fails, because a state machine must get
+ * the same result on every node. */
 void digest_append(const char *algorithm, struct slice bytes, bool as_text, struct buffer *out);
 
 #endif

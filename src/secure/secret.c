@@ -21,7 +21,8 @@ static const char secret_prefix[] = "mcs1.", token_prefix[] = "mct1.";
 
 static void write_hex(const uint8_t *bytes, size_t size, char *text)
 {
-    for (size_t i = 0; i < size; i++) snprintf(text + 2 * i, 3, "%02x", bytes[i]);
+    for (size_t i = 0; i < size; i++)
+        snprintf(text + 2 * i, 3, "%02x", bytes[i]);
 }
 
 static bool read_hex(struct slice text, uint8_t *bytes, size_t size)
@@ -63,14 +64,16 @@ static void derive(const uint8_t secret[SECRET_SIZE], struct slice about, uint8_
     }
 }
 
-static void derive_key(const uint8_t secret[SECRET_SIZE], const char *identity, struct credential *credential)
+static void derive_key(const uint8_t secret[SECRET_SIZE], const char *identity,
+                       struct credential *credential)
 {
     /* cppcheck-suppress ctuuninitvar ; snprintf only writes the identity. */
     snprintf(credential->identity, sizeof credential->identity, "%s", identity);
     derive(secret, slice_text(identity), credential->key, sizeof credential->key);
 }
 
-void secrets_credential(const struct secrets *secrets, const char *identity, struct credential *credential)
+void secrets_credential(const struct secrets *secrets, const char *identity,
+                        struct credential *credential)
 {
     assert(secrets->count > 0);
     derive_key(secrets->bytes[0], identity, credential);
@@ -78,7 +81,8 @@ void secrets_credential(const struct secrets *secrets, const char *identity, str
 
 bool credential_equal(const struct credential *a, const struct credential *b)
 {
-    return strcmp(a->identity, b->identity) == 0 && CRYPTO_memcmp(a->key, b->key, sizeof a->key) == 0;
+    return strcmp(a->identity, b->identity) == 0 &&
+           CRYPTO_memcmp(a->key, b->key, sizeof a->key) == 0;
 }
 
 bool secrets_accept(const struct secrets *secrets, const struct credential *credential)
@@ -100,7 +104,8 @@ void credential_key_name(const struct credential *credential, char name[KEY_NAME
     write_hex(fingerprint, sizeof fingerprint, name + size);
 }
 
-bool secrets_find_key(const struct secrets *secrets, struct slice name, struct credential *credential)
+bool secrets_find_key(const struct secrets *secrets, struct slice name,
+                      struct credential *credential)
 {
     struct slice fingerprint = name, given = slice_split(&fingerprint, '/');
     char identity[ACCESS_IDENTITY_MAX + 1] = "", ours[KEY_NAME_MAX + 1];
@@ -118,7 +123,8 @@ bool secrets_find_key(const struct secrets *secrets, struct slice name, struct c
 
 void token_write(const struct credential *credential, char text[TOKEN_TEXT_MAX + 1])
 {
-    size_t size = (size_t)snprintf(text, TOKEN_TEXT_MAX + 1, "%s%s.", token_prefix, credential->identity);
+    size_t size =
+        (size_t)snprintf(text, TOKEN_TEXT_MAX + 1, "%s%s.", token_prefix, credential->identity);
     write_hex(credential->key, sizeof credential->key, text + size);
 }
 
@@ -132,7 +138,8 @@ bool token_read(struct slice text, struct credential *credential)
     if (!access_parse(slice_of(text.data, size), &access)) return false;
     memcpy(credential->identity, text.data, size);
     credential->identity[size] = 0;
-    return read_hex(slice_of(text.data + size + 1, digits), credential->key, sizeof credential->key);
+    return read_hex(slice_of(text.data + size + 1, digits), credential->key,
+                    sizeof credential->key);
 }
 
 /* ---- the file ---- */
@@ -148,24 +155,30 @@ void secret_make(char text[SECRET_TEXT_SIZE + 1])
     write_hex(bytes, sizeof bytes, text + strlen(secret_prefix));
 }
 
-static enum error_code read_lines(const char *path, struct slice text, struct secrets *secrets, struct error *error)
+static enum error_code read_lines(const char *path, struct slice text, struct secrets *secrets,
+                                  struct error *error)
 {
     for (size_t number = 1; text.size > 0; number++) {
         struct slice line = slice_split(&text, '\n');
-        while (line.size > 0 && strchr(" \t\r", line.data[line.size - 1]) != NULL) line.size--;
+        while (line.size > 0 && strchr(" \t\r", line.data[line.size - 1]) != NULL)
+            line.size--;
         if (line.size == 0 || line.data[0] == '#') continue;
         if (secrets->count == SECRETS_MAX) {
-            return error_set(error, ERROR_USAGE, "%s: more than %d secrets: remove those that no node uses any more",
+            return error_set(error, ERROR_USAGE,
+                             "%s: more than %d secrets: remove those that no node uses any more",
                              path, SECRETS_MAX);
         }
-        if (!skip_prefix(&line, secret_prefix) || !read_hex(line, secrets->bytes[secrets->count], SECRET_SIZE)) {
-            return error_set(error, ERROR_USAGE, "%s: line %zu is not a secret: `moonclave secret` makes one", path,
+        if (!skip_prefix(&line, secret_prefix) ||
+            !read_hex(line, secrets->bytes[secrets->count], SECRET_SIZE)) {
+            return error_set(error, ERROR_USAGE,
+                             "%s: line %zu is not a secret: `moonclave secret` makes one", path,
                              number);
         }
         secrets->count++;
     }
     if (secrets->count > 0) return ERROR_OK;
-    return error_set(error, ERROR_USAGE, "%s is empty: `moonclave secret > FILE` makes a secret", path);
+    return error_set(error, ERROR_USAGE, "%s is empty: `moonclave secret > FILE` makes a secret",
+                     path);
 }
 
 enum error_code secrets_read(const char *path, struct secrets *secrets, struct error *error)
@@ -174,9 +187,11 @@ enum error_code secrets_read(const char *path, struct secrets *secrets, struct e
     struct stat about;
     *secrets = (struct secrets){0};
     if (path[0] == 0)
-        return error_set(error, ERROR_USAGE,
-                         "MOONCLAVE_SECRET_FILE or --secret-file is empty: name a file, or unset it");
-    if ((strstr(path, secret_prefix) != NULL || strstr(path, token_prefix) != NULL) && stat(path, &about) != 0) {
+        return error_set(
+            error, ERROR_USAGE,
+            "MOONCLAVE_SECRET_FILE or --secret-file is empty: name a file, or unset it");
+    if ((strstr(path, secret_prefix) != NULL || strstr(path, token_prefix) != NULL) &&
+        stat(path, &about) != 0) {
         return error_set(error, ERROR_USAGE,
                          "a secret or a token was given instead of the secret file: give the "
                          "name of the file, or put a token into MOONCLAVE_TOKEN");
@@ -185,13 +200,17 @@ enum error_code secrets_read(const char *path, struct secrets *secrets, struct e
     ssize_t size = file >= 0 && fstat(file, &about) == 0 ? read(file, text, sizeof text) : -1;
     int why = errno;
     if (file >= 0) close(file);
-    if (size < 0) return error_set(error, ERROR_UNAVAILABLE, "cannot read the secret file %s: %s", path, strerror(why));
-    /* systemd's LoadCredential= provides a root-owned file with an ACL for the service, which shows as mode 440. */
+    if (size < 0)
+        return error_set(error, ERROR_UNAVAILABLE, "cannot read the secret file %s: %s", path,
+                         strerror(why));
+    /* systemd's LoadCredential= provides a root-owned file with an ACL for the service, which shows
+     * as mode 440. */
     bool from_systemd = about.st_uid == 0 && about.st_gid == 0 && (about.st_mode & 0777) == 0440;
     if (!from_systemd && (about.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
-        return error_set(error, ERROR_USAGE,
-                         "the secret file %s is accessible to other users (mode %03o): chmod 600 %s", path,
-                         (unsigned)about.st_mode & 0777, path);
+        return error_set(
+            error, ERROR_USAGE,
+            "the secret file %s is accessible to other users (mode %03o): chmod 600 %s", path,
+            (unsigned)about.st_mode & 0777, path);
     }
     enum error_code code = read_lines(path, slice_of(text, (size_t)size), secrets, error);
     OPENSSL_cleanse(text, sizeof text);

@@ -1,10 +1,10 @@
 /*
- * The cluster's secret, and the keys that are derived from it: key(identity) = HKDF-SHA256(secret, identity). No key is
- * stored anywhere. A node checks a token by deriving its key again.
+ * The cluster's secret, and the keys that are derived from it: key(identity) = HKDF-SHA256(secret,
+ * identity). No key is stored anywhere. A node checks a token by deriving its key again.
  *
- * A secret file has one secret per line, "mcs1." and 64 hexadecimal digits; lines that begin with '#' are comments.
- * The first secret is used to connect and to make tokens. All of them are accepted, so a cluster can change its secret
- * without downtime.
+ * A secret file has one secret per line, "mcs1." and 64 hexadecimal digits; lines that begin with
+ * '#' are comments. The first secret is used to connect and to make tokens. All of them are
+ * accepted, so a cluster can change its secret without downtime.
  */
 #ifndef MOONCLAVE_SECURE_SECRET_H
 #define MOONCLAVE_SECURE_SECRET_H
@@ -28,14 +28,15 @@ struct credential {
     uint8_t key[SECRET_SIZE];
 };
 
-/* Reads a secret file. UNAVAILABLE: the file cannot be read. USAGE: other users can read it, or a line is not a secret.
- */
+/* Reads a secret file. UNAVAILABLE: the file cannot be read. USAGE: other users can read it, or a
+ * line is not a secret. */
 enum error_code secrets_read(const char *path, struct secrets *secrets, struct error *error);
 /* Writes a new secret, made from the system's random numbers. */
 void secret_make(char text[SECRET_TEXT_SIZE + 1]);
 
 /* Derives an identity's credential from the first secret. */
-void secrets_credential(const struct secrets *secrets, const char *identity, struct credential *credential);
+void secrets_credential(const struct secrets *secrets, const char *identity,
+                        struct credential *credential);
 /* Writes a credential as a token: "mct1.read.grafana.1805241600.KEY". */
 void token_write(const struct credential *credential, char text[TOKEN_TEXT_MAX + 1]);
 /* Parses a token. false: the text is not a token. Does not verify the key. */
@@ -46,11 +47,13 @@ bool credential_equal(const struct credential *a, const struct credential *b);
 /* Is the credential derived from one of the secrets? */
 bool secrets_accept(const struct secrets *secrets, const struct credential *credential);
 
-/* How TLS names a key on the wire: the identity, and a fingerprint that says which of several secrets it is from. */
+/* How TLS names a key on the wire: the identity, and a fingerprint that says which of several
+ * secrets it is from. */
 #define KEY_NAME_MAX (ACCESS_IDENTITY_MAX + 1 + 16)
 void credential_key_name(const struct credential *credential, char name[KEY_NAME_MAX + 1]);
-/* Finds the credential for a key name. Other programs send an identity without a fingerprint; its key is derived from
- * the first secret. false: no secret has such a key. */
-bool secrets_find_key(const struct secrets *secrets, struct slice name, struct credential *credential);
+/* Finds the credential for a key name. Other programs send an identity without a fingerprint; its
+ * key is derived from the first secret. false: no secret has such a key. */
+bool secrets_find_key(const struct secrets *secrets, struct slice name,
+                      struct credential *credential);
 
 #endif

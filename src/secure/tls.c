@@ -14,10 +14,11 @@ struct tls {
     SSL *ssl;
     bool failed;
     bool pre_shared;
-    uint64_t records;         /* sent with the current key */
-    struct buffer pending;    /* handshake messages and alerts that OpenSSL has written */
-    struct buffer *encrypted; /* where OpenSSL writes: the caller's buffer within tls_encrypt, otherwise `pending` */
-    struct slice received;    /* within tls_decrypt: what OpenSSL has not read yet */
+    uint64_t records;      /* sent with the current key */
+    struct buffer pending; /* handshake messages and alerts that OpenSSL has written */
+    /* where OpenSSL writes: the caller's buffer within tls_encrypt, otherwise `pending` */
+    struct buffer *encrypted;
+    struct slice received;           /* within tls_decrypt: what OpenSSL has not read yet */
     struct credential credential;    /* ours, or the one that the other side named */
     char key_name[KEY_NAME_MAX + 1]; /* OpenSSL reads it during the handshake */
     tls_find find;
@@ -67,20 +68,24 @@ static BIO *bio_new(struct tls *tls)
 
 /* ---- pre-shared keys ---- */
 
-/* TLS_AES_128_GCM_SHA256: external keys are bound to a hash, and every implementation supports this one. */
+/* TLS_AES_128_GCM_SHA256: external keys are bound to a hash, and every implementation supports this
+ * one. */
 static SSL_SESSION *session_of(SSL *ssl, const struct credential *credential)
 {
     static const unsigned char suite[] = {0x13, 0x01};
     SSL_SESSION *session = SSL_SESSION_new();
-    bool made = session != NULL && SSL_SESSION_set1_master_key(session, credential->key, sizeof credential->key) == 1 &&
-                SSL_SESSION_set_cipher(session, SSL_CIPHER_find(ssl, suite)) == 1 &&
-                SSL_SESSION_set_protocol_version(session, TLS1_3_VERSION) == 1;
+    bool made =
+        session != NULL &&
+        SSL_SESSION_set1_master_key(session, credential->key, sizeof credential->key) == 1 &&
+        SSL_SESSION_set_cipher(session, SSL_CIPHER_find(ssl, suite)) == 1 &&
+        SSL_SESSION_set_protocol_version(session, TLS1_3_VERSION) == 1;
     if (made) return session;
     SSL_SESSION_free(session);
     return NULL;
 }
 
-static int offer_key(SSL *ssl, const EVP_MD *hash, const unsigned char **name, size_t *size, SSL_SESSION **session)
+static int offer_key(SSL *ssl, const EVP_MD *hash, const unsigned char **name, size_t *size,
+                     SSL_SESSION **session)
 {
     struct tls *tls = SSL_get_app_data(ssl);
     *session = NULL;
@@ -110,7 +115,8 @@ static SSL_CTX *psk_context(void)
     if (context == NULL || SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) != 1 ||
         SSL_CTX_set_ciphersuites(context, "TLS_AES_128_GCM_SHA256") != 1 ||
         SSL_CTX_set1_groups_list(context, "X25519") != 1) {
-        fputs("moonclave: OpenSSL cannot do TLS 1.3 with TLS_AES_128_GCM_SHA256 and X25519\n", stderr);
+        fputs("moonclave: OpenSSL cannot do TLS 1.3 with TLS_AES_128_GCM_SHA256 and X25519\n",
+              stderr);
         abort();
     }
     SSL_CTX_set_num_tickets(context, 0);
@@ -126,7 +132,8 @@ struct tls_certificate {
     SSL_CTX *context;
 };
 
-/* OpenSSL declines a renegotiation of TLS 1.2 with a warning, and reads on: a client could ask without end. */
+/* OpenSSL declines a renegotiation of TLS 1.2 with a warning, and reads on: a client could ask
+ * without end. */
 static void end_at_renegotiation(const SSL *ssl, int event, int alert)
 {
     struct tls *tls = SSL_get_app_data(ssl);
@@ -135,7 +142,8 @@ static void end_at_renegotiation(const SSL *ssl, int event, int alert)
     tls->received.size = 0;
 }
 
-struct tls_certificate *tls_certificate_read(const char *path, const char *key_path, struct error *error)
+struct tls_certificate *tls_certificate_read(const char *path, const char *key_path,
+                                             struct error *error)
 {
     SSL_CTX *context = SSL_CTX_new(TLS_server_method());
     const char *wrong = NULL;
@@ -153,7 +161,8 @@ struct tls_certificate *tls_certificate_read(const char *path, const char *key_p
             wrong = "the text of a certificate or key";
             why = "give the name of its file";
         }
-        error_set(error, ERROR_USAGE, "%s cannot be used for TLS: %s", wrong, why != NULL ? why : "it cannot be read");
+        error_set(error, ERROR_USAGE, "%s cannot be used for TLS: %s", wrong,
+                  why != NULL ? why : "it cannot be read");
         ERR_clear_error();
         SSL_CTX_free(context);
         return NULL;
@@ -192,7 +201,8 @@ struct tls *tls_connect(const struct credential *credential)
     tls->pre_shared = true;
     tls->credential = *credential;
     credential_key_name(credential, tls->key_name);
-    /* A server may ignore the key and show a certificate instead. No authority is trusted here, so that fails. */
+    /* A server may ignore the key and show a certificate instead. No authority is trusted here, so
+     * that fails. */
     SSL_set_verify(tls->ssl, SSL_VERIFY_PEER, NULL);
     SSL_set_connect_state(tls->ssl);
     SSL_do_handshake(tls->ssl);
@@ -245,8 +255,9 @@ const struct credential *tls_credential(const struct tls *tls)
 static enum error_code fail(struct tls *tls, struct error *error)
 {
     int reason = ERR_GET_REASON(ERR_peek_last_error());
-    bool keys = tls->refused || (!tls_ready(tls) && (reason == SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE ||
-                                                     reason == SSL_R_TLSV1_ALERT_DECRYPT_ERROR));
+    bool keys =
+        tls->refused || (!tls_ready(tls) && (reason == SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE ||
+                                             reason == SSL_R_TLSV1_ALERT_DECRYPT_ERROR));
     const char *why = ERR_reason_error_string(ERR_peek_last_error());
     ERR_clear_error();
     tls->failed = true;
@@ -254,31 +265,40 @@ static enum error_code fail(struct tls *tls, struct error *error)
         return error_set(error, ERROR_UNAUTHORIZED,
                          "the server shows a certificate instead of the cluster's secret: "
                          "check that this is the --addr of a node");
-    if (!keys) return error_set(error, ERROR_BAD_REQUEST, "TLS: %s", why != NULL ? why : "the connection broke");
-    if (tls->find != NULL) return error_set(error, ERROR_UNAUTHORIZED, "its secret differs from this cluster's");
+    if (!keys)
+        return error_set(error, ERROR_BAD_REQUEST, "TLS: %s",
+                         why != NULL ? why : "the connection broke");
+    if (tls->find != NULL)
+        return error_set(error, ERROR_UNAUTHORIZED, "its secret differs from this cluster's");
     return error_set(error, ERROR_UNAUTHORIZED,
-                     "the node does not accept this secret or token: it is expired, revoked or from another cluster");
+                     "the node does not accept this secret or token: it is expired, revoked or "
+                     "from another cluster");
 }
 
-/* Lets OpenSSL read all received bytes, or those up to the end of the connection. false: TLS has failed. */
+/* Lets OpenSSL read all received bytes, or those up to the end of the connection. false: TLS has
+ * failed. */
 static bool read_received(struct tls *tls, struct buffer *plain)
 {
     int outcome = SSL_ERROR_NONE;
     /* SSL_get_error reads this queue, and another connection may have left an error in it. */
     if (ERR_peek_error() != 0) ERR_clear_error();
-    while (tls->received.size > 0 && (outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ)) {
+    while (tls->received.size > 0 &&
+           (outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ)) {
         size_t size = 0;
         buffer_reserve(plain, RECORD_SIZE);
         int result = SSL_read_ex(tls->ssl, plain->data + plain->size, RECORD_SIZE, &size);
         outcome = SSL_get_error(tls->ssl, result);
         /* A handshake that did not use the pre-shared key has not authenticated the other side. */
-        if (tls->pre_shared && SSL_is_init_finished(tls->ssl) && SSL_session_reused(tls->ssl) != 1) return false;
+        if (tls->pre_shared && SSL_is_init_finished(tls->ssl) && SSL_session_reused(tls->ssl) != 1)
+            return false;
         if (result == 1) plain->size += size;
     }
-    return outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ || outcome == SSL_ERROR_ZERO_RETURN;
+    return outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ ||
+           outcome == SSL_ERROR_ZERO_RETURN;
 }
 
-enum error_code tls_decrypt(struct tls *tls, struct slice received, struct buffer *plain, struct error *error)
+enum error_code tls_decrypt(struct tls *tls, struct slice received, struct buffer *plain,
+                            struct error *error)
 {
     if (tls->failed) return error_set(error, ERROR_BAD_REQUEST, "TLS: the connection broke");
     tls->received = received;
@@ -301,7 +321,8 @@ bool tls_has_output(const struct tls *tls)
     return tls->pending.size > 0;
 }
 
-/* Connections between nodes last for months, and OpenSSL leaves it to its caller to change the key in time. */
+/* Connections between nodes last for months, and OpenSSL leaves it to its caller to change the key
+ * in time. */
 static bool renew_key(struct tls *tls)
 {
     if (!tls->pre_shared || tls->records < RECORDS_PER_KEY) return true;
@@ -314,7 +335,8 @@ void tls_encrypt(struct tls *tls, struct buffer *plain, struct buffer *encrypted
     flush_pending(tls, encrypted);
     if (plain->size == 0 || !tls_ready(tls)) return;
     tls->encrypted = encrypted;
-    if (!renew_key(tls) || SSL_write_ex(tls->ssl, plain->data, plain->size, &(size_t){0}) != 1) fail(tls, NULL);
+    if (!renew_key(tls) || SSL_write_ex(tls->ssl, plain->data, plain->size, &(size_t){0}) != 1)
+        fail(tls, NULL);
     tls->encrypted = &tls->pending;
     tls->records += (plain->size + RECORD_SIZE - 1) / RECORD_SIZE;
     buffer_clear(plain);

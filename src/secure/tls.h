@@ -1,7 +1,8 @@
 /*
- * TLS 1.3 over memory: bytes in, bytes out. Both sides prove that they have the same key, which is derived from the
- * cluster's secret (RFC 8446: external pre-shared keys, always with a fresh ECDHE share). There are no certificates to
- * manage, and recorded traffic stays secret when the secret leaks.
+ * TLS 1.3 over memory: bytes in, bytes out. Both sides prove that they have the same key, which is
+ * derived from the cluster's secret (RFC 8446: external pre-shared keys, always with a fresh ECDHE
+ * share). There are no certificates to manage, and recorded traffic stays secret when the secret
+ * leaks.
  */
 #ifndef MOONCLAVE_SECURE_TLS_H
 #define MOONCLAVE_SECURE_TLS_H
@@ -10,7 +11,8 @@
 
 struct tls;
 
-/* Looks up the key that the other side names (secrets_find_key), and may add checks. false: refused. */
+/* Looks up the key that the other side names (secrets_find_key), and may add checks. false:
+ * refused. */
 typedef bool (*tls_find)(void *context, struct slice key_name, struct credential *credential);
 
 /* Begin the client side and the server side of a connection. The credential is copied. */
@@ -18,23 +20,27 @@ struct tls *tls_connect(const struct credential *credential);
 struct tls *tls_accept(tls_find find, void *context);
 void tls_free(struct tls *tls); /* null is allowed */
 
-/* A certificate with its key, for clients that have no secret: browsers, Prometheus. PEM files; the first may hold the
- * whole chain. Null, with USAGE: the files cannot be read, or do not match. */
+/* A certificate with its key, for clients that have no secret: browsers, Prometheus. PEM files; the
+ * first may hold the whole chain. Null, with USAGE: the files cannot be read, or do not match. */
 struct tls_certificate;
-struct tls_certificate *tls_certificate_read(const char *path, const char *key_path, struct error *error);
-void tls_certificate_free(struct tls_certificate *certificate);   /* null is allowed; connections stay open */
-struct tls *tls_serve(const struct tls_certificate *certificate); /* begins the server side of a connection */
+struct tls_certificate *tls_certificate_read(const char *path, const char *key_path,
+                                             struct error *error);
+/* null is allowed; connections stay open */
+void tls_certificate_free(struct tls_certificate *certificate);
+/* begins the server side of a connection */
+struct tls *tls_serve(const struct tls_certificate *certificate);
 
-/* Decrypts received bytes and appends the data to `plain`. UNAUTHORIZED: one side does not accept the other's key.
- * BAD_REQUEST: the bytes are not TLS, or were modified in transit. After an error, still send the output of
- * tls_encrypt, which is the alert for the other side. */
-enum error_code tls_decrypt(struct tls *tls, struct slice received, struct buffer *plain, struct error *error);
+/* Decrypts received bytes and appends the data to `plain`. UNAUTHORIZED: one side does not accept
+ * the other's key. BAD_REQUEST: the bytes are not TLS, or were modified in transit. After an error,
+ * still send the output of tls_encrypt, which is the alert for the other side. */
+enum error_code tls_decrypt(struct tls *tls, struct slice received, struct buffer *plain,
+                            struct error *error);
 /* The other side has announced the end of its data. */
 bool tls_ended(const struct tls *tls);
 /* TLS has bytes of its own for tls_encrypt: handshake messages or an alert. */
 bool tls_has_output(const struct tls *tls);
-/* Encrypts what can be sent from `plain` into `encrypted`, after any handshake messages. `plain` keeps its bytes until
- * the handshake is done. */
+/* Encrypts what can be sent from `plain` into `encrypted`, after any handshake messages. `plain`
+ * keeps its bytes until the handshake is done. */
 void tls_encrypt(struct tls *tls, struct buffer *plain, struct buffer *encrypted);
 /* Appends the alert that announces the end of the data. */
 void tls_end(struct tls *tls, struct buffer *encrypted);

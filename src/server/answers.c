@@ -1,6 +1,7 @@
 /*
- * Large answers that go to many clients: the result of a live query, a published message, a popular value. The last few
- * are remembered for a moment, so that each is encoded once and exists once, however many clients have yet to read it.
+ * Large answers that go to many clients: the result of a live query, a published message, a popular
+ * value. The last few are remembered for a moment, so that each is encoded once and exists once,
+ * however many clients have yet to read it.
  */
 #include "protocol/http/json.h"
 #include "server/connections.h"
@@ -13,13 +14,16 @@ static void forget(struct budget *budget, struct shared_answer *answer)
     *answer = (struct shared_answer){0};
 }
 
-static bool matches(const struct shared_answer *answer, enum answer_format format, struct slice value)
+static bool matches(const struct shared_answer *answer, enum answer_format format,
+                    struct slice value)
 {
     if (answer->encoded == NULL || answer->format != format) return false;
-    return slice_equal(value, format == ANSWER_JSON ? buffer_slice(&answer->value) : net_shared_bytes(answer->encoded));
+    return slice_equal(value, format == ANSWER_JSON ? buffer_slice(&answer->value)
+                                                    : net_shared_bytes(answer->encoded));
 }
 
-struct net_shared *answers_share(struct server *server, enum answer_format format, struct slice value)
+struct net_shared *answers_share(struct server *server, enum answer_format format,
+                                 struct slice value)
 {
     if (value.size < HOST_LARGE_RESULT_BYTES) return NULL;
     struct budget *budget = &server->budget;

@@ -8,9 +8,12 @@
 #include <ctype.h>
 #include <strings.h>
 
-#define GRACE_MS     5000 /* how long running requests and other nodes may continue without a valid secret */
+/* how long running requests and other nodes may continue without a valid secret */
+#define GRACE_MS     5000
 #define USER_EXPIRED "the user's credentials have expired: sign in again"
-#define PASS_HOST    "A proxy must pass on the client's Host with its port (nginx: proxy_set_header Host $http_host)"
+#define PASS_HOST \
+    "A proxy must pass on the client's Host with its port (nginx: proxy_set_header Host " \
+    "$http_host)"
 
 static const struct access full_access = {.role = ROLE_ADMIN}; /* if there is no secret */
 static const struct access anonymous = {.role = ROLE_ANYBODY};
@@ -20,21 +23,23 @@ static struct slice host_of(struct slice address)
 {
     const char *text = (const char *)address.data;
     size_t size = address.size;
-    while (size > 0 && text[size - 1] >= '0' && text[size - 1] <= '9') size--;
+    while (size > 0 && text[size - 1] >= '0' && text[size - 1] <= '9')
+        size--;
     bool port = size > 0 && size < address.size && text[size - 1] == ':';
     return slice_of(text, port ? size - 1 : address.size);
 }
 
 /* ---- the secret file and the certificate ---- */
 
-/* Has the file changed since the last check? Any change counts, so a file that was refused for its mode is read again
- * after a chmod. */
+/* Has the file changed since the last check? Any change counts, so a file that was refused for its
+ * mode is read again after a chmod. */
 static bool has_changed(const char *path, struct stat *seen)
 {
     struct stat now;
     if (path == NULL || stat(path, &now) != 0) return false;
     bool same = now.st_ino == seen->st_ino && now.st_size == seen->st_size &&
-                now.st_ctim.tv_sec == seen->st_ctim.tv_sec && now.st_ctim.tv_nsec == seen->st_ctim.tv_nsec;
+                now.st_ctim.tv_sec == seen->st_ctim.tv_sec &&
+                now.st_ctim.tv_nsec == seen->st_ctim.tv_nsec;
     *seen = now;
     return !same;
 }
@@ -50,7 +55,8 @@ static enum error_code read_secrets(struct server *server, struct error *error)
 static enum error_code read_certificate(struct server *server, struct error *error)
 {
     const struct server_options *options = &server->options;
-    struct tls_certificate *certificate = tls_certificate_read(options->tls_cert, options->tls_key, error);
+    struct tls_certificate *certificate =
+        tls_certificate_read(options->tls_cert, options->tls_key, error);
     if (certificate == NULL) return ERROR_USAGE;
     tls_certificate_free(server->auth.certificate);
     server->auth.certificate = certificate;
@@ -74,18 +80,21 @@ bool auth_reload(struct server *server)
     const struct server_options *options = &server->options;
     uint64_t now_ms = net_turn_ms(server->net);
     struct error error = {.code = ERROR_OK};
-    bool changed = has_changed(options->secret_file, &auth->secrets_seen) && read_secrets(server, &error) == ERROR_OK;
+    bool changed = has_changed(options->secret_file, &auth->secrets_seen) &&
+                   read_secrets(server, &error) == ERROR_OK;
     if (changed) {
         auth->changed_ms = now_ms;
-        log_write(LOG_LEVEL_INFO, "node", "%s has changed; it has %zu secret%s now", options->secret_file,
-                  auth->secrets.count, auth->secrets.count == 1 ? "" : "s");
+        log_write(LOG_LEVEL_INFO, "node", "%s has changed; it has %zu secret%s now",
+                  options->secret_file, auth->secrets.count, auth->secrets.count == 1 ? "" : "s");
     }
     /* Either file may be the last to be written. */
     bool renewed = has_changed(options->tls_cert, &auth->certificate_seen);
     renewed |= has_changed(options->tls_key, &auth->key_seen);
     if (renewed && read_certificate(server, &error) == ERROR_OK)
-        log_write(LOG_LEVEL_INFO, "node", "%s has changed: new connections get it", options->tls_cert);
-    if (error.code != ERROR_OK) log_write(LOG_LEVEL_ERROR, "node", "%s; the previous contents stay in use", error.text);
+        log_write(LOG_LEVEL_INFO, "node", "%s has changed: new connections get it",
+                  options->tls_cert);
+    if (error.code != ERROR_OK)
+        log_write(LOG_LEVEL_ERROR, "node", "%s; the previous contents stay in use", error.text);
     if (auth->changed_ms != 0) server->ports.renew_peers(server->ports.context);
     if (auth->changed_ms != 0 && now_ms - auth->changed_ms >= GRACE_MS) {
         auth->changed_ms = 0;
@@ -116,7 +125,8 @@ static bool is_revoked(const struct server *server, const struct access *access)
 static void make_anonymous(const struct server *server, struct principal *principal)
 {
     /* The user's time stays, for the message of auth_still_valid. */
-    principal->access = (struct access){ROLE_ANYBODY, .user_until_ms = principal->access.user_until_ms};
+    principal->access =
+        (struct access){ROLE_ANYBODY, .user_until_ms = principal->access.user_until_ms};
     principal->credential = (struct credential){0};
     principal->invalid_since_ms = net_turn_ms(server->net);
 }
@@ -129,11 +139,14 @@ bool auth_recheck(const struct server *server, struct principal *principal)
     return principal->invalid_since_ms == 0;
 }
 
-bool auth_grace_has_ended(const struct server *server, struct principal *principal, bool secrets_changed)
+bool auth_grace_has_ended(const struct server *server, struct principal *principal,
+                          bool secrets_changed)
 {
-    if (secrets_changed && principal->credential.identity[0] != 0 && !auth_accepts(server, &principal->credential))
+    if (secrets_changed && principal->credential.identity[0] != 0 &&
+        !auth_accepts(server, &principal->credential))
         make_anonymous(server, principal);
-    if (auth_recheck(server, principal) || net_turn_ms(server->net) - principal->invalid_since_ms < GRACE_MS)
+    if (auth_recheck(server, principal) ||
+        net_turn_ms(server->net) - principal->invalid_since_ms < GRACE_MS)
         return false;
     principal->invalid_since_ms = 0;
     return true;
@@ -141,24 +154,31 @@ bool auth_grace_has_ended(const struct server *server, struct principal *princip
 
 /* ---- identities ---- */
 
-/* Reads the access that a credential gives, and checks it. `known` means that its key was verified earlier. */
-static enum error_code check(const struct server *server, const struct credential *credential, bool known,
-                             struct access *access, struct error *error)
+/* Reads the access that a credential gives, and checks it. `known` means that its key was verified
+ * earlier. */
+static enum error_code check(const struct server *server, const struct credential *credential,
+                             bool known, struct access *access, struct error *error)
 {
     if (!access_parse(slice_text(credential->identity), access) ||
         (!known && !secrets_accept(&server->auth.secrets, credential)))
-        return error_set(error, ERROR_UNAUTHORIZED, "this token is from another cluster, or was modified");
+        return error_set(error, ERROR_UNAUTHORIZED,
+                         "this token is from another cluster, or was modified");
     if (has_expired(server, access))
-        return error_set(error, ERROR_UNAUTHORIZED, "this token has expired: `moonclave token` makes a new one");
-    if (is_revoked(server, access)) return error_set(error, ERROR_UNAUTHORIZED, "this token was revoked");
+        return error_set(error, ERROR_UNAUTHORIZED,
+                         "this token has expired: `moonclave token` makes a new one");
+    if (is_revoked(server, access))
+        return error_set(error, ERROR_UNAUTHORIZED, "this token was revoked");
     return ERROR_OK;
 }
 
-enum error_code auth_still_valid(const struct server *server, const struct access *access, struct error *error)
+enum error_code auth_still_valid(const struct server *server, const struct access *access,
+                                 struct error *error)
 {
-    if (access->role > ROLE_ANYBODY && !has_expired(server, access) && !is_revoked(server, access)) return ERROR_OK;
+    if (access->role > ROLE_ANYBODY && !has_expired(server, access) && !is_revoked(server, access))
+        return ERROR_OK;
     if (access->user_until_ms != 0) return error_set(error, ERROR_UNAUTHORIZED, USER_EXPIRED);
-    return error_set(error, ERROR_UNAUTHORIZED, "this token is no longer valid: `moonclave token` makes a new one");
+    return error_set(error, ERROR_UNAUTHORIZED,
+                     "this token is no longer valid: `moonclave token` makes a new one");
 }
 
 static bool find_key(void *context, struct slice key_name, struct credential *credential)
@@ -195,16 +215,18 @@ bool auth_prefers(const struct server *server, const struct credential *credenti
     return credential != NULL && credential_equal(credential, &ours);
 }
 
-enum error_code auth_identify_token(struct server *server, struct principal *principal, struct slice token,
-                                    struct error *error)
+enum error_code auth_identify_token(struct server *server, struct principal *principal,
+                                    struct slice token, struct error *error)
 {
     struct credential credential;
     struct access access;
     if (!auth_required(server)) return ERROR_OK;
     principal->access = anonymous;
     if (!token_read(token, &credential))
-        return error_set(error, ERROR_UNAUTHORIZED, "this is not a token: `moonclave token` makes one");
-    bool known = credential_equal(&principal->credential, &credential); /* every HTTP request repeats the token */
+        return error_set(error, ERROR_UNAUTHORIZED,
+                         "this is not a token: `moonclave token` makes one");
+    /* every HTTP request repeats the token */
+    bool known = credential_equal(&principal->credential, &credential);
     enum error_code code = check(server, &credential, known, &access, error);
     if (code != ERROR_OK) return code;
     principal->access = access;
@@ -213,12 +235,14 @@ enum error_code auth_identify_token(struct server *server, struct principal *pri
     return ERROR_OK;
 }
 
-void auth_identify_stream(struct server *server, struct principal *principal, const struct net_stream *stream)
+void auth_identify_stream(struct server *server, struct principal *principal,
+                          const struct net_stream *stream)
 {
     const struct credential *credential = net_stream_credential(stream);
     struct access access;
     principal->access = principal->local || !auth_required(server) ? full_access : anonymous;
-    /* Check again, because the connection may have been silent for a long time since its handshake. */
+    /* Check again, because the connection may have been silent for a long time since its
+     * handshake. */
     if (credential == NULL || check(server, credential, false, &access, NULL) != ERROR_OK) return;
     principal->credential = *credential;
     principal->access = access;
@@ -228,17 +252,19 @@ void auth_identify_stream(struct server *server, struct principal *principal, co
 
 static bool same_text(struct slice a, struct slice b)
 {
-    return a.size == b.size && a.size > 0 && strncasecmp((const char *)a.data, (const char *)b.data, a.size) == 0;
+    return a.size == b.size && a.size > 0 &&
+           strncasecmp((const char *)a.data, (const char *)b.data, a.size) == 0;
 }
 
-/* Is the host an IP address, "localhost", or a name that this node was started with? A web page could point any other
- * name at this node (DNS rebinding). */
+/* Is the host an IP address, "localhost", or a name that this node was started with? A web page
+ * could point any other name at this node (DNS rebinding). */
 static bool is_own_host(const struct server *server, struct slice host)
 {
     const struct server_options *options = &server->options;
     const char *own[] = {"localhost", options->address, options->advertise, options->http};
     bool number = host.size > 0;
-    for (size_t i = 0; i < host.size; i++) number = number && (isdigit(host.data[i]) || host.data[i] == '.');
+    for (size_t i = 0; i < host.size; i++)
+        number = number && (isdigit(host.data[i]) || host.data[i] == '.');
     if (number || (host.size > 0 && host.data[0] == '[')) return true;
     for (size_t i = 0; i < sizeof own / sizeof *own; i++) {
         if (own[i] != NULL && same_text(host, host_of(slice_text(own[i])))) return true;
@@ -253,7 +279,8 @@ static bool is_own_origin(struct slice origin, struct slice host)
     return slice_is_listed(scheme, "http:, https:") && between.size == 0 && same_text(origin, host);
 }
 
-/* Is the host, with its port, that of a site in --http-origins? The pages of that site may do everything anyway. */
+/* Is the host, with its port, that of a site in --http-origins? The pages of that site may do
+ * everything anyway. */
 static bool is_listed_host(const struct server *server, struct slice host)
 {
     for (size_t i = 0; i < server->options.origin_count; i++) {
@@ -262,18 +289,22 @@ static bool is_listed_host(const struct server *server, struct slice host)
     return false;
 }
 
-/* A load balancer sends /healthz and /readyz under any name. They tell a page no more than that the node is there. */
-static enum error_code check_other_host(struct principal *principal, const struct http_request *http, struct slice host,
+/* A load balancer sends /healthz and /readyz under any name. They tell a page no more than that the
+ * node is there. */
+static enum error_code check_other_host(struct principal *principal,
+                                        const struct http_request *http, struct slice host,
                                         struct error *error)
 {
     const struct operation *asked =
         operation_with_verb(operation_of_path(http->path, &(struct slice){0}), http->method);
     principal->access = anonymous;
-    if (asked != NULL && asked->does == OPERATION_REPORT && asked->role == ROLE_ANYBODY) return ERROR_OK;
-    return error_set(error, ERROR_FORBIDDEN,
-                     "\"%.*s\" is not a name of this node: use its address, or start it with a --secret-file, "
-                     "--advertise NAME:PORT, or --http-origins with the site's URL. " PASS_HOST,
-                     (int)(host.size < 100 ? host.size : 100), host.data);
+    if (asked != NULL && asked->does == OPERATION_REPORT && asked->role == ROLE_ANYBODY)
+        return ERROR_OK;
+    return error_set(
+        error, ERROR_FORBIDDEN,
+        "\"%.*s\" is not a name of this node: use its address, or start it with a --secret-file, "
+        "--advertise NAME:PORT, or --http-origins with the site's URL. " PASS_HOST,
+        (int)(host.size < 100 ? host.size : 100), host.data);
 }
 
 struct web_page auth_page(const struct server *server, const struct http_request *http)
@@ -281,53 +312,66 @@ struct web_page auth_page(const struct server *server, const struct http_request
     struct web_page page = {0};
     struct slice origins;
     char text[256];
-    if (http_single_header(http, "origin", &page.origin, NULL) != ERROR_OK || page.origin.size == 0 ||
-        !slice_to_text(page.origin, text, sizeof text))
+    if (http_single_header(http, "origin", &page.origin, NULL) != ERROR_OK ||
+        page.origin.size == 0 || !slice_to_text(page.origin, text, sizeof text))
         return page;
-    for (size_t i = 0; i < server->options.origin_count; i++) page.by_node |= !strcmp(text, server->options.origins[i]);
+    for (size_t i = 0; i < server->options.origin_count; i++)
+        page.by_node |= !strcmp(text, server->options.origins[i]);
     struct slice cors = outline_cors(server->app.outline);
-    page.by_app = mp_map_get(cors, "origins", &origins) && (mp_is_true(origins, text) || mp_is_true(origins, "*")) &&
-                  operation_access(operation_of_path(http->path, &(struct slice){0})) == ACCESS_CLIENTS;
+    page.by_app =
+        mp_map_get(cors, "origins", &origins) &&
+        (mp_is_true(origins, text) || mp_is_true(origins, "*")) &&
+        operation_access(operation_of_path(http->path, &(struct slice){0})) == ACCESS_CLIENTS;
     page.with_cookies = page.by_app && mp_is_true(cors, "credentials");
     return page;
 }
 
-/* Refuses a request of another site's page if it has a cookie, or if the node has no secret. In an app with users it
- * also refuses a POST, which needs no preflight: a form could sign the user in as somebody else. */
+/* Refuses a request of another site's page if it has a cookie, or if the node has no secret. In an
+ * app with users it also refuses a POST, which needs no preflight: a form could sign the user in as
+ * somebody else. */
 static enum error_code check_page(const struct server *server, struct principal *principal,
                                   const struct http_request *http, struct error *error)
 {
     struct slice cookie, host, origin, site, mode;
     bool is_open = !auth_required(server);
-    bool has_cookie = http_single_header(http, "cookie", &cookie, NULL) != ERROR_OK || cookie.size > 0;
-    bool is_form = outline_authenticates(server->app.outline) && slice_equal(http->method, slice_text("POST"));
+    bool has_cookie =
+        http_single_header(http, "cookie", &cookie, NULL) != ERROR_OK || cookie.size > 0;
+    bool is_form =
+        outline_authenticates(server->app.outline) && slice_equal(http->method, slice_text("POST"));
     if (!is_open && !has_cookie && !is_form) return ERROR_OK;
     if (http_single_header(http, "host", &host, error) != ERROR_OK ||
         http_single_header(http, "origin", &origin, error) != ERROR_OK ||
         http_single_header(http, "sec-fetch-site", &site, error) != ERROR_OK ||
         http_single_header(http, "sec-fetch-mode", &mode, error) != ERROR_OK)
         return error->code;
-    if (is_open && host.size > 0 && !is_own_host(server, host_of(host)) && !is_listed_host(server, host))
+    if (is_open && host.size > 0 && !is_own_host(server, host_of(host)) &&
+        !is_listed_host(server, host))
         return check_other_host(principal, http, host, error);
-    bool link = slice_equal(mode, slice_text("navigate")) && slice_equal(http->method, slice_text("GET"));
-    bool own = is_own_origin(origin, host) || slice_is_word(site, "same-origin"); /* a proxy may change Host */
-    if ((origin.size == 0 || own) && (link || !slice_is_listed(site, "cross-site, same-site"))) return ERROR_OK;
+    bool link =
+        slice_equal(mode, slice_text("navigate")) && slice_equal(http->method, slice_text("GET"));
+    /* a proxy may change Host */
+    bool own = is_own_origin(origin, host) || slice_is_word(site, "same-origin");
+    if ((origin.size == 0 || own) && (link || !slice_is_listed(site, "cross-site, same-site")))
+        return ERROR_OK;
     const struct web_page page = auth_page(server, http);
     if (page.by_node) return ERROR_OK;
     principal->access = anonymous;
     if (has_cookie && !page.with_cookies)
-        return error_set(error, ERROR_FORBIDDEN,
-                         "cross-site request refused, because it has a cookie: to allow that site, list it in "
-                         "api.cors with credentials = true. " PASS_HOST);
+        return error_set(
+            error, ERROR_FORBIDDEN,
+            "cross-site request refused, because it has a cookie: to allow that site, list it in "
+            "api.cors with credentials = true. " PASS_HOST);
     if (page.by_app) return ERROR_OK;
-    return error_set(error, ERROR_FORBIDDEN,
-                     "cross-site request refused: list that site in api.cors, or start the node with "
-                     "--http-origins. " PASS_HOST);
+    return error_set(
+        error, ERROR_FORBIDDEN,
+        "cross-site request refused: list that site in api.cors, or start the node with "
+        "--http-origins. " PASS_HOST);
 }
 
 /* ---- requests over HTTP ---- */
 
-/* Does the Authorization header have a token of the cluster, or its secret by mistake? No app may get either. */
+/* Does the Authorization header have a token of the cluster, or its secret by mistake? No app may
+ * get either. */
 static bool is_ours(struct slice header)
 {
     slice_split(&header, ' ');
@@ -339,7 +383,8 @@ bool auth_may_be_user(const struct server *server, const struct http_request *ht
     const struct server_app *app = &server->app;
     bool authenticates = outline_authenticates(app->outline), has_credentials = false;
     if (!authenticates && server->caught_up && !app->api_loading && !app->api_failed) return false;
-    for (const struct http_header *at = http->headers; at < http->headers + http->header_count; at++) {
+    for (const struct http_header *at = http->headers; at < http->headers + http->header_count;
+         at++) {
         bool is_authorization = slice_equal(at->name, slice_text("authorization"));
         if (is_authorization && is_ours(at->value)) return false;
         has_credentials |= is_authorization || slice_equal(at->name, slice_text("cookie"));
@@ -347,8 +392,8 @@ bool auth_may_be_user(const struct server *server, const struct http_request *ht
     return authenticates || has_credentials;
 }
 
-enum error_code auth_identify_user(const struct server *server, struct principal *principal, struct blob *user,
-                                   struct error *error)
+enum error_code auth_identify_user(const struct server *server, struct principal *principal,
+                                   struct blob *user, struct error *error)
 {
     struct access access = {.role = ROLE_USER, .user = slice_of(user->data, user->size)};
     (void)mp_get_u64(access.user, "expires", &access.user_until_ms);
@@ -359,8 +404,9 @@ enum error_code auth_identify_user(const struct server *server, struct principal
     return ERROR_OK;
 }
 
-enum error_code auth_identify_http(struct server *server, struct principal *principal, const struct http_request *http,
-                                   bool for_app, struct error *error)
+enum error_code auth_identify_http(struct server *server, struct principal *principal,
+                                   const struct http_request *http, bool for_app,
+                                   struct error *error)
 {
     const struct outline *outline = server->app.outline;
     struct slice header = {0};
@@ -368,18 +414,22 @@ enum error_code auth_identify_http(struct server *server, struct principal *prin
     if (!auth_required(server)) {
         bool is_guest =
             outline_authenticates(outline) && auth_may_be_user(server, http) &&
-            (for_app || http_single_header(http, "authorization", &header, NULL) != ERROR_OK || header.size > 0);
+            (for_app || http_single_header(http, "authorization", &header, NULL) != ERROR_OK ||
+             header.size > 0);
         principal->access = is_guest ? anonymous : full_access;
         return check_page(server, principal, http, error);
     }
     principal->access = anonymous;
     if (check_page(server, principal, http, error) != ERROR_OK) return error->code;
     if (http_single_header(http, "authorization", &header, error) != ERROR_OK) return error->code;
-    if (header.size == 0 || (!is_ours(header) && (outline_authenticates(outline) || outline_is_public(outline)))) {
-        principal->credential = (struct credential){0}; /* an earlier request may have had a token */
+    if (header.size == 0 ||
+        (!is_ours(header) && (outline_authenticates(outline) || outline_is_public(outline)))) {
+        /* an earlier request may have had a token */
+        principal->credential = (struct credential){0};
         return ERROR_OK;
     }
     if (!same_text(slice_split(&header, ' '), slice_text("bearer")) || header.size == 0)
-        return error_set(error, ERROR_UNAUTHORIZED, "the header must be `Authorization: Bearer TOKEN`");
+        return error_set(error, ERROR_UNAUTHORIZED,
+                         "the header must be `Authorization: Bearer TOKEN`");
     return auth_identify_token(server, principal, header, error);
 }

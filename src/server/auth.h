@@ -1,17 +1,20 @@
 /*
- * Authentication of clients and of other nodes. base/types/access.h has the roles, and operations.c has the role that
- * each operation needs.
+ * Authentication of clients and of other nodes. base/types/access.h has the roles, and operations.c
+ * has the role that each operation needs.
  *
- * With a secret file (--secret-file), nodes, commands and clients authenticate by TLS with a key from that secret, or
- * by a token. A client whose secret was removed from the file, or whose token has expired, stays connected, but its
- * requests are refused. So the client knows that they were not done, and can send them again on a new connection. Long
- * requests, such as a stream of events, get no more data, and are closed.
+ * With a secret file (--secret-file), nodes, commands and clients authenticate by TLS with a key
+ * from that secret, or by a token. A client whose secret was removed from the file, or whose token
+ * has expired, stays connected, but its requests are refused. So the client knows that they were
+ * not done, and can send them again on a new connection. Long requests, such as a stream of events,
+ * get no more data, and are closed.
  *
- * An HTTP client without a token of the cluster is anonymous, until api.authenticate says that it is a user (users.h).
+ * An HTTP client without a token of the cluster is anonymous, until api.authenticate says that it
+ * is a user (users.h).
  *
- * Without a secret, every client that reaches the port has full access, except web pages: a browser on this machine
- * would send whatever any site tells it to. Browsers give such requests headers that a page cannot change. A page
- * that api.cors allows is anonymous. With or without a secret, another site's request with a cookie is refused.
+ * Without a secret, every client that reaches the port has full access, except web pages: a browser
+ * on this machine would send whatever any site tells it to. Browsers give such requests headers
+ * that a page cannot change. A page that api.cors allows is anonymous. With or without a secret,
+ * another site's request with a cookie is refused.
  */
 #ifndef MOONCLAVE_SERVER_AUTH_H
 #define MOONCLAVE_SERVER_AUTH_H
@@ -21,9 +24,12 @@
 
 /* ---- for the connections between nodes ---- */
 
-bool auth_required(const struct server *server); /* false: there is no secret, so every client has full access */
-struct tls *auth_accept(struct server *server);  /* the caller owns this TLS, which accepts keys from the secrets */
-struct tls *auth_connect(struct server *server); /* the caller owns this TLS, with a node's key; null: no secret */
+/* false: there is no secret, so every client has full access */
+bool auth_required(const struct server *server);
+/* the caller owns this TLS, which accepts keys from the secrets */
+struct tls *auth_accept(struct server *server);
+/* the caller owns this TLS, with a node's key; null: no secret */
+struct tls *auth_connect(struct server *server);
 /* Is the credential still valid? Null is accepted: such a connection was made without a secret. */
 bool auth_accepts(const struct server *server, const struct credential *credential);
 /* Is it the credential that a node derives from the first secret in the file? */
@@ -34,33 +40,42 @@ bool auth_prefers(const struct server *server, const struct credential *credenti
 /* Who the client of a connection is. */
 struct principal {
     struct access access;
-    struct credential credential; /* with which the client has authenticated; its identity is empty if none */
-    uint64_t invalid_since_ms;    /* when the credential became invalid; 0: it is valid, or there is none */
-    struct blob *user;            /* a reference, from which access.user borrows; or null */
-    struct user_streams *streams; /* the count of its user's streams, of which it has stream_count; or null */
+    /* with which the client has authenticated; its identity is empty if none */
+    struct credential credential;
+    /* when the credential became invalid; 0: it is valid, or there is none */
+    uint64_t invalid_since_ms;
+    struct blob *user; /* a reference, from which access.user borrows; or null */
+    /* the count of its user's streams, of which it has stream_count; or null */
+    struct user_streams *streams;
     size_t stream_count;
     bool local; /* the client uses the unix socket, and has full access */
 };
 
-enum error_code auth_open(struct server *server, struct error *error); /* reads the secret file and the certificate */
-/* Reads the files again if they have changed. Call it once a second. Returns true if the secrets are new. */
+/* reads the secret file and the certificate */
+enum error_code auth_open(struct server *server, struct error *error);
+/* Reads the files again if they have changed. Call it once a second. Returns true if the secrets
+ * are new. */
 bool auth_reload(struct server *server);
 
 /* Sets the identity of a new connection, from its TLS handshake if it had one. */
-void auth_identify_stream(struct server *server, struct principal *principal, const struct net_stream *stream);
-/* Sets the identity from a token. UNAUTHORIZED: the token is not valid, and the client is anonymous now. */
-enum error_code auth_identify_token(struct server *server, struct principal *principal, struct slice token,
-                                    struct error *error);
-/* Sets the identity from the headers. UNAUTHORIZED: the token is not valid. FORBIDDEN: another site's page asks.
- * `for_app`: the request is for a command, a query or a route. */
-enum error_code auth_identify_http(struct server *server, struct principal *principal, const struct http_request *http,
-                                   bool for_app, struct error *error);
-/* Must api.authenticate identify the sender of this request? Also true if the request has credentials of its own,
- * and this node cannot tell yet whether the app has that function. */
-bool auth_may_be_user(const struct server *server, const struct http_request *http);
-/* Makes the anonymous client this user, a msgpack map, and takes a reference. UNAUTHORIZED: the user has expired. */
-enum error_code auth_identify_user(const struct server *server, struct principal *principal, struct blob *user,
+void auth_identify_stream(struct server *server, struct principal *principal,
+                          const struct net_stream *stream);
+/* Sets the identity from a token. UNAUTHORIZED: the token is not valid, and the client is anonymous
+ * now. */
+enum error_code auth_identify_token(struct server *server, struct principal *principal,
+                                    struct slice token, struct error *error);
+/* Sets the identity from the headers. UNAUTHORIZED: the token is not valid. FORBIDDEN: another
+ * site's page asks. `for_app`: the request is for a command, a query or a route. */
+enum error_code auth_identify_http(struct server *server, struct principal *principal,
+                                   const struct http_request *http, bool for_app,
                                    struct error *error);
+/* Must api.authenticate identify the sender of this request? Also true if the request has
+ * credentials of its own, and this node cannot tell yet whether the app has that function. */
+bool auth_may_be_user(const struct server *server, const struct http_request *http);
+/* Makes the anonymous client this user, a msgpack map, and takes a reference. UNAUTHORIZED: the
+ * user has expired. */
+enum error_code auth_identify_user(const struct server *server, struct principal *principal,
+                                   struct blob *user, struct error *error);
 /* The web page that has sent a request, and what a page of another origin may do. */
 struct web_page {
     struct slice origin; /* empty: the request names none */
@@ -70,13 +85,17 @@ struct web_page {
 };
 struct web_page auth_page(const struct server *server, const struct http_request *http);
 
-/* Makes the client anonymous if its token has expired or was revoked. Call it before a client that was identified
- * earlier is served, or is sent more data. Returns false if the client has lost the identity that it had. */
+/* Makes the client anonymous if its token has expired or was revoked. Call it before a client that
+ * was identified earlier is served, or is sent more data. Returns false if the client has lost the
+ * identity that it had. */
 bool auth_recheck(const struct server *server, struct principal *principal);
-/* Does auth_recheck, and also checks the client's secret if `secrets_changed`. Returns true, once, when the client has
- * been without its identity for the grace period. */
-bool auth_grace_has_ended(const struct server *server, struct principal *principal, bool secrets_changed);
-/* Checks a request that was admitted earlier. UNAUTHORIZED: its token or secret is no longer valid. */
-enum error_code auth_still_valid(const struct server *server, const struct access *access, struct error *error);
+/* Does auth_recheck, and also checks the client's secret if `secrets_changed`. Returns true, once,
+ * when the client has been without its identity for the grace period. */
+bool auth_grace_has_ended(const struct server *server, struct principal *principal,
+                          bool secrets_changed);
+/* Checks a request that was admitted earlier. UNAUTHORIZED: its token or secret is no longer
+ * valid. */
+enum error_code auth_still_valid(const struct server *server, const struct access *access,
+                                 struct error *error);
 
 #endif

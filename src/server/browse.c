@@ -21,7 +21,8 @@ struct page {
 static bool read_key(struct mp_reader *reader, struct state_key *key)
 {
     struct mp_item item;
-    if (!mp_read(reader, &item) || (item.type != MP_STRING && item.type != MP_INTEGER)) return false;
+    if (!mp_read(reader, &item) || (item.type != MP_STRING && item.type != MP_INTEGER))
+        return false;
     *key = item.type == MP_STRING ? state_key_string(item.string) : state_key_integer(item.integer);
     return true;
 }
@@ -35,10 +36,14 @@ static bool read_option(struct mp_reader *reader, struct page *page)
     if (slice_equal(name, slice_text("limit")))
         return mp_read_u64(reader, &page->limit) && page->limit > 0 && page->limit <= LIMIT_MAX;
     if (slice_equal(name, slice_text("whole"))) return mp_read_boolean(reader, &page->whole);
-    if (slice_equal(name, slice_text("reverse"))) return mp_read_boolean(reader, &page->range.reverse);
-    if (slice_equal(name, slice_text("from"))) return page->range.from = &page->from, read_key(reader, &page->from);
-    if (slice_equal(name, slice_text("to"))) return page->range.to = &page->to, read_key(reader, &page->to);
-    if (slice_equal(name, slice_text("after"))) return page->has_after = read_key(reader, &page->after);
+    if (slice_equal(name, slice_text("reverse")))
+        return mp_read_boolean(reader, &page->range.reverse);
+    if (slice_equal(name, slice_text("from")))
+        return page->range.from = &page->from, read_key(reader, &page->from);
+    if (slice_equal(name, slice_text("to")))
+        return page->range.to = &page->to, read_key(reader, &page->to);
+    if (slice_equal(name, slice_text("after")))
+        return page->has_after = read_key(reader, &page->after);
     if (!slice_equal(name, slice_text("path")) || !mp_read_array(reader, &depth)) return false;
     for (struct state_key key; depth > 0; depth--) {
         if (!read_key(reader, &key)) return false;
@@ -48,7 +53,8 @@ static bool read_option(struct mp_reader *reader, struct page *page)
 }
 
 /* Writes one key and its value. Returns the work that this took, in bytes. */
-static size_t write_item(struct state_key key, struct state_value value, bool whole, struct buffer *out)
+static size_t write_item(struct state_key key, struct state_value value, bool whole,
+                         struct buffer *out)
 {
     size_t work = 0, before = out->size;
     struct mp_map map = mp_map_begin(out);
@@ -57,7 +63,8 @@ static size_t write_item(struct state_key key, struct state_value value, bool wh
         value.string.size = utf8_prefix_size(value.string, STRING_BYTES);
     }
     if (value.type == STATE_TABLE) mp_put_u64(&map, "count", state_count(value.table));
-    state_encode_value(key.is_string ? state_string(key.string) : state_integer(key.integer), mp_put(&map, "key"));
+    state_encode_value(key.is_string ? state_string(key.string) : state_integer(key.integer),
+                       mp_put(&map, "key"));
     if (value.type == STATE_TABLE) mp_put_u64(&map, "size", state_size_deep(value.table));
     if (value.type != STATE_TABLE) {
         state_encode_value(value, mp_put(&map, "value"));
@@ -80,9 +87,11 @@ static void write_page(struct page *page, raft_index index, struct buffer *out)
     uint32_t count = 0;
     size_t work = 0;
     bool more;
-    if (page->has_after) *(page->range.reverse ? &page->range.to : &page->range.from) = &page->after;
+    if (page->has_after)
+        *(page->range.reverse ? &page->range.to : &page->range.from) = &page->after;
     state_scan(&cursor, page->table, &page->range);
-    while ((more = state_scan_next(&cursor, &key, &value)) && count < page->limit && work < PAGE_BYTES) {
+    while ((more = state_scan_next(&cursor, &key, &value)) && count < page->limit &&
+           work < PAGE_BYTES) {
         if (page->has_after && state_key_compare(key, page->after) == 0) continue;
         work += write_item(key, value, page->whole, &items);
         count++;
@@ -98,7 +107,8 @@ static void write_page(struct page *page, raft_index index, struct buffer *out)
     buffer_deinit(&items);
 }
 
-enum error_code browse_state(struct server *server, struct slice asked, struct buffer *out, struct error *error)
+enum error_code browse_state(struct server *server, struct slice asked, struct buffer *out,
+                             struct error *error)
 {
     if (host_machine_busy(server->host))
         return error_set(error, ERROR_UNAVAILABLE,
@@ -106,18 +116,24 @@ enum error_code browse_state(struct server *server, struct slice asked, struct b
     const struct state *state = fsm_state(server->fsm);
     if (!server->app.loaded || host_load(server->host).restoring ||
         host_divergence(server->host)->consistency != HOST_CONSISTENT)
-        return error_set(error, ERROR_UNAVAILABLE, "this node is loading or repairing its state: try again");
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "this node is loading or repairing its state: try again");
     struct page page = {.table = state_root(state), .limit = LIMIT};
     struct mp_reader reader = mp_reader_of(asked);
     uint32_t count = 0;
     bool valid = asked.size == 0 || mp_read_map(&reader, &count);
-    for (; valid && count > 0; count--) valid = read_option(&reader, &page);
+    for (; valid && count > 0; count--)
+        valid = read_option(&reader, &page);
     if (valid && page.table != NULL) write_page(&page, host_applied(server->host).index, out);
-    state_pack((struct state *)state, 0); /* reading has unpacked records; the content stays as it is */
+    /* reading has unpacked records; the content stays as it is */
+    state_pack((struct state *)state, 0);
     if (!valid)
         return error_set(error, ERROR_BAD_REQUEST,
-                         "the body may have path (a list of keys), from, to and after (keys), prefix (a string), "
+                         "the body may have path (a list of keys), from, to and after (keys), "
+                         "prefix (a string), "
                          "reverse and whole (booleans) and limit (1 to %d)",
                          LIMIT_MAX);
-    return page.table != NULL ? ERROR_OK : error_set(error, ERROR_NOT_FOUND, "the state has no table at this path");
+    return page.table != NULL
+               ? ERROR_OK
+               : error_set(error, ERROR_NOT_FOUND, "the state has no table at this path");
 }

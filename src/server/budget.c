@@ -1,8 +1,9 @@
 /*
  * See budget.h.
  *
- * A large request is read only with a reservation for all of it. So every upload that the node reads can finish, and
- * one that does not go on is the client's fault. The others wait in the buffers of their senders.
+ * A large request is read only with a reservation for all of it. So every upload that the node
+ * reads can finish, and one that does not go on is the client's fault. The others wait in the
+ * buffers of their senders.
  */
 #include "protocol/http/json.h"
 #include "server/connections.h"
@@ -15,7 +16,8 @@
 #define TRIM_MS       1000
 #define MESSAGE_HEAD  4096 /* what a request has besides its command */
 
-#define BYTES_PER_JSON_VALUE 8 /* a body may have one value for so many bytes of entry_bytes_max */
+#define BYTES_PER_JSON_VALUE 8 /* a body may have one value for so many bytes of entry_bytes_max \
+                                */
 
 /* The budget in eighths. */
 enum {
@@ -59,7 +61,8 @@ size_t server_memory_free(const struct server *server)
 /* Returns by how much the budget is exceeded. One result may always be sent, whatever its size. */
 static size_t excess_bytes(const struct server *server)
 {
-    return above(server_memory_used(server), server->settings->client_memory_max + server->settings->block_bytes_max);
+    return above(server_memory_used(server),
+                 server->settings->client_memory_max + server->settings->block_bytes_max);
 }
 
 size_t budget_unsent_max(const struct server *server)
@@ -71,8 +74,9 @@ bool budget_has_enough_requests(const struct connection *connection)
 {
     const struct server *server = connection->server;
     size_t bytes = connection->pending.bytes;
-    return bytes > SMALL_REQUEST_BYTES && (bytes > eighths(server, CONNECTION_EIGHTHS) ||
-                                           host_memory(server->host).request_bytes > eighths(server, REQUESTS_EIGHTHS));
+    return bytes > SMALL_REQUEST_BYTES &&
+           (bytes > eighths(server, CONNECTION_EIGHTHS) ||
+            host_memory(server->host).request_bytes > eighths(server, REQUESTS_EIGHTHS));
 }
 
 bool budget_drops_subscriber(struct server *server, size_t unsent)
@@ -81,19 +85,23 @@ bool budget_drops_subscriber(struct server *server, size_t unsent)
            (unsent > HOST_LARGE_RESULT_BYTES && excess_bytes(server) > 0);
 }
 
-enum error_code budget_check_json(const struct server *server, struct slice json, struct error *error)
+enum error_code budget_check_json(const struct server *server, struct slice json,
+                                  struct error *error)
 {
     if (json.size <= SMALL_REQUEST_BYTES) return ERROR_OK;
     struct json_cost cost = json_decoding_cost(json);
     if (cost.bytes > eighths(server, JSON_EIGHTHS))
-        return error_set(error, ERROR_TOO_LARGE, "the body has too many JSON values for this node's memory. %s",
+        return error_set(error, ERROR_TOO_LARGE,
+                         "the body has too many JSON values for this node's memory. %s",
                          limit_way_out(LIMIT_CLIENT_MEMORY));
-    /* A body is decoded in one turn of the event loop, and the time for that grows with its values. */
+    /* A body is decoded in one turn of the event loop, and the time for that grows with its
+     * values. */
     size_t max = server->settings->entry_bytes_max / BYTES_PER_JSON_VALUE;
     if (max < SMALL_REQUEST_BYTES) max = SMALL_REQUEST_BYTES;
     if (cost.values <= max) return ERROR_OK;
     return error_set(error, ERROR_TOO_LARGE,
-                     "the body has more than %zu JSON values and keys. Split it" OR_RAISE_ON_NODE(entry_bytes_max),
+                     "the body has more than %zu JSON values and keys. Split it" OR_RAISE_ON_NODE(
+                         entry_bytes_max),
                      max);
 }
 
@@ -116,7 +124,8 @@ static void charge(struct connection *connection, bool excused)
 {
     const struct claim *claim = &connection->claim;
     if (connection->stream == NULL) return;
-    net_stream_charge(connection->stream, claim->granted + claim->kept + claim->live, excused || claim->wanted > 0);
+    net_stream_charge(connection->stream, claim->granted + claim->kept + claim->live,
+                      excused || claim->wanted > 0);
 }
 
 static void set_granted(struct connection *connection, size_t bytes)
@@ -153,14 +162,17 @@ static void begin_waiting(struct connection *connection, size_t needed)
 /* Returns how many bytes of requests must end before so many more fit. */
 static size_t requests_excess(const struct server *server, size_t more)
 {
-    return above(net_usage(server->net).charged + submitted_bytes(server) + more, eighths(server, REQUESTS_EIGHTHS));
+    return above(net_usage(server->net).charged + submitted_bytes(server) + more,
+                 eighths(server, REQUESTS_EIGHTHS));
 }
 
-/* One reservation is always possible, whatever its size, unless the node is behind or the budget is exceeded. */
+/* One reservation is always possible, whatever its size, unless the node is behind or the budget is
+ * exceeded. */
 static bool fits(const struct server *server, size_t bytes)
 {
     if (requests_excess(server, bytes) == 0 && bytes <= server_memory_free(server)) return true;
-    return server->budget.grants == 0 && submitted_bytes(server) <= eighths(server, REQUESTS_EIGHTHS) &&
+    return server->budget.grants == 0 &&
+           submitted_bytes(server) <= eighths(server, REQUESTS_EIGHTHS) &&
            server_memory_used(server) <= server->settings->client_memory_max;
 }
 
@@ -195,14 +207,16 @@ void budget_add_live(struct connection *connection, int64_t bytes)
     charge(connection, false);
 }
 
-/* Returns the waiting connection to serve next: one with the highest role. The oldest of them takes turns with the
- * smallest and newest, so that no request starves, and none has to wait for a whole flood that came before it. */
+/* Returns the waiting connection to serve next: one with the highest role. The oldest of them takes
+ * turns with the smallest and newest, so that no request starves, and none has to wait for a whole
+ * flood that came before it. */
 static struct connection *next_in_turn(const struct budget *budget)
 {
     struct connection *best = TAILQ_FIRST(&budget->waiting), *at;
     TAILQ_FOREACH (at, &budget->waiting, claim.link) {
         enum role role = at->principal.access.role, best_role = best->principal.access.role;
-        if (role > best_role || (role == best_role && !budget->oldest_next && at->claim.wanted <= best->claim.wanted))
+        if (role > best_role ||
+            (role == best_role && !budget->oldest_next && at->claim.wanted <= best->claim.wanted))
             best = at;
     }
     return best;
@@ -211,7 +225,8 @@ static struct connection *next_in_turn(const struct budget *budget)
 static void grant_waiting(struct server *server)
 {
     struct budget *budget = &server->budget;
-    for (struct connection *next; (next = next_in_turn(budget)) != NULL && fits(server, next->claim.wanted);) {
+    for (struct connection *next;
+         (next = next_in_turn(budget)) != NULL && fits(server, next->claim.wanted);) {
         set_granted(next, next->claim.wanted);
         stop_waiting(next);
         charge(next, false);
@@ -220,13 +235,15 @@ static void grant_waiting(struct server *server)
     }
 }
 
-/* Returns the waiting connection to refuse first: of those with the lowest role, the one that wants most. */
+/* Returns the waiting connection to refuse first: of those with the lowest role, the one that wants
+ * most. */
 static struct connection *last_in_turn(const struct budget *budget)
 {
     struct connection *worst = TAILQ_FIRST(&budget->waiting), *at;
     TAILQ_FOREACH (at, &budget->waiting, claim.link) {
         enum role role = at->principal.access.role, worst_role = worst->principal.access.role;
-        if (role < worst_role || (role == worst_role && at->claim.wanted > worst->claim.wanted)) worst = at;
+        if (role < worst_role || (role == worst_role && at->claim.wanted > worst->claim.wanted))
+            worst = at;
     }
     return worst;
 }
@@ -236,7 +253,8 @@ static void refuse_waiting(struct server *server)
     struct budget *budget = &server->budget;
     for (struct connection *oldest; (oldest = TAILQ_FIRST(&budget->waiting)) != NULL;) {
         bool overdue = net_turn_ms(server->net) - oldest->claim.since_ms > WAIT_MS_MAX;
-        bool crowded = budget->parked > eighths(server, PARKED_EIGHTHS) && TAILQ_NEXT(oldest, claim.link) != NULL;
+        bool crowded = budget->parked > eighths(server, PARKED_EIGHTHS) &&
+                       TAILQ_NEXT(oldest, claim.link) != NULL;
         if (!overdue && !crowded) return;
         struct connection *refused = overdue ? oldest : last_in_turn(budget);
         struct error error;
@@ -256,15 +274,18 @@ static void reclaim(struct server *server, struct net_reclaim rule)
     server->metrics.clients_closed += closed;
     net_request_turn(server->net); /* results that wait in the host may fit now */
     if (net_may_log(server->net, &server->budget.log_gate, NULL))
-        log_write(LOG_LEVEL_WARN, "net",
-                  "closed %zu of the clients that held memory and made no progress (client_memory_max)", closed);
+        log_write(
+            LOG_LEVEL_WARN, "net",
+            "closed %zu of the clients that held memory and made no progress (client_memory_max)",
+            closed);
 }
 
 static void trim_connections(struct server *server)
 {
     struct connection *at;
     server->budget.trimmed_ms = net_turn_ms(server->net);
-    LIST_FOREACH (at, &server->connections.all, link) net_stream_trim(at->stream);
+    LIST_FOREACH (at, &server->connections.all, link)
+        net_stream_trim(at->stream);
 }
 
 static void close_stalled(struct server *server)
@@ -275,13 +296,15 @@ static void close_stalled(struct server *server)
     if (budget->checked_ms - budget->trimmed_ms >= TRIM_MS) trim_connections(server);
     size_t wanted = next != NULL ? next->claim.wanted : 0;
     bool needed = server_memory_free(server) <= wanted;
-    /* A subscriber that is merely idle also holds a little memory without progress. Closing it would not help. */
+    /* A subscriber that is merely idle also holds a little memory without progress. Closing it
+     * would not help. */
     size_t spared = wanted <= eighths(server, 1) ? eighths(server, 1) / 2 : 0;
     if (wanted > 0 && requests_excess(server, wanted) > 0)
-        reclaim(server,
-                (struct net_reclaim){eighths(server, REQUESTS_EIGHTHS), STALL_MS, .only_charged = true, spared});
+        reclaim(server, (struct net_reclaim){eighths(server, REQUESTS_EIGHTHS), STALL_MS,
+                                             .only_charged = true, spared});
     size_t excess = above(server_memory_used(server), eighths(server, SHORT_EIGHTHS));
-    reclaim(server, (struct net_reclaim){excess, needed ? STALL_MS : LONG_STALL_MS, .only_charged = false, spared});
+    reclaim(server, (struct net_reclaim){excess, needed ? STALL_MS : LONG_STALL_MS,
+                                         .only_charged = false, spared});
 }
 
 /* ---- a turn ---- */
@@ -296,8 +319,10 @@ void budget_turn(struct server *server)
     struct budget *budget = &server->budget;
     uint64_t now_ms = net_turn_ms(server->net);
     budget->turn_bytes = 0;
-    bool remembers = answers_forget(server, above(now_ms, budget->is_short ? TICK_MS : REMEMBER_MS));
-    set_short(server, !TAILQ_EMPTY(&budget->waiting) || server_memory_used(server) > eighths(server, SHORT_EIGHTHS));
+    bool remembers =
+        answers_forget(server, above(now_ms, budget->is_short ? TICK_MS : REMEMBER_MS));
+    set_short(server, !TAILQ_EMPTY(&budget->waiting) ||
+                          server_memory_used(server) > eighths(server, SHORT_EIGHTHS));
     budget->is_full = budget->is_short && server_memory_free(server) == 0;
     if (budget->is_short) {
         if (now_ms - budget->checked_ms >= TICK_MS) close_stalled(server);

@@ -1,16 +1,19 @@
 /*
- * The budget for the memory that clients make this node hold (client_memory_max). README.md has its rules.
+ * The budget for the memory that clients make this node hold (client_memory_max). README.md has its
+ * rules.
  *
- * It counts the buffers of clients' and workers' streams, what each protocol keeps for a connection, the requests that
- * wait in the host or for a worker, and the results of live queries.
+ * It counts the buffers of clients' and workers' streams, what each protocol keeps for a
+ * connection, the requests that wait in the host or for a worker, and the results of live queries.
  */
 #ifndef MOONCLAVE_SERVER_BUDGET_H
 #define MOONCLAVE_SERVER_BUDGET_H
 
 #include "server/server.h"
 
-#define SMALL_REQUEST_BYTES (32 * 1024) /* a request up to this size is read without a reservation */
-#define SHARED_ANSWERS      4           /* how many large answers are remembered, to share them with later clients */
+/* a request up to this size is read without a reservation */
+#define SMALL_REQUEST_BYTES (32 * 1024)
+/* how many large answers are remembered, to share them with later clients */
+#define SHARED_ANSWERS 4
 
 struct connection;
 
@@ -53,12 +56,14 @@ struct budget {
 
 void budget_open(struct server *server);
 void budget_close(struct server *server);
-/* Closes stalled connections and grants reservations. It must not be called from within the host. */
+/* Closes stalled connections and grants reservations. It must not be called from within the
+ * host. */
 void budget_turn(struct server *server);
 
-/* Reports what the protocol holds for the connection: `kept` bytes, and a reservation of `needed` bytes, which may be
- * 0, for a large message that is still to come. `excused` means that the node, not the client, is the cause of any
- * delay. Returns false if the connection must wait for the reservation. It is woken or refused later. */
+/* Reports what the protocol holds for the connection: `kept` bytes, and a reservation of `needed`
+ * bytes, which may be 0, for a large message that is still to come. `excused` means that the node,
+ * not the client, is the cause of any delay. Returns false if the connection must wait for the
+ * reservation. It is woken or refused later. */
 bool budget_claim(struct connection *connection, size_t kept, size_t needed, bool excused);
 /* Ends the reservation, or the wait for one. */
 void budget_release(struct connection *connection);
@@ -71,15 +76,18 @@ size_t budget_unsent_max(const struct server *server);
 /* Must the connection wait for answers to its requests before it may send more? */
 bool budget_has_enough_requests(const struct connection *connection);
 /* Checks that a body of JSON can be decoded within the budget, and in a short turn. TOO_LARGE. */
-enum error_code budget_check_json(const struct server *server, struct slice json, struct error *error);
+enum error_code budget_check_json(const struct server *server, struct slice json,
+                                  struct error *error);
 /* Must a subscriber with so many unsent bytes be dropped instead of getting another message? */
 bool budget_drops_subscriber(struct server *server, size_t unsent);
 
 /* ---- answers.c ---- */
 
-/* Returns a large answer in this format, as bytes that all connections with an equal answer share. The result is
- * borrowed until the next call. Returns null if the answer is small, or cannot be encoded. */
-struct net_shared *answers_share(struct server *server, enum answer_format format, struct slice value);
+/* Returns a large answer in this format, as bytes that all connections with an equal answer share.
+ * The result is borrowed until the next call. Returns null if the answer is small, or cannot be
+ * encoded. */
+struct net_shared *answers_share(struct server *server, enum answer_format format,
+                                 struct slice value);
 /* Appends the bytes to the connection's output. Large ones are shared. */
 void answers_send(struct connection *connection, struct slice bytes);
 /* Forgets the answers that were last used before this time. Returns true if others remain. */

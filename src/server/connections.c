@@ -1,14 +1,15 @@
 /*
  * See connections.h.
  *
- * When the node has clients_max connections, a new one evicts the connection that has been idle for longest, if that is
- * at least IDLE_MS. With a secret, an idle connection without a token of the cluster is evicted at once, because
- * anybody may be able to sign up as a user. Otherwise the new connection becomes one of RESERVED more, which serve only
- * the short requests of operators. For any other request it must take the place of a client with a lower role.
+ * When the node has clients_max connections, a new one evicts the connection that has been idle for
+ * longest, if that is at least IDLE_MS. With a secret, an idle connection without a token of the
+ * cluster is evicted at once, because anybody may be able to sign up as a user. Otherwise the new
+ * connection becomes one of RESERVED more, which serve only the short requests of operators. For
+ * any other request it must take the place of a client with a lower role.
  *
- * The role of a new connection is unknown until its first request. So it is always accepted: if all reserved
- * connections are taken, the least important one is evicted. No client can thus keep out `health`, /healthz or
- * `token --revoke`. The unix socket is not subject to the limit at all.
+ * The role of a new connection is unknown until its first request. So it is always accepted: if all
+ * reserved connections are taken, the least important one is evicted. No client can thus keep out
+ * `health`, /healthz or `token --revoke`. The unix socket is not subject to the limit at all.
  *
  * Connections between nodes are not counted here, and are never evicted.
  */
@@ -47,8 +48,12 @@ static struct connection *longest_idle(const struct server *server, bool without
 {
     struct connection *longest = NULL, *at;
     LIST_FOREACH (at, &server->connections.all, link) {
-        if (at->reserved || (without_token && at->principal.access.role > ROLE_USER) || at->type->is_busy(at)) continue;
-        if (longest == NULL || net_stream_active_ms(at->stream) <= net_stream_active_ms(longest->stream)) longest = at;
+        if (at->reserved || (without_token && at->principal.access.role > ROLE_USER) ||
+            at->type->is_busy(at))
+            continue;
+        if (longest == NULL ||
+            net_stream_active_ms(at->stream) <= net_stream_active_ms(longest->stream))
+            longest = at;
     }
     return longest;
 }
@@ -61,25 +66,29 @@ static bool evict_idle(struct server *server)
     if (victim == NULL && now_ms >= server->connections.next_evict_ms) {
         /* The time is kept, so that a burst of new clients does not cost one search each. */
         victim = longest_idle(server, false);
-        server->connections.next_evict_ms = (victim != NULL ? net_stream_active_ms(victim->stream) : now_ms) + IDLE_MS;
+        server->connections.next_evict_ms =
+            (victim != NULL ? net_stream_active_ms(victim->stream) : now_ms) + IDLE_MS;
         if (now_ms < server->connections.next_evict_ms) return false;
     }
     if (victim != NULL) victim->type->close(victim);
     return victim != NULL;
 }
 
-/* A higher role is more important, and within a role a connection that is busy. A reserved connection that has not
- * shown its role yet may be an operator's, so it ranks just below those. Without a secret, all have the same role. */
+/* A higher role is more important, and within a role a connection that is busy. A reserved
+ * connection that has not shown its role yet may be an operator's, so it ranks just below those.
+ * Without a secret, all have the same role. */
 static unsigned importance(const struct connection *connection)
 {
     unsigned busy = connection->type->is_busy(connection);
     if (!auth_required(connection->server)) return busy;
-    if (connection->reserved && !connection->asked && connection_is_anonymous(connection)) return 3 * ROLE_OPERATE - 1;
+    if (connection->reserved && !connection->asked && connection_is_anonymous(connection))
+        return 3 * ROLE_OPERATE - 1;
     return 3 * connection->principal.access.role + busy;
 }
 
-/* Among the reserved connections, or among the others, returns the least important one. Of equal ones it is the one
- * that has been silent for longest. Connections of the unix socket are left out. Null: there is none. */
+/* Among the reserved connections, or among the others, returns the least important one. Of equal
+ * ones it is the one that has been silent for longest. Connections of the unix socket are left out.
+ * Null: there is none. */
 static struct connection *least_important(const struct server *server, bool reserved)
 {
     struct connection *least = NULL, *at;
@@ -93,14 +102,16 @@ static struct connection *least_important(const struct server *server, bool rese
     return least;
 }
 
-/* Makes a reserved connection an ordinary one if a place is free. With `displaces`, it may also take the place of a
- * client with a lower role. */
+/* Makes a reserved connection an ordinary one if a place is free. With `displaces`, it may also
+ * take the place of a client with a lower role. */
 static void promote(struct connection *connection, bool displaces)
 {
     struct server *server = connection->server;
     if (is_full(server)) {
-        struct connection *victim = displaces && auth_required(server) ? least_important(server, false) : NULL;
-        if (victim == NULL || victim->principal.access.role >= connection->principal.access.role) return;
+        struct connection *victim =
+            displaces && auth_required(server) ? least_important(server, false) : NULL;
+        if (victim == NULL || victim->principal.access.role >= connection->principal.access.role)
+            return;
         victim->type->close(victim);
         server->metrics.clients_closed++;
     }
@@ -110,7 +121,8 @@ static void promote(struct connection *connection, bool displaces)
 
 /* ---- one connection ---- */
 
-void *connection_new(struct server *server, const struct connection_type *type, struct net_stream *stream, bool local)
+void *connection_new(struct server *server, const struct connection_type *type,
+                     struct net_stream *stream, bool local)
 {
     if (server->stopping) {
         net_stream_close(stream);
@@ -129,7 +141,8 @@ void *connection_new(struct server *server, const struct connection_type *type, 
     server->connections.reserved += full;
     net_stream_track(stream, NET_CLIENT);
     struct connection *connection = memory_zero(1, type->size);
-    *connection = (struct connection){type, server, stream, .principal.local = local, .reserved = full};
+    *connection =
+        (struct connection){type, server, stream, .principal.local = local, .reserved = full};
     connection->deferred = (struct deferred){.run = type->events.received, .context = connection};
     LIST_INSERT_HEAD(&server->connections.all, connection, link);
     server->metrics.clients++;
@@ -196,7 +209,8 @@ bool connection_is_backlogged(struct connection *connection)
 
 /* ---- access control ---- */
 
-static void audit(const struct connection *connection, enum event_type type, const char *name, struct slice asked)
+static void audit(const struct connection *connection, enum event_type type, const char *name,
+                  struct slice asked)
 {
     events_audit(connection->server, type, name, asked, net_stream_name(connection->stream));
 }
@@ -208,40 +222,47 @@ void connection_deny(const struct connection *connection, struct slice asked)
 
 void connections_recheck(struct server *server, bool secrets_changed)
 {
-    for (struct connection *at = LIST_FIRST(&server->connections.all), *next; at != NULL; at = next) {
+    for (struct connection *at = LIST_FIRST(&server->connections.all), *next; at != NULL;
+         at = next) {
         next = LIST_NEXT(at, link);
-        if (auth_grace_has_ended(server, &at->principal, secrets_changed) && at->type->is_busy(at)) at->type->close(at);
+        if (auth_grace_has_ended(server, &at->principal, secrets_changed) && at->type->is_busy(at))
+            at->type->close(at);
     }
 }
 
-static enum error_code check_role(const struct connection *connection, enum role needed, struct slice asked,
-                                  struct error *error)
+static enum error_code check_role(const struct connection *connection, enum role needed,
+                                  struct slice asked, struct error *error)
 {
     const struct access *access = &connection->principal.access;
     if (access->role >= needed) return ERROR_OK;
     audit(connection, EVENT_DENIED, access->name, asked);
     if (access->role == ROLE_USER)
         return error_set(error, ERROR_FORBIDDEN,
-                         "this is not open to users: api.access opens a command or query with \"user\", and api.public "
+                         "this is not open to users: api.access opens a command or query with "
+                         "\"user\", and api.public "
                          "opens the routes");
     if (needed == ROLE_INTERNAL)
         return error_set(error, ERROR_FORBIDDEN,
-                         "api.access makes this internal: only the app's timers, tasks and handlers may call it");
+                         "api.access makes this internal: only the app's timers, tasks and "
+                         "handlers may call it");
     if (access->role == ROLE_ANYBODY && !auth_required(connection->server))
-        return error_set(error, ERROR_UNAUTHORIZED,
-                         "this needs a signed-in user or a token of the cluster. This node has no secret, so "
-                         "`Authorization: Bearer mct1.admin.dev` counts as one");
+        return error_set(
+            error, ERROR_UNAUTHORIZED,
+            "this needs a signed-in user or a token of the cluster. This node has no secret, so "
+            "`Authorization: Bearer mct1.admin.dev` counts as one");
     if (needed == ROLE_USER)
-        return error_set(error, ERROR_UNAUTHORIZED, "this needs a signed-in user, or a token of the cluster");
+        return error_set(error, ERROR_UNAUTHORIZED,
+                         "this needs a signed-in user, or a token of the cluster");
     if (access->role == ROLE_ANYBODY)
-        return error_set(error, ERROR_UNAUTHORIZED, "this needs a token with the role %s: `moonclave token` makes one",
+        return error_set(error, ERROR_UNAUTHORIZED,
+                         "this needs a token with the role %s: `moonclave token` makes one",
                          role_name(needed));
-    return error_set(error, ERROR_FORBIDDEN, "this needs the role %s, and the token of %s has %s", role_name(needed),
-                     access->name, role_name(access->role));
+    return error_set(error, ERROR_FORBIDDEN, "this needs the role %s, and the token of %s has %s",
+                     role_name(needed), access->name, role_name(access->role));
 }
 
-enum error_code connection_admit(struct connection *connection, const struct operation *operation, enum role needed,
-                                 struct slice asked, struct error *error)
+enum error_code connection_admit(struct connection *connection, const struct operation *operation,
+                                 enum role needed, struct slice asked, struct error *error)
 {
     struct server *server = connection->server;
     const struct access *access = &connection->principal.access;
@@ -255,32 +276,39 @@ enum error_code connection_admit(struct connection *connection, const struct ope
         return error_set(error, ERROR_UNAVAILABLE,
                          "this node has not caught up since its start, and cannot tell yet "
                          "what a token allows: try again, or use the cluster's secret");
-    bool acts = needed >= ROLE_OPERATE && (operation == NULL || operation->does != OPERATION_BACKUP_READ);
-    if (acts && operation != NULL && (operation->does == OPERATION_LOG || operation->does == OPERATION_ARCHIVED)) {
-        acts = !connection->archives; /* These are repeated all the time, so only the first one is recorded. */
+    bool acts =
+        needed >= ROLE_OPERATE && (operation == NULL || operation->does != OPERATION_BACKUP_READ);
+    if (acts && operation != NULL &&
+        (operation->does == OPERATION_LOG || operation->does == OPERATION_ARCHIVED)) {
+        /* These are repeated all the time, so only the first one is recorded. */
+        acts = !connection->archives;
         connection->archives = true;
     }
     if (acts && auth_required(server)) audit(connection, EVENT_AUDIT, access->name, asked);
     if (connection->principal.local) return ERROR_OK;
     if (audience == ACCESS_LOCAL)
-        return error_set(error, ERROR_UNAUTHORIZED, "Lua runs on a node only over the unix socket in its data folder");
+        return error_set(error, ERROR_UNAUTHORIZED,
+                         "Lua runs on a node only over the unix socket in its data folder");
     bool needs_place = audience != ACCESS_OPERATORS || operation->does == OPERATION_EVENTS;
     if (connection->reserved) promote(connection, needs_place);
     if (!connection->reserved || !needs_place) return ERROR_OK;
     bool lacks_files = server_clients_max(server) < server->settings->clients_max;
-    return error_set(error, ERROR_OVERLOADED,
-                     "this node has reached its limit of connections, and serves only operators' requests. %s",
-                     lacks_files ? "Close unused connections, or start the node with a higher limit of open files "
-                                   "(`ulimit -Hn`), which is too low for clients_max"
-                                 : limit_way_out(LIMIT_CONNECTIONS));
+    return error_set(
+        error, ERROR_OVERLOADED,
+        "this node has reached its limit of connections, and serves only operators' requests. %s",
+        lacks_files
+            ? "Close unused connections, or start the node with a higher limit of open files "
+              "(`ulimit -Hn`), which is too low for clients_max"
+            : limit_way_out(LIMIT_CONNECTIONS));
 }
 
 enum error_code connections_know_roles(const struct server *server, struct error *error)
 {
     const struct server_app *app = &server->app;
     if (app->api_loading || app->load_due)
-        return error_set(error, ERROR_UNAVAILABLE,
-                         "api.lua is loading, so the roles that it requires are not known yet: try again");
+        return error_set(
+            error, ERROR_UNAVAILABLE,
+            "api.lua is loading, so the roles that it requires are not known yet: try again");
     if (app->api_failed)
         return error_set(error, ERROR_SCRIPT,
                          "api.lua does not load on this node, so the roles that it requires are "
@@ -288,8 +316,10 @@ enum error_code connections_know_roles(const struct server *server, struct error
     return ERROR_OK;
 }
 
-/* An admin can replace the app, and so need not wait for its roles: the last ones that are known apply. */
-enum error_code connection_may_name(const struct connection *connection, struct slice name, struct error *error)
+/* An admin can replace the app, and so need not wait for its roles: the last ones that are known
+ * apply. */
+enum error_code connection_may_name(const struct connection *connection, struct slice name,
+                                    struct error *error)
 {
     const struct outline *outline = connection->server->app.outline;
     enum role role = connection->principal.access.role;
@@ -298,24 +328,28 @@ enum error_code connection_may_name(const struct connection *connection, struct 
     if (slice_equal(name, slice_text(SELECT_NAME))) needed = ROLE_OPERATE;
     if (slice_equal(name, slice_text(BATCH_NAME)))
         needed = outline_access_max(outline) > ROLE_ADMIN ? ROLE_INTERNAL : ROLE_ADMIN;
-    if (role < ROLE_ADMIN && connections_know_roles(connection->server, error) != ERROR_OK) return error->code;
+    if (role < ROLE_ADMIN && connections_know_roles(connection->server, error) != ERROR_OK)
+        return error->code;
     return check_role(connection, needed, name, error);
 }
 
-enum error_code connection_may_call(const struct connection *connection, const struct request *request,
-                                    struct error *error)
+enum error_code connection_may_call(const struct connection *connection,
+                                    const struct request *request, struct error *error)
 {
     const struct access *access = &connection->principal.access;
     struct mp_reader reader = mp_reader_of(request->body);
     struct slice name;
-    bool called = request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED || request->kind == REQUEST_QUERY;
-    if (!called || !mp_read_array(&reader, &(uint32_t){0}) || !mp_read_string(&reader, &name)) return ERROR_OK;
+    bool called = request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED ||
+                  request->kind == REQUEST_QUERY;
+    if (!called || !mp_read_array(&reader, &(uint32_t){0}) || !mp_read_string(&reader, &name))
+        return ERROR_OK;
     if (connection_may_name(connection, name, error) != ERROR_OK) return error->code;
-    /* A command that runs other commands must be told which of them its client may not call. Only the Redis port
-     * does that. */
+    /* A command that runs other commands must be told which of them its client may not call. Only
+     * the Redis port does that. */
     enum role highest = outline_access_max(connection->server->app.outline);
     bool is_user = access->role == ROLE_USER;
-    if ((access->role >= highest && !is_user) || !fsm_dispatches(connection->server->fsm, name)) return ERROR_OK;
+    if ((access->role >= highest && !is_user) || !fsm_dispatches(connection->server->fsm, name))
+        return ERROR_OK;
     if (is_user) return check_role(connection, ROLE_WRITE, name, error);
     audit(connection, EVENT_DENIED, access->name, name);
     return error_set(error, ERROR_FORBIDDEN,

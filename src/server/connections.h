@@ -1,4 +1,5 @@
-/* What the connections of all three protocols share: the limit on their number, and the checks of their requests. */
+/* What the connections of all three protocols share: the limit on their number, and the checks of
+ * their requests. */
 #ifndef MOONCLAVE_SERVER_CONNECTIONS_H
 #define MOONCLAVE_SERVER_CONNECTIONS_H
 
@@ -9,12 +10,13 @@ struct operation;
 
 /* What differs between the protocols. Each function gets the connection. */
 struct connection_type {
-    size_t size;                     /* of the protocol's struct, which begins with a struct connection */
+    size_t size; /* of the protocol's struct, which begins with a struct connection */
     struct net_stream_events events; /* `received` also runs after connection_wake */
     bool uses_certificate;           /* the connection uses TLS if the node has --tls-cert */
     size_t anonymous_bytes_max;      /* of unsent answers, until the client has authenticated */
     bool (*is_busy)(const void *connection);
-    void (*close)(void *connection); /* must call connection_deinit, and frees the connection now or later */
+    /* must call connection_deinit, and frees the connection now or later */
+    void (*close)(void *connection);
     /* Ends a connection that waits in budget_claim, and tells the client why if it can. */
     void (*refuse)(void *connection, const struct error *error);
     /* Answers the message `id`. Null for Redis, whose requests are answered in batches. */
@@ -30,45 +32,53 @@ struct connection {
     struct pending_list pending;
     struct claim claim;
     struct deferred deferred;
-    struct deferred *after_machine; /* is deferred when the machine is no longer busy; null: nothing waits for that */
-    bool ended;                     /* the client sends no more */
-    bool asked;                     /* a request of the client has been checked, so its role is known */
-    bool archives;                  /* the client has made a request of an archiver */
-    bool reserved; /* the connection is beyond clients_max, so only operators' short requests are served */
+    /* is deferred when the machine is no longer busy; null: nothing waits for that */
+    struct deferred *after_machine;
+    bool ended;    /* the client sends no more */
+    bool asked;    /* a request of the client has been checked, so its role is known */
+    bool archives; /* the client has made a request of an archiver */
+    /* the connection is beyond clients_max, so only operators' short requests are served */
+    bool reserved;
 };
 
-/* Takes the stream, and returns a zeroed struct of the type's size. Another connection may be evicted for it. Returns
- * null, and closes the stream, if the server stops. */
-void *connection_new(struct server *server, const struct connection_type *type, struct net_stream *stream, bool local);
+/* Takes the stream, and returns a zeroed struct of the type's size. Another connection may be
+ * evicted for it. Returns null, and closes the stream, if the server stops. */
+void *connection_new(struct server *server, const struct connection_type *type,
+                     struct net_stream *stream, bool local);
 /* Closes the stream and cancels the connection's requests. */
 void connection_deinit(struct connection *connection);
 /* Closes the connection, but still sends what is queued. */
 void connection_finish(struct connection *connection);
 /* Makes the connection read its input again at the end of the turn. */
 void connection_wake(void *connection);
-void connection_ended(void *connection); /* for net_stream_events.ended: sets `ended`, and serves the input */
+/* for net_stream_events.ended: sets `ended`, and serves the input */
+void connection_ended(void *connection);
 void connection_broken(void *connection, const char *why); /* for net_stream_events.closed */
-/* Returns true if the client has too many unread answers. The stream's `drained` event then follows. */
+/* Returns true if the client has too many unread answers. The stream's `drained` event then
+ * follows. */
 bool connection_is_backlogged(struct connection *connection);
 /* Records a DENIED event for a client that has no identity. `asked` names its request. */
 void connection_deny(const struct connection *connection, struct slice asked);
 
-/* Makes clients with an invalid token anonymous, and ends their long requests after a grace period. */
+/* Makes clients with an invalid token anonymous, and ends their long requests after a grace
+ * period. */
 void connections_recheck(struct server *server, bool secrets_changed);
 
-/* Checks that the client may request the operation, which is null for a request to the app. Every request of every
- * protocol passes this check. `asked` names the request in events.
- * UNAUTHORIZED, FORBIDDEN; OVERLOADED: there are too many clients; UNAVAILABLE: the node has not caught up. */
-enum error_code connection_admit(struct connection *connection, const struct operation *operation, enum role needed,
-                                 struct slice asked, struct error *error);
+/* Checks that the client may request the operation, which is null for a request to the app. Every
+ * request of every protocol passes this check. `asked` names the request in events.
+ * UNAUTHORIZED, FORBIDDEN; OVERLOADED: there are too many clients; UNAVAILABLE: the node has not
+ * caught up. */
+enum error_code connection_admit(struct connection *connection, const struct operation *operation,
+                                 enum role needed, struct slice asked, struct error *error);
 /* UNAVAILABLE: api.lua is loading. SCRIPT: api.lua does not load. */
 enum error_code connections_know_roles(const struct server *server, struct error *error);
 /* Checks that api.access lets the client call the command or query of this name.
  * UNAUTHORIZED, FORBIDDEN; UNAVAILABLE: api.lua is loading; SCRIPT: api.lua does not load. */
-enum error_code connection_may_name(const struct connection *connection, struct slice name, struct error *error);
-/* Applies connection_may_name to a command or query. Other kinds of requests pass. */
-enum error_code connection_may_call(const struct connection *connection, const struct request *request,
+enum error_code connection_may_name(const struct connection *connection, struct slice name,
                                     struct error *error);
+/* Applies connection_may_name to a command or query. Other kinds of requests pass. */
+enum error_code connection_may_call(const struct connection *connection,
+                                    const struct request *request, struct error *error);
 
 static inline bool connection_is_anonymous(const struct connection *connection)
 {
@@ -77,31 +87,38 @@ static inline bool connection_is_anonymous(const struct connection *connection)
 
 /* ---- rpc.c ---- */
 
-/* Takes the stream, with its first bytes still unread. `local` means that it came from the unix socket. */
+/* Takes the stream, with its first bytes still unread. `local` means that it came from the unix
+ * socket. */
 void rpc_accept(struct server *server, struct net_stream *stream, bool local);
 
 /* ---- live.c ---- */
 
-/* Copies `query`, an ordinary query that the client may call, and answers the message `id` when its result differs from
- * the one that the client has. With how->streams, the connection must be an HTTP connection. */
+/* Copies `query`, an ordinary query that the client may call, and answers the message `id` when its
+ * result differs from the one that the client has. With how->streams, the connection must be an
+ * HTTP connection. */
 void live_begin(struct connection *connection, uint64_t id, const struct request *query,
                 const struct live_options *how);
-/* Answers an HTTP request with one stream for all live queries in `list`, a msgpack array of {"query", "arguments",
- * "after"}. `options` has their consistency and timeout. BAD_REQUEST; OVERLOADED: the user has too many. */
-enum error_code live_begin_many(struct web_connection *connection, const struct request *options, struct slice list,
-                                struct error *error);
+/* Answers an HTTP request with one stream for all live queries in `list`, a msgpack array of
+ * {"query", "arguments", "after"}. `options` has their consistency and timeout. BAD_REQUEST;
+ * OVERLOADED: the user has too many. */
+enum error_code live_begin_many(struct web_connection *connection, const struct request *options,
+                                struct slice list, struct error *error);
 /* Appends `before`, the value as JSON, and the empty line that ends a server-sent event. */
 void live_write_json(struct buffer *out, const char *before, struct slice value);
-bool live_is_stream(const struct http_request *http); /* does it ask for a live query as a stream? */
+/* does it ask for a live query as a stream? */
+bool live_is_stream(const struct http_request *http);
 
 /* ---- subscribers.c ---- */
 
 void subscribers_open(struct server *server);
 /* Begins a long poll, which answers the message `id` in a later call. The params are [] or
- * [{"after", "boot_id", "types", "wait_ms", "max"}]. BAD_REQUEST; OVERLOADED: there are too many subscribers. */
-enum error_code subscribers_poll(struct connection *connection, uint64_t id, struct slice params, struct error *error);
-/* Answers with server-sent events for as long as the connection lasts. The errors are those of subscribers_poll. */
-enum error_code subscribers_stream(struct web_connection *connection, const struct http_request *http,
-                                   struct error *error);
+ * [{"after", "boot_id", "types", "wait_ms", "max"}]. BAD_REQUEST; OVERLOADED: there are too many
+ * subscribers. */
+enum error_code subscribers_poll(struct connection *connection, uint64_t id, struct slice params,
+                                 struct error *error);
+/* Answers with server-sent events for as long as the connection lasts. The errors are those of
+ * subscribers_poll. */
+enum error_code subscribers_stream(struct web_connection *connection,
+                                   const struct http_request *http, struct error *error);
 
 #endif

@@ -5,7 +5,8 @@
 #include "protocol/http/json.h"
 #include "server/internal.h"
 
-#define DENIED_MAX 10  /* events per second, so that refusals cannot push all other events out of the ring */
+/* events per second, so that refusals cannot push all other events out of the ring */
+#define DENIED_MAX 10
 #define ASKED_MAX  256 /* bytes of a request's name in an event */
 
 void events_note(struct server *server, enum event_type type, struct slice data)
@@ -35,18 +36,19 @@ static bool is_flood(struct events *events, uint64_t now_ms)
     return events->denied++ >= DENIED_MAX;
 }
 
-void events_audit(struct server *server, enum event_type type, const char *identity, struct slice asked,
-                  const char *address)
+void events_audit(struct server *server, enum event_type type, const char *identity,
+                  struct slice asked, const char *address)
 {
     struct buffer data = {0};
     if (type == EVENT_DENIED && is_flood(&server->events, net_turn_ms(server->net))) return;
-    char shown[ASKED_MAX + 1] = ""; /* without bytes that could forge a line or control a terminal */
+    /* without bytes that could forge a line or control a terminal */
+    char shown[ASKED_MAX + 1] = "";
     for (size_t i = 0; i < asked.size && i < ASKED_MAX; i++)
         shown[i] = asked.data[i] >= ' ' && asked.data[i] <= '~' ? (char)asked.data[i] : '?';
     access_redact(shown);
     if (type == EVENT_AUDIT && !log_as_json) /* a JSON log has all events */
-        log_write(LOG_LEVEL_INFO, "node", "%s at %s asks for %s", *identity != 0 ? identity : "a client", address,
-                  shown);
+        log_write(LOG_LEVEL_INFO, "node", "%s at %s asks for %s",
+                  *identity != 0 ? identity : "a client", address, shown);
     struct mp_map map = mp_map_begin(&data);
     mp_put_text(&map, "address", address);
     mp_put_text(&map, "asked", shown);
@@ -60,5 +62,6 @@ void events_wake(struct server *server)
     struct events *events = &server->events;
     bool for_api = server->app.api_loading || outline_hears_events(server->app.outline);
     if (!for_api) events->api_after = events->newest;
-    if (!server->closed && (for_api || !LIST_EMPTY(&events->subscribers))) net_defer(server->net, &events->deferred);
+    if (!server->closed && (for_api || !LIST_EMPTY(&events->subscribers)))
+        net_defer(server->net, &events->deferred);
 }

@@ -1,18 +1,22 @@
 /*
- * The events of this node (base/types/event.h). They are numbered from 1 since the start of the process, and the
- * newest are kept in a ring. subscribers.c sends them to clients and to api.on_event.
+ * The events of this node (base/types/event.h). They are numbered from 1 since the start of the
+ * process, and the newest are kept in a ring. subscribers.c sends them to clients and to
+ * api.on_event.
  */
 #ifndef MOONCLAVE_SERVER_EVENTS_H
 #define MOONCLAVE_SERVER_EVENTS_H
 
 #include "server/server.h"
 
-/* Records an event. `data` is a msgpack map, which is copied. May be called from within the host. */
+/* Records an event. `data` is a msgpack map, which is copied. May be called from within the
+ * host. */
 void events_note(struct server *server, enum event_type type, struct slice data);
-/* Records a DENIED or AUDIT event. `identity` is "" for an anonymous client, and `asked` names its request. */
-void events_audit(struct server *server, enum event_type type, const char *identity, struct slice asked,
-                  const char *address);
-/* Serves the subscribers at the end of the turn. Call it when a worker may have become able to take events. */
+/* Records a DENIED or AUDIT event. `identity` is "" for an anonymous client, and `asked` names its
+ * request. */
+void events_audit(struct server *server, enum event_type type, const char *identity,
+                  struct slice asked, const char *address);
+/* Serves the subscribers at the end of the turn. Call it when a worker may have become able to take
+ * events. */
 void events_wake(struct server *server);
 
 #endif

@@ -1,8 +1,9 @@
 /*
  * The state of a server. Only files under server/ include this header.
  *
- * The host must not be called from within one of its ports. So whatever follows from an answer, such as reading a
- * connection's next request, is passed to net_defer and done at the end of the turn.
+ * The host must not be called from within one of its ports. So whatever follows from an answer,
+ * such as reading a connection's next request, is passed to net_defer and done at the end of the
+ * turn.
  */
 #ifndef MOONCLAVE_SERVER_INTERNAL_H
 #define MOONCLAVE_SERVER_INTERNAL_H
@@ -24,10 +25,11 @@
 #define NAME_MAX_BYTES 256 /* of a command or query */
 
 struct auth {
-    struct secrets secrets;                               /* none: every client has full access */
-    struct tls_certificate *certificate;                  /* of the HTTP and Redis ports; null: they do not use TLS */
+    struct secrets secrets; /* none: every client has full access */
+    /* of the HTTP and Redis ports; null: they do not use TLS */
+    struct tls_certificate *certificate;
     struct stat secrets_seen, certificate_seen, key_seen; /* the files when they were last read */
-    uint64_t changed_ms;                                  /* when the secrets last changed; 0: long ago */
+    uint64_t changed_ms; /* when the secrets last changed; 0: long ago */
 };
 
 struct kept_event {
@@ -61,12 +63,14 @@ struct server {
     const struct settings *settings;
     uint64_t started_ms;
     bool waits_for_machine; /* a connection may have `after_machine` */
-    bool caught_up;         /* the node has once applied all that was committed, so it knows roles and revoked names */
-    bool leaving;           /* a stop is announced or has begun: clients are to go elsewhere */
+    /* the node has once applied all that was committed, so it knows roles and revoked names */
+    bool caught_up;
+    bool leaving; /* a stop is announced or has begun: clients are to go elsewhere */
     bool stopping, closed;
 
     struct server_app app;
-    struct buffer about, openapi; /* descriptions of the app, kept until it changes; empty: not made yet */
+    /* descriptions of the app, kept until it changes; empty: not made yet */
+    struct buffer about, openapi;
     struct auth auth;
     struct events events;
     struct budget budget;
@@ -84,14 +88,18 @@ struct server {
         size_t files_max;            /* how many of them the limit of open files allows */
         size_t spare_max;            /* how many other sockets it allows */
         size_t reserved;             /* how many of them are beyond clients_max */
-        uint64_t next_evict_ms;      /* before this time, no connection has been idle for long enough to be evicted */
+        /* before this time, no connection has been idle for long enough to be evicted */
+        uint64_t next_evict_ms;
         struct log_gate full;
     } connections;
     struct live_event {
-        struct buffer reply, text; /* `text` follows the line with the id; empty: the result has not changed */
-        struct slice value; /* within `reply`: a large value, which follows `text`; empty: `text` ends the event */
+        /* `text` follows the line with the id; empty: the result has not changed */
+        struct buffer reply, text;
+        /* within `reply`: a large value, which follows `text`; empty: `text` ends the event */
+        struct slice value;
         char tag[LIVE_TAG_MAX];
-    } live_event; /* the last reply to a live query's stream, and the server-sent event that was made of it */
+        /* the last reply to a live query's stream, and the server-sent event that was made of it */
+    } live_event;
 
     uv_timer_t auth_timer;  /* checks the secret file and the certificate for changes */
     uv_timer_t sweep_timer; /* closes idle HTTP connections */

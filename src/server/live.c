@@ -1,16 +1,18 @@
 /*
  * Live queries of clients: one answer over HTTP or msgpack-RPC, or a stream of server-sent events.
  *
- * The host does the waiting (host/requests/live.c). This file checks the client's rights before every result.
+ * The host does the waiting (host/requests/live.c). This file checks the client's rights before
+ * every result.
  *
- * A stream asks for the next result only when the last one has been sent. So a client that does not read holds one
- * result in memory, and then gets the newest. All clients share one copy of a large result (answers.c).
+ * A stream asks for the next result only when the last one has been sent. So a client that does not
+ * read holds one result in memory, and then gets the newest. All clients share one copy of a large
+ * result (answers.c).
  *
- * A stream may carry many queries (POST /v1/live). The id of each event then begins with its query's position and a
- * slash. An error that concerns one query ends only that query.
+ * A stream may carry many queries (POST /v1/live). The id of each event then begins with its
+ * query's position and a slash. An error that concerns one query ends only that query.
  *
- * EventSource reconnects when a stream ends, but gives up for good at any status other than 200. So a transient problem
- * is reported in a comment.
+ * EventSource reconnects when a stream ends, but gives up for good at any status other than 200. So
+ * a transient problem is reported in a comment.
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -20,11 +22,13 @@
 #include "server/options.h"
 #include "server/users.h"
 
-#define COMMENT_MS   15000 /* proxies close a stream that is quiet, some after 30 seconds */
-#define MANY_MAX     1000  /* queries in one stream */
-#define WITHHELD_MS  50    /* between checks whether api.lua is loaded */
-#define QUERY_BYTES  16384 /* each time a query has this many bytes, it counts once more against user_streams_max */
-#define FAILURES_MAX 3     /* this many failures in a row end the stream, and the client tries another node */
+#define COMMENT_MS  15000 /* proxies close a stream that is quiet, some after 30 seconds */
+#define MANY_MAX    1000  /* queries in one stream */
+#define WITHHELD_MS 50    /* between checks whether api.lua is loaded */
+/* each time a query has this many bytes, it counts once more against user_streams_max */
+#define QUERY_BYTES 16384
+/* this many failures in a row end the stream, and the client tries another node */
+#define FAILURES_MAX 3
 
 struct live_query {
     struct connection *connection;
@@ -35,10 +39,11 @@ struct live_query {
     struct live_query *next;       /* of the same stream */
     uint64_t asked_ms, request_id; /* request_id 0: no request is pending */
     unsigned failures;
-    char withheld[LIVE_TAG_MAX]; /* the tag of a result that must wait until the app's roles are known; or empty */
-    bool begun;                  /* it has had its first answer, or the node was not ready for that */
-    bool waits;                  /* the host has not answered yet, or the query has ended */
-    bool ends_stream;            /* `deferred` closes the connection: an answer must not cancel requests */
+    /* the tag of a result that must wait until the app's roles are known; or empty */
+    char withheld[LIVE_TAG_MAX];
+    bool begun;       /* it has had its first answer, or the node was not ready for that */
+    bool waits;       /* the host has not answered yet, or the query has ended */
+    bool ends_stream; /* `deferred` closes the connection: an answer must not cancel requests */
 };
 
 static void answered(const struct pending *pending, const struct reply *reply);
@@ -54,8 +59,8 @@ static void live_free(void *context)
     }
 }
 
-/* A long poll always has a pending request, which frees it when the connection ends. A stream is freed as the source of
- * the connection's answer. */
+/* A long poll always has a pending request, which frees it when the connection ends. A stream is
+ * freed as the source of the connection's answer. */
 static void add_pending(struct live_query *live)
 {
     const struct pending pending = {answered, live, .cancel = live->how.streams ? NULL : live_free};
@@ -76,12 +81,15 @@ static void submit(void *context)
         connection_finish(live->connection);
         return;
     }
-    /* The first result of a stream, and the first after a failure, are sent without waiting for a change. */
+    /* The first result of a stream, and the first after a failure, are sent without waiting for a
+     * change. */
     uint64_t stream_ms = live->begun && live->failures == 0 ? COMMENT_MS : 0;
     uint64_t wait_ms = live->how.streams ? stream_ms : live->how.wait_ms;
-    uint64_t until_ms = live->connection->principal.access.user_until_ms; /* the wait ends with the user's time */
+    /* the wait ends with the user's time */
+    uint64_t until_ms = live->connection->principal.access.user_until_ms;
     uint64_t now_ms = until_ms != 0 ? host_wall_ms(server->host) : 0;
-    if (until_ms != 0 && until_ms < now_ms + wait_ms) wait_ms = until_ms > now_ms ? until_ms - now_ms + 1 : 0;
+    if (until_ms != 0 && until_ms < now_ms + wait_ms)
+        wait_ms = until_ms > now_ms ? until_ms - now_ms + 1 : 0;
     if (live->connection->principal.streams != NULL && wait_ms > server->settings->user_stream_ms)
         wait_ms = server->settings->user_stream_ms;
     buffer_clear(&server->scratch);
@@ -139,7 +147,8 @@ static void make_event(struct live_event *event, struct slice reply)
     bool refused = json_has_too_many_floats(value);
     buffer_append_format(&event->text, "%sdata: ", failed || refused ? "event: failed\n" : "");
     if (refused)
-        buffer_append_text(&event->text, "{\"code\":\"internal\",\"message\":\"" JSON_FLOATS_TEXT "\"}\n\n");
+        buffer_append_text(&event->text,
+                           "{\"code\":\"internal\",\"message\":\"" JSON_FLOATS_TEXT "\"}\n\n");
     else if (value.size >= HOST_LARGE_RESULT_BYTES)
         event->value = value;
     else
@@ -164,24 +173,27 @@ static void stream_result(struct live_query *live, struct slice reply)
     memcpy(live->how.after, event->tag, sizeof event->tag);
     live->failures = 0;
     if (event->text.size > 0) write_id(live, event->tag);
-    web_write(web_of(live), event->text.size > 0 ? buffer_slice(&event->text) : slice_text(":\n\n"), false);
+    web_write(web_of(live), event->text.size > 0 ? buffer_slice(&event->text) : slice_text(":\n\n"),
+              false);
     if (event->value.size == 0) return;
     struct net_shared *json = answers_share(server, ANSWER_JSON, event->value);
     if (json != NULL) net_stream_send_shared(live->connection->stream, json);
     web_write(web_of(live), slice_text(json != NULL ? "\n\n" : "null\n\n"), false);
 }
 
-/* Sends the error. The stream goes on only if the host has waited, because a prompt refusal would be repeated without a
- * pause. */
+/* Sends the error. The stream goes on only if the host has waited, because a prompt refusal would
+ * be repeated without a pause. */
 static void stream_failure(struct live_query *live, const struct reply *reply)
 {
     const struct server *server = live->connection->server;
     struct net_stream *stream = live->connection->stream;
-    bool waited = (reply->code == ERROR_UNAVAILABLE || reply->code == ERROR_TIMEOUT) && !server->stopping &&
-                  net_turn_ms(server->net) > live->asked_ms;
-    bool alone = live->how.position > 0 && !is_transient(reply->code) && reply->code != ERROR_UNAUTHORIZED;
+    bool waited = (reply->code == ERROR_UNAVAILABLE || reply->code == ERROR_TIMEOUT) &&
+                  !server->stopping && net_turn_ms(server->net) > live->asked_ms;
+    bool alone =
+        live->how.position > 0 && !is_transient(reply->code) && reply->code != ERROR_UNAUTHORIZED;
     if (alone) write_id(live, "");
-    live_write_json(net_stream_output(stream), is_transient(reply->code) ? ": " : "event: failed\ndata: ", reply->body);
+    live_write_json(net_stream_output(stream),
+                    is_transient(reply->code) ? ": " : "event: failed\ndata: ", reply->body);
     net_stream_want_drained(stream);
     live->waits = alone;
     live->ends_stream = !alone && (!waited || ++live->failures == FAILURES_MAX);
@@ -200,8 +212,8 @@ bool live_is_stream(const struct http_request *http)
     return how.streams;
 }
 
-void web_refuse(struct web_connection *connection, const struct http_request *http, enum error_code code,
-                const char *message)
+void web_refuse(struct web_connection *connection, const struct http_request *http,
+                enum error_code code, const char *message)
 {
     if (!is_transient(code) || !live_is_stream(http)) {
         web_fail(connection, code, message);
@@ -216,11 +228,12 @@ void web_refuse(struct web_connection *connection, const struct http_request *ht
 /* ---- streams and long polls ---- */
 
 /* A query for a stream is added to that stream. */
-static struct live_query *live_new(struct connection *connection, uint64_t id, const struct request *query,
-                                   const struct live_options *how)
+static struct live_query *live_new(struct connection *connection, uint64_t id,
+                                   const struct request *query, const struct live_options *how)
 {
     struct live_query *live = memory_alloc(sizeof *live + query->body.size);
-    *live = (struct live_query){connection, id, *query, *how, .deferred = {.run = submit, .context = live}};
+    *live = (struct live_query){connection, id, *query, *how,
+                                .deferred = {.run = submit, .context = live}};
     live->query.body.data = memcpy(live + 1, query->body.data, query->body.size);
     budget_add_live(connection, (int64_t)query->body.size);
     if (!how->streams) return live;
@@ -229,7 +242,8 @@ static struct live_query *live_new(struct connection *connection, uint64_t id, c
     return live;
 }
 
-void live_begin(struct connection *connection, uint64_t id, const struct request *query, const struct live_options *how)
+void live_begin(struct connection *connection, uint64_t id, const struct request *query,
+                const struct live_options *how)
 {
     struct live_query *live = live_new(connection, id, query, how);
     if (how->streams && !host_ready(connection->server->host)) begin_stream(live);
@@ -237,18 +251,21 @@ void live_begin(struct connection *connection, uint64_t id, const struct request
 }
 
 /* The refusal has its own status, so that an EventSource does not try again. */
-void web_begin_live(struct web_connection *connection, const struct request *query, const struct live_options *how)
+void web_begin_live(struct web_connection *connection, const struct request *query,
+                    const struct live_options *how)
 {
     struct error error;
     connection->live = true;
     size_t count = 1 + query->body.size / QUERY_BYTES;
-    if (users_add_streams(connection->base.server, &connection->base.principal, count, &error) == ERROR_OK)
+    if (users_add_streams(connection->base.server, &connection->base.principal, count, &error) ==
+        ERROR_OK)
         live_begin(&connection->base, 0, query, how);
     else
         web_fail(connection, error.code, error.text);
 }
 
-void web_relay_live(struct web_connection *connection, const struct http_request *http, struct slice query)
+void web_relay_live(struct web_connection *connection, const struct http_request *http,
+                    struct slice query)
 {
     struct live_options how = {.streams = true, .relayed = true};
     struct slice after;
@@ -261,14 +278,15 @@ void web_relay_live(struct web_connection *connection, const struct http_request
 }
 
 /* Reads one element of the list of live_begin_many, and writes its query to `body`. */
-static enum error_code read_one(struct slice item, struct buffer *body, struct live_options *how, struct error *error)
+static enum error_code read_one(struct slice item, struct buffer *body, struct live_options *how,
+                                struct error *error)
 {
     struct slice name, value, after = {0};
     if (!mp_get_string(item, "query", &name) || name.size > NAME_MAX_BYTES ||
         (mp_map_get(item, "after", &value) && !mp_get_string(item, "after", &after)))
-        return error_set(
-            error, ERROR_BAD_REQUEST,
-            "a live query is an object with a string `query`, and perhaps `arguments` and a string `after`");
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "a live query is an object with a string `query`, and perhaps `arguments` "
+                         "and a string `after`");
     buffer_clear(body);
     mp_write_array(body, 2);
     mp_write_string(body, name);
@@ -280,8 +298,8 @@ static enum error_code read_one(struct slice item, struct buffer *body, struct l
     return options_set_live(how, after, 0, error);
 }
 
-enum error_code live_begin_many(struct web_connection *connection, const struct request *options, struct slice list,
-                                struct error *error)
+enum error_code live_begin_many(struct web_connection *connection, const struct request *options,
+                                struct slice list, struct error *error)
 {
     struct connection *base = &connection->base;
     struct mp_reader reader = mp_reader_of(list);
@@ -289,8 +307,10 @@ enum error_code live_begin_many(struct web_connection *connection, const struct 
     struct slice item;
     uint32_t count;
     if (!mp_read_array(&reader, &count) || count == 0 || count > MANY_MAX)
-        return error_set(error, ERROR_BAD_REQUEST, "the body is a JSON array of 1 to %d live queries", MANY_MAX);
-    enum error_code code = users_add_streams(base->server, &base->principal, count + list.size / QUERY_BYTES, error);
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "the body is a JSON array of 1 to %d live queries", MANY_MAX);
+    enum error_code code =
+        users_add_streams(base->server, &base->principal, count + list.size / QUERY_BYTES, error);
     for (struct mp_reader all = reader; code == ERROR_OK && mp_skip(&all, &item);)
         code = read_one(item, &body, &(struct live_options){0}, error);
     for (uint32_t position = 1; code == ERROR_OK && mp_skip(&reader, &item); position++) {
@@ -314,7 +334,8 @@ enum error_code live_begin_many(struct web_connection *connection, const struct 
 
 static void pass_on(struct live_query *live, const struct reply *reply)
 {
-    if (live->how.streams && (web_of(live)->endless || reply->code == ERROR_OK || is_transient(reply->code))) {
+    if (live->how.streams &&
+        (web_of(live)->endless || reply->code == ERROR_OK || is_transient(reply->code))) {
         begin_stream(live);
         if (reply->code == ERROR_OK)
             stream_result(live, reply->body);
@@ -328,14 +349,15 @@ static void pass_on(struct live_query *live, const struct reply *reply)
     connection->type->reply(connection, id, reply);
 }
 
-/* After a deploy, results wait until api.lua is loaded. Returns true if the reply is dropped, and the query is
- * submitted again. */
+/* After a deploy, results wait until api.lua is loaded. Returns true if the reply is dropped, and
+ * the query is submitted again. */
 static bool withhold(struct live_query *live, struct slice reply, bool loading)
 {
     if (!loading && live->withheld[0] == 0) return false;
     live->how.wait_ms = 0; /* a long poll has had its wait */
     if (!live->how.streams) add_pending(live);
-    if (!loading || !mp_get_text(reply, "tag", live->withheld, sizeof live->withheld)) live->withheld[0] = 0;
+    if (!loading || !mp_get_text(reply, "tag", live->withheld, sizeof live->withheld))
+        live->withheld[0] = 0;
     net_defer(live->connection->server->net, &live->deferred);
     return true;
 }
@@ -343,18 +365,20 @@ static bool withhold(struct live_query *live, struct slice reply, bool loading)
 static enum error_code check_rights(struct live_query *live, struct error *error)
 {
     if (live->how.relayed) return web_still_valid(web_of(live), error);
-    enum error_code code = auth_still_valid(live->connection->server, &live->connection->principal.access, error);
+    enum error_code code =
+        auth_still_valid(live->connection->server, &live->connection->principal.access, error);
     return code == ERROR_OK ? connection_may_call(live->connection, &live->query, error) : code;
 }
 
-/* Users and the clients of routes do not get the text and traceback of a query that has failed. Writes the reply
- * without them to `out`, or returns false if the client may have it as it is. */
+/* Users and the clients of routes do not get the text and traceback of a query that has failed.
+ * Writes the reply without them to `out`, or returns false if the client may have it as it is. */
 static bool hide_failure(const struct live_query *live, struct slice reply, struct buffer *out)
 {
     enum role role = live->connection->principal.access.role;
     struct slice failure, value;
-    if (role >= (live->how.relayed ? ROLE_OPERATE : ROLE_READ) || !mp_map_get(reply, "error", &failure) ||
-        !mp_get_string(failure, "code", &value) || !slice_equal(value, slice_text(error_name(ERROR_COMMAND_FAILED))))
+    if (role >= (live->how.relayed ? ROLE_OPERATE : ROLE_READ) ||
+        !mp_map_get(reply, "error", &failure) || !mp_get_string(failure, "code", &value) ||
+        !slice_equal(value, slice_text(error_name(ERROR_COMMAND_FAILED))))
         return false;
     struct mp_map map = mp_map_begin(out);
     mp_put_boolean(&map, "changed", true);

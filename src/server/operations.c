@@ -10,21 +10,27 @@
 
 #define SECRET_BYTES_MAX 65536
 
-/* Rows with the same path are next to each other; "admin/" and "/v1/admin/" accept every action (guide/http.md). */
+/* Rows with the same path are next to each other; "admin/" and "/v1/admin/" accept every action
+ * (guide/http.md). */
 static const struct operation operations[] = {
     {ROLE_WRITE, "command/", "POST", "/v1/command/", .kind = REQUEST_COMMAND},
     {ROLE_OPERATE, "query/$sql", "POST", "/v1/sql", .kind = REQUEST_QUERY},
     {ROLE_READ, "query/", "GET, HEAD, POST", "/v1/query/", .kind = REQUEST_QUERY},
     {ROLE_READ, "live/", "POST", "/v1/live", .kind = REQUEST_LIVE},
-    {ROLE_WRITE, "session/open", "POST", "/v1/sessions", .kind = REQUEST_SESSION, .session = SESSION_OPEN},
-    {ROLE_WRITE, "session/renew", "POST", "/v1/sessions/", .kind = REQUEST_SESSION, .session = SESSION_RENEW},
-    {ROLE_WRITE, "session/close", "DELETE", "/v1/sessions/", .kind = REQUEST_SESSION, .session = SESSION_CLOSE},
-    {ROLE_READ, "members", "GET, HEAD", "/v1/members", .does = OPERATION_REPORT, .report = REPORT_MEMBERS},
+    {ROLE_WRITE, "session/open", "POST", "/v1/sessions", .kind = REQUEST_SESSION,
+     .session = SESSION_OPEN},
+    {ROLE_WRITE, "session/renew", "POST", "/v1/sessions/", .kind = REQUEST_SESSION,
+     .session = SESSION_RENEW},
+    {ROLE_WRITE, "session/close", "DELETE", "/v1/sessions/", .kind = REQUEST_SESSION,
+     .session = SESSION_CLOSE},
+    {ROLE_READ, "members", "GET, HEAD", "/v1/members", .does = OPERATION_REPORT,
+     .report = REPORT_MEMBERS},
     {ROLE_OPERATE, "admin/add", "POST", "/v1/members", .kind = REQUEST_ADMIN},
     {ROLE_OPERATE, "admin/remove", "DELETE", "/v1/members/", .kind = REQUEST_ADMIN},
     {ROLE_OPERATE, "admin/transfer", "POST", "/v1/leader/transfer", .kind = REQUEST_ADMIN},
     {ROLE_OPERATE, "admin/snapshot", "POST", "/v1/snapshot", .kind = REQUEST_ADMIN},
-    {ROLE_READ, "config", "GET, HEAD", "/v1/config", .does = OPERATION_REPORT, .report = REPORT_CONFIG},
+    {ROLE_READ, "config", "GET, HEAD", "/v1/config", .does = OPERATION_REPORT,
+     .report = REPORT_CONFIG},
     {ROLE_OPERATE, "admin/config", "PATCH, PUT", "/v1/config", .kind = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/choose", "POST", "/v1/admin/choose", .kind = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/deploy", "POST", "/v1/admin/deploy", .kind = REQUEST_ADMIN},
@@ -34,11 +40,15 @@ static const struct operation operations[] = {
     {ROLE_ADMIN, "admin/skip", "POST", "/v1/admin/skip", .kind = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/tables", "POST", "/v1/admin/tables", .kind = REQUEST_ADMIN},
     {ROLE_OPERATE, "admin/", "POST", "/v1/admin/", .kind = REQUEST_ADMIN},
-    {ROLE_READ, "status", "GET, HEAD", "/v1/status", .does = OPERATION_REPORT, .report = REPORT_STATUS},
-    {ROLE_READ, "health", "GET, HEAD", "/v1/health", .does = OPERATION_REPORT, .report = REPORT_HEALTH},
+    {ROLE_READ, "status", "GET, HEAD", "/v1/status", .does = OPERATION_REPORT,
+     .report = REPORT_STATUS},
+    {ROLE_READ, "health", "GET, HEAD", "/v1/health", .does = OPERATION_REPORT,
+     .report = REPORT_HEALTH},
     {ROLE_READ, "app", "GET, HEAD", "/v1/app", .does = OPERATION_REPORT, .report = REPORT_APP},
-    {ROLE_READ, "app/stats", "GET, HEAD", "/v1/app/stats", .does = OPERATION_REPORT, .report = REPORT_STATS},
-    {ROLE_OPERATE, "log/commands", NULL, NULL, .does = OPERATION_REPORT, .report = REPORT_LAST_COMMANDS},
+    {ROLE_READ, "app/stats", "GET, HEAD", "/v1/app/stats", .does = OPERATION_REPORT,
+     .report = REPORT_STATS},
+    {ROLE_OPERATE, "log/commands", NULL, NULL, .does = OPERATION_REPORT,
+     .report = REPORT_LAST_COMMANDS},
     {ROLE_READ, "events", "GET", "/v1/events", .does = OPERATION_EVENTS},
     {ROLE_READ, "cluster/overview", "GET, HEAD", "/v1/overview", .does = OPERATION_OVERVIEW},
     {ROLE_OPERATE, "state/page", "POST", "/v1/state", .does = OPERATION_STATE},
@@ -56,7 +66,8 @@ static const struct operation operations[] = {
     {ROLE_ANYBODY, "cluster/expect", NULL, NULL, .does = OPERATION_EXPECT},
     {ROLE_ANYBODY, NULL, "GET, HEAD", "/healthz", .does = OPERATION_REPORT, .report = REPORT_ALIVE},
     {ROLE_ANYBODY, NULL, "GET, HEAD", "/readyz", .does = OPERATION_REPORT, .report = REPORT_READY},
-    {ROLE_ANYBODY, NULL, "GET, HEAD", "/readyz/voter", .does = OPERATION_REPORT, .report = REPORT_READY_VOTER},
+    {ROLE_ANYBODY, NULL, "GET, HEAD", "/readyz/voter", .does = OPERATION_REPORT,
+     .report = REPORT_READY_VOTER},
     {ROLE_READ, NULL, "GET, HEAD", "/metrics", .does = OPERATION_REPORT, .report = REPORT_METRICS},
 };
 #define OPERATIONS (sizeof operations / sizeof *operations)
@@ -64,7 +75,8 @@ static const struct operation operations[] = {
 /* Is `asked` equal to `text`, or longer where that ends in '/'? */
 static bool matches(struct slice asked, const char *text, struct slice *rest)
 {
-    if (text == NULL || asked.size < 2 || asked.data[1] != (uint8_t)text[1]) return false; /* a fast mismatch */
+    /* a fast mismatch */
+    if (text == NULL || asked.size < 2 || asked.data[1] != (uint8_t)text[1]) return false;
     size_t size = strlen(text);
     if (asked.size < size || memcmp(asked.data, text, size) != 0) return false;
     if ((text[size - 1] == '/') != (asked.size > size)) return false;
@@ -75,7 +87,8 @@ static bool matches(struct slice asked, const char *text, struct slice *rest)
 INLINE_CALLS const struct operation *operation_of_method(struct slice method, struct slice *rest)
 {
     const struct operation *found = NULL;
-#pragma GCC unroll 64 /* every name of the app passes all rows: this makes each one a comparison with a constant */
+#pragma GCC unroll 64 /* every name of the app passes all rows: this makes each one a comparison \
+                         with a constant */
     for (size_t i = 0; i < OPERATIONS; i++) {
         if (found == NULL && matches(method, operations[i].method, rest)) found = &operations[i];
     }
@@ -94,29 +107,35 @@ const struct operation *operation_of_path(struct slice path, struct slice *rest)
 
 const struct operation *operation_with_verb(const struct operation *operation, struct slice verb)
 {
-    while (operation != NULL && !slice_is_listed(verb, operation->verbs)) operation = operation_next(operation);
+    while (operation != NULL && !slice_is_listed(verb, operation->verbs))
+        operation = operation_next(operation);
     return operation;
 }
 
 const struct operation *operation_next(const struct operation *operation)
 {
     const struct operation *next = operation + 1;
-    bool same_path = next < operations + OPERATIONS && next->path != NULL && strcmp(next->path, operation->path) == 0;
+    bool same_path = next < operations + OPERATIONS && next->path != NULL &&
+                     strcmp(next->path, operation->path) == 0;
     return same_path ? next : NULL;
 }
 
 enum operation_access operation_access(const struct operation *operation)
 {
     if (operation == NULL) return ACCESS_CLIENTS;
-    if (operation->does == OPERATION_EVAL || operation->does == OPERATION_CANCEL) return ACCESS_LOCAL;
-    return operation->does == OPERATION_SUBMIT && operation->kind != REQUEST_ADMIN ? ACCESS_CLIENTS : ACCESS_OPERATORS;
+    if (operation->does == OPERATION_EVAL || operation->does == OPERATION_CANCEL)
+        return ACCESS_LOCAL;
+    return operation->does == OPERATION_SUBMIT && operation->kind != REQUEST_ADMIN
+               ? ACCESS_CLIENTS
+               : ACCESS_OPERATORS;
 }
 
 enum metrics_route metrics_route_of(enum request_kind kind)
 {
     static const enum metrics_route routes[] = {
-        [REQUEST_COMMAND] = METRICS_COMMAND, [REQUEST_QUERY] = METRICS_QUERY, [REQUEST_SESSION] = METRICS_SESSION,
-        [REQUEST_KEYED] = METRICS_COMMAND,   [REQUEST_ADMIN] = METRICS_ADMIN, [REQUEST_LIVE] = METRICS_QUERY,
+        [REQUEST_COMMAND] = METRICS_COMMAND, [REQUEST_QUERY] = METRICS_QUERY,
+        [REQUEST_SESSION] = METRICS_SESSION, [REQUEST_KEYED] = METRICS_COMMAND,
+        [REQUEST_ADMIN] = METRICS_ADMIN,     [REQUEST_LIVE] = METRICS_QUERY,
     };
     return routes[kind];
 }
@@ -139,7 +158,8 @@ static bool write_flag(const char *name, bool value, struct buffer *out)
 bool server_ready(const struct server *server)
 {
     bool takes_tokens = server->caught_up || !auth_required(server);
-    bool has_api = server->app.api_tried && (!server->app.api_failed || server->settings->api_workers == 0);
+    bool has_api =
+        server->app.api_tried && (!server->app.api_failed || server->settings->api_workers == 0);
     return has_api && takes_tokens && !server->leaving && host_ready(server->host);
 }
 
@@ -154,33 +174,38 @@ bool operation_write_report(struct server *server, enum operation_report report,
     case REPORT_LAST_COMMANDS: return ports->last_commands(ports->context, out);
     case REPORT_ALIVE: return write_flag("healthy", true, out);
     case REPORT_READY: return write_flag("ready", server_ready(server), out);
-    case REPORT_READY_VOTER: return write_flag("ready", server_ready(server) && host_votes(server->host), out);
+    case REPORT_READY_VOTER:
+        return write_flag("ready", server_ready(server) && host_votes(server->host), out);
     case REPORT_MEMBERS: host_members(server->host, out); break;
     case REPORT_CONFIG: host_config(server->host, out); break;
     case REPORT_APP:
         if (server->about.size == 0)
-            fsm_about(server->fsm, buffer_slice(&server->app.bundle), outline_report(server->app.outline),
-                      &server->about);
+            fsm_about(server->fsm, buffer_slice(&server->app.bundle),
+                      outline_report(server->app.outline), &server->about);
         buffer_append_slice(out, buffer_slice(&server->about));
         break;
     }
     return true;
 }
 
-/* A worker chooses the name. So it must not lead out of the folder, or to a variable that workers do not get. */
+/* A worker chooses the name. So it must not lead out of the folder, or to a variable that workers
+ * do not get. */
 bool operation_read_secret(const struct server *server, struct slice name, struct buffer *out)
 {
     const char *folder = server->options.app_secrets;
     buffer_clear(out);
     char text[65], path[PATH_MAX];
-    if (!slice_to_text(name, text, sizeof text) || text[strspn(text, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_")] != 0 ||
+    if (!slice_to_text(name, text, sizeof text) ||
+        text[strspn(text, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_")] != 0 ||
         strstr(text, "MOONCLAVE_") == text || strcmp(text, "CREDENTIALS_DIRECTORY") == 0)
         return false;
     if (getenv(text) != NULL) buffer_append_text(out, getenv(text));
     if (out->size > 0 || folder == NULL) return out->size > 0;
     snprintf(path, sizeof path, "%s/%s", folder, text);
-    if (!library_read_path(path, SECRET_BYTES_MAX, out) || out->size > SECRET_BYTES_MAX) return false;
-    if (out->size > 0 && out->data[out->size - 1] == '\n') out->size--; /* editors and `echo` add it */
+    if (!library_read_path(path, SECRET_BYTES_MAX, out) || out->size > SECRET_BYTES_MAX)
+        return false;
+    /* editors and `echo` add it */
+    if (out->size > 0 && out->data[out->size - 1] == '\n') out->size--;
     return out->size > 0;
 }
 
@@ -193,7 +218,8 @@ bool operation_write_for_script(struct server *server, struct slice method, stru
         found ? mp_write_string(out, buffer_slice(&server->scratch)) : mp_write_boolean(out, false);
         return true;
     }
-    if (operation == NULL || operation->does != OPERATION_REPORT || operation->role > ROLE_READ) return false;
+    if (operation == NULL || operation->does != OPERATION_REPORT || operation->role > ROLE_READ)
+        return false;
     operation_write_report(server, operation->report, out);
     return true;
 }

@@ -1,6 +1,7 @@
 /*
- * What clients can ask of a node: one row for each operation, used for HTTP (http/routes.c) and msgpack-RPC (rpc.c).
- * An app's commands and queries can also be called by their own names, unless a row has that name.
+ * What clients can ask of a node: one row for each operation, used for HTTP (http/routes.c) and
+ * msgpack-RPC (rpc.c). An app's commands and queries can also be called by their own names, unless
+ * a row has that name.
  */
 #ifndef MOONCLAVE_SERVER_OPERATIONS_H
 #define MOONCLAVE_SERVER_OPERATIONS_H
@@ -53,9 +54,11 @@ struct operation {
     enum operation_report report;
 };
 
-/* Returns null if there is no such row. Otherwise *rest is what follows the first '/' of the method. */
+/* Returns null if there is no such row. Otherwise *rest is what follows the first '/' of the
+ * method. */
 const struct operation *operation_of_method(struct slice method, struct slice *rest);
-/* Returns the first row with this path, or null. *rest is the part of the path that follows the row's. */
+/* Returns the first row with this path, or null. *rest is the part of the path that follows the
+ * row's. */
 const struct operation *operation_of_path(struct slice path, struct slice *rest);
 /* Returns the next row with the same path, which has other verbs, or null. */
 const struct operation *operation_next(const struct operation *operation);
@@ -68,20 +71,26 @@ enum operation_access {
     ACCESS_OPERATORS, /* it is about the node or the cluster */
     ACCESS_LOCAL,     /* only clients of the unix socket */
 };
-enum operation_access operation_access(const struct operation *operation); /* accepts null: a request to the app */
-enum metrics_route operation_route(const struct operation *operation);     /* accepts null: a route of the app */
+/* accepts null: a request to the app */
+enum operation_access operation_access(const struct operation *operation);
+/* accepts null: a route of the app */
+enum metrics_route operation_route(const struct operation *operation);
 enum metrics_route metrics_route_of(enum request_kind kind);
 
-/* Appends the report: one msgpack value, or text for the metrics. Returns false if HTTP is to answer 503. */
-bool operation_write_report(struct server *server, enum operation_report report, struct buffer *out);
-/* Fills `out` with one of api.secrets, from the environment or --app-secrets. False: it is missing or empty. */
+/* Appends the report: one msgpack value, or text for the metrics. Returns false if HTTP is to
+ * answer 503. */
+bool operation_write_report(struct server *server, enum operation_report report,
+                            struct buffer *out);
+/* Fills `out` with one of api.secrets, from the environment or --app-secrets. False: it is missing
+ * or empty. */
 bool operation_read_secret(const struct server *server, struct slice name, struct buffer *out);
-/* Appends the report of this RPC method for a script. Returns false unless it is a report for the role read, or
- * secret/NAME: a script gets the value of that secret, or false. */
+/* Appends the report of this RPC method for a script. Returns false unless it is a report for the
+ * role read, or secret/NAME: a script gets the value of that secret, or false. */
 bool operation_write_for_script(struct server *server, struct slice method, struct buffer *out);
 
-/* Appends one page of a table of the state (browse.c). `asked` is a msgpack map, or empty. BAD_REQUEST, NOT_FOUND,
- * UNAVAILABLE. */
-enum error_code browse_state(struct server *server, struct slice asked, struct buffer *out, struct error *error);
+/* Appends one page of a table of the state (browse.c). `asked` is a msgpack map, or empty.
+ * BAD_REQUEST, NOT_FOUND, UNAVAILABLE. */
+enum error_code browse_state(struct server *server, struct slice asked, struct buffer *out,
+                             struct error *error);
 
 #endif

@@ -24,8 +24,8 @@ enum error_code options_check_names(struct slice map, const char *known, struct 
     while (mp_read_string(&reader, &name) && mp_skip(&reader, NULL)) {
         if (slice_is_listed(name, known)) continue;
         name = utf8_for_message(name, 64);
-        return error_set(error, ERROR_BAD_REQUEST, "there is no option \"%.*s\": there are %s", (int)name.size,
-                         (const char *)name.data, known);
+        return error_set(error, ERROR_BAD_REQUEST, "there is no option \"%.*s\": there are %s",
+                         (int)name.size, (const char *)name.data, known);
     }
     return ERROR_OK;
 }
@@ -47,27 +47,33 @@ static double number_of(struct slice value, bool in_url)
     struct mp_item item;
     if (!mp_read(&reader, &item)) return -1;
     if (item.type == MP_STRING && in_url) return parse_number(item.string);
-    return item.type == MP_INTEGER ? (double)item.integer : item.type == MP_FLOAT ? item.number : -1;
+    return item.type == MP_INTEGER ? (double)item.integer
+           : item.type == MP_FLOAT ? item.number
+                                   : -1;
 }
 
 /* Reads the options that every request has: `consistency` and `timeout`. */
-static enum error_code read_common(struct slice options, bool in_url, struct request *request, struct error *error)
+static enum error_code read_common(struct slice options, bool in_url, struct request *request,
+                                   struct error *error)
 {
     struct slice value, name = {0};
     (void)mp_get_string(options, "consistency", &name);
-    if (mp_map_get(options, "consistency", &value) && !slice_is_listed(name, "linearizable, lease, stale"))
+    if (mp_map_get(options, "consistency", &value) &&
+        !slice_is_listed(name, "linearizable, lease, stale"))
         return error_set(error, ERROR_BAD_REQUEST, "consistency is linearizable, lease or stale");
     if (slice_equal(name, slice_text("lease"))) request->consistency = CONSISTENCY_LEASE;
     if (slice_equal(name, slice_text("stale"))) request->consistency = CONSISTENCY_STALE;
     if (!mp_map_get(options, "timeout", &value)) return ERROR_OK;
     double seconds = number_of(value, in_url);
     if (!(seconds > 0 && seconds <= SECONDS_MAX))
-        return error_set(error, ERROR_BAD_REQUEST, "timeout is a number of seconds, more than 0 and at most a day");
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "timeout is a number of seconds, more than 0 and at most a day");
     request->timeout_ms = seconds < 0.001 ? 1 : (uint32_t)(seconds * 1000);
     return ERROR_OK;
 }
 
-enum error_code options_set_live(struct live_options *live, struct slice after, double seconds, struct error *error)
+enum error_code options_set_live(struct live_options *live, struct slice after, double seconds,
+                                 struct error *error)
 {
     const char *wrong = live_tag_read(after, &(struct live_tag){0});
     if (!(seconds >= 0 && seconds * 1000 <= LIVE_WAIT_MS_MAX))
@@ -79,13 +85,16 @@ enum error_code options_set_live(struct live_options *live, struct slice after, 
     return ERROR_OK;
 }
 
-/* Checks the options for exactly-once execution. The request's session and sequence are set, or 0 if not given. */
-static enum error_code set_once(struct request *request, bool keyed, struct slice key, struct error *error)
+/* Checks the options for exactly-once execution. The request's session and sequence are set, or 0
+ * if not given. */
+static enum error_code set_once(struct request *request, bool keyed, struct slice key,
+                                struct error *error)
 {
     if ((request->session != 0) != (request->sequence != 0))
         return error_set(error, ERROR_BAD_REQUEST, "session and sequence must be given together");
     if (request->session != 0 && keyed)
-        return error_set(error, ERROR_BAD_REQUEST, "a command is in a session or under a key, not both");
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "a command is in a session or under a key, not both");
     return keyed ? request_key(request, key, 0, error) : ERROR_OK;
 }
 
@@ -109,8 +118,8 @@ static void remove_arguments(struct buffer *arguments, const char *names)
     buffer_deinit(&all);
 }
 
-enum error_code options_read_query(struct slice query, struct request *request, struct buffer *arguments,
-                                   struct error *error)
+enum error_code options_read_query(struct slice query, struct request *request,
+                                   struct buffer *arguments, struct error *error)
 {
     struct buffer own = {0}, *all = arguments != NULL ? arguments : &own;
     if (query.size == 0) return ERROR_OK;
@@ -118,23 +127,26 @@ enum error_code options_read_query(struct slice query, struct request *request, 
     if (code != ERROR_OK) error_set(error, code, "%s", URI_QUERY_MALFORMED);
     if (request == NULL) return code;
     if (code == ERROR_OK) code = read_common(buffer_slice(all), true, request, error);
-    if (code == ERROR_OK) code = options_check_names(buffer_slice(&own), "consistency, timeout", error);
+    if (code == ERROR_OK)
+        code = options_check_names(buffer_slice(&own), "consistency, timeout", error);
     if (code == ERROR_OK) remove_arguments(all, "consistency, timeout");
     buffer_deinit(&own);
     return code;
 }
 
-static enum error_code read_header(const struct http_request *http, const char *name, uint64_t *number,
-                                   struct error *error)
+static enum error_code read_header(const struct http_request *http, const char *name,
+                                   uint64_t *number, struct error *error)
 {
     struct slice value;
     enum error_code code = http_single_header(http, name, &value, error);
     *number = 0;
-    if (code != ERROR_OK || value.size == 0 || (options_number(value, number) && *number > 0)) return code;
+    if (code != ERROR_OK || value.size == 0 || (options_number(value, number) && *number > 0))
+        return code;
     return error_set(error, ERROR_BAD_REQUEST, "%s is a whole number from 1 to 2^63 - 1", name);
 }
 
-enum error_code options_read_headers(const struct http_request *http, struct request *request, struct error *error)
+enum error_code options_read_headers(const struct http_request *http, struct request *request,
+                                     struct error *error)
 {
     struct slice key = {0};
     enum error_code code = read_header(http, "moonclave-session", &request->session, error);
@@ -146,14 +158,17 @@ enum error_code options_read_headers(const struct http_request *http, struct req
 static double duration_of(struct slice text) /* in seconds; negative: not a number with a unit */
 {
     size_t size = text.size;
-    while (size > 0 && text.data[size - 1] > '9') size--;
+    while (size > 0 && text.data[size - 1] > '9')
+        size--;
     struct slice unit = slice_of(text.data + size, text.size - size);
     if (unit.size == 0 || !slice_is_listed(unit, "ms, s, m")) return -1;
-    return parse_number(slice_of(text.data, size)) * (unit.size == 2 ? 0.001 : unit.data[0] == 'm' ? 60 : 1);
+    return parse_number(slice_of(text.data, size)) * (unit.size == 2        ? 0.001
+                                                      : unit.data[0] == 'm' ? 60
+                                                                            : 1);
 }
 
-enum error_code options_take_live(const struct http_request *http, struct buffer *arguments, struct live_options *live,
-                                  struct error *error)
+enum error_code options_take_live(const struct http_request *http, struct buffer *arguments,
+                                  struct live_options *live, struct error *error)
 {
     struct slice all = buffer_slice(arguments), value, after = {0};
     enum error_code code = ERROR_OK;
@@ -186,38 +201,47 @@ static bool read_number(struct slice options, const char *name, uint64_t *number
 static enum error_code read_once(struct slice options, struct request *request, struct error *error)
 {
     struct slice value, key = {0};
-    if (!read_number(options, "session", &request->session) || !read_number(options, "sequence", &request->sequence))
-        return error_set(error, ERROR_BAD_REQUEST, "session and sequence are whole numbers from 1 to 2^63 - 1");
+    if (!read_number(options, "session", &request->session) ||
+        !read_number(options, "sequence", &request->sequence))
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "session and sequence are whole numbers from 1 to 2^63 - 1");
     bool keyed = mp_map_get(options, "key", &value);
-    if (keyed && !mp_get_string(options, "key", &key)) return error_set(error, ERROR_BAD_REQUEST, "key is a string");
+    if (keyed && !mp_get_string(options, "key", &key))
+        return error_set(error, ERROR_BAD_REQUEST, "key is a string");
     return set_once(request, keyed, key, error);
 }
 
-static enum error_code read_live(struct slice options, struct live_options *live, struct error *error)
+static enum error_code read_live(struct slice options, struct live_options *live,
+                                 struct error *error)
 {
     struct slice value, after = {0};
-    if (mp_map_get(options, "after", &value) && value.data[0] != NIL && !mp_get_string(options, "after", &after))
+    if (mp_map_get(options, "after", &value) && value.data[0] != NIL &&
+        !mp_get_string(options, "after", &after))
         return error_set(error, ERROR_BAD_REQUEST, "after is the tag of the last answer, a string");
-    return options_set_live(live, after, mp_map_get(options, "wait", &value) ? number_of(value, false) : WAIT_S, error);
+    return options_set_live(
+        live, after, mp_map_get(options, "wait", &value) ? number_of(value, false) : WAIT_S, error);
 }
 
-enum error_code options_read_params(struct slice params, struct slice *arguments, struct request *request,
-                                    struct live_options *live, struct error *error)
+enum error_code options_read_params(struct slice params, struct slice *arguments,
+                                    struct request *request, struct live_options *live,
+                                    struct error *error)
 {
     static const uint8_t empty_array = EMPTY_ARRAY;
     struct mp_reader reader = mp_reader_of(params);
     uint32_t count;
     struct slice options;
     *arguments = slice_of(&empty_array, 1);
-    if (!mp_read_array(&reader, &count) || count > 2 || (count > 0 && !mp_skip(&reader, arguments)) ||
-        (count > 1 && !mp_skip(&reader, &options)))
-        return error_set(error, ERROR_BAD_REQUEST, "params are [arguments] or [arguments, options]");
+    if (!mp_read_array(&reader, &count) || count > 2 ||
+        (count > 0 && !mp_skip(&reader, arguments)) || (count > 1 && !mp_skip(&reader, &options)))
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "params are [arguments] or [arguments, options]");
     if (count < 2) return ERROR_OK;
     reader = mp_reader_of(options);
     if (options.data[0] != EMPTY_ARRAY && options.data[0] != NIL && !mp_read_map(&reader, &count))
         return error_set(error, ERROR_BAD_REQUEST, "options are a map");
-    const char *known = request->kind == REQUEST_LIVE ? "consistency, timeout, after, wait"
-                                                      : "consistency, timeout, session, sequence, key";
+    const char *known = request->kind == REQUEST_LIVE
+                            ? "consistency, timeout, after, wait"
+                            : "consistency, timeout, session, sequence, key";
     if (options_check_names(options, known, error) != ERROR_OK ||
         read_common(options, false, request, error) != ERROR_OK)
         return error->code;

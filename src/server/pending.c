@@ -1,4 +1,5 @@
-/* An array of slots. A request id has the number of its slot in the lower half, and counts the slot's uses above. */
+/* An array of slots. A request id has the number of its slot in the lower half, and counts the
+ * slot's uses above. */
 #include "server/pending.h"
 
 #include "base/memory.h"
@@ -18,8 +19,8 @@ static void add_slot(struct server *server)
 {
     struct pending_slot *slot = memory_alloc(sizeof *slot);
     *slot = (struct pending_slot){.request_id = UINT64_C(1) << 32 | server->pending.count};
-    server->pending.slots = memory_grow(server->pending.slots, server->pending.count, &server->pending.capacity,
-                                        sizeof(struct pending_slot *));
+    server->pending.slots = memory_grow(server->pending.slots, server->pending.count,
+                                        &server->pending.capacity, sizeof(struct pending_slot *));
     server->pending.slots[server->pending.count++] = slot;
     LIST_INSERT_HEAD(&server->pending.free, slot, link);
 }
@@ -29,7 +30,8 @@ uint64_t pending_add(struct server *server, struct pending_list *list, struct pe
     if (LIST_EMPTY(&server->pending.free)) add_slot(server);
     struct pending_slot *slot = LIST_FIRST(&server->pending.free);
     LIST_REMOVE(slot, link);
-    *slot = (struct pending_slot){pending, list, .request_id = slot->request_id + (UINT64_C(2) << 32)};
+    *slot =
+        (struct pending_slot){pending, list, .request_id = slot->request_id + (UINT64_C(2) << 32)};
     LIST_INSERT_HEAD(&list->slots, slot, link);
     list->count++;
     list->bytes += pending.bytes;
@@ -101,7 +103,8 @@ void pending_cancel_all(struct server *server, struct pending_list *list)
 void pending_client_ended(struct server *server, struct pending_list *list)
 {
     list->ended = true;
-    for (const struct pending_slot *slot = LIST_FIRST(&list->slots); slot != NULL; slot = LIST_NEXT(slot, link))
+    for (const struct pending_slot *slot = LIST_FIRST(&list->slots); slot != NULL;
+         slot = LIST_NEXT(slot, link))
         host_client_ended(server->host, slot->asked != 0 ? slot->asked : slot->request_id);
 }
 

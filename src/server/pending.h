@@ -1,6 +1,7 @@
 /*
- * Requests that wait for an answer on this node. Each has a request id, which leads the answer back to the connection
- * or script that asked. No id is used twice, so an answer that comes too late finds nothing, and never another request.
+ * Requests that wait for an answer on this node. Each has a request id, which leads the answer back
+ * to the connection or script that asked. No id is used twice, so an answer that comes too late
+ * finds nothing, and never another request.
  */
 #ifndef MOONCLAVE_SERVER_PENDING_H
 #define MOONCLAVE_SERVER_PENDING_H
@@ -8,10 +9,11 @@
 #include "server/server.h"
 
 struct pending {
-    /* Gets the answer, often from within the host. Null if the request is never passed to pending_reply. */
+    /* Gets the answer, often from within the host. Null if the request is never passed to
+     * pending_reply. */
     void (*reply)(const struct pending *pending, const struct reply *reply);
     void *owner;
-    uint64_t id;                 /* the owner's own number for the request, such as the id of an RPC message */
+    uint64_t id; /* the owner's own number for the request, such as the id of an RPC message */
     void (*cancel)(void *owner); /* called by pending_cancel_all; may be null */
     uint64_t began_us;           /* for the metrics of msgpack-RPC */
     enum metrics_route route;    /* for the metrics of msgpack-RPC */
@@ -33,14 +35,16 @@ void pending_pass(struct server *server, uint64_t request_id, const struct reque
 /* Adds a request and passes it. Returns its id. */
 uint64_t pending_submit(struct server *server, struct pending_list *list, struct pending pending,
                         const struct request *request);
-/* Notes that a handler has submitted the request `asked` for a waiting one. If the client of that one ends or leaves,
- * the host is told about `asked`. */
+/* Notes that a handler has submitted the request `asked` for a waiting one. If the client of that
+ * one ends or leaves, the host is told about `asked`. */
 void pending_delegate(struct server *server, uint64_t request_id, uint64_t asked);
-/* Returns null if the request no longer waits. The pointer is valid until the next request is added. */
+/* Returns null if the request no longer waits. The pointer is valid until the next request is
+ * added. */
 const struct pending *pending_find(const struct server *server, uint64_t request_id);
 /* Removes the request and calls its `reply`. Does nothing if the request no longer waits. */
 void pending_reply(struct server *server, uint64_t request_id, const struct reply *reply);
-/* Removes the request without a callback, and returns it. Returns zeros if the request no longer waits. */
+/* Removes the request without a callback, and returns it. Returns zeros if the request no longer
+ * waits. */
 struct pending pending_remove(struct server *server, uint64_t request_id);
 /* Removes all requests of the list, also from the host, and calls their `cancel`. */
 void pending_cancel_all(struct server *server, struct pending_list *list);

@@ -1,30 +1,40 @@
 /*
- * msgpack-RPC clients. Requests are pipelined, and answered in any order: the message id tells which one.
+ * msgpack-RPC clients. Requests are pipelined, and answered in any order: the message id tells
+ * which one.
  *
- * The methods are the rows of operations.c, and NAME: the app's command of that name, or else its query. options.h
- * describes their params. These methods have special params or answers:
+ * The methods are the rows of operations.c, and NAME: the app's command of that name, or else its
+ * query. options.h describes their params. These methods have special params or answers:
  *
  *   session/renew    params [{"session": n}], which may also have "acknowledged": n
  *   session/close    params [{"session": n}]
- *   live/NAME        a live query (base/types/request.h); its options also have "after": a tag, and "wait": seconds
- *   backup/open      opens a backup of this node's state, one per connection: {"bytes", "checksum", "index"}
- *                    The argument {"tables": false} leaves out the rows of SQL tables
- *   backup/history   opens the node's history instead: {"index", "last", "meta", "size", "state_hash"}
+ *   live/NAME        a live query (base/types/request.h); its options also have "after": a tag, and
+ *                    "wait": seconds
+ *   backup/open      opens a backup of this node's state, one per connection: {"bytes", "checksum",
+ *                    "index"} The argument {"tables": false} leaves out the rows of SQL tables
+ *   backup/history   opens the node's history instead: {"index", "last", "meta", "size",
+ *                    "state_hash"}
  *   backup/read      the next bytes of either; the empty string at the end
- *   backup/log       params [{"from": index}]: a string of committed entries (raft/entry.h); it may be empty
- *   backup/archived  params [{"index", "age_ms"}]: how far the archive has come; {"committed": index, "leads"}
+ *   backup/log       params [{"from": index}]: a string of committed entries (raft/entry.h); it may
+ *                    be empty
+ *   backup/archived  params [{"index", "age_ms"}]: how far the archive has come; {"committed":
+ *                    index, "leads"}
  *   state/import     a command whose arguments are those of script/fsm/import.c
  *   auth             params [token]: for clients without TLS, where the node has a secret
- *   cluster/expect   params [cluster id]: later requests are refused unless this node belongs to that cluster
- *   secret/NAME      true if this node has that one of api.secrets, or else false. No client gets a value
- *   console/eval     params [text]: runs Lua on this node, over its unix socket only (script/console/console.h)
+ *   cluster/expect   params [cluster id]: later requests are refused unless this node belongs to
+ *                    that cluster
+ *   secret/NAME      true if this node has that one of api.secrets, or else false. No client gets a
+ *                    value
+ *   console/eval     params [text]: runs Lua on this node, over its unix socket only
+ *                    (script/console/console.h)
  *   console/cancel   ends that Lua
  *
- * An error is the same map as in every protocol: {"code", "message", ...}. The app's own refusals also have
- * "rejected": true, because their codes may have the names of ours. (HTTP has its status for that.)
+ * An error is the same map as in every protocol: {"code", "message", ...}. The app's own refusals
+ * also have "rejected": true, because their codes may have the names of ours. (HTTP has its status
+ * for that.)
  *
- * A client is not read while IN_FLIGHT_MAX of its requests wait, or while its requests or answers exceed its share of
- * the budget (budget.h). Nor is it read while its next request needs the roles of an api.lua that is loading.
+ * A client is not read while IN_FLIGHT_MAX of its requests wait, or while its requests or answers
+ * exceed its share of the budget (budget.h). Nor is it read while its next request needs the roles
+ * of an api.lua that is loading.
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -39,8 +49,9 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-#define IN_FLIGHT_MAX       8192
-#define ANONYMOUS_BYTES_MAX 4096       /* of a message, and of unsent answers, until a client has authenticated */
+#define IN_FLIGHT_MAX 8192
+/* of a message, and of unsent answers, until a client has authenticated */
+#define ANONYMOUS_BYTES_MAX 4096
 #define SLICE_US            250        /* of a client's Lua; a turn has a few slices */
 #define NO_ANSWER           UINT64_MAX /* the id of a notification */
 
@@ -52,9 +63,9 @@ struct rpc_client {
     uint64_t cluster;        /* the id of the cluster that the client expects; 0: any */
     struct console *console; /* keeps the globals of its Lua; null: the client has run none */
     struct deferred slice;   /* runs its Lua */
-    bool evaluating;         /* its Lua has not ended; unless `slice` is listed, it waits for the machine */
-    uint64_t eval_id;        /* of the message that waits for that Lua */
-    bool paused;             /* the client is not read for now */
+    bool evaluating; /* its Lua has not ended; unless `slice` is listed, it waits for the machine */
+    uint64_t eval_id; /* of the message that waits for that Lua */
+    bool paused;      /* the client is not read for now */
 };
 
 /* ---- answers ---- */
@@ -86,7 +97,8 @@ static void send_reply(void *context, uint64_t id, const struct reply *reply)
         if (reply->code == ERROR_OK && reply->body.size < HOST_LARGE_RESULT_BYTES) {
             rpc_write_result(out, (uint32_t)id, reply->body);
         } else if (reply->code == ERROR_OK) {
-            rpc_write_result(out, (uint32_t)id, (struct slice){0}); /* the result is the end of the message */
+            /* the result is the end of the message */
+            rpc_write_result(out, (uint32_t)id, (struct slice){0});
             answers_send(&client->base, reply->body);
         } else if (reply->code == ERROR_REJECTED) {
             write_rejection(out, (uint32_t)id, reply->body);
@@ -97,7 +109,8 @@ static void send_reply(void *context, uint64_t id, const struct reply *reply)
     if (client->paused || client->base.ended) connection_wake(client);
 }
 
-static void send_error(struct rpc_client *client, uint64_t id, enum error_code code, const char *message)
+static void send_error(struct rpc_client *client, uint64_t id, enum error_code code,
+                       const char *message)
 {
     send_reply(client, id, server_error(client->base.server, code, message));
 }
@@ -111,21 +124,22 @@ static enum error_code send_nil(struct rpc_client *client, uint64_t id)
 /* ---- requests for the host ---- */
 
 /* Finds out whether the name is a command or a query of the app. */
-static enum error_code find_function(const struct server *server, struct slice name, enum request_kind *kind,
-                                     struct error *error)
+static enum error_code find_function(const struct server *server, struct slice name,
+                                     enum request_kind *kind, struct error *error)
 {
     if (!server->app.loaded)
-        return error_set(error, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "this node does not have the app yet: try again");
     *kind = fsm_has_command(server->fsm, name) ? REQUEST_COMMAND : REQUEST_QUERY;
     if (*kind == REQUEST_COMMAND || fsm_has_query(server->fsm, name)) return ERROR_OK;
     return error_set(error, ERROR_NO_SUCH_COMMAND, "the app has no command or query \"%.*s\"",
                      (int)(name.size < 64 ? name.size : 64), (const char *)name.data);
 }
 
-/* Writes the body of a request about a session. Returns false if the session is missing, or if it or `acknowledged` is
- * not a number. */
-static bool write_session(enum session_action action, struct slice arguments, struct request *request,
-                          struct buffer *out)
+/* Writes the body of a request about a session. Returns false if the session is missing, or if it
+ * or `acknowledged` is not a number. */
+static bool write_session(enum session_action action, struct slice arguments,
+                          struct request *request, struct buffer *out)
 {
     struct slice value;
     uint64_t acknowledged = 0;
@@ -139,20 +153,23 @@ static bool write_session(enum session_action action, struct slice arguments, st
 static void answered(const struct pending *pending, const struct reply *reply)
 {
     struct rpc_client *client = pending->owner;
-    histogram_observe(&client->base.server->metrics.rpc[pending->route], net_now_us() - pending->began_us);
+    histogram_observe(&client->base.server->metrics.rpc[pending->route],
+                      net_now_us() - pending->began_us);
     send_reply(client, pending->id, reply);
 }
 
 /* `operation` is null where the method is the name of a command or query. */
-static enum error_code submit(struct rpc_client *client, uint64_t id, const struct operation *operation,
-                              struct slice name, struct slice params, struct error *error)
+static enum error_code submit(struct rpc_client *client, uint64_t id,
+                              const struct operation *operation, struct slice name,
+                              struct slice params, struct error *error)
 {
     struct server *server = client->base.server;
     struct request request = {.kind = operation != NULL ? operation->kind : REQUEST_COMMAND};
     struct buffer *body = &server->scratch;
     struct slice arguments;
     struct live_options how = {0};
-    enum error_code code = operation == NULL ? find_function(server, name, &request.kind, error) : ERROR_OK;
+    enum error_code code =
+        operation == NULL ? find_function(server, name, &request.kind, error) : ERROR_OK;
     if (code == ERROR_OK) code = options_read_params(params, &arguments, &request, &how, error);
     if (code != ERROR_OK) return code;
     buffer_clear(body);
@@ -174,8 +191,8 @@ static enum error_code submit(struct rpc_client *client, uint64_t id, const stru
     if (live) {
         live_begin(&client->base, id, &request, &how);
     } else {
-        const struct pending pending = {answered, client,       id,
-                                        NULL,     net_now_us(), .route = metrics_route_of(request.kind)};
+        const struct pending pending = {
+            answered, client, id, NULL, net_now_us(), .route = metrics_route_of(request.kind)};
         pending_submit(server, &client->base.pending, pending, &request);
     }
     return ERROR_OK;
@@ -191,12 +208,13 @@ static bool read_one_string(struct slice params, struct slice *string)
     return mp_read_array(&reader, &count) && count == 1 && mp_read_string(&reader, string);
 }
 
-static enum error_code report(struct rpc_client *client, uint64_t id, const struct operation *operation,
-                              struct slice name)
+static enum error_code report(struct rpc_client *client, uint64_t id,
+                              const struct operation *operation, struct slice name)
 {
     struct buffer out = {0};
     if (operation->does == OPERATION_SECRET)
-        mp_write_boolean(&out, operation_read_secret(client->base.server, name, &client->base.server->scratch));
+        mp_write_boolean(
+            &out, operation_read_secret(client->base.server, name, &client->base.server->scratch));
     else
         operation_write_report(client->base.server, operation->report, &out);
     send_reply(client, id, &(struct reply){ERROR_OK, buffer_slice(&out)});
@@ -207,12 +225,15 @@ static enum error_code report(struct rpc_client *client, uint64_t id, const stru
 static enum error_code overview(struct rpc_client *client, uint64_t id)
 {
     struct server *server = client->base.server;
-    const struct pending pending = {answered, client, id, NULL, net_now_us(), .route = METRICS_NODE};
-    server->ports.overview(server->ports.context, pending_add(server, &client->base.pending, pending));
+    const struct pending pending = {answered, client,       id,
+                                    NULL,     net_now_us(), .route = METRICS_NODE};
+    server->ports.overview(server->ports.context,
+                           pending_add(server, &client->base.pending, pending));
     return ERROR_OK;
 }
 
-static enum error_code browse(struct rpc_client *client, uint64_t id, struct slice params, struct error *error)
+static enum error_code browse(struct rpc_client *client, uint64_t id, struct slice params,
+                              struct error *error)
 {
     struct buffer out = {0};
     struct slice asked;
@@ -229,22 +250,26 @@ static void backup_answered(void *context, const struct reply *reply)
     send_reply(client, client->backup_id, reply);
 }
 
-static enum error_code call_backup(struct rpc_client *client, uint64_t id, const struct operation *operation,
-                                   struct slice params, struct error *error)
+static enum error_code call_backup(struct rpc_client *client, uint64_t id,
+                                   const struct operation *operation, struct slice params,
+                                   struct error *error)
 {
     const struct server_ports *ports = &client->base.server->ports;
-    bool opens = operation->does != OPERATION_BACKUP_READ, history = operation->does == OPERATION_HISTORY;
+    bool opens = operation->does != OPERATION_BACKUP_READ,
+         history = operation->does == OPERATION_HISTORY;
     struct request options = {0};
     struct slice arguments;
     if (ports->backup_is_busy(client->backup))
         return error_set(error, ERROR_BAD_REQUEST, "a backup is read one request at a time");
     if (!opens && client->backup == NULL)
-        return error_set(error, ERROR_BAD_REQUEST, "no backup is open on this connection: call backup/open first");
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "no backup is open on this connection: call backup/open first");
     enum error_code code = options_read_params(params, &arguments, &options, NULL, error);
     if (code != ERROR_OK) return code;
     uint64_t first = 0;
     if (operation->does == OPERATION_LOG && (!mp_get_u64(arguments, "from", &first) || first == 0))
-        return error_set(error, ERROR_BAD_REQUEST, "params are [{\"from\": the index of an entry}]");
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "params are [{\"from\": the index of an entry}]");
     client->backup_id = id;
     if (!opens) {
         ports->backup_next(client->backup);
@@ -252,22 +277,25 @@ static enum error_code call_backup(struct rpc_client *client, uint64_t id, const
     }
     options.body = arguments;
     ports->backup_end(client->backup);
-    client->backup =
-        first > 0 ? ports->backup_log(ports->context, first, backup_answered, client)
-                  : ports->backup_begin(ports->context, history ? NULL : &options, backup_answered, client, error);
+    client->backup = first > 0 ? ports->backup_log(ports->context, first, backup_answered, client)
+                               : ports->backup_begin(ports->context, history ? NULL : &options,
+                                                     backup_answered, client, error);
     return client->backup != NULL ? ERROR_OK : error->code;
 }
 
 /* A report without an index only asks. */
-static enum error_code note_archived(struct rpc_client *client, uint64_t id, struct slice params, struct error *error)
+static enum error_code note_archived(struct rpc_client *client, uint64_t id, struct slice params,
+                                     struct error *error)
 {
     const struct server *server = client->base.server;
     struct slice report;
     struct buffer out = {0};
     uint64_t index, age_ms;
-    if (options_read_params(params, &report, &(struct request){0}, NULL, error) != ERROR_OK) return error->code;
+    if (options_read_params(params, &report, &(struct request){0}, NULL, error) != ERROR_OK)
+        return error->code;
     if (!mp_get_u64(report, "age_ms", &age_ms)) age_ms = UINT64_MAX;
-    if (mp_get_u64(report, "index", &index)) server->ports.backup_archived(server->ports.context, index, age_ms);
+    if (mp_get_u64(report, "index", &index))
+        server->ports.backup_archived(server->ports.context, index, age_ms);
     struct mp_map map = mp_map_begin(&out);
     mp_put_u64(&map, "committed", host_committed(server->host));
     mp_put_boolean(&map, "leads", host_is_leader(server->host));
@@ -276,10 +304,12 @@ static enum error_code note_archived(struct rpc_client *client, uint64_t id, str
     return ERROR_OK;
 }
 
-static enum error_code authenticate(struct rpc_client *client, uint64_t id, struct slice params, struct error *error)
+static enum error_code authenticate(struct rpc_client *client, uint64_t id, struct slice params,
+                                    struct error *error)
 {
     struct slice token;
-    if (!read_one_string(params, &token)) return error_set(error, ERROR_BAD_REQUEST, "params are [token]");
+    if (!read_one_string(params, &token))
+        return error_set(error, ERROR_BAD_REQUEST, "params are [token]");
     if (auth_identify_token(client->base.server, &client->base.principal, token, error) == ERROR_OK)
         return send_nil(client, id);
     connection_deny(&client->base, slice_text("auth"));
@@ -291,7 +321,8 @@ static enum error_code authenticate(struct rpc_client *client, uint64_t id, stru
 static const struct state *console_state(void *context)
 {
     const struct server *server = context;
-    return host_machine_busy(server->host) ? NULL : fsm_state(server->fsm); /* a finalizer may ask at any time */
+    /* a finalizer may ask at any time */
+    return host_machine_busy(server->host) ? NULL : fsm_state(server->fsm);
 }
 
 static void console_report(void *server, const char *method, struct buffer *out)
@@ -300,7 +331,8 @@ static void console_report(void *server, const char *method, struct buffer *out)
     assert(known);
 }
 
-/* Runs the Lua for SLICE_US. It is cancelled if the client has left, but not if the client has only stopped sending. */
+/* Runs the Lua for SLICE_US. It is cancelled if the client has left, but not if the client has only
+ * stopped sending. */
 static void run_slice(void *context)
 {
     struct rpc_client *client = context;
@@ -312,7 +344,8 @@ static void run_slice(void *context)
         client->base.server->waits_for_machine = true;
         return;
     }
-    if (client->base.ended && net_stream_hung_up(client->base.stream)) console_cancel(client->console);
+    if (client->base.ended && net_stream_hung_up(client->base.stream))
+        console_cancel(client->console);
     client->evaluating = console_step(client->console, SLICE_US, &out, &code, &error);
     if (client->evaluating)
         net_defer(client->base.server->net, &client->slice);
@@ -323,7 +356,8 @@ static void run_slice(void *context)
     buffer_deinit(&out);
 }
 
-static enum error_code eval(struct rpc_client *client, uint64_t id, struct slice params, struct error *error)
+static enum error_code eval(struct rpc_client *client, uint64_t id, struct slice params,
+                            struct error *error)
 {
     const struct console_ports ports = {client->base.server, console_state, console_report};
     struct slice text;
@@ -343,26 +377,29 @@ static enum error_code eval(struct rpc_client *client, uint64_t id, struct slice
 
 /* ---- the cluster that the client expects ---- */
 
-static enum error_code expect_cluster(struct rpc_client *client, uint64_t id, struct slice params, struct error *error)
+static enum error_code expect_cluster(struct rpc_client *client, uint64_t id, struct slice params,
+                                      struct error *error)
 {
     struct slice given;
     char digits[17] = "";
     if (read_one_string(params, &given) && given.size == 16) memcpy(digits, given.data, given.size);
     if (strspn(digits, "0123456789abcdef") != 16)
-        return error_set(error, ERROR_BAD_REQUEST, "params are [the cluster's id], which has 16 hexadecimal digits");
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "params are [the cluster's id], which has 16 hexadecimal digits");
     client->cluster = strtoull(digits, NULL, 16);
     return send_nil(client, id);
 }
 
-/* Must the request be refused because the client expects another cluster? An uninitialized node may report about
- * itself. It must not keep requests, because it may yet join another cluster. */
+/* Must the request be refused because the client expects another cluster? An uninitialized node may
+ * report about itself. It must not keep requests, because it may yet join another cluster. */
 static bool is_wrong_cluster(const struct rpc_client *client, const struct operation *operation)
 {
     if (client->cluster == 0 || connection_is_anonymous(&client->base)) return false;
     uint64_t own = host_cluster(client->base.server->host);
     enum operation_does does = operation != NULL ? operation->does : OPERATION_SUBMIT;
     if (own == client->cluster || does == OPERATION_AUTH || does == OPERATION_EXPECT) return false;
-    return own != 0 || does == OPERATION_SUBMIT || does == OPERATION_IMPORT || does == OPERATION_BACKUP;
+    return own != 0 || does == OPERATION_SUBMIT || does == OPERATION_IMPORT ||
+           does == OPERATION_BACKUP;
 }
 
 /* The field `cluster` tells this error from others with the same code. */
@@ -372,7 +409,8 @@ static enum error_code refuse_wrong_cluster(struct rpc_client *client, uint64_t 
     char text[128] = "the node at this address does not belong to a cluster yet";
     struct buffer body = {0};
     if (own != 0)
-        snprintf(text, sizeof text, "the node at this address belongs to cluster %016" PRIx64 ", not to %016" PRIx64,
+        snprintf(text, sizeof text,
+                 "the node at this address belongs to cluster %016" PRIx64 ", not to %016" PRIx64,
                  own, client->cluster);
     struct mp_map map = mp_map_begin(&body);
     mp_put_hex(&map, "cluster", own);
@@ -385,18 +423,19 @@ static enum error_code refuse_wrong_cluster(struct rpc_client *client, uint64_t 
 
 /* ---- dispatch ---- */
 
-static enum error_code serve(struct rpc_client *client, uint64_t id, const struct rpc_message *message,
-                             struct error *error)
+static enum error_code serve(struct rpc_client *client, uint64_t id,
+                             const struct rpc_message *message, struct error *error)
 {
     struct slice name = message->method, params = message->params;
     const struct operation *operation = operation_of_method(message->method, &name);
     if (is_wrong_cluster(client, operation)) return refuse_wrong_cluster(client, id);
     /* An anonymous client must not learn which names exist. */
     bool only_reads = client->base.principal.access.role == ROLE_READ;
-    enum role needed = operation != NULL                                               ? operation->role
+    enum role needed = operation != NULL ? operation->role
                        : only_reads && fsm_has_command(client->base.server->fsm, name) ? ROLE_WRITE
                                                                                        : ROLE_READ;
-    enum error_code code = connection_admit(&client->base, operation, needed, message->method, error);
+    enum error_code code =
+        connection_admit(&client->base, operation, needed, message->method, error);
     if (code != ERROR_OK) return code;
     switch (operation != NULL ? operation->does : OPERATION_SUBMIT) {
     case OPERATION_SECRET:
@@ -421,8 +460,8 @@ static enum error_code serve(struct rpc_client *client, uint64_t id, const struc
 
 /* ---- input ---- */
 
-/* The message is incomplete and will not be read, but its id has arrived: the client is told why the connection
- * ends. */
+/* The message is incomplete and will not be read, but its id has arrived: the client is told why
+ * the connection ends. */
 static void answer_incomplete(struct rpc_client *client, enum error_code code, const char *why)
 {
     struct mp_reader reader = mp_reader_of(net_stream_input(client->base.stream));
@@ -430,7 +469,8 @@ static void answer_incomplete(struct rpc_client *client, enum error_code code, c
     uint64_t type, id;
     if (mp_read_array(&reader, &count) && mp_read_u64(&reader, &type) && type == RPC_REQUEST &&
         mp_read_u64(&reader, &id) && id <= UINT32_MAX)
-        send_error(client, id, connection_is_anonymous(&client->base) ? ERROR_UNAUTHORIZED : code, why);
+        send_error(client, id, connection_is_anonymous(&client->base) ? ERROR_UNAUTHORIZED : code,
+                   why);
 }
 
 static void refuse(void *client, const struct error *error)
@@ -446,7 +486,8 @@ static bool must_pause(struct connection *connection)
            connection_is_backlogged(connection);
 }
 
-/* Reserves memory for a large message that has begun. Returns false if the client must wait for it. */
+/* Reserves memory for a large message that has begun. Returns false if the client must wait for
+ * it. */
 static bool reserve_input(struct rpc_client *client)
 {
     struct connection *connection = &client->base;
@@ -459,7 +500,8 @@ static bool reserve_input(struct rpc_client *client)
 static bool waits_for_roles(const struct rpc_client *client, struct slice method)
 {
     const struct server *server = client->base.server;
-    return server->app.api_loading && server->caught_up && !connection_is_anonymous(&client->base) &&
+    return server->app.api_loading && server->caught_up &&
+           !connection_is_anonymous(&client->base) &&
            client->base.principal.access.role < ROLE_ADMIN &&
            operation_access(operation_of_method(method, &(struct slice){0})) == ACCESS_CLIENTS;
 }
@@ -474,30 +516,34 @@ static void pump(void *context)
     while (!(client->paused = must_pause(connection))) {
         size_t size;
         bool anonymous = connection_is_anonymous(connection);
-        struct mp_limits limits = rpc_limits(anonymous ? ANONYMOUS_BYTES_MAX : server->settings->frame_bytes_max);
-        limits.bytes_note = anonymous ? " (before `auth`)" : " (frame_bytes_max). Send the data in several requests";
+        struct mp_limits limits =
+            rpc_limits(anonymous ? ANONYMOUS_BYTES_MAX : server->settings->frame_bytes_max);
+        limits.bytes_note = anonymous ? " (before `auth`)"
+                                      : " (frame_bytes_max). Send the data in several requests";
         struct slice input = net_stream_input(connection->stream);
         enum error_code code = rpc_next(&client->parser, input, &limits, &message, &size, &error);
         if (code == ERROR_OK && size > 0 && message.type == RPC_RESPONSE)
-            code = error_set(&error, ERROR_BAD_REQUEST, "rpc: a client sends requests, this is a response");
+            code = error_set(&error, ERROR_BAD_REQUEST,
+                             "rpc: a client sends requests, this is a response");
         if (code != ERROR_OK) {
             if (net_may_log(server->net, &server->bad_client, NULL))
-                log_write(LOG_LEVEL_WARN, "rpc", "closed a client, %s: %s", net_stream_name(connection->stream),
-                          error.text);
+                log_write(LOG_LEVEL_WARN, "rpc", "closed a client, %s: %s",
+                          net_stream_name(connection->stream), error.text);
             if (code == ERROR_TOO_LARGE) answer_incomplete(client, code, error.text);
             connection_finish(connection);
             return;
         }
         if (size == 0 || (client->paused = waits_for_roles(client, message.method))) break;
         uint64_t id = message.type == RPC_NOTIFICATION ? NO_ANSWER : message.id;
-        if (serve(client, id, &message, &error) != ERROR_OK) send_error(client, id, error.code, error.text);
+        if (serve(client, id, &message, &error) != ERROR_OK)
+            send_error(client, id, error.code, error.text);
         net_stream_consume(connection->stream, size);
         budget_release(connection);
     }
     if (!reserve_input(client) || client->paused)
         net_stream_pause(connection->stream);
-    else if (connection->ended && connection->pending.count == 0 && !server->ports.backup_is_busy(client->backup) &&
-             !client->evaluating)
+    else if (connection->ended && connection->pending.count == 0 &&
+             !server->ports.backup_is_busy(client->backup) && !client->evaluating)
         connection_finish(connection);
     else
         net_stream_resume(connection->stream);

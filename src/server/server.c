@@ -52,7 +52,8 @@ enum error_code server_start(struct server *server, struct host *host, struct er
     server->host = host;
     if (server->options.secret_file != NULL || server->options.tls_cert != NULL) {
         uv_timer_start(&server->auth_timer, auth_tick, AUTH_TICK_MS, AUTH_TICK_MS);
-        signal(SIGHUP, SIG_IGN); /* tools send it after they renew a file; the next tick finds the change */
+        /* tools send it after they renew a file; the next tick finds the change */
+        signal(SIGHUP, SIG_IGN);
     }
     return auth_open(server, error);
 }
@@ -61,22 +62,24 @@ void server_machine_idle(struct server *server)
 {
     if (!server->waits_for_machine || host_machine_busy(server->host)) return;
     server->waits_for_machine = false;
-    for (struct connection *at = LIST_FIRST(&server->connections.all); at != NULL; at = LIST_NEXT(at, link)) {
+    for (struct connection *at = LIST_FIRST(&server->connections.all); at != NULL;
+         at = LIST_NEXT(at, link)) {
         if (at->after_machine != NULL) net_defer(server->net, at->after_machine);
         at->after_machine = NULL;
     }
 }
 
-/* A node is ready before it knows all that is committed. A new leader needs an entry of its own term for that, and
- * appends tell a follower only about the entries that it has. */
+/* A node is ready before it knows all that is committed. A new leader needs an entry of its own
+ * term for that, and appends tell a follower only about the entries that it has. */
 void server_turn(struct server *server, uint64_t leader_commit)
 {
     struct raft_status status;
     budget_turn(server);
     if (server->caught_up || !server->app.loaded || !host_ready(server->host)) return;
     raft_status(host_raft(server->host), &status);
-    server->caught_up = raft_log_term(host_raft(server->host), status.applied_index) == status.term &&
-                        status.applied_index >= leader_commit;
+    server->caught_up =
+        raft_log_term(host_raft(server->host), status.applied_index) == status.term &&
+        status.applied_index >= leader_commit;
     if (server->caught_up) connections_recheck(server, false);
 }
 
@@ -93,7 +96,8 @@ void server_stop(struct server *server)
 void server_close(struct server *server)
 {
     server->stopping = true;
-    for (struct connection *at; (at = LIST_FIRST(&server->connections.all)) != NULL;) at->type->close(at);
+    for (struct connection *at; (at = LIST_FIRST(&server->connections.all)) != NULL;)
+        at->type->close(at);
     if (server->redis != NULL) redis_end(server);
     budget_close(server);
     net_cancel_deferred(server->net, &server->events.deferred);
@@ -106,7 +110,8 @@ void server_close(struct server *server)
 void server_free(struct server *server)
 {
     tls_certificate_free(server->auth.certificate);
-    for (size_t i = 0; i < server->events.ring_size; i++) buffer_deinit(&server->events.ring[i].data);
+    for (size_t i = 0; i < server->events.ring_size; i++)
+        buffer_deinit(&server->events.ring[i].data);
     memory_free(server->events.ring);
     users_close(server);
     outline_free(server->app.outline);
@@ -118,7 +123,8 @@ void server_free(struct server *server)
     buffer_deinit(&server->live_event.text);
     buffer_deinit(&server->error_body);
     buffer_deinit(&server->scratch);
-    for (size_t i = 0; i < server->pending.count; i++) memory_free(server->pending.slots[i]);
+    for (size_t i = 0; i < server->pending.count; i++)
+        memory_free(server->pending.slots[i]);
     memory_free(server->pending.slots);
     memory_free(server);
 }
@@ -142,8 +148,8 @@ void server_limits(const struct server *server, struct limits *limits)
 {
     limits->of[LIMIT_CLIENT_MEMORY] =
         (struct limit_use){server_memory_used(server), server->settings->client_memory_max};
-    limits->of[LIMIT_CONNECTIONS] =
-        (struct limit_use){server->metrics.clients - server->connections.reserved, server_clients_max(server)};
+    limits->of[LIMIT_CONNECTIONS] = (struct limit_use){
+        server->metrics.clients - server->connections.reserved, server_clients_max(server)};
 }
 
 /* ---- the app ---- */
@@ -177,7 +183,9 @@ static void end_loading(struct server *server, bool failed)
     server->app.api_tried = true;
     server->app.api_failed = failed;
     struct connection *at;
-    LIST_FOREACH (at, &server->connections.all, link) connection_wake(at); /* its next request may wait for the roles */
+    /* its next request may wait for the roles */
+    LIST_FOREACH (at, &server->connections.all, link)
+        connection_wake(at);
 }
 
 void server_api_loaded(struct server *server, struct outline *outline)

@@ -1,8 +1,9 @@
 /*
  * The part of a node that serves clients over msgpack-RPC, HTTP and the Redis protocol.
  *
- * The node accepts connections and passes them to the server. The server submits their requests to the host, and asks
- * the node for everything else through `struct server_ports`. All functions run on the thread of the loop.
+ * The node accepts connections and passes them to the server. The server submits their requests to
+ * the host, and asks the node for everything else through `struct server_ports`. All functions run
+ * on the thread of the loop.
  */
 #ifndef MOONCLAVE_SERVER_SERVER_H
 #define MOONCLAVE_SERVER_SERVER_H
@@ -28,27 +29,31 @@ struct server_options {
     uv_loop_t *loop;
     struct net *net;
     struct fsm *fsm;
-    const struct settings *settings;        /* the node changes them in place */
-    const char *id;                         /* of the node */
-    const char *address, *advertise, *http; /* HOST:PORT, or null: the names that a Host header may have */
-    const char *secret_file;                /* null: every client has full access */
-    const char *app_secrets;                /* the folder with the files of api.secrets, or null */
-    const char *tls_cert, *tls_key;         /* null: the HTTP and Redis ports do not use TLS */
-    const char *const *origins;             /* of the web pages that may send requests */
+    const struct settings *settings; /* the node changes them in place */
+    const char *id;                  /* of the node */
+    /* HOST:PORT, or null: the names that a Host header may have */
+    const char *address, *advertise, *http;
+    const char *secret_file;        /* null: every client has full access */
+    const char *app_secrets;        /* the folder with the files of api.secrets, or null */
+    const char *tls_cert, *tls_key; /* null: the HTTP and Redis ports do not use TLS */
+    const char *const *origins;     /* of the web pages that may send requests */
     size_t origin_count;
-    bool redis;    /* the node has a Redis port */
-    bool app_only; /* for the test kit, which has no server_ports: HTTP serves only what belongs to the app */
+    bool redis; /* the node has a Redis port */
+    /* for the test kit, which has no server_ports: HTTP serves only what belongs to the app */
+    bool app_only;
 };
 
-/* Receives {"bytes", "checksum", "index"} when a backup is ready, and then a string with the next bytes for each
- * backup_next. The string is empty after the end. After an error nothing more can be read. */
+/* Receives {"bytes", "checksum", "index"} when a backup is ready, and then a string with the next
+ * bytes for each backup_next. The string is empty after the end. After an error nothing more can be
+ * read. */
 typedef void backup_answer(void *context, const struct reply *reply);
 
 /* What the server needs from the node. */
 struct server_ports {
     void *context;
 
-    /* Each of these appends a report: one msgpack value, or text for the metrics. False makes HTTP answer 503. */
+    /* Each of these appends a report: one msgpack value, or text for the metrics. False makes HTTP
+     * answer 503. */
     bool (*status)(void *context, struct buffer *out);
     bool (*health)(void *context, struct buffer *out);
     bool (*stats)(void *context, struct buffer *out);
@@ -57,24 +62,30 @@ struct server_ports {
     /* Answers a request for the overview later, with pending_reply. */
     void (*overview)(void *context, uint64_t request_id);
 
-    /* Begins a backup with the consistency and timeout of `options`, or the node's history if `options` is null.
-     * Returns null, with OVERLOADED, if too many backups are open. */
-    struct backup *(*backup_begin)(void *context, const struct request *options, backup_answer *answer,
-                                   void *answer_context, struct error *error);
-    /* Begins to read committed entries from this index on. The only answer is a string with some of them, which is
-     * empty if there are none yet; or NOT_FOUND, if the log no longer has the first. */
-    struct backup *(*backup_log)(void *context, uint64_t first, backup_answer *answer, void *answer_context);
-    /* Notes that the archive has the entries up to `index`, and was complete `age_ms` ago (UINT64_MAX: not known). */
+    /* Begins a backup with the consistency and timeout of `options`, or the node's history if
+     * `options` is null. Returns null, with OVERLOADED, if too many backups are open. */
+    struct backup *(*backup_begin)(void *context, const struct request *options,
+                                   backup_answer *answer, void *answer_context,
+                                   struct error *error);
+    /* Begins to read committed entries from this index on. The only answer is a string with some of
+     * them, which is empty if there are none yet; or NOT_FOUND, if the log no longer has the
+     * first. */
+    struct backup *(*backup_log)(void *context, uint64_t first, backup_answer *answer,
+                                 void *answer_context);
+    /* Notes that the archive has the entries up to `index`, and was complete `age_ms` ago
+     * (UINT64_MAX: not known). */
     void (*backup_archived)(void *context, uint64_t index, uint64_t age_ms);
-    bool (*backup_is_busy)(const struct backup *backup); /* an answer is still to come; accepts null */
-    void (*backup_next)(struct backup *backup);          /* must not be called while the backup is busy */
-    void (*backup_end)(struct backup *backup);           /* frees the backup; accepts null */
+    /* an answer is still to come; accepts null */
+    bool (*backup_is_busy)(const struct backup *backup);
+    void (*backup_next)(struct backup *backup); /* must not be called while the backup is busy */
+    void (*backup_end)(struct backup *backup);  /* frees the backup; accepts null */
 
     /* Sends a frame to another node. False means that the frame was certainly not sent. */
     bool (*send_frame)(void *context, const struct raft_id *to, const struct wire_frame *frame);
     bool (*is_connected)(void *context, const struct raft_id *peer);
-    /* After the secret file has changed, the server calls `renew_peers` once a second for a grace period. Then it calls
-     * `drop_peers`, which closes the connections between nodes that still use a removed secret. */
+    /* After the secret file has changed, the server calls `renew_peers` once a second for a grace
+     * period. Then it calls `drop_peers`, which closes the connections between nodes that still use
+     * a removed secret. */
     void (*renew_peers)(void *context);
     void (*drop_peers)(void *context);
 };
@@ -82,14 +93,14 @@ struct server_ports {
 /* What runs api.lua: the pool of workers. */
 struct server_api {
     void *context;
-    /* Takes a request for a route of api.lua, or any request that must wait until api.lua is loaded. A route must have
-     * at least `literals` fixed segments to match. With `authenticates`, api.authenticate runs instead, and
-     * web_authenticated gets its answer. */
-    void (*serve)(void *context, struct web_connection *connection, const struct http_request *http, size_t literals,
-                  bool authenticates);
+    /* Takes a request for a route of api.lua, or any request that must wait until api.lua is
+     * loaded. A route must have at least `literals` fixed segments to match. With `authenticates`,
+     * api.authenticate runs instead, and web_authenticated gets its answer. */
+    void (*serve)(void *context, struct web_connection *connection, const struct http_request *http,
+                  size_t literals, bool authenticates);
     bool (*takes_events)(void *context);              /* api.on_event can be given an event now */
     void (*event)(void *context, struct slice event); /* one msgpack value */
-    size_t (*held_bytes)(void *context);              /* of the requests that wait for their handlers */
+    size_t (*held_bytes)(void *context); /* of the requests that wait for their handlers */
 };
 
 /* ---- starting and stopping ---- */
@@ -97,18 +108,22 @@ struct server_api {
 /* The new server records events, but serves no clients before server_start. */
 struct server *server_new(const struct server_options *options, const struct server_ports *ports);
 void server_set_api(struct server *server, const struct server_api *api);
-/* Borrows the host, and reads the secret file and the certificate. USAGE: one of these files is not valid. */
+/* Borrows the host, and reads the secret file and the certificate. USAGE: one of these files is not
+ * valid. */
 enum error_code server_start(struct server *server, struct host *host, struct error *error);
-/* Notes when the node has caught up, and closes stalled clients if memory is short. Call it after each turn.
- * `leader_commit` is the commit index in the last hello of a leader. */
+/* Notes when the node has caught up, and closes stalled clients if memory is short. Call it after
+ * each turn. `leader_commit` is the commit index in the last hello of a leader. */
 void server_turn(struct server *server, uint64_t leader_commit);
-/* Lets consoles continue that have waited for a long call of the machine, unless that is still busy. */
+/* Lets consoles continue that have waited for a long call of the machine, unless that is still
+ * busy. */
 void server_machine_idle(struct server *server);
 /* Returns whether this node should get requests: the answer of /readyz. */
 bool server_ready(const struct server *server);
-/* From now on, the server is not ready, and closes each HTTP connection after its answer. It still serves. */
+/* From now on, the server is not ready, and closes each HTTP connection after its answer. It still
+ * serves. */
 void server_leave(struct server *server);
-/* From now on, the server refuses new connections, and closes each HTTP connection after its answer. */
+/* From now on, the server refuses new connections, and closes each HTTP connection after its
+ * answer. */
 void server_stop(struct server *server);
 /* Closes all connections and cancels their requests. The host must still exist. */
 void server_close(struct server *server);
@@ -124,13 +139,16 @@ enum server_protocol {
     SERVER_REDIS,
 };
 
-/* Takes the stream, including input that is not consumed yet. May close another connection for it. */
+/* Takes the stream, including input that is not consumed yet. May close another connection for
+ * it. */
 void server_accept(struct server *server, enum server_protocol protocol, struct net_stream *stream);
 /* Returns the setting clients_max, or less if the process may not open so many files. */
 size_t server_clients_max(const struct server *server);
-/* Returns how many sockets the node may have, including reserved connections and those that are not clients. */
+/* Returns how many sockets the node may have, including reserved connections and those that are not
+ * clients. */
 size_t server_sockets_max(const struct server *server);
-/* Return the bytes of client_memory_max that are used, and those that are free for large requests and results. */
+/* Return the bytes of client_memory_max that are used, and those that are free for large requests
+ * and results. */
 size_t server_memory_used(const struct server *server);
 size_t server_memory_free(const struct server *server);
 
@@ -139,30 +157,35 @@ size_t server_memory_free(const struct server *server);
 /* What the server knows about the app that the cluster runs. */
 struct server_app {
     struct buffer bundle, config;
-    struct outline *outline; /* the routes and roles of the last api.lua that has loaded; null: there is none */
-    uint64_t outlines;       /* how often `outline` was replaced */
-    bool load_due;           /* the bundle is new, and the node has not begun to load its scripts */
-    bool loaded;             /* the node has had an app at least once */
-    bool api_loading;        /* the routes and roles of the bundle's api.lua are not known yet */
-    bool api_failed;         /* the bundle's api.lua does not load, so its roles stay unknown */
-    bool api_tried;          /* loading has ended at least once */
+    /* the routes and roles of the last api.lua that has loaded; null: there is none */
+    struct outline *outline;
+    uint64_t outlines; /* how often `outline` was replaced */
+    bool load_due;     /* the bundle is new, and the node has not begun to load its scripts */
+    bool loaded;       /* the node has had an app at least once */
+    bool api_loading;  /* the routes and roles of the bundle's api.lua are not known yet */
+    bool api_failed;   /* the bundle's api.lua does not load, so its roles stay unknown */
+    bool api_tried;    /* loading has ended at least once */
 };
 
 const struct server_app *server_app(const struct server *server);
 /* The host has loaded an app. Copies both slices, and sets `load_due`. */
 void server_set_app(struct server *server, struct slice bundle, struct slice config);
-/* The node begins to load the app's scripts. server_api_loaded or server_api_failed follows, unless another
- * app comes first. */
+/* The node begins to load the app's scripts. server_api_loaded or server_api_failed follows, unless
+ * another app comes first. */
 void server_api_loading(struct server *server);
-void server_api_loaded(struct server *server, struct outline *outline); /* takes it; null: the app has no api.lua */
-void server_api_failed(struct server *server);                          /* api.lua does not load */
+/* takes it; null: the app has no api.lua */
+void server_api_loaded(struct server *server, struct outline *outline);
+void server_api_failed(struct server *server); /* api.lua does not load */
 
 /* ---- other nodes, which share the subscriptions of their Redis clients ---- */
 
-void server_peer_connected(struct server *server, const struct raft_id *id); /* frames can be sent to this node now */
-void server_peer_closed(struct server *server, const struct raft_id *id);    /* its last connection has ended */
+/* frames can be sent to this node now */
+void server_peer_connected(struct server *server, const struct raft_id *id);
+/* its last connection has ended */
+void server_peer_closed(struct server *server, const struct raft_id *id);
 /* Takes a frame of the type SUBSCRIPTIONS or SUBSCRIPTIONS_ACK. */
-void server_peer_frame(struct server *server, const struct raft_id *from, const struct wire_frame *frame);
+void server_peer_frame(struct server *server, const struct raft_id *from,
+                       const struct wire_frame *frame);
 
 /* ---- metrics ---- */
 
@@ -178,8 +201,9 @@ enum metrics_route {
 };
 
 struct server_metrics {
-    struct histogram http[METRICS_ROUTES], rpc[METRICS_ROUTES]; /* the time from a request to its answer */
-    uint64_t responses[6];                                      /* of HTTP, by status / 100; 0: any other status */
+    /* the time from a request to its answer */
+    struct histogram http[METRICS_ROUTES], rpc[METRICS_ROUTES];
+    uint64_t responses[6]; /* of HTTP, by status / 100; 0: any other status */
     uint64_t redis_commands;
     uint64_t events[EVENT_TYPES];
     size_t clients;          /* connections that are open now */
@@ -188,6 +212,7 @@ struct server_metrics {
 };
 
 const struct server_metrics *server_metrics(const struct server *server);
-void server_limits(const struct server *server, struct limits *limits); /* Fills in the rows of the server. */
+/* Fills in the rows of the server. */
+void server_limits(const struct server *server, struct limits *limits);
 
 #endif

@@ -1,12 +1,14 @@
 /*
- * Subscribers to the node's events: long polls over msgpack-RPC, streams over HTTP, and api.on_event.
+ * Subscribers to the node's events: long polls over msgpack-RPC, streams over HTTP, and
+ * api.on_event.
  *
- * Nothing is queued for a subscriber. It has a position in the ring, reads on from there when it can, and is told how
- * many events it has missed. So a slow subscriber costs no memory. Each run of the process has a boot id, from which a
- * subscriber that comes back learns whether the node was restarted.
+ * Nothing is queued for a subscriber. It has a position in the ring, reads on from there when it
+ * can, and is told how many events it has missed. So a slow subscriber costs no memory. Each run of
+ * the process has a boot id, from which a subscriber that comes back learns whether the node was
+ * restarted.
  *
- * A subscriber's role is checked whenever it is served. Below the role operate, it gets no data about the state or
- * about other clients.
+ * A subscriber's role is checked whenever it is served. Below the role operate, it gets no data
+ * about the state or about other clients.
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -30,12 +32,14 @@ static const char *const private_keys[EVENT_TYPES] = {
 
 /* What a subscriber asks for, and how far it has read. */
 struct cursor {
-    uint64_t after;   /* the number of the last event that it has; UINT64_MAX: it wants those from now on */
+    /* the number of the last event that it has; UINT64_MAX: it wants those from now on */
+    uint64_t after;
     uint64_t boot_id; /* of the process that has numbered that event; 0: not known */
     uint64_t types;   /* a bit for each type that it wants */
-    uint64_t wait_ms; /* until a poll is answered without events, or a stream gets its first heartbeat */
-    uint64_t max;     /* events in the answer to a poll */
-    uint64_t lost;    /* events that it has missed, and was not told about yet */
+    /* until a poll is answered without events, or a stream gets its first heartbeat */
+    uint64_t wait_ms;
+    uint64_t max;  /* events in the answer to a poll */
+    uint64_t lost; /* events that it has missed, and was not told about yet */
 };
 
 struct subscriber {
@@ -57,11 +61,13 @@ static void subscriber_free(void *context)
     memory_free(subscriber);
 }
 
-/* Moves the cursor to the next event of a wanted type, and returns that. Without one, moves it to the newest event and
- * returns null. Missed events are counted whatever their type, which is no longer known. */
+/* Moves the cursor to the next event of a wanted type, and returns that. Without one, moves it to
+ * the newest event and returns null. Missed events are counted whatever their type, which is no
+ * longer known. */
 static const struct kept_event *take_next(const struct events *events, struct cursor *cursor)
 {
-    uint64_t oldest = events->newest > events->ring_size ? events->newest - events->ring_size + 1 : 1;
+    uint64_t oldest =
+        events->newest > events->ring_size ? events->newest - events->ring_size + 1 : 1;
     if (cursor->after + 1 < oldest) {
         cursor->lost += oldest - 1 - cursor->after;
         cursor->after = oldest - 1;
@@ -74,13 +80,15 @@ static const struct kept_event *take_next(const struct events *events, struct cu
 }
 
 /* Writes the event of this number as a subscriber with this role may see it. */
-static void write_event(const struct server *server, uint64_t number, enum role role, struct buffer *out)
+static void write_event(const struct server *server, uint64_t number, enum role role,
+                        struct buffer *out)
 {
     const struct kept_event *kept = &server->events.ring[number % server->events.ring_size];
     const char *hidden = role >= ROLE_OPERATE ? NULL : private_keys[kept->type];
     struct mp_map map = mp_map_begin(out);
     if (hidden != NULL)
-        mp_write_masked(mp_put(&map, "data"), buffer_slice(&kept->data), hidden, "(needs the role operate)");
+        mp_write_masked(mp_put(&map, "data"), buffer_slice(&kept->data), hidden,
+                        "(needs the role operate)");
     else
         mp_write_raw(mp_put(&map, "data"), buffer_slice(&kept->data));
     mp_put_u64(&map, "id", number);
@@ -92,7 +100,8 @@ static void write_event(const struct server *server, uint64_t number, enum role 
 static void serve_api(struct server *server)
 {
     struct cursor cursor = {.after = server->events.api_after, .types = UINT64_MAX};
-    while (server->api.takes_events(server->api.context) && take_next(&server->events, &cursor) != NULL) {
+    while (server->api.takes_events(server->api.context) &&
+           take_next(&server->events, &cursor) != NULL) {
         buffer_clear(&server->scratch);
         write_event(server, cursor.after, ROLE_ADMIN, &server->scratch);
         server->api.event(server->api.context, buffer_slice(&server->scratch));
@@ -128,7 +137,8 @@ static void serve_poll(struct server *server, struct subscriber *subscriber, uin
     buffer_deinit(&body);
 }
 
-/* Writes at most STREAM_SLICE events, and no more than the connection takes. The rest stay in the ring. */
+/* Writes at most STREAM_SLICE events, and no more than the connection takes. The rest stay in the
+ * ring. */
 static void serve_stream(struct server *server, struct subscriber *subscriber, uint64_t now_ms)
 {
     struct web_connection *connection = (struct web_connection *)subscriber->connection;
@@ -136,17 +146,20 @@ static void serve_stream(struct server *server, struct subscriber *subscriber, u
     const struct kept_event *kept = NULL;
     struct buffer *out;
     int slice = STREAM_SLICE;
-    while ((out = web_body(connection)) != NULL && slice-- > 0 && (kept = take_next(&server->events, cursor)) != NULL) {
+    while ((out = web_body(connection)) != NULL && slice-- > 0 &&
+           (kept = take_next(&server->events, cursor)) != NULL) {
         if (cursor->lost > 0 || subscriber->restarted) {
-            buffer_append_format(out, "event: lost\ndata: {\"lost\":%" PRIu64 ",\"restarted\":%s}\n\n", cursor->lost,
-                                 subscriber->restarted ? "true" : "false");
+            buffer_append_format(out,
+                                 "event: lost\ndata: {\"lost\":%" PRIu64 ",\"restarted\":%s}\n\n",
+                                 cursor->lost, subscriber->restarted ? "true" : "false");
             cursor->lost = 0;
             subscriber->restarted = false;
         }
         buffer_clear(&server->scratch);
-        write_event(server, cursor->after, connection->base.principal.access.role, &server->scratch);
-        buffer_append_format(out, "id: %" PRIu64 ".%" PRIu64 "\nevent: %s\n", server->events.boot_id, cursor->after,
-                             event_name(kept->type));
+        write_event(server, cursor->after, connection->base.principal.access.role,
+                    &server->scratch);
+        buffer_append_format(out, "id: %" PRIu64 ".%" PRIu64 "\nevent: %s\n",
+                             server->events.boot_id, cursor->after, event_name(kept->type));
         live_write_json(out, "data: ", buffer_slice(&server->scratch));
         subscriber->due_ms = now_ms + HEARTBEAT_MS;
     }
@@ -166,9 +179,11 @@ static void serve_all(void *context)
     uint64_t now_ms = net_turn_ms(server->net);
     struct error error;
     serve_api(server);
-    for (struct subscriber *at = LIST_FIRST(&server->events.subscribers), *next; at != NULL; at = next) {
+    for (struct subscriber *at = LIST_FIRST(&server->events.subscribers), *next; at != NULL;
+         at = next) {
         next = LIST_NEXT(at, link);
-        bool valid = auth_still_valid(server, &at->connection->principal.access, &error) == ERROR_OK;
+        bool valid =
+            auth_still_valid(server, &at->connection->principal.access, &error) == ERROR_OK;
         if (at->request_id != 0 && valid)
             serve_poll(server, at, now_ms);
         else if (at->request_id != 0)
@@ -184,7 +199,8 @@ static void serve_all(void *context)
         if (waiting->due_ms < first_ms) first_ms = waiting->due_ms;
     }
     if (!LIST_EMPTY(&server->events.subscribers))
-        uv_timer_start(&server->events.timer, timer_fired, first_ms > now_ms ? first_ms - now_ms : 1, 0);
+        uv_timer_start(&server->events.timer, timer_fired,
+                       first_ms > now_ms ? first_ms - now_ms : 1, 0);
 }
 
 void subscribers_open(struct server *server)
@@ -221,7 +237,8 @@ static enum error_code read_params(struct slice params, struct cursor *cursor, s
     struct slice map, value;
     uint32_t count = 0;
     if (!mp_read_array(&reader, &count) || count > 2)
-        return error_set(error, ERROR_BAD_REQUEST, "params are [] or [{after, boot_id, types, wait_ms, max}]");
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "params are [] or [{after, boot_id, types, wait_ms, max}]");
     if (count == 0 || !mp_skip(&reader, &map)) return ERROR_OK;
     const struct {
         const char *key;
@@ -236,15 +253,18 @@ static enum error_code read_params(struct slice params, struct cursor *cursor, s
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
         if (!mp_map_get(map, rows[i].key, &value)) continue;
         if (!mp_get_u64(map, rows[i].key, rows[i].number))
-            return error_set(error, ERROR_BAD_REQUEST, "`%s` is a whole number from 0", rows[i].key);
+            return error_set(error, ERROR_BAD_REQUEST, "`%s` is a whole number from 0",
+                             rows[i].key);
         if (*rows[i].number > rows[i].max) *rows[i].number = rows[i].max;
     }
     if (cursor->max == 0) cursor->max = 1;
     return read_types(map, &cursor->types, error);
 }
 
-/* Reads the query string, and the header Last-Event-ID: "BOOT_ID.NUMBER", as serve_stream writes it. */
-static enum error_code read_http(const struct http_request *http, struct cursor *cursor, struct error *error)
+/* Reads the query string, and the header Last-Event-ID: "BOOT_ID.NUMBER", as serve_stream writes
+ * it. */
+static enum error_code read_http(const struct http_request *http, struct cursor *cursor,
+                                 struct error *error)
 {
     struct buffer parameters = {0};
     struct slice value, id = {0};
@@ -253,36 +273,46 @@ static enum error_code read_http(const struct http_request *http, struct cursor 
     if (code == ERROR_OK) code = read_types(map, &cursor->types, error);
     bool valid = !mp_get_string(map, "after", &value) || options_number(value, &cursor->after);
     if (code == ERROR_OK && (!valid || options_check_names(map, "types, after", NULL) != ERROR_OK))
-        code = error_set(error, ERROR_BAD_REQUEST, "an event stream takes ?types=A,B and ?after=NUMBER");
+        code = error_set(error, ERROR_BAD_REQUEST,
+                         "an event stream takes ?types=A,B and ?after=NUMBER");
     buffer_deinit(&parameters);
     if (code == ERROR_OK) code = http_single_header(http, "last-event-id", &id, error);
     if (code != ERROR_OK || id.size == 0) return code;
-    if (options_number(slice_split(&id, '.'), &cursor->boot_id) && options_number(id, &cursor->after)) return ERROR_OK;
-    return error_set(error, ERROR_BAD_REQUEST, "Last-Event-ID is the id of an event of this stream");
+    if (options_number(slice_split(&id, '.'), &cursor->boot_id) &&
+        options_number(id, &cursor->after))
+        return ERROR_OK;
+    return error_set(error, ERROR_BAD_REQUEST,
+                     "Last-Event-ID is the id of an event of this stream");
 }
 
 /* ---- new subscribers ---- */
 
-/* A number from an earlier process, or one that is not reached yet, means nothing here. Such a subscriber gets all
- * events that are kept. */
-static struct subscriber *subscribe(struct connection *connection, struct cursor cursor, struct error *error)
+/* A number from an earlier process, or one that is not reached yet, means nothing here. Such a
+ * subscriber gets all events that are kept. */
+static struct subscriber *subscribe(struct connection *connection, struct cursor cursor,
+                                    struct error *error)
 {
     struct server *server = connection->server;
     struct events *events = &server->events;
     const struct principal *principal = &connection->principal;
-    bool is_operator = principal->local || (auth_required(server) && principal->access.role >= ROLE_OPERATE);
+    bool is_operator =
+        principal->local || (auth_required(server) && principal->access.role >= ROLE_OPERATE);
     if (events->subscriber_count >= SUBSCRIBERS_MAX && !is_operator) {
-        error_set(error, ERROR_OVERLOADED,
-                  "this node has %d subscribers to its events and accepts no more. Close unused event streams, ask "
-                  "another node, or follow the app's data with live queries, which do not count here",
-                  SUBSCRIBERS_MAX);
+        error_set(
+            error, ERROR_OVERLOADED,
+            "this node has %d subscribers to its events and accepts no more. Close unused event "
+            "streams, ask "
+            "another node, or follow the app's data with live queries, which do not count here",
+            SUBSCRIBERS_MAX);
         return NULL;
     }
     if (cursor.after == UINT64_MAX) cursor.after = events->newest;
-    bool restarted = cursor.after > events->newest || (cursor.boot_id != 0 && cursor.boot_id != events->boot_id);
+    bool restarted =
+        cursor.after > events->newest || (cursor.boot_id != 0 && cursor.boot_id != events->boot_id);
     if (restarted) cursor.after = 0;
     struct subscriber *subscriber = memory_alloc(sizeof *subscriber);
-    *subscriber = (struct subscriber){.connection = connection, .cursor = cursor, .restarted = restarted};
+    *subscriber =
+        (struct subscriber){.connection = connection, .cursor = cursor, .restarted = restarted};
     subscriber->due_ms = net_turn_ms(server->net) + cursor.wait_ms;
     LIST_INSERT_HEAD(&events->subscribers, subscriber, link);
     events->subscriber_count++;
@@ -290,7 +320,8 @@ static struct subscriber *subscribe(struct connection *connection, struct cursor
     return subscriber;
 }
 
-enum error_code subscribers_poll(struct connection *connection, uint64_t id, struct slice params, struct error *error)
+enum error_code subscribers_poll(struct connection *connection, uint64_t id, struct slice params,
+                                 struct error *error)
 {
     struct cursor cursor = {.after = UINT64_MAX, .types = UINT64_MAX, .max = POLL_EVENTS_MAX};
     if (read_params(params, &cursor, error) != ERROR_OK) return error->code;
@@ -306,8 +337,8 @@ static void wanted(void *subscriber)
     events_wake(((struct subscriber *)subscriber)->connection->server);
 }
 
-enum error_code subscribers_stream(struct web_connection *connection, const struct http_request *http,
-                                   struct error *error)
+enum error_code subscribers_stream(struct web_connection *connection,
+                                   const struct http_request *http, struct error *error)
 {
     struct cursor cursor = {.after = UINT64_MAX, .types = UINT64_MAX, .wait_ms = HEARTBEAT_MS};
     if (read_http(http, &cursor, error) != ERROR_OK) return error->code;

@@ -1,4 +1,5 @@
-/* See users.h. The hash of an answer's credentials chooses WAYS slots, among which it replaces the oldest answer. */
+/* See users.h. The hash of an answer's credentials chooses WAYS slots, among which it replaces the
+ * oldest answer. */
 #include "server/users.h"
 
 #include "base/hash.h"
@@ -26,8 +27,9 @@ struct user_streams {
 };
 
 struct users {
-    char headers[256]; /* of the last answer that was remembered; it ends with two zeros, for slice_is_listed */
-    size_t bytes;      /* of all answers */
+    /* of the last answer that was remembered; it ends with two zeros, for slice_is_listed */
+    char headers[256];
+    size_t bytes; /* of all answers */
     struct answer answers[SLOTS];
     LIST_HEAD(, user_streams) streams[SLOTS]; /* by owner */
 };
@@ -62,13 +64,15 @@ void users_forget(struct server *server, uint64_t until_ms)
     }
 }
 
-/* Returns the list of header names, and a line for each such header of the request. Uses the scratch buffer. */
+/* Returns the list of header names, and a line for each such header of the request. Uses the
+ * scratch buffer. */
 static struct slice credentials_of(struct server *server, const struct http_request *http)
 {
     struct buffer *out = &server->scratch;
     buffer_clear(out);
     buffer_append(out, server->users->headers, strlen(server->users->headers) + 1);
-    for (const struct http_header *at = http->headers; at < http->headers + http->header_count; at++) {
+    for (const struct http_header *at = http->headers; at < http->headers + http->header_count;
+         at++) {
         if (!slice_is_listed(at->name, server->users->headers)) continue;
         buffer_append_slice(out, at->name);
         buffer_append_byte(out, ':');
@@ -88,8 +92,10 @@ static struct answer *slot_of(struct users *users, uint64_t hash)
     return best;
 }
 
-/* The hashes are compared first, so the time of the comparison tells nothing about another client's credentials. */
-bool users_recall(struct server *server, struct principal *principal, const struct http_request *http)
+/* The hashes are compared first, so the time of the comparison tells nothing about another client's
+ * credentials. */
+bool users_recall(struct server *server, struct principal *principal,
+                  const struct http_request *http)
 {
     struct slice credentials = credentials_of(server, http);
     uint64_t hash = hash_bytes(credentials.data, credentials.size);
@@ -97,38 +103,47 @@ bool users_recall(struct server *server, struct principal *principal, const stru
     if (answer->hash != hash || answer->until_ms <= net_turn_ms(server->net) ||
         !slice_equal(credentials, slice_of(answer->credentials->data, answer->credentials->size)))
         return false;
-    return answer->user == NULL || auth_identify_user(server, principal, answer->user, NULL) == ERROR_OK;
+    return answer->user == NULL ||
+           auth_identify_user(server, principal, answer->user, NULL) == ERROR_OK;
 }
 
-/* Credentials that were not accepted are not remembered, because they may become valid at any moment. */
+/* Credentials that were not accepted are not remembered, because they may become valid at any
+ * moment. */
 static void remember(struct server *server, const struct http_request *http, struct blob *user)
 {
     struct users *users = server->users;
     struct slice credentials = credentials_of(server, http);
-    if (users->bytes > REMEMBER_BYTES_MAX || (user == NULL && credentials.size > strlen(users->headers) + 1)) return;
+    if (users->bytes > REMEMBER_BYTES_MAX ||
+        (user == NULL && credentials.size > strlen(users->headers) + 1))
+        return;
     uint64_t hash = hash_bytes(credentials.data, credentials.size);
     struct answer *answer = slot_of(users, hash);
     forget(users, answer);
     uint64_t until_ms = net_turn_ms(server->net) + REMEMBER_MS;
-    *answer = (struct answer){hash, until_ms, blob_new(credentials.data, credentials.size), blob_ref(user)};
+    *answer = (struct answer){hash, until_ms, blob_new(credentials.data, credentials.size),
+                              blob_ref(user)};
     users->bytes += credentials.size + (user != NULL ? user->size : 0);
 }
 
-enum error_code users_take(struct server *server, struct principal *principal, const struct http_request *http,
-                           struct slice answer, bool current, struct error *error)
+enum error_code users_take(struct server *server, struct principal *principal,
+                           const struct http_request *http, struct slice answer, bool current,
+                           struct error *error)
 {
-    const struct mp_limits limits = {.depth = VALUE_DEPTH_MAX, .elements = ACCESS_USER_MAX, .bytes = ACCESS_USER_MAX};
+    const struct mp_limits limits = {
+        .depth = VALUE_DEPTH_MAX, .elements = ACCESS_USER_MAX, .bytes = ACCESS_USER_MAX};
     struct slice bytes, message;
     enum error_code code = ERROR_OK;
     if (mp_get_string(answer, "code", &bytes) && mp_get_string(answer, "message", &message)) {
-        if (!error_from_name((const char *)bytes.data, bytes.size, &code) || code == ERROR_OK) code = ERROR_INTERNAL;
+        if (!error_from_name((const char *)bytes.data, bytes.size, &code) || code == ERROR_OK)
+            code = ERROR_INTERNAL;
         message = utf8_for_message(message, ERROR_TEXT_MAX - 1);
         return error_set(error, code, "%.*s", (int)message.size, (const char *)message.data);
     }
     struct blob *user = NULL;
     if (mp_get_string(answer, "user", &bytes)) {
         if (mp_check(bytes, &limits, NULL) != ERROR_OK || access_user_owner(bytes) == 0)
-            return error_set(error, ERROR_INTERNAL, "api.authenticate returned a user that is not valid");
+            return error_set(error, ERROR_INTERNAL,
+                             "api.authenticate returned a user that is not valid");
         user = blob_new(bytes.data, bytes.size);
         code = auth_identify_user(server, principal, user, error);
     }
@@ -141,18 +156,21 @@ enum error_code users_take(struct server *server, struct principal *principal, c
 
 /* ---- streams ---- */
 
-enum error_code users_add_streams(struct server *server, struct principal *principal, size_t count, struct error *error)
+enum error_code users_add_streams(struct server *server, struct principal *principal, size_t count,
+                                  struct error *error)
 {
     if (principal->access.role != ROLE_USER) return ERROR_OK;
     uint64_t owner = access_owner(&principal->access), max = server->settings->user_streams_max;
     struct user_streams *streams = LIST_FIRST(&server->users->streams[owner % SLOTS]);
-    while (streams != NULL && streams->owner != owner) streams = LIST_NEXT(streams, link);
+    while (streams != NULL && streams->owner != owner)
+        streams = LIST_NEXT(streams, link);
     if (count + (streams != NULL ? streams->count : 0) > max)
-        return error_set(error, ERROR_OVERLOADED,
-                         "a user may have %" PRIu64
-                         " live queries and streams on a node, and a query with large arguments counts as "
-                         "several: close some, or raise user_streams_max",
-                         max);
+        return error_set(
+            error, ERROR_OVERLOADED,
+            "a user may have %" PRIu64
+            " live queries and streams on a node, and a query with large arguments counts as "
+            "several: close some, or raise user_streams_max",
+            max);
     if (streams == NULL) {
         streams = memory_zero(1, sizeof *streams);
         streams->owner = owner;

@@ -1,11 +1,14 @@
 /*
- * The users of an app: what api.authenticate has answered lately, and how many streams each user has.
+ * The users of an app: what api.authenticate has answered lately, and how many streams each user
+ * has.
  *
- * api.authenticate runs in a worker (lua/moonclave/api/authenticate.lua), and its answer is a msgpack map:
+ * api.authenticate runs in a worker (lua/moonclave/api/authenticate.lua), and its answer is a
+ * msgpack map:
  *   {"code", "message"}    the request is refused
- *   {"user", "headers"}    `user` is a string with a msgpack map, or is missing for an anonymous client. `headers` is a
- *                          list like "authorization, cookie" with all that the function has read of the request; it is
- *                          missing if the function has read more than headers
+ *   {"user", "headers"}    `user` is a string with a msgpack map, or is missing for an anonymous
+ *                          client. `headers` is a list like "authorization, cookie" with all that
+ *                          the function has read of the request; it is missing if the function has
+ *                          read more than headers
  * An answer is remembered for requests in which those headers are equal.
  */
 #ifndef MOONCLAVE_SERVER_USERS_H
@@ -16,18 +19,23 @@
 void users_open(struct server *server);
 /* These two do nothing unless users_open was called. */
 void users_close(struct server *server);
-void users_forget(struct server *server, uint64_t until_ms); /* drops the answers that end by this net_turn_ms */
+/* drops the answers that end by this net_turn_ms */
+void users_forget(struct server *server, uint64_t until_ms);
 
 /* Sets the anonymous client's user from a remembered answer. Returns false if there is none. */
-bool users_recall(struct server *server, struct principal *principal, const struct http_request *http);
+bool users_recall(struct server *server, struct principal *principal,
+                  const struct http_request *http);
 /* Sets the anonymous client's user from a new answer, which is remembered only if `current`.
  * UNAUTHORIZED, UNAVAILABLE, INTERNAL. */
-enum error_code users_take(struct server *server, struct principal *principal, const struct http_request *http,
-                           struct slice answer, bool current, struct error *error);
+enum error_code users_take(struct server *server, struct principal *principal,
+                           const struct http_request *http, struct slice answer, bool current,
+                           struct error *error);
 
-/* Counts streams or live queries, if the client is a user. OVERLOADED: it would exceed user_streams_max. */
+/* Counts streams or live queries, if the client is a user. OVERLOADED: it would exceed
+ * user_streams_max. */
 enum error_code users_add_streams(struct server *server, struct principal *principal, size_t count,
                                   struct error *error);
-void users_end_streams(struct principal *principal); /* releases all that were counted for this client */
+/* releases all that were counted for this client */
+void users_end_streams(struct principal *principal);
 
 #endif

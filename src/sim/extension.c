@@ -1,5 +1,6 @@
 /*
- * The program has no extension. The specs link theirs in front of this file, which is then not used.
+ * The program has no extension. The specs link theirs in front of this file, which is then not
+ * used.
  */
 #include "sim/extension.h"
 

@@ -1,9 +1,10 @@
 /*
- * One run of the simulator. Everything belongs to one struct sim, from sim_new to sim_finish. Each subfolder declares
- * its own part; the C files include this header to see all of them.
+ * One run of the simulator. Everything belongs to one struct sim, from sim_new to sim_finish. Each
+ * subfolder declares its own part; the C files include this header to see all of them.
  *
- * These rules keep a run replayable: every draw comes from one of the seeded streams, times are integers, nothing
- * depends on an address, and every event goes through world/world.c and into the trace hash.
+ * These rules keep a run replayable: every draw comes from one of the seeded streams, times are
+ * integers, nothing depends on an address, and every event goes through world/world.c and into the
+ * trace hash.
  */
 #ifndef MOONCLAVE_SIM_INTERNAL_H
 #define MOONCLAVE_SIM_INTERNAL_H
@@ -30,7 +31,8 @@ struct sim {
     struct sim_clocks clocks;
     struct sim_ledger ledger;
     struct sim_rows *rows; /* the model of the SQL tables, which belongs to sim_extension */
-    uint64_t tables_bytes; /* the most that one node's files of SQL tables have had; 0: the app has none */
+    /* the most that one node's files of SQL tables have had; 0: the app has none */
+    uint64_t tables_bytes;
     struct sim_recorder recorder;
     const struct sim_extension *extension; /* null: this run does not use it */
     void *extension_state;
@@ -41,8 +43,8 @@ struct sim {
     uint64_t strikes;         /* faults so far, including those left out */
     struct buffer struck;     /* describes the present fault */
     bool moved;               /* some node has changed its address */
-    bool checks_off;          /* disks went back to older copies, so the rules of Raft no longer hold */
-    size_t blobs_before;      /* blob_count at the start */
+    bool checks_off;     /* disks went back to older copies, so the rules of Raft no longer hold */
+    size_t blobs_before; /* blob_count at the start */
 
     /* The phases: sim.c. */
     enum sim_phase phase;

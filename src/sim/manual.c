@@ -1,6 +1,6 @@
 /*
- * A cluster driven by hand: the calls of the test kit between two sim_advance. There are only the faults and requests
- * that a spec asks for, but every invariant is checked.
+ * A cluster driven by hand: the calls of the test kit between two sim_advance. There are only the
+ * faults and requests that a spec asks for, but every invariant is checked.
  */
 #include "sim/internal.h"
 
@@ -39,7 +39,8 @@ bool sim_live(struct sim *sim, unsigned number, struct slice body)
     if (!node_up(node) || node_paused(node)) return false;
     buffer_clear(&sim->clients.live.reply);
     node_enter(node);
-    host_submit(node->host, SIM_LIVE + ++sim->clients.live.count, &(struct request){REQUEST_LIVE, .body = body});
+    host_submit(node->host, SIM_LIVE + ++sim->clients.live.count,
+                &(struct request){REQUEST_LIVE, .body = body});
     node_leave(node);
     return true;
 }

@@ -1,6 +1,6 @@
 /*
- * A run as a sequence of moments, for recording: sim_options.moment is called for each, in order. Recording does not
- * change the run or its hash.
+ * A run as a sequence of moments, for recording: sim_options.moment is called for each, in order.
+ * Recording does not change the run or its hash.
  *
  * Nodes count from 0; fields with node + 1 use 0 for none. Pointers are valid during the call.
  */
@@ -22,7 +22,8 @@ struct sim_admin_request;
 #define SIM_NODES_MAX 7
 #define SIM_NOBODY    UINT32_MAX /* in place of a node's number */
 
-/* One row per kind: its name, and the meaning of its fields. `node` is where it happens unless stated otherwise. */
+/* One row per kind: its name, and the meaning of its fields. `node` is where it happens unless
+ * stated otherwise. */
 /* clang-format off */
 #define SIM_MOMENT_TABLE(X) \
     X(start)      /* a process begins; number: its boot id; values: term and last index on its disk */ \
@@ -66,8 +67,8 @@ enum sim_moment_kind {
         MOMENT_KINDS
 };
 
-/* The state of one node. While it is down, only the fields of its disk are set; while it is uninitialized, also
- * `up`. */
+/* The state of one node. While it is down, only the fields of its disk are set; while it is
+ * uninitialized, also `up`. */
 struct sim_node_state {
     bool up;
     unsigned role; /* enum raft_role */

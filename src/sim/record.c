@@ -1,6 +1,7 @@
 /*
- * Produces the moments of moment.h. Most are reported by the code that causes them. Phases, partitions, and the faults
- * and states of nodes are found by comparing the world with what was seen last.
+ * Produces the moments of moment.h. Most are reported by the code that causes them. Phases,
+ * partitions, and the faults and states of nodes are found by comparing the world with what was
+ * seen last.
  */
 #include "sim/internal.h"
 
@@ -22,7 +23,8 @@ static bool recording(const struct sim *sim)
     return sim->options.moment && sim->phase != PHASE_OVER;
 }
 
-/* A stop is noticed before any other moment of its node, because it may end within the call that asks for it. */
+/* A stop is noticed before any other moment of its node, because it may end within the call that
+ * asks for it. */
 static void observe_stop(const struct sim_node *node)
 {
     bool *seen = &node->sim->recorder.stopping[node->number], begins = node->stopping && !*seen;
@@ -54,7 +56,8 @@ static void observe_phase(struct sim *sim)
     if (recorder->begun && recorder->phase == sim->phase) return;
     recorder->phase = sim->phase;
     uint64_t healthy = 0;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) healthy |= (uint64_t)sim->network.calm[n] << n;
+    for (unsigned n = 0; n < sim->plan.nodes; n++)
+        healthy |= (uint64_t)sim->network.calm[n] << n;
     RECORD(sim, NULL, phase, .values = {healthy}, .text = names[sim->phase]);
 }
 
@@ -64,7 +67,8 @@ static uint64_t heal_due(const struct sim *sim)
     const struct sim_world *world = &sim->world;
     for (size_t i = 0; i < world->count; i++) {
         const struct sim_event *event = &world->heap[i];
-        if (event->kind == EVENT_HEAL && event->number == sim->network.partition && sim->phase == PHASE_SAFETY)
+        if (event->kind == EVENT_HEAL && event->number == sim->network.partition &&
+            sim->phase == PHASE_SAFETY)
             return event->at_us;
     }
     return 0;
@@ -75,7 +79,8 @@ static void observe_cuts(struct sim *sim)
     struct sim_recorder *recorder = &sim->recorder;
     if (memcmp(recorder->cut, sim->network.blocked, sizeof recorder->cut) == 0) return;
     memcpy(recorder->cut, sim->network.blocked, sizeof recorder->cut);
-    RECORD(sim, NULL, cut, .until_us = heal_due(sim), .cut = (const bool(*)[SIM_NODES_MAX])recorder->cut);
+    RECORD(sim, NULL, cut, .until_us = heal_due(sim),
+           .cut = (const bool(*)[SIM_NODES_MAX])recorder->cut);
 }
 
 static void observe_faults(struct sim_node *node)
@@ -101,12 +106,13 @@ static void observe_faults(struct sim_node *node)
         [NODE_CLOCK] = (uint64_t)node->wall_offset_ms,
     };
     for (unsigned i = 0; i < NODE_FAULTS; i++) {
-        uint64_t value = rows[i].ends && is[i] <= now ? 0 : is[i]; /* a fault with an end time is over by itself */
+        /* a fault with an end time is over by itself */
+        uint64_t value = rows[i].ends && is[i] <= now ? 0 : is[i];
         if (value == seen[i]) continue;
         seen[i] = value;
         if (value != 0)
-            RECORD(sim, node, impaired, .until_us = rows[i].ends ? value : 0, .values = {!rows[i].lasts},
-                   .text = rows[i].text);
+            RECORD(sim, node, impaired, .until_us = rows[i].ends ? value : 0,
+                   .values = {!rows[i].lasts}, .text = rows[i].text);
         else if (rows[i].lasts)
             RECORD(sim, node, recovered, .text = rows[i].text);
     }

@@ -1,5 +1,6 @@
 /*
- * One run: its phases, the loop that dispatches events, and the clean-up, after which nothing may be left.
+ * One run: its phases, the loop that dispatches events, and the clean-up, after which nothing may
+ * be left.
  */
 #include "sim/sim.h"
 
@@ -36,7 +37,8 @@ struct sim *sim_new(const struct sim_options *options)
     if (options->next.size > 0) versions_add(sim, options->next);
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         node_init(sim, n);
-        if (n < sim->plan.founders) node_start_after(&sim->nodes[n], draw(sim, STREAM_NODES, sim->plan.election_us));
+        if (n < sim->plan.founders)
+            node_start_after(&sim->nodes[n], draw(sim, STREAM_NODES, sim->plan.election_us));
     }
     sim->network.stranded = SIM_NOBODY;
     if (options->manual) return sim;
@@ -97,7 +99,8 @@ bool sim_advance(struct sim *sim, uint64_t until_us)
         sim->result.events++;
         dispatch(sim, &event);
         record_changes(sim);
-        if (sim->options.steps_max && (sim->result.events & 63) == 0 && sim_steps(sim) >= sim->options.steps_max) {
+        if (sim->options.steps_max && (sim->result.events & 63) == 0 &&
+            sim_steps(sim) >= sim->options.steps_max) {
             sim->result.cut = true;
             sim->over = true;
         }
@@ -113,9 +116,11 @@ void sim_finish(struct sim *sim, struct sim_result *result)
     clients_end(sim);
     sim_so_far(sim);
     sim->phase = PHASE_OVER;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) node_deinit(&sim->nodes[n]);
+    for (unsigned n = 0; n < sim->plan.nodes; n++)
+        node_deinit(&sim->nodes[n]);
     struct sim_event event;
-    while (world_pop(&sim->world, UINT64_MAX, &event)) discard(&event);
+    while (world_pop(&sim->world, UINT64_MAX, &event))
+        discard(&event);
     sim->result.trace_hash = sim->world.trace_hash;
     memory_free(sim->world.heap);
     clients_deinit(sim);
@@ -133,7 +138,8 @@ void sim_finish(struct sim *sim, struct sim_result *result)
     buffer_deinit(&sim->config);
     /* Another cluster may exist beside this one, and hold payloads. */
     if (!sim->options.manual && blob_count() != sim->blobs_before)
-        violate(sim, NULL, "payload_left", "%zu payloads are left at shutdown", blob_count() - sim->blobs_before);
+        violate(sim, NULL, "payload_left", "%zu payloads are left at shutdown",
+                blob_count() - sim->blobs_before);
     if (result) *result = sim->result;
     memory_free(sim);
 }
@@ -160,8 +166,9 @@ uint64_t sim_steps(const struct sim *sim)
     return steps;
 }
 
-/* Draws the nodes to heal: a majority of every configuration that may still decide something, and perhaps more. If
- * none of those knows of a cluster yet, all are healed, because founding one needs every founder. */
+/* Draws the nodes to heal: a majority of every configuration that may still decide something, and
+ * perhaps more. If none of those knows of a cluster yet, all are healed, because founding one needs
+ * every founder. */
 static uint32_t draw_healthy(struct sim *sim)
 {
     unsigned shuffled[SIM_NODES_MAX] = {0}, count = 0, min = 0;
@@ -176,31 +183,39 @@ static uint32_t draw_healthy(struct sim *sim)
         shuffled[j] = held;
     }
     electorates_draw_up(sim, NULL, &electorates);
-    while (min < count && !electorates_have(&electorates, healthy)) healthy |= 1u << shuffled[min++];
+    while (min < count && !electorates_have(&electorates, healthy))
+        healthy |= 1u << shuffled[min++];
     unsigned size = (unsigned)draw_between(sim, STREAM_FAULTS, min, count);
     bool founded = false;
-    for (unsigned i = 0; i < size; i++) founded |= sim->nodes[shuffled[i]].disk.configuration != NULL;
-    for (unsigned i = min; i < (founded ? size : count); i++) healthy |= 1u << shuffled[i];
+    for (unsigned i = 0; i < size; i++)
+        founded |= sim->nodes[shuffled[i]].disk.configuration != NULL;
+    for (unsigned i = min; i < (founded ? size : count); i++)
+        healthy |= 1u << shuffled[i];
     return healthy;
 }
 
-/* Returns how long a phase may take: time for several elections, and for every entry to travel alone. */
+/* Returns how long a phase may take: time for several elections, and for every entry to travel
+ * alone. */
 static uint64_t patience_us(const struct sim *sim)
 {
     const struct sim_plan *plan = &sim->plan;
-    uint64_t trip = 2 * plan->latency_max_us + plan->write_max_us + plan->report_max_us + 4 * plan->turn_max_us + 100;
+    uint64_t trip = 2 * plan->latency_max_us + plan->write_max_us + plan->report_max_us +
+                    4 * plan->turn_max_us + 100;
     raft_index longest = sim->ledger.committed;
     for (unsigned n = 0; n < plan->nodes; n++) {
-        if (sim->nodes[n].disk.intended.count > longest) longest = sim->nodes[n].disk.intended.count;
+        if (sim->nodes[n].disk.intended.count > longest)
+            longest = sim->nodes[n].disk.intended.count;
     }
     uint64_t state = 0; /* a snapshot may have to be sent in chunks */
     for (size_t i = 0; i < sim->ledger.taken_count; i++) {
         if (sim->ledger.taken[i].bytes.size > state) state = sim->ledger.taken[i].bytes.size;
     }
     uint64_t pieces = state / plan->settings.snapshot_chunk_bytes + (state > 0 ? 10 : 0);
-    if (sim->tables_bytes > 0) pieces += 20 + sim->tables_bytes / 4096; /* and a copy of the SQL tables */
+    /* and a copy of the SQL tables */
+    if (sim->tables_bytes > 0) pieces += 20 + sim->tables_bytes / 4096;
     uint64_t transit_us = links_slowest_us(sim, 2 * state + longest * (plan->padding_max + 100));
-    return 60 * plan->slowest_us + 2 * plan->late_max_us + transit_us + 2 * trip * (longest + 20 + 2 * pieces);
+    return 60 * plan->slowest_us + 2 * plan->late_max_us + transit_us +
+           2 * trip * (longest + 20 + 2 * pieces);
 }
 
 static void poll_again(struct sim *sim)
@@ -208,13 +223,15 @@ static void poll_again(struct sim *sim)
     world_push(&sim->world, sim->plan.election_us / 2, EVENT_PHASE, 0);
 }
 
-/* A majority of the nodes with disks is connected again; the others stay cut off, partly cut off, or down. */
+/* A majority of the nodes with disks is connected again; the others stay cut off, partly cut off,
+ * or down. */
 static void begin_majority(struct sim *sim)
 {
     unsigned nodes = sim->plan.nodes;
     bool *healthy = sim->network.calm;
     sim->healthy = draw_healthy(sim);
-    for (unsigned n = 0; n < nodes; n++) healthy[n] = sim->healthy >> n & 1;
+    for (unsigned n = 0; n < nodes; n++)
+        healthy[n] = sim->healthy >> n & 1;
 
     sim->phase = PHASE_MAJORITY;
     memset(sim->network.refused_until_us, 0, sizeof sim->network.refused_until_us);
@@ -234,7 +251,8 @@ static void begin_majority(struct sim *sim)
             sim->network.blocked[n][other] = fate == 1 || fate == 2;
             sim->network.blocked[other][n] = fate == 1 || fate == 3;
         }
-        TRACE(sim, node, "--- majority phase: %s %u", healthy[n] ? "healthy" : "fate", (unsigned)fate);
+        TRACE(sim, node, "--- majority phase: %s %u", healthy[n] ? "healthy" : "fate",
+              (unsigned)fate);
     }
     sim->clients.phase_us = sim->world.now_us;
     sim->clients.ok_since_phase = 0;
@@ -279,9 +297,10 @@ static bool healthy_decide(struct sim *sim)
 static void check_calm(struct sim *sim)
 {
     const struct sim_node *leader = node_leading(sim);
-    if (leader && leader->number == sim->calm_leader && leader->watch.term == sim->calm_term) return;
-    /* Writes may be slow even in a calm phase, so a leader may transfer leadership. The preferred server takes over
-     * again before the leader counts as settled. */
+    if (leader && leader->number == sim->calm_leader && leader->watch.term == sim->calm_term)
+        return;
+    /* Writes may be slow even in a calm phase, so a leader may transfer leadership. The preferred
+     * server takes over again before the leader counts as settled. */
     if (disk_has_stalled(&sim->nodes[sim->calm_leader])) sim->calm_moving = true;
     if (sim->calm_moving) {
         if (!leader || !agreement_preferred(sim, leader, sim->phase == PHASE_MAJORITY)) return;
@@ -294,26 +313,29 @@ static void check_calm(struct sim *sim)
         begin_convergence(sim);
         return;
     }
-    violate(sim, leader, "leader_stays", "among healthy nodes, %s no longer leads as in term %" PRIu64,
+    violate(sim, leader, "leader_stays",
+            "among healthy nodes, %s no longer leads as in term %" PRIu64,
             sim->nodes[sim->calm_leader].id.text, sim->calm_term);
 }
 
-/* Do these nodes lack a majority without those whose disks have dropped entries? Then only all voters together may be
- * able to elect a leader (raft/election.c). */
+/* Do these nodes lack a majority without those whose disks have dropped entries? Then only all
+ * voters together may be able to elect a leader (raft/election.c). */
 static bool need_all_voters(struct sim *sim, bool only_healthy)
 {
     struct sim_electorates electorates;
     uint32_t sure = 0, unsure = 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *node = &sim->nodes[n];
-        if ((only_healthy && !(sim->healthy >> n & 1)) || !node_up(node) || !host_raft(node->host)) continue;
+        if ((only_healthy && !(sim->healthy >> n & 1)) || !node_up(node) || !host_raft(node->host))
+            continue;
         *(node_status(node).dropped.index == 0 ? &sure : &unsure) |= 1u << n;
     }
     electorates_draw_up(sim, NULL, &electorates);
     return unsure != 0 && !electorates_have(&electorates, sure);
 }
 
-/* No leader can be elected safely: all voters are needed, and the node with the best log knows one that is lost. */
+/* No leader can be elected safely: all voters are needed, and the node with the best log knows one
+ * that is lost. */
 static bool is_blocked(struct sim *sim)
 {
     struct raft_position best = {0};
@@ -335,8 +357,8 @@ static bool is_blocked(struct sim *sim)
     return false;
 }
 
-/* The healed majority must first make progress. Once late messages have arrived, its leader must stay leader, whatever
- * the other nodes do. */
+/* The healed majority must first make progress. Once late messages have arrived, its leader must
+ * stay leader, whatever the other nodes do. */
 static void poll_majority(struct sim *sim, bool late)
 {
     uint64_t now_us = sim->world.now_us;
@@ -344,11 +366,13 @@ static void poll_majority(struct sim *sim, bool late)
     if (sim->extension && sim->extension->is_diverged(sim)) {
         bool settled = now_us >= sim->clients.phase_us + 12 * sim->plan.slowest_us;
         if (settled && now_us >= sim->operators.settled_us) begin_convergence(sim);
-    } else if (sim->clients.ok_since_phase == 0 || (sim->extension && sim->extension->is_poisoned(sim))) {
+    } else if (sim->clients.ok_since_phase == 0 ||
+               (sim->extension && sim->extension->is_poisoned(sim))) {
         if (late && need_all_voters(sim, true)) {
             begin_convergence(sim);
         } else if (late) {
-            violate(sim, NULL, "progress", "a healed majority has committed nothing new in %" PRIu64 " us",
+            violate(sim, NULL, "progress",
+                    "a healed majority has committed nothing new in %" PRIu64 " us",
                     now_us - sim->clients.phase_us);
         }
     } else if (sim->settled_us == 0) {
@@ -358,7 +382,8 @@ static void poll_majority(struct sim *sim, bool late)
         sim->settled_us = now_us; /* admin requests may still take effect */
     } else if (now_us >= sim->settled_us && sim->calm_term == 0) {
         const struct sim_node *leader = node_leading(sim);
-        if (leader && (sim->healthy >> leader->number & 1) && agreement_preferred(sim, leader, true))
+        if (leader && (sim->healthy >> leader->number & 1) &&
+            agreement_preferred(sim, leader, true))
             note_leader(sim, leader);
         else
             begin_convergence(sim);
@@ -385,7 +410,8 @@ static void mislead_one(struct sim *sim, const struct sim_node *leader)
         network_refuse(sim, leader->number, misled, sim->plan.election_us / 4);
 }
 
-/* All nodes are healthy, and clients ask again: the leader must stay leader, whatever a wiped or misled node does. */
+/* All nodes are healthy, and clients ask again: the leader must stay leader, whatever a wiped or
+ * misled node does. */
 static void begin_calm(struct sim *sim)
 {
     const struct sim_node *leader = node_leading(sim);
@@ -399,8 +425,8 @@ static void begin_calm(struct sim *sim)
     poll_again(sim);
 }
 
-/* Has more been applied since the last deadline, for example by a server that could only join late? The deadline is
- * extended for that at most twice. */
+/* Has more been applied since the last deadline, for example by a server that could only join late?
+ * The deadline is extended for that at most twice. */
 static bool still_progresses(struct sim *sim)
 {
     raft_index applied = 0;
@@ -413,11 +439,13 @@ static bool still_progresses(struct sim *sim)
     return more;
 }
 
-/* An abandoned restore prevents snapshots until it expires (host/replica/restore_log.c), and a repair needs one. */
+/* An abandoned restore prevents snapshots until it expires (host/replica/restore_log.c), and a
+ * repair needs one. */
 static uint64_t repair_waits_us(const struct sim *sim)
 {
     const struct sim_coverage *met = &sim->result.coverage;
-    bool may_wait = sim->phase == PHASE_CONVERGENCE && met->restores_left > 0 && met->divergences_found > 0;
+    bool may_wait =
+        sim->phase == PHASE_CONVERGENCE && met->restores_left > 0 && met->divergences_found > 0;
     return may_wait ? RESTORE_EXPIRES_US : 0;
 }
 

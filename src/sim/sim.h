@@ -1,11 +1,13 @@
 /*
- * The simulator's API. A run is one seed: a whole cluster of real hosts on a virtual clock, network and disk, under
- * faults drawn from the seed, with every invariant of the design checked continuously. The same options give the same
- * run to the byte: the same trace hash and result on every machine and with every compiler.
+ * The simulator's API. A run is one seed: a whole cluster of real hosts on a virtual clock, network
+ * and disk, under faults drawn from the seed, with every invariant of the design checked
+ * continuously. The same options give the same run to the byte: the same trace hash and result on
+ * every machine and with every compiler.
  *
- * A run has phases. In the safety phase, the faults that the seed has drawn strike. In the majority phase, a random
- * majority is healed and must commit something new in bounded virtual time. In the convergence phase, everything is
- * healed and every node must reach the same state. In the calm phase, the leader must stay leader.
+ * A run has phases. In the safety phase, the faults that the seed has drawn strike. In the majority
+ * phase, a random majority is healed and must commit something new in bounded virtual time. In the
+ * convergence phase, everything is healed and every node must reach the same state. In the calm
+ * phase, the leader must stay leader.
  */
 #ifndef MOONCLAVE_SIM_SIM_H
 #define MOONCLAVE_SIM_SIM_H
@@ -53,19 +55,21 @@ struct sim_operation {
     uint64_t time_ms; /* for an answered query: the time of the state that it saw */
 };
 
-/* An app's workload. For any app, a run checks that every answer is the one that the state machine gave, at one index,
- * once, and in real time; the workload judges what the answers mean. It must be a pure function of the calls made so
- * far, so that the same seed asks the same. */
+/* An app's workload. For any app, a run checks that every answer is the one that the state machine
+ * gave, at one index, once, and in real time; the workload judges what the answers mean. It must be
+ * a pure function of the calls made so far, so that the same seed asks the same. */
 struct sim_workload {
     void *context;
     /* Draws from `random` what `client` asks next. Returns false if it asks nothing now. */
     bool (*next)(void *context, unsigned client, uint64_t random, struct sim_ask *ask);
     /* Called once for each request, when its outcome is known or the run is over (UNKNOWN). */
     void (*ended)(void *context, const struct sim_operation *operation);
-    /* Called when the first node applies a command. `ended` may come before or after. May be null. */
+    /* Called when the first node applies a command. `ended` may come before or after. May be
+     * null. */
     void (*applied)(void *context, uint64_t number, uint64_t index, uint64_t time_ms);
-    /* Gets the state after `index` in canonical bytes: every `state_every` commands, and at the end. Returns false if
-     * an invariant of the app is violated, and then writes "name: text" to `why`. May be null. */
+    /* Gets the state after `index` in canonical bytes: every `state_every` commands, and at the
+     * end. Returns false if an invariant of the app is violated, and then writes "name: text" to
+     * `why`. May be null. */
     bool (*state)(void *context, uint64_t index, struct slice state, char *why, size_t why_size);
     uint64_t state_every; /* 0: at the end only */
 };
@@ -78,7 +82,8 @@ struct sim_trim {
     uint32_t calm;          /* bit of enum sim_calm: that part of the plan is calm */
     const uint32_t *faults; /* the faults to leave out, by ascending numbers from 1 */
     size_t fault_count;
-    const uint32_t *asks; /* the requests of the safety phase to leave out, by ascending numbers from 1 */
+    /* the requests of the safety phase to leave out, by ascending numbers from 1 */
+    const uint32_t *asks;
     size_t ask_count;
     bool only_faults, only_asks; /* the lists name what is kept instead */
 };
@@ -127,15 +132,18 @@ enum sim_deploying {
     SIM_DEPLOYS_ALWAYS,
 };
 
-/* What serves HTTP clients and runs api.lua in each process of a manual run (bindings/sim/front.c). It submits to the
- * host directly, with request ids from SIM_FRONT_IDS on, and only within `turn` and `resume`. */
+/* What serves HTTP clients and runs api.lua in each process of a manual run (bindings/sim/front.c).
+ * It submits to the host directly, with request ids from SIM_FRONT_IDS on, and only within `turn`
+ * and `resume`. */
 #define SIM_FRONT_IDS ((uint64_t)1 << 32)
 struct sim_node;
 struct sim_front {
     struct front *(*open)(struct sim_node *node);
     void (*close)(struct front *front); /* before the host is freed */
-    bool (*turn)(struct front *front);  /* after each turn of the host; true: the host needs another */
-    void (*resume)(struct front *front, uint64_t number, const struct blob *data); /* an EVENT_FRONT */
+    /* after each turn of the host; true: the host needs another */
+    bool (*turn)(struct front *front);
+    /* an EVENT_FRONT */
+    void (*resume)(struct front *front, uint64_t number, const struct blob *data);
     /* These get what the host's ports of the same names get. */
     void (*reply)(struct front *front, uint64_t request_id, const struct reply *reply);
     void (*loaded)(struct front *front, struct slice bundle, struct slice config);
@@ -144,12 +152,13 @@ struct sim_front {
 
 struct sim_options {
     uint64_t seed;
-    unsigned nodes;           /* the first members; 0: drawn, 3 or 5. Spares are added, up to SIM_NODES_MAX */
+    unsigned nodes; /* the first members; 0: drawn, 3 or 5. Spares are added, up to SIM_NODES_MAX */
     unsigned clients;         /* 0: drawn, 1 to 20 */
     uint64_t safety_us;       /* virtual length of the safety phase; 0: drawn */
     uint64_t state_bytes_max; /* the cluster's setting; 0: no limit */
-    bool small_disks;         /* the model's disks are hardly larger than the nodes need; false: drawn */
-    uint64_t disk_bytes;      /* with small_disks: the size of the smallest one, which nobody enlarges; 0: drawn */
+    bool small_disks; /* the model's disks are hardly larger than the nodes need; false: drawn */
+    /* with small_disks: the size of the smallest one, which nobody enlarges; 0: drawn */
+    uint64_t disk_bytes;
     enum sim_disk_kind disk;
     enum sim_policy policy;
     const struct sim_workload *workload; /* null: the extension's (extension.h) */
@@ -159,25 +168,33 @@ struct sim_options {
     struct slice bundle; /* an app for the fsm VM; empty: the extension's machine */
     struct slice config; /* the app's, a msgpack map; empty: none */
     struct slice next;   /* a bundle that is deployed at some moment of the run; empty: none */
-    uint64_t frequent; /* bit f: faults of kind f strike more often than all others, in every seed that can have them */
-    bool late;         /* half of the messages between nodes are late, so that elections meet many old ones */
-    bool slow_links;   /* some links have little bandwidth; false: drawn */
-    bool long_calls;   /* some commands and queries take many election timeouts; false: drawn */
-    bool manual;       /* there are no faults, clients or phases: everything comes from the calls below */
-    uint64_t steps_max; /* the run ends after so many core steps, without a check of progress; 0: never */
-    bool outcome_only;  /* check only what clients and disks notice, to show that a mutant does harm */
+    /* bit f: faults of kind f strike more often than all others, in every seed that can have
+     * them */
+    uint64_t frequent;
+    /* half of the messages between nodes are late, so that elections meet many old ones */
+    bool late;
+    bool slow_links; /* some links have little bandwidth; false: drawn */
+    bool long_calls; /* some commands and queries take many election timeouts; false: drawn */
+    bool manual; /* there are no faults, clients or phases: everything comes from the calls below */
+    /* the run ends after so many core steps, without a check of progress; 0: never */
+    uint64_t steps_max;
+    /* check only what clients and disks notice, to show that a mutant does harm */
+    bool outcome_only;
 
     /* These need the extension. */
-    bool restores;   /* operators also restore backups */
-    bool copies;     /* the data folders of a majority are replaced by older copies, which ends the run */
+    bool restores; /* operators also restore backups */
+    /* the data folders of a majority are replaced by older copies, which ends the run */
+    bool copies;
     bool divergence; /* nodes compare their states, and some diverge; false: drawn */
     bool poison;     /* a command kills each node that applies it, until it is skipped */
 
     /* Observers, each of which may be null. `what` describes a fault: "n2 for 0.250 s". */
     void *context;
-    void (*struck)(void *context, uint64_t number, const char *kind, uint64_t at_us, const char *what);
-    void (*deployed)(void *context, uint64_t at_us, uint64_t index); /* another version of the app runs */
-    void (*trace)(void *context, const char *line);                  /* a readable line for each event */
+    void (*struck)(void *context, uint64_t number, const char *kind, uint64_t at_us,
+                   const char *what);
+    /* another version of the app runs */
+    void (*deployed)(void *context, uint64_t at_us, uint64_t index);
+    void (*trace)(void *context, const char *line); /* a readable line for each event */
     void (*moment)(void *context, const struct sim_moment *moment);
 };
 
@@ -249,8 +266,9 @@ struct sim_options {
     X(copies_leaderless)
 /* clang-format on */
 
-/* The states met, as cells of small tables (checks/coverage.c): messages received by role, the progress of peers, role
- * by configuration by log, faults with and without a leader, and admin requests by outcome. */
+/* The states met, as cells of small tables (checks/coverage.c): messages received by role, the
+ * progress of peers, role by configuration by log, faults with and without a leader, and admin
+ * requests by outcome. */
 #define SIM_CELLS 340
 
 struct sim_coverage {
@@ -260,8 +278,8 @@ struct sim_coverage {
     uint64_t cells[SIM_CELLS];
 };
 
-/* Writes a cell's name, such as "leader receives a vote", and whether the code can reach it. Returns false after the
- * last cell. */
+/* Writes a cell's name, such as "leader receives a vote", and whether the code can reach it.
+ * Returns false after the last cell. */
 bool sim_cell_name(unsigned cell, char *name, size_t size, bool *expected);
 
 struct sim_result {
@@ -285,10 +303,12 @@ struct sim_result {
 
 /* ---- a run ---- */
 
-struct sim *sim_new(const struct sim_options *options); /* the options are copied, what they point to is borrowed */
+/* the options are copied, what they point to is borrowed */
+struct sim *sim_new(const struct sim_options *options);
 /* Runs until this virtual time, or to the run's end. Returns false once the run is over. */
 bool sim_advance(struct sim *sim, uint64_t until_us);
-void sim_finish(struct sim *sim, struct sim_result *result); /* ends and frees it; `result` may be null */
+/* ends and frees it; `result` may be null */
+void sim_finish(struct sim *sim, struct sim_result *result);
 
 /* ---- by hand: for a manual run, between two sim_advance; nodes count from 0 ---- */
 
@@ -296,21 +316,24 @@ uint64_t sim_now_us(const struct sim *sim);
 unsigned sim_nodes(const struct sim *sim);
 const struct sim_result *sim_so_far(struct sim *sim); /* the result until now */
 
-/* Sends a request to a node. Returns the operation's number, or 0 if the node is down. The outcome comes through
- * workload->ended. */
+/* Sends a request to a node. Returns the operation's number, or 0 if the node is down. The outcome
+ * comes through workload->ended. */
 uint64_t sim_ask(struct sim *sim, unsigned node, const struct sim_ask *ask);
 
-/* Submits a REQUEST_LIVE, and drops the reply to an earlier one. Returns false if the node is down or paused. */
+/* Submits a REQUEST_LIVE, and drops the reply to an earlier one. Returns false if the node is down
+ * or paused. */
 bool sim_live(struct sim *sim, unsigned node, struct slice body);
 struct reply sim_live_reply(const struct sim *sim); /* an empty body: not answered yet */
 
-/* Deploys a bundle through a node, or with an empty bundle has the node take a snapshot. Returns a number for
- * sim_admin_done, or 0 if the node is down. */
+/* Deploys a bundle through a node, or with an empty bundle has the node take a snapshot. Returns a
+ * number for sim_admin_done, or 0 if the node is down. */
 uint64_t sim_admin(struct sim *sim, unsigned node, struct slice bundle);
-/* Has the newest request ended? The reply is valid until the next one. Its body is empty if the node has died. */
+/* Has the newest request ended? The reply is valid until the next one. Its body is empty if the
+ * node has died. */
 bool sim_admin_done(const struct sim *sim, uint64_t number, struct reply *reply);
 
-/* What can be done to a node or the network, and the meaning of `amount`. From `cut` on it is another node. */
+/* What can be done to a node or the network, and the meaning of `amount`. From `cut` on it is
+ * another node. */
 /* clang-format off */
 #define SIM_INJECTION_TABLE(X) \
     X(crash) X(stop) X(start) /* a node stays down until it is started */ \
@@ -332,9 +355,12 @@ enum sim_injection {
 void sim_inject(struct sim *sim, enum sim_injection what, unsigned node, int64_t amount);
 
 bool sim_up(const struct sim *sim, unsigned node);
-int sim_leader(struct sim *sim);   /* the running leader of the highest term; -1: none */
-bool sim_settled(struct sim *sim); /* Is there a leader, is the whole log applied, and is all answered? */
-bool sim_status(struct sim *sim, unsigned node, struct buffer *out); /* appends host_status's map; false: down */
-bool sim_state(struct sim *sim, unsigned node, struct buffer *out);  /* appends the canonical state; false: none */
+int sim_leader(struct sim *sim); /* the running leader of the highest term; -1: none */
+/* Is there a leader, is the whole log applied, and is all answered? */
+bool sim_settled(struct sim *sim);
+/* appends host_status's map; false: down */
+bool sim_status(struct sim *sim, unsigned node, struct buffer *out);
+/* appends the canonical state; false: none */
+bool sim_state(struct sim *sim, unsigned node, struct buffer *out);
 
 #endif

@@ -1,6 +1,7 @@
 /*
- * Three accounts of a run. The trace hash is always kept, and shows whether two runs are the same. Lines of text and
- * the moments of moment.h are made only on request; they draw nothing and change nothing.
+ * Three accounts of a run. The trace hash is always kept, and shows whether two runs are the same.
+ * Lines of text and the moments of moment.h are made only on request; they draw nothing and change
+ * nothing.
  */
 #ifndef MOONCLAVE_SIM_TRACE_H
 #define MOONCLAVE_SIM_TRACE_H
@@ -71,7 +72,8 @@ enum sim_node_fault {
 /* What record_changes saw last. */
 struct sim_recorder {
     struct sim_node_state nodes[SIM_NODES_MAX];
-    uint64_t faults[SIM_NODES_MAX][NODE_FAULTS]; /* a time, an offset or a flag; 0: the node does not have that fault */
+    /* a time, an offset or a flag; 0: the node does not have that fault */
+    uint64_t faults[SIM_NODES_MAX][NODE_FAULTS];
     bool stopping[SIM_NODES_MAX];
     bool cut[SIM_NODES_MAX][SIM_NODES_MAX];
     unsigned phase;
@@ -79,12 +81,15 @@ struct sim_recorder {
     bool begun;
 };
 
-void record_changes(struct sim *sim);     /* after every event: phases, partitions, faults and states of all nodes */
+/* after every event: phases, partitions, faults and states of all nodes */
+void record_changes(struct sim *sim);
 void record_state(struct sim_node *node); /* after every call of its host */
 unsigned record_node_number(struct sim *sim, const struct raft_id *id); /* node + 1; 0: none */
 void record_moment(struct sim *sim, const struct sim_node *node, struct sim_moment moment);
 /* Records a moment with the given fields, if the options ask for moments. The node may be null. */
 #define RECORD(sim, node, what, ...) \
-    ((sim)->options.moment ? record_moment((sim), (node), (struct sim_moment){MOMENT_##what, __VA_ARGS__}) : (void)0)
+    ((sim)->options.moment \
+         ? record_moment((sim), (node), (struct sim_moment){MOMENT_##what, __VA_ARGS__}) \
+         : (void)0)
 
 #endif

@@ -9,10 +9,12 @@ struct state_value state_get(const struct state_table *table, struct state_key k
     if (table->is_view) return packed_get(table->packed, key);
     struct state_item *item;
     struct state_slot slot = table_find(table, key, &item);
-    return slot.type == SLOT_PACKED ? state_of_table(view_open(table, key, item)) : slot_value(&slot);
+    return slot.type == SLOT_PACKED ? state_of_table(view_open(table, key, item))
+                                    : slot_value(&slot);
 }
 
-INLINE_CALLS struct state_table *state_get_table(const struct state_table *table, struct state_key key)
+INLINE_CALLS struct state_table *state_get_table(const struct state_table *table,
+                                                 struct state_key key)
 {
     struct state_value value = state_get(table, key);
     return value.type == STATE_TABLE ? value.table : NULL;
@@ -49,7 +51,8 @@ bool state_has_json_duplicate(const struct state_table *table, struct state_key 
     int64_t integer;
     if (key.is_string) {
         if (table->count == table->string_keys) return false;
-        return slice_integer(key.string, &integer) && state_get(table, state_key_integer(integer)).type != STATE_NIL;
+        return slice_integer(key.string, &integer) &&
+               state_get(table, state_key_integer(integer)).type != STATE_NIL;
     }
     if (table->string_keys == 0) return false;
     int size = snprintf(text, sizeof text, "%" PRId64, key.integer);
@@ -104,10 +107,12 @@ struct state_table *state_build_record(struct state_field *fields, unsigned coun
     for (unsigned i = 1; i < count; i++) {
         struct state_field field = fields[i];
         unsigned at = i;
-        for (; at > 0 && state_key_compare(fields[at - 1].key, field.key) > 0; at--) fields[at] = fields[at - 1];
+        for (; at > 0 && state_key_compare(fields[at - 1].key, field.key) > 0; at--)
+            fields[at] = fields[at - 1];
         fields[at] = field;
     }
-    struct packed *packed = packed_new(fields, count, object || (count > 0 && fields[0].key.is_string));
+    struct packed *packed =
+        packed_new(fields, count, object || (count > 0 && fields[0].key.is_string));
     return packed ? view_new(packed) : NULL;
 }
 

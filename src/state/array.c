@@ -1,13 +1,14 @@
 /*
- * The array of a table: the keys 1..span, in a ring whose capacity is a power of two. The ring lets a list lose or gain
- * its first element without moving the others.
+ * The array of a table: the keys 1..span, in a ring whose capacity is a power of two. The ring lets
+ * a list lose or gain its first element without moving the others.
  *
- * Deleting an element leaves a hole. The holes are keys of a B+tree, which gives the length and the ranks of keys.
- * While more than half of the array is holes, each deletion of an integer key takes a few slots from its end, and moves
- * their elements to the tree of integers. They return when the run reaches them. So each element that moves is paid for
- * by an earlier put or deletion.
+ * Deleting an element leaves a hole. The holes are keys of a B+tree, which gives the length and the
+ * ranks of keys. While more than half of the array is holes, each deletion of an integer key takes
+ * a few slots from its end, and moves their elements to the tree of integers. They return when the
+ * run reaches them. So each element that moves is paid for by an earlier put or deletion.
  *
- * Whether a key after the run is in the array depends on the table's history, so nothing that is counted may show it.
+ * Whether a key after the run is in the array depends on the table's history, so nothing that is
+ * counted may show it.
  */
 #include "state/internal.h"
 
@@ -19,14 +20,17 @@
 
 static const struct state_slot nothing = {.type = STATE_NIL};
 
-/* Doubles or halves the ring. An element stays in place, or moves to the same place in the other half. */
+/* Doubles or halves the ring. An element stays in place, or moves to the same place in the other
+ * half. */
 static void resize(struct state_table *table, uint32_t capacity)
 {
     const uint32_t before = table->capacity;
-    if (capacity > before) table->array = memory_resize(table->array, capacity, sizeof *table->array);
+    if (capacity > before)
+        table->array = memory_resize(table->array, capacity, sizeof *table->array);
     for (uint64_t at = table->origin, end = at + table->span; at != end; at++)
         table->array[at & (capacity - 1)] = table->array[at & (before - 1)];
-    if (capacity < before) table->array = memory_resize(table->array, capacity, sizeof *table->array);
+    if (capacity < before)
+        table->array = memory_resize(table->array, capacity, sizeof *table->array);
     table->capacity = capacity;
 }
 
@@ -60,12 +64,14 @@ void array_add(struct state_table *table, int64_t key, struct state_slot slot)
         append(table, item_take(item));
         item_free(item);
     }
-    table->length = table->holes ? (uint32_t)item_key(btree_select(table->holes, 0)).integer - 1 : table->span;
+    table->length =
+        table->holes ? (uint32_t)item_key(btree_select(table->holes, 0)).integer - 1 : table->span;
 }
 
 void array_shrink(struct state_table *table)
 {
-    for (unsigned i = 0; i < DRAINED_MAX && table->hole_count > table->span / 2; i++, table->span--) {
+    for (unsigned i = 0; i < DRAINED_MAX && table->hole_count > table->span / 2;
+         i++, table->span--) {
         const struct state_slot *last = array_slot(table, table->span);
         if (last->type == STATE_NIL)
             forget_hole(table, table->span);
@@ -99,10 +105,13 @@ struct state_slot array_remove(struct state_table *table, int64_t key)
 int64_t array_seek(const struct state_table *table, int64_t key, bool reverse)
 {
     for (unsigned i = 0; i < PROBED_MAX; i++, key += reverse ? -1 : 1) {
-        if (!array_spans(table, state_key_integer(key)) || array_slot(table, key)->type != STATE_NIL) return key;
+        if (!array_spans(table, state_key_integer(key)) ||
+            array_slot(table, key)->type != STATE_NIL)
+            return key;
     }
     const int64_t last = reverse ? key : key - 1;
-    const int64_t values = last - btree_rank(table->holes, state_key_integer(last), true); /* in 1..last */
+    /* in 1..last */
+    const int64_t values = last - btree_rank(table->holes, state_key_integer(last), true);
     return btree_absent(table->holes, reverse ? values : values + 1);
 }
 
@@ -112,7 +121,8 @@ void array_permute(struct state_table *table, const uint32_t *from, uint32_t cou
 {
     assert(count <= table->length);
     struct state_slot *before = memory_alloc(count * sizeof *before);
-    for (uint32_t i = 0; i < count; i++) before[i] = *array_slot(table, i + 1);
+    for (uint32_t i = 0; i < count; i++)
+        before[i] = *array_slot(table, i + 1);
     for (uint32_t i = 0; i < count; i++) {
         assert(from[i] < count);
         *array_slot(table, i + 1) = before[from[i]];

@@ -1,12 +1,14 @@
 /*
- * The B+tree that keeps items in the order of their keys. Leaves are linked. An inner node's entry i refers to the
- * first item under its child i, so there are no separate separator keys: after a change below, the entry is updated
- * from the child. An inner node also counts the items under it, which gives positions.
+ * The B+tree that keeps items in the order of their keys. Leaves are linked. An inner node's entry
+ * i refers to the first item under its child i, so there are no separate separator keys: after a
+ * change below, the entry is updated from the child. An inner node also counts the items under it,
+ * which gives positions.
  *
- * A table with few keys is one small leaf that grows by doubling; only a root leaf is ever smaller than NODE_MAX. A
- * full node splits in two halves. If the new key goes to its end, the node stays full and a new one begins, so keys
- * inserted in order fill the leaves. Nodes that are only a quarter full are merged with a neighbour if both fit.
- * A full leaf first tries to pass items to a neighbour, which keeps the leaves four fifths full in any order of keys.
+ * A table with few keys is one small leaf that grows by doubling; only a root leaf is ever smaller
+ * than NODE_MAX. A full node splits in two halves. If the new key goes to its end, the node stays
+ * full and a new one begins, so keys inserted in order fill the leaves. Nodes that are only a
+ * quarter full are merged with a neighbour if both fit. A full leaf first tries to pass items to a
+ * neighbour, which keeps the leaves four fifths full in any order of keys.
  */
 #include "state/internal.h"
 
@@ -47,12 +49,15 @@ static void node_free(struct state_node *node)
 
 /* These two ask for memory ahead of its use, so that the cache misses overlap. */
 #define PREFETCH_NODE(node) \
-    for (size_t byte = 0; byte < node_size(0, NODE_MAX); byte += 64) __builtin_prefetch((const char *)(node) + byte)
+    for (size_t byte = 0; byte < node_size(0, NODE_MAX); byte += 64) \
+    __builtin_prefetch((const char *)(node) + byte)
 #define PREFETCH_ITEMS(node) \
-    for (unsigned entry = 0; entry < (node)->count; entry++) __builtin_prefetch(items_of(node)[entry])
+    for (unsigned entry = 0; entry < (node)->count; entry++) \
+    __builtin_prefetch(items_of(node)[entry])
 
 /* Moves heads, items and, in inner nodes, children. */
-static void move_entries(struct state_node *to, size_t at, const struct state_node *from, size_t first, size_t count)
+static void move_entries(struct state_node *to, size_t at, const struct state_node *from,
+                         size_t first, size_t count)
 {
     if (count == 0) return;
     memmove(to->heads + at, from->heads + first, count * sizeof *to->heads);
@@ -77,13 +82,16 @@ static uint64_t word_at(const uint8_t *bytes)
 static uint64_t head_of(struct slice key, uint32_t prefix)
 {
     if (key.size >= prefix + 8u) return word_at(key.data + prefix);
-    if (key.size >= 8 && key.size > prefix) return word_at(key.data + key.size - 8) << 8 * (prefix + 8 - key.size);
+    if (key.size >= 8 && key.size > prefix)
+        return word_at(key.data + key.size - 8) << 8 * (prefix + 8 - key.size);
     uint64_t head = 0;
-    for (size_t i = prefix; i < key.size; i++) head |= (uint64_t)key.data[i] << (56 - 8 * (i - prefix));
+    for (size_t i = prefix; i < key.size; i++)
+        head |= (uint64_t)key.data[i] << (56 - 8 * (i - prefix));
     return head;
 }
 
-/* Below 0: the key comes before all keys with the node's prefix; above 0: after them; 0: it has the prefix. */
+/* Below 0: the key comes before all keys with the node's prefix; above 0: after them; 0: it has the
+ * prefix. */
 static int compare_prefix(const struct state_node *node, struct slice key)
 {
     if (node->prefix == 0) return 0;
@@ -92,8 +100,9 @@ static int compare_prefix(const struct state_node *node, struct slice key)
     return order ? order : -(key.size < node->prefix);
 }
 
-/* Finds the first entry at or above a key that shares the node's prefix. An item is read only if the heads are equal.
- * Then a key that ends within its head is a prefix of the other key, and the sizes decide. */
+/* Finds the first entry at or above a key that shares the node's prefix. An item is read only if
+ * the heads are equal. Then a key that ends within its head is a prefix of the other key, and the
+ * sizes decide. */
 static uint32_t bound_by_heads(const struct state_node *node, struct slice key, bool *exact)
 {
     uint64_t head = head_of(key, node->prefix);
@@ -103,8 +112,9 @@ static uint32_t bound_by_heads(const struct state_node *node, struct slice key, 
         bool below = node->heads[middle] < head;
         if (node->heads[middle] == head) {
             struct slice there = item_bytes(items_of(node)[middle]);
-            int order = key.size > node->prefix + 8u ? slice_compare(there, key)
-                                                     : (there.size > key.size) - (there.size < key.size);
+            int order = key.size > node->prefix + 8u
+                            ? slice_compare(there, key)
+                            : (there.size > key.size) - (there.size < key.size);
             if ((*exact = order == 0)) return middle;
             below = order < 0;
         }
@@ -126,7 +136,8 @@ INLINE_CALLS static uint32_t bound(const struct state_node *node, struct slice k
     return bound_by_heads(node, key, exact);
 }
 
-/* Finds the leaf that contains the key, if any does: follows the last child whose first item is not above the key. */
+/* Finds the leaf that contains the key, if any does: follows the last child whose first item is not
+ * above the key. */
 static const struct state_node *descend(const struct state_node *node, struct slice key)
 {
     while (node->height > 0) {
@@ -148,17 +159,20 @@ INLINE_CALLS struct state_item *btree_find(const struct state_node *root, struct
     bool exact = false;
     uint32_t at = bound_by_heads(leaf, bytes, &exact);
     if (!exact) return NULL;
-    struct state_item *item = items_of(leaf)[at]; /* its prefix is compared last, which touches no other item */
+    /* its prefix is compared last, which touches no other item */
+    struct state_item *item = items_of(leaf)[at];
     return leaf->prefix == 0 || slice_equal(item_bytes(item), bytes) ? item : NULL;
 }
 
-struct btree_position btree_seek(const struct state_node *root, const struct state_key *key, bool beyond, bool reverse)
+struct btree_position btree_seek(const struct state_node *root, const struct state_key *key,
+                                 bool beyond, bool reverse)
 {
     struct btree_position nowhere = {NULL, 0};
     const struct state_node *node = root;
     if (!node) return nowhere;
     if (!key) {
-        while (node->height > 0) node = children_of(node)[reverse ? node->count - 1 : 0];
+        while (node->height > 0)
+            node = children_of(node)[reverse ? node->count - 1 : 0];
         return (struct btree_position){node, reverse ? node->count - 1u : 0};
     }
     uint8_t integer[8];
@@ -206,7 +220,8 @@ static uint32_t total_of(const struct state_node *node)
 static uint32_t total_before(const struct state_node *node, uint32_t child)
 {
     uint32_t total = 0;
-    for (uint32_t i = 0; i < child; i++) total += total_of(children_of(node)[i]);
+    for (uint32_t i = 0; i < child; i++)
+        total += total_of(children_of(node)[i]);
     return total;
 }
 
@@ -226,16 +241,19 @@ struct state_item *btree_select(const struct state_node *root, uint32_t below)
     assert(below < total_of(root));
     if (root->height == 0) return items_of(root)[below];
     struct state_node **child = children_of(root);
-    for (; below >= total_of(*child); child++) below -= total_of(*child);
+    for (; below >= total_of(*child); child++)
+        below -= total_of(*child);
     return btree_select(*child, below);
 }
 
 /* Each key at or below the result so far increases the result by one. */
 int64_t btree_absent(const struct state_node *root, int64_t nth)
 {
-    for (uint32_t i = 0; root && i < root->count && item_key(items_of(root)[i]).integer <= nth; i++) {
+    for (uint32_t i = 0; root && i < root->count && item_key(items_of(root)[i]).integer <= nth;
+         i++) {
         uint32_t keys = root->height > 0 ? total_of(children_of(root)[i]) : 1;
-        if (root->height > 0 && (i + 1 == root->count || item_key(items_of(root)[i + 1]).integer > nth + keys))
+        if (root->height > 0 &&
+            (i + 1 == root->count || item_key(items_of(root)[i + 1]).integer > nth + keys))
             return btree_absent(children_of(root)[i], nth);
         nth += keys;
     }
@@ -249,7 +267,8 @@ static uint32_t common_prefix(struct slice a, struct slice b, uint32_t max)
     size_t limit = a.size < b.size ? a.size : b.size;
     if (limit > max) limit = max;
     uint32_t same = 0;
-    while (same < limit && a.data[same] == b.data[same]) same++;
+    while (same < limit && a.data[same] == b.data[same])
+        same++;
     return same;
 }
 
@@ -258,7 +277,8 @@ static void set_prefix(struct state_node *node, uint32_t prefix)
     node->prefix = prefix;
     PREFETCH_ITEMS(node);
     struct state_item **items = items_of(node);
-    for (uint32_t i = 0; i < node->count; i++) node->heads[i] = head_of(item_bytes(items[i]), prefix);
+    for (uint32_t i = 0; i < node->count; i++)
+        node->heads[i] = head_of(item_bytes(items[i]), prefix);
 }
 
 /* A key without the node's prefix shortens the prefix for all. */
@@ -268,7 +288,8 @@ static void set_item(struct state_node *node, uint32_t i, struct state_item *ite
     if (items[i] == item) return;
     items[i] = item;
     uint32_t prefix = 0;
-    if (node->count > 1) prefix = common_prefix(item_bytes(item), item_bytes(items[i ? 0 : 1]), node->prefix);
+    if (node->count > 1)
+        prefix = common_prefix(item_bytes(item), item_bytes(items[i ? 0 : 1]), node->prefix);
     if (prefix < node->prefix) {
         set_prefix(node, prefix);
     } else {
@@ -276,7 +297,8 @@ static void set_item(struct state_node *node, uint32_t i, struct state_item *ite
     }
 }
 
-static void insert_entry(struct state_node *node, uint32_t i, struct state_item *item, struct state_node *child)
+static void insert_entry(struct state_node *node, uint32_t i, struct state_item *item,
+                         struct state_node *child)
 {
     assert(node->count < node->capacity && i <= node->count);
     move_entries(node, i + 1, node, i, node->count - i);
@@ -367,12 +389,14 @@ static struct state_node *add_entry(struct state_node **at, uint32_t i, struct s
     return right;
 }
 
-/* Moves items from the full leaf i to a neighbour, until both have space. Returns false if both are nearly full. */
+/* Moves items from the full leaf i to a neighbour, until both have space. Returns false if both are
+ * nearly full. */
 static bool spill(struct state_node *node, uint32_t i)
 {
     struct state_node **children = children_of(node), *full = children[i];
     bool left = i > 0 && children[i - 1]->count <= NODE_MAX - SPILL_FREE_MIN;
-    if (!left && (i + 1 == node->count || children[i + 1]->count > NODE_MAX - SPILL_FREE_MIN)) return false;
+    if (!left && (i + 1 == node->count || children[i + 1]->count > NODE_MAX - SPILL_FREE_MIN))
+        return false;
     struct state_node *other = children[left ? i - 1 : i + 1];
     PREFETCH_ITEMS(full);
     uint32_t moved = (NODE_MAX - other->count) / 2u, kept = NODE_MAX - moved;
@@ -396,7 +420,8 @@ static struct state_node *insert_below(struct state_node **at, struct state_item
     if (node->height == 0) return add_entry(at, i, item, NULL);
     if (i > 0) i--;
     PREFETCH_NODE(children_of(node)[i]);
-    if (node->height == 1 && children_of(node)[i]->count == NODE_MAX && spill(node, i)) return insert_below(at, item);
+    if (node->height == 1 && children_of(node)[i]->count == NODE_MAX && spill(node, i))
+        return insert_below(at, item);
     node->total++;
     struct state_node *right = insert_below(&children_of(node)[i], item);
     set_item(node, i, items_of(children_of(node)[i])[0]);
@@ -410,7 +435,8 @@ void btree_insert(struct state_node **root, struct state_item *item)
     raise_root(root, insert_below(root, item));
 }
 
-/* Follows the right edge without comparing keys. A full node stays full, and a new one begins after it. */
+/* Follows the right edge without comparing keys. A full node stays full, and a new one begins after
+ * it. */
 static struct state_node *append_below(struct state_node **at, struct state_item *item)
 {
     struct state_node *node = *at;
@@ -423,7 +449,8 @@ void btree_append(struct state_node **root, struct state_item *item)
 {
     if (!*root) *root = node_new(0, NODE_FIRST);
     struct state_node *leaf = *root;
-    for (; leaf->height > 0; leaf = children_of(leaf)[leaf->count - 1]) leaf->total++;
+    for (; leaf->height > 0; leaf = children_of(leaf)[leaf->count - 1])
+        leaf->total++;
     if (leaf->count == leaf->capacity || leaf->prefix > 0) {
         raise_root(root, append_below(root, item));
         return;

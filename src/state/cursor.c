@@ -1,8 +1,9 @@
 /*
- * Iterating in key order: integers below 1 (tree), 1..span (array), integers after it (tree), strings (tree).
+ * Iterating in key order: integers below 1 (tree), 1..span (array), integers after it (tree),
+ * strings (tree).
  *
- * A step continues where the last one ended. Only if the set of keys has changed since, or between tree and array, it
- * searches for the last key again.
+ * A step continues where the last one ended. Only if the set of keys has changed since, or between
+ * tree and array, it searches for the last key again.
  */
 #include "state/internal.h"
 
@@ -28,12 +29,13 @@ static struct found in_tree(struct btree_position position)
 }
 
 /* Finds the nearer of the next key in the tree and the next in the array. */
-static struct found seek_integer(const struct state_table *table, const struct state_key *key, bool beyond,
-                                 bool reverse)
+static struct found seek_integer(const struct state_table *table, const struct state_key *key,
+                                 bool beyond, bool reverse)
 {
     struct found tree = in_tree(btree_seek(table->integers, key, beyond, reverse));
     int64_t span = table->span, at = reverse ? span : 1;
-    if (key && !reverse && key->integer >= 1) at = key->integer > span ? span + 1 : key->integer + beyond;
+    if (key && !reverse && key->integer >= 1)
+        at = key->integer > span ? span + 1 : key->integer + beyond;
     if (key && reverse && key->integer <= span) at = key->integer < 1 ? 0 : key->integer - beyond;
     at = array_seek(table, at, reverse);
     if (at < 1 || at > span) return tree;
@@ -42,7 +44,8 @@ static struct found seek_integer(const struct state_table *table, const struct s
 }
 
 /* Finds the first key at or beyond `key` in the cursor's direction; null: from the beginning. */
-static struct found seek(const struct state_table *table, const struct state_key *key, bool beyond, bool reverse)
+static struct found seek(const struct state_table *table, const struct state_key *key, bool beyond,
+                         bool reverse)
 {
     if (!reverse) {
         struct found found = {0};
@@ -50,7 +53,8 @@ static struct found seek(const struct state_table *table, const struct state_key
             found = seek_integer(table, key, beyond, false);
             key = NULL;
         }
-        return found.item || found.index ? found : in_tree(btree_seek(table->strings, key, beyond, false));
+        return found.item || found.index ? found
+                                         : in_tree(btree_seek(table->strings, key, beyond, false));
     }
     if (!key || key->is_string) {
         struct found found = in_tree(btree_seek(table->strings, key, beyond, true));
@@ -70,17 +74,21 @@ static struct found step(const struct state_cursor *cursor)
         if (next < 1 || next > table->length) next = array_seek(table, next, reverse);
         if (next >= 1 && next <= table->span) return in_array(next);
     } else if (cursor->leaf && cursor->revision == table->revision) {
-        struct found found = in_tree(btree_step((struct btree_position){cursor->leaf, cursor->at}, reverse));
-        if (found.item && (last.is_string || (item_key(found.item).integer < 1) == (last.integer < 1))) return found;
+        struct found found =
+            in_tree(btree_step((struct btree_position){cursor->leaf, cursor->at}, reverse));
+        if (found.item &&
+            (last.is_string || (item_key(found.item).integer < 1) == (last.integer < 1)))
+            return found;
     }
     return seek(table, &cursor->last, true, reverse);
 }
 
 /* ---- where to begin ---- */
 
-/* In reverse, the cursor begins before the smallest string above all strings with the prefix: that is the prefix with
- * its last byte below 255 increased by one, and cut there. */
-static struct found first_with_prefix(const struct state_table *table, const struct state_range *range)
+/* In reverse, the cursor begins before the smallest string above all strings with the prefix: that
+ * is the prefix with its last byte below 255 increased by one, and cut there. */
+static struct found first_with_prefix(const struct state_table *table,
+                                      const struct state_range *range)
 {
     struct state_key begin = state_key_string(range->prefix);
     if (!range->reverse) {
@@ -88,14 +96,16 @@ static struct found first_with_prefix(const struct state_table *table, const str
         return seek(table, &begin, false, false);
     }
     size_t size = range->prefix.size;
-    while (size > 0 && range->prefix.data[size - 1] == 0xff) size--;
+    while (size > 0 && range->prefix.data[size - 1] == 0xff)
+        size--;
     if (size == 0) return seek(table, range->to, false, true);
     uint8_t *above = memory_alloc(size);
     memcpy(above, range->prefix.data, size);
     above[size - 1]++;
     begin = state_key_string(slice_of(above, size));
     bool lower = range->to && state_key_compare(*range->to, begin) < 0;
-    struct found found = lower ? seek(table, range->to, false, true) : seek(table, &begin, true, true);
+    struct found found =
+        lower ? seek(table, range->to, false, true) : seek(table, &begin, true, true);
     memory_free(above);
     return found;
 }
@@ -119,7 +129,8 @@ static bool in_range(const struct state_range *range, struct state_key key)
 
 /* ---- iterating ---- */
 
-void state_scan(struct state_cursor *cursor, const struct state_table *table, const struct state_range *range)
+void state_scan(struct state_cursor *cursor, const struct state_table *table,
+                const struct state_range *range)
 {
     *cursor = (struct state_cursor){.table = table};
     if (range) cursor->range = *range;
@@ -129,7 +140,8 @@ struct state_slot scan_next(struct state_cursor *cursor, struct state_key *key)
 {
     if (cursor->ended) return (struct state_slot){.type = STATE_NIL};
     struct found found = cursor->begun ? step(cursor) : first(cursor->table, &cursor->range);
-    const struct state_key next = found.item ? item_key(found.item) : state_key_integer(found.index);
+    const struct state_key next =
+        found.item ? item_key(found.item) : state_key_integer(found.index);
     cursor->ended = (!found.item && found.index == 0) || !in_range(&cursor->range, next);
     if (cursor->ended) return (struct state_slot){.type = STATE_NIL};
     cursor->begun = true;
@@ -141,9 +153,10 @@ struct state_slot scan_next(struct state_cursor *cursor, struct state_key *key)
     return found.item ? item_slot(found.item) : *array_slot(cursor->table, found.index);
 }
 
-/* Steps forward in a view; `at` is the offset of the next field. After the view was expanded, step searches for the
- * last key. */
-static bool next_in_view(struct state_cursor *cursor, struct state_key *key, struct state_value *value)
+/* Steps forward in a view; `at` is the offset of the next field. After the view was expanded, step
+ * searches for the last key. */
+static bool next_in_view(struct state_cursor *cursor, struct state_key *key,
+                         struct state_value *value)
 {
     const struct packed *packed = cursor->table->packed;
     struct packed_reader reader = packed_read(packed);
@@ -162,14 +175,16 @@ static bool next_in_view(struct state_cursor *cursor, struct state_key *key, str
     return false;
 }
 
-INLINE_CALLS bool state_scan_next(struct state_cursor *cursor, struct state_key *key, struct state_value *value)
+INLINE_CALLS bool state_scan_next(struct state_cursor *cursor, struct state_key *key,
+                                  struct state_value *value)
 {
     const struct state_table *table = cursor->table;
     if (table->is_view && !cursor->range.reverse) return next_in_view(cursor, key, value);
     if (table->is_view) view_expand((struct state_table *)table); /* its content stays the same */
     struct state_slot slot = scan_next(cursor, key);
     if (slot.type == SLOT_PACKED) {
-        *value = state_of_table(view_open(table, *key, btree_item((struct btree_position){cursor->leaf, cursor->at})));
+        *value = state_of_table(
+            view_open(table, *key, btree_item((struct btree_position){cursor->leaf, cursor->at})));
     } else if (slot.type != STATE_NIL) {
         *value = slot_value(&slot);
     }
@@ -181,10 +196,12 @@ INLINE_CALLS bool state_scan_next(struct state_cursor *cursor, struct state_key 
 uint64_t state_keys_below(const struct state_table *table, struct state_key key, bool including)
 {
     if (table->is_view) view_expand((struct state_table *)table);
-    if (key.is_string) return table->count - table->string_keys + btree_rank(table->strings, key, including);
+    if (key.is_string)
+        return table->count - table->string_keys + btree_rank(table->strings, key, including);
     uint64_t slots = key.integer < 1 ? 0 : (uint64_t)key.integer - !including;
     if (slots > table->span) slots = table->span;
-    return slots - btree_rank(table->holes, key, including) + btree_rank(table->integers, key, including);
+    return slots - btree_rank(table->holes, key, including) +
+           btree_rank(table->integers, key, including);
 }
 
 struct state_key state_key_at(const struct state_table *table, uint64_t below)
@@ -194,6 +211,7 @@ struct state_key state_key_at(const struct state_table *table, uint64_t below)
     if (at >= integers) return item_key(btree_select(table->strings, at - integers));
     uint32_t before = btree_rank(table->integers, state_key_integer(1), false),
              values = table->span - table->hole_count;
-    if (at >= before && at - before < values) return state_key_integer(btree_absent(table->holes, at - before + 1));
+    if (at >= before && at - before < values)
+        return state_key_integer(btree_absent(table->holes, at - before + 1));
     return item_key(btree_select(table->integers, at < before ? at : at - values));
 }

@@ -1,4 +1,5 @@
-/* Encoding the tree as canonical msgpack, and reading single keys and values. VALUE_DEPTH_MAX bounds the recursion. */
+/* Encoding the tree as canonical msgpack, and reading single keys and values. VALUE_DEPTH_MAX
+ * bounds the recursion. */
 #include "state/internal.h"
 
 void state_encode(const struct state_table *table, struct buffer *out)
@@ -66,8 +67,10 @@ void state_encode_value(struct state_value value, struct buffer *out)
 
 const char *key_of_item(const struct mp_item *item, struct state_key *key)
 {
-    if (item->type != MP_STRING && item->type != MP_INTEGER) return "a key is neither a string nor an integer";
-    *key = item->type == MP_STRING ? state_key_string(item->string) : state_key_integer(item->integer);
+    if (item->type != MP_STRING && item->type != MP_INTEGER)
+        return "a key is neither a string nor an integer";
+    *key =
+        item->type == MP_STRING ? state_key_string(item->string) : state_key_integer(item->integer);
     return NULL;
 }
 

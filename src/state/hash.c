@@ -1,14 +1,17 @@
 /*
- * The hash of the tree, which depends on the content alone. Every value has a digest. That of a table is a sum modulo
- * the prime 2^61 - 1: a constant for its kind, and a term for each key, which is the key's factor times the value's
- * digest. So a change costs one multiplication for each table from there up to the root.
+ * The hash of the tree, which depends on the content alone. Every value has a digest. That of a
+ * table is a sum modulo the prime 2^61 - 1: a constant for its kind, and a term for each key, which
+ * is the key's factor times the value's digest. So a change costs one multiplication for each table
+ * from there up to the root.
  *
- * Each depth has a base, and the factor of the index i is base^i. So when all elements of a list move by one place, one
- * multiplication updates their sum. The factor of any other key is a hash of the key and the depth.
+ * Each depth has a base, and the factor of the index i is base^i. So when all elements of a list
+ * move by one place, one multiplication updates their sum. The factor of any other key is a hash of
+ * the key and the depth.
  *
- * The root's digest is thus a polynomial in those bases and hashes, with one monomial for each path. Two different
- * trees collide with a chance of at most its degree in 2^61 (the Schwartz-Zippel lemma), which is 2^-41 for a list of a
- * million. Modulo 2^64, some lists would collide for every base. Like XXH3, this detects accidents, not forgery.
+ * The root's digest is thus a polynomial in those bases and hashes, with one monomial for each
+ * path. Two different trees collide with a chance of at most its degree in 2^61 (the
+ * Schwartz-Zippel lemma), which is 2^-41 for a list of a million. Modulo 2^64, some lists would
+ * collide for every base. Like XXH3, this detects accidents, not forgery.
  */
 #include "state/internal.h"
 
@@ -41,12 +44,15 @@ static uint64_t add(uint64_t a, uint64_t b)
     return a + b >= PRIME ? a + b - PRIME : a + b;
 }
 
-/* The operands are split at bit 31, because 32-bit platforms have no wider integer. 2^61 is 1 modulo PRIME. */
+/* The operands are split at bit 31, because 32-bit platforms have no wider integer. 2^61 is 1
+ * modulo PRIME. */
 static uint64_t multiply(uint64_t a, uint64_t b)
 {
-    const uint64_t a_high = a >> 31, a_low = a & 0x7fffffff, b_high = b >> 31, b_low = b & 0x7fffffff;
+    const uint64_t a_high = a >> 31, a_low = a & 0x7fffffff, b_high = b >> 31,
+                   b_low = b & 0x7fffffff;
     const uint64_t middle = a_high * b_low + a_low * b_high;
-    const uint64_t sum = 2 * a_high * b_high + (middle >> 30) + ((middle & 0x3fffffff) << 31) + a_low * b_low;
+    const uint64_t sum =
+        2 * a_high * b_high + (middle >> 30) + ((middle & 0x3fffffff) << 31) + a_low * b_low;
     return add(sum >> 61, sum & PRIME);
 }
 
@@ -57,7 +63,8 @@ __attribute__((constructor)) static void fill_bases(void)
         uint64_t base = hash_pair(PRIME, depth) & PRIME, step = base, inverse = 1;
         for (unsigned i = 0; i < 4; i++) {
             uint64_t *powers = bases[depth].powers[i], power = 1;
-            for (unsigned j = 0; j < 256; j++, power = multiply(power, step)) powers[j] = power;
+            for (unsigned j = 0; j < 256; j++, power = multiply(power, step))
+                powers[j] = power;
             step = power;
         }
         for (uint64_t bits = PRIME - 2; bits > 0; bits >>= 1, base = multiply(base, base))
@@ -75,17 +82,21 @@ uint64_t sum_add(uint64_t sum, uint64_t factor, uint64_t digest)
 
 static uint64_t index_factor(int64_t index, unsigned depth)
 {
-    if (index < 1 || index > UINT32_MAX) return hash_pair(INTEGER_KEY + depth, (uint64_t)index) & PRIME;
+    if (index < 1 || index > UINT32_MAX)
+        return hash_pair(INTEGER_KEY + depth, (uint64_t)index) & PRIME;
     uint64_t factor = bases[depth - 1].powers[0][index & 255];
-    for (unsigned i = 1; (index >>= 8) > 0; i++) factor = multiply(factor, bases[depth - 1].powers[i][index & 255]);
+    for (unsigned i = 1; (index >>= 8) > 0; i++)
+        factor = multiply(factor, bases[depth - 1].powers[i][index & 255]);
     return factor;
 }
 
-/* The seeds of two depths must be far apart. XXH3 combines a seed with the bytes before it mixes them, so "k10" with
- * one seed has the same hash as "k11" with the next, and two paths would share a monomial. */
+/* The seeds of two depths must be far apart. XXH3 combines a seed with the bytes before it mixes
+ * them, so "k10" with one seed has the same hash as "k11" with the next, and two paths would share
+ * a monomial. */
 uint64_t key_factor(struct state_key key, unsigned depth)
 {
-    if (key.is_string) return hash_seeded(key.string.data, key.string.size, STRING_KEY * depth) & PRIME;
+    if (key.is_string)
+        return hash_seeded(key.string.data, key.string.size, STRING_KEY * depth) & PRIME;
     return index_factor(key.integer, depth);
 }
 
@@ -122,7 +133,8 @@ INLINE_CALLS static uint64_t packed_digest(const struct packed *packed, unsigned
     struct state_field field;
     struct packed_reader reader = packed_read(packed);
     uint64_t sum = kind_digest(reader.object ? KIND_OBJECT : KIND_ARRAY);
-    while (packed_next(&reader, &field)) sum = sum_add(sum, key_factor(field.key, depth), plain_digest(&field.value));
+    while (packed_next(&reader, &field))
+        sum = sum_add(sum, key_factor(field.key, depth), plain_digest(&field.value));
     return sum;
 }
 
@@ -130,21 +142,24 @@ uint64_t slot_digest(const struct state_slot *slot, unsigned depth)
 {
     if (slot->type == SLOT_PACKED) return packed_digest(slot->packed, depth + 1);
     if (slot->type == STATE_TABLE)
-        return slot->table->is_view ? packed_digest(slot->table->packed, depth + 1) : slot->table->digest;
+        return slot->table->is_view ? packed_digest(slot->table->packed, depth + 1)
+                                    : slot->table->digest;
     const struct state_value value = slot_value(slot);
     return plain_digest(&value);
 }
 
 /* ---- changes ---- */
 
-INLINE_CALLS void term_add(struct state_table *table, struct state_key key, const struct state_slot *slot)
+INLINE_CALLS void term_add(struct state_table *table, struct state_key key,
+                           const struct state_slot *slot)
 {
     uint64_t factor = key_factor(key, table->depth), *sum = &table->sums[key.is_string];
     if (slot->type == STATE_TABLE) slot->table->factor = factor;
     *sum = sum_add(*sum, factor, slot_digest(slot, table->depth));
 }
 
-INLINE_CALLS void term_subtract(struct state_table *table, struct state_key key, const struct state_slot *slot)
+INLINE_CALLS void term_subtract(struct state_table *table, struct state_key key,
+                                const struct state_slot *slot)
 {
     uint64_t factor = key_factor(key, table->depth), *sum = &table->sums[key.is_string];
     *sum = sum_add(*sum, factor, PRIME - slot_digest(slot, table->depth));
@@ -160,10 +175,13 @@ void rehash(struct state *state, struct state_table *table)
 {
     if (table->status != TABLE_ATTACHED) return;
     uint64_t change = add(digest_of_sums(table), PRIME - table->digest);
-    for (struct state_table *parent; (parent = (struct state_table *)table->parent); table = parent) {
+    for (struct state_table *parent; (parent = (struct state_table *)table->parent);
+         table = parent) {
         const bool is_string = table->key.is_string;
         table->digest = add(table->digest, change);
-        change = multiply(change, is_string ? table->factor : index_factor(table_key(table).integer, parent->depth));
+        change =
+            multiply(change, is_string ? table->factor
+                                       : index_factor(table_key(table).integer, parent->depth));
         parent->sums[is_string] = add(parent->sums[is_string], change);
     }
     state->hash -= table->factor * table->digest;
@@ -173,7 +191,8 @@ void rehash(struct state *state, struct state_table *table)
 
 /* ---- paths, which name tables and keys for observers ---- */
 
-/* A path is a hash with the depth in its highest bits. A string key enters by its factor, which a table stores. */
+/* A path is a hash with the depth in its highest bits. A string key enters by its factor, which a
+ * table stores. */
 static uint64_t path_join(uint64_t path, uint64_t key)
 {
     return ((path >> PATH_BITS) + 1) << PATH_BITS | hash_pair(path, key) >> (64 - PATH_BITS);
@@ -181,14 +200,16 @@ static uint64_t path_join(uint64_t path, uint64_t key)
 
 uint64_t path_below(uint64_t path, struct state_key key)
 {
-    return path_join(path, key.is_string ? key_factor(key, (unsigned)(path >> PATH_BITS)) : (uint64_t)key.integer);
+    return path_join(path, key.is_string ? key_factor(key, (unsigned)(path >> PATH_BITS))
+                                         : (uint64_t)key.integer);
 }
 
 uint64_t state_table_path(const struct state_table *table)
 {
     if (!table->parent) return table->factor;
     const struct state_key key = table_key(table);
-    return path_join(state_table_path(table->parent), key.is_string ? table->factor : (uint64_t)key.integer);
+    return path_join(state_table_path(table->parent),
+                     key.is_string ? table->factor : (uint64_t)key.integer);
 }
 
 /* ---- attaching and detaching ---- */
@@ -221,7 +242,8 @@ void root_attach(struct state *state, struct state_table *root, uint64_t path)
     state->hash += root->factor * root->digest;
 }
 
-void value_attach(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot)
+void value_attach(struct state *state, struct state_table *table, struct state_key key,
+                  const struct state_slot *slot)
 {
     if (slot->type == STATE_TABLE) {
         subtree_attach(state, slot->table, table->depth + 1u);
@@ -251,7 +273,8 @@ void root_detach(struct state *state, struct state_table *root)
     visit_detach(root->key, &(struct state_slot){.type = STATE_TABLE, .table = root}, state);
 }
 
-void value_detach(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot)
+void value_detach(struct state *state, struct state_table *table, struct state_key key,
+                  const struct state_slot *slot)
 {
     term_subtract(table, key, slot);
     visit_detach(key, (struct state_slot *)slot, state);
@@ -262,7 +285,8 @@ static void visit_mark_deleted(struct state_key key, struct state_slot *slot, vo
     if (slot->type == STATE_TABLE) subtree_mark_deleted(slot->table, context, key);
 }
 
-void subtree_mark_deleted(struct state_table *table, const struct state_table *parent, struct state_key key)
+void subtree_mark_deleted(struct state_table *table, const struct state_table *parent,
+                          struct state_key key)
 {
     assert(parent->depth < VALUE_DEPTH_MAX);
     table->status = TABLE_DELETED;

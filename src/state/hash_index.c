@@ -1,14 +1,18 @@
 /*
- * The hash index: a hash table of a table's string items, in addition to the tree that orders them, once the tree has
- * more than one leaf. A lookup then reads one bucket and one item instead of descending.
+ * The hash index: a hash table of a table's string items, in addition to the tree that orders them,
+ * once the tree has more than one leaf. A lookup then reads one bucket and one item instead of
+ * descending.
  *
- * A bucket is a cache line with seven items and seven bits of each one's hash. An item whose bucket is full goes to the
- * next one with a free slot. Each bucket counts the items that went past it, so a search knows where to end.
+ * A bucket is a cache line with seven items and seven bits of each one's hash. An item whose bucket
+ * is full goes to the next one with a free slot. Each bucket counts the items that went past it, so
+ * a search knows where to end.
  *
- * The table grows in small steps with every change, because growing at once would stall the node. First the new buckets
- * are cleared, which touches their pages one after the other. Then the items move.
+ * The table grows in small steps with every change, because growing at once would stall the node.
+ * First the new buckets are cleared, which touches their pages one after the other. Then the items
+ * move.
  *
- * Nothing here is visible outside: neither the order nor the seed (two addresses, against prepared collisions).
+ * Nothing here is visible outside: neither the order nor the seed (two addresses, against prepared
+ * collisions).
  */
 #include "state/internal.h"
 
@@ -24,7 +28,8 @@
 #define MANY_PASSED   (255 * ONE_PASSED) /* the count stays there */
 
 struct bucket {
-    uint64_t tags; /* a byte for each slot, 0: free. The highest byte counts the items that went past */
+    /* a byte for each slot, 0: free. The highest byte counts the items that went past */
+    uint64_t tags;
     struct state_item *items[SLOTS];
 };
 
@@ -46,7 +51,8 @@ struct hash_index {
 static struct buckets buckets_new(size_t count)
 {
     size_t size = count * sizeof(struct bucket);
-    return (struct buckets){size < MEMORY_HUGE_PAGE ? pool_alloc(size) : memory_map(size, true), count};
+    return (struct buckets){size < MEMORY_HUGE_PAGE ? pool_alloc(size) : memory_map(size, true),
+                            count};
 }
 
 static void buckets_free(struct buckets *buckets)
@@ -58,7 +64,8 @@ static void buckets_free(struct buckets *buckets)
 
 static uint64_t hash_of(const struct hash_index *index, struct slice key)
 {
-    return hash_seeded(key.data, key.size, (uintptr_t)index ^ (uint64_t)(uintptr_t)hash_index_new << 24);
+    return hash_seeded(key.data, key.size,
+                       (uintptr_t)index ^ (uint64_t)(uintptr_t)hash_index_new << 24);
 }
 
 static uint64_t tag_of(uint64_t hash)
@@ -128,24 +135,29 @@ static bool take(struct buckets *in, uint64_t hash, struct slice key)
 
 /* ---- growing ---- */
 
-/* Doubles the buckets, or approaches the size for the announced items, so that few of them ever move. */
+/* Doubles the buckets, or approaches the size for the announced items, so that few of them ever
+ * move. */
 static void grow(struct hash_index *index, uint32_t announced)
 {
     size_t count = announced / 9 * 2, current = index->current.count;
-    while (count > current * GROWTH_MAX) count /= GROWTH_MAX / 2;
+    while (count > current * GROWTH_MAX)
+        count /= GROWTH_MAX / 2;
     assert(!index->previous.at);
     index->next = buckets_new(count > current * 2 ? count : current * 2);
     index->done = 0;
 }
 
-/* Clears a part of the new buckets. All are clear before the current ones have gained an eighth of an item each. */
+/* Clears a part of the new buckets. All are clear before the current ones have gained an eighth of
+ * an item each. */
 static void clear_some(struct hash_index *index)
 {
-    size_t count = index->next.count * 8 / index->current.count, left = index->next.count - index->done;
+    size_t count = index->next.count * 8 / index->current.count,
+           left = index->next.count - index->done;
     memset(index->next.at + index->done, 0, (count < left ? count : left) * sizeof(struct bucket));
     index->done += count;
     if (count < left) return;
-    *index = (struct hash_index){.current = index->next, .previous = index->current, .count = index->count};
+    *index = (struct hash_index){
+        .current = index->next, .previous = index->current, .count = index->count};
 }
 
 /* An emptied bucket keeps its count, so that searching past it still works. */
@@ -161,7 +173,8 @@ static void move_some(struct hash_index *index)
         }
         bucket->tags &= MANY_PASSED;
     }
-    for (unsigned i = 0; i < count; i++) put(&index->current, hash_of(index, item_bytes(items[i])), items[i]);
+    for (unsigned i = 0; i < count; i++)
+        put(&index->current, hash_of(index, item_bytes(items[i])), items[i]);
     if (index->done == index->previous.count) buckets_free(&index->previous);
 }
 
@@ -179,7 +192,8 @@ struct hash_index *hash_index_new(const struct state_node *root)
     *index = (struct hash_index){.current = buckets_new(BUCKETS_FIRST)};
     memset(index->current.at, 0, BUCKETS_FIRST * sizeof(struct bucket));
     struct btree_position at = btree_seek(root, NULL, false, false);
-    for (; at.leaf; at = btree_step(at, false)) hash_index_insert(index, btree_item(at), 0);
+    for (; at.leaf; at = btree_step(at, false))
+        hash_index_insert(index, btree_item(at), 0);
     return index;
 }
 

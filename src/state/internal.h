@@ -1,11 +1,13 @@
 /*
  * What the files of this folder share: the structure of a table.
  *
- * A table keeps the keys 1..span in an array and every other key as an item, one allocation each, in one of two
- * B+trees: integers and strings (many strings are also found by hash). The array always holds the run 1..n, the keys
- * before the first gap. It may hold later keys too, so that deleting an element moves no others: see array.c.
+ * A table keeps the keys 1..span in an array and every other key as an item, one allocation each,
+ * in one of two B+trees: integers and strings (many strings are also found by hash). The array
+ * always holds the run 1..n, the keys before the first gap. It may hold later keys too, so that
+ * deleting an element moves no others: see array.c.
  *
- * A small table without tables in it is usually stored as bytes, inside the item of its key: see views.c.
+ * A small table without tables in it is usually stored as bytes, inside the item of its key: see
+ * views.c.
  */
 #ifndef MOONCLAVE_STATE_INTERNAL_H
 #define MOONCLAVE_STATE_INTERNAL_H
@@ -26,10 +28,12 @@ static inline size_t pool_round(size_t size)
 }
 
 /* ---- the parts of state_size and state_weight ---- */
-/* Approximate memory in bytes, besides that of strings (README.md). With its key, no value counts less than its
- * msgpack. Frozen: every node uses these numbers to decide whether the state may grow. */
-#define RECORD_SIZE       8   /* a packed record, empty */
-#define RECORD_FIELD_SIZE 10  /* a field of it. All numbers count alike, so that counting never grows the state */
+/* Approximate memory in bytes, besides that of strings (README.md). With its key, no value counts
+ * less than its msgpack. Frozen: every node uses these numbers to decide whether the state may
+ * grow. */
+#define RECORD_SIZE 8 /* a packed record, empty */
+/* a field of it. All numbers count alike, so that counting never grows the state */
+#define RECORD_FIELD_SIZE 10
 #define TABLE_SIZE        224 /* any other table, empty */
 #define RUN_SIZE          24  /* an element of the run: its slot, and the array's reserve */
 #define ITEM_SIZE         56  /* any other element: its item, and its entry in the tree */
@@ -55,15 +59,17 @@ struct packed {
     uint8_t bytes[];
 };
 
-/* Packs fields that are in the order of their keys. Returns null if they are not a record of that kind. */
+/* Packs fields that are in the order of their keys. Returns null if they are not a record of that
+ * kind. */
 struct packed *packed_new(const struct state_field *fields, unsigned count, bool object);
 struct packed *packed_copy(const struct packed *packed);
 void packed_free(struct packed *packed); /* null is allowed */
 struct state_value packed_get(const struct packed *packed, struct state_key key);
-/* Gives a key another value in place, and returns the previous field in *old. Returns false, and changes nothing,
- * unless the key exists and both values are encoded in the same number of bytes and are not strings. So the record
- * keeps its weight, and borrowed strings stay as they are. */
-bool packed_overwrite(struct packed *packed, const struct state_field *field, struct state_field *old);
+/* Gives a key another value in place, and returns the previous field in *old. Returns false, and
+ * changes nothing, unless the key exists and both values are encoded in the same number of bytes
+ * and are not strings. So the record keeps its weight, and borrowed strings stay as they are. */
+bool packed_overwrite(struct packed *packed, const struct state_field *field,
+                      struct state_field *old);
 static inline size_t packed_size(const struct packed *packed)
 {
     return sizeof *packed + packed->size;
@@ -88,16 +94,19 @@ static inline struct packed_reader packed_read(const struct packed *packed)
     return reader;
 }
 
-bool packed_read_value(struct mp_reader *bytes, struct state_value *value); /* the slow path of packed_next */
+/* the slow path of packed_next */
+bool packed_read_value(struct mp_reader *bytes, struct state_value *value);
 
-/* Reads the next field, and borrows its strings. Returns false at the end, or if no whole plain field follows. */
+/* Reads the next field, and borrows its strings. Returns false at the end, or if no whole plain
+ * field follows. */
 MP_INLINE bool packed_next(struct packed_reader *reader, struct state_field *field)
 {
     struct mp_reader *bytes = &reader->bytes;
     if (reader->done == reader->count) return false;
     field->key.is_string = reader->object;
     field->key.integer = ++reader->done;
-    if (reader->object && !mp_try_string(bytes, &field->key.string) && !mp_read_string(bytes, &field->key.string))
+    if (reader->object && !mp_try_string(bytes, &field->key.string) &&
+        !mp_read_string(bytes, &field->key.string))
         return false;
     field->value.type = STATE_STRING;
     if (mp_try_string(bytes, &field->value.string)) return true;
@@ -127,10 +136,12 @@ struct state_slot {
     };
 };
 
-struct state_slot slot_of(struct state_value value);        /* copies a string, takes ownership of a table */
-void slot_deinit(struct state_slot *slot);                  /* frees what it owns, including tables */
-uint64_t slot_bytes(const struct state_slot *slot);         /* what state_written counts for the value */
-uint64_t slot_size(const struct state_slot *slot);          /* state_size_deep of a table; 0 for other values */
+/* copies a string, takes ownership of a table */
+struct state_slot slot_of(struct state_value value);
+void slot_deinit(struct state_slot *slot);          /* frees what it owns, including tables */
+uint64_t slot_bytes(const struct state_slot *slot); /* what state_written counts for the value */
+/* state_size_deep of a table; 0 for other values */
+uint64_t slot_size(const struct state_slot *slot);
 struct state_slot slot_copy(const struct state_slot *slot); /* of a table only the pointer */
 void text_free(struct state_text *text);
 
@@ -148,18 +159,22 @@ static inline struct state_value slot_value(const struct state_slot *slot)
 struct state_item {
     uint32_t size;       /* of the key */
     uint16_t value_size; /* bytes reserved for the value */
-    uint8_t type;        /* a slot's type, stored with that slot's 8 bytes; or ITEM_PACKED, with the record */
+    /* a slot's type, stored with that slot's 8 bytes; or ITEM_PACKED, with the record */
+    uint8_t type;
     bool is_string;
-    uint8_t bytes[]; /* the value, then the key: a string's bytes, or 8 bytes that sort like the integers */
+    /* the value, then the key: a string's bytes, or 8 bytes that sort like the integers */
+    uint8_t bytes[];
 };
 
 struct state_item *item_new(struct state_key key, struct state_slot slot);
-void item_free(struct state_item *item);                        /* with its value; null is allowed */
-struct state_slot item_take(struct state_item *item);           /* leaves NIL */
-void item_set(struct state_item *item, struct state_slot slot); /* takes the slot; does not free the old value */
-bool item_fits(const struct state_item *item);                  /* value_size suits the value */
+void item_free(struct state_item *item);              /* with its value; null is allowed */
+struct state_slot item_take(struct state_item *item); /* leaves NIL */
+/* takes the slot; does not free the old value */
+void item_set(struct state_item *item, struct state_slot slot);
+bool item_fits(const struct state_item *item); /* value_size suits the value */
 
-/* Integer keys are stored big-endian with the sign bit inverted, so that the bytes sort like the integers. */
+/* Integer keys are stored big-endian with the sign bit inverted, so that the bytes sort like the
+ * integers. */
 static inline void integer_key_write(uint8_t bytes[8], int64_t integer)
 {
     put_u64(bytes, __builtin_bswap64((uint64_t)(integer ^ INT64_MIN)));
@@ -176,20 +191,23 @@ static inline struct slice item_bytes(const struct state_item *item)
 static inline struct state_key item_key(const struct state_item *item)
 {
     struct slice bytes = item_bytes(item);
-    return item->is_string ? state_key_string(bytes) : state_key_integer(integer_key_read(bytes.data));
+    return item->is_string ? state_key_string(bytes)
+                           : state_key_integer(integer_key_read(bytes.data));
 }
 static inline struct state_slot item_slot(const struct state_item *item) /* borrows */
 {
-    if (item->type == ITEM_PACKED) return (struct state_slot){.type = SLOT_PACKED, .packed = (void *)item->bytes};
+    if (item->type == ITEM_PACKED)
+        return (struct state_slot){.type = SLOT_PACKED, .packed = (void *)item->bytes};
     struct state_slot slot = {.type = item->type};
     memcpy(&slot.integer, item->bytes, sizeof slot.integer);
     return slot;
 }
 
 /* ---- the B+tree of items (btree.c) ---- */
-/* A node of a B+tree. After the header: heads[capacity], items[capacity], and children[capacity] if height > 0. In an
- * inner node items[i] is the first item under children[i]. A head is the 8 bytes of a key after the prefix that all
- * keys of the node share, so that most comparisons need only the node. */
+/* A node of a B+tree. After the header: heads[capacity], items[capacity], and children[capacity] if
+ * height > 0. In an inner node items[i] is the first item under children[i]. A head is the 8 bytes
+ * of a key after the prefix that all keys of the node share, so that most comparisons need only the
+ * node. */
 struct state_node {
     uint16_t count, capacity;
     uint16_t height;                    /* 0: a leaf */
@@ -201,36 +219,47 @@ struct state_node {
 
 /* A tree is its root node; null when empty. All keys of a tree are of the same type. */
 struct state_item *btree_find(const struct state_node *root, struct state_key key);
-void btree_insert(struct state_node **root, struct state_item *item);            /* its key must not be there */
-struct state_item *btree_remove(struct state_node **root, struct state_key key); /* it must be there */
-void btree_append(struct state_node **root, struct state_item *item);            /* its key is above all others */
+/* its key must not be there */
+void btree_insert(struct state_node **root, struct state_item *item);
+/* it must be there */
+struct state_item *btree_remove(struct state_node **root, struct state_key key);
+/* its key is above all others */
+void btree_append(struct state_node **root, struct state_item *item);
 void btree_free(struct state_node *root, void (*each)(struct state_item *item));
-void btree_replace(struct state_node *root, struct state_item *item); /* replaces the item with that key */
+/* replaces the item with that key */
+void btree_replace(struct state_node *root, struct state_item *item);
 
-/* Returns the cursor's next key and its slot, which the table owns; NIL at the end. Not for views. */
+/* Returns the cursor's next key and its slot, which the table owns; NIL at the end. Not for
+ * views. */
 struct state_slot scan_next(struct state_cursor *cursor, struct state_key *key);
 
 struct btree_position {
     const struct state_node *leaf; /* null: past either end */
     uint32_t at;
 };
-/* Finds the first key at or above `key` (null: the first of all); with `beyond` only above it. In reverse: the last at
- * or below `key`; with `beyond` only below it. */
-struct btree_position btree_seek(const struct state_node *root, const struct state_key *key, bool beyond, bool reverse);
+/* Finds the first key at or above `key` (null: the first of all); with `beyond` only above it. In
+ * reverse: the last at or below `key`; with `beyond` only below it. */
+struct btree_position btree_seek(const struct state_node *root, const struct state_key *key,
+                                 bool beyond, bool reverse);
 struct btree_position btree_step(struct btree_position position, bool reverse);
-struct state_item *btree_item(struct btree_position position);                            /* null: past the end */
-uint32_t btree_rank(const struct state_node *root, struct state_key key, bool including); /* as state_keys_below */
+struct state_item *btree_item(struct btree_position position); /* null: past the end */
+/* as state_keys_below */
+uint32_t btree_rank(const struct state_node *root, struct state_key key, bool including);
 struct state_item *btree_select(const struct state_node *root, uint32_t below);
 /* For a tree of positive integers: returns the nth positive integer that is not in the tree. */
 int64_t btree_absent(const struct state_node *root, int64_t nth);
 
 /* ---- the hash index of string keys (hash_index.c) ---- */
 struct hash_index;
-struct hash_index *hash_index_new(const struct state_node *root); /* with all items of a small tree */
-void hash_index_free(struct hash_index *index);                   /* null is allowed; does not free the items */
-struct state_item **hash_index_find(const struct hash_index *index, struct slice key); /* null: not found */
-void hash_index_prefetch(const struct hash_index *index, struct slice key);            /* prefetches the key's bucket */
-void hash_index_insert(struct hash_index *index, struct state_item *item, uint32_t announced); /* as table_append */
+/* with all items of a small tree */
+struct hash_index *hash_index_new(const struct state_node *root);
+void hash_index_free(struct hash_index *index); /* null is allowed; does not free the items */
+/* null: not found */
+struct state_item **hash_index_find(const struct hash_index *index, struct slice key);
+/* prefetches the key's bucket */
+void hash_index_prefetch(const struct hash_index *index, struct slice key);
+/* as table_append */
+void hash_index_insert(struct hash_index *index, struct state_item *item, uint32_t announced);
 void hash_index_remove(struct hash_index *index, const struct state_item *item);
 
 /* ---- tables (table.c) ---- */
@@ -239,46 +268,55 @@ enum table_status {
     TABLE_LOOSE,    /* being built, in no other table */
     TABLE_HELD,     /* being built, in another table that is being built */
     TABLE_ATTACHED, /* in the tree */
-    TABLE_DELETED,  /* taken out of the tree, but kept, and may be changed, until the transaction ends */
-    TABLE_GONE,     /* its content is freed; the struct stays while referenced */
+    /* taken out of the tree, but kept, and may be changed, until the transaction ends */
+    TABLE_DELETED,
+    TABLE_GONE, /* its content is freed; the struct stays while referenced */
 };
 
 struct state_table {
-    /* The next three fields belong to the hash (hash.c), and are valid while the table is attached and not a view. */
-    uint64_t sums[2];         /* of the terms of its integer keys, and of its string keys */
-    uint64_t digest;          /* as its parent's sum includes it */
-    uint64_t factor;          /* of its key, if that is a string; a view has it too. For a root: its path */
+    /* The next three fields belong to the hash (hash.c), and are valid while the table is attached
+     * and not a view. */
+    uint64_t sums[2]; /* of the terms of its integer keys, and of its string keys */
+    uint64_t digest;  /* as its parent's sum includes it */
+    uint64_t factor;  /* of its key, if that is a string; a view has it too. For a root: its path */
     struct state_slot *array; /* a ring with the keys 1..span: see array_slot */
-    uint64_t origin;          /* how far array_turn has moved the elements towards the front, modulo 2^64 */
+    uint64_t origin; /* how far array_turn has moved the elements towards the front, modulo 2^64 */
     struct state_node *holes; /* the keys in 1..span that have no value */
     uint32_t length, span, capacity, hole_count;
     struct state_node *integers; /* other integers */
     struct state_node *strings;
-    struct hash_index *index;         /* the strings by hash; null while one leaf holds them all */
-    struct overlay *overlay;          /* values that a snapshot still needs (snapshot.c); null: none */
-    struct packed *packed;            /* a view's content; after view_expand only kept for borrowed strings */
-    struct pack_queue *pack_queue;    /* of its tree; null while it is being built */
-    struct state_table *next_queued;  /* in the pack queue */
-    struct state_table **queued;      /* the queue's pointer to this table; null: it is not in the queue */
-    struct state_item *item;          /* while it is queued: the parent's item of a string key, or null if unknown */
+    struct hash_index *index; /* the strings by hash; null while one leaf holds them all */
+    struct overlay *overlay;  /* values that a snapshot still needs (snapshot.c); null: none */
+    struct packed *packed; /* a view's content; after view_expand only kept for borrowed strings */
+    struct pack_queue *pack_queue;   /* of its tree; null while it is being built */
+    struct state_table *next_queued; /* in the pack queue */
+    /* the queue's pointer to this table; null: it is not in the queue */
+    struct state_table **queued;
+    /* while it is queued: the parent's item of a string key, or null if unknown */
+    struct state_item *item;
     const struct state_table *parent; /* where it was put last, once it has been in the tree */
-    struct state_key key;             /* in the parent: see table_key. A string is borrowed from the parent's item */
-    uint64_t string_bytes;            /* of its string keys and string values */
-    uint64_t size;                    /* state_size_deep, while it is attached */
+    /* in the parent: see table_key. A string is borrowed from the parent's item */
+    struct state_key key;
+    uint64_t string_bytes; /* of its string keys and string values */
+    uint64_t size;         /* state_size_deep, while it is attached */
     uint32_t count;
     uint32_t string_keys;
     uint32_t nested; /* how many of the values are tables, packed or not */
     uint32_t references;
     uint32_t tag;
-    uint32_t revision;  /* changes with the set of keys */
-    uint32_t passed;    /* the number of the last snapshot that has written it, or began before it joined */
+    uint32_t revision; /* changes with the set of keys */
+    /* the number of the last snapshot that has written it, or began before it joined */
+    uint32_t passed;
     uint32_t last_undo; /* the number of its last undo record, from 1; 0: none; or UNDO_PINNED */
-    uint32_t owner;     /* DELETED: the number of the undo record that owns it, from 1; 0: it is within another table */
-    uint8_t status;     /* enum table_status */
-    uint8_t depth;      /* in the tree, or before it was taken out */
-    bool object;        /* its kind, whatever keys it has; see state_is_object */
-    bool undecided;     /* see state.h; such a table is never packed */
-    bool is_view; /* it has its counts of keys, but no array, trees or string_bytes; its sums count only changes */
+    /* DELETED: the number of the undo record that owns it, from 1; 0: it is within another table */
+    uint32_t owner;
+    uint8_t status; /* enum table_status */
+    uint8_t depth;  /* in the tree, or before it was taken out */
+    bool object;    /* its kind, whatever keys it has; see state_is_object */
+    bool undecided; /* see state.h; such a table is never packed */
+    /* it has its counts of keys, but no array, trees or string_bytes; its sums count only
+     * changes */
+    bool is_view;
     bool waiting; /* it is queued until a snapshot has ended */
 };
 
@@ -291,24 +329,31 @@ static inline enum table_kind table_kind(const struct state_table *table)
     return table->undecided ? KIND_UNDECIDED : state_is_object(table) ? KIND_OBJECT : KIND_ARRAY;
 }
 
-static inline bool may_be_record(const struct state_table *table) /* It is one if its keys allow that. */
+/* It is one if its keys allow that. */
+static inline bool may_be_record(const struct state_table *table)
 {
-    return table->count <= STATE_FIELDS_MAX && table->nested == 0 && table->string_bytes <= PACKED_STRINGS_MAX;
+    return table->count <= STATE_FIELDS_MAX && table->nested == 0 &&
+           table->string_bytes <= PACKED_STRINGS_MAX;
 }
 
-/* Returns the part of a table's size that it would not have if all its integer keys were in the run. */
+/* Returns the part of a table's size that it would not have if all its integer keys were in the
+ * run. */
 int64_t gap_size(const struct state_table *table);
 /* Adds to the size of an attached table and of all tables above it. `change` is modulo 2^64. */
 static inline void size_add(const struct state_table *table, uint64_t change)
 {
-    for (; table; table = table->parent) ((struct state_table *)table)->size += change;
+    for (; table; table = table->parent)
+        ((struct state_table *)table)->size += change;
 }
 
-/* A table stores an integer key plus its parent's origin, so that array_turn need not visit the tables in a list. */
-static inline void table_set_parent(struct state_table *table, const struct state_table *parent, struct state_key key)
+/* A table stores an integer key plus its parent's origin, so that array_turn need not visit the
+ * tables in a list. */
+static inline void table_set_parent(struct state_table *table, const struct state_table *parent,
+                                    struct state_key key)
 {
     table->parent = parent;
-    table->key = key.is_string ? key : state_key_integer((int64_t)((uint64_t)key.integer + parent->origin));
+    table->key =
+        key.is_string ? key : state_key_integer((int64_t)((uint64_t)key.integer + parent->origin));
 }
 static inline struct state_key table_key(const struct state_table *table)
 {
@@ -320,50 +365,62 @@ static inline struct state_key table_key(const struct state_table *table)
 void table_free(struct state_table *table);
 uint64_t table_bytes(const struct state_table *table); /* what state_written counts for it */
 
-/* The remaining functions are not for views. table_find borrows the value, or returns NIL. The array has no *item. */
-struct state_slot table_find(const struct state_table *table, struct state_key key, struct state_item **item);
+/* The remaining functions are not for views. table_find borrows the value, or returns NIL. The
+ * array has no *item. */
+struct state_slot table_find(const struct state_table *table, struct state_key key,
+                             struct state_item **item);
 /* Stores another form of the value that table_find has found. Does not free the old form. */
-void table_set(struct state_table *table, struct state_key key, struct state_item *item, struct state_slot slot);
-/* Moves the value of a string key to a new item that fits it. Returns the old item, for the caller to free. */
+void table_set(struct state_table *table, struct state_key key, struct state_item *item,
+               struct state_slot slot);
+/* Moves the value of a string key to a new item that fits it. Returns the old item, for the caller
+ * to free. */
 struct state_item *table_refit(struct state_table *table, struct state_item *item);
-/* Puts without undo record or hash. *old gets the previous value (NIL: none), which the caller then owns. Returns a
- * string key's item; null for an integer. */
-struct state_item *table_put(struct state_table *table, struct state_key key, struct state_slot slot,
-                             struct state_slot *old);
-/* Deletes an existing key. The caller owns *old and the returned item of a string key; null for an integer. */
-struct state_item *table_remove(struct state_table *table, struct state_key key, struct state_slot *old);
+/* Puts without undo record or hash. *old gets the previous value (NIL: none), which the caller then
+ * owns. Returns a string key's item; null for an integer. */
+struct state_item *table_put(struct state_table *table, struct state_key key,
+                             struct state_slot slot, struct state_slot *old);
+/* Deletes an existing key. The caller owns *old and the returned item of a string key; null for an
+ * integer. */
+struct state_item *table_remove(struct state_table *table, struct state_key key,
+                                struct state_slot *old);
 /* Undoes the removal of a string key. */
 void table_restore_item(struct state_table *table, struct state_item *item, struct state_slot slot);
 /* Adds a key after all others. `announced`: the expected number of keys. */
-void table_append(struct state_table *table, struct state_key key, struct state_slot slot, uint32_t announced);
+void table_append(struct state_table *table, struct state_key key, struct state_slot slot,
+                  uint32_t announced);
 #define PERMUTED_BYTES 16 /* counted for each element of a permutation */
 /* A visitor may take a table out of a dying one, by setting the slot's type to NIL. */
 typedef void table_visit(struct state_key key, struct state_slot *slot, void *context);
-void table_each(const struct state_table *table, table_visit *visit, void *context); /* the array, then the trees */
+/* the array, then the trees */
+void table_each(const struct state_table *table, table_visit *visit, void *context);
 
 /* ---- the array of a table (array.c) ---- */
 static inline bool array_spans(const struct state_table *table, struct state_key key)
 {
     return !key.is_string && key.integer >= 1 && key.integer <= (int64_t)table->span;
 }
-static inline struct state_slot *array_slot(const struct state_table *table, int64_t key) /* NIL in a hole */
+/* NIL in a hole */
+static inline struct state_slot *array_slot(const struct state_table *table, int64_t key)
 {
     return &table->array[(table->origin + (uint64_t)key - 1) & (table->capacity - 1)];
 }
 /* Adds a key that is a hole, or span + 1. */
 void array_add(struct state_table *table, int64_t key, struct state_slot slot);
-struct state_slot array_remove(struct state_table *table, int64_t key); /* the caller owns the value */
-void array_shrink(struct state_table *table); /* Call this after deleting an integer key from the tree. */
+/* the caller owns the value */
+struct state_slot array_remove(struct state_table *table, int64_t key);
+/* Call this after deleting an integer key from the tree. */
+void array_shrink(struct state_table *table);
 /* Returns the nearest key from `key` on that has a value, or a key outside 1..span. */
 int64_t array_seek(const struct state_table *table, int64_t key, bool reverse);
 void array_permute(struct state_table *table, const uint32_t *from, uint32_t count);
 void array_rotate(struct state_table *table, struct state_rotation rotation);
-/* Moves the first element to the end (`by` is 1) or the last to the front (-1). All integer keys must be 1..n. */
+/* Moves the first element to the end (`by` is 1) or the last to the front (-1). All integer keys
+ * must be 1..n. */
 void array_turn(struct state_table *table, int by);
 
 /* ---- records as tables (views.c) ---- */
-/* The tables that state_pack will try to pack. The queue is separate from its state, because a restore moves all
- * tables to another state. */
+/* The tables that state_pack will try to pack. The queue is separate from its state, because a
+ * restore moves all tables to another state. */
 struct pack_queue {
     struct state *state;
     struct state_table *fresh, *waiting; /* waiting: for the end of a snapshot */
@@ -372,11 +429,14 @@ struct pack_queue {
 
 struct state_table *view_new(struct packed *packed); /* takes it */
 /* Replaces the packed record that table_find has found by a view. */
-struct state_table *view_open(const struct state_table *parent, struct state_key key, struct state_item *item);
+struct state_table *view_open(const struct state_table *parent, struct state_key key,
+                              struct state_item *item);
 void view_expand(struct state_table *view);
-struct state_slot view_close(struct state_table *view);    /* frees the view, and returns its record */
-struct packed *view_pack(const struct state_table *table); /* of an ordinary table; null: it is not a record */
-/* Replaces a table of the pack queue by `packed`, and frees it. Returns the item of a string key, or null. */
+struct state_slot view_close(struct state_table *view); /* frees the view, and returns its record */
+/* of an ordinary table; null: it is not a record */
+struct packed *view_pack(const struct state_table *table);
+/* Replaces a table of the pack queue by `packed`, and frees it. Returns the item of a string key,
+ * or null. */
 struct state_item *view_replace(struct state_table *table, struct packed *packed);
 /* These are called when a table has joined the tree under a parent, or leaves it. */
 void pack_queue_add(struct state_table *table);
@@ -385,7 +445,8 @@ void pack_queue_remove(struct state_table *table);
 /* ---- msgpack's elements (encode.c) ---- */
 void encode_head(bool object, uint64_t count, struct buffer *out); /* of a table */
 void encode_key(struct state_key key, struct buffer *out);
-/* These two return null, or what is wrong. An array or a map becomes a table value without a table. */
+/* These two return null, or what is wrong. An array or a map becomes a table value without a
+ * table. */
 const char *key_of_item(const struct mp_item *item, struct state_key *key);
 const char *value_of_item(const struct mp_item *item, struct state_value *value);
 
@@ -397,35 +458,46 @@ const char *value_of_item(const struct mp_item *item, struct state_value *value)
 uint64_t key_factor(struct state_key key, unsigned depth);
 uint64_t slot_digest(const struct state_slot *slot, unsigned depth);
 uint64_t kind_digest(enum table_kind kind);
-uint64_t sum_add(uint64_t sum, uint64_t factor, uint64_t digest); /* returns the sum with one more term */
+/* returns the sum with one more term */
+uint64_t sum_add(uint64_t sum, uint64_t factor, uint64_t digest);
 /* These two update the sums of a table, when a key gains or loses a value. rehash must follow. */
 void term_add(struct state_table *table, struct state_key key, const struct state_slot *slot);
 void term_subtract(struct state_table *table, struct state_key key, const struct state_slot *slot);
 void terms_turn(struct state_table *table, int by); /* updates the sums after array_turn */
 uint64_t digest_of_sums(const struct state_table *table);
-/* Carries a change of a table's sums or kind up to the state's hash. Does nothing unless the table is attached. */
+/* Carries a change of a table's sums or kind up to the state's hash. Does nothing unless the table
+ * is attached. */
 void rehash(struct state *state, struct state_table *table);
 uint64_t path_below(uint64_t path, struct state_key key);
 /* Attaching adds a root and its content to the state's hash. Detaching subtracts them. */
 void root_attach(struct state *state, struct state_table *root, uint64_t path);
 void root_detach(struct state *state, struct state_table *root);
-/* Marks a table and its nested tables as DELETED, when it is put into a parent that was taken out of the tree. */
-void subtree_mark_deleted(struct state_table *table, const struct state_table *parent, struct state_key key);
-/* These attach and detach any value of a table in the tree; rehash and size_add must follow. For value_attach, a string
- * key must be the one in the table's item. */
-void value_attach(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot);
-void value_detach(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot);
+/* Marks a table and its nested tables as DELETED, when it is put into a parent that was taken out
+ * of the tree. */
+void subtree_mark_deleted(struct state_table *table, const struct state_table *parent,
+                          struct state_key key);
+/* These attach and detach any value of a table in the tree; rehash and size_add must follow. For
+ * value_attach, a string key must be the one in the table's item. */
+void value_attach(struct state *state, struct state_table *table, struct state_key key,
+                  const struct state_slot *slot);
+void value_detach(struct state *state, struct state_table *table, struct state_key key,
+                  const struct state_slot *slot);
 
 /* ---- what the tree tells a snapshot (snapshot.c) ---- */
 /* Will the snapshot write the key's current value? */
-bool snapshot_needs(const struct state_snapshot *snapshot, const struct state_table *table, struct state_key key);
+bool snapshot_needs(const struct state_snapshot *snapshot, const struct state_table *table,
+                    struct state_key key);
 /* May the snapshot have a pointer to this table of the tree? */
 bool snapshot_refers(const struct state_snapshot *snapshot, const struct state_table *table);
 /* Saves a key's value before it is changed, if the snapshot needs it. */
-void snapshot_before(struct state_snapshot *snapshot, struct state_table *table, struct state_key key);
-void snapshot_before_turn(struct state_snapshot *snapshot, struct state_table *table, int by); /* as array_turn */
-void snapshot_joins(struct state_snapshot *snapshot, struct state_table *table); /* marks a new subtree as not needed */
-/* Call this before freeing a value. Returns true if the snapshot takes the value, to free it later. */
+void snapshot_before(struct state_snapshot *snapshot, struct state_table *table,
+                     struct state_key key);
+/* as array_turn */
+void snapshot_before_turn(struct state_snapshot *snapshot, struct state_table *table, int by);
+/* marks a new subtree as not needed */
+void snapshot_joins(struct state_snapshot *snapshot, struct state_table *table);
+/* Call this before freeing a value. Returns true if the snapshot takes the value, to free it
+ * later. */
 bool snapshot_keeps(struct state_snapshot *snapshot, const struct state_slot *slot);
 
 /* ---- the tree (state.c) ---- */
@@ -441,11 +513,12 @@ enum record_kind {
 };
 
 struct undo_record {
-    uint8_t kind;              /* enum record_kind */
-    bool given : 1;            /* the table in `old` is back in the tree, or owned by another record */
-    bool returned : 1;         /* PUT: of a table that an earlier record owned */
-    bool unfit : 1;            /* PUT: the key's item does not fit the new value */
-    bool of_view : 1;          /* the table was a view before this change, so its `packed` has the old content */
+    uint8_t kind;      /* enum record_kind */
+    bool given : 1;    /* the table in `old` is back in the tree, or owned by another record */
+    bool returned : 1; /* PUT: of a table that an earlier record owned */
+    bool unfit : 1;    /* PUT: the key's item does not fit the new value */
+    /* the table was a view before this change, so its `packed` has the old content */
+    bool of_view : 1;
     bool in_place : 1;         /* PUT: the change has overwritten a value in that `packed` */
     uint16_t more;             /* PUT of a new integer key: so many keys after it were added next */
     uint32_t earlier;          /* the table's last_undo before this record */
@@ -457,12 +530,15 @@ struct undo_record {
             uint32_t *from, count; /* PERMUTE: the inverse */
         };
         enum table_kind old_kind; /* DECIDE */
-        size_t undone_from;       /* NONE: if not 0, the records from this number on have no effect together */
+        /* NONE: if not 0, the records from this number on have no effect together */
+        size_t undone_from;
     };
-    struct state_slot old;   /* the replaced or removed value */
-    struct state_item *item; /* without a value. REMOVE of a string: the key's; PUT: the one that refit replaced */
+    struct state_slot old; /* the replaced or removed value */
+    /* without a value. REMOVE of a string: the key's; PUT: the one that refit replaced */
+    struct state_item *item;
 };
-#define UNDO_PINNED UINT32_MAX /* the undo log refers to the table in more ways than that chain of records */
+/* the undo log refers to the table in more ways than that chain of records */
+#define UNDO_PINNED UINT32_MAX
 
 struct undo_record *undo_add(struct state *state, enum record_kind kind, struct state_table *table);
 
@@ -479,7 +555,7 @@ struct state {
     unsigned savepoints; /* that have not ended */
     struct undo_record *undo_log;
     size_t undo_count, undo_capacity;
-    size_t reordered;                      /* the number of the last PERMUTE or ROTATE record; 0: none */
+    size_t reordered; /* the number of the last PERMUTE or ROTATE record; 0: none */
     const struct state_observer *observer; /* null: none */
 };
 

@@ -1,6 +1,7 @@
 /*
- * Packed records. A record is a small table without tables in it, whose keys are all strings, or 1..n. Its packed form
- * is its canonical msgpack, so a snapshot or a reply only copies the bytes. views.c makes tables of them.
+ * Packed records. A record is a small table without tables in it, whose keys are all strings, or
+ * 1..n. Its packed form is its canonical msgpack, so a snapshot or a reply only copies the bytes.
+ * views.c makes tables of them.
  */
 #include "state/internal.h"
 
@@ -24,7 +25,8 @@ struct packed *packed_new(const struct state_field *fields, unsigned count, bool
     }
     if (strings > PACKED_STRINGS_MAX) return NULL;
     uint8_t bytes[PACKED_STRINGS_MAX + (2 * STATE_FIELDS_MAX + 8) * HEAD_MAX];
-    struct buffer out = {.data = bytes, .capacity = sizeof bytes}; /* so large that it never grows */
+    /* so large that it never grows */
+    struct buffer out = {.data = bytes, .capacity = sizeof bytes};
     encode_head(object, count, &out);
     for (unsigned i = 0; i < count; i++) {
         const struct state_value *value = &fields[i].value;
@@ -39,7 +41,8 @@ struct packed *packed_new(const struct state_field *fields, unsigned count, bool
     }
     struct packed *packed = pool_alloc(sizeof *packed + out.size);
     packed->size = (uint16_t)out.size;
-    packed->weight = (uint16_t)(strings + (object ? keys_weight(0, count, count) : keys_weight(count, 0, 0)));
+    packed->weight =
+        (uint16_t)(strings + (object ? keys_weight(0, count, count) : keys_weight(count, 0, 0)));
     packed->written = (uint16_t)(strings + count * ITEM_BYTES);
     memcpy(packed->bytes, out.data, out.size);
     return packed;
@@ -56,12 +59,15 @@ void packed_free(struct packed *packed)
 }
 
 /* Finds the field of a key. Returns the bytes of its value, or no bytes. */
-MP_INLINE struct slice find(const struct packed *packed, const struct state_key *key, struct state_field *field)
+MP_INLINE struct slice find(const struct packed *packed, const struct state_key *key,
+                            struct state_field *field)
 {
     struct packed_reader reader = packed_read(packed);
     const uint8_t *at = reader.bytes.at;
     for (; reader.object == key->is_string && packed_next(&reader, field); at = reader.bytes.at) {
-        if (reader.object ? !slice_equal(field->key.string, key->string) : reader.done != key->integer) continue;
+        if (reader.object ? !slice_equal(field->key.string, key->string)
+                          : reader.done != key->integer)
+            continue;
         if (reader.object) at = field->key.string.data + field->key.string.size;
         return slice_of(at, (size_t)(reader.bytes.at - at));
     }
@@ -74,7 +80,8 @@ struct state_value packed_get(const struct packed *packed, struct state_key key)
     return find(packed, &key, &field).size > 0 ? field.value : state_nil();
 }
 
-bool packed_overwrite(struct packed *packed, const struct state_field *field, struct state_field *old)
+bool packed_overwrite(struct packed *packed, const struct state_field *field,
+                      struct state_field *old)
 {
     const enum state_type type = field->value.type;
     if (type == STATE_NIL || type == STATE_STRING || type == STATE_TABLE) return false;

@@ -1,10 +1,12 @@
 /*
- * The memory of all trees of a process. A small block has no header: it lies in a slab with blocks of the same size.
- * An empty slab can serve any size. Slabs are cut from chunks, and an empty chunk returns to the system. So do the
- * pages of empty slabs in other chunks, when state_release_memory is called. Blocks never move.
+ * The memory of all trees of a process. A small block has no header: it lies in a slab with blocks
+ * of the same size. An empty slab can serve any size. Slabs are cut from chunks, and an empty chunk
+ * returns to the system. So do the pages of empty slabs in other chunks, when state_release_memory
+ * is called. Blocks never move.
  *
- * The first chunks have ordinary pages, which are touched only when needed, so a small state takes little memory. Later
- * chunks are huge pages: a large state causes few page faults and few TLB misses.
+ * The first chunks have ordinary pages, which are touched only when needed, so a small state takes
+ * little memory. Later chunks are huge pages: a large state causes few page faults and few TLB
+ * misses.
  *
  * Under AddressSanitizer every block comes from malloc, so that every misuse is reported.
  */
@@ -28,17 +30,19 @@
 #define STEP_SLABS   128 /* released in one call, in about a millisecond */
 
 struct slab {
-    struct slab *next, **link; /* among the open slabs of its size, or the empty slabs; a full slab is in no list */
-    void *freed;               /* each freed block points to the next */
+    /* among the open slabs of its size, or the empty slabs; a full slab is in no list */
+    struct slab *next, **link;
+    void *freed; /* each freed block points to the next */
     uint32_t size, used, capacity;
 
     /* The first slab of a chunk has these. Its pages are never released. */
-    uint16_t chunk_used;                   /* slabs that are neither empty nor bare */
-    bool huge;                             /* the chunk has huge pages, unless slabs of it were released */
-    uint64_t bare;                         /* a bit for each slab without pages: it was never used, or was released */
+    uint16_t chunk_used; /* slabs that are neither empty nor bare */
+    bool huge;           /* the chunk has huge pages, unless slabs of it were released */
+    uint64_t bare;       /* a bit for each slab without pages: it was never used, or was released */
     struct slab *next_chunk, **chunk_link; /* among the chunks that have bare slabs */
 };
-static_assert(sizeof(struct slab) <= SLAB_HEAD && CHUNK_SLABS == 64, "a slab's head has one bit for each slab");
+static_assert(sizeof(struct slab) <= SLAB_HEAD && CHUNK_SLABS == 64,
+              "a slab's head has one bit for each slab");
 
 static struct {
     struct slab *open[BLOCK_MAX / POOL_STEP + 1];
@@ -147,7 +151,8 @@ static void close_slab(struct slab *slab)
     if (--chunk->chunk_used == 0 && pool.empty_count >= 2 * CHUNK_SLABS) unmap_chunk(chunk);
 }
 
-/* Without the advice, the system would fill the gaps of the chunk again to make a huge page of it. */
+/* Without the advice, the system would fill the gaps of the chunk again to make a huge page of
+ * it. */
 static void release_slab(struct slab *chunk, struct slab *slab)
 {
     delist(slab);
@@ -162,7 +167,8 @@ static void release_slab(struct slab *chunk, struct slab *slab)
 bool state_release_memory(void)
 {
     struct slab **link = &pool.empty;
-    for (size_t kept = 0; *link && kept < 2 * CHUNK_SLABS; kept++) link = &(*link)->next;
+    for (size_t kept = 0; *link && kept < 2 * CHUNK_SLABS; kept++)
+        link = &(*link)->next;
     for (size_t released = 0; *link;) {
         struct slab *slab = *link, *chunk = start_of(slab, MEMORY_HUGE_PAGE);
         if (slab == chunk) {
@@ -191,12 +197,14 @@ static void *take_block(size_t size)
 
 static void return_block(void *block, size_t size)
 {
-    struct slab *slab = start_of(block, SLAB_BYTES), **open = &pool.open[pool_round(size) / POOL_STEP];
+    struct slab *slab = start_of(block, SLAB_BYTES),
+                **open = &pool.open[pool_round(size) / POOL_STEP];
     assert(slab->size == pool_round(size) && slab->used > 0 && block != slab->freed);
     *(void **)block = slab->freed;
     slab->freed = block;
     if (slab->used-- == slab->capacity) enlist(open, slab);
-    if (slab->used == 0 && (slab != *open || slab->next)) close_slab(slab); /* the last one of a size stays open */
+    /* the last one of a size stays open */
+    if (slab->used == 0 && (slab != *open || slab->next)) close_slab(slab);
 }
 
 void state_share_memory(const struct state_lock *with)

@@ -1,7 +1,7 @@
 /*
- * Read sets (readers.h). A dependency is the hash of something that can be read: a key, the keys with a prefix, the
- * order of a list, or all that is within a table. A write looks up the few dependencies that it affects; each
- * dependency lists its readers.
+ * Read sets (readers.h). A dependency is the hash of something that can be read: a key, the keys
+ * with a prefix, the order of a list, or all that is within a table. A write looks up the few
+ * dependencies that it affects; each dependency lists its readers.
  */
 #include "state/readers.h"
 
@@ -28,7 +28,7 @@ struct state_read {
     struct state_dependency *dependency;
     struct state_read *next, **back; /* among the dependency's reads */
     struct state_read *earlier;      /* among the reader's reads */
-    uint64_t coarse_hash;            /* the dependency that replaces this one when the reader becomes coarse */
+    uint64_t coarse_hash; /* the dependency that replaces this one when the reader becomes coarse */
 };
 
 struct state_reader *state_reading;
@@ -36,7 +36,8 @@ struct state_reader *state_reading;
 static struct state_dependency **find(const struct state_readers *readers, uint64_t hash)
 {
     struct state_dependency **at = &readers->slots[hash & (readers->slot_count - 1)];
-    while (*at && (*at)->hash != hash) at = &(*at)->next;
+    while (*at && (*at)->hash != hash)
+        at = &(*at)->next;
     return at;
 }
 
@@ -75,7 +76,8 @@ static void add_dependency(struct state_reader *reader, uint64_t hash, uint64_t 
         readers->count++;
     }
     struct state_read *read = pool_alloc(sizeof *read);
-    *read = (struct state_read){reader, dependency, dependency->reads, &dependency->reads, reader->reads, coarse_hash};
+    *read = (struct state_read){reader,        dependency, dependency->reads, &dependency->reads,
+                                reader->reads, coarse_hash};
     if (read->next) read->next->back = &read->next;
     dependency->reads = reader->reads = read;
     reader->count++;
@@ -85,11 +87,13 @@ static void make_coarse(struct state_reader *reader)
 {
     uint64_t *hashes = memory_alloc(reader->count * sizeof *hashes);
     size_t count = 0;
-    for (const struct state_read *read = reader->reads; read; read = read->earlier) hashes[count++] = read->coarse_hash;
+    for (const struct state_read *read = reader->reads; read; read = read->earlier)
+        hashes[count++] = read->coarse_hash;
     state_reader_forget(reader);
     reader->coarse = true;
     reader->readers->coarse_count++;
-    for (size_t i = 0; i < count; i++) add_dependency(reader, hashes[i], hashes[i]);
+    for (size_t i = 0; i < count; i++)
+        add_dependency(reader, hashes[i], hashes[i]);
     memory_free(hashes);
 }
 
@@ -127,9 +131,11 @@ void state_read_key(const struct state_table *table, struct state_key key)
 static struct slice prefix_of(const struct state_range *range)
 {
     const struct state_key *from = range->from, *to = range->to;
-    if (range->prefix.size > 0 || !from || !to || !from->is_string || !to->is_string) return range->prefix;
+    if (range->prefix.size > 0 || !from || !to || !from->is_string || !to->is_string)
+        return range->prefix;
     size_t size = 0;
-    while (size < from->string.size && size < to->string.size && from->string.data[size] == to->string.data[size])
+    while (size < from->string.size && size < to->string.size &&
+           from->string.data[size] == to->string.data[size])
         size++;
     return slice_of(from->string.data, size);
 }
@@ -146,7 +152,8 @@ void state_read_range(const struct state_table *table, const struct state_range 
 static void visit_read(struct state_key key, struct state_slot *slot, void *parent)
 {
     if (slot->type == STATE_TABLE) state_read_deep(slot->table);
-    if (slot->type == SLOT_PACKED) add_read(parent, path_below(state_table_path(parent), key) + READ_TABLE);
+    if (slot->type == SLOT_PACKED)
+        add_read(parent, path_below(state_table_path(parent), key) + READ_TABLE);
 }
 
 void state_read_deep(const struct state_table *table)
@@ -202,13 +209,15 @@ static void wrote(void *context, const struct state_table *table, const struct s
     }
     touch(readers, path + READ_TABLE);
     touch(readers, key ? path_below(path, *key) + READ_KEY : path + READ_ORDER);
-    for (uint64_t sizes = key && key->is_string ? readers->prefix_sizes : 0; sizes; sizes &= sizes - 1) {
+    for (uint64_t sizes = key && key->is_string ? readers->prefix_sizes : 0; sizes;
+         sizes &= sizes - 1) {
         size_t size = (size_t)__builtin_ctzll(sizes);
         if (size <= key->string.size) touch(readers, prefix_hash(path, key->string, size));
     }
 }
 
-void state_readers_touch(const struct state *state, const struct state_table *table, struct state_key key)
+void state_readers_touch(const struct state *state, const struct state_table *table,
+                         struct state_key key)
 {
     if (state->observer && state->observer->wrote == wrote && table->status == TABLE_ATTACHED)
         wrote(state->observer->context, table, &key);
@@ -219,7 +228,8 @@ void state_readers_advance(struct state_readers *readers)
     touch(readers, READ_ANYTHING);
 }
 
-void state_readers_init(struct state_readers *readers, void (*touched)(void *, struct state_reader *), void *context)
+void state_readers_init(struct state_readers *readers,
+                        void (*touched)(void *, struct state_reader *), void *context)
 {
     *readers = (struct state_readers){
         .observer = {.wrote = wrote, .context = readers}, .touched = touched, .context = context};

@@ -1,9 +1,11 @@
 /*
- * Packs a record while its transaction goes on, so that a walk takes little memory for the records behind it.
+ * Packs a record while its transaction goes on, so that a walk takes little memory for the records
+ * behind it.
  *
- * The undo log must not keep a pointer to the table. So all undo records of its fields are replaced by one that puts
- * the old packed record back at its key. When this happens depends on the caller's garbage collector, so it changes
- * nothing that is counted. The key's item stays in place, because cursors and the undo log borrow its key.
+ * The undo log must not keep a pointer to the table. So all undo records of its fields are replaced
+ * by one that puts the old packed record back at its key. When this happens depends on the caller's
+ * garbage collector, so it changes nothing that is counted. The key's item stays in place, because
+ * cursors and the undo log borrow its key.
  */
 #include "state/internal.h"
 
@@ -36,18 +38,21 @@ static void drop_history(struct state *state, const struct state_table *table)
     }
 }
 
-/* The new undo record takes the place of the last old one, unless the table may have moved to another key since. */
+/* The new undo record takes the place of the last old one, unless the table may have moved to
+ * another key since. */
 static void release_changed(struct state *state, struct state_table *table)
 {
     bool is_observed = state->observer && state->observer->exact;
     if (state->savepoints > 0) return; /* A savepoint needs each change as a record of its own. */
-    if (is_observed || table->object != state_is_object(table) || !has_plain_history(state, table)) return;
+    if (is_observed || table->object != state_is_object(table) || !has_plain_history(state, table))
+        return;
     struct packed *packed = table->is_view ? packed_copy(table->packed) : view_pack(table);
     if (!packed) return;
     struct state_table *parent = (struct state_table *)table->parent;
     drop_history(state, table);
-    struct undo_record *record = table->last_undo > state->reordered ? &state->undo_log[table->last_undo - 1]
-                                                                     : undo_add(state, RECORD_NONE, NULL);
+    struct undo_record *record = table->last_undo > state->reordered
+                                     ? &state->undo_log[table->last_undo - 1]
+                                     : undo_add(state, RECORD_NONE, NULL);
     *record = (struct undo_record){.kind = RECORD_PUT,
                                    .table = parent,
                                    .key = table_key(table),
@@ -60,7 +65,9 @@ static void release_changed(struct state *state, struct state_table *table)
 
 void state_table_release(struct state_table *table)
 {
-    if (table->references > 0 || !table->queued || !table->packed || table->last_undo == UNDO_PINNED) return;
+    if (table->references > 0 || !table->queued || !table->packed ||
+        table->last_undo == UNDO_PINNED)
+        return;
     struct state *state = table->pack_queue->state;
     if (state->snapshot && snapshot_refers(state->snapshot, table)) return;
     if (table->last_undo > 0) {

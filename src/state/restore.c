@@ -1,9 +1,10 @@
 /*
  * Builds a tree from bytes that arrive in pieces.
  *
- * Canonical bytes have their keys in order, so each key is added after the last one, without a search, and keys out of
- * order are refused. The tree's hash is computed meanwhile. An announced count gets no memory in advance (except in
- * hash_index.c, in proportion to the keys that have arrived). An incomplete element waits for the next piece.
+ * Canonical bytes have their keys in order, so each key is added after the last one, without a
+ * search, and keys out of order are refused. The tree's hash is computed meanwhile. An announced
+ * count gets no memory in advance (except in hash_index.c, in proportion to the keys that have
+ * arrived). An incomplete element waits for the next piece.
  */
 #include "state/internal.h"
 
@@ -37,13 +38,16 @@ static enum error_code fail(struct state_restore *restore, const char *what)
     return error_set(&restore->failure, ERROR_CORRUPT, "the state's bytes: %s", what);
 }
 
-static enum error_code take_key(struct state_restore *restore, struct reading *reading, const struct mp_item *item)
+static enum error_code take_key(struct state_restore *restore, struct reading *reading,
+                                const struct mp_item *item)
 {
     struct state_key key;
     const char *wrong = key_of_item(item, &key);
     if (wrong) return fail(restore, wrong);
-    if (reading->begun && state_key_compare(key, reading->key) <= 0) return fail(restore, "its keys are out of order");
-    if (key.is_string && reading->table->index) hash_index_prefetch(reading->table->index, key.string);
+    if (reading->begun && state_key_compare(key, reading->key) <= 0)
+        return fail(restore, "its keys are out of order");
+    if (key.is_string && reading->table->index)
+        hash_index_prefetch(reading->table->index, key.string);
     if (key.is_string) { /* the key must outlive the current piece */
         buffer_clear(&reading->key_bytes);
         buffer_append_slice(&reading->key_bytes, key.string);
@@ -54,7 +58,8 @@ static enum error_code take_key(struct state_restore *restore, struct reading *r
     return ERROR_OK;
 }
 
-/* Consumes and returns the key of the open table's next value. In an array that is the next index. */
+/* Consumes and returns the key of the open table's next value. In an array that is the next
+ * index. */
 static struct state_key key_of(struct reading *reading)
 {
     if (!reading->map) reading->key = state_key_integer((int64_t)reading->table->length + 1);
@@ -70,11 +75,13 @@ static void close_tables(struct state_restore *restore)
         struct state_table *table = restore->stack[--restore->depth].table;
         rehash(restore->state, table);
         size_add(table, state_size(table));
-        restore->whole = restore->depth == 0 && (!restore->announces_system_root || restore->state->system_root);
+        restore->whole =
+            restore->depth == 0 && (!restore->announces_system_root || restore->state->system_root);
     }
 }
 
-static enum error_code open_table(struct state_restore *restore, const struct mp_item *item, struct slice head)
+static enum error_code open_table(struct state_restore *restore, const struct mp_item *item,
+                                  struct slice head)
 {
     if (restore->depth == VALUE_DEPTH_MAX) return fail(restore, "tables within tables too deep");
     struct state_table *table;
@@ -97,14 +104,18 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
         table->factor = key_factor(key, outer->table->depth);
         table->depth = (uint8_t)(outer->table->depth + 1u);
         table_append(outer->table, key, slot_of(state_of_table(table)), outer->count);
-        if (key.is_string) key = item_key(btree_item(btree_seek(outer->table->strings, NULL, false, true)));
+        if (key.is_string)
+            key = item_key(btree_item(btree_seek(outer->table->strings, NULL, false, true)));
         table_set_parent(table, outer->table, key);
     }
     table->undecided = slice_equal(head, slice_of(UNDECIDED_HEAD, UNDECIDED_HEAD_SIZE));
     struct reading *reading = &restore->stack[restore->depth++];
     struct buffer key_bytes = reading->key_bytes;
-    *reading = (struct reading){
-        .table = table, .count = item->count, .left = item->count, .map = item->type == MP_MAP, .key_bytes = key_bytes};
+    *reading = (struct reading){.table = table,
+                                .count = item->count,
+                                .left = item->count,
+                                .map = item->type == MP_MAP,
+                                .key_bytes = key_bytes};
     close_tables(restore);
     return ERROR_OK;
 }
@@ -121,15 +132,17 @@ static enum error_code take_scalar(struct state_restore *restore, struct state_v
     return ERROR_OK;
 }
 
-/* Reads the open table's next value if it is a record. Returns false, and reads nothing, if it is not a record, is
- * incomplete in this piece, or is malformed. The record is encoded anew, because its packed form must be canonical. */
+/* Reads the open table's next value if it is a record. Returns false, and reads nothing, if it is
+ * not a record, is incomplete in this piece, or is malformed. The record is encoded anew, because
+ * its packed form must be canonical. */
 static bool take_record(struct state_restore *restore, struct mp_reader *bytes)
 {
     if (restore->depth == 0 || restore->depth == VALUE_DEPTH_MAX) return false;
     struct reading *outer = &restore->stack[restore->depth - 1];
     if (outer->map && !outer->has_key) return false;
     struct packed_reader reader = {.bytes = *bytes};
-    if (!mp_try_container(&reader.bytes, &reader.object, &reader.count) || reader.count > STATE_FIELDS_MAX)
+    if (!mp_try_container(&reader.bytes, &reader.object, &reader.count) ||
+        reader.count > STATE_FIELDS_MAX)
         return false;
     struct state_field fields[STATE_FIELDS_MAX];
     for (unsigned i = 0; i < reader.count; i++) {
@@ -149,13 +162,16 @@ static bool take_record(struct state_restore *restore, struct mp_reader *bytes)
 }
 
 /* `bytes` are those that the item was read from. */
-static enum error_code take(struct state_restore *restore, const struct mp_item *item, struct slice bytes)
+static enum error_code take(struct state_restore *restore, const struct mp_item *item,
+                            struct slice bytes)
 {
-    if (!restore->has_root && !restore->announces_system_root && item->type == MP_BOOLEAN && item->boolean) {
+    if (!restore->has_root && !restore->announces_system_root && item->type == MP_BOOLEAN &&
+        item->boolean) {
         restore->announces_system_root = true;
         return ERROR_OK;
     }
-    if (restore->depth == 0 && item->type != MP_ARRAY && item->type != MP_MAP) return fail(restore, "not a tree");
+    if (restore->depth == 0 && item->type != MP_ARRAY && item->type != MP_MAP)
+        return fail(restore, "not a tree");
     if (restore->depth > 0) {
         struct reading *reading = &restore->stack[restore->depth - 1];
         if (reading->map && !reading->has_key) return take_key(restore, reading, item);
@@ -163,7 +179,8 @@ static enum error_code take(struct state_restore *restore, const struct mp_item 
     struct state_value value;
     const char *wrong = value_of_item(item, &value);
     if (wrong) return fail(restore, wrong);
-    return value.type == STATE_TABLE ? open_table(restore, item, bytes) : take_scalar(restore, value);
+    return value.type == STATE_TABLE ? open_table(restore, item, bytes)
+                                     : take_scalar(restore, value);
 }
 
 /* ---- beginning and end ---- */
@@ -179,7 +196,8 @@ struct state_restore *state_restore_begin(void)
 void state_restore_free(struct state_restore *restore)
 {
     if (!restore) return;
-    for (unsigned i = 0; i < VALUE_DEPTH_MAX; i++) buffer_deinit(&restore->stack[i].key_bytes);
+    for (unsigned i = 0; i < VALUE_DEPTH_MAX; i++)
+        buffer_deinit(&restore->stack[i].key_bytes);
     buffer_deinit(&restore->rest);
     state_free(restore->state);
     memory_free(restore);
@@ -193,11 +211,13 @@ bool state_restore_whole(const struct state_restore *restore)
 uint64_t state_restore_bytes(const struct state_restore *restore)
 {
     uint64_t bytes = state_bytes(restore->state);
-    for (unsigned i = 0; i < restore->depth; i++) bytes += state_size(restore->stack[i].table);
+    for (unsigned i = 0; i < restore->depth; i++)
+        bytes += state_size(restore->stack[i].table);
     return bytes;
 }
 
-enum error_code state_restore_feed(struct state_restore *restore, struct slice bytes, size_t *used, struct error *error)
+enum error_code state_restore_feed(struct state_restore *restore, struct slice bytes, size_t *used,
+                                   struct error *error)
 {
     size_t given = bytes.size;
     bool waiting = restore->rest.size > 0;
@@ -230,8 +250,8 @@ enum error_code state_restore_feed(struct state_restore *restore, struct slice b
     return ERROR_OK;
 }
 
-enum error_code state_restore_finish(struct state_restore *restore, uint64_t hash, struct state *state,
-                                     struct error *error)
+enum error_code state_restore_finish(struct state_restore *restore, uint64_t hash,
+                                     struct state *state, struct error *error)
 {
     assert(!state->open && !state->snapshot);
     enum error_code code = restore->failure.code;

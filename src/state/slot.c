@@ -1,4 +1,5 @@
-/* Stored values: a slot owns what it refers to. An item is a key and its slot in one allocation. See internal.h. */
+/* Stored values: a slot owns what it refers to. An item is a key and its slot in one allocation.
+ * See internal.h. */
 #include "state/internal.h"
 
 #define INSIDE_MAX 384 /* bytes of a record in its item; the sizes of larger ones vary too much */
@@ -15,8 +16,10 @@ struct state_slot slot_of(struct state_value value)
         slot.text = pool_alloc(sizeof *slot.text + value.string.size);
         slot.text->size = (uint32_t)value.string.size;
         if (value.string.size) memcpy(slot.text->bytes, value.string.data, value.string.size);
-    } else if (value.type == STATE_TABLE && value.table->is_view && value.table->status < TABLE_ATTACHED) {
-        if (value.table->references == 0) return view_close(value.table); /* from state_build_record */
+    } else if (value.type == STATE_TABLE && value.table->is_view &&
+               value.table->status < TABLE_ATTACHED) {
+        /* from state_build_record */
+        if (value.table->references == 0) return view_close(value.table);
     }
     return slot;
 }
@@ -38,7 +41,8 @@ uint64_t slot_bytes(const struct state_slot *slot)
 
 struct state_slot slot_copy(const struct state_slot *slot)
 {
-    if (slot->type == SLOT_PACKED) return (struct state_slot){.type = SLOT_PACKED, .packed = packed_copy(slot->packed)};
+    if (slot->type == SLOT_PACKED)
+        return (struct state_slot){.type = SLOT_PACKED, .packed = packed_copy(slot->packed)};
     return slot->type == STATE_STRING ? slot_of(slot_value(slot)) : *slot;
 }
 
@@ -94,7 +98,8 @@ struct state_slot item_take(struct state_item *item)
 
 void item_set(struct state_item *item, struct state_slot slot)
 {
-    if (slot.type == SLOT_PACKED && item->is_string && packed_size(slot.packed) <= item->value_size) {
+    if (slot.type == SLOT_PACKED && item->is_string &&
+        packed_size(slot.packed) <= item->value_size) {
         item->type = ITEM_PACKED;
         memcpy(item->bytes, slot.packed, packed_size(slot.packed));
         packed_free(slot.packed);

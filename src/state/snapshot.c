@@ -1,17 +1,20 @@
 /*
  * A snapshot of the tree, written while the tree changes.
  *
- * The snapshot visits the tree in key order, depth first, with a stack of open tables, and writes what state_encode
- * would. Before a key that is not yet written changes, its value is copied, once per key (snapshot_before), into an
- * overlay of its table: the value when the snapshot began, or that there was none. Writing a table merges its current
- * keys with its overlay. So the bytes are those of the beginning, and a change costs at most one copy of a value.
+ * The snapshot visits the tree in key order, depth first, with a stack of open tables, and writes
+ * what state_encode would. Before a key that is not yet written changes, its value is copied, once
+ * per key (snapshot_before), into an overlay of its table: the value when the snapshot began, or
+ * that there was none. Writing a table merges its current keys with its overlay. So the bytes are
+ * those of the beginning, and a change costs at most one copy of a value.
  *
- * Tables are never copied. A table that is not yet written is kept when a transaction frees it (snapshot_keeps), and an
- * overlay refers to it. `passed` marks tables that it does not need: they joined the tree later, or are written.
- * A packed record is a value like a string. So is a view, which is saved as a whole before it changes.
+ * Tables are never copied. A table that is not yet written is kept when a transaction frees it
+ * (snapshot_keeps), and an overlay refers to it. `passed` marks tables that it does not need: they
+ * joined the tree later, or are written. A packed record is a value like a string. So is a view,
+ * which is saved as a whole before it changes.
  *
- * When a list turns (array_turn), only the element that goes to the other end is saved. The other elements keep their
- * original keys for the snapshot: the overlay and `last` have original keys, and the table and its cursor current ones.
+ * When a list turns (array_turn), only the element that goes to the other end is saved. The other
+ * elements keep their original keys for the snapshot: the overlay and `last` have original keys,
+ * and the table and its cursor current ones.
  *
  * A long string is checked and copied in pieces, because it may be longer than a step.
  */
@@ -27,17 +30,19 @@ struct overlay {
     struct state_table *table;
     uint64_t count; /* the table's at the beginning */
     enum table_kind kind;
-    int64_t turned;                        /* an integer key's original number minus its current one */
-    struct state_node *integers, *strings; /* old values; NIL: the key did not exist. Tables are not owned */
-    struct overlay *next, **link;          /* in the list of all */
+    int64_t turned; /* an integer key's original number minus its current one */
+    /* old values; NIL: the key did not exist. Tables are not owned */
+    struct state_node *integers, *strings;
+    struct overlay *next, **link; /* in the list of all */
 };
 
 /* A table that is being written, up to `last`. */
 struct open_table {
     struct state_table *table;
     struct state_cursor cursor; /* over the current keys */
-    uint64_t factor, sum;       /* for its digest: the factor of its key at the beginning, and the terms written */
-    uint64_t left;              /* keys still to be written */
+    /* for its digest: the factor of its key at the beginning, and the terms written */
+    uint64_t factor, sum;
+    uint64_t left; /* keys still to be written */
     enum table_kind kind;
     bool begun;
     struct state_key last;
@@ -113,10 +118,12 @@ static struct state_node **tree_of(struct overlay *overlay, struct state_key key
     return key.is_string ? &overlay->strings : &overlay->integers;
 }
 
-/* Makes a current key the original one. false: that would overflow, so the key is newer than the snapshot. */
+/* Makes a current key the original one. false: that would overflow, so the key is newer than the
+ * snapshot. */
 static bool to_original(const struct overlay *overlay, struct state_key *key)
 {
-    return !overlay || key->is_string || !__builtin_add_overflow(key->integer, overlay->turned, &key->integer);
+    return !overlay || key->is_string ||
+           !__builtin_add_overflow(key->integer, overlay->turned, &key->integer);
 }
 
 /* The opposite of to_original. A key that would overflow becomes the first or the last integer. */
@@ -135,7 +142,8 @@ static struct state_item *first_saved(const struct overlay *overlay)
 
 /* ---- between steps ---- */
 
-/* A cursor's last key points into the table's item, which may be deleted before the next step, so it is copied. */
+/* A cursor's last key points into the table's item, which may be deleted before the next step, so
+ * it is copied. */
 static void keep_last_keys(struct state_snapshot *snapshot)
 {
     for (unsigned i = 0; i < snapshot->depth; i++) {
@@ -150,7 +158,8 @@ static void keep_last_keys(struct state_snapshot *snapshot)
     }
 }
 
-/* Marks everything up to a saved key as written, though the cursor did not reach it: the cursor continues after it. */
+/* Marks everything up to a saved key as written, though the cursor did not reach it: the cursor
+ * continues after it. */
 static void settle(struct open_table *open, struct state_key key)
 {
     if (key.is_string) {
@@ -165,7 +174,8 @@ static void settle(struct open_table *open, struct state_key key)
 
 /* ---- writing ---- */
 
-static void open_table(struct state_snapshot *snapshot, struct state_table *table, uint64_t factor, struct buffer *out)
+static void open_table(struct state_snapshot *snapshot, struct state_table *table, uint64_t factor,
+                       struct buffer *out)
 {
     assert(snapshot->depth < VALUE_DEPTH_MAX && table->passed != snapshot->number);
     struct open_table *open = &snapshot->stack[snapshot->depth++];
@@ -193,11 +203,11 @@ static void close_table(struct state_snapshot *snapshot)
     buffer_deinit(&open->last_bytes);
 }
 
-/* Finds the nearer of the next current key and the next saved one. A saved value replaces the current one. It is
- * removed from the overlay and returned as *item, for the caller to free. NIL: the key did not exist at the
- * beginning. */
-static bool next_key(struct state_snapshot *snapshot, struct open_table *open, struct state_key *key,
-                     struct state_slot *slot, struct state_item **item)
+/* Finds the nearer of the next current key and the next saved one. A saved value replaces the
+ * current one. It is removed from the overlay and returned as *item, for the caller to free. NIL:
+ * the key did not exist at the beginning. */
+static bool next_key(struct state_snapshot *snapshot, struct open_table *open,
+                     struct state_key *key, struct state_slot *slot, struct state_item **item)
 {
     struct overlay *overlay = open->table->overlay;
     struct state_item *saved = overlay ? first_saved(overlay) : NULL;
@@ -208,7 +218,8 @@ static bool next_key(struct state_snapshot *snapshot, struct open_table *open, s
         ahead = open->cursor;
         cursor = &ahead;
     }
-    do *slot = scan_next(cursor, key);
+    do
+        *slot = scan_next(cursor, key);
     while (slot->type != STATE_NIL && !to_original(overlay, key));
     bool there = slot->type != STATE_NIL;
     if (!saved && !there) return false;
@@ -232,7 +243,8 @@ static bool next_key(struct state_snapshot *snapshot, struct open_table *open, s
     return true;
 }
 
-/* Replaces a view by its packed record. The caller writes or copies that, so the table itself is no longer needed. */
+/* Replaces a view by its packed record. The caller writes or copies that, so the table itself is no
+ * longer needed. */
 static void pass_view(const struct state_snapshot *snapshot, struct state_slot *slot)
 {
     if (slot->type != STATE_TABLE || !slot->table->is_view) return;
@@ -240,8 +252,8 @@ static void pass_view(const struct state_snapshot *snapshot, struct state_slot *
     *slot = (struct state_slot){.type = SLOT_PACKED, .packed = slot->table->packed};
 }
 
-static void write_value(struct state_snapshot *snapshot, uint64_t *sum, struct state_key key, struct state_slot *slot,
-                        struct state_item *item, struct buffer *out)
+static void write_value(struct state_snapshot *snapshot, uint64_t *sum, struct state_key key,
+                        struct state_slot *slot, struct state_item *item, struct buffer *out)
 {
     pass_view(snapshot, slot);
     const uint64_t factor = key_factor(key, snapshot->depth);
@@ -288,8 +300,8 @@ static size_t write_next(struct state_snapshot *snapshot, struct buffer *out)
     return out->size - before + ITEM_WORK;
 }
 
-/* Processes a piece: the whole string is checked first, to choose between str and bin, and then written. Each checked
- * piece ends at the end of a code point. */
+/* Processes a piece: the whole string is checked first, to choose between str and bin, and then
+ * written. Each checked piece ends at the end of a code point. */
 static size_t write_string(struct state_snapshot *snapshot, struct buffer *out)
 {
     struct long_string *string = &snapshot->string;
@@ -298,7 +310,8 @@ static size_t write_string(struct state_snapshot *snapshot, struct buffer *out)
     uint32_t end = size - string->at > LONG_STRING ? string->at + LONG_STRING : size;
     uint32_t work = end - string->at;
     if (!string->checked) {
-        for (int back = 0; back < 3 && end < size && (bytes[end] & 0xc0) == 0x80; back++) end--;
+        for (int back = 0; back < 3 && end < size && (bytes[end] & 0xc0) == 0x80; back++)
+            end--;
         string->valid = utf8_valid(slice_of(bytes + string->at, end - string->at));
         string->at = end;
         if (string->valid && end < size) return work;
@@ -366,9 +379,11 @@ bool state_snapshot_step(struct state_snapshot *snapshot, size_t work_max, struc
 void state_snapshot_end(struct state_snapshot *snapshot)
 {
     snapshot->state->snapshot = NULL;
-    while (snapshot->depth > 0) buffer_deinit(&snapshot->stack[--snapshot->depth].last_bytes);
+    while (snapshot->depth > 0)
+        buffer_deinit(&snapshot->stack[--snapshot->depth].last_bytes);
     if (snapshot->string.owned) text_free(snapshot->string.text);
-    while (snapshot->overlays) drop_overlay(snapshot->overlays);
+    while (snapshot->overlays)
+        drop_overlay(snapshot->overlays);
     while (free_one_kept(snapshot)) {
     }
     memory_free(snapshot->kept);
@@ -377,7 +392,8 @@ void state_snapshot_end(struct state_snapshot *snapshot)
 
 /* ---- called by the tree ---- */
 
-bool snapshot_needs(const struct state_snapshot *snapshot, const struct state_table *table, struct state_key key)
+bool snapshot_needs(const struct state_snapshot *snapshot, const struct state_table *table,
+                    struct state_key key)
 {
     if (table->passed == snapshot->number || !to_original(table->overlay, &key)) return false;
     for (unsigned i = 0; i < snapshot->depth; i++) {
@@ -393,7 +409,8 @@ bool snapshot_refers(const struct state_snapshot *snapshot, const struct state_t
     return !table->is_view && table->passed != snapshot->number;
 }
 
-void snapshot_before(struct state_snapshot *snapshot, struct state_table *table, struct state_key key)
+void snapshot_before(struct state_snapshot *snapshot, struct state_table *table,
+                     struct state_key key)
 {
     if (!snapshot_needs(snapshot, table, key)) return;
     struct overlay *overlay = table->overlay ? table->overlay : make_overlay(snapshot, table);
@@ -405,7 +422,8 @@ void snapshot_before(struct state_snapshot *snapshot, struct state_table *table,
     snapshot->saved++;
 }
 
-/* The element that goes round gets the original key beyond the other end, which has no value now. */
+/* The element that goes round gets the original key beyond the other end, which has no value
+ * now. */
 void snapshot_before_turn(struct state_snapshot *snapshot, struct state_table *table, int by)
 {
     if (table->passed == snapshot->number) return;
@@ -431,7 +449,8 @@ static void visit_keeps(struct state_key key, struct state_slot *slot, void *con
     if (slot->type == STATE_TABLE && snapshot_keeps(context, slot)) slot->type = STATE_NIL;
 }
 
-/* A kept table keeps its content. A table that is not kept may contain one that is: it was moved there. */
+/* A kept table keeps its content. A table that is not kept may contain one that is: it was moved
+ * there. */
 bool snapshot_keeps(struct state_snapshot *snapshot, const struct state_slot *slot)
 {
     if (slot->type == STATE_STRING && slot->text == snapshot->string.text) {
@@ -443,8 +462,8 @@ bool snapshot_keeps(struct state_snapshot *snapshot, const struct state_slot *sl
         if (slot->table->nested > 0) table_each(slot->table, visit_keeps, snapshot);
         return false;
     }
-    snapshot->kept =
-        memory_grow(snapshot->kept, snapshot->kept_count, &snapshot->kept_capacity, sizeof(struct state_table *));
+    snapshot->kept = memory_grow(snapshot->kept, snapshot->kept_count, &snapshot->kept_capacity,
+                                 sizeof(struct state_table *));
     snapshot->kept[snapshot->kept_count++] = slot->table;
     return true;
 }

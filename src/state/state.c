@@ -1,15 +1,16 @@
 /*
- * The tree and its transactions. Every change to an attached table takes the same steps: subtract the old value's
- * hash, change the table, add the new value's hash, and add a record to the undo log. A rollback undoes the records in
- * reverse order by the same steps. A record owns the value that its change replaced until the transaction ends.
+ * The tree and its transactions. Every change to an attached table takes the same steps: subtract
+ * the old value's hash, change the table, add the new value's hash, and add a record to the undo
+ * log. A rollback undoes the records in reverse order by the same steps. A record owns the value
+ * that its change replaced until the transaction ends.
  *
- * A record refers to a string key by the bytes in its item, which lives until the key is deleted, and then in the
- * undo log, or by those in a view's packed record. It refers to an integer key by its number, because integer items
- * move between tree and array.
+ * A record refers to a string key by the bytes in its item, which lives until the key is deleted,
+ * and then in the undo log, or by those in a view's packed record. It refers to an integer key by
+ * its number, because integer items move between tree and array.
  *
- * The record of a change that removes a table from the tree owns that table. Until the transaction ends the table can
- * be read and written as before, through the undo log but without affecting the hash. state_put may put it back
- * anywhere: the record then no longer owns it.
+ * The record of a change that removes a table from the tree owns that table. Until the transaction
+ * ends the table can be read and written as before, through the undo log but without affecting the
+ * hash. state_put may put it back anywhere: the record then no longer owns it.
  */
 #include "state/internal.h"
 
@@ -95,7 +96,8 @@ static void change_loose(struct state_table *table, struct state_key key, struct
     slot_deinit(&old);
 }
 
-/* An array that has other keys than 1..n stays an object from now on, as it would after encoding and decoding. */
+/* An array that has other keys than 1..n stays an object from now on, as it would after encoding
+ * and decoding. */
 static void fix_kind(struct state_table *table)
 {
     table->object = state_is_object(table);
@@ -111,8 +113,8 @@ static struct size size_of(const struct state_table *table)
     return (struct size){state_size(table), gap_size(table)};
 }
 
-/* Updates the counts after a table has changed, and returns the bytes that it has gained, or 0. Tables out of the tree
- * do not count in state_bytes. */
+/* Updates the counts after a table has changed, and returns the bytes that it has gained, or 0.
+ * Tables out of the tree do not count in state_bytes. */
 static uint64_t measure(struct state *state, const struct state_table *table, struct size before)
 {
     const struct size after = size_of(table);
@@ -131,9 +133,10 @@ static void value_out(struct state *state, struct state_table *table, struct sta
     value_detach(state, table, key, slot);
 }
 
-/* The keys after a new gap count more than before, but take no new memory. So they do not count as grown. */
-static struct state_item *remove_attached(struct state *state, struct state_table *table, struct state_key key,
-                                          struct state_slot *gone)
+/* The keys after a new gap count more than before, but take no new memory. So they do not count as
+ * grown. */
+static struct state_item *remove_attached(struct state *state, struct state_table *table,
+                                          struct state_key key, struct state_slot *gone)
 {
     const struct size size = size_of(table);
     struct state_item *item = table_remove(table, key, gone);
@@ -145,9 +148,11 @@ static struct state_item *remove_attached(struct state *state, struct state_tabl
 
 struct undo_record *undo_add(struct state *state, enum record_kind kind, struct state_table *table)
 {
-    state->undo_log = memory_grow(state->undo_log, state->undo_count, &state->undo_capacity, sizeof *state->undo_log);
+    state->undo_log = memory_grow(state->undo_log, state->undo_count, &state->undo_capacity,
+                                  sizeof *state->undo_log);
     struct undo_record *record = &state->undo_log[state->undo_count++];
-    *record = (struct undo_record){.kind = (uint8_t)kind, .table = table, .earlier = table ? table->last_undo : 0};
+    *record = (struct undo_record){
+        .kind = (uint8_t)kind, .table = table, .earlier = table ? table->last_undo : 0};
     assert(state->undo_count < UNDO_PINNED);
     if (table && table->last_undo != UNDO_PINNED) table->last_undo = (uint32_t)state->undo_count;
     return record;
@@ -172,8 +177,8 @@ static void value_in(struct state *state, struct state_table *table, struct stat
 }
 
 /* Puts a value, or puts back an old one; *gone is the previous value. */
-static void put_attached(struct state *state, struct state_table *table, struct state_key key, struct state_slot slot,
-                         struct state_slot *gone, struct state_item **item)
+static void put_attached(struct state *state, struct state_table *table, struct state_key key,
+                         struct state_slot slot, struct state_slot *gone, struct state_item **item)
 {
     const struct size size = size_of(table);
     *item = table_put(table, key, slot, gone);
@@ -208,12 +213,14 @@ static void decide(struct state *state, struct state_table *table, bool object)
     change_kind(state, table, object ? KIND_OBJECT : KIND_ARRAY);
 }
 
-/* Lets the last record stand for a new key too, if the key follows those that the record has added. So appending to a
- * list takes almost no room in the undo log. */
+/* Lets the last record stand for a new key too, if the key follows those that the record has added.
+ * So appending to a list takes almost no room in the undo log. */
 static bool extend_last_record(struct state *state, const struct state_table *table, int64_t key)
 {
-    struct undo_record *last = state->undo_count > 0 ? &state->undo_log[state->undo_count - 1] : NULL;
-    if (!last || last->table != table || last->kind != RECORD_PUT || last->old.type != STATE_NIL) return false;
+    struct undo_record *last =
+        state->undo_count > 0 ? &state->undo_log[state->undo_count - 1] : NULL;
+    if (!last || last->table != table || last->kind != RECORD_PUT || last->old.type != STATE_NIL)
+        return false;
     if (last->returned || last->key.is_string || last->more == UINT16_MAX) return false;
     if (key == INT64_MIN || last->key.integer + last->more != key - 1) return false;
     last->more++;
@@ -226,9 +233,11 @@ static struct state_key record_key(const struct undo_record *record, unsigned nt
     return nth == 0 ? record->key : state_key_integer(record->key.integer + nth);
 }
 
-static void change(struct state *state, struct state_table *table, struct state_key key, struct state_value value)
+static void change(struct state *state, struct state_table *table, struct state_key key,
+                   struct state_value value)
 {
-    size_t owner = value.type == STATE_TABLE && value.table->status == TABLE_DELETED ? value.table->owner : 0;
+    size_t owner =
+        value.type == STATE_TABLE && value.table->status == TABLE_DELETED ? value.table->owner : 0;
     struct state_slot old;
     struct state_item *item;
     if (state->snapshot) {
@@ -248,7 +257,9 @@ static void change(struct state *state, struct state_table *table, struct state_
     struct state_slot slot = slot_of(value);
     state->written += ITEM_BYTES + (key.is_string ? key.string.size : 0) + slot_bytes(&slot);
     put_attached(state, table, key, slot, &old, &item);
-    if (!owner && old.type == STATE_NIL && !key.is_string && extend_last_record(state, table, key.integer)) return;
+    if (!owner && old.type == STATE_NIL && !key.is_string &&
+        extend_last_record(state, table, key.integer))
+        return;
     assert(owner <= state->undo_count);
     if (owner) state->undo_log[owner - 1].given = true;
     if (owner) value.table->last_undo = UNDO_PINNED;
@@ -260,7 +271,8 @@ static void change(struct state *state, struct state_table *table, struct state_
     own(state, &old);
 }
 
-/* Call this before a view changes. A snapshot saves the whole record, so that it needs no pointer to the table. */
+/* Call this before a view changes. A snapshot saves the whole record, so that it needs no pointer
+ * to the table. */
 static void save_view(struct state *state, const struct state_table *view)
 {
     if (view->status == TABLE_ATTACHED && state->snapshot)
@@ -277,7 +289,8 @@ static bool prepare_change(struct state *state, struct state_table *table)
 }
 
 /* Works like packed_overwrite on a view in the tree, and updates the hash. */
-static bool overwrite(struct state *state, struct state_table *view, struct state_field field, struct state_field *old)
+static bool overwrite(struct state *state, struct state_table *view, struct state_field field,
+                      struct state_field *old)
 {
     if (!packed_overwrite(view->packed, &field, old)) return false;
     const struct state_slot gone = slot_of(old->value), come = slot_of(field.value);
@@ -305,7 +318,8 @@ static bool change_in_place(struct state_table *view, struct state_field field)
 }
 
 INLINE_CALLS
-bool state_put(struct state *state, struct state_table *table, struct state_key key, struct state_value value)
+bool state_put(struct state *state, struct state_table *table, struct state_key key,
+               struct state_value value)
 {
     assert(table->status <= TABLE_DELETED);
     if (value.type == STATE_TABLE) {
@@ -322,7 +336,8 @@ bool state_put(struct state *state, struct state_table *table, struct state_key 
         return true;
     }
     assert(state->open);
-    if (value.type == STATE_TABLE && table->depth + state_height(value.table) > VALUE_DEPTH_MAX) return false;
+    if (value.type == STATE_TABLE && table->depth + state_height(value.table) > VALUE_DEPTH_MAX)
+        return false;
     if (table->undecided && value.type != STATE_NIL) decide(state, table, true);
     change(state, table, key, value);
     if (was_view && table->last_undo > 0 && table->last_undo != UNDO_PINNED)
@@ -330,7 +345,8 @@ bool state_put(struct state *state, struct state_table *table, struct state_key 
     return true;
 }
 
-struct state_table *state_make_table(struct state *state, struct state_table *table, struct state_key key)
+struct state_table *state_make_table(struct state *state, struct state_table *table,
+                                     struct state_key key)
 {
     struct state_table *there = state_get_table(table, key);
     if (there) return there;
@@ -346,12 +362,15 @@ void state_make_array(struct state *state, struct state_table *table)
     decide(state, table, false);
 }
 
-/* Makes `table` (null: none) the root or the system root, as the record says. The record gets the previous one. */
-static void exchange_root(struct state *state, struct undo_record *record, struct state_table *table)
+/* Makes `table` (null: none) the root or the system root, as the record says. The record gets the
+ * previous one. */
+static void exchange_root(struct state *state, struct undo_record *record,
+                          struct state_table *table)
 {
     struct state_table **root = record->kind == RECORD_ROOT ? &state->root : &state->system_root;
     if (*root) root_detach(state, *root);
-    if (table) root_attach(state, table, record->kind == RECORD_ROOT ? ROOT_PATH : SYSTEM_ROOT_PATH);
+    if (table)
+        root_attach(state, table, record->kind == RECORD_ROOT ? ROOT_PATH : SYSTEM_ROOT_PATH);
     record->table = *root;
     *root = table;
 }
@@ -381,10 +400,12 @@ void state_put_system_root(struct state *state, struct state_table *built)
 static void element_out(struct state *state, struct state_table *table, int64_t index)
 {
     if (state->snapshot) snapshot_before(state->snapshot, table, state_key_integer(index));
-    if (table->status == TABLE_ATTACHED) term_subtract(table, state_key_integer(index), array_slot(table, index));
+    if (table->status == TABLE_ATTACHED)
+        term_subtract(table, state_key_integer(index), array_slot(table, index));
 }
 
-/* Call this after an element has moved to `index`. Returns its weight, which is the same for each form of a record. */
+/* Call this after an element has moved to `index`. Returns its weight, which is the same for each
+ * form of a record. */
 static uint64_t element_in(struct state_table *table, int64_t index)
 {
     const struct state_slot *slot = array_slot(table, index);
@@ -395,7 +416,8 @@ static uint64_t element_in(struct state_table *table, int64_t index)
     return state_weight(slot->table);
 }
 
-/* Permutes range.count elements by `from`, or rotates them if that is null. Returns the weight of what has moved. */
+/* Permutes range.count elements by `from`, or rotates them if that is null. Returns the weight of
+ * what has moved. */
 static uint64_t reorder(struct state *state, struct state_table *table, const uint32_t *from,
                         struct state_rotation range)
 {
@@ -414,16 +436,19 @@ static uint64_t reorder(struct state *state, struct state_table *table, const ui
     return moved;
 }
 
-/* A rotation by half of the list moves all elements: if it turned the ring, its inverse would turn the same way. */
+/* A rotation by half of the list moves all elements: if it turned the ring, its inverse would turn
+ * the same way. */
 uint32_t state_rotation_moves(const struct state_table *table, struct state_rotation rotation)
 {
     const uint32_t rest = rotation.count - rotation.by;
-    if (rotation.count < table->count - table->string_keys || rotation.by == rest) return rotation.count;
+    if (rotation.count < table->count - table->string_keys || rotation.by == rest)
+        return rotation.count;
     return rotation.by < rest ? rotation.by : rest;
 }
 
 /* To rotate a whole list, the elements of its shorter part go round the ring to the other end. */
-static uint64_t rotate(struct state *state, struct state_table *table, struct state_rotation rotation)
+static uint64_t rotate(struct state *state, struct state_table *table,
+                       struct state_rotation rotation)
 {
     const uint32_t moves = state_rotation_moves(table, rotation);
     if (moves == rotation.count) return reorder(state, table, NULL, rotation);
@@ -440,7 +465,8 @@ static uint64_t rotate(struct state *state, struct state_table *table, struct st
     return moved;
 }
 
-static struct undo_record *add_reordering(struct state *state, enum record_kind kind, struct state_table *table)
+static struct undo_record *add_reordering(struct state *state, enum record_kind kind,
+                                          struct state_table *table)
 {
     assert(state->open && table->status <= TABLE_DELETED);
     const bool was_view = prepare_change(state, table);
@@ -450,7 +476,8 @@ static struct undo_record *add_reordering(struct state *state, enum record_kind 
     return record;
 }
 
-uint64_t state_permute(struct state *state, struct state_table *table, const uint32_t *from, uint32_t count)
+uint64_t state_permute(struct state *state, struct state_table *table, const uint32_t *from,
+                       uint32_t count)
 {
     assert(count <= table->length);
     if (table->status < TABLE_ATTACHED) {
@@ -461,14 +488,17 @@ uint64_t state_permute(struct state *state, struct state_table *table, const uin
     struct undo_record *record = add_reordering(state, RECORD_PERMUTE, table);
     record->count = count;
     record->from = memory_alloc(count * sizeof *record->from);
-    for (uint32_t i = 0; i < count; i++) record->from[from[i]] = i;
+    for (uint32_t i = 0; i < count; i++)
+        record->from[from[i]] = i;
     state->written += (uint64_t)count * PERMUTED_BYTES;
     return reorder(state, table, from, (struct state_rotation){.count = count});
 }
 
-uint64_t state_rotate(struct state *state, struct state_table *table, struct state_rotation rotation)
+uint64_t state_rotate(struct state *state, struct state_table *table,
+                      struct state_rotation rotation)
 {
-    assert(table->status >= TABLE_ATTACHED && (uint64_t)rotation.first + rotation.count <= table->length);
+    assert(table->status >= TABLE_ATTACHED &&
+           (uint64_t)rotation.first + rotation.count <= table->length);
     assert(rotation.by > 0 && rotation.by < rotation.count);
     add_reordering(state, RECORD_ROTATE, table)->rotation =
         (struct state_rotation){rotation.first, rotation.count, rotation.count - rotation.by};
@@ -495,8 +525,9 @@ static void undo_put(struct state *state, const struct undo_record *record, stru
     struct state_slot put;
     struct state_item *item;
     if (record->table->is_view) {
-        const bool fits = overwrite(state, record->table, (struct state_field){key, slot_value(&record->old)},
-                                    &(struct state_field){0});
+        const bool fits =
+            overwrite(state, record->table, (struct state_field){key, slot_value(&record->old)},
+                      &(struct state_field){0});
         assert(fits);
         return;
     }
@@ -539,11 +570,13 @@ static void undo(struct state *state, struct undo_record *record)
     switch ((enum record_kind)record->kind) {
     case RECORD_NONE: break;
     case RECORD_PUT:
-        for (unsigned i = record->more + 1u; i > 0; i--) undo_put(state, record, record_key(record, i - 1));
+        for (unsigned i = record->more + 1u; i > 0; i--)
+            undo_put(state, record, record_key(record, i - 1));
         break;
     case RECORD_REMOVE: undo_remove(state, record); break;
     case RECORD_PERMUTE:
-        reorder(state, record->table, record->from, (struct state_rotation){.count = record->count});
+        reorder(state, record->table, record->from,
+                (struct state_rotation){.count = record->count});
         memory_free(record->from);
         break;
     case RECORD_ROTATE: rotate(state, record->table, record->rotation); break;
@@ -558,12 +591,13 @@ static void undo(struct state *state, struct undo_record *record)
 
 /* ---- savepoints ---- */
 
-/* Makes the opposite change, with records of its own. Those own what the savepoint has added, to which callers may
- * still have pointers. */
+/* Makes the opposite change, with records of its own. Those own what the savepoint has added, to
+ * which callers may still have pointers. */
 static void reverse(struct state *state, struct undo_record record)
 {
     assert(record.kind != RECORD_ROOT);
-    if (record.kind == RECORD_PERMUTE) state_permute(state, record.table, record.from, record.count);
+    if (record.kind == RECORD_PERMUTE)
+        state_permute(state, record.table, record.from, record.count);
     if (record.kind == RECORD_ROTATE) state_rotate(state, record.table, record.rotation);
     if (record.kind == RECORD_DECIDE) change_kind(state, record.table, record.old_kind);
     if (record.kind != RECORD_PUT && record.kind != RECORD_REMOVE) return;
@@ -573,7 +607,8 @@ static void reverse(struct state *state, struct undo_record record)
     if (record.in_place)
         state_put(state, record.table, record.key, old);
     else
-        for (unsigned i = record.more + 1u; i > 0; i--) change(state, record.table, record_key(&record, i - 1), old);
+        for (unsigned i = record.more + 1u; i > 0; i--)
+            change(state, record.table, record_key(&record, i - 1), old);
 }
 
 /* The empty record keeps later changes from extending an earlier one. */
@@ -585,8 +620,8 @@ size_t state_savepoint_begin(struct state *state)
     return state->undo_count;
 }
 
-/* An inner savepoint that was undone is skipped, so each change is reversed at most once. A value that is put back
- * counts as written, because that takes a copy or a walk, but not as growth. */
+/* An inner savepoint that was undone is skipped, so each change is reversed at most once. A value
+ * that is put back counts as written, because that takes a copy or a walk, but not as growth. */
 void state_savepoint_end(struct state *state, size_t savepoint, bool keeps)
 {
     const uint64_t grown = state->grown;
@@ -651,7 +686,8 @@ static void notify_observer(const struct state *state)
         const struct undo_record *record = &state->undo_log[i];
         const struct state_table *table = record->kind == RECORD_ROOT ? state->root : record->table;
         bool keyed = record->kind == RECORD_PUT || record->kind == RECORD_REMOVE;
-        for (unsigned nth = 0; table && table->status == TABLE_ATTACHED && nth <= record->more; nth++) {
+        for (unsigned nth = 0; table && table->status == TABLE_ATTACHED && nth <= record->more;
+             nth++) {
             const struct state_key key = record_key(record, nth);
             state->observer->wrote(state->observer->context, table, keyed ? &key : NULL);
         }
@@ -689,6 +725,7 @@ void state_commit(struct state *state)
 void state_rollback(struct state *state)
 {
     assert(state->open);
-    for (size_t i = state->undo_count; i > 0; i--) undo(state, &state->undo_log[i - 1]);
+    for (size_t i = state->undo_count; i > 0; i--)
+        undo(state, &state->undo_log[i - 1]);
     end(state);
 }

@@ -1,6 +1,6 @@
 /*
- * One table: the keys 1..span in an array (array.c), the other keys as items in two trees. This file knows nothing
- * about transactions or hashes. See internal.h.
+ * One table: the keys 1..span in an array (array.c), the other keys as items in two trees. This
+ * file knows nothing about transactions or hashes. See internal.h.
  */
 #include "state/internal.h"
 
@@ -20,13 +20,15 @@ static void count_key(struct state_table *table, const struct state_item *item)
 uint64_t state_weight(const struct state_table *table)
 {
     if (table->is_view) return table->packed->weight;
-    return keys_weight(table->length, table->count - table->length, table->string_keys) + table->string_bytes;
+    return keys_weight(table->length, table->count - table->length, table->string_keys) +
+           table->string_bytes;
 }
 
 /* Returns the size that the table has if `length` of its keys are in the run. */
 static uint64_t size_with_run(const struct state_table *table, uint64_t length)
 {
-    const bool has_record_keys = table->string_keys == table->count || (length == table->count && !table->object);
+    const bool has_record_keys =
+        table->string_keys == table->count || (length == table->count && !table->object);
     if (may_be_record(table) && has_record_keys && !table->undecided)
         return RECORD_SIZE + table->count * RECORD_FIELD_SIZE + table->string_bytes;
     return keys_weight(length, table->count - length, table->string_keys) + table->string_bytes;
@@ -40,13 +42,15 @@ uint64_t state_size(const struct state_table *table)
 int64_t gap_size(const struct state_table *table)
 {
     const uint64_t integers = table->count - table->string_keys;
-    return integers > table->length ? (int64_t)(state_size(table) - size_with_run(table, integers)) : 0;
+    return integers > table->length ? (int64_t)(state_size(table) - size_with_run(table, integers))
+                                    : 0;
 }
 
 static void visit_height(struct state_key key, struct state_slot *slot, void *context)
 {
     (void)key;
-    unsigned *max = context, below = slot->type == STATE_TABLE ? state_height(slot->table) : slot->type == SLOT_PACKED;
+    unsigned *max = context, below = slot->type == STATE_TABLE ? state_height(slot->table)
+                                                               : slot->type == SLOT_PACKED;
     if (below > *max) *max = below;
 }
 
@@ -61,7 +65,8 @@ void table_each(const struct state_table *table, table_visit *visit, void *conte
 {
     assert(!table->is_view);
     for (int64_t key = 1; key <= table->span; key++) {
-        if (array_slot(table, key)->type != STATE_NIL) visit(state_key_integer(key), array_slot(table, key), context);
+        if (array_slot(table, key)->type != STATE_NIL)
+            visit(state_key_integer(key), array_slot(table, key), context);
     }
     const struct state_node *trees[] = {table->integers, table->strings};
     for (int t = 0; t < 2; t++) {
@@ -81,7 +86,8 @@ static bool joins_array(const struct state_table *table, struct state_key key)
     return !key.is_string && key.integer >= 1 && key.integer <= (int64_t)table->span + 1;
 }
 
-/* Adds an item that is already in the B+tree to the hash index. A tree with one leaf needs no index. */
+/* Adds an item that is already in the B+tree to the hash index. A tree with one leaf needs no
+ * index. */
 static void index_item(struct state_table *table, struct state_item *item, uint32_t announced)
 {
     if (table->index) {
@@ -107,7 +113,8 @@ static void unindex_item(struct state_table *table, const struct state_item *ite
     table->index = NULL;
 }
 
-static void count_values(struct state_table *table, const struct state_slot *gone, const struct state_slot *come)
+static void count_values(struct state_table *table, const struct state_slot *gone,
+                         const struct state_slot *come)
 {
     if (gone->type == STATE_TABLE || gone->type == SLOT_PACKED) table->nested--;
     if (come->type == STATE_TABLE || come->type == SLOT_PACKED) table->nested++;
@@ -126,7 +133,8 @@ struct state_table *state_build(bool object)
 
 static void free_keys(struct state_table *table)
 {
-    for (int64_t key = 1; key <= table->span; key++) slot_deinit(array_slot(table, key));
+    for (int64_t key = 1; key <= table->span; key++)
+        slot_deinit(array_slot(table, key));
     memory_free(table->array);
     btree_free(table->holes, item_free);
     btree_free(table->integers, item_free);
@@ -141,13 +149,15 @@ void table_free(struct state_table *table)
     packed_free(table->packed);
     if (!table->is_view) free_keys(table);
     if (table->references > 0) {
-        *table = (struct state_table){.references = table->references, .tag = table->tag, .status = TABLE_GONE};
+        *table = (struct state_table){
+            .references = table->references, .tag = table->tag, .status = TABLE_GONE};
     } else {
         pool_free(table, sizeof *table);
     }
 }
 
-struct state_slot table_find(const struct state_table *table, struct state_key key, struct state_item **item)
+struct state_slot table_find(const struct state_table *table, struct state_key key,
+                             struct state_item **item)
 {
     assert(!table->is_view);
     *item = NULL;
@@ -161,7 +171,8 @@ struct state_slot table_find(const struct state_table *table, struct state_key k
     return *item ? item_slot(*item) : nothing;
 }
 
-void table_set(struct state_table *table, struct state_key key, struct state_item *item, struct state_slot slot)
+void table_set(struct state_table *table, struct state_key key, struct state_item *item,
+               struct state_slot slot)
 {
     if (item) {
         item_set(item, slot);
@@ -181,8 +192,8 @@ struct state_item *table_refit(struct state_table *table, struct state_item *ite
 }
 
 INLINE_CALLS
-struct state_item *table_put(struct state_table *table, struct state_key key, struct state_slot slot,
-                             struct state_slot *old)
+struct state_item *table_put(struct state_table *table, struct state_key key,
+                             struct state_slot slot, struct state_slot *old)
 {
     assert(slot.type != STATE_NIL);
     struct state_item *item;
@@ -208,7 +219,8 @@ struct state_item *table_put(struct state_table *table, struct state_key key, st
     return NULL;
 }
 
-struct state_item *table_remove(struct state_table *table, struct state_key key, struct state_slot *old)
+struct state_item *table_remove(struct state_table *table, struct state_key key,
+                                struct state_slot *old)
 {
     struct state_item *item = NULL;
     assert(table->count > 0);
@@ -242,7 +254,8 @@ void table_restore_item(struct state_table *table, struct state_item *item, stru
     item_set(item, slot);
 }
 
-void table_append(struct state_table *table, struct state_key key, struct state_slot slot, uint32_t announced)
+void table_append(struct state_table *table, struct state_key key, struct state_slot slot,
+                  uint32_t announced)
 {
     count_values(table, &nothing, &slot);
     table->count++;

@@ -2,11 +2,13 @@
  * A record has three forms, which callers cannot tell apart:
  *
  *   packed    bytes in a slot (packed.c). Nobody has a pointer to the record.
- *   a view    a table that holds those bytes. It replaces them in the slot when a caller asks for the value.
- *   expanded  an ordinary table. A view is expanded before any change that packed_overwrite cannot make.
+ *   a view    a table that holds those bytes. It replaces them in the slot when a caller asks for
+ *             the value.
+ *   expanded  an ordinary table. A view is expanded before any change that packed_overwrite cannot
+ *             make.
  *
- * Each table of the tree that may be a record is in the pack queue. state_pack empties it. release.c packs a
- * single table earlier.
+ * Each table of the tree that may be a record is in the pack queue. state_pack empties it.
+ * release.c packs a single table earlier.
  */
 #include "state/internal.h"
 
@@ -54,10 +56,12 @@ struct state_table *view_new(struct packed *packed)
     return view;
 }
 
-struct state_table *view_open(const struct state_table *of, struct state_key key, struct state_item *item)
+struct state_table *view_open(const struct state_table *of, struct state_key key,
+                              struct state_item *item)
 {
     struct state_table *parent = (struct state_table *)of; /* its content stays the same */
-    struct state_table *view = view_new((item ? item_take(item) : *array_slot(parent, key.integer)).packed);
+    struct state_table *view =
+        view_new((item ? item_take(item) : *array_slot(parent, key.integer)).packed);
     table_set(parent, key, item, (struct state_slot){.type = STATE_TABLE, .table = view});
     view->status = parent->status == TABLE_LOOSE ? TABLE_HELD : parent->status;
     if (view->status == TABLE_HELD) return view;
@@ -116,7 +120,8 @@ struct packed *view_pack(const struct state_table *table)
 static struct state_item *item_of(const struct state_table *table)
 {
     struct state_item *item = table->item;
-    struct state_slot there = item ? item_slot(item) : table_find(table->parent, table_key(table), &item);
+    struct state_slot there =
+        item ? item_slot(item) : table_find(table->parent, table_key(table), &item);
     assert(there.type == STATE_TABLE && there.table == table);
     return item;
 }
@@ -141,7 +146,9 @@ static void pack(struct state *state, struct state_table *table)
         enlist(table, true);
         return;
     }
-    struct packed *packed = table->references > 0 ? NULL : table->is_view ? table->packed : view_pack(table);
+    struct packed *packed = table->references > 0 ? NULL
+                            : table->is_view      ? table->packed
+                                                  : view_pack(table);
     struct state_item *item = packed ? view_replace(table, packed) : item_of(table);
     if (!packed) pack_queue_remove(table);
     if (!packed && table->references == 0) {
@@ -155,7 +162,9 @@ void state_pack(struct state *state, size_t spared)
 {
     struct pack_queue *queue = state->pack_queue;
     if (state->open) return;
-    for (unsigned i = 0; i < WAITING_PACKED && queue->waiting && !state->snapshot; i++) pack(state, queue->waiting);
+    for (unsigned i = 0; i < WAITING_PACKED && queue->waiting && !state->snapshot; i++)
+        pack(state, queue->waiting);
     if (queue->fresh_count <= spared) return;
-    while (queue->fresh) pack(state, queue->fresh);
+    while (queue->fresh)
+        pack(state, queue->fresh);
 }

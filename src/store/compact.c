@@ -1,10 +1,11 @@
 /*
  * Switching to a snapshot: the node starts from it from then on, and the log before it is removed.
  *
- * For readers the removal is immediate: one small transaction moves the base, and rows up to it are ignored. Deleting
- * them may take long, because there may be millions: store_maintain deletes a few hundred per transaction, so that a
- * vote never waits for more than one of these. Rows that remain after a crash are found by the next open. The
- * pages that they leave are used again; if there are many, the file is shortened, in small transactions too.
+ * For readers the removal is immediate: one small transaction moves the base, and rows up to it are
+ * ignored. Deleting them may take long, because there may be millions: store_maintain deletes a few
+ * hundred per transaction, so that a vote never waits for more than one of these. Rows that remain
+ * after a crash are found by the next open. The pages that they leave are used again; if there are
+ * many, the file is shortened, in small transactions too.
  */
 #include "store/internal.h"
 
@@ -20,17 +21,19 @@ void store_keep_snapshot(struct store *store, const struct raft_snapshot_meta *m
     store->durable.snapshot.configuration = slice_of(kept->data, kept->size);
 }
 
-/* Stores the new meta and the new base, where given, in one transaction. With replace_log all rows after the base are
- * deleted. */
+/* Stores the new meta and the new base, where given, in one transaction. With replace_log all rows
+ * after the base are deleted. */
 static enum error_code switch_to(struct store *store, const struct raft_snapshot_meta *meta,
-                                 const struct raft_log_base *base, bool replace_log, struct error *error)
+                                 const struct raft_log_base *base, bool replace_log,
+                                 struct error *error)
 {
     struct store_meta rows = {0};
     if (meta) rows.snapshot = *meta;
     if (base) rows.base = *base;
     int result = store_begin(store);
     if (result == SQLITE_OK)
-        result = store_set_meta(store, (meta ? STORE_ROW(SNAPSHOT) : 0) | (base ? STORE_ROW(BASE) : 0), &rows);
+        result = store_set_meta(
+            store, (meta ? STORE_ROW(SNAPSHOT) : 0) | (base ? STORE_ROW(BASE) : 0), &rows);
     if (result == SQLITE_OK && replace_log) {
         sqlite3_bind_int64(store->statements[STORE_TRUNCATE], 1, (sqlite3_int64)base->index + 1);
         result = store_run(store, STORE_TRUNCATE);
@@ -46,7 +49,8 @@ static enum error_code switch_to(struct store *store, const struct raft_snapshot
     return store_acknowledge(store, error);
 }
 
-enum error_code store_adopt(struct store *store, const struct raft_snapshot_meta *meta, struct error *error)
+enum error_code store_adopt(struct store *store, const struct raft_snapshot_meta *meta,
+                            struct error *error)
 {
     enum error_code code = store_check(store, error);
     if (code) return code;
@@ -54,7 +58,8 @@ enum error_code store_adopt(struct store *store, const struct raft_snapshot_meta
     return switch_to(store, meta, NULL, false, error);
 }
 
-enum error_code store_install(struct store *store, const struct raft_snapshot_meta *meta, struct error *error)
+enum error_code store_install(struct store *store, const struct raft_snapshot_meta *meta,
+                              struct error *error)
 {
     enum error_code code = store_check(store, error);
     if (code) return code;
@@ -75,7 +80,8 @@ enum error_code store_compact(struct store *store, raft_index index, struct erro
     if (code || index <= store->durable.base.index) return code;
     assert(index <= snapshot->index);
     raft_index first = store->durable.base.index + 1;
-    if (index < snapshot->index && (code = store_read_base(store, index, &base, error))) return code;
+    if (index < snapshot->index && (code = store_read_base(store, index, &base, error)))
+        return code;
     assert(base.index == index); /* the log has no gap up to its snapshot */
     if ((code = switch_to(store, NULL, &base, false, error))) return code;
     if (store->garbage == 0) store->garbage = first;
@@ -87,15 +93,16 @@ enum error_code store_compact(struct store *store, raft_index index, struct erro
 enum error_code store_find_garbage(struct store *store, struct error *error)
 {
     int64_t first; /* without rows: the largest integer */
-    enum error_code code =
-        store_query_number(store, "SELECT ifnull(min(idx), 9223372036854775807) FROM log", &first, error);
+    enum error_code code = store_query_number(
+        store, "SELECT ifnull(min(idx), 9223372036854775807) FROM log", &first, error);
     store->garbage = 0;
     if (code || first > (int64_t)store->durable.base.index) return code;
     if (first > 0) {
         store->garbage = (raft_index)first;
         return ERROR_OK;
     }
-    return error_set(error, ERROR_CORRUPT, "%s: the file is damaged: the log has a row %lld: " STORE_REBUILD,
+    return error_set(error, ERROR_CORRUPT,
+                     "%s: the file is damaged: the log has a row %lld: " STORE_REBUILD,
                      store->names.database, (long long)first);
 }
 
@@ -124,7 +131,8 @@ enum error_code store_trim(struct store *store, struct error *error)
 
 /* ---- free pages ---- */
 
-/* SQLite moves pages from the end of the file into free ones. The file becomes shorter at the next checkpoint. */
+/* SQLite moves pages from the end of the file into free ones. The file becomes shorter at the next
+ * checkpoint. */
 enum error_code store_shrink(struct store *store, struct error *error)
 {
     if (!store->shrinking) return ERROR_OK;
@@ -137,7 +145,8 @@ enum error_code store_shrink(struct store *store, struct error *error)
         return store_check(store, error);
     }
     char sql[48];
-    snprintf(sql, sizeof sql, "PRAGMA incremental_vacuum(%" PRIu32 ")", store->checkpoint_pages / 4 + 1);
+    snprintf(sql, sizeof sql, "PRAGMA incremental_vacuum(%" PRIu32 ")",
+             store->checkpoint_pages / 4 + 1);
     int result = store_begin(store);
     if (result == SQLITE_OK) result = sqlite3_exec(store->db, sql, NULL, NULL, NULL);
     code = store_commit(store, result, error);

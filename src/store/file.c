@@ -1,5 +1,6 @@
 /*
- * The store's files: file.h. Everything goes through the VFS's methods, except folders, which SQLite does not know.
+ * The store's files: file.h. Everything goes through the VFS's methods, except folders, which
+ * SQLite does not know.
  */
 #include "store/file.h"
 
@@ -36,7 +37,8 @@ const char *store_name_in(const char *folder, const char *file)
     buffer_append_format(&name, "%s/%s%c", folder, file, 0);
     buffer_append_format(&journal, "%s/%s-journal%c", folder, file, 0);
     buffer_append_format(&wal, "%s/%s-wal%c", folder, file, 0);
-    const char *made = sqlite3_create_filename((char *)name.data, (char *)journal.data, (char *)wal.data, 0, NULL);
+    const char *made =
+        sqlite3_create_filename((char *)name.data, (char *)journal.data, (char *)wal.data, 0, NULL);
     if (!made) memory_fail(name.size + journal.size + wal.size);
     buffer_deinit(&name);
     buffer_deinit(&journal);
@@ -62,28 +64,35 @@ static enum error_code make_one(const char *folder, struct error *error)
     if (mkdir(folder, 0777) != 0) {
         if (errno == EEXIST || errno == EISDIR) return ERROR_OK;
         enum error_code code = errno == ENOSPC ? ERROR_DISK_FULL : ERROR_IO;
-        return error_set(error, code, "%s: this folder cannot be created: %s", folder, strerror(errno));
+        return error_set(error, code, "%s: this folder cannot be created: %s", folder,
+                         strerror(errno));
     }
     if (store_sync_parent(folder)) return ERROR_OK;
-    return error_set(error, ERROR_IO, "%s: its parent folder cannot be synced: %s", folder, strerror(errno));
+    return error_set(error, ERROR_IO, "%s: its parent folder cannot be synced: %s", folder,
+                     strerror(errno));
 }
 
-static enum error_code failure(const struct store_file *file, const char *doing, int result, struct error *error)
+static enum error_code failure(const struct store_file *file, const char *doing, int result,
+                               struct error *error)
 {
     enum error_code code = store_error_of(result);
     if (!code) return ERROR_OK;
-    return error_set(error, code, "%s: %s: %s (SQLite's code %d)", file->name, doing, sqlite3_errstr(result), result);
+    return error_set(error, code, "%s: %s: %s (SQLite's code %d)", file->name, doing,
+                     sqlite3_errstr(result), result);
 }
 
 /* ---- names and folders ---- */
 
-enum error_code store_names_init(struct store_names *names, sqlite3_vfs *vfs, const char *folder, struct error *error)
+enum error_code store_names_init(struct store_names *names, sqlite3_vfs *vfs, const char *folder,
+                                 struct error *error)
 {
     *names = (struct store_names){0};
     names->folder = resolve(vfs, folder);
     if (!names->folder && access(folder, F_OK) != 0 && errno == ENOTDIR)
-        return error_set(error, ERROR_USAGE, "%s: a part of this path is a file, not a folder", folder);
-    if (!names->folder) return error_set(error, ERROR_IO, "%s: this path cannot be resolved", folder);
+        return error_set(error, ERROR_USAGE, "%s: a part of this path is a file, not a folder",
+                         folder);
+    if (!names->folder)
+        return error_set(error, ERROR_IO, "%s: this path cannot be resolved", folder);
     names->database = store_name_in(names->folder, "moonclave.db");
     names->lock = store_name_in(names->folder, "lock");
     names->watermark = store_name_in(names->folder, "acknowledged");
@@ -99,7 +108,8 @@ enum error_code store_names_init(struct store_names *names, sqlite3_vfs *vfs, co
 const char *store_text_without(const char *text, const char *name)
 {
     size_t size = strlen(name);
-    return strncmp(text, name, size) == 0 && strncmp(text + size, ": ", 2) == 0 ? text + size + 2 : text;
+    return strncmp(text, name, size) == 0 && strncmp(text + size, ": ", 2) == 0 ? text + size + 2
+                                                                                : text;
 }
 
 struct store_file_number store_file_number(const char *name)
@@ -143,7 +153,8 @@ void store_names_deinit(struct store_names *names)
     sqlite3_free_filename((char *)(uintptr_t)names->database);
     sqlite3_free_filename((char *)(uintptr_t)names->lock);
     sqlite3_free_filename((char *)(uintptr_t)names->watermark);
-    for (int i = 0; i < STORE_SNAPSHOT_SLOTS; i++) sqlite3_free_filename((char *)(uintptr_t)names->snapshots[i]);
+    for (int i = 0; i < STORE_SNAPSHOT_SLOTS; i++)
+        sqlite3_free_filename((char *)(uintptr_t)names->snapshots[i]);
     *names = (struct store_names){0};
 }
 
@@ -162,20 +173,23 @@ enum error_code store_names_check(const struct store_names *names, struct error 
     const char *const files[] = {names->lock, names->database, names->wal, names->watermark};
     struct stat found;
     if (stat(names->folder, &found) == 0 && !S_ISDIR(found.st_mode))
-        return error_set(error, ERROR_USAGE, "%s: this is a file, not a data folder", names->folder);
-    int reason = faccessat(AT_FDCWD, names->folder, R_OK | W_OK | X_OK, AT_EACCESS) == 0 ? 0 : errno;
+        return error_set(error, ERROR_USAGE, "%s: this is a file, not a data folder",
+                         names->folder);
+    int reason =
+        faccessat(AT_FDCWD, names->folder, R_OK | W_OK | X_OK, AT_EACCESS) == 0 ? 0 : errno;
     const char *which = names->folder;
     for (size_t i = 0; i < sizeof files / sizeof *files && (reason == 0 || reason == ENOENT); i++)
         reason = faccessat(AT_FDCWD, which = files[i], R_OK | W_OK, AT_EACCESS) == 0 ? 0 : errno;
     if (reason != EACCES && reason != EPERM && reason != EROFS) return ERROR_OK;
-    return error_set(error, ERROR_IO, "%s: no permission to read and write: %s%s", which, strerror(reason),
-                     reason == EROFS ? "" : ": it belongs to the user that runs the node: run as that user");
+    return error_set(
+        error, ERROR_IO, "%s: no permission to read and write: %s%s", which, strerror(reason),
+        reason == EROFS ? "" : ": it belongs to the user that runs the node: run as that user");
 }
 
 /* ---- files ---- */
 
-enum error_code store_file_open(struct store_file *file, sqlite3_vfs *vfs, const char *name, int flags,
-                                struct error *error)
+enum error_code store_file_open(struct store_file *file, sqlite3_vfs *vfs, const char *name,
+                                int flags, struct error *error)
 {
     *file = (struct store_file){memory_zero(1, (size_t)vfs->szOsFile), name};
     int result = vfs->xOpen(vfs, name, file->handle, flags, NULL);
@@ -201,7 +215,8 @@ enum error_code store_file_size(struct store_file *file, uint64_t *size, struct 
     return failure(file, "cannot be measured", result, error);
 }
 
-enum error_code store_file_measure(sqlite3_vfs *vfs, const char *name, int type, uint64_t *size, struct error *error)
+enum error_code store_file_measure(sqlite3_vfs *vfs, const char *name, int type, uint64_t *size,
+                                   struct error *error)
 {
     struct store_file file;
     bool exists;
@@ -214,15 +229,16 @@ enum error_code store_file_measure(sqlite3_vfs *vfs, const char *name, int type,
     return code;
 }
 
-enum error_code store_file_read(struct store_file *file, uint64_t at, void *data, size_t size, struct error *error)
+enum error_code store_file_read(struct store_file *file, uint64_t at, void *data, size_t size,
+                                struct error *error)
 {
     int result = file->handle->pMethods->xRead(file->handle, data, (int)size, (sqlite3_int64)at);
     if (result == SQLITE_IOERR_SHORT_READ) result = SQLITE_OK;
     return failure(file, "cannot be read", result, error);
 }
 
-enum error_code store_file_write(struct store_file *file, uint64_t at, const void *data, size_t size,
-                                 struct error *error)
+enum error_code store_file_write(struct store_file *file, uint64_t at, const void *data,
+                                 size_t size, struct error *error)
 {
     int result = file->handle->pMethods->xWrite(file->handle, data, (int)size, (sqlite3_int64)at);
     return failure(file, "cannot be written", result, error);
@@ -234,7 +250,8 @@ enum error_code store_file_sync(struct store_file *file, struct error *error)
     return failure(file, "cannot be synced", result, error);
 }
 
-enum error_code store_file_exists(sqlite3_vfs *vfs, const char *name, bool *exists, struct error *error)
+enum error_code store_file_exists(sqlite3_vfs *vfs, const char *name, bool *exists,
+                                  struct error *error)
 {
     int found = 0;
     int result = vfs->xAccess(vfs, name, SQLITE_ACCESS_EXISTS, &found);
@@ -253,15 +270,18 @@ enum error_code store_file_delete(sqlite3_vfs *vfs, const char *name, struct err
 enum error_code store_file_lock(struct store_file *file, const char *folder, struct error *error)
 {
     int result = file->handle->pMethods->xLock(file->handle, SQLITE_LOCK_SHARED);
-    if (result == SQLITE_OK) result = file->handle->pMethods->xLock(file->handle, SQLITE_LOCK_EXCLUSIVE);
+    if (result == SQLITE_OK)
+        result = file->handle->pMethods->xLock(file->handle, SQLITE_LOCK_EXCLUSIVE);
     if ((result & 0xff) == SQLITE_BUSY) {
-        return error_set(error, ERROR_UNAVAILABLE, "%s: in use by another process: stop it, or use another data folder",
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "%s: in use by another process: stop it, or use another data folder",
                          folder);
     }
     return failure(file, "cannot be locked", result, error);
 }
 
-/* NOMEM and all codes not listed are unexpected. ERROR means that the schema differs from the one created. */
+/* NOMEM and all codes not listed are unexpected. ERROR means that the schema differs from the one
+ * created. */
 enum error_code store_error_of(int result)
 {
     switch (result & 0xff) {

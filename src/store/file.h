@@ -1,6 +1,6 @@
 /*
- * The store's files, through SQLite's VFS: what SQLite writes, what the store writes itself (lock, watermark), and what
- * it reads before SQLite does (the WAL). So one test VFS sees every call.
+ * The store's files, through SQLite's VFS: what SQLite writes, what the store writes itself (lock,
+ * watermark), and what it reads before SQLite does (the WAL). So one test VFS sees every call.
  */
 #ifndef MOONCLAVE_STORE_FILE_H
 #define MOONCLAVE_STORE_FILE_H
@@ -15,22 +15,24 @@
 /* The advice for a node whose data is damaged. */
 #define STORE_REBUILD "remove this node, move its data folder away and let it join again"
 
-/* A VFS cannot list folders, so snapshots have fixed names. One is current, one is being taken, one is being received,
- * and the others may still be on their way to other nodes. */
+/* A VFS cannot list folders, so snapshots have fixed names. One is current, one is being taken, one
+ * is being received, and the others may still be on their way to other nodes. */
 #define STORE_SNAPSHOT_SLOTS 8
 
 /* Names are made once and outlive every open file: a VFS keeps pointers to them. */
 struct store_names {
-    char *folder;          /* as the VFS resolves it */
-    const char *database;  /* FOLDER/moonclave.db */
-    const char *wal;       /* FOLDER/moonclave.db-wal; part of `database`'s memory, as SQLite requires */
-    const char *lock;      /* FOLDER/lock */
-    const char *watermark; /* FOLDER/acknowledged */
+    char *folder;         /* as the VFS resolves it */
+    const char *database; /* FOLDER/moonclave.db */
+    const char *wal;  /* FOLDER/moonclave.db-wal; part of `database`'s memory, as SQLite requires */
+    const char *lock; /* FOLDER/lock */
+    const char *watermark;                       /* FOLDER/acknowledged */
     const char *snapshots[STORE_SNAPSHOT_SLOTS]; /* FOLDER/snapshot-0 ... */
 };
 
-const char *store_name_in(const char *folder, const char *file);    /* free it with sqlite3_free_filename */
-const char *store_text_without(const char *text, const char *name); /* an error's text after "NAME: " */
+/* free it with sqlite3_free_filename */
+const char *store_name_in(const char *folder, const char *file);
+/* an error's text after "NAME: " */
+const char *store_text_without(const char *text, const char *name);
 
 /* A file's identity in the file system; number 0: unknown. */
 struct store_file_number {
@@ -38,11 +40,13 @@ struct store_file_number {
 };
 struct store_file_number store_file_number(const char *name);
 
-/* Makes the names. Returns OK, USAGE when the path leads through a file, or IO when it cannot be resolved. */
-enum error_code store_names_init(struct store_names *names, sqlite3_vfs *vfs, const char *folder, struct error *error);
+/* Makes the names. Returns OK, USAGE when the path leads through a file, or IO when it cannot be
+ * resolved. */
+enum error_code store_names_init(struct store_names *names, sqlite3_vfs *vfs, const char *folder,
+                                 struct error *error);
 void store_names_deinit(struct store_names *names);
-/* May this process read and write the files? Otherwise IO, with the reason, or USAGE if the folder is a file.
- * Only for the system's own file system. */
+/* May this process read and write the files? Otherwise IO, with the reason, or USAGE if the folder
+ * is a file. Only for the system's own file system. */
 enum error_code store_names_check(const struct store_names *names, struct error *error);
 
 /* Makes the folder and its parent if missing, durably. Only for the system's own file system. */
@@ -50,28 +54,33 @@ enum error_code store_folder_make(const char *folder, struct error *error);
 
 /* A file type for which SQLite's first sync also makes the name durable. */
 #define STORE_PLAIN_FILE SQLITE_OPEN_SUPER_JOURNAL
-#define STORE_CREATE     (SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE) /* open the file, or create it */
+/* open the file, or create it */
+#define STORE_CREATE (SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE)
 
 struct store_file {
     sqlite3_file *handle; /* null: not open */
     const char *name;     /* borrowed from store_names */
 };
 
-/* `flags` are SQLITE_OPEN_*, with the file type that decides how the VFS treats the file (locking, syncing the folder).
- * All functions return OK or what store_error_of says, with a text that names the file. */
-enum error_code store_file_open(struct store_file *file, sqlite3_vfs *vfs, const char *name, int flags,
-                                struct error *error);
+/* `flags` are SQLITE_OPEN_*, with the file type that decides how the VFS treats the file (locking,
+ * syncing the folder). All functions return OK or what store_error_of says, with a text that names
+ * the file. */
+enum error_code store_file_open(struct store_file *file, sqlite3_vfs *vfs, const char *name,
+                                int flags, struct error *error);
 void store_file_close(struct store_file *file); /* allowed when not open */
 enum error_code store_file_size(struct store_file *file, uint64_t *size, struct error *error);
 /* Gets the size of a file that is not open; 0: empty or missing. */
-enum error_code store_file_measure(sqlite3_vfs *vfs, const char *name, int type, uint64_t *size, struct error *error);
+enum error_code store_file_measure(sqlite3_vfs *vfs, const char *name, int type, uint64_t *size,
+                                   struct error *error);
 /* Bytes past the end read as zeros. */
-enum error_code store_file_read(struct store_file *file, uint64_t at, void *data, size_t size, struct error *error);
-enum error_code store_file_write(struct store_file *file, uint64_t at, const void *data, size_t size,
-                                 struct error *error);
+enum error_code store_file_read(struct store_file *file, uint64_t at, void *data, size_t size,
+                                struct error *error);
+enum error_code store_file_write(struct store_file *file, uint64_t at, const void *data,
+                                 size_t size, struct error *error);
 enum error_code store_file_sync(struct store_file *file, struct error *error);
 /* On a real disk, SQLite reports an empty file as missing. */
-enum error_code store_file_exists(sqlite3_vfs *vfs, const char *name, bool *exists, struct error *error);
+enum error_code store_file_exists(sqlite3_vfs *vfs, const char *name, bool *exists,
+                                  struct error *error);
 enum error_code store_file_delete(sqlite3_vfs *vfs, const char *name, struct error *error);
 /* UNAVAILABLE: another process, or another store in this process, holds the lock. */
 enum error_code store_file_lock(struct store_file *file, const char *folder, struct error *error);

@@ -1,14 +1,15 @@
 /*
  * What the store's own files share. Nothing outside src/store includes this.
  *
- * The database is FOLDER/moonclave.db: `application_id` marks a store, `user_version` has its format level.
- * Its tables:
+ * The database is FOLDER/moonclave.db: `application_id` marks a store, `user_version` has its
+ * format level. Its tables:
  *
  *   log(idx INTEGER PRIMARY KEY, bytes BLOB)   an entry's bytes: raft/entry.h. Rows up to the base
  *                                              are garbage that waits to be removed (compact.c)
- *   meta(key INTEGER PRIMARY KEY, bytes BLOB)  identity, hard state, snapshot meta, base of the log,
- *                                              first configuration: meta.h; the journal's map: journal.h.
- *                                              All six rows are always there
+ *   meta(key INTEGER PRIMARY KEY, bytes BLOB)  identity, hard state, snapshot meta, base of the
+ *                                              log,
+ *                                              first configuration: meta.h; the journal's map:
+ *                                              journal.h. All six rows are always there
  *
  * Snapshots and the journal are files beside it: snapshot/file.h, journal/journal.h.
  */
@@ -99,7 +100,8 @@ struct store {
 /* Breaks the store, except with DISK_FULL. Returns the code, with the text in *error. */
 enum error_code store_fail(struct store *store, const struct error *failure, struct error *error);
 /* Calls store_fail with SQLite's last error; the text is "FILE: `doing`: what SQLite says". */
-enum error_code store_fail_sql(struct store *store, const char *doing, int result, struct error *error);
+enum error_code store_fail_sql(struct store *store, const char *doing, int result,
+                               struct error *error);
 /* Calls store_fail for an entry that cannot be read. */
 void store_fail_entry(struct store *store, raft_index index, const struct error *damage);
 
@@ -108,52 +110,68 @@ void store_fail_entry(struct store *store, raft_index index, const struct error 
 enum error_code store_take_lock(struct store *store, struct error *error);
 
 /* Opens the database, applies its settings, initialises a new one, and prepares the statements. */
-enum error_code store_schema_open(struct store *store, const struct store_options *options, struct error *error);
+enum error_code store_schema_open(struct store *store, const struct store_options *options,
+                                  struct error *error);
 void store_schema_close(struct store *store); /* also drops the rows of `meta` that were read */
 /* Reads and verifies every row; FOREIGN when they are another node's. */
-enum error_code store_load(struct store *store, const struct store_options *options, struct error *error);
+enum error_code store_load(struct store *store, const struct store_options *options,
+                           struct error *error);
 
-/* Replaces rows of `meta`, within a transaction. `keys` is a set of STORE_ROW(KEY). Returns SQLite's result. */
+/* Replaces rows of `meta`, within a transaction. `keys` is a set of STORE_ROW(KEY). Returns
+ * SQLite's result. */
 int store_set_meta(struct store *store, unsigned keys, const struct store_meta *meta);
 int store_set_row(struct store *store, int key); /* one row, to store->scratch */
 #define STORE_ROW(key) (1u << STORE_META_##key)
-/* Reads the bytes of one row into a new blob, which the caller owns. The text of an error begins with `name`. */
-enum error_code store_read_row(struct store *store, int key, const char *name, struct blob **row, struct error *error);
-/* Reads and decodes one row. Its configuration points into store->rows. The text of an error names the row, not the
- * file. */
-enum error_code store_read_meta(struct store *store, enum store_meta_key key, struct store_meta *meta,
-                                struct error *error);
-/* Notes, after the commit, that the node now starts from this snapshot. Copies its configuration. */
+/* Reads the bytes of one row into a new blob, which the caller owns. The text of an error begins
+ * with `name`. */
+enum error_code store_read_row(struct store *store, int key, const char *name, struct blob **row,
+                               struct error *error);
+/* Reads and decodes one row. Its configuration points into store->rows. The text of an error names
+ * the row, not the file. */
+enum error_code store_read_meta(struct store *store, enum store_meta_key key,
+                                struct store_meta *meta, struct error *error);
+/* Notes, after the commit, that the node now starts from this snapshot. Copies its
+ * configuration. */
 void store_keep_snapshot(struct store *store, const struct raft_snapshot_meta *meta);
 
 struct slice store_column(sqlite3_stmt *row, int column); /* its bytes, valid until the next step */
 /* Runs `sql`, and reads the first column of the first row. */
-enum error_code store_query_number(struct store *store, const char *sql, int64_t *number, struct error *error);
+enum error_code store_query_number(struct store *store, const char *sql, int64_t *number,
+                                   struct error *error);
 
-void store_entries_keep(struct store_entries *entries, const struct raft_entry *entry); /* appends a copy */
-/* Visits the rows from `first` to `last` with STORE_READ or STORE_READ_BACKWARD, as store_inspect_rows does. The
- * visitor must notice gaps. Returns SQLite's result: DONE after the last row, ROW if the visitor stopped the walk. */
-int store_walk_rows(struct store *store, enum store_statement statement, raft_index first, raft_index last,
-                    store_inspect_row *visit, void *context);
-/* Reads the index, term and chain of one entry. Leaves *base unchanged if the log does not hold that entry. */
-enum error_code store_read_base(struct store *store, raft_index index, struct raft_log_base *base, struct error *error);
+/* appends a copy */
+void store_entries_keep(struct store_entries *entries, const struct raft_entry *entry);
+/* Visits the rows from `first` to `last` with STORE_READ or STORE_READ_BACKWARD, as
+ * store_inspect_rows does. The visitor must notice gaps. Returns SQLite's result: DONE after the
+ * last row, ROW if the visitor stopped the walk. */
+int store_walk_rows(struct store *store, enum store_statement statement, raft_index first,
+                    raft_index last, store_inspect_row *visit, void *context);
+/* Reads the index, term and chain of one entry. Leaves *base unchanged if the log does not hold
+ * that entry. */
+enum error_code store_read_base(struct store *store, raft_index index, struct raft_log_base *base,
+                                struct error *error);
 
-/* Says why the entry cannot follow `before` (null: unknown), or does not match the snapshot's end. Null: it is fine. */
+/* Says why the entry cannot follow `before` (null: unknown), or does not match the snapshot's end.
+ * Null: it is fine. */
 const char *store_entry_problem(const struct raft_entry *entry, const struct raft_log_base *before,
                                 const struct raft_snapshot_meta *snapshot);
 
-/* Runs and resets a prepared statement that returns no row. Returns SQLite's result, OK when done. */
+/* Runs and resets a prepared statement that returns no row. Returns SQLite's result, OK when
+ * done. */
 int store_run(struct store *store, enum store_statement statement);
 
 /* ---- snapshots (snapshot/snapshot.c), compaction (compact.c) ---- */
 
-/* Finds the folder's snapshot files. The one of `meta` must exist and be complete (index 0: none is needed). An
- * unfinished one from a leader is kept; all others are deleted. */
-enum error_code store_snapshots_open(struct store *store, const struct store_options *options, struct error *error);
+/* Finds the folder's snapshot files. The one of `meta` must exist and be complete (index 0: none is
+ * needed). An unfinished one from a leader is kept; all others are deleted. */
+enum error_code store_snapshots_open(struct store *store, const struct store_options *options,
+                                     struct error *error);
 void store_snapshots_close(struct store_snapshots *snapshots); /* null is allowed */
 enum error_code store_find_garbage(struct store *store, struct error *error);
-enum error_code store_trim(struct store *store, struct error *error);   /* deletes a few hundred rows */
-enum error_code store_shrink(struct store *store, struct error *error); /* removes a few hundred free pages */
+/* deletes a few hundred rows */
+enum error_code store_trim(struct store *store, struct error *error);
+/* removes a few hundred free pages */
+enum error_code store_shrink(struct store *store, struct error *error);
 
 void store_remember_files(struct store *store); /* for store_check_files (maintenance.c) */
 
@@ -161,19 +179,24 @@ void store_remember_files(struct store *store); /* for store_check_files (mainte
 
 int store_begin(struct store *store);                                  /* returns SQLite's result */
 int store_insert(struct store *store, const struct raft_entry *entry); /* returns SQLite's result */
-/* Commits and syncs the changes since store_begin if `result`, SQLite's for all of them, is OK. DISK_FULL leaves the
- * store as before store_begin; any other error breaks it. Then update the store's fields and call store_acknowledge. */
+/* Commits and syncs the changes since store_begin if `result`, SQLite's for all of them, is OK.
+ * DISK_FULL leaves the store as before store_begin; any other error breaks it. Then update the
+ * store's fields and call store_acknowledge. */
 enum error_code store_commit(struct store *store, int result, struct error *error);
-/* Writes and syncs the watermark. After a failure, which breaks the store, the commit must not be reported as done. */
+/* Writes and syncs the watermark. After a failure, which breaks the store, the commit must not be
+ * reported as done. */
 enum error_code store_acknowledge(struct store *store, struct error *error);
-void store_watermark_commit(struct store *store); /* writes without a sync: for a commit that is not reported */
-/* Reads the WAL's generation, which changes with the first commit after a checkpoint. CORRUPT: no valid header. */
+/* writes without a sync: for a commit that is not reported */
+void store_watermark_commit(struct store *store);
+/* Reads the WAL's generation, which changes with the first commit after a checkpoint. CORRUPT: no
+ * valid header. */
 enum error_code store_read_generation(struct store *store, struct error *error);
 /* Sets the watermark's description of the database from the store's fields. */
 void store_update_watermark(struct store *store);
 /* Hashes the database's content except the entries, which are chained. Never 0. */
-uint64_t store_fingerprint(struct journal *journal, uint64_t cluster, const struct raft_hard_state *hard_state,
-                           struct store_tail tail, const struct raft_snapshot_meta *snapshot, raft_index base);
+uint64_t store_fingerprint(struct journal *journal, uint64_t cluster,
+                           const struct raft_hard_state *hard_state, struct store_tail tail,
+                           const struct raft_snapshot_meta *snapshot, raft_index base);
 void store_checkpoint(struct store *store); /* a failure breaks the store */
 /* SQLite's WAL hook: notes the length after a commit. */
 int store_note_frames(void *context, sqlite3 *db, const char *schema, int frames);
@@ -190,12 +213,14 @@ struct store_inspection {
     bool readable;                      /* the database is open and its schema is right */
     struct error database;              /* why it is not readable */
     struct error meta[STORE_META_ROWS]; /* by key; code OK: it is sound */
-    struct error map, journal_end;      /* what is wrong with the journal's map and its open segment */
+    struct error map, journal_end; /* what is wrong with the journal's map and its open segment */
     bool snapshots_opened;
     struct error snapshots; /* why the one that is needed was not found */
 };
 
-/* Returns the open file of the snapshot that the node starts from. Null if it is missing, with the reason in *error. */
-struct snapshot_slot *inspect_snapshot_slot(struct store_inspection *inspection, struct error *error);
+/* Returns the open file of the snapshot that the node starts from. Null if it is missing, with the
+ * reason in *error. */
+struct snapshot_slot *inspect_snapshot_slot(struct store_inspection *inspection,
+                                            struct error *error);
 
 #endif

@@ -1,8 +1,9 @@
 /*
- * Reads everything at open. The store verifies the content of the rows: every checksum, entries without gaps from the
- * snapshot on, each chained to the one before, and terms that never decrease. SQLite verifies the file's structure
- * (quick_check: pages, free list, order of keys), where damage would cause errors later. quick_check comes last,
- * because it reports an unreadable page as damaged, while a read reports the actual error.
+ * Reads everything at open. The store verifies the content of the rows: every checksum, entries
+ * without gaps from the snapshot on, each chained to the one before, and terms that never decrease.
+ * SQLite verifies the file's structure (quick_check: pages, free list, order of keys), where damage
+ * would cause errors later. quick_check comes last, because it reports an unreadable page as
+ * damaged, while a read reports the actual error.
  */
 #include "store/internal.h"
 
@@ -14,20 +15,23 @@
 
 /* ---- the log ---- */
 
-static enum error_code refuse_file(const char *file, enum error_code code, const char *what, struct error *error)
+static enum error_code refuse_file(const char *file, enum error_code code, const char *what,
+                                   struct error *error)
 {
     if (code != ERROR_CORRUPT) return error_set(error, code, "%s: %s", file, what);
     return error_set(error, code, "%s: the file is damaged: %.250s: " STORE_REBUILD, file, what);
 }
 
-static enum error_code refuse(const struct store *store, enum error_code code, const char *what, struct error *error)
+static enum error_code refuse(const struct store *store, enum error_code code, const char *what,
+                              struct error *error)
 {
     return refuse_file(store->names.database, code, what, error);
 }
 
 static void note_run(struct store *store, const struct raft_entry *entry)
 {
-    store->runs = memory_grow(store->runs, store->durable.run_count, &store->run_capacity, sizeof *store->runs);
+    store->runs = memory_grow(store->runs, store->durable.run_count, &store->run_capacity,
+                              sizeof *store->runs);
     store->runs[store->durable.run_count++] = (struct raft_term_run){entry->index, entry->term};
 }
 
@@ -37,15 +41,18 @@ struct loading {
     struct error *error;
 };
 
-static bool refuse_entry(struct loading *loading, raft_index index, enum error_code code, const char *text)
+static bool refuse_entry(struct loading *loading, raft_index index, enum error_code code,
+                         const char *text)
 {
     char what[400];
     snprintf(what, sizeof what, "entry %llu: %.300s", (unsigned long long)index, text);
-    loading->code = refuse_file(journal_span(loading->store, index).file, code, what, loading->error);
+    loading->code =
+        refuse_file(journal_span(loading->store, index).file, code, what, loading->error);
     return false;
 }
 
-static bool load_entry(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
+static bool load_entry(void *context, raft_index index, const struct raft_entry *entry,
+                       const struct error *damage)
 {
     struct loading *loading = context;
     struct store *store = loading->store;
@@ -56,7 +63,8 @@ static bool load_entry(void *context, raft_index index, const struct raft_entry 
         return refuse_entry(loading, store->tail.index + 1, gap.code, gap.text);
     }
     if (!entry) return refuse_entry(loading, index, damage->code, damage->text);
-    raft_term before = durable->run_count ? store->runs[durable->run_count - 1].term : durable->base.term;
+    raft_term before =
+        durable->run_count ? store->runs[durable->run_count - 1].term : durable->base.term;
     const struct raft_log_base last = {store->tail.index, before, store->tail.chain};
     const char *wrong = store_entry_problem(entry, &last, &durable->snapshot);
     if (wrong) return refuse_entry(loading, index, ERROR_CORRUPT, wrong);
@@ -73,7 +81,8 @@ static void load_rows(struct loading *loading, raft_index last)
 {
     struct store *store = loading->store;
     if (loading->code) return;
-    int result = store_walk_rows(store, STORE_READ, store->tail.index + 1, last, load_entry, loading);
+    int result =
+        store_walk_rows(store, STORE_READ, store->tail.index + 1, last, load_entry, loading);
     if (!loading->code && result != SQLITE_DONE)
         loading->code = store_fail_sql(store, "cannot be read", result, loading->error);
 }
@@ -83,14 +92,16 @@ static enum error_code load_entries(struct store *store, struct error *error)
     struct loading loading = {store, ERROR_OK, error};
     for (size_t i = 0; i < store->journal.map.count && !loading.code; i++) {
         struct journal_segment *segment = &store->journal.map.segments[i];
-        raft_index first = segment->first > store->loaded.base.index ? segment->first : store->loaded.base.index + 1;
+        raft_index first = segment->first > store->loaded.base.index ? segment->first
+                                                                     : store->loaded.base.index + 1;
         load_rows(&loading, first - 1);
         if (!loading.code && store->tail.index + 1 != first)
             refuse_entry(&loading, store->tail.index + 1, ERROR_CORRUPT, "missing");
         if (!loading.code) journal_walk(store, segment, first, segment->last, load_entry, &loading);
     }
     load_rows(&loading, INT64_MAX);
-    if (!loading.code && store->journal.map.open && journal_open_segment(&store->journal)->last != store->tail.index)
+    if (!loading.code && store->journal.map.open &&
+        journal_open_segment(&store->journal)->last != store->tail.index)
         return refuse(store, ERROR_CORRUPT, STORE_OTHER_END, error);
     return loading.code;
 }
@@ -105,17 +116,22 @@ static enum error_code load_journal(struct store *store, struct error *error)
 }
 
 /* Raft does not need the history, so a start does not wait for it to be read. */
-static enum error_code skip_history(struct store *store, const struct store_options *options, struct error *error)
+static enum error_code skip_history(struct store *store, const struct store_options *options,
+                                    struct error *error)
 {
-    raft_index snapshot = store->durable.snapshot.index, index = snapshot - options->trailing_entries;
-    if (!options->history || snapshot <= store->durable.base.index + options->trailing_entries) return ERROR_OK;
+    raft_index snapshot = store->durable.snapshot.index,
+               index = snapshot - options->trailing_entries;
+    if (!options->history || snapshot <= store->durable.base.index + options->trailing_entries)
+        return ERROR_OK;
     enum error_code code = store_read_base(store, index, &store->loaded.base, error);
     /* If that entry is missing, all entries are loaded, which reports the gap. */
-    if (store->loaded.base.index > 0) store->tail = (struct store_tail){index, store->loaded.base.chain};
+    if (store->loaded.base.index > 0)
+        store->tail = (struct store_tail){index, store->loaded.base.chain};
     return code;
 }
 
-static enum error_code load_log(struct store *store, const struct store_options *options, struct error *error)
+static enum error_code load_log(struct store *store, const struct store_options *options,
+                                struct error *error)
 {
     struct raft_durable *durable = &store->durable;
     if (durable->base.index > durable->snapshot.index)
@@ -139,19 +155,24 @@ static enum error_code load_log(struct store *store, const struct store_options 
 const char *store_entry_problem(const struct raft_entry *entry, const struct raft_log_base *before,
                                 const struct raft_snapshot_meta *snapshot)
 {
-    if (before && entry->chain != raft_entry_chain(entry, before->chain)) return "it does not continue the one before";
+    if (before && entry->chain != raft_entry_chain(entry, before->chain))
+        return "it does not continue the one before";
     if (before && entry->term < before->term) return "its term is lower than the one before";
     bool same = entry->term == snapshot->term && entry->chain == snapshot->chain;
-    return entry->index != snapshot->index || same ? NULL : "it is not the one that the snapshot ends with";
+    return entry->index != snapshot->index || same
+               ? NULL
+               : "it is not the one that the snapshot ends with";
 }
 
 /* ---- meta ---- */
 
-enum error_code store_read_row(struct store *store, int key, const char *name, struct blob **row, struct error *error)
+enum error_code store_read_row(struct store *store, int key, const char *name, struct blob **row,
+                               struct error *error)
 {
     sqlite3_stmt *statement = NULL;
     enum error_code code = ERROR_OK;
-    int result = sqlite3_prepare_v2(store->db, "SELECT bytes FROM meta WHERE key = ?1", -1, &statement, NULL);
+    int result = sqlite3_prepare_v2(store->db, "SELECT bytes FROM meta WHERE key = ?1", -1,
+                                    &statement, NULL);
     if (result == SQLITE_OK) result = sqlite3_bind_int64(statement, 1, key);
     if (result == SQLITE_OK) result = sqlite3_step(statement);
     if (result == SQLITE_ROW) {
@@ -160,15 +181,15 @@ enum error_code store_read_row(struct store *store, int key, const char *name, s
     } else if (result == SQLITE_DONE) {
         code = error_set(error, ERROR_CORRUPT, "%s: its row is missing", name);
     } else {
-        code =
-            error_set(error, store_error_of(result), "%s: its row cannot be read: %s", name, sqlite3_errmsg(store->db));
+        code = error_set(error, store_error_of(result), "%s: its row cannot be read: %s", name,
+                         sqlite3_errmsg(store->db));
     }
     sqlite3_finalize(statement);
     return code;
 }
 
-enum error_code store_read_meta(struct store *store, enum store_meta_key key, struct store_meta *meta,
-                                struct error *error)
+enum error_code store_read_meta(struct store *store, enum store_meta_key key,
+                                struct store_meta *meta, struct error *error)
 {
     struct blob **row = &store->rows[key];
     enum error_code code = store_read_row(store, (int)key, store_meta_name(key), row, error);
@@ -192,7 +213,8 @@ static enum error_code load_meta(struct store *store, struct error *error)
     return refuse(store, ERROR_CORRUPT, "a cluster without its first configuration", error);
 }
 
-static enum error_code check_owner(const struct store *store, const struct store_options *options, struct error *error)
+static enum error_code check_owner(const struct store *store, const struct store_options *options,
+                                   struct error *error)
 {
     if (!options->id || strcmp(options->id, store->identity.id) == 0) return ERROR_OK;
     return error_set(error, ERROR_ID_MISMATCH,
@@ -214,14 +236,16 @@ static enum error_code check_structure(struct store *store, struct error *error)
     } else if (strcmp((const char *)sqlite3_column_text(statement, 0), "ok") != 0) {
         char what[256]; /* one line: SQLite may write several */
         snprintf(what, sizeof what, "%s", (const char *)sqlite3_column_text(statement, 0));
-        for (char *at = what; *at; at++) *at = *at == '\n' ? ' ' : *at;
+        for (char *at = what; *at; at++)
+            *at = *at == '\n' ? ' ' : *at;
         code = refuse(store, ERROR_CORRUPT, what, error);
     }
     sqlite3_finalize(statement);
     return code;
 }
 
-enum error_code store_load(struct store *store, const struct store_options *options, struct error *error)
+enum error_code store_load(struct store *store, const struct store_options *options,
+                           struct error *error)
 {
     enum error_code code = load_meta(store, error);
     if (!code) code = check_owner(store, options, error);
@@ -229,8 +253,11 @@ enum error_code store_load(struct store *store, const struct store_options *opti
     if (!code) code = load_log(store, options, error);
     if (!code) code = store_find_garbage(store, error);
     if (code) return code;
-    /* Only quick_check reads the free list. If a second run succeeds, the first one met a read error, not damage. */
+    /* Only quick_check reads the free list. If a second run succeeds, the first one met a read
+     * error, not damage. */
     code = check_structure(store, error);
     if (code != ERROR_CORRUPT || store->failure.code || check_structure(store, NULL)) return code;
-    return refuse(store, ERROR_IO, "a page could not be read: check the system log, then start the node again", error);
+    return refuse(store, ERROR_IO,
+                  "a page could not be read: check the system log, then start the node again",
+                  error);
 }

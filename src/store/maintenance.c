@@ -1,8 +1,8 @@
 /*
  * Periodic work of a running store, besides its writes: deferred work, and checking its files.
  *
- * A deleted file, or one moved with its folder, still accepts writes and syncs, but all of that is lost with the
- * process. So the names must still lead to the open files.
+ * A deleted file, or one moved with its folder, still accepts writes and syncs, but all of that is
+ * lost with the process. So the names must still lead to the open files.
  */
 #include "store/internal.h"
 
@@ -10,8 +10,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* SQLite's automatic checkpoints hide failures, and run before the commit is reported. So the store checkpoints itself:
- * after the report, where the caller wishes. */
+/* SQLite's automatic checkpoints hide failures, and run before the commit is reported. So the store
+ * checkpoints itself: after the report, where the caller wishes. */
 enum error_code store_maintain(struct store *store, struct error *error)
 {
     enum error_code code = store_check(store, error);
@@ -42,14 +42,15 @@ bool store_is_maintained(const struct store *store)
 
 static const char *name_of(const struct store *store, size_t i)
 {
-    const char *const names[STORE_CHECKED_FILES] = {store->names.database, store->names.wal, store->names.lock,
-                                                    store->names.watermark};
+    const char *const names[STORE_CHECKED_FILES] = {store->names.database, store->names.wal,
+                                                    store->names.lock, store->names.watermark};
     return i < STORE_CHECKED_FILES ? names[i] : store->journal.slots[i - STORE_CHECKED_FILES].name;
 }
 
 void store_remember_files(struct store *store)
 {
-    for (size_t i = 0; i < STORE_CHECKED_FILES; i++) store->files[i] = store_file_number(name_of(store, i));
+    for (size_t i = 0; i < STORE_CHECKED_FILES; i++)
+        store->files[i] = store_file_number(name_of(store, i));
     for (size_t i = 0; i < JOURNAL_SLOTS; i++) {
         struct journal_slot *slot = &store->journal.slots[i];
         struct stat found;
@@ -61,17 +62,20 @@ void store_remember_files(struct store *store)
     }
 }
 
-static enum error_code gone(struct store *store, const char *name, const char *what, struct error *error)
+static enum error_code gone(struct store *store, const char *name, const char *what,
+                            struct error *error)
 {
     struct error failure;
     error_set(&failure, ERROR_IO,
-              "%s: %s while the node was running: it stops, because its writes would be lost. If the data folder was "
+              "%s: %s while the node was running: it stops, because its writes would be lost. If "
+              "the data folder was "
               "moved, move it back; if it was deleted or replaced, " STORE_REBUILD,
               name, what);
     return store_fail(store, &failure, error);
 }
 
-/* A file that cannot be checked now (a slow network file system, a missing permission) is not an error. */
+/* A file that cannot be checked now (a slow network file system, a missing permission) is not an
+ * error. */
 enum error_code store_check_files(struct store *store, struct error *error)
 {
     enum error_code code = store_check(store, error);
@@ -88,7 +92,8 @@ enum error_code store_check_files(struct store *store, struct error *error)
             else if (slot && (uint64_t)found.st_size < slot->size)
                 code = gone(store, name, "the file was truncated", error);
         } else if (errno == ENOENT || errno == ENOTDIR || errno == ESTALE) {
-            code = gone(store, name, "the file was deleted, or its folder was moved or unmounted", error);
+            code = gone(store, name, "the file was deleted, or its folder was moved or unmounted",
+                        error);
         }
     }
     if (code || store->files[0].number == 0) return code;

@@ -1,12 +1,13 @@
 /*
- * The bytes of the rows in `meta`. Each row has its own checksum, seeded with its key, so that a row's bytes under
- * another key are detected too. Little-endian:
+ * The bytes of the rows in `meta`. Each row has its own checksum, seeded with its key, so that a
+ * row's bytes under another key are detected too. Little-endian:
  *
  *   identity    u8 format level, u8 id size, id, u64 incarnation, u64 cluster, u64 checksum
  *   hard state  u8 format level, u8 vote size, vote, u64 term, u64 promise in us, u64 checksum
  *   snapshot    raft/snapshot_meta.h, u64 checksum
  *   base        u8 format level, u8 0, u64 index, u64 term, u64 chain, u64 checksum
- *   first       the first configuration (raft/configuration.h; empty while uninitialized), u64 checksum
+ *   first       the first configuration (raft/configuration.h; empty while uninitialized), u64
+ *               checksum
  */
 #ifndef MOONCLAVE_STORE_META_H
 #define MOONCLAVE_STORE_META_H
@@ -37,8 +38,9 @@ struct store_meta {
 const char *store_meta_name(enum store_meta_key key); /* "hard state" */
 /* Appends one row's bytes. */
 void store_meta_encode(const struct store_meta *meta, enum store_meta_key key, struct buffer *out);
-/* Reads one row. Configurations point into `bytes`, and are not decoded. OK, CORRUPT or VERSION with a text. */
-enum error_code store_meta_decode(struct slice bytes, enum store_meta_key key, struct store_meta *meta,
-                                  struct error *error);
+/* Reads one row. Configurations point into `bytes`, and are not decoded. OK, CORRUPT or VERSION
+ * with a text. */
+enum error_code store_meta_decode(struct slice bytes, enum store_meta_key key,
+                                  struct store_meta *meta, struct error *error);
 
 #endif

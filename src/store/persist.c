@@ -1,9 +1,11 @@
 /*
- * Writing: any number of raft_persist in one transaction, unless the journal takes them (journal/append.c).
+ * Writing: any number of raft_persist in one transaction, unless the journal takes them
+ * (journal/append.c).
  *
- * A vote becomes durable with the one COMMIT of the store_persist that carries it, together with every entry of that
- * call. After "disk full" nothing was written: frames go to the WAL only at COMMIT, and SQLite rolls the transaction
- * back before its commit frame is complete. Any other failure breaks the store, and nothing is tried again.
+ * A vote becomes durable with the one COMMIT of the store_persist that carries it, together with
+ * every entry of that call. After "disk full" nothing was written: frames go to the WAL only at
+ * COMMIT, and SQLite rolls the transaction back before its commit frame is complete. Any other
+ * failure breaks the store, and nothing is tried again.
  */
 #include "store/internal.h"
 
@@ -26,13 +28,15 @@ static void count(struct store *store, const struct raft_persist *const *writes,
     }
 }
 
-static int truncate_from(struct store *store, raft_index from, struct store_tail *tail, struct error *error)
+static int truncate_from(struct store *store, raft_index from, struct store_tail *tail,
+                         struct error *error)
 {
     const struct raft_snapshot_meta *snapshot = &store->durable.snapshot;
     raft_index kept = snapshot->index;
     if (store->watermark.committed > kept) kept = store->watermark.committed;
     if (from <= kept) {
-        error_set(error, ERROR_INTERNAL, "asked to truncate from %llu, but the log up to %llu is committed",
+        error_set(error, ERROR_INTERNAL,
+                  "asked to truncate from %llu, but the log up to %llu is committed",
                   (unsigned long long)from, (unsigned long long)kept);
         return SQLITE_OK;
     }
@@ -58,7 +62,8 @@ int store_insert(struct store *store, const struct raft_entry *entry)
 }
 
 /* The next start would refuse an entry that does not continue the log, so it is refused now. */
-static int append(struct store *store, const struct raft_entry *entry, struct store_tail *tail, struct error *error)
+static int append(struct store *store, const struct raft_entry *entry, struct store_tail *tail,
+                  struct error *error)
 {
     if (entry->index != tail->index + 1 || entry->chain != raft_entry_chain(entry, tail->chain)) {
         error_set(error, ERROR_INTERNAL,
@@ -111,9 +116,11 @@ int store_set_row(struct store *store, int key)
 
 /* ---- transactions ---- */
 
-/* Carries out the writes in the open transaction, commits it and acknowledges it. `result` is SQLite's so far. */
-static enum error_code commit_writes(struct store *store, int result, const struct raft_persist *const *writes,
-                                     size_t write_count, struct error *error)
+/* Carries out the writes in the open transaction, commits it and acknowledges it. `result` is
+ * SQLite's so far. */
+static enum error_code commit_writes(struct store *store, int result,
+                                     const struct raft_persist *const *writes, size_t write_count,
+                                     struct error *error)
 {
     struct store_tail tail = store->tail;
     struct error broken = {0};
@@ -125,37 +132,43 @@ static enum error_code commit_writes(struct store *store, int result, const stru
     store->tail = tail;
     for (size_t i = 0; i < write_count; i++) {
         if (writes[i]->has_hard_state) store->hard_state = writes[i]->hard_state;
-        if (writes[i]->committed > store->watermark.committed) store->watermark.committed = writes[i]->committed;
+        if (writes[i]->committed > store->watermark.committed)
+            store->watermark.committed = writes[i]->committed;
     }
     return store_acknowledge(store, error);
 }
 
-enum error_code store_persist(struct store *store, const struct raft_persist *const *writes, size_t write_count,
-                              struct error *error)
+enum error_code store_persist(struct store *store, const struct raft_persist *const *writes,
+                              size_t write_count, struct error *error)
 {
     enum error_code code = store_check(store, error);
     if (code || write_count == 0) return code;
     bool journaled;
     code = journal_persist(store, writes, write_count, &journaled, error);
-    if (!code && !journaled) code = commit_writes(store, store_begin(store), writes, write_count, error);
+    if (!code && !journaled)
+        code = commit_writes(store, store_begin(store), writes, write_count, error);
     if (code) return code;
     count(store, writes, write_count);
-    if (!journaled && store->frames >= (uint64_t)store->checkpoint_pages * STORE_CHECKPOINT_FORCE_FACTOR)
+    if (!journaled &&
+        store->frames >= (uint64_t)store->checkpoint_pages * STORE_CHECKPOINT_FORCE_FACTOR)
         store_checkpoint(store);
     return ERROR_OK;
 }
 
-enum error_code store_bootstrap(struct store *store, struct slice configuration, uint64_t cluster, struct error *error)
+enum error_code store_bootstrap(struct store *store, struct slice configuration, uint64_t cluster,
+                                struct error *error)
 {
     enum error_code code = store_check(store, error);
     if (code) return code;
     assert(store->identity.cluster == 0 && store->tail.index == 0);
-    struct store_meta rows = {.identity = store->identity, .snapshot = store->durable.snapshot, .first = configuration};
+    struct store_meta rows = {
+        .identity = store->identity, .snapshot = store->durable.snapshot, .first = configuration};
     rows.identity.cluster = cluster;
     rows.snapshot.configuration = configuration;
     int result = store_begin(store);
     if (result == SQLITE_OK)
-        result = store_set_meta(store, STORE_ROW(IDENTITY) | STORE_ROW(SNAPSHOT) | STORE_ROW(FIRST), &rows);
+        result = store_set_meta(store, STORE_ROW(IDENTITY) | STORE_ROW(SNAPSHOT) | STORE_ROW(FIRST),
+                                &rows);
     if ((code = store_commit(store, result, error))) return code;
     store->identity = rows.identity;
     store_keep_snapshot(store, &rows.snapshot);
@@ -163,7 +176,8 @@ enum error_code store_bootstrap(struct store *store, struct slice configuration,
 }
 
 /* The memory still describes the old cluster afterwards: the caller must close the store. */
-enum error_code store_recover(struct store *store, const struct store_recovery *recovery, struct error *error)
+enum error_code store_recover(struct store *store, const struct store_recovery *recovery,
+                              struct error *error)
 {
     enum error_code code = store_check(store, error);
     if (code) return code;
@@ -172,11 +186,14 @@ enum error_code store_recover(struct store *store, const struct store_recovery *
                                        .hard_state = recovery->hard_state,
                                        .entries = recovery->entry,
                                        .entry_count = 1,
-                                       .committed = recovery->entry->index}; /* by the operator's decision */
+                                       /* by the operator's decision */
+                                       .committed = recovery->entry->index};
     store->identity.cluster = recovery->cluster;
     int result = store_begin(store);
-    const struct store_meta rows = {.identity = store->identity, .first = recovery->first_configuration};
-    if (result == SQLITE_OK) result = store_set_meta(store, STORE_ROW(IDENTITY) | STORE_ROW(FIRST), &rows);
+    const struct store_meta rows = {.identity = store->identity,
+                                    .first = recovery->first_configuration};
+    if (result == SQLITE_OK)
+        result = store_set_meta(store, STORE_ROW(IDENTITY) | STORE_ROW(FIRST), &rows);
     return commit_writes(store, result, &(const struct raft_persist *){&write}, 1, error);
 }
 
@@ -199,26 +216,31 @@ enum error_code store_commit(struct store *store, int result, struct error *erro
         store->counters.commits++;
         return ERROR_OK;
     }
-    if (store_error_of(result) != ERROR_DISK_FULL) return store_fail_sql(store, doing, result, error);
+    if (store_error_of(result) != ERROR_DISK_FULL)
+        return store_fail_sql(store, doing, result, error);
     if (!sqlite3_get_autocommit(store->db)) {
         int undone = store_run(store, STORE_ROLLBACK);
-        if (undone != SQLITE_OK) return store_fail_sql(store, "cannot be rolled back", undone, error);
+        if (undone != SQLITE_OK)
+            return store_fail_sql(store, "cannot be rolled back", undone, error);
     }
     store->journal.map = store->journal.before;
     store->counters.refusals++;
     struct error failure;
     if (journal_free_space(store, &failure)) return store_fail(store, &failure, error);
-    return error_set(error, ERROR_DISK_FULL, "%s: the disk is full: nothing was written", store->names.database);
+    return error_set(error, ERROR_DISK_FULL, "%s: the disk is full: nothing was written",
+                     store->names.database);
 }
 
 /* ---- checkpoints ---- */
 
-/* After "disk full" the WAL is still complete and the store usable: the next call tries again. Any other failure is
- * final, above all a failed sync: the commits are in the WAL and remain valid, but this process must stop. */
+/* After "disk full" the WAL is still complete and the store usable: the next call tries again. Any
+ * other failure is final, above all a failed sync: the commits are in the WAL and remain valid, but
+ * this process must stop. */
 void store_checkpoint(struct store *store)
 {
     int in_wal = 0, copied = 0;
-    int result = sqlite3_wal_checkpoint_v2(store->db, "main", SQLITE_CHECKPOINT_PASSIVE, &in_wal, &copied);
+    int result =
+        sqlite3_wal_checkpoint_v2(store->db, "main", SQLITE_CHECKPOINT_PASSIVE, &in_wal, &copied);
     if (result != SQLITE_OK) {
         store_fail_sql(store, "checkpoint failed", result, NULL);
         return;
@@ -239,13 +261,15 @@ int store_note_frames(void *context, sqlite3 *db, const char *schema, int frames
 
 /* ---- the watermark ---- */
 
-/* On a full file system that copies on write, the watermark stays old. Any other failure breaks the store. */
+/* On a full file system that copies on write, the watermark stays old. Any other failure breaks the
+ * store. */
 static void write_watermark(struct store *store)
 {
     struct error failure;
     store_update_watermark(store);
     store->watermark_unsynced = true;
-    if (store_watermark_write(&store->watermark_file, &store->watermark, &failure)) store_fail(store, &failure, NULL);
+    if (store_watermark_write(&store->watermark_file, &store->watermark, &failure))
+        store_fail(store, &failure, NULL);
 }
 
 static enum error_code sync_watermark(struct store *store, struct error *error)
@@ -268,8 +292,8 @@ void store_watermark_commit(struct store *store)
         write_watermark(store);
 }
 
-/* A later commit would prove that this one was acknowledged (walscan.h), but none may follow. So the watermark is
- * synced: it must prove that even after a power loss. */
+/* A later commit would prove that this one was acknowledged (walscan.h), but none may follow. So
+ * the watermark is synced: it must prove that even after a power loss. */
 enum error_code store_acknowledge(struct store *store, struct error *error)
 {
     store_watermark_commit(store);
@@ -290,21 +314,26 @@ void store_update_watermark(struct store *store)
 {
     const struct raft_durable *durable = &store->durable;
     struct store_watermark *watermark = &store->watermark;
-    if (durable->snapshot.index > watermark->committed) watermark->committed = durable->snapshot.index;
+    if (durable->snapshot.index > watermark->committed)
+        watermark->committed = durable->snapshot.index;
     watermark->last = store->tail.index;
-    watermark->fingerprint = store_fingerprint(&store->journal, store->identity.cluster, &store->hard_state,
-                                               store->tail, &durable->snapshot, durable->base.index);
+    watermark->fingerprint =
+        store_fingerprint(&store->journal, store->identity.cluster, &store->hard_state, store->tail,
+                          &durable->snapshot, durable->base.index);
 }
 
-/* The database does not know where an open segment ends: the segment's salt stands for the end of the log. */
-uint64_t store_fingerprint(struct journal *journal, uint64_t cluster, const struct raft_hard_state *hard_state,
-                           struct store_tail tail, const struct raft_snapshot_meta *snapshot, raft_index base)
+/* The database does not know where an open segment ends: the segment's salt stands for the end of
+ * the log. */
+uint64_t store_fingerprint(struct journal *journal, uint64_t cluster,
+                           const struct raft_hard_state *hard_state, struct store_tail tail,
+                           const struct raft_snapshot_meta *snapshot, raft_index base)
 {
     if (journal->map.open) tail = (struct store_tail){0, journal_open_segment(journal)->salt};
     const uint64_t numbers[] = {cluster,         hard_state->term, tail.index, tail.chain,
                                 snapshot->index, snapshot->chain,  base};
     uint8_t bytes[sizeof numbers];
-    for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) put_u64(bytes + 8 * i, numbers[i]);
+    for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++)
+        put_u64(bytes + 8 * i, numbers[i]);
     const char *vote = hard_state->vote.text;
     uint64_t fingerprint = hash_seeded(bytes, sizeof bytes, hash_bytes(vote, strlen(vote)));
     return fingerprint ? fingerprint : 1;

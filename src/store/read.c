@@ -6,7 +6,8 @@
 
 void store_entries_keep(struct store_entries *entries, const struct raft_entry *entry)
 {
-    entries->entries = memory_grow(entries->entries, entries->count, &entries->capacity, sizeof *entries->entries);
+    entries->entries =
+        memory_grow(entries->entries, entries->count, &entries->capacity, sizeof *entries->entries);
     struct raft_entry *kept = &entries->entries[entries->count++];
     *kept = *entry;
     struct slice bytes = entry->payload.bytes;
@@ -16,8 +17,8 @@ void store_entries_keep(struct store_entries *entries, const struct raft_entry *
     kept->payload = (struct raft_payload){blob, slice_of(blob->data, blob->size)};
 }
 
-int store_walk_rows(struct store *store, enum store_statement statement, raft_index first, raft_index last,
-                    store_inspect_row *visit, void *context)
+int store_walk_rows(struct store *store, enum store_statement statement, raft_index first,
+                    raft_index last, store_inspect_row *visit, void *context)
 {
     sqlite3_stmt *row = store->statements[statement];
     sqlite3_bind_int64(row, 1, (sqlite3_int64)first);
@@ -45,7 +46,8 @@ struct reading {
     size_t bytes, max_bytes;
 };
 
-static bool take(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
+static bool take(void *context, raft_index index, const struct raft_entry *entry,
+                 const struct error *damage)
 {
     struct reading *reading = context;
     struct error gap;
@@ -68,7 +70,8 @@ static bool take(void *context, raft_index index, const struct raft_entry *entry
 static bool read_rows(struct reading *reading, raft_index last)
 {
     int result = store_walk_rows(reading->store, STORE_READ, reading->next, last, take, reading);
-    if (result != SQLITE_ROW && result != SQLITE_DONE) store_fail_sql(reading->store, "cannot be read", result, NULL);
+    if (result != SQLITE_ROW && result != SQLITE_DONE)
+        store_fail_sql(reading->store, "cannot be read", result, NULL);
     return result == SQLITE_DONE && reading->next > last;
 }
 
@@ -77,7 +80,8 @@ enum error_code store_read(struct store *store, raft_index first, raft_index las
 {
     *entries = (struct store_entries){0};
     struct reading reading = {store, entries, first, 0, max_bytes};
-    bool more = !store->failure.code && first > store->durable.base.index; /* older entries are compacted */
+    /* older entries are compacted */
+    bool more = !store->failure.code && first > store->durable.base.index;
     while (more && first <= last && first <= INT64_MAX) {
         struct journal_span span = journal_span(store, first);
         if (span.last > last) span.last = last;
@@ -91,16 +95,19 @@ enum error_code store_read(struct store *store, raft_index first, raft_index las
 
 void store_entries_free(struct store_entries *entries)
 {
-    for (size_t i = 0; i < entries->count; i++) raft_entry_drop(&entries->entries[i]);
+    for (size_t i = 0; i < entries->count; i++)
+        raft_entry_drop(&entries->entries[i]);
     memory_free(entries->entries);
     *entries = (struct store_entries){0};
 }
 
-enum error_code store_read_base(struct store *store, raft_index index, struct raft_log_base *base, struct error *error)
+enum error_code store_read_base(struct store *store, raft_index index, struct raft_log_base *base,
+                                struct error *error)
 {
     struct store_entries found;
     enum error_code code = store_read(store, index, index, 0, &found, error);
-    if (found.count > 0) *base = (struct raft_log_base){index, found.entries[0].term, found.entries[0].chain};
+    if (found.count > 0)
+        *base = (struct raft_log_base){index, found.entries[0].term, found.entries[0].chain};
     store_entries_free(&found);
     return code;
 }

@@ -1,8 +1,9 @@
 /*
  * The database file: its settings, its creation, and the checks that it is a Moonclave store.
  *
- * An empty file is initialised (tables, first rows, magic) in one transaction with a rollback journal, synced with its
- * folder (synchronous=EXTRA), before it enters WAL mode. Afterwards it uses WAL and synchronous=FULL.
+ * An empty file is initialised (tables, first rows, magic) in one transaction with a rollback
+ * journal, synced with its folder (synchronous=EXTRA), before it enters WAL mode. Afterwards it
+ * uses WAL and synchronous=FULL.
  */
 #include "store/internal.h"
 
@@ -19,24 +20,28 @@ static const char *const statement_texts[STORE_STATEMENTS] = {
     [STORE_BEGIN] = "BEGIN IMMEDIATE",
     [STORE_COMMIT] = "COMMIT",
     [STORE_ROLLBACK] = "ROLLBACK",
-    /* A move from the journal is repeated if the WAL has lost it, and a checkpoint may have kept some of its rows. */
+    /* A move from the journal is repeated if the WAL has lost it, and a checkpoint may have kept
+     * some of its rows. */
     [STORE_APPEND] = "INSERT OR REPLACE INTO log(idx, bytes) VALUES(?1, ?2)",
     [STORE_TRUNCATE] = "DELETE FROM log WHERE idx >= ?1",
     [STORE_READ] = "SELECT idx, bytes FROM log WHERE idx >= ?1 AND idx <= ?2 ORDER BY idx",
-    [STORE_READ_BACKWARD] = "SELECT idx, bytes FROM log WHERE idx >= ?1 AND idx <= ?2 ORDER BY idx DESC",
+    [STORE_READ_BACKWARD] =
+        "SELECT idx, bytes FROM log WHERE idx >= ?1 AND idx <= ?2 ORDER BY idx DESC",
     [STORE_TRIM] = "DELETE FROM log WHERE idx < ?1",
     [STORE_SET_META] = "UPDATE meta SET bytes = ?2 WHERE key = ?1",
 };
 
 /* ---- plain SQL ---- */
 
-static enum error_code execute(struct store *store, const char *sql, const char *doing, struct error *error)
+static enum error_code execute(struct store *store, const char *sql, const char *doing,
+                               struct error *error)
 {
     int result = sqlite3_exec(store->db, sql, NULL, NULL, NULL);
     return result == SQLITE_OK ? ERROR_OK : store_fail_sql(store, doing, result, error);
 }
 
-enum error_code store_query_number(struct store *store, const char *sql, int64_t *number, struct error *error)
+enum error_code store_query_number(struct store *store, const char *sql, int64_t *number,
+                                   struct error *error)
 {
     sqlite3_stmt *statement = NULL;
     int result = sqlite3_prepare_v2(store->db, sql, -1, &statement, NULL);
@@ -54,12 +59,13 @@ struct slice store_column(sqlite3_stmt *row, int column)
 
 /* ---- making and checking ---- */
 
-/* With exclusive locking the WAL's index stays in memory, and no other connection is possible. Without cache spill,
- * frames are written only at commit, so a transaction that fails earlier has written nothing. The WAL hook turns
- * SQLite's automatic checkpoints off (maintenance.c). */
+/* With exclusive locking the WAL's index stays in memory, and no other connection is possible.
+ * Without cache spill, frames are written only at commit, so a transaction that fails earlier has
+ * written nothing. The WAL hook turns SQLite's automatic checkpoints off (maintenance.c). */
 static enum error_code connect(struct store *store, struct error *error)
 {
-    int flags = SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE | SQLITE_OPEN_NOMUTEX | SQLITE_OPEN_PRIVATECACHE;
+    int flags =
+        SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE | SQLITE_OPEN_NOMUTEX | SQLITE_OPEN_PRIVATECACHE;
     int result = sqlite3_open_v2(store->names.database, &store->db, flags, store->vfs->zName);
     if (result != SQLITE_OK) return store_fail_sql(store, "cannot be opened", result, error);
     sqlite3_extended_result_codes(store->db, 1);
@@ -81,10 +87,12 @@ static enum error_code connect(struct store *store, struct error *error)
 }
 
 /* store_set_meta's usual statement needs existing rows. */
-static enum error_code insert_meta(struct store *store, const struct store_meta *rows, struct error *error)
+static enum error_code insert_meta(struct store *store, const struct store_meta *rows,
+                                   struct error *error)
 {
     sqlite3_stmt **statement = &store->statements[STORE_SET_META];
-    int result = sqlite3_prepare_v2(store->db, "INSERT INTO meta(key, bytes) VALUES(?1, ?2)", -1, statement, NULL);
+    int result = sqlite3_prepare_v2(store->db, "INSERT INTO meta(key, bytes) VALUES(?1, ?2)", -1,
+                                    statement, NULL);
     if (result == SQLITE_OK) result = store_set_meta(store, ~0u, rows);
     if (result == SQLITE_OK) result = journal_write_map(store);
     sqlite3_finalize(*statement);
@@ -92,20 +100,25 @@ static enum error_code insert_meta(struct store *store, const struct store_meta 
     return result == SQLITE_OK ? ERROR_OK : store_fail_sql(store, "cannot be made", result, error);
 }
 
-static enum error_code create(struct store *store, const struct store_options *options, struct error *error)
+static enum error_code create(struct store *store, const struct store_options *options,
+                              struct error *error)
 {
-    if (!options->id) return error_set(error, ERROR_NOT_FOUND, "%s: there is no node data here", store->names.folder);
+    if (!options->id)
+        return error_set(error, ERROR_NOT_FOUND, "%s: there is no node data here",
+                         store->names.folder);
     char sql[160];
-    snprintf(sql, sizeof sql, "PRAGMA page_size = %" PRIu32 "; PRAGMA auto_vacuum = INCREMENTAL; BEGIN IMMEDIATE",
+    snprintf(sql, sizeof sql,
+             "PRAGMA page_size = %" PRIu32 "; PRAGMA auto_vacuum = INCREMENTAL; BEGIN IMMEDIATE",
              options->page_size ? options->page_size : STORE_PAGE_SIZE);
     enum error_code code = execute(store, sql, "cannot be made", error);
-    for (size_t i = 0; i < TABLE_COUNT && !code; i++) code = execute(store, tables[i], "cannot be made", error);
+    for (size_t i = 0; i < TABLE_COUNT && !code; i++)
+        code = execute(store, tables[i], "cannot be made", error);
     struct store_meta rows = {.identity = {.incarnation = options->incarnation}};
     snprintf(rows.identity.id, sizeof rows.identity.id, "%s", options->id);
     if (!code) code = insert_meta(store, &rows, error);
     if (code) return code;
-    snprintf(sql, sizeof sql, "PRAGMA application_id = %d; PRAGMA user_version = %d; COMMIT", STORE_APPLICATION_ID,
-             FORMAT_LEVEL);
+    snprintf(sql, sizeof sql, "PRAGMA application_id = %d; PRAGMA user_version = %d; COMMIT",
+             STORE_APPLICATION_ID, FORMAT_LEVEL);
     return execute(store, sql, "cannot be made", error);
 }
 
@@ -124,12 +137,15 @@ static enum error_code check_magic(struct store *store, struct error *error)
     return format_check((uint64_t)format, store->names.database, error);
 }
 
-/* The schema's text is compared exactly: a damaged schema could still parse, and mean something else. */
+/* The schema's text is compared exactly: a damaged schema could still parse, and mean something
+ * else. */
 static enum error_code check_schema(struct store *store, struct error *error)
 {
     sqlite3_stmt *statement = NULL;
-    int result = sqlite3_prepare_v2(store->db, "SELECT sql FROM sqlite_schema ORDER BY name", -1, &statement, NULL);
-    if (result != SQLITE_OK) return store_fail_sql(store, "its schema cannot be read", result, error);
+    int result = sqlite3_prepare_v2(store->db, "SELECT sql FROM sqlite_schema ORDER BY name", -1,
+                                    &statement, NULL);
+    if (result != SQLITE_OK)
+        return store_fail_sql(store, "its schema cannot be read", result, error);
     size_t count = 0;
     bool same = true;
     while ((result = sqlite3_step(statement)) == SQLITE_ROW) {
@@ -138,7 +154,8 @@ static enum error_code check_schema(struct store *store, struct error *error)
         count++;
     }
     sqlite3_finalize(statement);
-    if (result != SQLITE_DONE) return store_fail_sql(store, "its schema cannot be read", result, error);
+    if (result != SQLITE_DONE)
+        return store_fail_sql(store, "its schema cannot be read", result, error);
     if (same && count == TABLE_COUNT && !sqlite3_db_readonly(store->db, "main")) return ERROR_OK;
     struct error failure;
     error_set(&failure, ERROR_CORRUPT, "%s: its schema is damaged", store->names.database);
@@ -146,16 +163,20 @@ static enum error_code check_schema(struct store *store, struct error *error)
 }
 
 /* A WAL that grew with one large commit is truncated when it is filled again. */
-static enum error_code enter_wal_mode(struct store *store, const struct store_options *options, struct error *error)
+static enum error_code enter_wal_mode(struct store *store, const struct store_options *options,
+                                      struct error *error)
 {
     sqlite3_stmt *statement = NULL;
     int result = sqlite3_prepare_v2(store->db, "PRAGMA journal_mode = WAL", -1, &statement, NULL);
     if (result == SQLITE_OK) result = sqlite3_step(statement);
-    bool wal = result == SQLITE_ROW && strcmp((const char *)sqlite3_column_text(statement, 0), "wal") == 0;
+    bool wal =
+        result == SQLITE_ROW && strcmp((const char *)sqlite3_column_text(statement, 0), "wal") == 0;
     int finished = sqlite3_finalize(statement);
     if (result != SQLITE_ROW || finished != SQLITE_OK)
         return store_fail_sql(store, "WAL mode", result == SQLITE_ROW ? finished : result, error);
-    if (!wal) return error_set(error, ERROR_INTERNAL, "%s: SQLite refuses WAL mode", store->names.database);
+    if (!wal)
+        return error_set(error, ERROR_INTERNAL, "%s: SQLite refuses WAL mode",
+                         store->names.database);
     uint64_t page_size = options->page_size ? options->page_size : STORE_PAGE_SIZE;
     char sql[128];
     snprintf(sql, sizeof sql, "PRAGMA synchronous = FULL; PRAGMA journal_size_limit = %" PRIu64,
@@ -166,8 +187,8 @@ static enum error_code enter_wal_mode(struct store *store, const struct store_op
 static enum error_code prepare_all(struct store *store, struct error *error)
 {
     for (int i = 0; i < STORE_STATEMENTS; i++) {
-        int result = sqlite3_prepare_v3(store->db, statement_texts[i], -1, SQLITE_PREPARE_PERSISTENT,
-                                        &store->statements[i], NULL);
+        int result = sqlite3_prepare_v3(store->db, statement_texts[i], -1,
+                                        SQLITE_PREPARE_PERSISTENT, &store->statements[i], NULL);
         if (result != SQLITE_OK) return store_fail_sql(store, "cannot be used", result, error);
     }
     return ERROR_OK;
@@ -175,14 +196,16 @@ static enum error_code prepare_all(struct store *store, struct error *error)
 
 /* ---- opening ---- */
 
-enum error_code store_schema_open(struct store *store, const struct store_options *options, struct error *error)
+enum error_code store_schema_open(struct store *store, const struct store_options *options,
+                                  struct error *error)
 {
     int64_t pages, id;
     enum error_code code = connect(store, error);
     if (!code) code = store_query_number(store, "PRAGMA page_count", &pages, error);
     if (!code) code = store_query_number(store, "PRAGMA application_id", &id, error);
     if (code) return code;
-    /* Setting auto_vacuum writes the first page in a transaction of its own, so a crash may leave only that page. */
+    /* Setting auto_vacuum writes the first page in a transaction of its own, so a crash may leave
+     * only that page. */
     code = pages <= 1 && id == 0 ? create(store, options, error) : check_magic(store, error);
     if (!code) code = check_schema(store, error);
     if (!code) code = enter_wal_mode(store, options, error);
@@ -191,11 +214,13 @@ enum error_code store_schema_open(struct store *store, const struct store_option
 
 void store_schema_close(struct store *store)
 {
-    for (int i = 0; i < STORE_STATEMENTS; i++) sqlite3_finalize(store->statements[i]);
+    for (int i = 0; i < STORE_STATEMENTS; i++)
+        sqlite3_finalize(store->statements[i]);
     memset(store->statements, 0, sizeof store->statements);
     sqlite3_close(store->db);
     store->db = NULL;
-    for (int key = 0; key < STORE_META_ROWS; key++) blob_unref(store->rows[key]);
+    for (int key = 0; key < STORE_META_ROWS; key++)
+        blob_unref(store->rows[key]);
     memset(store->rows, 0, sizeof store->rows);
 }
 

@@ -6,12 +6,14 @@
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 
-/* Other files in the folder are not the node's to delete, so they count like those of another program. */
+/* Other files in the folder are not the node's to delete, so they count like those of another
+ * program. */
 static uint64_t *counter_of(struct store_space *space, const char *name)
 {
     static const char snapshot[] = "snapshot-", journal[] = "journal-", database[] = "moonclave.db";
     if (strncmp(name, snapshot, sizeof snapshot - 1) == 0) return &space->snapshot_bytes;
-    bool of_log = strncmp(name, journal, sizeof journal - 1) == 0 || strncmp(name, database, sizeof database - 1) == 0;
+    bool of_log = strncmp(name, journal, sizeof journal - 1) == 0 ||
+                  strncmp(name, database, sizeof database - 1) == 0;
     return of_log ? &space->log_bytes : NULL;
 }
 

@@ -1,9 +1,10 @@
 /*
  * Opening, closing and failing: a failed store stays failed.
  *
- * A commit is durable when SQLite's COMMIT returns: it has written the transaction's frames to the WAL and synced it
- * (synchronous=FULL); then the watermark is synced, then the caller is told. A crash in between leaves a transaction
- * that was never reported: if complete in the WAL it counts, if torn it never happened. The order at open:
+ * A commit is durable when SQLite's COMMIT returns: it has written the transaction's frames to the
+ * WAL and synced it (synchronous=FULL); then the watermark is synced, then the caller is told. A
+ * crash in between leaves a transaction that was never reported: if complete in the WAL it counts,
+ * if torn it never happened. The order at open:
  *
  *   1. the lock, so that no other process writes
  *   2. the watermark and the WAL, before SQLite sees them (walscan.h)
@@ -23,15 +24,18 @@
 
 static enum error_code refuse_missing(const char *name, const char *what, struct error *error)
 {
-    return error_set(error, ERROR_CORRUPT, "%s: %s, and acknowledged data was in it: put it back, or " STORE_REBUILD,
+    return error_set(error, ERROR_CORRUPT,
+                     "%s: %s, and acknowledged data was in it: put it back, or " STORE_REBUILD,
                      name, what);
 }
 
-/* The WAL was emptied without a sync: after a power loss its old content could return during a later run. */
+/* The WAL was emptied without a sync: after a power loss its old content could return during a
+ * later run. */
 static enum error_code sync_empty_wal(struct store *store, struct error *error)
 {
     struct store_file wal;
-    enum error_code code = store_file_open(&wal, store->vfs, store->names.wal, STORE_CREATE | SQLITE_OPEN_WAL, error);
+    enum error_code code =
+        store_file_open(&wal, store->vfs, store->names.wal, STORE_CREATE | SQLITE_OPEN_WAL, error);
     if (!code) code = store_file_sync(&wal, error);
     store_file_close(&wal);
     return code;
@@ -41,7 +45,8 @@ static enum error_code scan_wal(struct store *store, struct error *error)
 {
     struct store_file wal;
     struct store_walscan scan;
-    enum error_code code = store_file_open(&wal, store->vfs, store->names.wal, STORE_CREATE | SQLITE_OPEN_WAL, error);
+    enum error_code code =
+        store_file_open(&wal, store->vfs, store->names.wal, STORE_CREATE | SQLITE_OPEN_WAL, error);
     if (code) return code;
     code = store_walscan(&wal, &store->watermark, &scan, error);
     if (!store_wal_matches_watermark(&scan, &store->watermark)) store->watermark.fingerprint = 0;
@@ -57,20 +62,25 @@ static enum error_code scan_wal(struct store *store, struct error *error)
     return code;
 }
 
-/* After an acknowledged write, database and WAL must exist: SQLite would silently start over without one of them. */
+/* After an acknowledged write, database and WAL must exist: SQLite would silently start over
+ * without one of them. */
 static enum error_code check_before_sqlite(struct store *store, struct error *error)
 {
-    enum error_code code =
-        store_watermark_open(&store->watermark_file, store->vfs, store->names.watermark, &store->watermark, error);
+    enum error_code code = store_watermark_open(&store->watermark_file, store->vfs,
+                                                store->names.watermark, &store->watermark, error);
     uint64_t database = 0, wal = 0;
-    if (!code) code = store_file_measure(store->vfs, store->names.database, STORE_PLAIN_FILE, &database, error);
-    if (!code) code = store_file_measure(store->vfs, store->names.wal, SQLITE_OPEN_WAL, &wal, error);
+    if (!code)
+        code = store_file_measure(store->vfs, store->names.database, STORE_PLAIN_FILE, &database,
+                                  error);
+    if (!code)
+        code = store_file_measure(store->vfs, store->names.wal, SQLITE_OPEN_WAL, &wal, error);
     if (code) return code;
     if (!database && (wal || store->watermark.frames || store->watermark.stopped))
         return refuse_missing(store->names.database, "the database is missing or empty", error);
     if (!wal && store->watermark.frames && !store->watermark.stopped)
         return refuse_missing(store->names.wal, "the WAL is missing or empty", error);
-    if (!database) { /* a new folder: the watermark comes first, so that a database without one has lost it */
+    if (!database) {
+        /* a new folder: the watermark comes first, so that a database without one has lost it */
         store->watermark = (struct store_watermark){0};
         return store_watermark_save(&store->watermark_file, &store->watermark, error);
     }
@@ -83,18 +93,21 @@ static void note_dropped(struct store *store)
 {
     struct raft_durable *durable = &store->durable;
     struct store_watermark *watermark = &store->watermark;
-    raft_term last_term = durable->run_count > 0 ? durable->runs[durable->run_count - 1].term : durable->base.term;
-    bool uninitialized = store->identity.cluster == 0 && store->hard_state.term == 0 && store->tail.index == 0;
+    raft_term last_term =
+        durable->run_count > 0 ? durable->runs[durable->run_count - 1].term : durable->base.term;
+    bool uninitialized =
+        store->identity.cluster == 0 && store->hard_state.term == 0 && store->tail.index == 0;
     if (watermark->lost && !uninitialized)
         watermark->dropped = (struct raft_position){store->hard_state.term, RAFT_INDEX_UNKNOWN};
     watermark->lost = false;
-    if (raft_position_reaches((struct raft_position){last_term, store->tail.index}, watermark->dropped))
+    if (raft_position_reaches((struct raft_position){last_term, store->tail.index},
+                              watermark->dropped))
         watermark->dropped = (struct raft_position){0};
     durable->dropped = watermark->dropped;
 }
 
-/* From here on the watermark is a running node's, and durable: after a power loss no watermark of an earlier run can
- * return. */
+/* From here on the watermark is a running node's, and durable: after a power loss no watermark of
+ * an earlier run can return. */
 static enum error_code check_watermark(struct store *store, struct error *error)
 {
     struct store_watermark *watermark = &store->watermark, stored = *watermark;
@@ -102,7 +115,8 @@ static enum error_code check_watermark(struct store *store, struct error *error)
     bool ends = watermark->last < stored.committed;
     if (ends || (stored.fingerprint && stored.fingerprint != watermark->fingerprint))
         return error_set(error, ERROR_CORRUPT,
-                         "%s: " STORE_OLDER ": its log ends at %llu, and it had reached %llu: put back all files from "
+                         "%s: " STORE_OLDER
+                         ": its log ends at %llu, and it had reached %llu: put back all files from "
                          "the same point in time, or " STORE_REBUILD,
                          store->names.database, (unsigned long long)watermark->last,
                          (unsigned long long)(stored.fingerprint ? stored.last : stored.committed));
@@ -114,16 +128,21 @@ static enum error_code check_watermark(struct store *store, struct error *error)
     return code ? code : store_watermark_save(&store->watermark_file, watermark, error);
 }
 
-static enum error_code open_parts(struct store *store, const struct store_options *options, struct error *error)
+static enum error_code open_parts(struct store *store, const struct store_options *options,
+                                  struct error *error)
 {
     store->vfs = sqlite3_vfs_find(options->vfs);
-    if (!store->vfs) return error_set(error, ERROR_INTERNAL, "SQLite has no VFS '%s'", options->vfs);
+    if (!store->vfs)
+        return error_set(error, ERROR_INTERNAL, "SQLite has no VFS '%s'", options->vfs);
     enum error_code code = store_names_init(&store->names, store->vfs, options->folder, error);
     if (code) return code;
     if (!options->id) {
         bool exists;
-        if ((code = store_file_exists(store->vfs, store->names.database, &exists, error))) return code;
-        if (!exists) return error_set(error, ERROR_NOT_FOUND, "%s: there is no node data here", store->names.folder);
+        if ((code = store_file_exists(store->vfs, store->names.database, &exists, error)))
+            return code;
+        if (!exists)
+            return error_set(error, ERROR_NOT_FOUND, "%s: there is no node data here",
+                             store->names.folder);
     } else if (!options->vfs && (code = store_folder_make(store->names.folder, error))) {
         return code;
     }
@@ -135,7 +154,8 @@ static enum error_code open_parts(struct store *store, const struct store_option
     if ((code = check_watermark(store, error))) return code;
     if ((code = journal_delete_unused(store, error))) return code;
     int64_t free_pages;
-    if ((code = store_query_number(store, "PRAGMA freelist_count", &free_pages, error))) return code;
+    if ((code = store_query_number(store, "PRAGMA freelist_count", &free_pages, error)))
+        return code;
     store->shrinking = free_pages > store->checkpoint_pages;
     if (!options->vfs) store_remember_files(store);
     return store_snapshots_open(store, options, error);
@@ -144,15 +164,16 @@ static enum error_code open_parts(struct store *store, const struct store_option
 /* The lock file is opened as a database, the only file type that a VFS locks. */
 enum error_code store_take_lock(struct store *store, struct error *error)
 {
-    enum error_code code =
-        store_file_open(&store->lock_file, store->vfs, store->names.lock, STORE_CREATE | SQLITE_OPEN_MAIN_DB, error);
+    enum error_code code = store_file_open(&store->lock_file, store->vfs, store->names.lock,
+                                           STORE_CREATE | SQLITE_OPEN_MAIN_DB, error);
     return code ? code : store_file_lock(&store->lock_file, store->names.folder, error);
 }
 
 /* ---- closing ---- */
 
-/* Moves everything into the database file and empties the WAL, so that a damaged WAL cannot bring old pages back.
- * Before that the watermark says so, durably. A failure here loses nothing: the next open finds the WAL unchanged. */
+/* Moves everything into the database file and empties the WAL, so that a damaged WAL cannot bring
+ * old pages back. Before that the watermark says so, durably. A failure here loses nothing: the
+ * next open finds the WAL unchanged. */
 static void close_cleanly(struct store *store)
 {
     journal_stop(store);
@@ -162,7 +183,8 @@ static void close_cleanly(struct store *store)
     store->watermark.generation = (struct store_wal_generation){0};
     enum error_code code = store_read_generation(store, NULL);
     if (code && code != ERROR_CORRUPT) return;
-    if (code || !store_generation_equal(&acknowledged, &store->watermark.generation)) store->watermark.frames = 0;
+    if (code || !store_generation_equal(&acknowledged, &store->watermark.generation))
+        store->watermark.frames = 0;
     store->watermark.stopped = true;
     store_update_watermark(store);
     if (store_watermark_save(&store->watermark_file, &store->watermark, NULL) != ERROR_OK) return;
@@ -171,11 +193,13 @@ static void close_cleanly(struct store *store)
 
 /* ---- beginning and end ---- */
 
-enum error_code store_open(const struct store_options *options, struct store **out, struct error *error)
+enum error_code store_open(const struct store_options *options, struct store **out,
+                           struct error *error)
 {
     *out = NULL;
     struct store *store = memory_zero(1, sizeof *store);
-    store->checkpoint_pages = options->checkpoint_pages ? options->checkpoint_pages : STORE_CHECKPOINT_PAGES;
+    store->checkpoint_pages =
+        options->checkpoint_pages ? options->checkpoint_pages : STORE_CHECKPOINT_PAGES;
     journal_init(&store->journal, options);
     struct error failure = {0};
     enum error_code code = open_parts(store, options, &failure);
@@ -187,7 +211,8 @@ enum error_code store_open(const struct store_options *options, struct store **o
         return ERROR_OK;
     }
     bool unadvised =
-        store->failure.code == ERROR_CORRUPT && !strstr(failure.text, STORE_REBUILD); /* SQLite gives no advice */
+        /* SQLite gives no advice */
+        store->failure.code == ERROR_CORRUPT && !strstr(failure.text, STORE_REBUILD);
     store->failure = failure; /* a failed store closes without writing */
     store_close(store);
     return error_set(error, code, "%s%s", failure.text, unadvised ? ": " STORE_REBUILD : "");
@@ -239,15 +264,18 @@ struct store_counters store_counters(const struct store *store)
 
 enum error_code store_fail(struct store *store, const struct error *failure, struct error *error)
 {
-    if (failure->code != ERROR_DISK_FULL && store->failure.code == ERROR_OK) store->failure = *failure;
+    if (failure->code != ERROR_DISK_FULL && store->failure.code == ERROR_OK)
+        store->failure = *failure;
     return error_set(error, failure->code, "%s", failure->text);
 }
 
-enum error_code store_fail_sql(struct store *store, const char *doing, int result, struct error *error)
+enum error_code store_fail_sql(struct store *store, const char *doing, int result,
+                               struct error *error)
 {
     struct error failure;
     int extended = store->db ? sqlite3_extended_errcode(store->db) : result;
-    error_set(&failure, store_error_of(result), "%s: %s: %s (SQLite's code %d)", store->names.database, doing,
+    error_set(&failure, store_error_of(result), "%s: %s: %s (SQLite's code %d)",
+              store->names.database, doing,
               store->db ? sqlite3_errmsg(store->db) : sqlite3_errstr(result), extended);
     return store_fail(store, &failure, error);
 }
@@ -256,7 +284,8 @@ void store_fail_entry(struct store *store, raft_index index, const struct error 
 {
     struct error failure;
     error_set(&failure, damage->code, "%s: entry %llu: %.250s%s", journal_span(store, index).file,
-              (unsigned long long)index, damage->text, damage->code == ERROR_IO ? "" : ": " STORE_REBUILD);
+              (unsigned long long)index, damage->text,
+              damage->code == ERROR_IO ? "" : ": " STORE_REBUILD);
     store_fail(store, &failure, NULL);
 }
 

@@ -1,12 +1,14 @@
 /*
- * The disk: the Raft log, the hard state, the identity and the snapshot meta in one SQLite file. All calls are
- * synchronous. One thread at a time uses a store; the node has a thread for it. Each file has exactly one connection.
- * Snapshots are separate files (snapshot/). Under load, plain appends go to a journal beside the database (journal/).
+ * The disk: the Raft log, the hard state, the identity and the snapshot meta in one SQLite file.
+ * All calls are synchronous. One thread at a time uses a store; the node has a thread for it. Each
+ * file has exactly one connection. Snapshots are separate files (snapshot/). Under load, plain
+ * appends go to a journal beside the database (journal/).
  *
- * Durability: store_persist returns OK only after the batch or transaction that holds everything given is synced (WAL,
- * synchronous=FULL, EXTRA where the first use creates the file). After DISK_FULL nothing was done, and the store is
- * still usable. After any other error every further call returns the same error, and the process must stop: a failed
- * write or sync is never tried again.
+ * Durability: store_persist returns OK only after the batch or transaction that holds everything
+ * given is synced (WAL, synchronous=FULL, EXTRA where the first use creates the file). After
+ * DISK_FULL nothing was done, and the store is still usable. After any other error every further
+ * call returns the same error, and the process must stop: a failed write or sync is never tried
+ * again.
  */
 #ifndef MOONCLAVE_STORE_STORE_H
 #define MOONCLAVE_STORE_STORE_H
@@ -17,41 +19,45 @@
 
 struct store;
 
-/* The most that the log takes beyond its entries, without a journal: the WAL, free pages of the database, and the pages
- * that the next checkpoint adds. */
+/* The most that the log takes beyond its entries, without a journal: the WAL, free pages of the
+ * database, and the pages that the next checkpoint adds. */
 #define STORE_OVERHEAD_BYTES (12u << 20)
 
 struct store_options {
-    const char *folder;           /* the data folder; created if missing, like its parent */
-    const char *vfs;              /* SQLite VFS name; null: the default one */
-    const char *id;               /* FOREIGN if the folder belongs to another node; null: any */
-    uint64_t incarnation;         /* drawn by the caller; used only for a new folder */
-    uint32_t page_size;           /* of a new file; 0: 4096. The specs shrink this and the next */
-    uint32_t checkpoint_pages;    /* the WAL's length at which store_maintain checkpoints; 0: 1000 */
-    uint32_t snapshot_block;      /* bytes under one checksum in a new snapshot's file; 0: 65536 */
-    uint32_t segment_bytes;       /* of the journal's largest file; 0: 16 MiB */
-    uint32_t journal_after_bytes; /* plain appends, in whole blocks, before a journal is made; 0: 128 KiB */
-    bool history;                 /* older snapshots that the log continues are kept at open */
-    raft_index trailing_entries;  /* with history: only so many entries before the snapshot are loaded and verified */
+    const char *folder;        /* the data folder; created if missing, like its parent */
+    const char *vfs;           /* SQLite VFS name; null: the default one */
+    const char *id;            /* FOREIGN if the folder belongs to another node; null: any */
+    uint64_t incarnation;      /* drawn by the caller; used only for a new folder */
+    uint32_t page_size;        /* of a new file; 0: 4096. The specs shrink this and the next */
+    uint32_t checkpoint_pages; /* the WAL's length at which store_maintain checkpoints; 0: 1000 */
+    uint32_t snapshot_block;   /* bytes under one checksum in a new snapshot's file; 0: 65536 */
+    uint32_t segment_bytes;    /* of the journal's largest file; 0: 16 MiB */
+    /* plain appends, in whole blocks, before a journal is made; 0: 128 KiB */
+    uint32_t journal_after_bytes;
+    bool history; /* older snapshots that the log continues are kept at open */
+    /* with history: only so many entries before the snapshot are loaded and verified */
+    raft_index trailing_entries;
 };
 
 /*
- * Opens or creates a store. Scans the WAL before SQLite reads it: frames of a later commit after a bad frame mean
- * corruption, not a torn write. Locks the folder against a second process. Verifies every entry's checksum and the
- * chain. Errors say what to do: FOREIGN, VERSION, CORRUPT, IO, DISK_FULL, UNAVAILABLE (in use), NOT_FOUND (no id, no
- * data).
+ * Opens or creates a store. Scans the WAL before SQLite reads it: frames of a later commit after a
+ * bad frame mean corruption, not a torn write. Locks the folder against a second process. Verifies
+ * every entry's checksum and the chain. Errors say what to do: FOREIGN, VERSION, CORRUPT, IO,
+ * DISK_FULL, UNAVAILABLE (in use), NOT_FOUND (no id, no data).
  */
-enum error_code store_open(const struct store_options *options, struct store **store, struct error *error);
-/* Closes the store; null is allowed. Call it on the thread that uses what store_durable returned: blobs are not counted
- * atomically. */
+enum error_code store_open(const struct store_options *options, struct store **store,
+                           struct error *error);
+/* Closes the store; null is allowed. Call it on the thread that uses what store_durable returned:
+ * blobs are not counted atomically. */
 void store_close(struct store *store);
 /* Returns OK, or the failure that broke the store earlier. */
 enum error_code store_check(const struct store *store, struct error *error);
-/* Can other users of this machine read the database in this folder? Only for the system's own file system. The
- * group does not count if the folder has the setgid bit, which shares it on purpose, as Kubernetes does for fsGroup. */
+/* Can other users of this machine read the database in this folder? Only for the system's own file
+ * system. The group does not count if the folder has the setgid bit, which shares it on purpose, as
+ * Kubernetes does for fsGroup. */
 bool store_is_exposed(const char *folder);
-/* If the folder's file system does not last, returns a literal such as "tmpfs, which loses it at a reboot". Otherwise,
- * and on other systems than Linux, returns null. */
+/* If the folder's file system does not last, returns a literal such as "tmpfs, which loses it at a
+ * reboot". Otherwise, and on other systems than Linux, returns null. */
 const char *store_why_volatile(const char *folder);
 
 /* The space of a data folder, in bytes. */
@@ -60,64 +66,79 @@ struct store_space {
     uint64_t log_bytes;      /* the database, its WAL and the journal */
     uint64_t snapshot_bytes; /* all snapshot files */
 };
-/* Measures a folder on the system's own file system; its store may be open. Returns false if the file system does not
- * tell its size, or if the folder cannot be read. */
+/* Measures a folder on the system's own file system; its store may be open. Returns false if the
+ * file system does not tell its size, or if the folder cannot be read. */
 bool store_measure(const char *folder, struct store_space *space);
 
 /* What was found at open; owned by the store. Valid until the first store_persist. */
 const struct raft_durable *store_durable(const struct store *store);
-/* The entry before the first one that store_read finds. With history it may be before the base of store_durable. */
+/* The entry before the first one that store_read finds. With history it may be before the base of
+ * store_durable. */
 raft_index store_base(const struct store *store);
 const struct identity *store_identity(const struct store *store); /* kept current */
-/* The configuration given to store_bootstrap, as found at open: the cluster's id is its hash. Empty before that. */
+/* The configuration given to store_bootstrap, as found at open: the cluster's id is its hash. Empty
+ * before that. */
 struct slice store_first_configuration(const struct store *store);
 
-/* Makes an uninitialized node a member: the first configuration at index 0 and the cluster's id, in one transaction. */
-enum error_code store_bootstrap(struct store *store, struct slice configuration, uint64_t cluster, struct error *error);
+/* Makes an uninitialized node a member: the first configuration at index 0 and the cluster's id, in
+ * one transaction. */
+enum error_code store_bootstrap(struct store *store, struct slice configuration, uint64_t cluster,
+                                struct error *error);
 
 /* Carries out the writes given, in order: all of them or none. */
-enum error_code store_persist(struct store *store, const struct raft_persist *const *writes, size_t count,
-                              struct error *error);
+enum error_code store_persist(struct store *store, const struct raft_persist *const *writes,
+                              size_t count, struct error *error);
 
 /*
- * Does the work that can wait until completions are reported: deletes a few hundred rows that store_compact or
- * store_install left, and copies the WAL into the database file once it is long enough (milliseconds, and two syncs,
- * about once per thousand pages). Call it after each store_persist and, when idle, until store_is_maintained. Without
- * it store_persist checkpoints itself, later. OK, or the failure that has broken the store since: after a failed
- * checkpoint all that store_persist reported is still durable, but the process must stop. A full disk is not an error
- * here: the WAL and the rows wait. It also prepares a part of the journal's next file, or moves some of the journal's
- * entries into the database. Free pages of the database go back to the file system, a few hundred at a time.
+ * Does the work that can wait until completions are reported: deletes a few hundred rows that
+ * store_compact or store_install left, and copies the WAL into the database file once it is long
+ * enough (milliseconds, and two syncs, about once per thousand pages). Call it after each
+ * store_persist and, when idle, until store_is_maintained. Without it store_persist checkpoints
+ * itself, later. OK, or the failure that has broken the store since: after a failed checkpoint all
+ * that store_persist reported is still durable, but the process must stop. A full disk is not an
+ * error here: the WAL and the rows wait. It also prepares a part of the journal's next file, or
+ * moves some of the journal's entries into the database. Free pages of the database go back to the
+ * file system, a few hundred at a time.
  */
 enum error_code store_maintain(struct store *store, struct error *error);
 
-/* Deletes the journal's unused files. The journal restarts small. Also makes a checkpoint, because a later one would
- * take megabytes that look free until then. OK, or the failure that has broken the store. */
+/* Deletes the journal's unused files. The journal restarts small. Also makes a checkpoint, because
+ * a later one would take megabytes that look free until then. OK, or the failure that has broken
+ * the store. */
 enum error_code store_release_space(struct store *store, struct error *error);
 
-bool store_is_maintained(const struct store *store); /* nothing is waiting to be deleted, prepared or moved */
+/* nothing is waiting to be deleted, prepared or moved */
+bool store_is_maintained(const struct store *store);
 
-/* Do the files' names still lead to the open files, and may they be written? Call it about twice a second. IO, which
- * breaks the store: the folder was deleted, moved or replaced, and further writes would be lost. */
+/* Do the files' names still lead to the open files, and may they be written? Call it about twice a
+ * second. IO, which breaks the store: the folder was deleted, moved or replaced, and further writes
+ * would be lost. */
 enum error_code store_check_files(struct store *store, struct error *error);
-/* Records durably where the log ends, and that it is committed up to `committed` (raft_durable). From then on damage to
- * the journal's newest batches is refused after a power loss too. Call it twice a second, also when idle; it touches
- * the disk only if something has changed. OK, or the failure that has broken the store. */
-enum error_code store_sync_watermark(struct store *store, raft_index committed, struct error *error);
+/* Records durably where the log ends, and that it is committed up to `committed` (raft_durable).
+ * From then on damage to the journal's newest batches is refused after a power loss too. Call it
+ * twice a second, also when idle; it touches the disk only if something has changed. OK, or the
+ * failure that has broken the store. */
+enum error_code store_sync_watermark(struct store *store, raft_index committed,
+                                     struct error *error);
 
 /*
- * Makes this node start from a snapshot whose file is complete and synced (snapshot.h). Both functions are one
- * transaction, durable when they return OK.
+ * Makes this node start from a snapshot whose file is complete and synced (snapshot.h). Both
+ * functions are one transaction, durable when they return OK.
  *
- * store_adopt: a snapshot taken here, at an index within the log; the log stays as it is. store_install: a received
- * snapshot; the log is then the empty one after it.
+ * store_adopt: a snapshot taken here, at an index within the log; the log stays as it is.
+ * store_install: a received snapshot; the log is then the empty one after it.
  */
-enum error_code store_adopt(struct store *store, const struct raft_snapshot_meta *meta, struct error *error);
-enum error_code store_install(struct store *store, const struct raft_snapshot_meta *meta, struct error *error);
-/* Removes the log up to `index`, which the snapshot covers: immediately for readers, row by row in store_maintain. */
+enum error_code store_adopt(struct store *store, const struct raft_snapshot_meta *meta,
+                            struct error *error);
+enum error_code store_install(struct store *store, const struct raft_snapshot_meta *meta,
+                              struct error *error);
+/* Removes the log up to `index`, which the snapshot covers: immediately for readers, row by row in
+ * store_maintain. */
 enum error_code store_compact(struct store *store, raft_index index, struct error *error);
 
-/* Reads entries from `first` on, at most to `last`, at most max_bytes of encoded size but at least one, with checksums
- * verified. The caller owns *entries (store_entries_free). Fewer entries, or none, if the log does not hold them. */
+/* Reads entries from `first` on, at most to `last`, at most max_bytes of encoded size but at least
+ * one, with checksums verified. The caller owns *entries (store_entries_free). Fewer entries, or
+ * none, if the log does not hold them. */
 struct store_entries {
     struct raft_entry *entries;
     size_t count, capacity;
@@ -126,8 +147,8 @@ enum error_code store_read(struct store *store, raft_index first, raft_index las
                            struct store_entries *entries, struct error *error);
 void store_entries_free(struct store_entries *entries); /* drops each payload and frees the array */
 
-/* Turns the store of a lost cluster into the beginning of a new one. Open it as usual before, and close it
- * afterwards. */
+/* Turns the store of a lost cluster into the beginning of a new one. Open it as usual before, and
+ * close it afterwards. */
 struct store_recovery {
     uint64_t cluster;                 /* the new cluster's id */
     struct slice first_configuration; /* the cluster's id is its hash */
@@ -135,13 +156,16 @@ struct store_recovery {
     const struct raft_entry *entry; /* continues the log: the configuration from now on */
 };
 
-/* All changes in one transaction, durable when it returns OK. Errors as store_persist. The incarnation stays. */
-enum error_code store_recover(struct store *store, const struct store_recovery *recovery, struct error *error);
+/* All changes in one transaction, durable when it returns OK. Errors as store_persist. The
+ * incarnation stays. */
+enum error_code store_recover(struct store *store, const struct store_recovery *recovery,
+                              struct error *error);
 
-/* Copies the files of a stopped node's `folder` durably into FOLDER.before-recovery, with a number appended if that
- * exists. The caller owns *path (memory_free). Errors: IO, DISK_FULL. */
+/* Copies the files of a stopped node's `folder` durably into FOLDER.before-recovery, with a number
+ * appended if that exists. The caller owns *path (memory_free). Errors: IO, DISK_FULL. */
 enum error_code store_copy_folder(const char *folder, char **path, struct error *error);
-/* Makes a file's name durable by syncing its folder, if that folder may be read. Returns false with errno set. */
+/* Makes a file's name durable by syncing its folder, if that folder may be read. Returns false with
+ * errno set. */
 bool store_sync_parent(const char *path);
 
 /* Counters since open, for specs and metrics. */

@@ -7,8 +7,9 @@
 #include <assert.h>
 
 #define FRAME_HEADER_SIZE 24
-#define MAGIC_LITTLE      0x377f0682U /* checksums over little-endian words; the lowest bit set: big-endian */
-#define WAL_VERSION       3007000U
+/* checksums over little-endian words; the lowest bit set: big-endian */
+#define MAGIC_LITTLE 0x377f0682U
+#define WAL_VERSION  3007000U
 
 struct sum {
     uint32_t a, b;
@@ -50,7 +51,8 @@ static struct sum sum_forward(bool big_endian, struct sum sum, const uint8_t *by
 static struct sum frame_sum(const struct scanner *scanner, struct sum seed)
 {
     struct sum sum = sum_forward(scanner->big_endian, seed, scanner->frame, 8);
-    return sum_forward(scanner->big_endian, sum, scanner->frame + FRAME_HEADER_SIZE, scanner->scan->page_size);
+    return sum_forward(scanner->big_endian, sum, scanner->frame + FRAME_HEADER_SIZE,
+                       scanner->scan->page_size);
 }
 
 static struct sum sum_backward(bool big_endian, struct sum sum, const uint8_t *bytes, size_t size)
@@ -65,8 +67,8 @@ static struct sum sum_backward(bool big_endian, struct sum sum, const uint8_t *b
 /* The seed with which the frame was written, if the frame and its stored checksum are undamaged. */
 static struct sum frame_seed(const struct scanner *scanner, struct sum end)
 {
-    struct sum sum =
-        sum_backward(scanner->big_endian, end, scanner->frame + FRAME_HEADER_SIZE, scanner->scan->page_size);
+    struct sum sum = sum_backward(scanner->big_endian, end, scanner->frame + FRAME_HEADER_SIZE,
+                                  scanner->scan->page_size);
     return sum_backward(scanner->big_endian, sum, scanner->frame, 8);
 }
 
@@ -96,7 +98,8 @@ static bool scan_frame(struct scanner *scanner, uint32_t number)
     struct link link = {stored, frame_sum(scanner, before.stored), get_u32_big(frame + 4) != 0};
     const uint32_t *salt = scanner->scan->generation.salt;
     bool ours = get_u32_big(frame + 8) == salt[0] && get_u32_big(frame + 12) == salt[1];
-    if (get_u32_big(frame + 8) == salt[0] || get_u32_big(frame + 12) == salt[1]) scanner->salted = number;
+    if (get_u32_big(frame + 8) == salt[0] || get_u32_big(frame + 12) == salt[1])
+        scanner->salted = number;
     bool continues = sum_equal(link.computed, stored);
     scanner->before = link;
 
@@ -109,8 +112,8 @@ static bool scan_frame(struct scanner *scanner, uint32_t number)
     return !continues && !sum_equal(frame_seed(scanner, stored), before.computed);
 }
 
-static enum error_code refuse(const struct store_file *wal, struct store_walscan *scan, uint64_t at, const char *what,
-                              struct error *error)
+static enum error_code refuse(const struct store_file *wal, struct store_walscan *scan, uint64_t at,
+                              const char *what, struct error *error)
 {
     scan->damaged_at = at;
     return error_set(error, ERROR_CORRUPT,
@@ -123,23 +126,27 @@ static enum error_code scan_frames(struct scanner *scanner, uint64_t size, struc
 {
     for (uint32_t number = 1; frame_at(scanner->scan, number + 1) <= size; number++) {
         uint64_t at = frame_at(scanner->scan, number);
-        enum error_code code = store_file_read(scanner->wal, at, scanner->frame, scanner->frame_size, error);
+        enum error_code code =
+            store_file_read(scanner->wal, at, scanner->frame, scanner->frame_size, error);
         if (code) return code;
         if (!scan_frame(scanner, number)) {
-            return refuse(scanner->wal, scanner->scan, frame_at(scanner->scan, scanner->valid + 1),
-                          "the file is damaged there: a later commit follows, so this is not a torn write", error);
+            return refuse(
+                scanner->wal, scanner->scan, frame_at(scanner->scan, scanner->valid + 1),
+                "the file is damaged there: a later commit follows, so this is not a torn write",
+                error);
         }
     }
     return ERROR_OK;
 }
 
-static enum error_code check_watermark(const struct scanner *scanner, const struct store_watermark *watermark,
-                                       struct error *error)
+static enum error_code check_watermark(const struct scanner *scanner,
+                                       const struct store_watermark *watermark, struct error *error)
 {
     struct store_walscan *scan = scanner->scan;
     if (watermark->lost && scanner->salted > scan->frames) {
         return refuse(scanner->wal, scan, frame_at(scan, scanner->valid + 1),
-                      "the file is torn or damaged there, and the file `acknowledged`, which would tell, is lost too",
+                      "the file is torn or damaged there, and the file `acknowledged`, which would "
+                      "tell, is lost too",
                       error);
     }
     if (watermark->frames == 0) return ERROR_OK;
@@ -166,11 +173,14 @@ enum error_code store_walscan(struct store_file *wal, const struct store_waterma
     if (!code) code = store_file_read(wal, 0, header, sizeof header, error);
     if (code) return code;
     scan->valid = store_wal_header(header, &scan->generation, &scan->page_size);
-    if (watermark->stopped && !scan->valid) return ERROR_OK; /* SQLite ignores such a WAL, and it is not needed */
-    scan->stray = watermark->stopped && !store_generation_equal(&scan->generation, &watermark->generation);
+    /* SQLite ignores such a WAL, and it is not needed */
+    if (watermark->stopped && !scan->valid) return ERROR_OK;
+    scan->stray =
+        watermark->stopped && !store_generation_equal(&scan->generation, &watermark->generation);
     if (scan->stray) {
         return error_set(error, ERROR_CORRUPT,
-                         "%s: " STORE_STRAY_WAL ": move this file away, then start the node again", wal->name);
+                         "%s: " STORE_STRAY_WAL ": move this file away, then start the node again",
+                         wal->name);
     }
     if (!scan->valid) {
         /* The header is synced before the first frame is written: without frames it may be torn. */
@@ -210,15 +220,18 @@ enum error_code store_wal_adopt(struct store_file *wal, const struct store_walsc
     return code ? code : store_file_sync(wal, error);
 }
 
-bool store_wal_matches_watermark(const struct store_walscan *scan, const struct store_watermark *watermark)
+bool store_wal_matches_watermark(const struct store_walscan *scan,
+                                 const struct store_watermark *watermark)
 {
     return scan->frames > 0 && scan->frames == watermark->frames &&
            store_generation_equal(&scan->generation, &watermark->generation);
 }
 
-bool store_wal_header(const uint8_t *header, struct store_wal_generation *generation, uint32_t *page_size)
+bool store_wal_header(const uint8_t *header, struct store_wal_generation *generation,
+                      uint32_t *page_size)
 {
-    if ((get_u32_big(header) & ~1U) != MAGIC_LITTLE || get_u32_big(header + 4) != WAL_VERSION) return false;
+    if ((get_u32_big(header) & ~1U) != MAGIC_LITTLE || get_u32_big(header + 4) != WAL_VERSION)
+        return false;
     struct sum sum = sum_forward(get_u32_big(header) & 1, (struct sum){0, 0}, header, 24);
     if (!sum_equal(sum, stored_sum(header + 24))) return false;
     *page_size = get_u32_big(header + 8);

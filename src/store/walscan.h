@@ -1,9 +1,9 @@
 /*
  * The WAL, read before SQLite reads it.
  *
- * SQLite stops at the first frame with a wrong checksum, and silently drops every later commit. For a torn last
- * transaction that is right: it was never acknowledged. For damage it loses votes and acknowledged entries. The scan
- * distinguishes the two, and refuses damage.
+ * SQLite stops at the first frame with a wrong checksum, and silently drops every later commit. For
+ * a torn last transaction that is right: it was never acknowledged. For damage it loses votes and
+ * acknowledged entries. The scan distinguishes the two, and refuses damage.
  *
  * The file (as SQLite documents it; header fields are big-endian):
  *
@@ -16,20 +16,23 @@
  *   20  u32  salt 2            24  page
  *   24  u32  checksum, 2 words
  *
- * The header's checksum covers the 24 bytes before it. A frame's continues the stored checksum of the frame before (at
- * first: the header's) over its own first 8 bytes and its page. Frames with other salts are older: ignored.
+ * The header's checksum covers the 24 bytes before it. A frame's continues the stored checksum of
+ * the frame before (at first: the header's) over its own first 8 bytes and its page. Frames with
+ * other salts are older: ignored.
  *
- * A valid WAL has the committed frames, and after them anything that was not acknowledged: a torn transaction (any of
- * its sectors may be missing, its commit frame may be there without the others), or the remains of transactions refused
- * by a full disk. SQLite starts writing a transaction only after the previous one is synced, so:
+ * A valid WAL has the committed frames, and after them anything that was not acknowledged: a torn
+ * transaction (any of its sectors may be missing, its commit frame may be there without the
+ * others), or the remains of transactions refused by a full disk. SQLite starts writing a
+ * transaction only after the previous one is synced, so:
  *
  *   a frame that continues a commit frame which is not among the committed ones
  *   proves that an acknowledged commit is damaged,
  *
- * and a torn or refused write cannot look like that. "Continues" means: its own checksum agrees with that frame's
- * stored checksum, or with the checksum that frame should have had (SQLite's sum can be run backwards). The last
- * transaction has no successor; the watermark covers it (watermark.h). If the watermark is lost, a transaction that is
- * not whole is refused, because it may hold a vote.
+ * and a torn or refused write cannot look like that. "Continues" means: its own checksum agrees
+ * with that frame's stored checksum, or with the checksum that frame should have had (SQLite's sum
+ * can be run backwards). The last transaction has no successor; the watermark covers it
+ * (watermark.h). If the watermark is lost, a transaction that is not whole is refused, because it
+ * may hold a vote.
  */
 #ifndef MOONCLAVE_STORE_WALSCAN_H
 #define MOONCLAVE_STORE_WALSCAN_H
@@ -42,27 +45,33 @@ struct store_walscan {
     uint32_t page_size;
     uint32_t frames;     /* committed: what SQLite will recover */
     uint64_t damaged_at; /* after CORRUPT: the offset */
-    bool stray;          /* after CORRUPT: the file appeared after the node had stopped, and is not needed */
+    bool stray; /* after CORRUPT: the file appeared after the node had stopped, and is not needed */
 };
 
-/* Reads all of `wal`. OK with its content, CORRUPT with the file and the offset, or a read error. */
+/* Reads all of `wal`. OK with its content, CORRUPT with the file and the offset, or a read
+ * error. */
 enum error_code store_walscan(struct store_file *wal, const struct store_watermark *watermark,
                               struct store_walscan *scan, struct error *error);
 
-/* Rewrites the committed frames that the watermark does not cover, unchanged, and syncs. They may be only in the page
- * cache: the process that wrote them was killed before its sync, or its sync failed, after which the cache considers
- * them clean. From now on they are reported as durable, so they must be. */
+/* Rewrites the committed frames that the watermark does not cover, unchanged, and syncs. They may
+ * be only in the page cache: the process that wrote them was killed before its sync, or its sync
+ * failed, after which the cache considers them clean. From now on they are reported as durable, so
+ * they must be. */
 enum error_code store_wal_adopt(struct store_file *wal, const struct store_walscan *scan,
                                 const struct store_watermark *watermark, struct error *error);
 
-/* Does the WAL hold exactly what the watermark covers? Then the database must match the watermark. A WAL without
- * committed frames does not count: it may have been restarted after a checkpoint that the watermark does not know. */
-bool store_wal_matches_watermark(const struct store_walscan *scan, const struct store_watermark *watermark);
+/* Does the WAL hold exactly what the watermark covers? Then the database must match the watermark.
+ * A WAL without committed frames does not count: it may have been restarted after a checkpoint that
+ * the watermark does not know. */
+bool store_wal_matches_watermark(const struct store_walscan *scan,
+                                 const struct store_watermark *watermark);
 
 /* Reads the generation from a WAL's header; false: the header is not valid. */
-bool store_wal_header(const uint8_t *header, struct store_wal_generation *generation, uint32_t *page_size);
+bool store_wal_header(const uint8_t *header, struct store_wal_generation *generation,
+                      uint32_t *page_size);
 
 #define STORE_WAL_HEADER_SIZE 32
-#define STORE_STRAY_WAL       "the file was not here when the node stopped, and the database is complete without it"
+#define STORE_STRAY_WAL \
+    "the file was not here when the node stopped, and the database is complete without it"
 
 #endif

@@ -1,4 +1,5 @@
-/* Encodes and decodes the watermark. Its bytes are less than a sector, so a disk overwrites all of them or none. */
+/* Encodes and decodes the watermark. Its bytes are less than a sector, so a disk overwrites all of
+ * them or none. */
 #include "store/watermark.h"
 
 #include "base/buffer.h"
@@ -21,17 +22,20 @@ enum {
 
 #define WATERMARK_MAGIC 0x3141636d /* "mcA1" */
 
-bool store_generation_equal(const struct store_wal_generation *a, const struct store_wal_generation *b)
+bool store_generation_equal(const struct store_wal_generation *a,
+                            const struct store_wal_generation *b)
 {
     return a->sequence == b->sequence && a->salt[0] == b->salt[0] && a->salt[1] == b->salt[1];
 }
 
 static struct store_watermark decode(const uint8_t *bytes)
 {
-    if (get_u32(bytes + AT_MAGIC) != WATERMARK_MAGIC || get_u64(bytes + AT_CHECKSUM) != hash_bytes(bytes, AT_CHECKSUM))
+    if (get_u32(bytes + AT_MAGIC) != WATERMARK_MAGIC ||
+        get_u64(bytes + AT_CHECKSUM) != hash_bytes(bytes, AT_CHECKSUM))
         return (struct store_watermark){.lost = true};
     return (struct store_watermark){
-        .generation = {get_u32(bytes + AT_SEQUENCE), {get_u32(bytes + AT_SALT), get_u32(bytes + AT_SALT + 4)}},
+        .generation = {get_u32(bytes + AT_SEQUENCE),
+                       {get_u32(bytes + AT_SALT), get_u32(bytes + AT_SALT + 4)}},
         .frames = get_u32(bytes + AT_FRAMES),
         .stopped = get_u32(bytes + AT_STOPPED) != 0,
         .committed = get_u64(bytes + AT_COMMITTED),
@@ -51,8 +55,8 @@ enum error_code store_watermark_open(struct store_file *file, sqlite3_vfs *vfs, 
     return code;
 }
 
-enum error_code store_watermark_write(struct store_file *file, const struct store_watermark *watermark,
-                                      struct error *error)
+enum error_code store_watermark_write(struct store_file *file,
+                                      const struct store_watermark *watermark, struct error *error)
 {
     uint8_t bytes[WATERMARK_SIZE];
     put_u32(bytes + AT_MAGIC, WATERMARK_MAGIC);
@@ -70,8 +74,8 @@ enum error_code store_watermark_write(struct store_file *file, const struct stor
     return store_file_write(file, 0, bytes, sizeof bytes, error);
 }
 
-enum error_code store_watermark_save(struct store_file *file, const struct store_watermark *watermark,
-                                     struct error *error)
+enum error_code store_watermark_save(struct store_file *file,
+                                     const struct store_watermark *watermark, struct error *error)
 {
     enum error_code code = store_watermark_write(file, watermark, error);
     return code ? code : store_file_sync(file, error);

@@ -1,27 +1,30 @@
 /*
- * The watermark: a small file that says how much of the WAL and of the journal has been acknowledged, and what the
- * database then holds.
+ * The watermark: a small file that says how much of the WAL and of the journal has been
+ * acknowledged, and what the database then holds.
  *
- * A torn last write and a damaged last write look the same. The watermark tells them apart. For a transaction it is
- * written and synced after the commit and before the commit is reported. For the journal's batches it is synced twice a
- * second (store_sync_watermark). So after a power loss it may be older than the journal, but never newer.
+ * A torn last write and a damaged last write look the same. The watermark tells them apart. For a
+ * transaction it is written and synced after the commit and before the commit is reported. For the
+ * journal's batches it is synced twice a second (store_sync_watermark). So after a power loss it
+ * may be older than the journal, but never newer.
  *
  * Bytes, little-endian:
  *
  *    0  u32  "mcA1"                    24  u64  committed index
  *    4  u32  the WAL's sequence        32  u64  the log's last index
- *    8  u32  its salt 1                40  u64  fingerprint of the database (store_fingerprint); 0: not known
+ *    8  u32  its salt 1                40  u64  fingerprint of the database (store_fingerprint); 0:
+ *                                               not known
  *   12  u32  its salt 2                48  u64  term of the last dropped entry
  *   16  u32  frames                    56  u64  index of the last dropped entry
  *   20  u32  1: stopped                64  u64  XXH3(bytes 0..63)
  *
  * The journal's seal may follow at 72 (journal/format.c).
  *
- * A node that stops copies the WAL into the database file, records that here (stopped; synced), and then empties the
- * WAL, which is not needed from then on.
+ * A node that stops copies the WAL into the database file, records that here (stopped; synced), and
+ * then empties the WAL, which is not needed from then on.
  *
- * The watermark is created before the database. If it is missing or damaged later, nothing confirms the end of the log.
- * The store opens, and reports that it may have dropped an unknown number of entries (raft_durable.dropped).
+ * The watermark is created before the database. If it is missing or damaged later, nothing confirms
+ * the end of the log. The store opens, and reports that it may have dropped an unknown number of
+ * entries (raft_durable.dropped).
  */
 #ifndef MOONCLAVE_STORE_WATERMARK_H
 #define MOONCLAVE_STORE_WATERMARK_H
@@ -39,24 +42,25 @@ struct store_wal_generation {
 
 struct store_watermark {
     struct store_wal_generation generation;
-    uint32_t frames;    /* acknowledged; 0: none, or unknown */
-    bool stopped;       /* after a clean stop: the database file is complete, and the WAL was emptied */
+    uint32_t frames; /* acknowledged; 0: none, or unknown */
+    bool stopped; /* after a clean stop: the database file is complete, and the WAL was emptied */
     uint64_t committed; /* the log up to here is known to be committed: a lower bound */
     uint64_t last;
     uint64_t fingerprint;
     struct raft_position dropped; /* see raft_durable */
-    bool lost;                    /* not stored: the file was missing or damaged, and all other fields are 0 */
+    bool lost; /* not stored: the file was missing or damaged, and all other fields are 0 */
 };
 
-bool store_generation_equal(const struct store_wal_generation *a, const struct store_wal_generation *b);
+bool store_generation_equal(const struct store_wal_generation *a,
+                            const struct store_wal_generation *b);
 
 /* Opens the file, creates it if it is missing, and reads it. Writes nothing. */
 enum error_code store_watermark_open(struct store_file *file, sqlite3_vfs *vfs, const char *name,
                                      struct store_watermark *watermark, struct error *error);
-enum error_code store_watermark_write(struct store_file *file, const struct store_watermark *watermark,
-                                      struct error *error);
+enum error_code store_watermark_write(struct store_file *file,
+                                      const struct store_watermark *watermark, struct error *error);
 /* Writes and syncs. */
-enum error_code store_watermark_save(struct store_file *file, const struct store_watermark *watermark,
-                                     struct error *error);
+enum error_code store_watermark_save(struct store_file *file,
+                                     const struct store_watermark *watermark, struct error *error);
 
 #endif

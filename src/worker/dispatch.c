@@ -1,9 +1,9 @@
 /*
  * HTTP requests for the handlers of api.lua, and the requests that handlers make to the host.
  *
- * The node keeps each request for a handler (a job) until it is answered. A worker counts the jobs that it begins on
- * the shared page. When the worker retires or dies, the node closes that count: later jobs go to another worker, and
- * earlier ones never do. So no handler runs twice.
+ * The node keeps each request for a handler (a job) until it is answered. A worker counts the jobs
+ * that it begins on the shared page. When the worker retires or dies, the node closes that count:
+ * later jobs go to another worker, and earlier ones never do. So no handler runs twice.
  */
 #include "worker/internal.h"
 
@@ -48,7 +48,8 @@ static void job_unlist(struct job *job)
 static void job_detach(struct job *job)
 {
     struct workers *pool = job->pool;
-    if (job->list->worker != NULL && job->list->worker->state == WORKER_RETIRED) net_defer(pool->net, &pool->maintain);
+    if (job->list->worker != NULL && job->list->worker->state == WORKER_RETIRED)
+        net_defer(pool->net, &pool->maintain);
     job_unlist(job);
     pool->job_bytes -= job->size;
     pending_remove(pool->server, job->exchange);
@@ -67,7 +68,8 @@ static struct web_connection *job_end(struct job *job)
 static struct web_connection *job_abort(struct job *job)
 {
     struct worker *worker = job->list->worker;
-    if (worker != NULL) worker_send(worker, (struct link_head){LINK_CANCEL, 0, job->exchange, 0}, NOTHING, NOTHING);
+    if (worker != NULL)
+        worker_send(worker, (struct link_head){LINK_CANCEL, 0, job->exchange, 0}, NOTHING, NOTHING);
     return job_end(job);
 }
 
@@ -99,7 +101,8 @@ static void job_fail(const struct worker *worker, struct job *job)
 {
     if (job->authenticates) {
         job_refuse(job, ERROR_UNAVAILABLE,
-                   "api.authenticate did not finish, because its worker has stalled or ended: see the node's log");
+                   "api.authenticate did not finish, because its worker has stalled or ended: see "
+                   "the node's log");
         return;
     }
     struct buffer body = {0};
@@ -118,7 +121,8 @@ void dispatch_fail(struct worker *worker, uint64_t exchange)
 
 void dispatch_fail_all(struct worker *worker)
 {
-    while (worker->jobs.count > 0) job_fail(worker, TAILQ_FIRST(&worker->jobs.all));
+    while (worker->jobs.count > 0)
+        job_fail(worker, TAILQ_FIRST(&worker->jobs.all));
 }
 
 void dispatch_recall(struct worker *worker)
@@ -141,8 +145,10 @@ void dispatch_tick(struct worker *worker, unsigned ticks_max)
     for (struct job *job = TAILQ_FIRST(&worker->jobs.all), *next; job != NULL; job = next) {
         next = TAILQ_NEXT(job, link);
         if (job->authenticates && ++job->ticks > ticks_max) {
-            worker_send(worker, (struct link_head){LINK_CANCEL, 0, job->exchange, 0}, NOTHING, NOTHING);
-            job_refuse(job, ERROR_UNAVAILABLE, "api.authenticate did not answer within api_stall_ms: try again");
+            worker_send(worker, (struct link_head){LINK_CANCEL, 0, job->exchange, 0}, NOTHING,
+                        NOTHING);
+            job_refuse(job, ERROR_UNAVAILABLE,
+                       "api.authenticate did not answer within api_stall_ms: try again");
         } else if (job->write_id != 0 && web_still_valid(job->connection, &error) != ERROR_OK) {
             web_fail(job_abort(job), error.code, error.text);
         }
@@ -165,7 +171,8 @@ void dispatch_waiting(struct workers *pool, enum error_code refusal, const char 
     }
 }
 
-/* Prefers a worker that makes progress, and then the one with the fewest jobs. Returns null if none serves. */
+/* Prefers a worker that makes progress, and then the one with the fewest jobs. Returns null if none
+ * serves. */
 static struct worker *least_busy(const struct workers *pool)
 {
     struct worker *best = NULL;
@@ -178,13 +185,14 @@ static struct worker *least_busy(const struct workers *pool)
     return best;
 }
 
-void dispatch_serve(void *context, struct web_connection *connection, const struct http_request *http, size_t literals,
-                    bool authenticates)
+void dispatch_serve(void *context, struct web_connection *connection,
+                    const struct http_request *http, size_t literals, bool authenticates)
 {
     struct workers *pool = context;
     struct worker *worker = pool->app->api_loading ? NULL : least_busy(pool);
     struct buffer *head = &pool->scratch;
-    if (pool->job_bytes > pool->settings->client_memory_max / 2 || (worker != NULL && worker_is_full(worker))) {
+    if (pool->job_bytes > pool->settings->client_memory_max / 2 ||
+        (worker != NULL && worker_is_full(worker))) {
         struct error error;
         error_set(&error, ERROR_OVERLOADED, "too many requests wait for api.lua. %s",
                   limit_way_out(LIMIT_CLIENT_MEMORY));
@@ -194,7 +202,8 @@ void dispatch_serve(void *context, struct web_connection *connection, const stru
     buffer_clear(head);
     link_write_request(head, http);
     struct job *job = memory_alloc(sizeof *job + head->size + http->body.size);
-    *job = (struct job){.pool = pool, .connection = connection, .size = head->size + http->body.size};
+    *job =
+        (struct job){.pool = pool, .connection = connection, .size = head->size + http->body.size};
     job->owner = access_owner(http->access);
     job->authenticates = authenticates;
     memcpy(job->request, head->data, head->size);
@@ -205,11 +214,12 @@ void dispatch_serve(void *context, struct web_connection *connection, const stru
     if (worker == NULL) return;
     job->number = ++worker->jobs_sent;
     const enum link_type type = authenticates ? LINK_AUTHENTICATE : LINK_SERVE;
-    worker_send(worker, (struct link_head){type, 0, job->exchange, literals}, buffer_slice(head), http->body);
+    worker_send(worker, (struct link_head){type, 0, job->exchange, literals}, buffer_slice(head),
+                http->body);
 }
 
-/* Frees the job, and lets the server go on with its request: with the answer of api.authenticate, or else with the live
- * query that its handler has returned. */
+/* Frees the job, and lets the server go on with its request: with the answer of api.authenticate,
+ * or else with the live query that its handler has returned. */
 static void job_hand_back(struct job *job, struct slice value)
 {
     struct link_request request;
@@ -244,8 +254,8 @@ static void written(void *context)
     struct buffer *value = &job->pool->scratch;
     buffer_clear(value);
     mp_write_integer(value, (int64_t)job->exchange);
-    worker_send(job->list->worker, (struct link_head){LINK_REPLY, 0, 0, job->write_id}, slice_of(&code, sizeof code),
-                buffer_slice(value));
+    worker_send(job->list->worker, (struct link_head){LINK_REPLY, 0, 0, job->write_id},
+                slice_of(&code, sizeof code), buffer_slice(value));
 }
 
 bool dispatch_write(struct worker *worker, const struct link_head *head, struct slice text)
@@ -256,7 +266,8 @@ bool dispatch_write(struct worker *worker, const struct link_head *head, struct 
     if (job->authenticates || head->number == 0) return false;
     job->write_id = head->number;
     enum error_code code = web_write_events(job->connection, text, written, job, &error);
-    if (code == ERROR_OK && worker->state != WORKER_SERVING) code = error_set(&error, ERROR_UNAVAILABLE, REPLACED);
+    if (code == ERROR_OK && worker->state != WORKER_SERVING)
+        code = error_set(&error, ERROR_UNAVAILABLE, REPLACED);
     if (code != ERROR_OK) web_fail(job_abort(job), code, error.text);
     return true;
 }
@@ -266,18 +277,23 @@ bool dispatch_write(struct worker *worker, const struct link_head *head, struct 
 static void answered(const struct pending *pending, const struct reply *reply)
 {
     const struct slice code = slice_of(&reply->code, sizeof reply->code);
-    worker_send(pending->owner, (struct link_head){LINK_REPLY, 0, 0, pending->id}, code, reply->body);
+    worker_send(pending->owner, (struct link_head){LINK_REPLY, 0, 0, pending->id}, code,
+                reply->body);
 }
 
 /* `job` is the one whose handler makes the request, or null. */
-static enum error_code check_request(const struct workers *pool, struct job *job, const struct request *request,
-                                     struct slice name, struct error *error)
+static enum error_code check_request(const struct workers *pool, struct job *job,
+                                     const struct request *request, struct slice name,
+                                     struct error *error)
 {
     if (pool->stopped) return error_set(error, ERROR_SHUTTING_DOWN, "the node has stopped");
     if (job == NULL && request->provenance.owner != OWNER_APP)
-        return error_set(error, ERROR_FORBIDDEN, "a client's key or session can be used only while it waits");
+        return error_set(error, ERROR_FORBIDDEN,
+                         "a client's key or session can be used only while it waits");
     if (request->kind != REQUEST_ADMIN) return ERROR_OK;
-    if (job == NULL) return error_set(error, ERROR_FORBIDDEN, "cluster.admin needs the role of a waiting client");
+    if (job == NULL)
+        return error_set(error, ERROR_FORBIDDEN,
+                         "cluster.admin needs the role of a waiting client");
     return web_may_administer(job->connection, name, error);
 }
 
@@ -289,10 +305,13 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
     struct slice name;
     struct error error;
     if (!link_read_submit(body, &request, &name)) return false;
-    if (job != NULL && request.provenance.owner != OWNER_APP && request.provenance.owner != job->owner) return false;
+    if (job != NULL && request.provenance.owner != OWNER_APP &&
+        request.provenance.owner != job->owner)
+        return false;
     if (head->type == LINK_RELAY) {
         bool is_query = request.kind == REQUEST_QUERY;
-        if (request.kind != REQUEST_COMMAND && request.kind != REQUEST_KEYED && !is_query) return false;
+        if (request.kind != REQUEST_COMMAND && request.kind != REQUEST_KEYED && !is_query)
+            return false;
         if (job != NULL && (job->authenticates || job->write_id != 0)) return false;
         if (job != NULL && pool->stopped)
             web_fail(job_end(job), ERROR_SHUTTING_DOWN, NULL);

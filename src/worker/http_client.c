@@ -8,11 +8,12 @@
 
 #ifdef MOONCLAVE_WITHOUT_CURL /* `make static`: see the Makefile */
 
-enum error_code fetch_start(uv_loop_t *loop, fetch_done *done, uint64_t request_id, struct slice options,
-                            struct error *error)
+enum error_code fetch_start(uv_loop_t *loop, fetch_done *done, uint64_t request_id,
+                            struct slice options, struct error *error)
 {
     (void)loop, (void)done, (void)request_id, (void)options;
-    return error_set(error, ERROR_USAGE, "the static program has no HTTP client: use the dynamically linked program");
+    return error_set(error, ERROR_USAGE,
+                     "the static program has no HTTP client: use the dynamically linked program");
 }
 
 void fetch_cancel(uint64_t request_id)
@@ -70,7 +71,8 @@ static void transfer_free(struct transfer *transfer)
 void fetch_cancel(uint64_t request_id)
 {
     struct transfer *transfer = LIST_FIRST(&client.transfers);
-    while (transfer != NULL && transfer->request_id != request_id) transfer = LIST_NEXT(transfer, link);
+    while (transfer != NULL && transfer->request_id != request_id)
+        transfer = LIST_NEXT(transfer, link);
     if (transfer != NULL) transfer_free(transfer);
 }
 
@@ -90,7 +92,8 @@ static void finish(struct transfer *transfer, CURLcode result)
                     result == CURLE_OPERATION_TIMEDOUT ? "http_timeout"
                     : result == CURLE_WRITE_ERROR      ? "http_too_large"
                                                        : "http_failed");
-        mp_put_text(&map, "message", transfer->problem[0] != 0 ? transfer->problem : curl_easy_strerror(result));
+        mp_put_text(&map, "message",
+                    transfer->problem[0] != 0 ? transfer->problem : curl_easy_strerror(result));
     }
     transfer_free(transfer);
     client.done(request_id, &(struct reply){.code = ERROR_OK, .body = buffer_slice(&out)});
@@ -116,8 +119,10 @@ static void on_socket(uv_poll_t *poll, int status, int events)
 {
     uv_os_fd_t fd = -1;
     uv_fileno((uv_handle_t *)poll, &fd);
-    if (status < 0) uv_poll_start(poll, events = UV_READABLE | UV_WRITABLE, on_socket); /* an error ends polling */
-    act(fd, (events & UV_READABLE ? CURL_CSELECT_IN : 0) | (events & UV_WRITABLE ? CURL_CSELECT_OUT : 0));
+    /* an error ends polling */
+    if (status < 0) uv_poll_start(poll, events = UV_READABLE | UV_WRITABLE, on_socket);
+    act(fd, (events & UV_READABLE ? CURL_CSELECT_IN : 0) |
+                (events & UV_WRITABLE ? CURL_CSELECT_OUT : 0));
 }
 
 static void on_timer(uv_timer_t *timer)
@@ -143,11 +148,14 @@ static int watch_socket(CURL *easy, curl_socket_t fd, int what, void *context, v
         poll->data = poll;
         curl_multi_assign(client.multi, fd, poll);
     }
-    uv_poll_start(poll, (what & CURL_POLL_IN ? UV_READABLE : 0) | (what & CURL_POLL_OUT ? UV_WRITABLE : 0), on_socket);
+    uv_poll_start(
+        poll, (what & CURL_POLL_IN ? UV_READABLE : 0) | (what & CURL_POLL_OUT ? UV_WRITABLE : 0),
+        on_socket);
     return 0;
 }
 
-/* The timer repeats, because libcurl does not set a timer again that has fired early by its own clock. */
+/* The timer repeats, because libcurl does not set a timer again that has fired early by its own
+ * clock. */
 static int set_timer(CURLM *multi, long timeout_ms, void *timer)
 {
     (void)multi;
@@ -181,11 +189,12 @@ static void set_request(struct transfer *transfer, struct slice options)
     CURL *easy = transfer->easy;
     struct slice value = {0};
     struct mp_reader lines;
-    for (uint32_t count = mp_get_array(options, "headers", &lines); count > 0 && mp_read_string(&lines, &value);
-         count--)
+    for (uint32_t count = mp_get_array(options, "headers", &lines);
+         count > 0 && mp_read_string(&lines, &value); count--)
         transfer->headers = curl_slist_append(transfer->headers, terminated(value));
     curl_easy_setopt(easy, CURLOPT_HTTPHEADER, transfer->headers);
-    if (mp_get_string(options, "url", &value)) curl_easy_setopt(easy, CURLOPT_URL, terminated(value));
+    if (mp_get_string(options, "url", &value))
+        curl_easy_setopt(easy, CURLOPT_URL, terminated(value));
     if (mp_get_string(options, "ca_file", &value)) {
         curl_easy_setopt(easy, CURLOPT_CAINFO, terminated(value));
         curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
@@ -194,7 +203,8 @@ static void set_request(struct transfer *transfer, struct slice options)
     if (has_body) buffer_append_slice(&transfer->sent, value);
     if (has_body || transfer->sent.size > 0) {
         curl_easy_setopt(easy, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)transfer->sent.size);
-        curl_easy_setopt(easy, CURLOPT_POSTFIELDS, transfer->sent.size > 0 ? (const char *)transfer->sent.data : "");
+        curl_easy_setopt(easy, CURLOPT_POSTFIELDS,
+                         transfer->sent.size > 0 ? (const char *)transfer->sent.data : "");
     }
     mp_get_string(options, "method", &value);
     curl_easy_setopt(easy, CURLOPT_CUSTOMREQUEST, terminated(value));
@@ -211,7 +221,8 @@ static void set_response(struct transfer *transfer, struct slice options)
     curl_easy_setopt(easy, CURLOPT_TIMEOUT_MS, (long)timeout_ms);
     curl_easy_setopt(easy, CURLOPT_NOSIGNAL, 1L);
 #if LIBCURL_VERSION_NUM >= 0x075700
-    curl_easy_setopt(easy, CURLOPT_QUICK_EXIT, 1L); /* a timeout does not wait for the thread that resolves a name */
+    /* a timeout does not wait for the thread that resolves a name */
+    curl_easy_setopt(easy, CURLOPT_QUICK_EXIT, 1L);
 #endif
     curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, receive);
     curl_easy_setopt(easy, CURLOPT_WRITEDATA, &transfer->body);
@@ -223,7 +234,9 @@ static void set_response(struct transfer *transfer, struct slice options)
 
 static bool start_libcurl(uv_loop_t *loop)
 {
-    if (curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK || (client.multi = curl_multi_init()) == NULL) return false;
+    if (curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK ||
+        (client.multi = curl_multi_init()) == NULL)
+        return false;
     uv_timer_init(loop, &client.timer);
     curl_multi_setopt(client.multi, CURLMOPT_SOCKETFUNCTION, watch_socket);
     curl_multi_setopt(client.multi, CURLMOPT_TIMERFUNCTION, set_timer);
@@ -231,8 +244,8 @@ static bool start_libcurl(uv_loop_t *loop)
     return true;
 }
 
-enum error_code fetch_start(uv_loop_t *loop, fetch_done *done, uint64_t request_id, struct slice options,
-                            struct error *error)
+enum error_code fetch_start(uv_loop_t *loop, fetch_done *done, uint64_t request_id,
+                            struct slice options, struct error *error)
 {
     if (client.multi == NULL && !start_libcurl(loop))
         return error_set(error, ERROR_INTERNAL, "libcurl failed to start");
@@ -241,7 +254,8 @@ enum error_code fetch_start(uv_loop_t *loop, fetch_done *done, uint64_t request_
     struct slice json;
     *transfer = (struct transfer){.request_id = request_id, .easy = curl_easy_init()};
     LIST_INSERT_HEAD(&client.transfers, transfer, link);
-    if (!mp_map_get(options, "json", &json) || json_from_value(json, &transfer->sent, error) == ERROR_OK) {
+    if (!mp_map_get(options, "json", &json) ||
+        json_from_value(json, &transfer->sent, error) == ERROR_OK) {
         set_request(transfer, options);
         set_response(transfer, options);
         if (curl_multi_add_handle(client.multi, transfer->easy) == CURLM_OK) return ERROR_OK;

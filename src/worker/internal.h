@@ -1,4 +1,5 @@
-/* The state of the pool of workers, on the node's side. Only files under worker/ include this header. */
+/* The state of the pool of workers, on the node's side. Only files under worker/ include this
+ * header. */
 #ifndef MOONCLAVE_WORKER_INTERNAL_H
 #define MOONCLAVE_WORKER_INTERNAL_H
 
@@ -6,7 +7,8 @@
 #include "worker/pool.h"
 #include "worker/protocol.h"
 
-#define FAULT_MS 60000 /* for this long a fault lengthens the pause before a restart, and health mentions it */
+/* for this long a fault lengthens the pause before a restart, and health mentions it */
+#define FAULT_MS 60000
 
 /* A list of HTTP requests for handlers, oldest first. */
 struct jobs {
@@ -36,8 +38,9 @@ struct worker {
     uint64_t heartbeat, taken;         /* as the page had them at the last tick */
     unsigned quiet_ticks;              /* without progress */
     unsigned ending_ticks;             /* since its fault or LINK_STOP */
-    uint64_t memory_max, files_max;    /* api_memory_max and api_files_max when the worker was started */
-    char fault[17];                    /* the id of its fault in the log and in answers; empty: it had none */
+    /* api_memory_max and api_files_max when the worker was started */
+    uint64_t memory_max, files_max;
+    char fault[17]; /* the id of its fault in the log and in answers; empty: it had none */
 };
 
 struct workers {
@@ -47,11 +50,12 @@ struct workers {
     const struct settings *settings;
     const struct server_app *app;
 
-    struct worker *all;         /* oldest first */
-    struct worker *trial;       /* loads the newest bundle; null: none does */
-    bool untried;               /* it is not known yet whether the newest bundle loads */
-    bool stopped;               /* the host answers nothing any more */
-    struct buffer newest, good; /* the newest app, and the last one that has loaded, as in LINK_LOAD; or empty */
+    struct worker *all;   /* oldest first */
+    struct worker *trial; /* loads the newest bundle; null: none does */
+    bool untried;         /* it is not known yet whether the newest bundle loads */
+    bool stopped;         /* the host answers nothing any more */
+    /* the newest app, and the last one that has loaded, as in LINK_LOAD; or empty */
+    struct buffer newest, good;
     struct jobs waiting;
     size_t job_bytes; /* of all jobs */
     struct {
@@ -60,8 +64,9 @@ struct workers {
         struct buffer state;   /* as the worker has reported it */
     } tasks;
 
-    uv_timer_t tick;          /* checks the workers for stalls */
-    uv_timer_t pause;         /* delays the next start after a fault, or the end of the workers after workers_stop */
+    uv_timer_t tick; /* checks the workers for stalls */
+    /* delays the next start after a fault, or the end of the workers after workers_stop */
+    uv_timer_t pause;
     struct deferred maintain; /* starts and stops processes */
     uint64_t faults, faults_in_a_row, fault_ms;
     char fault[160];       /* describes the last fault */
@@ -71,40 +76,48 @@ struct workers {
 
 /* ---- process.c ---- */
 
-/* Starts the process, which leads a process group, and sets `pid`, `stream` and `page`. Returns 0, or an errno. */
+/* Starts the process, which leads a process group, and sets `pid`, `stream` and `page`. Returns 0,
+ * or an errno. */
 int worker_spawn(struct worker *worker);
 /* Queues a message whose body is `first` and `second`. */
-void worker_send(struct worker *worker, struct link_head head, struct slice first, struct slice second);
-bool worker_is_full(const struct worker *worker); /* its unread messages take half of client_memory_max */
+void worker_send(struct worker *worker, struct link_head head, struct slice first,
+                 struct slice second);
+/* its unread messages take half of client_memory_max */
+bool worker_is_full(const struct worker *worker);
 /* Kills the process group, and releases the stream and the page. */
 void worker_kill(struct worker *worker);
 /* Returns true if the process has ended, and logs the signal of a crash. Does not wait. */
 bool worker_reap(const struct worker *worker);
 
-/* ---- tasks.c: a function that takes a worker does nothing, and returns false, unless the worker has the tasks ---- */
+/* ---- tasks.c: a function that takes a worker does nothing, and returns false, unless the worker
+ * has the tasks ---- */
 
-/* Runs the tasks in `term`, or cancels them if it is 0. They start in `candidate`, which may be null. */
+/* Runs the tasks in `term`, or cancels them if it is 0. They start in `candidate`, which may be
+ * null. */
 void tasks_set_term(struct workers *pool, uint64_t term, struct worker *candidate);
 void tasks_add_problems(const struct workers *pool, struct health_report *report);
 void tasks_cancel(struct worker *worker);
-bool tasks_ended(const struct worker *worker); /* the worker has confirmed tasks_cancel, or has died */
+/* the worker has confirmed tasks_cancel, or has died */
+bool tasks_ended(const struct worker *worker);
 bool tasks_set_state(const struct worker *worker, struct slice state);
 
 /* ---- dispatch.c ---- */
 
-/* For server_api. If no worker serves, or api.lua is loading, the request waits for dispatch_waiting. */
-void dispatch_serve(void *pool, struct web_connection *connection, const struct http_request *http, size_t literals,
-                    bool authenticates);
-/* Refuses the jobs that wait for a worker. With ERROR_OK it routes each of them again, because routes and roles may
- * have changed meanwhile. */
+/* For server_api. If no worker serves, or api.lua is loading, the request waits for
+ * dispatch_waiting. */
+void dispatch_serve(void *pool, struct web_connection *connection, const struct http_request *http,
+                    size_t literals, bool authenticates);
+/* Refuses the jobs that wait for a worker. With ERROR_OK it routes each of them again, because
+ * routes and roles may have changed meanwhile. */
 void dispatch_waiting(struct workers *pool, enum error_code refusal, const char *message);
-/* Stops the worker from beginning more jobs, and lets those that it has not begun wait for another worker. Ends
- * its streams, whose clients connect again. */
+/* Stops the worker from beginning more jobs, and lets those that it has not begun wait for another
+ * worker. Ends its streams, whose clients connect again. */
 void dispatch_recall(struct worker *worker);
-void dispatch_fail(struct worker *worker, uint64_t exchange); /* answers that job, if any, with the worker's fault */
-void dispatch_fail_all(struct worker *worker);                /* answers all jobs of the worker with its fault */
-/* Ends the worker's calls of api.authenticate that have lasted for `ticks_max` calls of this function, and the streams
- * whose clients' credentials are no longer valid. */
+/* answers that job, if any, with the worker's fault */
+void dispatch_fail(struct worker *worker, uint64_t exchange);
+void dispatch_fail_all(struct worker *worker); /* answers all jobs of the worker with its fault */
+/* Ends the worker's calls of api.authenticate that have lasted for `ticks_max` calls of this
+ * function, and the streams whose clients' credentials are no longer valid. */
 void dispatch_tick(struct worker *worker, unsigned ticks_max);
 /* Takes a worker's LINK_WRITE. Returns false if the message is not valid. */
 bool dispatch_write(struct worker *worker, const struct link_head *head, struct slice text);

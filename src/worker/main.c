@@ -1,9 +1,10 @@
 /*
- * `moonclave worker`: the process that runs one version of api.lua. The API VM's ports are messages to the node
- * (protocol.h), which are sent together at the end of a turn. Writes may block, because the node always reads.
+ * `moonclave worker`: the process that runs one version of api.lua. The API VM's ports are messages
+ * to the node (protocol.h), which are sent together at the end of a turn. Writes may block, because
+ * the node always reads.
  *
- * A stall, a crash or a lack of memory ends the worker. Each of them stops a script at an arbitrary point, so the data
- * that its handlers share may be half changed, and no other handler may go on.
+ * A stall, a crash or a lack of memory ends the worker. Each of them stops a script at an arbitrary
+ * point, so the data that its handlers share may be half changed, and no other handler may go on.
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -21,10 +22,12 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#define READ_BYTES                (256 * 1024)
-#define GATHER_US                 1000 /* messages for the node are collected for at most this long */
-#define BUCKETS                   4093 /* of the hash table of sleepers */
-#define SET_ON_PAGE(field, value) atomic_store_explicit(&self.page->field, value, memory_order_relaxed)
+#define READ_BYTES (256 * 1024)
+/* messages for the node are collected for at most this long */
+#define GATHER_US 1000
+#define BUCKETS   4093 /* of the hash table of sleepers */
+#define SET_ON_PAGE(field, value) \
+    atomic_store_explicit(&self.page->field, value, memory_order_relaxed)
 
 void __lsan_do_leak_check(void) __attribute__((weak)); /* null without AddressSanitizer */
 
@@ -35,13 +38,15 @@ static struct {
     uv_prepare_t turn;
     struct link_page *page;
     struct api *api;
-    struct buffer in, batch, out, scratch; /* batch: messages that are being served; `in` may grow meanwhile */
-    struct sleeper *sleepers[BUCKETS];     /* by request_id */
+    /* batch: messages that are being served; `in` may grow meanwhile */
+    struct buffer in, batch, out, scratch;
+    struct sleeper *sleepers[BUCKETS]; /* by request_id */
     LIST_HEAD(, computation) computations;
     uint64_t heartbeat, taken;
 } self;
 
-/* Ends the worker, and also the programs that handlers have started, which are in its process group. */
+/* Ends the worker, and also the programs that handlers have started, which are in its process
+ * group. */
 static void die(int unused)
 {
     (void)unused;
@@ -74,7 +79,8 @@ static void receive(int flags)
     if (size > 0) self.in.size += (size_t)size;
 }
 
-static void send_message(enum link_type type, uint64_t number, struct slice first, struct slice second)
+static void send_message(enum link_type type, uint64_t number, struct slice first,
+                         struct slice second)
 {
     link_write(&self.out, (struct link_head){type, 0, self.page->running, number}, first, second);
 }
@@ -111,11 +117,12 @@ static void respond(void *context, uint64_t exchange, const struct http_response
     (void)context;
     buffer_clear(&self.scratch);
     link_write_response(&self.scratch, response);
-    link_write(&self.out, (struct link_head){LINK_RESPOND, 0, exchange, 0}, buffer_slice(&self.scratch),
-               response->body);
+    link_write(&self.out, (struct link_head){LINK_RESPOND, 0, exchange, 0},
+               buffer_slice(&self.scratch), response->body);
 }
 
-/* Blocks, so that cluster.status() also works where a script cannot wait. Other messages keep their order. */
+/* Blocks, so that cluster.status() also works where a script cannot wait. Other messages keep their
+ * order. */
 static void get_report(void *context, const char *what, struct buffer *out)
 {
     (void)context;
@@ -151,7 +158,8 @@ struct sleeper {
 /* Returns false if the request is not a sleep. */
 static bool end_sleep(uint64_t request_id)
 {
-    for (struct sleeper **at = &self.sleepers[request_id % BUCKETS]; *at != NULL; at = &(*at)->next) {
+    for (struct sleeper **at = &self.sleepers[request_id % BUCKETS]; *at != NULL;
+         at = &(*at)->next) {
         if ((*at)->request_id != request_id) continue;
         uv_close((uv_handle_t *)&(*at)->timer, net_free_data);
         *at = (*at)->next;
@@ -188,7 +196,8 @@ static void sleep_for(void *context, uint64_t request_id, uint64_t ms)
     uv_timer_start(&sleeper->timer, wake, behind_ms + ms + 1, 0);
 }
 
-static enum error_code fetch(void *context, uint64_t request_id, struct slice options, struct error *error)
+static enum error_code fetch(void *context, uint64_t request_id, struct slice options,
+                             struct error *error)
 {
     (void)context;
     return fetch_start(&self.loop, resume, request_id, options, error);
@@ -212,7 +221,9 @@ static void end_computation(uv_work_t *work, int status)
 {
     struct computation *computation = work->data;
     LIST_REMOVE(computation, link);
-    if (status == 0) resume(computation->request_id, &(struct reply){.body = buffer_slice(&computation->output)});
+    if (status == 0)
+        resume(computation->request_id,
+               &(struct reply){.body = buffer_slice(&computation->output)});
     buffer_deinit(&computation->input);
     buffer_deinit(&computation->output);
     memory_free(computation);
@@ -222,7 +233,8 @@ static void compute(void *context, uint64_t request_id, api_work *function, stru
 {
     (void)context;
     struct computation *computation = memory_alloc(sizeof *computation);
-    *computation = (struct computation){.work.data = computation, .request_id = request_id, .function = function};
+    *computation = (struct computation){
+        .work.data = computation, .request_id = request_id, .function = function};
     buffer_append_slice(&computation->input, input);
     LIST_INSERT_HEAD(&self.computations, computation, link);
     uv_queue_work(&self.loop, &computation->work, run_computation, end_computation);
@@ -231,8 +243,10 @@ static void compute(void *context, uint64_t request_id, api_work *function, stru
 static void forget(void *context, uint64_t request_id)
 {
     (void)context;
-    for (struct computation *at = LIST_FIRST(&self.computations); at != NULL; at = LIST_NEXT(at, link)) {
-        if (at->request_id == request_id) uv_cancel((uv_req_t *)&at->work); /* this fails if the work has begun */
+    for (struct computation *at = LIST_FIRST(&self.computations); at != NULL;
+         at = LIST_NEXT(at, link)) {
+        /* this fails if the work has begun */
+        if (at->request_id == request_id) uv_cancel((uv_req_t *)&at->work);
     }
     if (!end_sleep(request_id)) fetch_cancel(request_id);
 }
@@ -251,24 +265,27 @@ static void runs(void *context, uint64_t exchange, const char *name)
     *stpncpy(self.page->script, name, sizeof self.page->script - 1) = 0;
 }
 
-/* Waits to be killed: if the worker ended first, the node might close the socket before it has read the text. */
+/* Waits to be killed: if the worker ended first, the node might close the socket before it has read
+ * the text. */
 static void fault(void *context, const char *text)
 {
     (void)context;
     send_message(LINK_FAULT, 0, slice_text(text), NOTHING);
     flush();
-    for (;;) pause();
+    for (;;)
+        pause();
 }
 
 /* ---- signals ---- */
 
-/* The first signal stops Lua code, which reports where it is. If the third signal finds the same work, the script is
- * stuck in a C function. */
+/* The first signal stops Lua code, which reports where it is. If the third signal finds the same
+ * work, the script is stuck in a C function. */
 static void interrupted(int number)
 {
     static uint64_t asked, times;
     if (gettid() != getpid()) return;
-    if (self.api == NULL || self.page->heartbeat == 0 || self.page->stalled != self.page->heartbeat) return;
+    if (self.api == NULL || self.page->heartbeat == 0 || self.page->stalled != self.page->heartbeat)
+        return;
     times = asked == self.page->heartbeat ? times + 1 : 1;
     asked = self.page->heartbeat;
     if (times == 3) die(number);
@@ -287,12 +304,16 @@ static void lower_limit(int resource, uint64_t max)
 
 static enum error_code confine(const struct link_setup *setup, struct error *error)
 {
-    int score = open("/proc/self/oom_score_adj", O_WRONLY); /* so that the OOM killer spares the node */
+    /* so that the OOM killer spares the node */
+    int score = open("/proc/self/oom_score_adj", O_WRONLY);
     if (score >= 0) dprintf(score, "1000"), close(score);
-    if (__lsan_do_leak_check == NULL) lower_limit(RLIMIT_DATA, setup->memory_max); /* the sanitizer maps terabytes */
+    /* the sanitizer maps terabytes */
+    if (__lsan_do_leak_check == NULL) lower_limit(RLIMIT_DATA, setup->memory_max);
     lower_limit(RLIMIT_NOFILE, setup->files_max);
-    if (setup->user != 0 && (setgroups(0, NULL) || setgid((gid_t)setup->group) || setuid((uid_t)setup->user)))
-        return error_set(error, ERROR_USAGE, "a worker cannot run as --api-user (%s)", strerror(errno));
+    if (setup->user != 0 &&
+        (setgroups(0, NULL) || setgid((gid_t)setup->group) || setuid((uid_t)setup->user)))
+        return error_set(error, ERROR_USAGE, "a worker cannot run as --api-user (%s)",
+                         strerror(errno));
     prctl(PR_SET_PDEATHSIG, SIGHUP); /* only now, because setuid clears this setting */
     receive(MSG_DONTWAIT);           /* the node may have ended before that */
     return ERROR_OK;
@@ -321,14 +342,16 @@ static void load(struct slice body)
     };
     struct mp_reader reader = mp_reader_of(body);
     struct slice bundle, names, config;
-    if (!mp_read_string(&reader, &bundle) || !mp_read_string(&reader, &names) || !mp_read_string(&reader, &config))
+    if (!mp_read_string(&reader, &bundle) || !mp_read_string(&reader, &names) ||
+        !mp_read_string(&reader, &config))
         die(0);
     self.api = api_new(&ports);
     enum error_code code = confine(&setup, &error);
     if (code == ERROR_OK) code = api_load(self.api, bundle, config, names, &error);
     buffer_clear(&self.scratch);
     if (code == ERROR_OK) api_outline(self.api, &self.scratch);
-    send_message(LINK_LOADED, code, code == ERROR_OK ? buffer_slice(&self.scratch) : slice_text(error.text), NOTHING);
+    send_message(LINK_LOADED, code,
+                 code == ERROR_OK ? buffer_slice(&self.scratch) : slice_text(error.text), NOTHING);
 }
 
 static void serve(const struct link_head *head, struct slice body)
@@ -338,11 +361,12 @@ static void serve(const struct link_head *head, struct slice body)
     if (!atomic_compare_exchange_strong(&self.page->begun, &begun, begun + 1))
         return; /* the node has recalled the job */
     link_read_request(body, &request);
-    bool served = head->type == LINK_AUTHENTICATE
-                      ? api_authenticate(self.api, head->exchange, &request.http)
-                      : api_serve(self.api, head->exchange, &request.http, head->number, &(bool){false});
-    if (!served)
-        respond(NULL, head->exchange, &(struct http_response){.status = 404}); /* api.lua made other routes here */
+    bool served =
+        head->type == LINK_AUTHENTICATE
+            ? api_authenticate(self.api, head->exchange, &request.http)
+            : api_serve(self.api, head->exchange, &request.http, head->number, &(bool){false});
+    if (!served) /* api.lua made other routes here */
+        respond(NULL, head->exchange, &(struct http_response){.status = 404});
 }
 
 static void stop(void)
@@ -382,7 +406,8 @@ static bool handle_all(void)
 {
     struct link_head head;
     struct slice rest = buffer_slice(&self.in), body;
-    while (link_next(&rest, &head, &body)) continue;
+    while (link_next(&rest, &head, &body))
+        continue;
     if (rest.size == self.in.size) return false;
     const struct buffer batch = self.in;
     self.in = self.batch;
@@ -437,19 +462,25 @@ void worker_run(void)
 {
     self.page = mmap(NULL, sizeof *self.page, PROT_READ | PROT_WRITE, MAP_SHARED, LINK_PAGE, 0);
     if (self.page == MAP_FAILED || fcntl(LINK_SOCKET, F_SETFD, FD_CLOEXEC) != 0) {
-        fputs("moonclave: a node starts its workers by itself: see --api-workers in `moonclave help start`\n", stderr);
+        fputs("moonclave: a node starts its workers by itself: see --api-workers in `moonclave "
+              "help start`\n",
+              stderr);
         return;
     }
     prctl(PR_SET_NAME, "moonclave-api");
-    setvbuf(stdout, NULL, _IOLBF, 0); /* a worker ends by a signal, which would lose what is buffered */
-    closefrom(LINK_SOCKET + 1); /* the node may have inherited files, or a library opened some without O_CLOEXEC */
+    /* a worker ends by a signal, which would lose what is buffered */
+    setvbuf(stdout, NULL, _IOLBF, 0);
+    /* the node may have inherited files, or a library opened some without O_CLOEXEC */
+    closefrom(LINK_SOCKET + 1);
     sigaction(LINK_INTERRUPT, &(struct sigaction){.sa_handler = interrupted}, NULL);
     signal(SIGHUP, die);
-    if (uv_loop_init(&self.loop) != 0 || uv_poll_init(&self.loop, &self.socket, LINK_SOCKET) != 0) die(0);
+    if (uv_loop_init(&self.loop) != 0 || uv_poll_init(&self.loop, &self.socket, LINK_SOCKET) != 0)
+        die(0);
     fcntl(LINK_SOCKET, F_SETFL, 0); /* libuv has made it non-blocking */
     uv_poll_start(&self.socket, UV_READABLE, readable);
     uv_timer_init(&self.loop, &self.alarm);
     uv_prepare_init(&self.loop, &self.turn);
     uv_prepare_start(&self.turn, turn);
-    for (;;) uv_run(&self.loop, UV_RUN_DEFAULT);
+    for (;;)
+        uv_run(&self.loop, UV_RUN_DEFAULT);
 }

@@ -1,8 +1,9 @@
 /*
- * Keeps the workers running, and reads their messages. The node never waits for a worker, and trusts nothing that a
- * worker sends.
+ * Keeps the workers running, and reads their messages. The node never waits for a worker, and
+ * trusts nothing that a worker sends.
  *
- * Messages and timers only change a worker's state. `maintain` then starts and stops processes, at the end of the turn.
+ * Messages and timers only change a worker's state. `maintain` then starts and stops processes, at
+ * the end of the turn.
  */
 #include "worker/internal.h"
 
@@ -17,7 +18,8 @@
 
 #include <sys/wait.h>
 
-/* Stalls are counted in ticks, not by the clock: a suspended machine must not look like a stalled handler. */
+/* Stalls are counted in ticks, not by the clock: a suspended machine must not look like a stalled
+ * handler. */
 #define TICKS           20 /* api_stall_ms is divided into so many ticks */
 #define TICKS_STALLED   18 /* so that the client has its answer within api_stall_ms */
 #define PAUSE_MS        50 /* delays the restart after the second fault in a row */
@@ -28,7 +30,8 @@
 static struct worker *oldest(const struct workers *pool, enum worker_state state)
 {
     struct worker *worker = pool->all;
-    while (worker != NULL && worker->state != state) worker = worker->next;
+    while (worker != NULL && worker->state != state)
+        worker = worker->next;
     return worker;
 }
 
@@ -39,14 +42,18 @@ static void maintain_later(struct workers *pool)
 
 /* ---- a worker's end ---- */
 
-/* Writes `what` and the script that the page names, in printable ASCII: "stalled in GET /kv/:key". Returns `text`. */
-static const char *describe_fault(const struct link_page *page, struct slice what, char text[FAULT_TEXT_MAX])
+/* Writes `what` and the script that the page names, in printable ASCII: "stalled in GET /kv/:key".
+ * Returns `text`. */
+static const char *describe_fault(const struct link_page *page, struct slice what,
+                                  char text[FAULT_TEXT_MAX])
 {
     char script[sizeof page->script + 1] = "";
     memcpy(script, page->script, sizeof page->script);
-    snprintf(text, FAULT_TEXT_MAX, "%.*s%s%s", what.size < FAULT_TEXT_MAX ? (int)what.size : FAULT_TEXT_MAX,
-             (const char *)what.data, script[0] != 0 ? " in " : "", script);
-    for (char *at = text; *at != 0; at++) *at = *at >= ' ' && *at <= '~' ? *at : '?';
+    snprintf(text, FAULT_TEXT_MAX, "%.*s%s%s",
+             what.size < FAULT_TEXT_MAX ? (int)what.size : FAULT_TEXT_MAX, (const char *)what.data,
+             script[0] != 0 ? " in " : "", script);
+    for (char *at = text; *at != 0; at++)
+        *at = *at >= ' ' && *at <= '~' ? *at : '?';
     return text;
 }
 
@@ -65,12 +72,14 @@ static void pause_over(uv_timer_t *timer)
     maintain_later(timer->data);
 }
 
-/* Reports a fault to the log, the events and health, and delays the next start. Writes its new id to `id`. */
+/* Reports a fault to the log, the events and health, and delays the next start. Writes its new id
+ * to `id`. */
 static void note_fault(struct workers *pool, const char *what, char id[LOG_ID_SIZE])
 {
     uint64_t now_ms = net_turn_ms(pool->net);
     if (now_ms - pool->fault_ms > FAULT_MS) pool->faults_in_a_row = 0;
-    uint64_t pause_ms = pool->faults_in_a_row > 0 ? (uint64_t)PAUSE_MS << (pool->faults_in_a_row - 1) : 0;
+    uint64_t pause_ms =
+        pool->faults_in_a_row > 0 ? (uint64_t)PAUSE_MS << (pool->faults_in_a_row - 1) : 0;
     if (pool->faults_in_a_row <= PAUSE_DOUBLINGS) pool->faults_in_a_row++;
     pool->faults++;
     pool->fault_ms = now_ms;
@@ -87,7 +96,8 @@ static void note_fault(struct workers *pool, const char *what, char id[LOG_ID_SI
     buffer_deinit(&data);
 }
 
-/* A worker has ended before it loaded api.lua. `trial` means that it was the first to try the newest bundle. */
+/* A worker has ended before it loaded api.lua. `trial` means that it was the first to try the
+ * newest bundle. */
 static void start_failed(struct workers *pool, bool trial)
 {
     if (trial) server_api_failed(pool->server);
@@ -96,7 +106,8 @@ static void start_failed(struct workers *pool, bool trial)
                          "no worker runs api.lua on this node: try again, or use another node");
 }
 
-/* Records the fault and retires the worker. `exchange` is the job whose handler is at fault, or 0. */
+/* Records the fault and retires the worker. `exchange` is the job whose handler is at fault, or
+ * 0. */
 static void fail_worker(struct worker *worker, const char *what, uint64_t exchange)
 {
     if (worker->fault[0] == 0) note_fault(worker->pool, what, worker->fault);
@@ -135,7 +146,8 @@ static int shown(struct slice text)
     return text.size < LOG_TEXT_MAX ? (int)text.size : LOG_TEXT_MAX;
 }
 
-/* Makes the newest bundle the one that is served, and retires the workers of the last one. Takes the outline. */
+/* Makes the newest bundle the one that is served, and retires the workers of the last one. Takes
+ * the outline. */
 static void adopt(struct workers *pool, struct outline *outline)
 {
     for (struct worker *at = pool->all; at != NULL; at = at->next) {
@@ -194,7 +206,9 @@ static bool receive_fault(struct worker *worker, struct slice text)
     char what[FAULT_TEXT_MAX];
     const uint8_t *end = memmem(text.data, text.size, " | ", 3);
     if (end == NULL) return false;
-    fail_worker(worker, describe_fault(worker->page, slice_of(text.data, (size_t)(end - text.data)), what), 0);
+    fail_worker(worker,
+                describe_fault(worker->page, slice_of(text.data, (size_t)(end - text.data)), what),
+                0);
     log_write(LOG_LEVEL_ERROR, "app", "id %s: %.*s", worker->fault, shown(text), text.data);
     terminate(worker);
     return true;
@@ -232,16 +246,19 @@ static void received(void *context)
         valid = receive(worker, &head, body);
     if (worker->state == WORKER_DEAD) return;
     net_stream_consume(worker->stream, input.size - rest.size);
-    bool reads = net_stream_queued(worker->stream) <= settings->client_memory_max + worker->memory_max / 2;
+    bool reads =
+        net_stream_queued(worker->stream) <= settings->client_memory_max + worker->memory_max / 2;
     if (!valid || !reads || head.size > worker->memory_max / 2) {
-        fail_worker(worker, reads ? "sent a message that is not valid" : "asked for more than it read", 0);
+        fail_worker(worker,
+                    reads ? "sent a message that is not valid" : "asked for more than it read", 0);
         terminate(worker);
     }
 }
 
 /* ---- keeping the workers running ---- */
 
-/* Starts a worker that is to load `load`. Returns null if that has failed, and a pause has begun. */
+/* Starts a worker that is to load `load`. Returns null if that has failed, and a pause has
+ * begun. */
 static struct worker *start(struct workers *pool, const struct buffer *load)
 {
     static const struct net_stream_events events = {.received = received, .closed = closed};
@@ -266,24 +283,28 @@ static struct worker *start(struct workers *pool, const struct buffer *load)
         .user = pool->options.user,
         .group = pool->options.group,
     };
-    worker_send(worker, (struct link_head){.type = LINK_LOAD}, slice_of(&setup, sizeof setup), buffer_slice(load));
-    while (*last != NULL) last = &(*last)->next;
+    worker_send(worker, (struct link_head){.type = LINK_LOAD}, slice_of(&setup, sizeof setup),
+                buffer_slice(load));
+    while (*last != NULL)
+        last = &(*last)->next;
     return *last = worker;
 }
 
-/* A worker makes progress if it has begun new work, or is idle and reads its messages. A stalled one is interrupted, so
- * that it reports a traceback, and is killed if it does not end. */
+/* A worker makes progress if it has begun new work, or is idle and reads its messages. A stalled
+ * one is interrupted, so that it reports a traceback, and is killed if it does not end. */
 static void check_progress(struct worker *worker)
 {
     uint64_t heartbeat = worker->page->heartbeat, taken = worker->page->taken;
-    bool progresses = heartbeat != worker->heartbeat ||
-                      (heartbeat == 0 && (taken != worker->taken || taken == worker->messages_sent));
+    bool progresses =
+        heartbeat != worker->heartbeat ||
+        (heartbeat == 0 && (taken != worker->taken || taken == worker->messages_sent));
     worker->heartbeat = heartbeat;
     worker->taken = taken;
     worker->quiet_ticks = progresses ? 0 : worker->quiet_ticks + 1;
     if (worker->quiet_ticks >= TICKS_STALLED) {
         char what[FAULT_TEXT_MAX];
-        fail_worker(worker, describe_fault(worker->page, slice_text("stalled for api_stall_ms"), what),
+        fail_worker(worker,
+                    describe_fault(worker->page, slice_text("stalled for api_stall_ms"), what),
                     worker->page->running);
         worker->page->stalled = heartbeat;
         kill(worker->pid, LINK_INTERRUPT);
@@ -301,8 +322,8 @@ static void tick(uv_timer_t *timer)
     for (struct worker **at = &pool->all, *worker; (worker = *at) != NULL;) {
         if (worker->state != WORKER_DEAD) check_progress(worker);
         dispatch_tick(worker, TICKS);
-        bool has_old_limits =
-            worker->memory_max != pool->settings->api_memory_max || worker->files_max != pool->settings->api_files_max;
+        bool has_old_limits = worker->memory_max != pool->settings->api_memory_max ||
+                              worker->files_max != pool->settings->api_files_max;
         if (worker->state == WORKER_SERVING && has_old_limits) retire(worker);
         if (worker->state == WORKER_DEAD && worker_reap(worker)) {
             *at = worker->next;
@@ -319,7 +340,8 @@ static uint64_t workers_wanted(const struct workers *pool)
     return pool->good.size > 0 ? pool->settings->api_workers : 0;
 }
 
-/* Stops the retired workers that have no more jobs, starts the missing ones, and hands out what has waited for them. */
+/* Stops the retired workers that have no more jobs, starts the missing ones, and hands out what has
+ * waited for them. */
 static void maintain(void *context)
 {
     struct workers *pool = context;
@@ -328,7 +350,8 @@ static void maintain(void *context)
     for (struct worker *at = pool->all; at != NULL; at = at->next) {
         if (pool->stopped) retire(at);
         count += at->state <= WORKER_SERVING && at != pool->trial;
-        if (at->state != WORKER_RETIRED || (at->jobs.count > 0 && (!pool->stopped || paused))) continue;
+        if (at->state != WORKER_RETIRED || (at->jobs.count > 0 && (!pool->stopped || paused)))
+            continue;
         at->state = WORKER_STOPPING;
         worker_send(at, (struct link_head){.type = LINK_STOP}, NOTHING, NOTHING);
     }
@@ -373,13 +396,15 @@ void workers_load(struct workers *pool, struct slice names)
 static bool takes_events(void *context)
 {
     const struct workers *pool = context;
-    const struct worker *worker = outline_hears_events(pool->app->outline) ? oldest(pool, WORKER_SERVING) : NULL;
+    const struct worker *worker =
+        outline_hears_events(pool->app->outline) ? oldest(pool, WORKER_SERVING) : NULL;
     return worker != NULL && !pool->app->api_loading && !worker_is_full(worker);
 }
 
 static void send_event(void *pool, struct slice event)
 {
-    worker_send(oldest(pool, WORKER_SERVING), (struct link_head){.type = LINK_EVENT}, event, NOTHING);
+    worker_send(oldest(pool, WORKER_SERVING), (struct link_head){.type = LINK_EVENT}, event,
+                NOTHING);
 }
 
 static size_t held_bytes(void *context)
@@ -397,7 +422,8 @@ struct workers *workers_new(const struct workers_options *options)
     uv_timer_init(options->loop, &pool->tick);
     uv_timer_init(options->loop, &pool->pause);
     pool->tick.data = pool->pause.data = pool;
-    server_set_api(pool->server, &(struct server_api){pool, dispatch_serve, takes_events, send_event, held_bytes});
+    server_set_api(pool->server, &(struct server_api){pool, dispatch_serve, takes_events,
+                                                      send_event, held_bytes});
     return pool;
 }
 
@@ -429,7 +455,8 @@ void workers_free(struct workers *pool)
     buffer_deinit(&pool->newest);
     buffer_deinit(&pool->good);
     buffer_deinit(&pool->scratch);
-    uv_close((uv_handle_t *)&pool->tick, net_free_data); /* its callback runs after that of `pause` */
+    /* its callback runs after that of `pause` */
+    uv_close((uv_handle_t *)&pool->tick, net_free_data);
     uv_close((uv_handle_t *)&pool->pause, NULL);
 }
 
@@ -460,10 +487,13 @@ void workers_add_problems(const struct workers *pool, struct health_report *repo
 {
     bool replaced = workers_report(pool).serving >= workers_wanted(pool) && !pool->app->api_failed;
     if (pool->load_error[0] != 0 && !replaced)
-        health_report_add(report, "worker", report->id, false, false, "cannot load api.lua: %s", pool->load_error);
+        health_report_add(report, "worker", report->id, false, false, "cannot load api.lua: %s",
+                          pool->load_error);
     else if (pool->faults > 0 && net_turn_ms(pool->net) - pool->fault_ms <= FAULT_MS)
-        health_report_add(report, "worker", report->id, false, replaced, "had a worker that %s", pool->fault);
+        health_report_add(report, "worker", report->id, false, replaced, "had a worker that %s",
+                          pool->fault);
     else if (pool->app->api_failed && pool->settings->api_workers > 0)
-        health_report_add(report, "worker", report->id, false, false, "cannot load api.lua: see its log");
+        health_report_add(report, "worker", report->id, false, false,
+                          "cannot load api.lua: see its log");
     tasks_add_problems(pool, report);
 }

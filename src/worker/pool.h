@@ -1,6 +1,7 @@
 /*
- * The processes that run api.lua, as the node sees them. The pool registers with the server, which then passes it the
- * requests for the app's routes and the events for api.on_event. README.md says how workers start and end.
+ * The processes that run api.lua, as the node sees them. The pool registers with the server, which
+ * then passes it the requests for the app's routes and the events for api.on_event. README.md says
+ * how workers start and end.
  */
 #ifndef MOONCLAVE_WORKER_POOL_H
 #define MOONCLAVE_WORKER_POOL_H
@@ -20,11 +21,14 @@ struct workers_options {
 };
 
 struct workers *workers_new(const struct workers_options *options);
-/* Loads the api.lua of server_app in a new worker, and tells the server the outcome. `names` is from fsm_names. */
+/* Loads the api.lua of server_app in a new worker, and tells the server the outcome. `names` is
+ * from fsm_names. */
 void workers_load(struct workers *pool, struct slice names);
-/* Call it after each turn. `term` is the term in which this node leads and is ready; 0: api.tasks must not run. */
+/* Call it after each turn. `term` is the term in which this node leads and is ready; 0: api.tasks
+ * must not run. */
 void workers_turn(struct workers *pool, uint64_t term);
-/* The host answers nothing any more: the workers get a second to finish their handlers, and are then stopped. */
+/* The host answers nothing any more: the workers get a second to finish their handlers, and are
+ * then stopped. */
 void workers_stop(struct workers *pool);
 /* Runs the loop until all workers have ended. Call it after workers_stop. */
 void workers_wait(struct workers *pool);
@@ -36,14 +40,16 @@ struct workers_report {
     uint64_t requests; /* that wait for a handler's answer */
 };
 struct workers_report workers_report(const struct workers *pool);
-void workers_limits(const struct workers *pool, struct limits *limits); /* Fills in the row of the workers. */
+/* Fills in the row of the workers. */
+void workers_limits(const struct workers *pool, struct limits *limits);
 /* Appends the list `tasks` of the node's status. */
 void workers_write_tasks(const struct workers *pool, struct buffer *out);
 /* Adds the recent failures of workers and tasks to the node's health report. */
 void workers_add_problems(const struct workers *pool, struct health_report *report);
 
-/* The main function of `moonclave worker`. A node starts its own program with that one argument, so every program that
- * runs a node must lead here. Returns only if no node has started the process, after it has said so on stderr. */
+/* The main function of `moonclave worker`. A node starts its own program with that one argument, so
+ * every program that runs a node must lead here. Returns only if no node has started the process,
+ * after it has said so on stderr. */
 void worker_run(void);
 
 #endif

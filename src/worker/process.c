@@ -2,7 +2,8 @@
  * The node's end of a worker process: its start, its messages and its end.
  *
  * posix_spawn does not copy the node's page tables as fork does, which would stop a node with
- * a large state for a long time. The program comes from /proc/self/exe: its file may have been replaced by now.
+ * a large state for a long time. The program comes from /proc/self/exe: its file may have been
+ * replaced by now.
  */
 #include "worker/internal.h"
 
@@ -15,12 +16,14 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-/* The node's environment, without the variables that lead to the secret. The caller frees the array. */
+/* The node's environment, without the variables that lead to the secret. The caller frees the
+ * array. */
 static char **environment(void)
 {
     static const char hidden[] = "MOONCLAVE_SECRET_FILE, MOONCLAVE_TOKEN, CREDENTIALS_DIRECTORY";
     size_t count = 0;
-    while (environ[count] != NULL) count++;
+    while (environ[count] != NULL)
+        count++;
     char **kept = memory_zero(count + 1, sizeof *kept), **next = kept;
     for (char **at = environ; *at != NULL; at++) {
         if (!slice_is_listed(slice_of(*at, strcspn(*at, "=")), hidden)) *next++ = *at;
@@ -28,13 +31,15 @@ static char **environment(void)
     return kept;
 }
 
-/* The descriptors are above LINK_PROGRAM: the node's store and loop hold the lower ones. Returns an errno. */
+/* The descriptors are above LINK_PROGRAM: the node's store and loop hold the lower ones. Returns an
+ * errno. */
 static int execute(int socket, int page, int program, pid_t *pid)
 {
     char path[32], name[] = "moonclave", command[] = "worker", **variables = environment();
     posix_spawn_file_actions_t files;
     posix_spawnattr_t attributes;
-    snprintf(path, sizeof path, "/proc/self/fd/%d", LINK_PROGRAM); /* valgrind redirects open, but not exec */
+    /* valgrind redirects open, but not exec */
+    snprintf(path, sizeof path, "/proc/self/fd/%d", LINK_PROGRAM);
     posix_spawn_file_actions_init(&files);
     posix_spawn_file_actions_adddup2(&files, socket, LINK_SOCKET);
     posix_spawn_file_actions_adddup2(&files, page, LINK_PAGE);
@@ -42,7 +47,8 @@ static int execute(int socket, int page, int program, pid_t *pid)
     posix_spawn_file_actions_addopen(&files, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
     posix_spawnattr_init(&attributes);
     posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);
-    int failure = posix_spawn(pid, path, &files, &attributes, (char *[]){name, command, NULL}, variables);
+    int failure =
+        posix_spawn(pid, path, &files, &attributes, (char *[]){name, command, NULL}, variables);
     posix_spawnattr_destroy(&attributes);
     posix_spawn_file_actions_destroy(&files);
     memory_free(variables);
@@ -55,9 +61,11 @@ int worker_spawn(struct worker *worker)
     int pair[2] = {-1, -1}, program = open("/proc/self/exe", O_RDONLY | O_CLOEXEC);
     int memory = memfd_create("moonclave", MFD_CLOEXEC | MFD_ALLOW_SEALING);
     bool made = program >= 0 && memory >= 0 && ftruncate(memory, sizeof **page) == 0 &&
-                fcntl(memory, F_ADD_SEALS, F_SEAL_SHRINK) == 0 && /* shrinking the page would crash the node */
+                fcntl(memory, F_ADD_SEALS, F_SEAL_SHRINK) ==
+                    0 && /* shrinking the page would crash the node */
                 socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair) == 0 &&
-                (*page = mmap(NULL, sizeof **page, PROT_READ | PROT_WRITE, MAP_SHARED, memory, 0)) != MAP_FAILED;
+                (*page = mmap(NULL, sizeof **page, PROT_READ | PROT_WRITE, MAP_SHARED, memory,
+                              0)) != MAP_FAILED;
     int failure = made ? execute(pair[1], memory, program, &worker->pid) : errno;
     const int spent[] = {program, memory, pair[1], failure != 0 ? pair[0] : -1};
     for (size_t i = 0; i < sizeof spent / sizeof *spent; i++) {
@@ -70,7 +78,8 @@ int worker_spawn(struct worker *worker)
     return 0;
 }
 
-void worker_send(struct worker *worker, struct link_head head, struct slice first, struct slice second)
+void worker_send(struct worker *worker, struct link_head head, struct slice first,
+                 struct slice second)
 {
     worker->messages_sent++;
     link_write(net_stream_output(worker->stream), head, first, second);
@@ -93,7 +102,9 @@ bool worker_reap(const struct worker *worker)
 {
     int status = 0;
     if (waitpid(worker->pid, &status, WNOHANG) == 0) return false;
-    if (worker->fault[0] != 0 && WIFSIGNALED(status) && WTERMSIG(status) != SIGKILL) /* the node itself sends SIGKILL */
-        log_write(LOG_LEVEL_ERROR, "app", "id %s: the signal was %s", worker->fault, strsignal(WTERMSIG(status)));
+    /* the node itself sends SIGKILL */
+    if (worker->fault[0] != 0 && WIFSIGNALED(status) && WTERMSIG(status) != SIGKILL)
+        log_write(LOG_LEVEL_ERROR, "app", "id %s: the signal was %s", worker->fault,
+                  strsignal(WTERMSIG(status)));
     return true;
 }

@@ -50,23 +50,29 @@ static const struct field request_fields[] = {
 void link_write_submit(struct buffer *out, const struct request *request)
 {
     for (size_t i = 0; i < sizeof request_fields / sizeof *request_fields; i++)
-        buffer_append(out, (const char *)request + request_fields[i].offset, request_fields[i].size);
+        buffer_append(out, (const char *)request + request_fields[i].offset,
+                      request_fields[i].size);
 }
 
 bool link_read_submit(struct slice body, struct request *request, struct slice *name)
 {
-    const struct mp_limits limits = {.depth = MP_SCAN_DEPTH_MAX, .elements = body.size, .bytes = body.size};
+    const struct mp_limits limits = {
+        .depth = MP_SCAN_DEPTH_MAX, .elements = body.size, .bytes = body.size};
     uint32_t count;
     *request = (struct request){0};
     for (size_t i = 0; i < sizeof request_fields / sizeof *request_fields; i++) {
-        if (!link_take(&body, (char *)request + request_fields[i].offset, request_fields[i].size)) return false;
+        if (!link_take(&body, (char *)request + request_fields[i].offset, request_fields[i].size))
+            return false;
     }
     request->body = body;
-    if (request->kind == REQUEST_LIVE && live_body_read(&body, &(struct live_tag){0}, &(uint64_t){0})) return false;
+    if (request->kind == REQUEST_LIVE &&
+        live_body_read(&body, &(struct live_tag){0}, &(uint64_t){0}))
+        return false;
     struct mp_reader reader = mp_reader_of(body);
     return request->kind <= REQUEST_LIVE && request->consistency <= CONSISTENCY_STALE &&
            mp_check(body, &limits, NULL) == ERROR_OK && mp_read_array(&reader, &count) &&
-           (count == 2 || (count == 3 && request->kind != REQUEST_ADMIN) || request->kind == REQUEST_SESSION) &&
+           (count == 2 || (count == 3 && request->kind != REQUEST_ADMIN) ||
+            request->kind == REQUEST_SESSION) &&
            mp_read_string(&reader, name);
 }
 
@@ -86,7 +92,8 @@ static bool read_headers(struct mp_reader *reader, struct http_header *headers, 
     uint32_t pairs;
     if (!mp_read_map(reader, &pairs) || pairs > LINK_HEADERS_MAX) return false;
     for (*count = 0; *count < pairs; ++*count) {
-        if (!mp_read_string(reader, &headers[*count].name) || !mp_read_string(reader, &headers[*count].value))
+        if (!mp_read_string(reader, &headers[*count].name) ||
+            !mp_read_string(reader, &headers[*count].value))
             return false;
     }
     return true;
@@ -94,8 +101,10 @@ static bool read_headers(struct mp_reader *reader, struct http_header *headers, 
 
 void link_write_request(struct buffer *out, const struct http_request *http)
 {
-    const struct slice texts[] = {http->method, http->path, http->query, http->address, slice_text(http->access->name)};
-    for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) mp_write_string(out, texts[i]);
+    const struct slice texts[] = {http->method, http->path, http->query, http->address,
+                                  slice_text(http->access->name)};
+    for (size_t i = 0; i < sizeof texts / sizeof *texts; i++)
+        mp_write_string(out, texts[i]);
     mp_write_u64(out, http->access->role);
     mp_write_u64(out, http->access->until_s);
     mp_write_string(out, http->access->user);
@@ -113,9 +122,11 @@ void link_read_request(struct slice bytes, struct link_request *request)
     *http = (struct http_request){.headers = request->headers, .access = access};
     bool whole = mp_read_string(&reader, &http->method) && mp_read_string(&reader, &http->path) &&
                  mp_read_string(&reader, &http->query) && mp_read_string(&reader, &http->address) &&
-                 mp_read_string(&reader, &name) && slice_to_text(name, access->name, sizeof access->name) &&
+                 mp_read_string(&reader, &name) &&
+                 slice_to_text(name, access->name, sizeof access->name) &&
                  mp_read_u64(&reader, &role) && mp_read_u64(&reader, &access->until_s) &&
-                 mp_read_string(&reader, &access->user) && read_headers(&reader, request->headers, &http->header_count);
+                 mp_read_string(&reader, &access->user) &&
+                 read_headers(&reader, request->headers, &http->header_count);
     assert(whole); /* the node has written these bytes */
     access->role = (enum role)role;
     http->body = rest_of(&reader);
@@ -136,7 +147,7 @@ bool link_read_response(struct slice bytes, struct link_response *response)
     if (!mp_read_u64(&reader, &status) || !mp_read_u64(&reader, &kind) ||
         !read_headers(&reader, response->headers, &count))
         return false;
-    response->http =
-        (struct http_response){(int)status, response->headers, count, (enum http_body)kind, .body = rest_of(&reader)};
+    response->http = (struct http_response){(int)status, response->headers, count,
+                                            (enum http_body)kind, .body = rest_of(&reader)};
     return status >= 200 && status <= 599 && kind <= HTTP_BODY_VALUE;
 }

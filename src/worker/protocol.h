@@ -1,7 +1,8 @@
 /*
- * The link between a node (pool.c) and its worker (main.c): messages over a socket pair, and one page of memory. Both
- * are the same program, so numbers travel as their bytes. A struct does so only if it has no padding, which would be
- * uninitialized. The node trusts neither the messages nor the page.
+ * The link between a node (pool.c) and its worker (main.c): messages over a socket pair, and one
+ * page of memory. Both are the same program, so numbers travel as their bytes. A struct does so
+ * only if it has no padding, which would be uninitialized. The node trusts neither the messages nor
+ * the page.
  */
 #ifndef MOONCLAVE_WORKER_PROTOCOL_H
 #define MOONCLAVE_WORKER_PROTOCOL_H
@@ -17,25 +18,31 @@ enum { LINK_SOCKET = 3, LINK_PAGE, LINK_PROGRAM }; /* the descriptors that a wor
 
 enum link_type {
     /* to the worker    number       body */
-    LINK_LOAD,  /*              struct link_setup; then the bundle, its fsm_names and the config as msgpack strings */
-    LINK_SERVE, /* literals     an HTTP request */
+    /*              struct link_setup; then the bundle, its fsm_names and the config as msgpack
+     *              strings */
+    LINK_LOAD,
+    LINK_SERVE,        /* literals     an HTTP request */
     LINK_AUTHENTICATE, /*       the same, for api.authenticate */
     LINK_CANCEL,
     LINK_REPLY, /* request id   the enum error_code of the reply, then its body */
     LINK_EVENT, /*              one value */
     LINK_GOT,   /*              one value: the answer to LINK_GET */
-    LINK_LEAD,  /* term         none. Starts the tasks; term 0 cancels them, and is sent back when that is done */
+    /* term         none. Starts the tasks; term 0 cancels them, and is sent back when that is
+     *              done */
+    LINK_LEAD,
     LINK_STOP,
     /* to the node */
     LINK_LOADED,  /* error code   the outline of the api, or the error's text */
     LINK_RESPOND, /*              an HTTP response */
     LINK_SUBMIT,  /* request id   the numbers of the request, then its body */
     LINK_RELAY,   /*              as for LINK_SUBMIT, but the reply is the HTTP response */
-    LINK_WRITE,   /* request id   text for a stream of events. The reply comes when the client has taken it */
-    LINK_GET,     /*              "status", "members", "config" or "secret/NAME" */
-    LINK_LOG,     /* level        text */
-    LINK_TASKS,   /*              one value: `tasks` of the status */
-    LINK_FAULT,   /*              what has happened, with a traceback. The node then kills the worker */
+    /* request id   text for a stream of events. The reply comes when the client has taken it */
+    LINK_WRITE,
+    LINK_GET,   /*              "status", "members", "config" or "secret/NAME" */
+    LINK_LOG,   /* level        text */
+    LINK_TASKS, /*              one value: `tasks` of the status */
+    /*              what has happened, with a traceback. The node then kills the worker */
+    LINK_FAULT,
 };
 
 struct link_head {
@@ -50,27 +57,32 @@ struct link_setup {
     uint64_t user, group; /* user 0: the node's */
 };
 
-/* The node can read the page when the worker has stalled or died, and the worker writes it without a system call. */
+/* The node can read the page when the worker has stalled or died, and the worker writes it without
+ * a system call. */
 #define LINK_CLOSED (UINT64_C(1) << 63)
 struct link_page {
-    _Atomic uint64_t begun;       /* counts jobs. After the node has added LINK_CLOSED, no other one begins */
-    _Atomic uint64_t taken;       /* counts the messages that the worker has read */
-    _Atomic uint64_t heartbeat;   /* changes whenever the worker begins some work; 0: it is idle */
-    _Atomic uint64_t running;     /* the exchange whose handler runs; 0: none */
-    _Atomic uint64_t stalled;     /* from the node: the heartbeat that LINK_INTERRUPT is meant for */
+    /* counts jobs. After the node has added LINK_CLOSED, no other one begins */
+    _Atomic uint64_t begun;
+    _Atomic uint64_t taken;     /* counts the messages that the worker has read */
+    _Atomic uint64_t heartbeat; /* changes whenever the worker begins some work; 0: it is idle */
+    _Atomic uint64_t running;   /* the exchange whose handler runs; 0: none */
+    _Atomic uint64_t stalled;   /* from the node: the heartbeat that LINK_INTERRUPT is meant for */
     _Atomic uint64_t memory_used; /* the bytes of Lua values when the worker last became idle */
-    char script[64];              /* the route or task that runs, such as "GET /kv/:key"; empty: none */
+    char script[64]; /* the route or task that runs, such as "GET /kv/:key"; empty: none */
 };
 
 #define NOTHING ((struct slice){0})
 /* Appends a message whose body is `first` and `second`. */
 void link_write(struct buffer *out, struct link_head head, struct slice first, struct slice second);
-/* Takes a message from the front of the bytes. Returns false if it is incomplete; *head is zero if even that is. */
+/* Takes a message from the front of the bytes. Returns false if it is incomplete; *head is zero if
+ * even that is. */
 bool link_next(struct slice *bytes, struct link_head *head, struct slice *body);
-bool link_take(struct slice *bytes, void *to, size_t size); /* copies from the front; false: too few bytes */
-void link_write_submit(struct buffer *out, const struct request *request); /* the caller appends the request's body */
-/* Reads the body of SUBMIT or RELAY. The request borrows from it; *name is that of its command, query or action.
- * Returns false if the body is not valid. */
+/* copies from the front; false: too few bytes */
+bool link_take(struct slice *bytes, void *to, size_t size);
+/* the caller appends the request's body */
+void link_write_submit(struct buffer *out, const struct request *request);
+/* Reads the body of SUBMIT or RELAY. The request borrows from it; *name is that of its command,
+ * query or action. Returns false if the body is not valid. */
 bool link_read_submit(struct slice body, struct request *request, struct slice *name);
 
 struct link_request {
@@ -82,7 +94,8 @@ struct link_response {
     struct http_response http;
     struct http_header headers[LINK_HEADERS_MAX];
 };
-/* These write and read the body of a message. The caller appends the HTTP body. What is read borrows from the bytes. */
+/* These write and read the body of a message. The caller appends the HTTP body. What is read
+ * borrows from the bytes. */
 void link_write_request(struct buffer *out, const struct http_request *http);
 void link_read_request(struct slice bytes, struct link_request *request);
 void link_write_response(struct buffer *out, const struct http_response *http);

@@ -1,6 +1,7 @@
 /*
- * When and where api.tasks run: in one worker, while this node leads and is ready. Tasks start only after the last
- * worker that ran them has cancelled them or has died, because a term cannot fence two workers of one leader.
+ * When and where api.tasks run: in one worker, while this node leads and is ready. Tasks start only
+ * after the last worker that ran them has cancelled them or has died, because a term cannot fence
+ * two workers of one leader.
  */
 #include "worker/internal.h"
 
@@ -42,7 +43,8 @@ bool tasks_ended(const struct worker *worker)
     return true;
 }
 
-/* The text of an error may hold anything that the task knows, and the role read sees the status and the health. */
+/* The text of an error may hold anything that the task knows, and the role read sees the status and
+ * the health. */
 static void keep_without_errors(struct buffer *out, struct slice state)
 {
     struct mp_reader rows = mp_reader_of(state);
@@ -50,7 +52,8 @@ static void keep_without_errors(struct buffer *out, struct slice state)
     uint32_t count;
     if (!mp_read_array(&rows, &count)) return;
     mp_write_array(out, count);
-    while (mp_skip(&rows, &row)) mp_write_masked(out, row, "error", "see the node's log");
+    while (mp_skip(&rows, &row))
+        mp_write_masked(out, row, "error", "see the node's log");
 }
 
 bool tasks_set_state(const struct worker *worker, struct slice state)
@@ -87,7 +90,9 @@ void tasks_add_problems(const struct workers *pool, struct health_report *report
             !mp_get_string(row, "name", &name) || !mp_get_string(row, "state", &state) ||
             !mp_get_string(row, "error", &error))
             continue;
-        health_report_add(report, "task", report->id, false, !slice_equal(state, slice_text("failed")),
-                          "had an error in task %.*s: %.*s", (int)name.size, name.data, (int)error.size, error.data);
+        health_report_add(report, "task", report->id, false,
+                          !slice_equal(state, slice_text("failed")),
+                          "had an error in task %.*s: %.*s", (int)name.size, name.data,
+                          (int)error.size, error.data);
     }
 }

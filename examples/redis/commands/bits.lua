@@ -1,27 +1,37 @@
--- Strings as arrays of bits. Bit 0 is the highest bit of the first byte. A write copies the whole string.
+-- Strings as arrays of bits. Bit 0 is the highest bit of the first byte. A write copies the whole
+-- string.
 local keyspace = require "keyspace"
 local parse = require "parse"
 local registry = require "registry"
 
-local command, query, fail, text_of = registry.command, registry.query, parse.fail, keyspace.text
+local command, query, fail, text_of =
+  registry.command, registry.query, parse.fail, keyspace.text
 
 local ONES = { [0] = 0 } -- the number of bits that are set in each byte
-for byte = 1, 255 do ONES[byte] = ONES[byte >> 1] + (byte & 1) end
+for byte = 1, 255 do
+  ONES[byte] = ONES[byte >> 1] + (byte & 1)
+end
 
 -- With a `width`, "#3" is the offset of the fourth field of that width.
 local function offset_of(text, width)
   local fields = width and text:match "^#(.*)"
   local offset = parse.to_integer(fields or text)
   if offset and fields then offset = offset * width end
-  if not offset or offset < 0 or offset >= 1 << 32 then fail "bit offset is not an integer or out of range" end
+  if not offset or offset < 0 or offset >= 1 << 32 then
+    fail "bit offset is not an integer or out of range"
+  end
   return offset
 end
 
-local function padded(text, size) return #text >= size and text or text .. ("\0"):rep(size - #text) end
+local function padded(text, size)
+  return #text >= size and text or text .. ("\0"):rep(size - #text)
+end
 
 local function read(text, offset, width)
   local number = 0
-  for bit = offset, offset + width - 1 do number = number << 1 | (text:byte(bit // 8 + 1) or 0) >> 7 - bit % 8 & 1 end
+  for bit = offset, offset + width - 1 do
+    number = number << 1 | (text:byte(bit // 8 + 1) or 0) >> 7 - bit % 8 & 1
+  end
   return number
 end
 
@@ -36,7 +46,9 @@ local function write(text, offset, width, number)
 end
 
 -- Returns how many bits one step of an index stands for.
-local function unit_of(word) return not word and 8 or ({ BYTE = 8, BIT = 1 })[word:upper()] or parse.syntax() end
+local function unit_of(word)
+  return not word and 8 or ({ BYTE = 8, BIT = 1 })[word:upper()] or parse.syntax()
+end
 
 -- Returns the offsets of the first and the last bit of a range.
 local function bits_between(text, start, stop, unit)
@@ -63,13 +75,20 @@ local function operations_of(args)
       local sign, width = args[i + 1]:match "^([iu])([1-9]%d?)$"
       width = tonumber(width or 65)
       if width > (sign == "i" and 64 or 63) then
-        fail "Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
+        fail(
+          "Invalid bitfield type. Use something like i16 u8. Note that u64 is not "
+            .. "supported but i64 is."
+        )
       end
       local offset = offset_of(args[i + 2], width)
       local number = word ~= "GET" and parse.integer(args[i + 3])
       if number then size = math.max(size, (offset + width + 7) // 8) end
       operations[#operations + 1] = {
-        adds = word == "INCRBY", signed = sign == "i", width = width, offset = offset, number = number,
+        adds = word == "INCRBY",
+        signed = sign == "i",
+        width = width,
+        offset = offset,
+        number = number,
         overflow = overflow,
       }
     end
@@ -90,7 +109,8 @@ local function value_after(field, old)
   local sum, rises = base + field.number, field.number >= 0
   if sum >= min and sum <= max and (sum >= base) == rises then return sum end
   if field.overflow == "WRAP" then return wrapped(field, sum) end
-  local seems_large = not field.adds and (not field.signed or max - sum < 0) -- as Redis' 64 bits wrap around
+  -- as Redis' 64 bits wrap around
+  local seems_large = not field.adds and (not field.signed or max - sum < 0)
   return field.overflow == "SAT" and ((rises or seems_large) and max or min)
 end
 
@@ -103,7 +123,9 @@ local function bitfield(state, args, database, writes)
   for i, field in ipairs(operations) do
     local old = wrapped(field, read(text, field.offset, field.width))
     local new = field.number and value_after(field, old)
-    if new and new ~= old then text, changes = write(text, field.offset, field.width, new), true end
+    if new and new ~= old then
+      text, changes = write(text, field.offset, field.width, new), true
+    end
     replies[i] = not field.number and old or new and (field.adds and new or old)
   end
   if changes then keyspace.update(state, database, args[1], text) end
@@ -120,14 +142,25 @@ query("BITCOUNT", -2, function(state, args, _, database)
   if start < 0 and stop < 0 and start > stop then return 0 end
   local first, last = bits_between(text, start, stop, unit_of(args[4]))
   if first > last then return 0 end
-  local ones = -ONES[read(text, first - first % 8, first % 8)] - ONES[read(text, last + 1, 7 - last % 8)]
-  for i = first // 8 + 1, last // 8 + 1 do ones = ones + ONES[text:byte(i)] end
+  local ones = -ONES[read(text, first - first % 8, first % 8)]
+    - ONES[read(text, last + 1, 7 - last % 8)]
+  for i = first // 8 + 1, last // 8 + 1 do
+    ones = ones + ONES[text:byte(i)]
+  end
   return ones
 end)
 
-command("BITFIELD", -2, function(state, args, _, database) return bitfield(state, args, database, true) end)
+command(
+  "BITFIELD",
+  -2,
+  function(state, args, _, database) return bitfield(state, args, database, true) end
+)
 
-query("BITFIELD_RO", -2, function(state, args, _, database) return bitfield(state, args, database, false) end)
+query(
+  "BITFIELD_RO",
+  -2,
+  function(state, args, _, database) return bitfield(state, args, database, false) end
+)
 
 local OPERATORS = {
   AND = function(a, b) return a & b end,
@@ -139,16 +172,22 @@ local OPERATORS = {
 command("BITOP", -4, function(state, args, _, database)
   local word, texts, size, words = args[1]:upper(), {}, 0, {}
   local operator = OPERATORS[word] or parse.syntax()
-  if word == "NOT" and args[4] then fail "BITOP NOT must be called with a single source key." end
+  if word == "NOT" and args[4] then
+    fail "BITOP NOT must be called with a single source key."
+  end
   for i = 3, #args do
     texts[i - 2] = text_of(state, database, args[i]) or ""
     size = math.max(size, #texts[i - 2])
   end
-  for i, text in ipairs(texts) do texts[i] = padded(text, size + 7) end
+  for i, text in ipairs(texts) do
+    texts[i] = padded(text, size + 7)
+  end
   for position = 1, size, 8 do
     local number = string.unpack("i8", texts[1], position)
     if word == "NOT" then number = operator(number) end
-    for i = 2, #texts do number = operator(number, (string.unpack("i8", texts[i], position))) end
+    for i = 2, #texts do
+      number = operator(number, (string.unpack("i8", texts[i], position)))
+    end
     words[#words + 1] = string.pack("i8", number)
   end
   return keyspace.store(state, database, args[2], table.concat(words):sub(1, size), size)
@@ -178,7 +217,8 @@ query("GETBIT", 3, function(state, args, _, database)
 end)
 
 command("SETBIT", 4, function(state, args, _, database)
-  local offset, bit = offset_of(args[2]), parse.between(args[3], 0, 1, "bit is not an integer or out of range")
+  local offset, bit =
+    offset_of(args[2]), parse.between(args[3], 0, 1, "bit is not an integer or out of range")
   local before = text_of(state, database, args[1]) or ""
   local text = write(padded(before, offset // 8 + 1), offset, 1, bit)
   if text ~= before then keyspace.update(state, database, args[1], text) end

@@ -1,5 +1,5 @@
--- Hashes: { hash = { field = text }, order = { field, ... } }. As in Redis, only a small hash keeps the `order` in
--- which its fields were added.
+-- Hashes: { hash = { field = text }, order = { field, ... } }. As in Redis, only a small hash keeps
+-- the `order` in which its fields were added.
 local keyspace = require "keyspace"
 local long_double = require "long_double"
 local parse = require "parse"
@@ -27,11 +27,17 @@ local function create(state, database, args)
     end
     fields[field] = args[i + 1]
   end
-  keyspace.put(state, database, args[1], { hash = fields, order = size <= SMALL and order or nil })
+  keyspace.put(
+    state,
+    database,
+    args[1],
+    { hash = fields, order = size <= SMALL and order or nil }
+  )
   return size
 end
 
--- `args` has the key, then fields and their values. `fields` and `hash` are from `find`. Returns how many are new.
+-- `args` has the key, then fields and their values. `fields` and `hash` are from `find`. Returns
+-- how many are new.
 local function set_found(state, database, args, fields, hash)
   if not fields then return create(state, database, args) end
   local added, order, size = 0, nil, nil
@@ -43,7 +49,9 @@ local function set_found(state, database, args, fields, hash)
         size = order and #order
       end
       added = added + 1
-      if order and size + added > SMALL then hash.order, order = nil, nil end
+      if order and size + added > SMALL then
+        hash.order, order = nil, nil
+      end
       if order then order[size + added] = field end
     end
     fields[field] = args[i + 1]
@@ -65,13 +73,17 @@ local function all(state, database, name)
   local names = in_order(fields, hash)
   if names then return names, fields end
   names = {}
-  for field in pairs(fields) do names[#names + 1] = field end
+  for field in pairs(fields) do
+    names[#names + 1] = field
+  end
   return names, fields
 end
 
 local function with_values(names, fields)
   local list = {}
-  for i = 1, #names do list[2 * i - 1], list[2 * i] = names[i], fields[names[i]] end
+  for i = 1, #names do
+    list[2 * i - 1], list[2 * i] = names[i], fields[names[i]]
+  end
   return list
 end
 
@@ -96,16 +108,29 @@ command("HDEL", -3, function(state, args, _, database)
   return deleted
 end)
 
-query("HEXISTS", 3, function(state, args, _, database) return get(state, database, args[1], args[2]) and 1 or 0 end)
+query(
+  "HEXISTS",
+  3,
+  function(state, args, _, database) return get(state, database, args[1], args[2]) and 1 or 0 end
+)
 
-query("HGET", 3, function(state, args, _, database) return get(state, database, args[1], args[2]) end)
+query(
+  "HGET",
+  3,
+  function(state, args, _, database) return get(state, database, args[1], args[2]) end
+)
 
-query("HGETALL", 2, function(state, args, _, database) return { map = with_values(all(state, database, args[1])) } end)
+query(
+  "HGETALL",
+  2,
+  function(state, args, _, database) return { map = with_values(all(state, database, args[1])) } end
+)
 
 command("HINCRBY", 4, function(state, args, _, database)
   local amount, fields, hash = parse.integer(args[3]), find(state, database, args[1], "hash")
   local old = fields and fields[args[2]]
-  local sum = old and parse.sum(parse.integer(old, "hash value is not an integer"), amount) or amount
+  local sum = old and parse.sum(parse.integer(old, "hash value is not an integer"), amount)
+    or amount
   set_found(state, database, { args[1], args[2], sum .. "" }, fields, hash)
   return sum
 end)
@@ -113,7 +138,8 @@ end)
 command("HINCRBYFLOAT", 4, function(state, args, _, database)
   local amount = long_double.read(args[3]) or fail "value is not a valid float"
   if amount.infinite then fail "value is NaN or Infinity" end
-  local old = long_double.read(get(state, database, args[1], args[2]) or "0") or fail "hash value is not a float"
+  local old = long_double.read(get(state, database, args[1], args[2]) or "0")
+    or fail "hash value is not a float"
   local sum = long_double.sum(old, amount)
   set(state, database, { args[1], args[2], sum })
   return sum
@@ -125,7 +151,9 @@ query("HLEN", 2, keyspace.counter "hash")
 
 query("HMGET", -3, function(state, args, _, database)
   local fields, values = find(state, database, args[1], "hash"), {}
-  for i = 2, #args do values[i - 1] = fields and fields[args[i]] or false end
+  for i = 2, #args do
+    values[i - 1] = fields and fields[args[i]] or false
+  end
   return values
 end)
 
@@ -137,7 +165,9 @@ end)
 
 query("HRANDFIELD", -2, function(state, args, _, database)
   local size, shows_values = 1, false
-  if args[2] then size, shows_values = parse.sample(args, "WITHVALUES") end
+  if args[2] then
+    size, shows_values = parse.sample(args, "WITHVALUES")
+  end
   local fields = find(state, database, args[1], "hash")
   local names = fields and keyspace.sample(fields, size) or {}
   if not args[2] then return names[1] end
@@ -151,14 +181,24 @@ command("HSET", -4, function(state, args, _, database)
   return set(state, database, args)
 end)
 
-command("HSETNX", 4, function(state, args, _, database)
-  return get(state, database, args[1], args[2]) and 0 or set(state, database, args)
-end)
+command(
+  "HSETNX",
+  4,
+  function(state, args, _, database)
+    return get(state, database, args[1], args[2]) and 0 or set(state, database, args)
+  end
+)
 
-query("HSTRLEN", 3, function(state, args, _, database) return #(get(state, database, args[1], args[2]) or "") end)
+query(
+  "HSTRLEN",
+  3,
+  function(state, args, _, database) return #(get(state, database, args[1], args[2]) or "") end
+)
 
 query("HVALS", 2, function(state, args, _, database)
   local list, fields = all(state, database, args[1])
-  for i = 1, #list do list[i] = fields[list[i]] end
+  for i = 1, #list do
+    list[i] = fields[list[i]]
+  end
   return list
 end)

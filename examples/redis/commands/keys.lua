@@ -8,9 +8,13 @@ local scanning = require "scanning"
 local command, query, fail, OK = registry.command, registry.query, parse.fail, keyspace.OK
 local keys_of, put, DATABASES = keyspace.of, keyspace.put, keyspace.DATABASES
 
-local function int32(text, message) return parse.between(text, -(1 << 31), (1 << 31) - 1, message) end
+local function int32(text, message)
+  return parse.between(text, -(1 << 31), (1 << 31) - 1, message)
+end
 
-local function check_database(number) return DATABASES[number] and number or fail "DB index is out of range" end
+local function check_database(number)
+  return DATABASES[number] and number or fail "DB index is out of range"
+end
 
 local function check_different(same)
   if same then fail "source and destination objects are the same" end
@@ -51,7 +55,9 @@ local function expirer(name, unit, relative)
   return function(state, args, ctx, database)
     local only = {}
     for i = 3, #args do
-      if not CONDITIONS[args[i]:upper()] then fail("Unsupported option " .. parse.shown(args[i])) end
+      if not CONDITIONS[args[i]:upper()] then
+        fail("Unsupported option " .. parse.shown(args[i]))
+      end
       only[args[i]:upper()] = true
     end
     if only.NX and (only.XX or only.GT or only.LT) then
@@ -83,7 +89,9 @@ local function flush(state, args, first, last)
   local mode = args[1] and args[1]:upper()
   if args[2] or mode and mode ~= "SYNC" and mode ~= "ASYNC" then parse.syntax() end
   local moves = {}
-  for database = first, last do state[DATABASES[database]], moves[database] = {}, false end
+  for database = first, last do
+    state[DATABASES[database]], moves[database] = {}, false
+  end
   blocking.moved(state, moves)
   return OK
 end
@@ -95,7 +103,8 @@ local function rename(state, args, database, replaces)
   return transfer(state, database, args[1], database, args[2])
 end
 
-local TABLE_BYTES, ITEM_BYTES = 224, 72 -- about what state_bytes counts for a table, and for each of its keys
+-- about what state_bytes counts for a table, and for each of its keys
+local TABLE_BYTES, ITEM_BYTES = 224, 72
 local SAMPLES, WHOLE = 5, 16 -- of a table with more than WHOLE keys, only some items are measured
 
 -- Estimates the memory of a value from so many items of each of its tables; 0 means all.
@@ -103,7 +112,8 @@ local function bytes_of(value, samples)
   if type(value) ~= "table" then return type(value) == "string" and #value or 0 end
   local size, bytes, measured = count(value), 0, 0
   for name, item in range(value, { limit = size > WHOLE and samples > 0 and samples or nil }) do
-    bytes, measured = bytes + ITEM_BYTES + bytes_of(name, samples) + bytes_of(item, samples), measured + 1
+    bytes, measured =
+      bytes + ITEM_BYTES + bytes_of(name, samples) + bytes_of(item, samples), measured + 1
   end
   return TABLE_BYTES + bytes * size // math.max(measured, 1)
 end
@@ -123,7 +133,11 @@ command("COPY", -3, function(state, args, _, database)
     end
   end
   check_different(target == database and args[1] == args[2])
-  if not keys_of(state, database)[args[1]] or keys_of(state, target)[args[2]] and not replaces then return 0 end
+  if
+    not keys_of(state, database)[args[1]] or keys_of(state, target)[args[2]] and not replaces
+  then
+    return 0
+  end
   return transfer(state, database, args[1], target, args[2], true)
 end)
 
@@ -141,7 +155,11 @@ query("EXPIRETIME", 2, time_to_live(1000))
 
 command("FLUSHALL", -1, function(state, args) return flush(state, args, 0, #DATABASES) end)
 
-command("FLUSHDB", -1, function(state, args, _, database) return flush(state, args, database, database) end)
+command(
+  "FLUSHDB",
+  -1,
+  function(state, args, _, database) return flush(state, args, database, database) end
+)
 
 query("KEYS", 2, function(state, args, _, database)
   local matches, prefix = scanning.matcher(args[1])
@@ -152,15 +170,29 @@ query("KEYS", 2, function(state, args, _, database)
   return names
 end)
 
-query("MEMORY", -2, registry.subcommands("MEMORY", { USAGE = { -3, function(state, args, _, database)
-  local samples = SAMPLES
-  for i = 3, #args, 2 do
-    samples = args[i]:upper() == "SAMPLES" and parse.integer(args[i + 1] or parse.syntax()) or parse.syntax()
-    if samples < 0 then parse.syntax() end
-  end
-  local value = keys_of(state, database)[args[2]]
-  return value and ITEM_BYTES + #args[2] + bytes_of(value, samples)
-end } }))
+query(
+  "MEMORY",
+  -2,
+  registry.subcommands(
+    "MEMORY",
+    {
+      USAGE = {
+        -3,
+        function(state, args, _, database)
+          local samples = SAMPLES
+          for i = 3, #args, 2 do
+            samples = args[i]:upper() == "SAMPLES"
+                and parse.integer(args[i + 1] or parse.syntax())
+              or parse.syntax()
+            if samples < 0 then parse.syntax() end
+          end
+          local value = keys_of(state, database)[args[2]]
+          return value and ITEM_BYTES + #args[2] + bytes_of(value, samples)
+        end,
+      },
+    }
+  )
+)
 
 command("MOVE", 3, function(state, args, _, database)
   local name, target = args[1], check_database(int32(args[2]))
@@ -183,32 +215,45 @@ query("PEXPIRETIME", 2, time_to_live(1))
 
 query("PTTL", 2, time_to_live(1, true))
 
-query("RANDOMKEY", 1, function(state, _, _, database) return keyspace.sample(keys_of(state, database), 1)[1] end)
+query(
+  "RANDOMKEY",
+  1,
+  function(state, _, _, database) return keyspace.sample(keys_of(state, database), 1)[1] end
+)
 
 command("RENAME", 3, function(state, args, _, database)
   rename(state, args, database, true)
   return OK
 end)
 
-command("RENAMENX", 3, function(state, args, _, database) return rename(state, args, database, false) end)
+command(
+  "RENAMENX",
+  3,
+  function(state, args, _, database) return rename(state, args, database, false) end
+)
 
 command("SCAN", -2, function(state, args, ctx, database)
   scanning.check_cursor(args[1])
   local keys, options, found = keys_of(state, database), scanning.options(args, 1), {}
   local cursor, names = scanning.page(state, ctx, keys, options)
   for _, name in ipairs(names) do
-    if not options.type or keyspace.type(keys[name]) == options.type then found[#found + 1] = name end
+    if not options.type or keyspace.type(keys[name]) == options.type then
+      found[#found + 1] = name
+    end
   end
   return { cursor, found }
 end)
 
 command("SWAPDB", 3, function(state, args)
-  local a, b = int32(args[1], "invalid first DB index"), int32(args[2], "invalid second DB index")
+  local a, b =
+    int32(args[1], "invalid first DB index"), int32(args[2], "invalid second DB index")
   if check_database(a) == check_database(b) then return OK end
   local first, second, watched = keys_of(state, a), keys_of(state, b), state.watched
   for watch_key in pairs(watched or {}) do
     local database, name = unkey(watch_key)
-    if (database == a or database == b) and (first[name] or second[name]) then watched[watch_key] = nil end
+    if (database == a or database == b) and (first[name] or second[name]) then
+      watched[watch_key] = nil
+    end
   end
   state[DATABASES[a]], state[DATABASES[b]] = nil, nil
   state[DATABASES[a]], state[DATABASES[b]] = second, first
@@ -220,8 +265,12 @@ query("TOUCH", -2, exists)
 
 query("TTL", 2, time_to_live(1000, true))
 
-query("TYPE", 2, function(state, args, _, database)
-  return { ok = keyspace.type(keys_of(state, database)[args[1]]) }
-end)
+query(
+  "TYPE",
+  2,
+  function(state, args, _, database)
+    return { ok = keyspace.type(keys_of(state, database)[args[1]]) }
+  end
+)
 
 command("UNLINK", -2, delete)

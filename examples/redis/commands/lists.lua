@@ -1,5 +1,6 @@
--- Lists: { list = { [slot] = text } }. Slots are integers in the order of the list, and may have gaps: at() finds the
--- nth item in O(log n). A side is 1 for the left end and -1 for the right, as at() counts.
+-- Lists: { list = { [slot] = text } }. Slots are integers in the order of the list, and may have
+-- gaps: at() finds the nth item in O(log n). A side is 1 for the left end and -1 for the right, as
+-- at() counts.
 local blocking = require "blocking"
 local keyspace = require "keyspace"
 local parse = require "parse"
@@ -8,7 +9,8 @@ local registry = require "registry"
 local command, query, fail, OK = registry.command, registry.query, parse.fail, keyspace.OK
 local find, changed, at, count = keyspace.find, keyspace.changed, at, count
 
-local MIDDLE = 1 << 48 -- far from 1: the keys 1..n of a table are an array, whose first item is costly to remove
+-- far from 1: the keys 1..n of a table are an array, whose first item is costly to remove
+local MIDDLE = 1 << 48
 local LEFT, RIGHT = 1, -1
 local SIDES = { LEFT = LEFT, RIGHT = RIGHT }
 local EMPTY = { list = {} }
@@ -33,7 +35,9 @@ local function pusher(side, creates)
     if not (list or creates) then return 0 end
     local slot = list and at(list, side) or MIDDLE
     list = list or keyspace.create(state, database, args[1], "list", EMPTY)
-    for i = 2, #args do list[slot - side * (i - 1)] = args[i] end
+    for i = 2, #args do
+      list[slot - side * (i - 1)] = args[i]
+    end
     changed(state, database, args[1])
     return count(list)
   end
@@ -48,7 +52,9 @@ end
 -- Takes one text, or a list of at most `limit`.
 local function pop(state, database, name, list, side, limit)
   local taken = limit and {} or take(list, side)
-  for i = 1, limit and math.min(limit, count(list)) or 0 do taken[i] = take(list, side) end
+  for i = 1, limit and math.min(limit, count(list)) or 0 do
+    taken[i] = take(list, side)
+  end
   if limit ~= 0 then changed(state, database, name, list) end
   return taken
 end
@@ -73,7 +79,8 @@ end
 local function move(state, database, args, from, to)
   local source = find(state, database, args[1], "list")
   if not source then return nil end
-  local target = find(state, database, args[2], "list") or keyspace.create(state, database, args[2], "list", EMPTY)
+  local target = find(state, database, args[2], "list")
+    or keyspace.create(state, database, args[2], "list", EMPTY)
   local text = take(source, from)
   target[(at(target, to) or MIDDLE) - to] = text
   changed(state, database, args[2])
@@ -91,12 +98,25 @@ end
 
 local function pop_or_wait(state, database, names, side, limit, timeout_ms)
   return pop_first(state, database, names, side, limit)
-    or blocking.wait({ database = database, names = names, kind = "list", side = side, limit = limit }, timeout_ms)
+    or blocking.wait(
+      { database = database, names = names, kind = "list", side = side, limit = limit },
+      timeout_ms
+    )
 end
 
 local function move_or_wait(state, database, args, side, to, timeout_ms)
-  return move(state, database, args, side, to) or blocking.wait(
-    { database = database, names = { args[1] }, kind = "list", side = side, target = args[2], to = to }, timeout_ms)
+  return move(state, database, args, side, to)
+    or blocking.wait(
+      {
+        database = database,
+        names = { args[1] },
+        kind = "list",
+        side = side,
+        target = args[2],
+        to = to,
+      },
+      timeout_ms
+    )
 end
 
 local function blocking_popper(side)
@@ -134,18 +154,33 @@ end
 local function give_back(state, loan)
   local value, args = keyspace.of(state, loan.database)[loan.name], { loan.name }
   if value and not value.list or loan.target and not recall(state, loan) then return false end
-  for i = #loan.texts, 1, -1 do args[#args + 1] = loan.texts[i] end
+  for i = #loan.texts, 1, -1 do
+    args[#args + 1] = loan.texts[i]
+  end
   pusher(loan.side, true)(state, args, nil, loan.database)
   return true
 end
 
-blocking.kinds.list = { take = take_for, give_back = give_back } -- check: ignore (only while the app loads)
+-- check: ignore (only while the app loads)
+blocking.kinds.list = { take = take_for, give_back = give_back }
 
 -- ---- the commands ----
 
-command("BLMOVE", 6, function(state, args, _, database)
-  return move_or_wait(state, database, args, side_of(args[3]), side_of(args[4]), parse.timeout(args[5]))
-end, BLOCKS)
+command(
+  "BLMOVE",
+  6,
+  function(state, args, _, database)
+    return move_or_wait(
+      state,
+      database,
+      args,
+      side_of(args[3]),
+      side_of(args[4]),
+      parse.timeout(args[5])
+    )
+  end,
+  BLOCKS
+)
 
 command("BLMPOP", -5, function(state, args, _, database)
   local names, side, limit = parse.multiple_pop(args, 2, SIDES)
@@ -156,9 +191,14 @@ command("BLPOP", -3, blocking_popper(LEFT), BLOCKS)
 
 command("BRPOP", -3, blocking_popper(RIGHT), BLOCKS)
 
-command("BRPOPLPUSH", 4, function(state, args, _, database)
-  return move_or_wait(state, database, args, RIGHT, LEFT, parse.timeout(args[3]))
-end, BLOCKS)
+command(
+  "BRPOPLPUSH",
+  4,
+  function(state, args, _, database)
+    return move_or_wait(state, database, args, RIGHT, LEFT, parse.timeout(args[3]))
+  end,
+  BLOCKS
+)
 
 query("LINDEX", 3, function(state, args, _, database)
   local list = find(state, database, args[1], "list")
@@ -174,7 +214,8 @@ command("LINSERT", 5, function(state, args, _, database)
   for slot, text in pairs(list) do
     if text == args[3] then
       local carried = args[4]
-      for following = slot + step, step * math.maxinteger, step do -- the neighbours move up to the next gap
+      for following = slot + step, step * math.maxinteger, step do
+        -- the neighbours move up to the next gap
         list[following], carried = carried, list[following]
         if not carried then break end
       end
@@ -187,13 +228,21 @@ end)
 
 query("LLEN", 2, keyspace.counter "list")
 
-command("LMOVE", 5, function(state, args, _, database)
-  return move(state, database, args, side_of(args[3]), side_of(args[4]))
-end)
+command(
+  "LMOVE",
+  5,
+  function(state, args, _, database)
+    return move(state, database, args, side_of(args[3]), side_of(args[4]))
+  end
+)
 
-command("LMPOP", -4, function(state, args, _, database)
-  return pop_first(state, database, parse.multiple_pop(args, 1, SIDES)) or keyspace.NONE
-end)
+command(
+  "LMPOP",
+  -4,
+  function(state, args, _, database)
+    return pop_first(state, database, parse.multiple_pop(args, 1, SIDES)) or keyspace.NONE
+  end
+)
 
 command("LPOP", -2, popper("lpop", LEFT))
 
@@ -204,8 +253,10 @@ query("LPOS", -3, function(state, args, _, database)
     if word == "RANK" then
       nth = parse.signed(value)
       if nth == 0 then
-        fail("RANK can't be zero: use 1 to start from the first match, 2 from the second ... "
-          .. "or use negative to start from the end of the list")
+        fail(
+          "RANK can't be zero: use 1 to start from the first match, 2 from the second ... "
+            .. "or use negative to start from the end of the list"
+        )
       end
     elseif word == "COUNT" then
       limit = parse.at_least(value, 0, "COUNT can't be negative")
@@ -215,7 +266,8 @@ query("LPOS", -3, function(state, args, _, database)
       parse.syntax()
     end
   end
-  local list, found, seen, skips = find(state, database, args[1], "list"), {}, 0, math.abs(nth) - 1
+  local list, found, seen, skips =
+    find(state, database, args[1], "list"), {}, 0, math.abs(nth) - 1
   for _, text in from_side(list or found, nth > 0 and LEFT or RIGHT) do
     seen = seen + 1
     if text == args[2] and skips > 0 then
@@ -272,15 +324,23 @@ command("LTRIM", 4, function(state, args, _, database)
   local list = find(state, database, args[1], "list")
   if not list then return OK end
   local first, size = parse.span(start, stop, count(list))
-  for _ = 2, first do take(list, LEFT) end
-  for _ = size + 1, count(list) do take(list, RIGHT) end
+  for _ = 2, first do
+    take(list, LEFT)
+  end
+  for _ = size + 1, count(list) do
+    take(list, RIGHT)
+  end
   changed(state, database, args[1], list)
   return OK
 end)
 
 command("RPOP", -2, popper("rpop", RIGHT))
 
-command("RPOPLPUSH", 3, function(state, args, _, database) return move(state, database, args, RIGHT, LEFT) end)
+command(
+  "RPOPLPUSH",
+  3,
+  function(state, args, _, database) return move(state, database, args, RIGHT, LEFT) end
+)
 
 command("RPUSH", -3, pusher(RIGHT, true))
 

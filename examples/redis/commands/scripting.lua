@@ -1,8 +1,9 @@
 -- EVAL, FCALL and the commands that keep their code. script_calls.lua has what the code sees.
 --
--- state.scripts maps a SHA-1 to { text, writes }. state.functions has `libraries`, which maps a name to { text,
--- functions }, and `owners`, which maps the name of a function, in lower case, to that of its library. Nothing stays in
--- memory between calls, so FCALL runs its library's text again to get the function.
+-- state.scripts maps a SHA-1 to { text, writes }. state.functions has `libraries`, which maps a
+-- name to { text, functions }, and `owners`, which maps the name of a function, in lower case, to
+-- that of its library. Nothing stays in memory between calls, so FCALL runs its library's text
+-- again to get the function.
 local calls = require "script_calls"
 local keyspace = require "keyspace"
 local lua51 = require "moonclave.lua51"
@@ -15,9 +16,12 @@ local fail, raise = parse.fail, calls.raise
 local NO_SCRIPT, RUNS_SCRIPT = { noscript = true }, { noscript = true, dispatches = true }
 local FLAGS = { "no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys" }
 local IS_FLAG = {}
-for _, flag in ipairs(FLAGS) do IS_FLAG[flag] = true end
-local BAD_NAME =
-  "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long"
+for _, flag in ipairs(FLAGS) do
+  IS_FLAG[flag] = true
+end
+local BAD_NAME = "Library names can only contain letters, numbers, "
+  .. "or underscores(_) and must be at "
+  .. "least one character long"
 
 -- Returns the keys and the other arguments, which follow args[2].
 local function split(args, message)
@@ -29,12 +33,22 @@ end
 
 -- `writes` is true or false if the code has flags, and nil if it has none.
 local function run_of(state, ctx, database, read_only, writes)
-  if read_only and writes then fail "Can not execute a script with write flag using *_ro command." end
+  if read_only and writes then
+    fail "Can not execute a script with write flag using *_ro command."
+  end
   local denied = ctx.denied
   read_only = read_only or writes == false
-  return { state = state, ctx = ctx, database = database, resp = 2,
-    read_only = read_only, denied = denied, checked = read_only or denied ~= nil,
-    globals = calls.globals, name = "@user_script" }
+  return {
+    state = state,
+    ctx = ctx,
+    database = database,
+    resp = 2,
+    read_only = read_only,
+    denied = denied,
+    checked = read_only or denied ~= nil,
+    globals = calls.globals,
+    name = "@user_script",
+  }
 end
 
 -- ---- scripts ----
@@ -67,11 +81,14 @@ end
 
 local function evaluator(by_sha, read_only)
   return function(state, args, ctx, database)
-    if by_sha and #args[1] ~= 40 then fail("No matching script. Please use EVAL.", "NOSCRIPT") end
+    if by_sha and #args[1] ~= 40 then
+      fail("No matching script. Please use EVAL.", "NOSCRIPT")
+    end
     local keys, others = split(args)
     local sha = by_sha and args[1]:lower() or store_script(state, args[1])
     local scripts = state.scripts
-    local script = scripts and scripts[sha] or fail("No matching script. Please use EVAL.", "NOSCRIPT")
+    local script = scripts and scripts[sha]
+      or fail("No matching script. Please use EVAL.", "NOSCRIPT")
     local run = run_of(state, ctx, database, read_only, script.writes)
     run.variables = { KEYS = keys, ARGV = others }
     return calls.run(run, sha, script)
@@ -82,10 +99,13 @@ end
 
 local function described(fields)
   if type(fields) ~= "table" then
-    raise("calling redis.register_function with a single argument is only applicable to Lua table "
-      .. "(representing named arguments).")
+    raise(
+      "calling redis.register_function with a single argument is only applicable to Lua table "
+        .. "(representing named arguments)."
+    )
   end
-  local kinds = { function_name = "string", description = "string", callback = "function", flags = "table" }
+  local kinds =
+    { function_name = "string", description = "string", callback = "function", flags = "table" }
   for _, field in ipairs(lua51.keys(fields)) do
     local kind = kinds[field] or raise "unknown argument given to redis.register_function"
     if field == "flags" and type(fields.flags) ~= kind then
@@ -96,19 +116,30 @@ local function described(fields)
     end
   end
   local flags = {}
-  for _, flag in ipairs(fields.flags or {}) do flags[IS_FLAG[flag] and flag or raise "unknown flag given"] = true end
-  return fields.function_name or raise "redis.register_function must get a function name argument",
-    fields.callback or raise "redis.register_function must get a callback argument", flags, fields.description
+  for _, flag in ipairs(fields.flags or {}) do
+    flags[IS_FLAG[flag] and flag or raise "unknown flag given"] = true
+  end
+  return fields.function_name
+    or raise "redis.register_function must get a function name argument",
+    fields.callback or raise "redis.register_function must get a callback argument",
+    flags,
+    fields.description
 end
 
 function calls.loading.register_function(run, ...)
   local size, name, callback = select("#", ...), ...
   local flags, description = {}, nil
-  if not run.callbacks then raise "redis.register_function can only be called on FUNCTION LOAD command" end
+  if not run.callbacks then
+    raise "redis.register_function can only be called on FUNCTION LOAD command"
+  end
   if size < 1 or size > 2 then raise "wrong number of arguments to redis.register_function" end
-  if size == 1 then name, callback, flags, description = described(name) end
+  if size == 1 then
+    name, callback, flags, description = described(name)
+  end
   name = calls.text(name) or raise "first argument to redis.register_function must be a string"
-  if type(callback) ~= "function" then raise "second argument to redis.register_function must be a function" end
+  if type(callback) ~= "function" then
+    raise "second argument to redis.register_function must be a function"
+  end
   if not name:find "^[%w_]+$" then raise(BAD_NAME) end
   if run.callbacks[name:lower()] then raise "Function already exists in the library" end
   run.callbacks[name:lower()] = callback
@@ -117,7 +148,8 @@ end
 
 local LOADING = lua51.globals({ redis = calls.loading }, true)
 
--- Runs a library's text. Returns its callbacks and their descriptions, by their names in lower case.
+-- Runs a library's text. Returns its callbacks and their descriptions, by their names in lower
+-- case.
 local function open_library(code)
   local run = { globals = LOADING, name = "@user_function", callbacks = {}, functions = {} }
   local done, problem = lua51.call(run, code)
@@ -143,7 +175,9 @@ end
 local function functions_of(state) return state.functions or { libraries = {}, owners = {} } end
 
 local function remove_library(all, name)
-  for lower in pairs(all.libraries[name].functions) do all.owners[lower] = nil end
+  for lower in pairs(all.libraries[name].functions) do
+    all.owners[lower] = nil
+  end
   all.libraries[name] = nil
 end
 
@@ -151,9 +185,16 @@ local function caller(read_only)
   return function(state, args, ctx, database)
     local all, lower = functions_of(state), args[1]:lower()
     local library = all.libraries[all.owners[lower] or fail "Function not found"]
-    local about, keys, others = library.functions[lower], split(args, "Bad number of keys provided")
+    local about, keys, others =
+      library.functions[lower], split(args, "Bad number of keys provided")
     local run = run_of(state, ctx, database, read_only, not about.flags["no-writes"])
-    return calls.run(run, about.name, open_library(library)[lower] or fail "Function not found", keys, others)
+    return calls.run(
+      run,
+      about.name,
+      open_library(library)[lower] or fail "Function not found",
+      keys,
+      others
+    )
   end
 end
 
@@ -169,16 +210,22 @@ local function flusher(field, message)
   end
 end
 
--- A script ends by itself, at the latest when its budget is spent, and no other command runs meanwhile.
+-- A script ends by itself, at the latest when its budget is spent, and no other command runs
+-- meanwhile.
 local KILL = { 2, function() fail("No scripts in execution right now.", "NOTBUSY") end }
 
 local SCRIPT = { KILL = KILL }
 
-SCRIPT.EXISTS = { -3, function(state, args)
-  local found = {}
-  for i = 2, #args do found[i - 1] = state.scripts and state.scripts[args[i]:lower()] and 1 or 0 end
-  return found
-end }
+SCRIPT.EXISTS = {
+  -3,
+  function(state, args)
+    local found = {}
+    for i = 2, #args do
+      found[i - 1] = state.scripts and state.scripts[args[i]:lower()] and 1 or 0
+    end
+    return found
+  end,
+}
 
 SCRIPT.FLUSH = { -2, flusher("scripts", "SCRIPT FLUSH only support SYNC|ASYNC option") }
 
@@ -186,11 +233,14 @@ SCRIPT.LOAD = { 3, function(state, args) return store_script(state, args[2]) end
 
 local FUNCTION = { KILL = KILL }
 
-FUNCTION.DELETE = { 3, function(state, args)
-  if not functions_of(state).libraries[args[2]] then fail "Library not found" end
-  remove_library(state.functions, args[2])
-  return keyspace.OK
-end }
+FUNCTION.DELETE = {
+  3,
+  function(state, args)
+    if not functions_of(state).libraries[args[2]] then fail "Library not found" end
+    remove_library(state.functions, args[2])
+    return keyspace.OK
+  end,
+}
 
 FUNCTION.FLUSH = { -2, flusher("functions", "FUNCTION FLUSH only supports SYNC|ASYNC option") }
 
@@ -198,58 +248,87 @@ local function describe_library(name, library, with_code)
   local functions = {}
   for _, about in pairs(library.functions) do
     local flags = {}
-    for _, flag in ipairs(FLAGS) do flags[#flags + 1] = about.flags[flag] and { ok = flag } end
-    functions[#functions + 1] =
-      { map = { "name", about.name, "description", about.description or false, "flags", { set = flags } } }
+    for _, flag in ipairs(FLAGS) do
+      flags[#flags + 1] = about.flags[flag] and { ok = flag }
+    end
+    functions[#functions + 1] = {
+      map = {
+        "name",
+        about.name,
+        "description",
+        about.description or false,
+        "flags",
+        { set = flags },
+      },
+    }
   end
   local fields = { "library_name", name, "engine", "LUA", "functions", functions }
-  if with_code then fields[7], fields[8] = "library_code", library.text end
+  if with_code then
+    fields[7], fields[8] = "library_code", library.text
+  end
   return { map = fields }
 end
 
-FUNCTION.LIST = { -2, function(state, args)
-  local list, at, with_code, pattern = {}, 2, false, nil
-  while args[at] do
-    if not with_code and args[at]:upper() == "WITHCODE" then
-      with_code, at = true, at + 1
-    elseif not pattern and args[at]:upper() == "LIBRARYNAME" then
-      pattern, at = args[at + 1] or fail "library name argument was not given", at + 2
-    else
-      fail("Unknown argument " .. parse.shown(args[at]))
+FUNCTION.LIST = {
+  -2,
+  function(state, args)
+    local list, at, with_code, pattern = {}, 2, false, nil
+    while args[at] do
+      if not with_code and args[at]:upper() == "WITHCODE" then
+        with_code, at = true, at + 1
+      elseif not pattern and args[at]:upper() == "LIBRARYNAME" then
+        pattern, at = args[at + 1] or fail "library name argument was not given", at + 2
+      else
+        fail("Unknown argument " .. parse.shown(args[at]))
+      end
     end
-  end
-  local matches = scanning.matcher((pattern or "*"):lower())
-  for name, library in pairs(functions_of(state).libraries) do
-    if matches(name:lower()) then list[#list + 1] = describe_library(name, library, with_code) end
-  end
-  return list
-end }
+    local matches = scanning.matcher((pattern or "*"):lower())
+    for name, library in pairs(functions_of(state).libraries) do
+      if matches(name:lower()) then
+        list[#list + 1] = describe_library(name, library, with_code)
+      end
+    end
+    return list
+  end,
+}
 
-FUNCTION.LOAD = { -3, function(state, args)
-  for i = 2, #args - 1 do
-    if args[i]:upper() ~= "REPLACE" then fail("Unknown option given: " .. parse.shown(args[i])) end
-  end
-  local text, all = args[#args], functions_of(state)
-  local name = library_name(text)
-  if all.libraries[name] and #args == 2 then fail(("Library '%s' already exists"):format(name)) end
-  local problem = lua51.check(text, "@user_function")
-  if problem then fail("Error compiling function: " .. problem) end
-  local _, functions = open_library(text)
-  if not next(functions) then fail "No functions registered" end
-  for lower, about in pairs(functions) do
-    if (all.owners[lower] or name) ~= name then fail(("Function %s already exists"):format(about.name)) end
-  end
-  if all.libraries[name] then remove_library(all, name) end
-  all.libraries[name] = { text = text, functions = functions }
-  for lower in pairs(functions) do all.owners[lower] = name end
-  state.functions = all
-  return name
-end }
+FUNCTION.LOAD = {
+  -3,
+  function(state, args)
+    for i = 2, #args - 1 do
+      if args[i]:upper() ~= "REPLACE" then
+        fail("Unknown option given: " .. parse.shown(args[i]))
+      end
+    end
+    local text, all = args[#args], functions_of(state)
+    local name = library_name(text)
+    if all.libraries[name] and #args == 2 then
+      fail(("Library '%s' already exists"):format(name))
+    end
+    local problem = lua51.check(text, "@user_function")
+    if problem then fail("Error compiling function: " .. problem) end
+    local _, functions = open_library(text)
+    if not next(functions) then fail "No functions registered" end
+    for lower, about in pairs(functions) do
+      if (all.owners[lower] or name) ~= name then
+        fail(("Function %s already exists"):format(about.name))
+      end
+    end
+    if all.libraries[name] then remove_library(all, name) end
+    all.libraries[name] = { text = text, functions = functions }
+    for lower in pairs(functions) do
+      all.owners[lower] = name
+    end
+    state.functions = all
+    return name
+  end,
+}
 
 -- ---- commands ----
 
 registry.command("EVAL", -3, evaluator(false, false), RUNS_SCRIPT)
-registry.command("EVAL_RO", -3, evaluator(false, true), RUNS_SCRIPT) -- a command, because it stores its script
+-- a command, because it stores its script
+registry.command("EVAL_RO", -3, evaluator(false, true), RUNS_SCRIPT)
 registry.command("EVALSHA", -3, evaluator(true, false), RUNS_SCRIPT)
 registry.query("EVALSHA_RO", -3, evaluator(true, true), RUNS_SCRIPT)
 registry.command("FCALL", -3, caller(false), RUNS_SCRIPT)

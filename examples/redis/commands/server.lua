@@ -1,4 +1,5 @@
--- Commands without keys. The Redis port itself answers those about the connection, such as HELLO and SUBSCRIBE.
+-- Commands without keys. The Redis port itself answers those about the connection, such as HELLO
+-- and SUBSCRIBE.
 local parse = require "parse"
 local registry = require "registry"
 
@@ -14,6 +15,8 @@ registry.command("PUBLISH", 3, function(_, args, ctx)
   return { receivers = args[1] }
 end)
 
-registry.query("TIME", 1, function(_, _, ctx)
-  return { tostring(ctx.time // 1000), tostring(ctx.time % 1000 * 1000) }
-end)
+registry.query(
+  "TIME",
+  1,
+  function(_, _, ctx) return { tostring(ctx.time // 1000), tostring(ctx.time % 1000 * 1000) } end
+)

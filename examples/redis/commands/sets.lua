@@ -12,7 +12,8 @@ local EMPTY, NOTHING = { set = {} }, {}
 
 local sets = {}
 
--- Returns the members of a small set of integers, which Redis lists by their values; or nil for any other set.
+-- Returns the members of a small set of integers, which Redis lists by their values; or nil for any
+-- other set.
 local function by_value(set)
   if count(set) > SMALL then return nil end
   local numbers = {}
@@ -22,7 +23,9 @@ local function by_value(set)
     numbers[#numbers + 1] = number
   end
   table.sort(numbers)
-  for i, number in ipairs(numbers) do numbers[i] = tostring(number) end
+  for i, number in ipairs(numbers) do
+    numbers[i] = tostring(number)
+  end
   return numbers
 end
 
@@ -30,26 +33,35 @@ function sets.members(set)
   local members = by_value(set)
   if members then return members end
   members = {}
-  for member in pairs(set) do members[#members + 1] = member end
+  for member in pairs(set) do
+    members[#members + 1] = member
+  end
   return members
 end
 
-local function set_of(state, database, name) return find(state, database, name, "set") or NOTHING end
+local function set_of(state, database, name)
+  return find(state, database, name, "set") or NOTHING
+end
 
 local function sets_of(state, database, args, first, last)
   local list = {}
-  for i = first, last do list[#list + 1] = set_of(state, database, args[i]) end
+  for i = first, last do
+    list[#list + 1] = set_of(state, database, args[i])
+  end
   return list
 end
 
 -- ---- operations on a list of tables whose keys are members; sorted sets use them too ----
 
--- Returns the members of the first table that all others have, or that none has. Stops after `limit`, unless that is 0.
+-- Returns the members of the first table that all others have, or that none has. Stops after
+-- `limit`, unless that is 0.
 local function filter(list, in_others, limit)
   local result, size = {}, 0
   for member, value in pairs(list[1]) do
     local i = 2
-    while list[i] and (list[i][member] ~= nil) == in_others do i = i + 1 end
+    while list[i] and (list[i][member] ~= nil) == in_others do
+      i = i + 1
+    end
     if not list[i] then
       result[member], size = value, size + 1
       if size == limit then break end
@@ -68,7 +80,9 @@ end
 function sets.union(list)
   local result = {}
   for _, set in ipairs(list) do
-    for member in pairs(set) do result[member] = true end
+    for member in pairs(set) do
+      result[member] = true
+    end
   end
   return result
 end
@@ -89,10 +103,13 @@ end
 -- ---- the commands ----
 
 local function add(state, args, _, database)
-  local set = find(state, database, args[1], "set") or keyspace.create(state, database, args[1], "set", EMPTY)
+  local set = find(state, database, args[1], "set")
+    or keyspace.create(state, database, args[1], "set", EMPTY)
   local added = 0
   for i = 2, #args do
-    if not set[args[i]] then set[args[i]], added = true, added + 1 end
+    if not set[args[i]] then
+      set[args[i]], added = true, added + 1
+    end
   end
   if added > 0 then changed(state, database, args[1]) end
   return added
@@ -120,17 +137,25 @@ end)
 
 command("SINTERSTORE", -3, storing(sets.intersection))
 
-query("SISMEMBER", 3, function(state, args, _, database)
-  return set_of(state, database, args[1])[args[2]] and 1 or 0
-end)
+query(
+  "SISMEMBER",
+  3,
+  function(state, args, _, database) return set_of(state, database, args[1])[args[2]] and 1 or 0 end
+)
 
-query("SMEMBERS", 2, function(state, args, _, database)
-  return { set = sets.members(set_of(state, database, args[1])) }
-end)
+query(
+  "SMEMBERS",
+  2,
+  function(state, args, _, database)
+    return { set = sets.members(set_of(state, database, args[1])) }
+  end
+)
 
 query("SMISMEMBER", -3, function(state, args, _, database)
   local set, answers = set_of(state, database, args[1]), {}
-  for i = 2, #args do answers[i - 1] = set[args[i]] and 1 or 0 end
+  for i = 2, #args do
+    answers[i - 1] = set[args[i]] and 1 or 0
+  end
   return answers
 end)
 
@@ -151,7 +176,9 @@ command("SPOP", -2, function(state, args, _, database)
   local size = args[2] and parse.count(args[2]) or 1
   local set = set_of(state, database, args[1])
   local members = keyspace.sample(set, size)
-  for _, member in ipairs(members) do set[member] = nil end
+  for _, member in ipairs(members) do
+    set[member] = nil
+  end
   if members[1] then changed(state, database, args[1], set) end
   return args[2] and { set = members } or members[1]
 end)
@@ -167,7 +194,9 @@ end)
 command("SREM", -3, function(state, args, _, database)
   local set, removed = set_of(state, database, args[1]), 0
   for i = 2, #args do
-    if set[args[i]] then set[args[i]], removed = nil, removed + 1 end
+    if set[args[i]] then
+      set[args[i]], removed = nil, removed + 1
+    end
   end
   if removed > 0 then changed(state, database, args[1], set) end
   return removed

@@ -20,7 +20,8 @@ local function options_of(args, stores)
     elseif word == "STORE" and value and stores then
       options.store, i = value, i + 2
     elseif word == "BY" and value then
-      options.by, options.unsorted, i = value, options.unsorted or not value:find "^[^\0]*%*", i + 2
+      options.by, options.unsorted, i =
+        value, options.unsorted or not value:find "^[^\0]*%*", i + 2
     elseif word == "GET" and value then
       options.gets[#options.gets + 1], i = value, i + 2
     else
@@ -52,10 +53,13 @@ local function order(keys, items, options)
   local weights = {}
   for _, item in ipairs(items) do
     local weight = look_up(keys, options.by or "#", item)
-    weights[item] = options.alpha and (weight and "+" .. weight or "") or number_of(weight or "")
+    weights[item] = options.alpha and (weight and "+" .. weight or "")
+      or number_of(weight or "")
   end
   table.sort(items, function(a, b)
-    if options.descends then a, b = b, a end
+    if options.descends then
+      a, b = b, a
+    end
     if weights[a] == weights[b] then return not options.alpha and a < b end
     return weights[a] < weights[b]
   end)
@@ -66,22 +70,37 @@ local function sort(state, args, database, stores)
   local value, items = keys[args[1]], {}
   if value and value.set then
     items = sets.members(value.set)
-    if options.unsorted and options.store then options.unsorted, options.alpha, options.by = false, true, nil end
+    if options.unsorted and options.store then
+      options.unsorted, options.alpha, options.by = false, true, nil
+    end
   elseif value then
-    local ordered = value.zset and value.order or keyspace.find(state, database, args[1], "list")
+    local ordered = value.zset and value.order
+      or keyspace.find(state, database, args[1], "list")
     local step = options.unsorted and options.descends and -1 or 1
     items = keyspace.slice(ordered, step, count(ordered), step)
   end
   if not options.unsorted then order(keys, items, options) end
   local skipped, result = math.min(math.max(options.offset, 0), #items), {}
-  for i = skipped + 1, options.limit < 0 and #items or skipped + math.min(options.limit, #items - skipped) do
+  local last = options.limit < 0 and #items
+    or skipped + math.min(options.limit, #items - skipped)
+  for i = skipped + 1, last do
     for _, pattern in ipairs(options.gets[1] and options.gets or { "#" }) do
       result[#result + 1] = look_up(keys, pattern, items[i]) or options.store ~= nil and ""
     end
   end
-  return options.store and keyspace.store(state, database, options.store, lists.of(result), #result) or result
+  return options.store
+      and keyspace.store(state, database, options.store, lists.of(result), #result)
+    or result
 end
 
-registry.command("SORT", -2, function(state, args, _, database) return sort(state, args, database, true) end)
+registry.command(
+  "SORT",
+  -2,
+  function(state, args, _, database) return sort(state, args, database, true) end
+)
 
-registry.query("SORT_RO", -2, function(state, args, _, database) return sort(state, args, database, false) end)
+registry.query(
+  "SORT_RO",
+  -2,
+  function(state, args, _, database) return sort(state, args, database, false) end
+)

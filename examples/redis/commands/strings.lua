@@ -13,7 +13,14 @@ local UNITS = { EX = 1000, PX = 1, EXAT = 1000, PXAT = 1 }
 -- Options in one group exclude each other.
 local GETEX_OPTIONS = { EX = "ttl", PX = "ttl", EXAT = "ttl", PXAT = "ttl", PERSIST = "ttl" }
 local SET_OPTIONS = {
-  EX = "ttl", PX = "ttl", EXAT = "ttl", PXAT = "ttl", KEEPTTL = "ttl", NX = "only", XX = "only", GET = "get",
+  EX = "ttl",
+  PX = "ttl",
+  EXAT = "ttl",
+  PXAT = "ttl",
+  KEEPTTL = "ttl",
+  NX = "only",
+  XX = "only",
+  GET = "get",
 }
 
 -- Returns a table with the chosen word of each group, and the `amount` of time.
@@ -24,7 +31,9 @@ local function options_of(args, i, known)
     local group = known[word] or parse.syntax()
     if (options[group] or word) ~= word then parse.syntax() end
     options[group], i = word, i + 1
-    if UNITS[word] then options.amount, i = args[i] or parse.syntax(), i + 1 end
+    if UNITS[word] then
+      options.amount, i = args[i] or parse.syntax(), i + 1
+    end
   end
   return options
 end
@@ -38,8 +47,14 @@ end
 
 local function set(state, database, name, text, options, time)
   local old = options.get and text_of(state, database, name)
-  if options.only and (options.only == "NX") ~= not keyspace.of(state, database)[name] then return old end
-  if options.ttl == "KEEPTTL" then update(state, database, name, text) else put(state, database, name, text) end
+  if options.only and (options.only == "NX") ~= not keyspace.of(state, database)[name] then
+    return old
+  end
+  if options.ttl == "KEEPTTL" then
+    update(state, database, name, text)
+  else
+    put(state, database, name, text)
+  end
   if time then keyspace.expire(state, database, name, time) end
   if options.get then return old end
   return OK
@@ -68,7 +83,9 @@ local function substring(state, args, _, database)
 end
 
 local function set_all(state, args, database)
-  for i = 1, #args, 2 do put(state, database, args[i], args[i + 1]) end
+  for i = 1, #args, 2 do
+    put(state, database, args[i], args[i + 1])
+  end
 end
 
 -- ---- the commands ----
@@ -79,7 +96,11 @@ command("APPEND", 3, function(state, args, _, database)
   return #text
 end)
 
-command("DECR", 2, function(state, args, _, database) return increase(state, database, args[1], -1) end)
+command(
+  "DECR",
+  2,
+  function(state, args, _, database) return increase(state, database, args[1], -1) end
+)
 
 command("DECRBY", 3, function(state, args, _, database)
   local amount = parse.integer(args[2])
@@ -107,18 +128,31 @@ end)
 
 query("GETRANGE", 4, substring)
 
-command("GETSET", 3, function(state, args, _, database)
-  return set(state, database, args[1], args[2], { get = true })
-end)
+command(
+  "GETSET",
+  3,
+  function(state, args, _, database)
+    return set(state, database, args[1], args[2], { get = true })
+  end
+)
 
-command("INCR", 2, function(state, args, _, database) return increase(state, database, args[1], 1) end)
+command(
+  "INCR",
+  2,
+  function(state, args, _, database) return increase(state, database, args[1], 1) end
+)
 
-command("INCRBY", 3, function(state, args, _, database)
-  return increase(state, database, args[1], parse.integer(args[2]))
-end)
+command(
+  "INCRBY",
+  3,
+  function(state, args, _, database)
+    return increase(state, database, args[1], parse.integer(args[2]))
+  end
+)
 
 command("INCRBYFLOAT", 3, function(state, args, _, database)
-  local old, amount = long_double.read(text_of(state, database, args[1]) or "0"), long_double.read(args[2])
+  local old, amount =
+    long_double.read(text_of(state, database, args[1]) or "0"), long_double.read(args[2])
   if not (old and amount) then fail "value is not a valid float" end
   local sum = long_double.sum(old, amount)
   update(state, database, args[1], sum)
@@ -162,21 +196,34 @@ end)
 
 command("SETEX", 4, expiring_setter("setex", "EX"))
 
-command("SETNX", 3, function(state, args, _, database)
-  return set(state, database, args[1], args[2], { only = "NX" }) and 1 or 0
-end)
+command(
+  "SETNX",
+  3,
+  function(state, args, _, database)
+    return set(state, database, args[1], args[2], { only = "NX" }) and 1 or 0
+  end
+)
 
 command("SETRANGE", 4, function(state, args, _, database)
   local offset, patch = parse.integer(args[2]), args[3]
   if offset < 0 then fail "offset is out of range" end
   local text = text_of(state, database, args[1]) or ""
   if patch == "" then return #text end
-  if offset > BYTES_MAX - #patch then fail "string exceeds maximum allowed size (proto-max-bulk-len)" end
-  text = text:sub(1, offset) .. ("\0"):rep(offset - #text) .. patch .. text:sub(offset + #patch + 1)
+  if offset > BYTES_MAX - #patch then
+    fail "string exceeds maximum allowed size (proto-max-bulk-len)"
+  end
+  text = text:sub(1, offset)
+    .. ("\0"):rep(offset - #text)
+    .. patch
+    .. text:sub(offset + #patch + 1)
   update(state, database, args[1], text)
   return #text
 end)
 
-query("STRLEN", 2, function(state, args, _, database) return #(text_of(state, database, args[1]) or "") end)
+query(
+  "STRLEN",
+  2,
+  function(state, args, _, database) return #(text_of(state, database, args[1]) or "") end
+)
 
 query("SUBSTR", 4, substring)

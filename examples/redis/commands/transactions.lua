@@ -1,7 +1,8 @@
 -- EXEC and WATCH. The Redis port keeps the queue of MULTI, and the tokens that WATCH returns.
 --
--- WATCH marks a key with a number in state.watched, and any change of the key removes the mark (keyspace.changed).
--- A key that expires or is flushed keeps its mark, so a token also says whether the key existed.
+-- WATCH marks a key with a number in state.watched, and any change of the key removes the mark
+-- (keyspace.changed). A key that expires or is flushed keeps its mark, so a token also says whether
+-- the key existed.
 local keyspace = require "keyspace"
 local parse = require "parse"
 local registry = require "registry"
@@ -11,14 +12,17 @@ local NULL_IF_EMPTY = { BLMOVE = true, BRPOPLPUSH = true }
 
 local function is_unchanged(state, token)
   local mark = state.watched and state.watched[key(token.database, token.name)]
-  return mark == token.mark and token.exists == (keyspace.of(state, token.database)[token.name] ~= nil)
+  return mark == token.mark
+    and token.exists == (keyspace.of(state, token.database)[token.name] ~= nil)
 end
 
 local function run(state, request, ctx, database)
   local name, args = request[1], table.move(request, 2, #request, 1, {})
   local done, reply = pcall(registry.check(name, args).run, state, args, ctx, database)
   if not done then return parse.error_reply(reply) end
-  if type(reply) == "table" and reply.block then return not NULL_IF_EMPTY[name] and reply.otherwise end
+  if type(reply) == "table" and reply.block then
+    return not NULL_IF_EMPTY[name] and reply.otherwise
+  end
   return reply or false
 end
 
@@ -38,13 +42,16 @@ registry.command("EXEC", 1, function(state, transaction, ctx, database)
     if not is_unchanged(state, token) then return keyspace.NONE end
   end
   local denied = ctx.denied
-  for _, request in ipairs(denied and transaction.requests or {}) do -- a deploy may have raised a role since MULTI
+  for _, request in ipairs(denied and transaction.requests or {}) do
+    -- a deploy may have raised a role since MULTI
     if denied[request[1]] then error(registry.denial(request[1])) end
   end
   ctx.overdraw(overdraft_of(transaction.requests or {}))
   local replies, databases = {}, transaction.databases or {}
   for i, request in ipairs(transaction.requests or {}) do
-    if databases[i] and not keyspace.DATABASES[databases[i]] then parse.fail "DB index is out of range" end
+    if databases[i] and not keyspace.DATABASES[databases[i]] then
+      parse.fail "DB index is out of range"
+    end
     replies[i] = run(state, request, ctx, databases[i] or database)
   end
   return replies
@@ -58,7 +65,12 @@ registry.command("WATCH", -2, function(state, args, ctx, database)
     local watch_key = key(database, name)
     watched[watch_key] = watched[watch_key] or keyspace.serial(state, ctx)
     expire(watched, watch_key, ctx.time + WATCH_MS)
-    tokens[i] = { database = database, name = name, mark = watched[watch_key], exists = keys[name] ~= nil }
+    tokens[i] = {
+      database = database,
+      name = name,
+      mark = watched[watch_key],
+      exists = keys[name] ~= nil,
+    }
   end
   return tokens
 end, { noscript = true })

@@ -1,21 +1,26 @@
--- Finds help for one of an app's commands or queries in its source: the comment above the function, and the fields of
--- its arguments that it uses. Nothing is run. Fields are missed if the function passes its arguments on as a whole.
--- `find(list, name)` returns a function's path, its first and last line, and its parameter; `files` has texts by path.
+-- Finds help for one of an app's commands or queries in its source: the comment above the function,
+-- and the fields of its arguments that it uses. Nothing is run. Fields are missed if the function
+-- passes its arguments on as a whole. `find(list, name)` returns a function's path, its first and
+-- last line, and its parameter; `files` has texts by path.
 local find, object, files = ...
 local FIELDS_MAX, COMMENT_MAX, LINE_MAX = 32, 2048, 200
 local ROCKS = "lua_modules/share/lua/5.4/"
-local split = {} -- the lines of each text, by its size: as a key, the text would be hashed again for each function
+-- the lines of each text, by its size: as a key, the text would be hashed again for each function
+local split = {}
 
 local function lines_of(text)
   if not split[#text] or split[#text].text ~= text then
     local lines = { text = text }
-    for line in (text .. "\n"):gmatch "(.-)\n" do lines[#lines + 1] = line end
+    for line in (text .. "\n"):gmatch "(.-)\n" do
+      lines[#lines + 1] = line
+    end
     split[#text] = lines
   end
   return split[#text]
 end
 
--- The function is in the lines `first` to `last` of a file. `parameter` is its name for its arguments, or nil.
+-- The function is in the lines `first` to `last` of a file. `parameter` is its name for its
+-- arguments, or nil.
 local function read(path, first, last, parameter)
   local lines, comment, fields, seen, size = lines_of(files[path]), {}, {}, {}, 0
   last = math.min(last, #lines) -- the text may be of another version than the function
@@ -36,37 +41,48 @@ end
 -- Returns the arguments that the app declares, in order.
 local function names_of(declared)
   local names = {}
-  for name in pairs(declared) do names[#names + 1] = name end
+  for name in pairs(declared) do
+    names[#names + 1] = name
+  end
   table.sort(names)
   return names
 end
 
--- Returns the parameters of a SELECT that callers give, in order. Quoted text and comments have none.
+-- Returns the parameters of a SELECT that callers give, in order. Quoted text and comments have
+-- none.
 local function parameters_of(sql)
   local ENDS = { ["'"] = "'", ['"'] = '"', ["--"] = "\n", ["/*"] = "*/" }
   local fields, seen, at = {}, { user = true }, 1
   while at <= #sql do
-    local start, field = ENDS[sql:sub(at, at)] and sql:sub(at, at) or sql:sub(at, at + 1), sql:match("^:([%w_]+)", at)
-    if field and not seen[field] then fields[#fields + 1], seen[field] = field, true end
-    at = (ENDS[start] and (select(2, sql:find(ENDS[start], at + #start, true)) or #sql) or at) + 1
+    local start, field =
+      ENDS[sql:sub(at, at)] and sql:sub(at, at) or sql:sub(at, at + 1),
+      sql:match("^:([%w_]+)", at)
+    if field and not seen[field] then
+      fields[#fields + 1], seen[field] = field, true
+    end
+    at = (ENDS[start] and (select(2, sql:find(ENDS[start], at + #start, true)) or #sql) or at)
+      + 1
   end
   return fields
 end
 
--- Adds the file of a module to `found`, as a text by its path, and then the files that it requires by a literal name.
+-- Adds the file of a module to `found`, as a text by its path, and then the files that it requires
+-- by a literal name.
 local function add_required(name, found)
   for _, form in ipairs { "%s.lua", "%s/init.lua", ROCKS .. "%s.lua", ROCKS .. "%s/init.lua" } do
     local path = form:format((name:gsub("%.", "/")))
     if files[path] and not found[path] and not path:find "/moonclave/" then
       found[path] = files[path]
-      for other in files[path]:gmatch "require[%s(]*[\"']([%w_./-]+)" do add_required(other, found) end
+      for other in files[path]:gmatch "require[%s(]*[\"']([%w_./-]+)" do
+        add_required(other, found)
+      end
     end
   end
   return found
 end
 
--- Returns the lines at which a workflow can wait, by "FILE:LINE". The rest of the source is not given away, and neither
--- is any line of a file that only api.lua uses.
+-- Returns the lines at which a workflow can wait, by "FILE:LINE". The rest of the source is not
+-- given away, and neither is any line of a file that only api.lua uses.
 local function waiting_lines()
   local WAITS, found = { call = true, sleep = true, wait = true }, object()
   for path, text in pairs(add_required("fsm", {})) do
@@ -82,28 +98,43 @@ local function waiting_lines()
   return found
 end
 
--- Returns the names under which the app uses moonclave.workflows, and the lines for those; or nil if there are none.
+-- Returns the names under which the app uses moonclave.workflows, and the lines for those; or nil
+-- if there are none.
 local function workflows_of(queries)
   local modules = {}
   for _, name in ipairs(queries) do
     local module = name:match "^(.+)%.list$"
-    if module and (find("queries", name) or ""):find "/moonclave/workflows/" then modules[#modules + 1] = module end
+    if module and (find("queries", name) or ""):find "/moonclave/workflows/" then
+      modules[#modules + 1] = module
+    end
   end
   return modules[1] and { modules = modules, lines = waiting_lines() }
 end
 
--- `names` is { commands = { NAME ... }, queries = { NAME ... } }. `types` has what the app declares, by NAME.
--- `sql` is what fsm_sql returns, or nil. The help for a SELECT is its statement. `api` is what api/load.lua reports, or
--- nil. The names that it closes to all clients are left out. Until it is known, the result has `roles_unknown`.
+-- `names` is { commands = { NAME ... }, queries = { NAME ... } }. `types` has what the app
+-- declares, by NAME. `sql` is what fsm_sql returns, or nil. The help for a SELECT is its statement.
+-- `api` is what api/load.lua reports, or nil. The names that it closes to all clients are left out.
+-- Until it is known, the result has `roles_unknown`.
 return function(names, types, sql, api)
   local roles = api and api.commands or {}
-  local result = { about = object(), arguments = object(), types = types, sql = sql,
-    workflows = workflows_of(names.queries) }
-  if not api and (files["api.lua"] or (names.modules or {}).needs_api) then result.roles_unknown = true end
+  local result = {
+    about = object(),
+    arguments = object(),
+    types = types,
+    sql = sql,
+    workflows = workflows_of(names.queries),
+  }
+  if not api and (files["api.lua"] or (names.modules or {}).needs_api) then
+    result.roles_unknown = true
+  end
   for kind, list in pairs { command = "commands", query = "queries" } do
     local open, about, arguments = {}, object(), object()
     for _, name in ipairs(names[list]) do
-      if roles[name] == "internal" then types[name] = nil else open[#open + 1] = name end
+      if roles[name] == "internal" then
+        types[name] = nil
+      else
+        open[#open + 1] = name
+      end
     end
     for _, name in ipairs(open) do
       local ok, comment, fields = pcall(function() return read(find(list, name)) end)

@@ -1,25 +1,40 @@
--- Runs api.authenticate, checks what it returns, and makes the answer that src/server/users.h describes.
+-- Runs api.authenticate, checks what it returns, and makes the answer that src/server/users.h
+-- describes.
 --
--- The node remembers an answer for requests with equal credentials, but only the function knows what the credentials
--- are. So the function gets a proxy of the request, which notes the headers that it reads. If it reads anything else,
--- the answer is not remembered. pack(value) returns msgpack, and raises unless the value is plain data.
+-- The node remembers an answer for requests with equal credentials, but only the function knows
+-- what the credentials are. So the function gets a proxy of the request, which notes the headers
+-- that it reads. If it reads anything else, the answer is not remembered. pack(value) returns
+-- msgpack, and raises unless the value is plain data.
 local pack, log = ...
 local USER_BYTES_MAX, ID_BYTES_MAX = 4096, 255
 
--- How the client is refused, by the code of the function's error. The function may pass on a transient error of the
--- cluster or of moonclave.http. The client's request has not begun then, so the client may try another node.
+-- How the client is refused, by the code of the function's error. The function may pass on a
+-- transient error of the cluster or of moonclave.http. The client's request has not begun then, so
+-- the client may try another node.
 local REFUSALS = { unauthorized = "unauthorized" }
-for _, code in ipairs { "unavailable", "timeout", "not_leader", "overloaded", "shutting_down", "disk_full",
-  "commit_unknown", "http_failed", "http_timeout" } do
+for _, code in ipairs {
+  "unavailable",
+  "timeout",
+  "not_leader",
+  "overloaded",
+  "shutting_down",
+  "disk_full",
+  "commit_unknown",
+  "http_failed",
+  "http_timeout",
+} do
   REFUSALS[code] = "unavailable"
 end
 
--- All headers that any call has read. One list for all calls lets the node find an answer with one lookup.
+-- All headers that any call has read. One list for all calls lets the node find an answer with one
+-- lookup.
 local is_read, read_list = {}, ""
 
 local function note_header(name)
   if is_read[name] then return true end
-  if type(name) ~= "string" or not name:find "^[%w_-]+$" or #read_list + #name > 240 then return false end
+  if type(name) ~= "string" or not name:find "^[%w_-]+$" or #read_list + #name > 240 then
+    return false
+  end
   is_read[name], read_list = true, read_list == "" and name or read_list .. ", " .. name
   return true
 end
@@ -28,7 +43,8 @@ end
 local function watched(request)
   local only_headers = true
   local function proxy(target, note)
-    -- The encoders ignore metatables. This field makes them refuse the proxy, which they would send as an empty table.
+    -- The encoders ignore metatables. This field makes them refuse the proxy, which they would send
+    -- as an empty table.
     return setmetatable({ ["(copy this table with pairs)"] = pairs }, {
       __index = function(_, name)
         if not note(name) then only_headers = false end
@@ -40,7 +56,10 @@ local function watched(request)
       end,
     })
   end
-  local copy = proxy(request, function(name) return name == "cookies" and note_header "cookie" end)
+  local copy = proxy(
+    request,
+    function(name) return name == "cookies" and note_header "cookie" end
+  )
   copy.headers = proxy(request.headers, note_header)
   return copy, function() return only_headers end
 end
@@ -48,9 +67,13 @@ end
 local function wrong(format, ...) error("it returned " .. format:format(...), 0) end
 
 local function packed(user)
-  if type(user) ~= "table" then wrong('a %s: return a table like { id = "ann" }, or nil', type(user)) end
+  if type(user) ~= "table" then
+    wrong('a %s: return a table like { id = "ann" }, or nil', type(user))
+  end
   local plain = {}
-  for key, value in pairs(user) do plain[key] = value end
+  for key, value in pairs(user) do
+    plain[key] = value
+  end
   if type(plain.id) ~= "string" or #plain.id == 0 or #plain.id > ID_BYTES_MAX then
     wrong("a user whose id is not a string of 1 to %d bytes", ID_BYTES_MAX)
   end
@@ -61,7 +84,11 @@ local function packed(user)
   end
   local bytes = pack(plain)
   if #bytes > USER_BYTES_MAX then
-    wrong("a user of %d bytes: the limit is %d, because each command carries its user", #bytes, USER_BYTES_MAX)
+    wrong(
+      "a user of %d bytes: the limit is %d, because each command carries its user",
+      #bytes,
+      USER_BYTES_MAX
+    )
   end
   return bytes
 end
@@ -70,7 +97,10 @@ local function answer(authenticate, request)
   local proxy, only_headers = watched(request)
   local user, err = authenticate(proxy)
   if user == nil and err ~= nil then error(err, 0) end
-  return { user = user ~= nil and packed(user) or nil, headers = only_headers() and read_list or nil }
+  return {
+    user = user ~= nil and packed(user) or nil,
+    headers = only_headers() and read_list or nil,
+  }
 end
 
 local function refusal(err)
@@ -79,17 +109,33 @@ local function refusal(err)
     log("warn", "a request of api.authenticate failed:", err.message)
     return { code = code, message = "api.authenticate cannot reach a service: try again" }
   end
-  if code then return { code = code, message = tostring(err.message or "api.authenticate says: " .. err.code) } end
-  if type(err) == "table" and err.code then
-    err = ('%s: %s (to refuse a client, use the code "unauthorized")'):format(err.code, err.message)
+  if code then
+    return {
+      code = code,
+      message = tostring(err.message or "api.authenticate says: " .. err.code),
+    }
   end
-  local trace = debug.traceback(tostring(err), 2):gsub("\n[^\n]*api/authenticate%.lua.*", ""):gsub("\n\t?", " | ")
+  if type(err) == "table" and err.code then
+    err = ('%s: %s (to refuse a client, use the code "unauthorized")'):format(
+      err.code,
+      err.message
+    )
+  end
+  local trace = debug
+    .traceback(tostring(err), 2)
+    :gsub("\n[^\n]*api/authenticate%.lua.*", "")
+    :gsub("\n\t?", " | ")
   local id = ("%016x"):format(math.random(0))
   log("error", ("id %s: api.authenticate failed: %s"):format(id, trace))
-  return { code = "internal", message = ("api.authenticate failed: find the id %s in the node's log"):format(id) }
+  return {
+    code = "internal",
+    message = ("api.authenticate failed: find the id %s in the node's log"):format(id),
+  }
 end
 
 -- Returns the handler that the node calls.
 return function(authenticate)
-  return function(request) return 200, (select(2, xpcall(answer, refusal, authenticate, request))) end
+  return function(request)
+    return 200, (select(2, xpcall(answer, refusal, authenticate, request)))
+  end
 end

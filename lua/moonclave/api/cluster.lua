@@ -1,4 +1,5 @@
--- Makes moonclave.cluster from the functions of src/script/api/cluster.c. lua/moonclave/meta/cluster.lua documents it.
+-- Makes moonclave.cluster from the functions of src/script/api/cluster.c.
+-- lua/moonclave/meta/cluster.lua documents it.
 local native, error_text = ...
 local registry = debug.getregistry()
 
@@ -8,22 +9,29 @@ local function define(name, metatable)
   return metatable
 end
 
--- The cluster's errors and the app's own have different metatables, because an app's "timeout" does not mean that the
--- command's outcome is unknown.
+-- The cluster's errors and the app's own have different metatables, because an app's "timeout" does
+-- not mean that the command's outcome is unknown.
 local ERROR = define("moonclave.error", { __tostring = error_text })
 local REJECTION = define("moonclave.rejection", { __tostring = error_text })
 define("result of cluster.relay", {})
 
-local cluster = { propose = native.propose, query = native.query, admin = native.admin, log = native.log,
-  http_status = native.http_status }
+local cluster = {
+  propose = native.propose,
+  query = native.query,
+  admin = native.admin,
+  log = native.log,
+  http_status = native.http_status,
+}
 
--- This is a Lua function, so that `return cluster.relay(...)` removes the caller's frame. A C function would keep it.
--- It is compiled under its own name, which errors then show.
+-- This is a Lua function, so that `return cluster.relay(...)` removes the caller's frame. A C
+-- function would keep it. It is compiled under its own name, which errors then show.
 local RELAY = "local relay = ... return function(a, b, c) a, b = relay(a, b, c) return a, b end"
 cluster.relay = load(RELAY, "=cluster.relay")(native.relay)
 
 function cluster.sql(statement, arguments, options)
-  if type(statement) ~= "string" then error("cluster.sql: the first argument is a SELECT", 2) end
+  if type(statement) ~= "string" then
+    error("cluster.sql: the first argument is a SELECT", 2)
+  end
   return native.sql("$sql", { sql = statement, arguments = arguments }, options)
 end
 
@@ -32,11 +40,21 @@ for _, name in ipairs { "status", "members", "config" } do
 end
 
 local library = native.library
-cluster.session = library "moonclave/api/session.lua"(native.propose_in_session, native.manage, native.means_retry,
-  ERROR)
+cluster.session = library "moonclave/api/session.lua"(
+  native.propose_in_session,
+  native.manage,
+  native.means_retry,
+  ERROR
+)
 local live_queries = setmetatable({}, { __mode = "k" })
-library "moonclave/api/live.lua"(cluster, library "moonclave/client/live.lua"(), native.poll, ERROR, REJECTION,
-  live_queries)
+library "moonclave/api/live.lua"(
+  cluster,
+  library "moonclave/client/live.lua"(),
+  native.poll,
+  ERROR,
+  REJECTION,
+  live_queries
+)
 registry["moonclave.stream"] = library "moonclave/api/stream.lua"(native, live_queries)
 
 return cluster

@@ -1,20 +1,24 @@
--- moonclave.crypto: lua/moonclave/meta/crypto.lua documents it. `native` has the functions of src/script/api/crypto.c.
+-- moonclave.crypto: lua/moonclave/meta/crypto.lua documents it. `native` has the functions of
+-- src/script/api/crypto.c.
 local native = ...
 local base64 = require "moonclave.base64"
 local sha256 = require "moonclave.sha256"
 local M = {}
 
 local RANDOM_BYTES_MAX, SALT_BYTES = 65536, 16
--- One of OWASP's equally strong choices for scrypt. It needs 16 MiB, so that several hashes fit into a small worker.
+-- One of OWASP's equally strong choices for scrypt. It needs 16 MiB, so that several hashes fit
+-- into a small worker.
 local LOG_N, R, P = 14, 8, 5
 local WORK_MAX = 1 << 24 -- N * r * p of a stored hash: about 25 times that of a new one
-local WAITING_MAX = 64   -- hashes of one worker
+local WAITING_MAX = 64 -- hashes of one worker
 local PASSWORD_BYTES_MAX = 4096 -- so that the waiting hashes cannot fill the worker's memory
 
 local function check_strings(name, ...)
   for i = 1, select("#", ...) do
     local kind = type((select(i, ...)))
-    if kind ~= "string" then error(("crypto.%s: argument %d must be a string, not %s"):format(name, i, kind), 3) end
+    if kind ~= "string" then
+      error(("crypto.%s: argument %d must be a string, not %s"):format(name, i, kind), 3)
+    end
   end
 end
 
@@ -52,15 +56,24 @@ local place = setmetatable({}, { __close = function() waiting = waiting - 1 end 
 -- Errors are raised, so that a caller cannot take them for a wrong password.
 local function scrypt(password, salt, log_n, r, p)
   if #password > PASSWORD_BYTES_MAX then
-    error { code = "bad_request", message = ("a password may have at most %d bytes"):format(PASSWORD_BYTES_MAX) }
+    error {
+      code = "bad_request",
+      message = ("a password may have at most %d bytes"):format(PASSWORD_BYTES_MAX),
+    }
   end
   if waiting == WAITING_MAX then
-    error { code = "overloaded", status = 503, message = "too many passwords wait to be checked: try again" }
+    error {
+      code = "overloaded",
+      status = 503,
+      message = "too many passwords wait to be checked: try again",
+    }
   end
   waiting = waiting + 1
   local _ <close> = place
   local hash = native.scrypt { password = password, salt = salt, n = 1 << log_n, r = r, p = p }
-  if hash == "" then error("scrypt has failed: its parameters are not valid, or api_memory_max is too low", 3) end
+  if hash == "" then
+    error("scrypt has failed: its parameters are not valid, or api_memory_max is too low", 3)
+  end
   return hash
 end
 
@@ -80,7 +93,8 @@ function M.verify_password(password, stored)
     scrypt(password, "", LOG_N, R, P)
     return false
   end
-  local log_n, r, p, salt, hash = stored:match "^%$scrypt%$ln=(%d%d?),r=(%d%d?),p=(%d%d?)%$([%w+/]*)%$([%w+/]+)$"
+  local log_n, r, p, salt, hash =
+    stored:match "^%$scrypt%$ln=(%d%d?),r=(%d%d?),p=(%d%d?)%$([%w+/]*)%$([%w+/]+)$"
   salt, hash = salt and decode(salt), hash and decode(hash)
   if not (salt and hash and #hash == 32 and 2.0 ^ log_n * r * p <= WORK_MAX) then
     error("crypto.verify_password: argument 2 is not a hash from crypto.hash_password", 2)

@@ -1,7 +1,9 @@
--- Catches a forgotten `local` in a handler or a task, which would show one client's data to another.
+-- Catches a forgotten `local` in a handler or a task, which would show one client's data to
+-- another.
 --
--- The app's files get an empty table as their _ENV, so every assignment to a global arrives here, also one to a global
--- that exists. The values are in _G. Installed rocks use _G itself, and may set what they like.
+-- The app's files get an empty table as their _ENV, so every assignment to a global arrives here,
+-- also one to a global that exists. The values are in _G. Installed rocks use _G itself, and may
+-- set what they like.
 local M = {}
 local shared -- the set of api.globals; nil until the app has started
 
@@ -16,16 +18,28 @@ end
 local function assign(_, name, value)
   local _, outside_handlers = coroutine.running()
   if shared and not (shared[name] or outside_handlers or requiring()) then
-    error(("%s is a global, which all requests share: declare it `local`, or list it in api.globals"):format(name), 2)
+    error(
+      (
+        "%s is a global, which all requests share: declare it `local`, "
+        .. "or list it in api.globals"
+      ):format(name),
+      2
+    )
   end
   _G[name] = value
 end
 
-local environment = setmetatable({}, { __index = _G, __newindex = assign, __pairs = function() return pairs(_G) end })
+local environment = setmetatable(
+  {},
+  { __index = _G, __newindex = assign, __pairs = function() return pairs(_G) end }
+)
 
----Watches a file of the app, unless it belongs to a rock. Takes and returns the results of a searcher.
+---Watches a file of the app, unless it belongs to a rock. Takes and returns the results of a
+---searcher.
 function M.watch(chunk, path)
-  if type(chunk) == "function" and not path:find "^lua_modules/" then debug.setupvalue(chunk, 1, environment) end
+  if type(chunk) == "function" and not path:find "^lua_modules/" then
+    debug.setupvalue(chunk, 1, environment)
+  end
   return chunk, path
 end
 
@@ -34,7 +48,9 @@ end
 function M.restrict(names)
   shared = {}
   for i, name in pairs(names) do
-    if type(i) ~= "number" or type(name) ~= "string" then error('api.globals is a list of names: { "hits" }', 0) end
+    if type(i) ~= "number" or type(name) ~= "string" then
+      error('api.globals is a list of names: { "hits" }', 0)
+    end
     shared[name] = true
   end
 end

@@ -2,18 +2,27 @@
 -- luacheck: read globals null
 local cluster, iterator, poll, ERROR, REJECTION, live_queries = ...
 
-local function typed(err) return setmetatable(err, err.code == "command_failed" and ERROR or REJECTION) end
+local function typed(err)
+  return setmetatable(err, err.code == "command_failed" and ERROR or REJECTION)
+end
 
 function cluster.live(...)
   local name, arguments, options = select(... == cluster and 2 or 1, ...)
-  if type(name) ~= "string" then error("cluster.live: the first argument is the name of a query", 2) end
+  if type(name) ~= "string" then
+    error("cluster.live: the first argument is the name of a query", 2)
+  end
   for option, value in pairs(options or {}) do
-    if option ~= "timeout" then error(("cluster.live has no option %s: it has timeout"):format(option), 2) end
+    if option ~= "timeout" then
+      error(("cluster.live has no option %s: it has timeout"):format(option), 2)
+    end
     if type(value) ~= "number" or value <= 0 then error("timeout is a number of seconds", 2) end
   end
   if arguments == nil then arguments = {} end
-  local function ask(tag, seconds) return poll(name, arguments, tag or "", math.ceil(seconds * 1000)) end
+  local function ask(tag, seconds)
+    return poll(name, arguments, tag or "", math.ceil(seconds * 1000))
+  end
   local results = iterator(ask, null, typed, options and options.timeout)
-  live_queries[results] = { name = name, arguments = arguments, timeout = options and options.timeout }
+  live_queries[results] =
+    { name = name, arguments = arguments, timeout = options and options.timeout }
   return results
 end

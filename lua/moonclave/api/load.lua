@@ -1,6 +1,7 @@
--- Runs api.lua, checks the table that it returns, and gives its routes to the node (src/script/api/vm.c).
--- distance(a, b) is the number of characters that differ; add("routes", pattern, handler) adds a route; search_app is
--- the searcher for the app's modules; declare_secrets is from secrets.lua; has_file(module) looks in the app's files.
+-- Runs api.lua, checks the table that it returns, and gives its routes to the node
+-- (src/script/api/vm.c). distance(a, b) is the number of characters that differ; add("routes",
+-- pattern, handler) adds a route; search_app is the searcher for the app's modules; declare_secrets
+-- is from secrets.lua; has_file(module) looks in the app's files.
 local distance, add, add_tasks, search_app, declare_secrets, has_file = ...
 local authenticator = require "moonclave.api.authenticate"
 local cors_of = require "moonclave.api.cors"
@@ -13,47 +14,79 @@ local function fail(format, ...) error(format:format(...), 0) end
 -- ---- fields ----
 
 local fields = { -- name, type, how many characters may be mistyped
-  { "routes", "table", 2 }, { "access", "table", 2 }, { "generic", "boolean", 2 }, { "public", "boolean", 2 },
-  { "on_event", "function", 2 }, { "start", "function", 1 }, { "stop", "function", 1 }, { "globals", "table", 0 },
-  { "tasks", "table", 0 }, { "cors", "table", 0 }, { "secrets", "table", 1 }, { "authenticate", "function", 3 },
-  { "require_key", "table", 3 }, { "require_key", "boolean", 3 },
+  { "routes", "table", 2 },
+  { "access", "table", 2 },
+  { "generic", "boolean", 2 },
+  { "public", "boolean", 2 },
+  { "on_event", "function", 2 },
+  { "start", "function", 1 },
+  { "stop", "function", 1 },
+  { "globals", "table", 0 },
+  { "tasks", "table", 0 },
+  { "cors", "table", 0 },
+  { "secrets", "table", 1 },
+  { "authenticate", "function", 3 },
+  { "require_key", "table", 3 },
+  { "require_key", "boolean", 3 },
 }
 
--- Nothing would read a mistyped field. Other unknown fields may be the app's own: they only get a warning.
+-- Nothing would read a mistyped field. Other unknown fields may be the app's own: they only get a
+-- warning.
 local function check_field(name, value)
   local meant
   for _, field in pairs(fields) do
     local wrong = distance(name, field[1])
     if wrong == 0 then return end
-    if wrong <= field[3] and type(value) == field[2] or name:lower() == field[1] then meant = field[1] end
+    if wrong <= field[3] and type(value) == field[2] or name:lower() == field[1] then
+      meant = field[1]
+    end
   end
-  if name == "arguments" then fail "api.lua: an api has no `arguments`: declare them in fsm.lua" end
+  if name == "arguments" then
+    fail "api.lua: an api has no `arguments`: declare them in fsm.lua"
+  end
   if meant then fail("api.lua: an api has no `%s`: it has `%s`", name, meant) end
-  log("warn", ("api.lua: nothing reads `%s`: an api has routes, tasks, start, stop, on_event, globals, access, "
-    .. "authenticate, generic, public, require_key, cors and secrets"):format(name))
+  log(
+    "warn",
+    (
+      "api.lua: nothing reads `%s`: an api has routes, tasks, start, stop, on_event, "
+      .. "globals, access, "
+      .. "authenticate, generic, public, require_key, cors and secrets"
+    ):format(name)
+  )
 end
 
 -- ---- idempotency keys ----
 
 local READING = { GET = true, HEAD = true, OPTIONS = true }
 
--- Returns the set of the commands and routes that need an Idempotency-Key, or nil; [""] is for all commands. `commands`
--- lists the app's commands, or is nil if they are not known.
+-- Returns the set of the commands and routes that need an Idempotency-Key, or nil; [""] is for all
+-- commands. `commands` lists the app's commands, or is nil if they are not known.
 local function keyed_of(api, commands)
   local listed, routes, keyed = api.require_key, api.routes or {}, {}
   if not listed then return nil end
   if listed == true then
-    for pattern in pairs(routes) do keyed[pattern] = not READING[tostring(pattern):match "^%u+"] or nil end
+    for pattern in pairs(routes) do
+      keyed[pattern] = not READING[tostring(pattern):match "^%u+"] or nil
+    end
     keyed[""] = true
     return keyed
   end
   local known = {}
-  for _, name in ipairs(commands or {}) do known[name] = true end
+  for _, name in ipairs(commands or {}) do
+    known[name] = true
+  end
   for position, name in pairs(type(listed) == "table" and listed or { false }) do
     if math.type(position) ~= "integer" or type(name) ~= "string" then
-      fail 'api.require_key is true, or a list of commands and routes, as in { "pay", "POST /orders" }'
+      fail(
+        'api.require_key is true, or a list of commands and routes, as in { "pay", '
+          .. '"POST /orders" }'
+      )
     elseif commands and not known[name] and not routes[name] then
-      fail("api.lua: api.require_key names `%s`, but the app has no such command or route: correct or remove it", name)
+      fail(
+        "api.lua: api.require_key names `%s`, but the app has no such command or route: "
+          .. "correct or remove it",
+        name
+      )
     end
     keyed[name] = true
   end
@@ -64,8 +97,11 @@ end
 local function requiring_key(handler)
   return function(request)
     if (request.headers["idempotency-key"] or "") ~= "" then return handler(request) end
-    error { code = "bad_request", message = "this route needs the header Idempotency-Key: send a new random text, "
-      .. "such as a UUID, and the same one in each retry" }
+    error {
+      code = "bad_request",
+      message = "this route needs the header Idempotency-Key: send a new random text, "
+        .. "such as a UUID, and the same one in each retry",
+    }
   end
 end
 
@@ -78,10 +114,14 @@ local function objection(pattern)
   if path:sub(1, 1) ~= "/" then return 'its path begins with "/"' end
   local count, names, rest = 0, {}, false
   for kind, text in path:gmatch "/([:*]?)([^/]*)" do
-    if count == SEGMENTS_MAX then return ("it has more than %d segments"):format(SEGMENTS_MAX) end
+    if count == SEGMENTS_MAX then
+      return ("it has more than %d segments"):format(SEGMENTS_MAX)
+    end
     if rest then return 'nothing can follow "*"' end
     if kind == "" then
-      if text:find "[ ?#%%\0]" then return 'its path holds none of "?#%" and no space; it is compared decoded' end
+      if text:find "[ ?#%%\0]" then
+        return 'its path holds none of "?#%" and no space; it is compared decoded'
+      end
     elseif text == "" then
       return 'a parameter has a name: ":key", "*rest"'
     elseif not text:find "^[%a_][%w_]*$" then
@@ -95,15 +135,18 @@ local function objection(pattern)
   end
 end
 
--- The node tries the routes in the order of these texts. The first segment that differs decides: a literal comes before
--- a parameter, and a parameter before the rest of the path.
+-- The node tries the routes in the order of these texts. The first segment that differs decides: a
+-- literal comes before a parameter, and a parameter before the rest of the path.
 local function precedence(pattern)
   local method, path = pattern:match "^(%u+) +(.*)$"
-  local function rank(kind, text) return kind == ":" and "2" or kind == "*" and "3" or "1" .. text .. "\0" end
+  local function rank(kind, text)
+    return kind == ":" and "2" or kind == "*" and "3" or "1" .. text .. "\0"
+  end
   return path:gsub("/([:*]?)([^/]*)", rank) .. "\0" .. method
 end
 
--- Tables have no order: the patterns are sorted, and of several mistakes the first by its text is reported.
+-- Tables have no order: the patterns are sorted, and of several mistakes the first by its text is
+-- reported.
 local function add_routes(routes, keyed)
   local patterns, mistakes, same = {}, {}, {}
   local function report(format, ...) mistakes[#mistakes + 1] = format:format(...) end
@@ -121,7 +164,9 @@ local function add_routes(routes, keyed)
     local wrong = objection(pattern)
     local shape = pattern:gsub(" +", " "):gsub("/([:*])[^/]*", "/%1")
     if wrong then report('the route "%s" is malformed: %s', pattern, wrong) end
-    if same[shape] then report('the routes "%s" and "%s" match the same requests', same[shape], pattern) end
+    if same[shape] then
+      report('the routes "%s" and "%s" match the same requests', same[shape], pattern)
+    end
     same[shape] = pattern
   end
   table.sort(mistakes)
@@ -132,55 +177,75 @@ local function add_routes(routes, keyed)
   end
 end
 
--- Returns where each handler is defined, for openapi.lua: the file, the first and last line, and the name of its
--- parameter.
+-- Returns where each handler is defined, for openapi.lua: the file, the first and last line, and
+-- the name of its parameter.
 local function definitions_of(routes)
   local definitions = {}
   for pattern, handler in pairs(routes) do
     local at = debug.getinfo(handler, "S")
-    definitions[pattern] = { at.source:match "^@(.*)" or "", at.linedefined, at.lastlinedefined,
-      debug.getlocal(handler, 1) }
+    definitions[pattern] = {
+      at.source:match "^@(.*)" or "",
+      at.linedefined,
+      at.lastlinedefined,
+      debug.getlocal(handler, 1),
+    }
   end
   return definitions
 end
 
 -- ---- who may do what ----
 
-local ROLES = { user = true, internal = true, read = true, write = true, operate = true, admin = true }
+local ROLES =
+  { user = true, internal = true, read = true, write = true, operate = true, admin = true }
 
--- Refuses a name that the app lacks, because a rule for it would protect nothing. `names` has the lists `commands` and
--- `queries`.
+-- Refuses a name that the app lacks, because a rule for it would protect nothing. `names` has the
+-- lists `commands` and `queries`.
 local function check_name(name, names)
   local meant, distance_min = nil, 3
   for _, list in ipairs { names.commands, names.queries, { "SUBSCRIBE" } } do
     for _, known in ipairs(list) do
       if known == name then return end
       local wrong = distance(name:lower(), known:lower())
-      if wrong < distance_min then meant, distance_min = known, wrong end
+      if wrong < distance_min then
+        meant, distance_min = known, wrong
+      end
     end
   end
-  fail("api.lua: api.access names `%s`, but the app has no such command or query: %s", name,
+  fail(
+    "api.lua: api.access names `%s`, but the app has no such command or query: %s",
+    name,
     meant and ("did you mean `%s`?"):format(meant)
-    or name:find "/" and "to protect a route, check request.identity in its handler" or "correct or remove the name")
+      or name:find "/" and "to protect a route, check request.identity in its handler"
+      or "correct or remove the name"
+  )
 end
 
--- Returns the roles that the app requires besides the node's own, by command or query; [""] is for all of them. With
--- `public`, the app's routes are for everybody, and its handlers check request.identity.
+-- Returns the roles that the app requires besides the node's own, by command or query; [""] is for
+-- all of them. With `public`, the app's routes are for everybody, and its handlers check
+-- request.identity.
 local function access_of(api, names)
   local needed, listed = { commands = {}, public = api.public == true }, {}
   needed.authenticates = api.authenticate ~= nil
   for name, role in pairs(api.access or {}) do
     if type(name) ~= "string" or not ROLES[role] then
-      fail('api.access names a role for a command or query, as in { put = "write" }: a role is read, write, operate or '
-        .. "admin, or else user or internal")
+      fail(
+        'api.access names a role for a command or query, as in { put = "write" }: '
+          .. "a role is read, write, operate or "
+          .. "admin, or else user or internal"
+      )
     end
     if role == "user" and not needed.authenticates then
-      fail('api.access opens `%s` to users, but the app has no api.authenticate to identify them', name)
+      fail(
+        "api.access opens `%s` to users, but the app has no api.authenticate to identify them",
+        name
+      )
     end
     needed.commands[name], listed[#listed + 1] = role, name
   end
   table.sort(listed)
-  for _, name in ipairs(names and listed or {}) do check_name(name, names) end
+  for _, name in ipairs(names and listed or {}) do
+    check_name(name, names)
+  end
   if api.generic == false then needed.commands[""] = "operate" end
   return needed
 end
@@ -188,13 +253,19 @@ end
 -- The node gets the roles from before start(), so a change in start() would have no effect.
 local function check_unchanged(before, after)
   local same = before.public == after.public
-  for name, role in pairs(before.commands) do same = same and after.commands[name] == role end
-  for name, role in pairs(after.commands) do same = same and before.commands[name] == role end
-  if not same then fail "api.lua: start() changes api.access, api.generic or api.public: set them outside start()" end
+  for name, role in pairs(before.commands) do
+    same = same and after.commands[name] == role
+  end
+  for name, role in pairs(after.commands) do
+    same = same and before.commands[name] == role
+  end
+  if not same then
+    fail "api.lua: start() changes api.access, api.generic or api.public: set them outside start()"
+  end
 end
 
--- Runs api.lua and its start(config). `names` has the app's commands, queries and modules, or is nil if they are not
--- known.
+-- Runs api.lua and its start(config). `names` has the app's commands, queries and modules, or is
+-- nil if they are not known.
 -- Returns who may do what, and the api's functions stop and on_event.
 return function(config, names)
   table.insert(package.searchers, 2, function(name) return globals.watch(search_app(name)) end)
@@ -203,13 +274,20 @@ return function(config, names)
   if type(api) ~= "table" then fail("api.lua must return a table, not a %s", type(api)) end
   for _, name in pairs { "routes", "tasks", "access", "globals", "secrets" } do
     local kind = type(api[name])
-    if kind ~= "nil" and kind ~= "table" then fail("api.%s must be a table, not a %s", name, kind) end
+    if kind ~= "nil" and kind ~= "table" then
+      fail("api.%s must be a table, not a %s", name, kind)
+    end
   end
   for _, name in pairs { "generic", "public" } do
     local kind = type(api[name])
-    if kind ~= "nil" and kind ~= "boolean" then fail("api.%s must be true or false, not a %s", name, kind) end
+    if kind ~= "nil" and kind ~= "boolean" then
+      fail("api.%s must be true or false, not a %s", name, kind)
+    end
   end
-  local read = names and names.modules and require "moonclave.api.modules"(api, names.modules.list) or {}
+  local read = names
+      and names.modules
+      and require "moonclave.api.modules"(api, names.modules.list)
+    or {}
   for name, value in pairs(api) do
     if type(name) == "string" and not read[name] then check_field(name, value) end
   end
@@ -217,7 +295,9 @@ return function(config, names)
   add_routes(api.routes or {}, keyed or {})
   add_tasks(api.tasks or {})
   for _, name in pairs { "stop", "on_event", "start", "authenticate" } do
-    if api[name] ~= nil and type(api[name]) ~= "function" then fail("api.%s is not a function", name) end
+    if api[name] ~= nil and type(api[name]) ~= "function" then
+      fail("api.%s is not a function", name)
+    end
   end
   local access = access_of(api, names)
   access.routes = definitions_of(api.routes or {})
@@ -226,10 +306,16 @@ return function(config, names)
   declare_secrets(api.secrets or {})
   local stop, on_event = api.stop, api.on_event
   local authenticate = api.authenticate
-  if authenticate then add("authenticate", "function api.authenticate", authenticator(authenticate)) end
+  if authenticate then
+    add("authenticate", "function api.authenticate", authenticator(authenticate))
+  end
   if api.start then api.start(config) end
-  if api.authenticate ~= authenticate then fail "api.lua: start() changes api.authenticate: set it outside start()" end
-  if api.require_key ~= require_key then fail "api.lua: start() changes api.require_key: set it outside start()" end
+  if api.authenticate ~= authenticate then
+    fail "api.lua: start() changes api.authenticate: set it outside start()"
+  end
+  if api.require_key ~= require_key then
+    fail "api.lua: start() changes api.require_key: set it outside start()"
+  end
   check_unchanged(access, access_of(api))
   globals.restrict(api.globals or {})
   return access, stop, on_event

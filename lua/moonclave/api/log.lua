@@ -1,20 +1,25 @@
--- Returns the function that turns the arguments of log(...) and print(...) into one line, for fsm.lua, policy.lua and
--- api.lua. Its steps count against a command's budget, so it keeps no state, and does the same on every node. Each VM
--- runs this file before the app, which may replace globals.
+-- Returns the function that turns the arguments of log(...) and print(...) into one line, for
+-- fsm.lua, policy.lua and api.lua. Its steps count against a command's budget, so it keeps no
+-- state, and does the same on every node. Each VM runs this file before the app, which may replace
+-- globals.
 local pairs, pcall, select, tostring, type = pairs, pcall, select, tostring, type
 local concat, sort, utf8_len = table.concat, table.sort, utf8.len
-local byte, find, format, gsub, sub = string.byte, string.find, string.format, string.gsub, string.sub
+local byte, find, format, gsub, sub =
+  string.byte, string.find, string.format, string.gsub, string.sub
 
 local ENTRIES, DEPTH = 50, 5 -- of one argument, with all tables in it
-local STRING_BYTES = 100     -- of a string in a table
+local STRING_BYTES = 100 -- of a string in a table
 local ESCAPES = { ["\n"] = "\\n", ["\t"] = "\\t", ['"'] = '\\"', ["\\"] = "\\\\" }
 
 local function escape(char) return ESCAPES[char] or format("\\x%02x", byte(char)) end
 
 local function quote(text)
   local is_cut = #text > STRING_BYTES
-  if is_cut then text = gsub(sub(text, 1, STRING_BYTES), "[\194-\244][\128-\191]*$", "") end -- not in a character
-  return '"' .. gsub(text, utf8_len(text) and '[%c"\\]' or '[%c"\\\128-\255]', escape) .. (is_cut and '"...' or '"')
+  -- not in a character
+  if is_cut then text = gsub(sub(text, 1, STRING_BYTES), "[\194-\244][\128-\191]*$", "") end
+  return '"'
+    .. gsub(text, utf8_len(text) and '[%c"\\]' or '[%c"\\\128-\255]', escape)
+    .. (is_cut and '"...' or '"')
 end
 
 -- Compares two entries: { key, value, position }. In api.lua, pairs has no order.
@@ -37,10 +42,14 @@ end
 local function show(value, walk, depth)
   if type(value) == "string" then return quote(value) end
   local text = tostring(value)
-  if type(value) ~= "table" or text ~= "table" and not find(text, ": 0x%x+$") then return text end -- __tostring
+  -- __tostring
+  if type(value) ~= "table" or text ~= "table" and not find(text, ": 0x%x+$") then
+    return text
+  end
   if walk[value] then return "{ a cycle }" end
   local entries, parts, length = {}, {}, 0
-  local has_order, has_more = pcall(take_entries, value, entries, depth > DEPTH and 0 or walk.left)
+  local has_order, has_more =
+    pcall(take_entries, value, entries, depth > DEPTH and 0 or walk.left)
   sort(entries, key_before)
   walk[value] = true
   for i = 1, #entries do
@@ -53,7 +62,9 @@ local function show(value, walk, depth)
     if key == length + 1 then
       length = key
     else
-      local is_name = type(key) == "string" and #key <= STRING_BYTES and find(key, "^[%a_][%w_]*$")
+      local is_name = type(key) == "string"
+        and #key <= STRING_BYTES
+        and find(key, "^[%a_][%w_]*$")
       prefix = (is_name and key or "[" .. show(key, walk, depth + 1) .. "]") .. " = "
     end
     parts[i] = prefix .. show(entries[i][2], walk, depth + 1)
@@ -66,7 +77,8 @@ end
 return function(...)
   local parts = { ... }
   for i = 1, select("#", ...) do
-    parts[i] = type(parts[i]) == "table" and show(parts[i], { left = ENTRIES }, 1) or tostring(parts[i])
+    parts[i] = type(parts[i]) == "table" and show(parts[i], { left = ENTRIES }, 1)
+      or tostring(parts[i])
   end
   return concat(parts, " ", 1, select("#", ...))
 end

@@ -1,4 +1,5 @@
--- Adds the access rules, tasks and routes of the state machine's modules to the table that api.lua has returned.
+-- Adds the access rules, tasks and routes of the state machine's modules to the table that api.lua
+-- has returned.
 local PARTS = { tasks = true, routes = true, reads = true }
 
 local function fail(format, ...) error(format:format(...), 0) end
@@ -6,7 +7,12 @@ local function fail(format, ...) error(format:format(...), 0) end
 local function add(api, field, name, value, module)
   api[field] = api[field] or {}
   if api[field][name] ~= nil then
-    fail("api.%s has `%s` twice, once from the module %s: rename the app's own, or the module", field, name, module)
+    fail(
+      "api.%s has `%s` twice, once from the module %s: rename the app's own, or the module",
+      field,
+      name,
+      module
+    )
   end
   api[field][name] = value
 end
@@ -14,17 +20,23 @@ end
 local function part_of(api, module)
   local make = require(module.api)
   local part = type(make) == "function" and make(module.name, module.options, api)
-  if type(part) ~= "table" then fail("%s must return a function that returns a table", module.api) end
+  if type(part) ~= "table" then
+    fail("%s must return a function that returns a table", module.api)
+  end
   for field, value in pairs(part) do
     if not PARTS[field] or type(value) ~= "table" then
-      fail("%s: `%s` is not valid: a module's api has the tables tasks, routes and reads", module.api, field)
+      fail(
+        "%s: `%s` is not valid: a module's api has the tables tasks, routes and reads",
+        module.api,
+        field
+      )
     end
   end
   return part
 end
 
--- `modules` is a list of { name, options, access, api } from ../app.lua. Returns the set of the fields of api.lua that
--- the modules read.
+-- `modules` is a list of { name, options, access, api } from ../app.lua. Returns the set of the
+-- fields of api.lua that the modules read.
 return function(api, modules)
   local read = {}
   for _, module in ipairs(modules) do
@@ -33,9 +45,15 @@ return function(api, modules)
       api.access = api.access or {}
       api.access[prefix .. name] = api.access[prefix .. name] or role
     end
-    for name, task in pairs(part.tasks or {}) do add(api, "tasks", prefix .. name, task, module.name) end
-    for pattern, handler in pairs(part.routes or {}) do add(api, "routes", pattern, handler, module.name) end
-    for _, field in ipairs(part.reads or {}) do read[field] = true end
+    for name, task in pairs(part.tasks or {}) do
+      add(api, "tasks", prefix .. name, task, module.name)
+    end
+    for pattern, handler in pairs(part.routes or {}) do
+      add(api, "routes", pattern, handler, module.name)
+    end
+    for _, field in ipairs(part.reads or {}) do
+      read[field] = true
+    end
   end
   return read
 end

@@ -1,7 +1,8 @@
 -- Adapts Lua for api.lua. The node runs this in each new Lua state, before the app.
--- `native` has the functions of src/script/api, and WAIT is what they yield. Returns the function that loads the app,
--- and the one that runs the callbacks of luv.
--- luacheck: globals os.exit os.setlocale coroutine.create coroutine.resume coroutine.wrap moonclave null sleep print
+-- `native` has the functions of src/script/api, and WAIT is what they yield. Returns the function
+-- that loads the app, and the one that runs the callbacks of luv.
+-- luacheck: globals os.exit os.setlocale coroutine.create coroutine.resume coroutine.wrap
+-- luacheck: globals moonclave null sleep print
 local native, WAIT = ...
 local unpark, watch, library = native.unpark, native.watch, native.library
 local registry, loaded = debug.getregistry(), package.loaded
@@ -12,20 +13,25 @@ registry["moonclave.parked"] = parked
 
 -- The cookies of a request are parsed when they are first read.
 local cookies, request_methods = library "moonclave/api/cookies.lua"(), { json = native.json }
-registry["moonclave.request"] = { __name = "moonclave.request", __index = function(request, name)
-  if name ~= "cookies" then return request_methods[name] end
-  request.cookies = cookies.parse(request.headers.cookie)
-  return request.cookies
-end }
+registry["moonclave.request"] = {
+  __name = "moonclave.request",
+  __index = function(request, name)
+    if name ~= "cookies" then return request_methods[name] end
+    request.cookies = cookies.parse(request.headers.cookie)
+    return request.cookies
+  end,
+}
 
 -- ---- errors ----
 
-local tostring, type, metatable_of = tostring, type, debug.getmetatable -- the app may replace these globals
+-- the app may replace these globals
+local tostring, type, metatable_of = tostring, type, debug.getmetatable
 
 -- Returns a text like "conflict: the key has changed".
 local function error_text(err)
   local kind = type(err.message)
-  return tostring(err.code) .. ((kind == "string" or kind == "number") and ": " .. err.message or "")
+  return tostring(err.code)
+    .. ((kind == "string" or kind == "number") and ": " .. err.message or "")
 end
 
 registry["moonclave.to_text"] = function(err)
@@ -35,7 +41,13 @@ end
 
 -- ---- globals ----
 
-moonclave = { object = native.object, array = native.array, null = native.null, key = native.key, unkey = native.unkey }
+moonclave = {
+  object = native.object,
+  array = native.array,
+  null = native.null,
+  key = native.key,
+  unkey = native.unkey,
+}
 local secrets = library "moonclave/api/secrets.lua"(native.report)
 moonclave.cookie, moonclave.secret = cookies.format, secrets.get
 null, sleep = native.null, native.sleep
@@ -45,8 +57,16 @@ function moonclave.spawn(body)
   local caller = {}
   native.suspend(caller, function()
     native.wake(caller[1])
-    local fine, trace = xpcall(body, function(err) return debug.traceback(registry["moonclave.to_text"](err), 2) end)
-    if not fine then native.log("error", "a function of moonclave.spawn failed: " .. trace:gsub("\n\t?", " | ")) end
+    local fine, trace = xpcall(
+      body,
+      function(err) return debug.traceback(registry["moonclave.to_text"](err), 2) end
+    )
+    if not fine then
+      native.log(
+        "error",
+        "a function of moonclave.spawn failed: " .. trace:gsub("\n\t?", " | ")
+      )
+    end
   end)
 end
 
@@ -61,16 +81,16 @@ function native.random(size)
   return assert(entropy:read(size))
 end
 
--- Lua seeds math.random with the second and an address. Where addresses are not randomized, workers that start
--- together would draw the same numbers.
+-- Lua seeds math.random with the second and an address. Where addresses are not randomized, workers
+-- that start together would draw the same numbers.
 math.randomseed(string.unpack("i8i8", native.random(16)))
 
 if native.is_simulated then library "moonclave/api/simulated.lua"(native) end
 
 -- ---- coroutines ----
 
--- Lets the script's own coroutines wait for the cluster: resume and wrap pass the host's wait outwards, and the reply
--- back inwards. So a generator can send a query.
+-- Lets the script's own coroutines wait for the cluster: resume and wrap pass the host's wait
+-- outwards, and the reply back inwards. So a generator can send a query.
 local resume, yield, create = coroutine.resume, coroutine.yield, coroutine.create
 
 local function pass(co, ok, first, ...)
@@ -98,9 +118,14 @@ end
 -- ---- modules ----
 
 loaded["moonclave.cluster"] = library "moonclave/api/cluster.lua"(native, error_text)
-loaded["moonclave.http"] = library "moonclave/api/http.lua"(native.fetch, native.json, error_text)
-package.preload["moonclave.crypto"] = function() return library "moonclave/api/crypto.lua"(native) end
-package.preload["moonclave.jwt"] = function() return library "moonclave/api/jwt/tokens.lua"(native, cookies) end
+loaded["moonclave.http"] =
+  library "moonclave/api/http.lua"(native.fetch, native.json, error_text)
+package.preload["moonclave.crypto"] = function()
+  return library "moonclave/api/crypto.lua"(native)
+end
+package.preload["moonclave.jwt"] = function()
+  return library "moonclave/api/jwt/tokens.lua"(native, cookies)
+end
 
 local searchers, compile = package.searchers, load
 
@@ -115,7 +140,8 @@ for i = #searchers - 1, #searchers do
   end
 end
 
-local NO_MODULE = "no file '%s.lua' in the app: add it, or run `luarocks --lua-version 5.4 --tree lua_modules install "
+local NO_MODULE = "no file '%s.lua' in the app: add it, or run `luarocks --lua-version 5.4 --tree "
+  .. "lua_modules install "
   .. "ROCK` in the app's folder. A module in C is not deployed: install it on every node"
 
 local function search_app(name)
@@ -125,13 +151,23 @@ local function search_app(name)
   return chunk or error(problem, 0), path
 end
 
--- Runs the callbacks of luv that are due. Returns the timeout and the descriptor of its loop, unless that is empty.
+-- Runs the callbacks of luv that are due. Returns the timeout and the descriptor of its loop,
+-- unless that is empty.
 local function turn()
   local luv = loaded.luv
   if luv and luv.run "nowait" then return luv.backend_timeout(), luv.backend_fd() end
 end
 
 local add_tasks = library "moonclave/api/tasks.lua"(native.add, native.report_tasks)
-loaded["moonclave.api.authenticate"] = library "moonclave/api/authenticate.lua"(native.pack, native.log)
+loaded["moonclave.api.authenticate"] =
+  library "moonclave/api/authenticate.lua"(native.pack, native.log)
 local load_api = library "moonclave/api/load.lua"
-return load_api(native.distance, native.add, add_tasks, search_app, secrets.declare, native.find), turn
+return load_api(
+  native.distance,
+  native.add,
+  add_tasks,
+  search_app,
+  secrets.declare,
+  native.find
+),
+  turn

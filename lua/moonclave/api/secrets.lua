@@ -1,5 +1,6 @@
--- api.secrets and moonclave.secret. The node reads the values (src/server/operations.c), and this worker keeps them.
--- report("secret/NAME") returns the value, or false if the node has none. It raises where there is no node.
+-- api.secrets and moonclave.secret. The node reads the values (src/server/operations.c), and this
+-- worker keeps them. report("secret/NAME") returns the value, or false if the node has none. It
+-- raises where there is no node.
 local report = ...
 local M = {}
 
@@ -7,9 +8,19 @@ local values = {}
 local listed -- the set of api.secrets; nil until api.lua has returned
 
 local function check(name)
-  if type(name) ~= "string" or #name > 64 or not name:find "^%u[%u%d_]*$" or name:find "^MOONCLAVE_" then
-    error(("%s cannot name a secret: use capitals, digits and _, as in PAY_KEY, and do not begin with MOONCLAVE_")
-      :format(tostring(name)), 0)
+  if
+    type(name) ~= "string"
+    or #name > 64
+    or not name:find "^%u[%u%d_]*$"
+    or name:find "^MOONCLAVE_"
+  then
+    error(
+      (
+        "%s cannot name a secret: use capitals, digits and _, as in PAY_KEY, "
+        .. "and do not begin with MOONCLAVE_"
+      ):format(tostring(name)),
+      0
+    )
   end
 end
 
@@ -20,14 +31,22 @@ local function read(name)
   if not answered and not value:find "the node gave no answer" then error(value, 0) end
   if not answered then value = ("a stand-in for %s, which only the nodes have"):format(name) end
   if not value then
-    error(("api.lua: this node lacks the secret %s: set it in the node's environment, or put a file of that name into "
-      .. "the folder of --app-secrets"):format(name), 0)
+    error(
+      (
+        "api.lua: this node lacks the secret %s: set it in the node's environment, "
+        .. "or put a file of that name into "
+        .. "the folder of --app-secrets"
+      ):format(name),
+      0
+    )
   end
   values[name] = value
   return value
 end
 
-local function unlisted(name) return ('list the secret: api.secrets = { "%s" }'):format(tostring(name)) end
+local function unlisted(name)
+  return ('list the secret: api.secrets = { "%s" }'):format(tostring(name))
+end
 
 ---moonclave.secret
 function M.get(name)
@@ -39,7 +58,9 @@ end
 function M.declare(names)
   listed = {}
   for i, name in pairs(names) do
-    if type(i) ~= "number" then error('api.secrets is a list of names, without their values: { "PAY_KEY" }', 0) end
+    if type(i) ~= "number" then
+      error('api.secrets is a list of names, without their values: { "PAY_KEY" }', 0)
+    end
     read(name)
     listed[name] = true
   end

@@ -1,16 +1,18 @@
--- cluster.session() of api.lua: numbers its commands, so that they can be retried until their outcome is known. The
--- host opens, renews and closes sessions (src/script/api/cluster.c).
+-- cluster.session() of api.lua: numbers its commands, so that they can be retried until their
+-- outcome is known. The host opens, renews and closes sessions (src/script/api/cluster.c).
 --
--- A command keeps its sequence number in all attempts. `waiting` holds the numbers of pending commands. The oldest must
--- stay within the window of replies that the cluster keeps, otherwise its retry would find no reply. If a client
--- disconnects, its handler ends while it waits, and closing removes the number; weak keys do the same for coroutines
--- that a script has dropped.
+-- A command keeps its sequence number in all attempts. `waiting` holds the numbers of pending
+-- commands. The oldest must stay within the window of replies that the cluster keeps, otherwise its
+-- retry would find no reply. If a client disconnects, its handler ends while it waits, and closing
+-- removes the number; weak keys do the same for coroutines that a script has dropped.
 --
--- Errors that are not in AGAIN end the attempts. But if an earlier attempt got no answer, a refusal is not the outcome,
--- since that attempt may have been done. The same holds for a refusal by the app that means "try again".
+-- Errors that are not in AGAIN end the attempts. But if an earlier attempt got no answer, a refusal
+-- is not the outcome, since that attempt may have been done. The same holds for a refusal by the
+-- app that means "try again".
 local propose, manage, means_retry, ERROR = ...
 local AGAIN = { timeout = true, unavailable = true, not_leader = true }
-local OUTCOME = { timeout = true, command_failed = true, no_such_command = true, bad_request = true }
+local OUTCOME =
+  { timeout = true, command_failed = true, no_such_command = true, bad_request = true }
 local Session = {}
 Session.__index = Session
 Session.__name = "moonclave.session"
@@ -18,7 +20,9 @@ Session.__name = "moonclave.session"
 -- The code of one of the cluster's errors, else false: an app's own "timeout" is a known outcome.
 local function code_of(err) return getmetatable(err) == ERROR and err.code end
 
-local function failure(code, message) return setmetatable({ code = code, message = message }, ERROR) end
+local function failure(code, message)
+  return setmetatable({ code = code, message = message }, ERROR)
+end
 
 local function oldest(self)
   local oldest_sequence = self.next
@@ -37,7 +41,11 @@ local function again(self, name, arguments, options)
     if not AGAIN[code] or attempt == self.attempts then
       local final = err == nil or OUTCOME[code] or (not code and not means_retry(err))
       if unknown and not final then
-        return nil, failure("timeout", "no attempt had an outcome, and the last was refused: " .. tostring(err))
+        return nil,
+          failure(
+            "timeout",
+            "no attempt had an outcome, and the last was refused: " .. tostring(err)
+          )
       end
       return result, err
     end
@@ -46,7 +54,9 @@ end
 
 local function check(options, known)
   for name in pairs(options or {}) do
-    if name ~= known then error(("there is no option %s, only %s"):format(tostring(name), known), 3) end
+    if name ~= known then
+      error(("there is no option %s, only %s"):format(tostring(name), known), 3)
+    end
   end
 end
 
@@ -55,20 +65,30 @@ function Session:propose(name, arguments, options)
   if self.closed then return nil, failure("session_expired", "the session was closed") end
   local sequence = self.next
   if sequence - oldest(self) >= self.window then
-    return nil, failure("overloaded",
-      ("%d commands of this session are pending: session_window allows no more"):format(self.window))
+    return nil,
+      failure(
+        "overloaded",
+        ("%d commands of this session are pending: session_window allows no more"):format(
+          self.window
+        )
+      )
   end
   self.next = sequence + 1
-  local pending <close> = setmetatable({}, { __close = function(pending) self.waiting[pending] = nil end })
+  local pending <close> = setmetatable(
+    {},
+    { __close = function(pending) self.waiting[pending] = nil end }
+  )
   self.waiting[pending] = sequence
-  local result, err = again(self, name, arguments,
-    { session = self.id, sequence = sequence, timeout = options and options.timeout })
+  local result, err = again(
+    self,
+    name,
+    arguments,
+    { session = self.id, sequence = sequence, timeout = options and options.timeout }
+  )
   return result, err
 end
 
-function Session:renew()
-  return manage("renew", self.id, oldest(self) - 1)
-end
+function Session:renew() return manage("renew", self.id, oldest(self) - 1) end
 
 function Session:close()
   self.closed = true
@@ -84,6 +104,15 @@ return function(options)
   end
   local opened, err = manage("open", 0, 0)
   if not opened then return nil, err end
-  return setmetatable({ id = opened.session, window = opened.window, timeout = opened.timeout_ms / 1000,
-    attempts = attempts, next = 1, waiting = setmetatable({}, { __mode = "k" }) }, Session)
+  return setmetatable(
+    {
+      id = opened.session,
+      window = opened.window,
+      timeout = opened.timeout_ms / 1000,
+      attempts = attempts,
+      next = 1,
+      waiting = setmetatable({}, { __mode = "k" }),
+    },
+    Session
+  )
 end

@@ -1,4 +1,5 @@
--- Adapts Lua for api.lua in the test kit. report "clock" returns the node's virtual time, and a seed.
+-- Adapts Lua for api.lua in the test kit. report "clock" returns the node's virtual time, and a
+-- seed.
 -- luacheck: globals os.time os.date package.preload
 local native = ...
 local report, time, date, random = native.report, os.time, os.date, math.random
@@ -12,9 +13,15 @@ function os.date(format, seconds) return date(format, seconds or now()) end
 math.randomseed(report "clock".seed)
 
 -- crypto.random follows the seed too, so that a run with tokens or password hashes can be repeated.
-function native.random(size) return (("."):rep(size):gsub(".", function() return string.char(random(0, 255)) end)) end
+function native.random(size)
+  return (("."):rep(size):gsub(".", function() return string.char(random(0, 255)) end))
+end
 
 function package.preload.luv()
-  error("the test kit cannot run luv, whose timers and sockets are real: use sleep and moonclave.http, or test the app "
-    .. "without its api.lua: sim.cluster { api = false }", 0)
+  error(
+    "the test kit cannot run luv, whose timers and sockets are real: "
+      .. "use sleep and moonclave.http, or test the app "
+      .. "without its api.lua: sim.cluster { api = false }",
+    0
+  )
 end

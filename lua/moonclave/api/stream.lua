@@ -1,12 +1,15 @@
--- Answers with server-sent events when a handler returns a function as its body (src/script/api/request.c).
--- `live_queries` has the name and the arguments of each iterator from cluster.live. The node runs such a query itself,
--- so its stream takes nothing of the worker. Any other function is called with `send`.
+-- Answers with server-sent events when a handler returns a function as its body
+-- (src/script/api/request.c). `live_queries` has the name and the arguments of each iterator from
+-- cluster.live. The node runs such a query itself, so its stream takes nothing of the worker. Any
+-- other function is called with `send`.
 local native, live_queries = ...
 local json = require "moonclave.json"
 
 local function field(name, value)
   if value == nil then return "" end
-  if (type(value) ~= "string" and type(value) ~= "number") or tostring(value):find "[\r\n\0]" then
+  if
+    (type(value) ~= "string" and type(value) ~= "number") or tostring(value):find "[\r\n\0]"
+  then
     error(("send: the option %s is one line of text"):format(name), 4)
   end
   return ("%s: %s\n"):format(name, value)
@@ -15,7 +18,9 @@ end
 -- The format is that of the HTML standard, section 9.2.
 local function text_of(data, options)
   for name in pairs(options) do
-    if name ~= "event" and name ~= "id" then error(("send has no option %s: it has event, id"):format(name), 3) end
+    if name ~= "event" and name ~= "id" then
+      error(("send has no option %s: it has event, id"):format(name), 3)
+    end
   end
   if data == nil and next(options) == nil then return ":\n\n" end
   if type(data) ~= "string" then data = json.encode(data) end
@@ -31,7 +36,9 @@ return function(status, body, headers, is_head)
   if is_head then return 200, nil, { ["content-type"] = "text/event-stream" } end
   local query = live_queries[body]
   if query then
-    if query.timeout then error("a live query that a handler returns has no timeout: leave it out", 0) end
+    if query.timeout then
+      error("a live query that a handler returns has no timeout: leave it out", 0)
+    end
     native.relay_live(query.name, query.arguments)
   else
     local exchange = native.write("", nil)

@@ -1,5 +1,6 @@
--- api.tasks: what a task gets, and what happens when it raises. The node says when tasks run (src/worker/tasks.c).
--- add("tasks", title, run) has run(term) called in its own coroutine. report(rows) sets `tasks` in the node's status.
+-- api.tasks: what a task gets, and what happens when it raises. The node says when tasks run
+-- (src/worker/tasks.c). add("tasks", title, run) has run(term) called in its own coroutine.
+-- report(rows) sets `tasks` in the node's status.
 -- luacheck: read globals sleep
 local add, report = ...
 local cluster = require "moonclave.cluster"
@@ -12,14 +13,18 @@ local Task = { __name = "moonclave.task" }
 Task.__index = Task
 
 local function check(task, method)
-  if getmetatable(task) ~= Task then error(("write task:%s(...), with a colon"):format(method), 3) end
+  if getmetatable(task) ~= Task then
+    error(("write task:%s(...), with a colon"):format(method), 3)
+  end
 end
 
 -- The term is given here, because the task may have passed itself to a handler.
 function Task:propose(name, arguments, options)
   check(self, "propose")
   local fenced = {}
-  for option, value in pairs(options or {}) do fenced[option] = value end
+  for option, value in pairs(options or {}) do
+    fenced[option] = value
+  end
   fenced.term = self.term
   return cluster.propose(name, arguments, fenced)
 end
@@ -32,7 +37,9 @@ for _, method in pairs { "query", "live" } do
 end
 
 local function traced(err)
-  if type(err) == "table" and err.code then err = ("%s: %s"):format(err.code, err.message or "no message") end
+  if type(err) == "table" and err.code then
+    err = ("%s: %s"):format(err.code, err.message or "no message")
+  end
   return debug.traceback(tostring(err), 2)
 end
 
@@ -53,8 +60,13 @@ local function supervise(position, name, body, term)
     pause_ms = math.min(math.max(2 * pause_ms, PAUSE_MS_MIN), PAUSE_MS_MAX)
     row.failures, row.failed_ms = row.failures + 1, os.time() * 1000
     row.error = trace:sub(1, 200):match "[^\n]*":gsub("[^ -~]", "?")
-    trace = trace:gsub("\n\t%[C%]: in function 'xpcall'\n[^\n]*api/tasks%.lua.*", ""):gsub("\n\t?", " | ")
-    cluster.log("error", ("task %s failed, and starts again in %d ms: %s"):format(name, pause_ms, trace))
+    trace = trace
+      :gsub("\n\t%[C%]: in function 'xpcall'\n[^\n]*api/tasks%.lua.*", "")
+      :gsub("\n\t?", " | ")
+    cluster.log(
+      "error",
+      ("task %s failed, and starts again in %d ms: %s"):format(name, pause_ms, trace)
+    )
     become "failed"
     sleep(pause_ms)
   end
@@ -64,12 +76,21 @@ return function(tasks)
   local names = {}
   for name, body in pairs(tasks) do
     if type(name) ~= "string" or not name:find "^[%w_.-]+$" or type(body) ~= "function" then
-      error(("api.tasks[%s] is not a task: write api.tasks.NAME = function(task) ... end"):format(name), 0)
+      error(
+        ("api.tasks[%s] is not a task: write api.tasks.NAME = function(task) ... end"):format(
+          name
+        ),
+        0
+      )
     end
     names[#names + 1] = name
   end
   table.sort(names)
   for position, name in ipairs(names) do
-    add("tasks", "task " .. name, function(term) return supervise(position, name, tasks[name], term) end)
+    add(
+      "tasks",
+      "task " .. name,
+      function(term) return supervise(position, name, tasks[name], term) end
+    )
   end
 end

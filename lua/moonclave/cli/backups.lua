@@ -1,5 +1,5 @@
--- Backups for the program's commands: fetched from a running node, or read from a file. Everything is checked while it
--- is read (src/bindings/archive.c).
+-- Backups for the program's commands: fetched from a running node, or read from a file. Everything
+-- is checked while it is read (src/bindings/archive.c).
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
@@ -11,7 +11,8 @@ local temporary_rows = require "moonclave.cli.export.rows"
 local M = {}
 
 local PIECE_S, PIECE_BYTES = 60.0, 262144
-local HISTORY_HEAD, HISTORY_MAGIC = "<c4i8", "mcH1" -- and the checksum of the history, which follows a backup
+-- and the checksum of the history, which follows a backup
+local HISTORY_HEAD, HISTORY_MAGIC = "<c4i8", "mcH1"
 local DISK_FULL = { [27] = "EFBIG", [28] = "ENOSPC", [122] = "EDQUOT" }
 local DRAWN_S, BAR = 0.1, 24
 
@@ -28,8 +29,9 @@ end
 
 function M.items(about) return ("%d item%s"):format(about.items, about.items == 1 and "" or "s") end
 
--- Returns a progress bar, which is shown through cluster:wait_text. Call it with the number of bytes that are done.
--- Closing it clears its line. For another unit than bytes, `format` turns an amount into a text.
+-- Returns a progress bar, which is shown through cluster:wait_text. Call it with the number of
+-- bytes that are done. Closing it clears its line. For another unit than bytes, `format` turns an
+-- amount into a text.
 function M.progress(cluster, what, total, format)
   format = format or M.bytes
   local began, drawn = channel.clock(), -math.huge
@@ -41,8 +43,16 @@ function M.progress(cluster, what, total, format)
       local part = total > 0 and math.min(done / total, 1) or 0
       local bar = ("#"):rep(math.floor(part * BAR))
       bar = bar .. ("."):rep(BAR - #bar)
-      cluster:wait_text(("%s %s %3.0f%%  %s of %s  %s/s"):format(what, bar, part * 100, format(done), format(total),
-        format(math.floor(done / math.max(now - began, 0.001)))))
+      cluster:wait_text(
+        ("%s %s %3.0f%%  %s of %s  %s/s"):format(
+          what,
+          bar,
+          part * 100,
+          format(done),
+          format(total),
+          format(math.floor(done / math.max(now - began, 0.001)))
+        )
+      )
     end,
     __close = function() cluster:wait_text(nil) end,
   })
@@ -57,7 +67,8 @@ function M.history(reader)
   return rest ~= "" and rest:sub(HISTORY_HEAD:packsize() + 1) or nil
 end
 
--- Checks the whole backup after its last byte. Returns what is in it; or nil, an error code and a text.
+-- Checks the whole backup after its last byte. Returns what is in it; or nil, an error code and a
+-- text.
 function M.finish(reader, without_rows)
   local about, code, text = reader:finish(without_rows)
   if not about then return nil, code, text end
@@ -68,13 +79,25 @@ function M.finish(reader, without_rows)
   end
   about.servers, about.outgoing = nil, nil
   local rest, offset = reader:rest()
-  if rest == "" or rest:sub(1, HISTORY_HEAD:packsize()) == M.history_head(M.history(reader)) then return about end
-  local is_history = #rest >= HISTORY_HEAD:packsize() and HISTORY_HEAD:unpack(rest) == HISTORY_MAGIC
-  return nil, "corrupt", ("at byte %d: %s"):format(offset, is_history and
-    "its history is damaged or cut short; the bytes before it are a complete backup" or "there are bytes after its end")
+  if
+    rest == "" or rest:sub(1, HISTORY_HEAD:packsize()) == M.history_head(M.history(reader))
+  then
+    return about
+  end
+  local is_history = #rest >= HISTORY_HEAD:packsize()
+    and HISTORY_HEAD:unpack(rest) == HISTORY_MAGIC
+  return nil,
+    "corrupt",
+    ("at byte %d: %s"):format(
+      offset,
+      is_history
+          and "its history is damaged or cut short; the bytes before it are a complete backup"
+        or "there are bytes after its end"
+    )
 end
 
--- Returns the path that a finished file is renamed to. A rename would replace a link, a device or a pipe itself.
+-- Returns the path that a finished file is renamed to. A rename would replace a link, a device or a
+-- pipe itself.
 local function destination(path)
   if program.is_special(path) then
     fail("usage", "%s is not a regular file: name one, or give - to write to stdout", path)
@@ -82,16 +105,24 @@ local function destination(path)
   return program.path(path) or path
 end
 
--- Opens a backup file for writing; "-" is standard output. The file is called PATH.partial until keep() has made it
--- durable. It is removed if it is closed before that, or if a signal ends the program.
+-- Opens a backup file for writing; "-" is standard output. The file is called PATH.partial until
+-- keep() has made it durable. It is removed if it is closed before that, or if a signal ends the
+-- program.
 function M.create(path)
   path = path == "-" and path or destination(path)
   local partial, file = path ~= "-" and path .. ".partial" or nil, io.stdout
   local function check(name, done, why, number)
     if done then return done end
-    fail(DISK_FULL[number] and "disk_full" or "io_error", "%s cannot be written: %s%s", name or "stdout", why,
-      partial and DISK_FULL[number] and ": the partial file is removed; free some space, or choose another folder"
-        or "")
+    fail(
+      DISK_FULL[number] and "disk_full" or "io_error",
+      "%s cannot be written: %s%s",
+      name or "stdout",
+      why,
+      partial
+          and DISK_FULL[number]
+          and ": the partial file is removed; free some space, or choose another folder"
+        or ""
+    )
   end
   if partial then file = check(partial, program.open_private(partial, "w")) end
   program.protect_output(partial)
@@ -111,27 +142,36 @@ function M.create(path)
     file:close()
     os.remove(partial)
   end
-  return setmetatable({ keep = keep, write = function(_, bytes) check(partial, file:write(bytes)) end },
-    { __close = discard })
+  return setmetatable(
+    { keep = keep, write = function(_, bytes) check(partial, file:write(bytes)) end },
+    { __close = discard }
+  )
 end
 
--- Returns the cluster with all calls going to one node, because a node keeps the backup that it makes for one
--- connection.
+-- Returns the cluster with all calls going to one node, because a node keeps the backup that it
+-- makes for one connection.
 function M.one_node(cluster)
   if cluster.address or cluster.target then return cluster end
   local _, address = cluster.client:leader()
   return setmetatable({ address = address or cluster.addresses[1] }, { __index = cluster })
 end
 
--- Fetches a node's current state. Returns the reader that holds it, a description of it, and its size in bytes.
--- `options` has `what` (the text of the progress bar), `consistency`, `timeout` (seconds until the node begins), and
--- `keep(bytes)`, which is called for each checked piece. With `stream(data)`, that gets the data of each piece, the
--- reader holds nothing, and the description has only the index. `begin(index)` is called before the first piece.
--- The rows of SQL tables come only with `tables = true`; `rows(bytes)` then gets the pieces of their file.
+-- Fetches a node's current state. Returns the reader that holds it, a description of it, and its
+-- size in bytes. `options` has `what` (the text of the progress bar), `consistency`, `timeout`
+-- (seconds until the node begins), and `keep(bytes)`, which is called for each checked piece. With
+-- `stream(data)`, that gets the data of each piece, the reader holds nothing, and the description
+-- has only the index. `begin(index)` is called before the first piece. The rows of SQL tables come
+-- only with `tables = true`; `rows(bytes)` then gets the pieces of their file.
 function M.fetch(cluster, options)
   local node, timeout = M.one_node(cluster), options.timeout or 60
-  local opened = node:call("backup/open", { { tables = options.tables or false },
-    { consistency = options.consistency or "linearizable", timeout = timeout } }, timeout + 2)
+  local opened = node:call(
+    "backup/open",
+    {
+      { tables = options.tables or false },
+      { consistency = options.consistency or "linearizable", timeout = timeout },
+    },
+    timeout + 2
+  )
   local reader, done = archive.reader(options.stream), 0
   if options.begin then options.begin(opened.index) end
   local progress <close> = M.progress(cluster, options.what, opened.bytes)
@@ -140,7 +180,10 @@ function M.fetch(cluster, options)
     local valid, code, text = reader:feed(bytes)
     if valid and options.rows and code ~= "" then options.rows(code) end
     if valid and bytes == "" then
-      valid, code, text = (options.stream and reader.finish or M.finish)(reader, not options.tables)
+      valid, code, text = (options.stream and reader.finish or M.finish)(
+        reader,
+        not options.tables
+      )
     end
     if not valid then fail(code, "what the node sent is damaged: %s", text) end
     if bytes == "" then return reader, options.stream and opened or valid, done end
@@ -151,11 +194,14 @@ function M.fetch(cluster, options)
   end
 end
 
--- Calls take(bytes) for each piece of a file, and take(nil) at the end; "-" is standard input. `take` returns nil, an
--- error code and a text if a piece is wrong. `what` is the text of the progress bar.
+-- Calls take(bytes) for each piece of a file, and take(nil) at the end; "-" is standard input.
+-- `take` returns nil, an error code and a text if a piece is wrong. `what` is the text of the
+-- progress bar.
 function M.each_piece(cluster, what, path, take)
   local file, problem, number = io.stdin, nil, nil
-  if path ~= "-" then file, problem, number = io.open(path, "rb") end
+  if path ~= "-" then
+    file, problem, number = io.open(path, "rb")
+  end
   if not file then fail(number == 2 and "not_found" or "io_error", "%s", problem) end
   local progress <close>, done = M.progress(cluster, what, file:seek "end" or 0), 0
   file:seek "set"
@@ -164,7 +210,13 @@ function M.each_piece(cluster, what, path, take)
     if why then fail("io_error", "%s: cannot read: %s", path, why) end
     local valid, code, text = take(bytes)
     if not valid then
-      fail(code, "%s: %s%s", path == "-" and "stdin" or path, code == "corrupt" and "damaged: " or "", text)
+      fail(
+        code,
+        "%s: %s%s",
+        path == "-" and "stdin" or path,
+        code == "corrupt" and "damaged: " or "",
+        text
+      )
     end
     done = done + #(bytes or "")
     progress(done)
@@ -172,8 +224,9 @@ function M.each_piece(cluster, what, path, take)
   if path ~= "-" then file:close() end
 end
 
--- Reads a backup from a file. Returns the reader that holds it, and a description of it. `take_rows` is nil, or is
--- called with each piece of the SQL tables. With `without_rows`, the file need not have them.
+-- Reads a backup from a file. Returns the reader that holds it, and a description of it.
+-- `take_rows` is nil, or is called with each piece of the SQL tables. With `without_rows`, the file
+-- need not have them.
 function M.read(cluster, path, take_rows, without_rows)
   local reader, about = archive.reader(), nil
   M.each_piece(cluster, "checking", path, function(bytes)
@@ -205,35 +258,55 @@ end
 function M.describe(cluster, path, take_rows)
   local reader <close>, about = M.read(cluster, path, take_rows)
   local app, files, members = reader:system(), 0, {}
-  for _ in pairs((fsm.files(app.bundle))) do files = files + 1 end
+  for _ in pairs((fsm.files(app.bundle))) do
+    files = files + 1
+  end
   for i, member in ipairs(about.members) do
-    members[i] = ("%s %s%s"):format(member.id, member.address, member.role == "learner" and " (learner)" or "")
+    members[i] = ("%s %s%s"):format(
+      member.id,
+      member.address,
+      member.role == "learner" and " (learner)" or ""
+    )
   end
   local past = M.history(reader)
   about.history = past and history.decode(past):range(about.index)
-  return about, table.concat({
-    path .. ": a complete backup, all checksums and hashes match",
-    ("index     %d, term %d, %s"):format(about.index, about.term,
-      os.date("!%Y-%m-%d %H:%M:%S UTC", about.time_ms // 1000)),
-    ("cluster   %s, format level %d"):format(about.cluster, about.format_level),
-    ("app       %s, %d file%s%s"):format(about.app, files, files == 1 and "" or "s",
-      app.error and ", which does not load: " .. app.error or ""),
-    ("state     %s, hash %s"):format(M.items(about), about.state_hash),
-    "data      " .. M.bytes(about.bytes) .. (about.tables and ", and SQL tables of " .. M.bytes(about.tables) or ""),
-    ("sessions  %d open, %d idempotency keys"):format(about.sessions, about.keys),
-    "settings  " .. changed_settings(about.settings),
-    "members   " .. table.concat(members, ", "),
-    past and "history   " .. about.history,
-  }, "\n  ")
+  return about,
+    table.concat({
+      path .. ": a complete backup, all checksums and hashes match",
+      ("index     %d, term %d, %s"):format(
+        about.index,
+        about.term,
+        os.date("!%Y-%m-%d %H:%M:%S UTC", about.time_ms // 1000)
+      ),
+      ("cluster   %s, format level %d"):format(about.cluster, about.format_level),
+      ("app       %s, %d file%s%s"):format(
+        about.app,
+        files,
+        files == 1 and "" or "s",
+        app.error and ", which does not load: " .. app.error or ""
+      ),
+      ("state     %s, hash %s"):format(M.items(about), about.state_hash),
+      "data      "
+        .. M.bytes(about.bytes)
+        .. (about.tables and ", and SQL tables of " .. M.bytes(about.tables) or ""),
+      ("sessions  %d open, %d idempotency keys"):format(about.sessions, about.keys),
+      "settings  " .. changed_settings(about.settings),
+      "members   " .. table.concat(members, ", "),
+      past and "history   " .. about.history,
+    }, "\n  ")
 end
 
--- Lets SQLite check the tables of the backup `name`, which are in `folder`. A node sends their file as it is, so the
--- checksums do not show damage that the file had before.
+-- Lets SQLite check the tables of the backup `name`, which are in `folder`. A node sends their file
+-- as it is, so the checksums do not show damage that the file had before.
 function M.check_tables(name, folder)
   local sound, code, why = archive.check_tables(folder)
   if code == "corrupt" then
-    fail(code, "%s: the SQL tables were already damaged on the node that has made this backup: %s", name,
-      "back up another node, and see `moonclave help guide/operating`")
+    fail(
+      code,
+      "%s: the SQL tables were already damaged on the node that has made this backup: %s",
+      name,
+      "back up another node, and see `moonclave help guide/operating`"
+    )
   end
   if not sound then fail(code, "%s: the SQL tables cannot be checked: %s", name, why) end
 end
@@ -246,7 +319,9 @@ function M.verify(cluster, path, tables_path)
     copy:feed(bytes)
     if tables then tables:write(bytes) end
   end)
-  if tables and not about.tables then fail("not_found", "%s: its app has no SQL tables", path) end
+  if tables and not about.tables then
+    fail("not_found", "%s: its app has no SQL tables", path)
+  end
   if not about.tables then return about, text end
   local sound, err = pcall(M.check_tables, path, copy.folder)
   if tables then tables:keep() end

@@ -1,10 +1,12 @@
--- Operations on a cluster, shared by the program's commands and the prompt's functions. They ask for confirmation, and
--- wait for the result. Failures are raised as errors of the client library: tables with code and message.
+-- Operations on a cluster, shared by the program's commands and the prompt's functions. They ask
+-- for confirmation, and wait for the result. Failures are raised as errors of the client library:
+-- tables with code and message.
 --
 -- A cluster has:
 --   client            a client of the client library
 --   target, address   the only node to ask, by its id or address; any node is asked if both are nil
---   deadline          when to give up, by channel.clock(); without it, each operation may take OPERATION_S
+--   deadline          when to give up, by channel.clock(); without it, each operation may take
+--                     OPERATION_S
 --   yes               true to go on without asking for confirmation
 --   confirm(what)     raises unless the user agrees, or `yes` is set
 --   print(text)       prints a message
@@ -17,13 +19,16 @@ local voters = require "moonclave.cli.voters"
 local cluster = {}
 cluster.__index = cluster
 
-local OPERATION_S = 30.0 -- the timeout of an operation, in which a server may have to catch up or take over
-local LEADER_S = 1.0     -- how long to wait for the leader, which may be down
-local ANSWER_S = 0.5     -- how long to wait for a first answer from a server that is being added
-local POLL_S = 0.1       -- the pause between two checks whether a server votes, or has applied an entry
-local APPLY_S = 5.0      -- how long to wait until all servers have applied a revocation
-local MAJORITY_S = 3.0   -- how long a node may name a leader that has lost its majority
-local WITHOUT_MAJORITY = { choose = true, config = true, skip = true, snapshot = true } -- actions that may need none
+-- the timeout of an operation, in which a server may have to catch up or take over
+local OPERATION_S = 30.0
+local LEADER_S = 1.0 -- how long to wait for the leader, which may be down
+local ANSWER_S = 0.5 -- how long to wait for a first answer from a server that is being added
+-- the pause between two checks whether a server votes, or has applied an entry
+local POLL_S = 0.1
+local APPLY_S = 5.0 -- how long to wait until all servers have applied a revocation
+local MAJORITY_S = 3.0 -- how long a node may name a leader that has lost its majority
+-- actions that may need none
+local WITHOUT_MAJORITY = { choose = true, config = true, skip = true, snapshot = true }
 
 function cluster.fail(code, text, ...) error(errors.new(code, text:format(...)), 0) end
 
@@ -31,32 +36,46 @@ local fail = cluster.fail
 
 local function sleep(seconds)
   local deadline, nothing = channel.clock() + seconds, channel.set()
-  while channel.clock() < deadline do nothing:wait(deadline - channel.clock()) end
+  while channel.clock() < deadline do
+    nothing:wait(deadline - channel.clock())
+  end
   nothing:close()
 end
 cluster.sleep = sleep
 
 -- ---- asking ----
 
-function cluster:left() return self.deadline and math.max(self.deadline - channel.clock(), 0.001) or OPERATION_S end
+function cluster:left()
+  return self.deadline and math.max(self.deadline - channel.clock(), 0.001) or OPERATION_S
+end
 
-function cluster:where(seconds) return { node = self.target, address = self.address, timeout = seconds } end
+function cluster:where(seconds)
+  return { node = self.target, address = self.address, timeout = seconds }
+end
 
 -- Raises the error that a call of `method` got.
 function cluster.explain_call(err, method)
-  local unknown = err.code == "no_such_command" and err.rejected == nil and not method:find "^[cq]%a+/" or
-    err.code == "bad_request" and method:find "^admin/" and tostring(err.message):find "no action"
+  local unknown = err.code == "no_such_command"
+      and err.rejected == nil
+      and not method:find "^[cq]%a+/"
+    or err.code == "bad_request"
+      and method:find "^admin/"
+      and tostring(err.message):find "no action"
   if unknown then
     fail("no_such_command", "this node does not know `%s` (%s)", method, err.message)
   end
   error(errors.of(err), 0)
 end
 
--- Returns the error `unauthorized` of a connection to `address`, with advice if the command has no credentials at all.
+-- Returns the error `unauthorized` of a connection to `address`, with advice if the command has no
+-- credentials at all.
 function cluster.explain_refusal(err, address)
   if credentials.given() then return err end
-  return errors.new(err.code,
-    address .. " asks for the cluster's secret: add --secret-file FILE, or set MOONCLAVE_SECRET_FILE")
+  return errors.new(
+    err.code,
+    address
+      .. " asks for the cluster's secret: add --secret-file FILE, or set MOONCLAVE_SECRET_FILE"
+  )
 end
 
 function cluster:call(method, params, seconds)
@@ -65,24 +84,29 @@ function cluster:call(method, params, seconds)
   return result
 end
 
--- Asks the leader, since only the leader knows everything. If the leader does not answer, asks any node. With `always`,
--- the leader is asked even if the user has named another node.
+-- Asks the leader, since only the leader knows everything. If the leader does not answer, asks any
+-- node. With `always`, the leader is asked even if the user has named another node.
 function cluster:ask_leader(method, always)
   if self.target and not always then return self:call(method) end
   for _ = 1, 2 do
-    local address = self.client:members() and select(2, self.client:leader()) -- there may be a new leader
-    local result = address and self.client:call(method, nil, { address = address, timeout = LEADER_S })
+    -- there may be a new leader
+    local address = self.client:members() and select(2, self.client:leader())
+    local result = address
+      and self.client:call(method, nil, { address = address, timeout = LEADER_S })
     if result then return result end
     if not address then break end
   end
   return self:call(method)
 end
 
--- Returns the ids of the voters that do not answer, if they are so many that the others are not a majority.
+-- Returns the ids of the voters that do not answer, if they are so many that the others are not a
+-- majority.
 local function missing_majority(self, report)
   local ids, addresses, silent = {}, {}, {}
   for _, server in ipairs(report.servers) do
-    if server.votes and server.id ~= report.id then ids[#ids + 1], addresses[#ids + 1] = server.id, server.address end
+    if server.votes and server.id ~= report.id then
+      ids[#ids + 1], addresses[#ids + 1] = server.id, server.address
+    end
   end
   for i, answer in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
     if not answer.result then silent[#silent + 1] = ids[i] end
@@ -90,8 +114,8 @@ local function missing_majority(self, report)
   return #silent > 0 and 2 * #silent >= report.voters and silent
 end
 
--- Raises if no leader can be elected, instead of letting a change wait for one until its timeout. A leader that stays
--- has a majority, even if this program cannot reach it.
+-- Raises if no leader can be elected, instead of letting a change wait for one until its timeout. A
+-- leader that stays has a majority, even if this program cannot reach it.
 local function check_majority(self)
   local deadline = channel.clock() + math.min(self:left(), MAJORITY_S)
   repeat
@@ -99,9 +123,15 @@ local function check_majority(self)
     local silent = report and report.state ~= "healthy" and missing_majority(self, report)
     if not silent then return end
     if report.leader == "" then
-      fail("unavailable", "there is no leader, and nothing was changed: %s of the %d voters %s not answer, and a " ..
-        "change needs a majority. Start what is down. If it is lost for good, see `moonclave help repair recover`",
-        table.concat(silent, ", "), report.voters, #silent == 1 and "does" or "do")
+      fail(
+        "unavailable",
+        "there is no leader, and nothing was changed: %s of the %d voters %s not answer, and a "
+          .. "change needs a majority. Start what is down. If it is lost for good, "
+          .. "see `moonclave help repair recover`",
+        table.concat(silent, ", "),
+        report.voters,
+        #silent == 1 and "does" or "do"
+      )
     end
     sleep(POLL_S)
   until channel.clock() > deadline
@@ -117,13 +147,18 @@ end
 function cluster:members()
   local list = self:ask_leader("members", true)
   if #list > 0 then return list end
-  fail("unavailable", "%s has not joined a cluster yet: ask a member, with --addr HOST:PORT", self:call "status".id)
+  fail(
+    "unavailable",
+    "%s has not joined a cluster yet: ask a member, with --addr HOST:PORT",
+    self:call "status".id
+  )
 end
 
 -- ---- operations ----
 
--- Asks for confirmation, and returns whether to force the change. The cluster refuses a change that loses the quorum
--- unless it is forced. A user who reads that warning and agrees forces the change; `yes` does not.
+-- Asks for confirmation, and returns whether to force the change. The cluster refuses a change that
+-- loses the quorum unless it is forced. A user who reads that warning and agrees forces the change;
+-- `yes` does not.
 local function confirm_change(self, options, what, loses_quorum)
   self:confirm(what)
   return options and options.force or loses_quorum and not self.yes or false
@@ -141,20 +176,35 @@ local function wait_for_vote(self, id)
     sleep(POLL_S)
   until channel.clock() > deadline
   self:wait_text(nil)
-  fail("timeout", "%s has not caught up in time. It will vote once it has: see `moonclave member list`", id)
+  fail(
+    "timeout",
+    "%s has not caught up in time. It will vote once it has: see `moonclave member list`",
+    id
+  )
 end
 
 -- Tells a user who adds a server before it runs how to start it.
 local function explain_how_to_start(self, server)
-  if self.client:call("status", nil, { address = server.address, timeout = ANSWER_S }) then return end
+  if self.client:call("status", nil, { address = server.address, timeout = ANSWER_S }) then
+    return
+  end
   local _, address = self.client:leader()
-  self:print(("%s does not answer yet. Waiting for it; start it with\n" ..
-    "  %s start --join %s --id %s \\\n    --addr %s --data DIR    (an empty folder)"):format(server.id,
-    self.program_name, address or self.addresses[1], server.id, server.address))
+  self:print(
+    (
+      "%s does not answer yet. Waiting for it; start it with\n"
+      .. "  %s start --join %s --id %s \\\n    --addr %s --data DIR    (an empty folder)"
+    ):format(
+      server.id,
+      self.program_name,
+      address or self.addresses[1],
+      server.id,
+      server.address
+    )
+  )
 end
 
--- Adds the server { id, address, learner, labels, force }. Returns when it votes, or at once if it is to stay a
--- learner.
+-- Adds the server { id, address, learner, labels, force }. Returns when it votes, or at once if it
+-- is to stay a learner.
 function cluster:add(server)
   check_majority(self)
   explain_how_to_start(self, server)
@@ -171,37 +221,48 @@ end
 
 function cluster:remove(id, options)
   check_majority(self)
-  return self:admin("remove", { id = id,
-    force = confirm_change(self, options, voters.consequence("removing", id, self:members())) })
+  return self:admin("remove", {
+    id = id,
+    force = confirm_change(self, options, voters.consequence("removing", id, self:members())),
+  })
 end
 
 function cluster:demote(id, options)
   check_majority(self)
-  return self:admin("demote", { id = id,
-    force = confirm_change(self, options, voters.consequence("demoting", id, self:members())) })
+  return self:admin("demote", {
+    id = id,
+    force = confirm_change(self, options, voters.consequence("demoting", id, self:members())),
+  })
 end
 
 -- Makes exactly these servers the voters.
 function cluster:set_voters(ids, options)
   check_majority(self)
-  return self:admin("set", { voters = ids,
-    force = confirm_change(self, options, voters.consequence_of_all(ids, self:members())) })
+  return self:admin("set", {
+    voters = ids,
+    force = confirm_change(self, options, voters.consequence_of_all(ids, self:members())),
+  })
 end
 
--- Returns the members that have not applied the entry at `index`, or do not answer. `own` is true if the entry revokes
--- this client's token: then a member that refuses the client has applied it.
+-- Returns the members that have not applied the entry at `index`, or do not answer. `own` is true
+-- if the entry revokes this client's token: then a member that refuses the client has applied it.
 local function lagging(self, members, index, own)
   local addresses, rest = {}, {}
-  for i, member in ipairs(members) do addresses[i] = member.address end
+  for i, member in ipairs(members) do
+    addresses[i] = member.address
+  end
   for i, answer in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
     local status, err = answer.result, answer.err
     local applied = status and status.id == members[i].id and status.applied_index >= index
-    if not (applied or own and err and err.code == "unauthorized") then rest[#rest + 1] = members[i] end
+    if not (applied or own and err and err.code == "unauthorized") then
+      rest[#rest + 1] = members[i]
+    end
   end
   return rest
 end
 
--- Revokes the tokens of that name. Returns when every member refuses them, and raises if one has not confirmed it.
+-- Revokes the tokens of that name. Returns when every member refuses them, and raises if one has
+-- not confirmed it.
 function cluster:revoke(name)
   check_majority(self)
   local members = self:members()
@@ -213,28 +274,47 @@ function cluster:revoke(name)
     if #members == 0 then return result end
     sleep(POLL_S)
   until channel.clock() > deadline
-  for i, member in ipairs(members) do members[i] = member.id end
-  fail("timeout", "tokens of %s are revoked, but %s did not confirm it. A node accepts them until it has caught up: "
-    .. "see `moonclave health`, and repeat this command", name, table.concat(members, ", "))
+  for i, member in ipairs(members) do
+    members[i] = member.id
+  end
+  fail(
+    "timeout",
+    "tokens of %s are revoked, but %s did not confirm it. A node accepts them until it "
+      .. "has caught up: "
+      .. "see `moonclave health`, and repeat this command",
+    name,
+    table.concat(members, ", ")
+  )
 end
 
--- Waits until every member that answers has applied the entry at `index`. A member that has applied nothing for
--- APPLY_S is given up, unless it is upgrading the app. Returns the ids of the members that have not confirmed it.
+-- Waits until every member that answers has applied the entry at `index`. A member that has applied
+-- nothing for APPLY_S is given up, unless it is upgrading the app. Returns the ids of the members
+-- that have not confirmed it.
 function cluster:await_applied(index)
-  local waited, unconfirmed, applied = self.client:call("members", nil, self:where(LEADER_S)), {}, {}
+  local waited, unconfirmed, applied =
+    self.client:call("members", nil, self:where(LEADER_S)), {}, {}
   if not waited then return { "the other nodes" } end
   local deadline, patience = channel.clock() + self:left(), channel.clock() + APPLY_S
   while waited[1] do
     local addresses, rest = {}, {}
-    for i, member in ipairs(waited) do addresses[i] = member.address end
+    for i, member in ipairs(waited) do
+      addresses[i] = member.address
+    end
     for i, answer in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
       local member, status = waited[i], answer.result
-      if status and (status.deploying_at ~= 0 or status.applied_index ~= applied[member.id]) then
+      if
+        status and (status.deploying_at ~= 0 or status.applied_index ~= applied[member.id])
+      then
         applied[member.id], patience = status.applied_index, channel.clock() + APPLY_S
       end
-      local may_come = (status or answer.err.code == "timeout") and channel.clock() < math.min(deadline, patience)
+      local may_come = (status or answer.err.code == "timeout")
+        and channel.clock() < math.min(deadline, patience)
       if not (status and status.id == member.id and status.applied_index >= index) then
-        if may_come then rest[#rest + 1] = member else unconfirmed[#unconfirmed + 1] = member.id end
+        if may_come then
+          rest[#rest + 1] = member
+        else
+          unconfirmed[#unconfirmed + 1] = member.id
+        end
       end
     end
     waited = rest
@@ -244,7 +324,9 @@ function cluster:await_applied(index)
 end
 
 function cluster:transfer(id) return self:admin("transfer", id and { id = id } or nil) end
-function cluster:priority(id, number) return self:admin("priority", { id = id, priority = number }) end
+function cluster:priority(id, number)
+  return self:admin("priority", { id = id, priority = number })
+end
 function cluster:snapshot() return self:admin "snapshot" end
 
 return cluster

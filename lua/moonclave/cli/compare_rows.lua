@@ -1,17 +1,21 @@
--- Compares the rows of the SQL tables between the running members, for `moonclave repair doctor --rows`.
+-- Compares the rows of the SQL tables between the running members, for
+-- `moonclave repair doctor --rows`.
 --
--- The nodes are read one after the other while commands go on. A row is known by its _index and _number, and can only
--- disappear once it is written. So a difference is real if it is still there after all nodes have caught up.
+-- The nodes are read one after the other while commands go on. A row is known by its _index and
+-- _number, and can only disappear once it is written. So a difference is real if it is still there
+-- after all nodes have caught up.
 local fail = require "moonclave.cli.cluster".fail
 local printer = require "moonclave.cli.printer"
 local sql = require "moonclave.cli.sql"
 
 local PAGE_ROWS = 5000
-local PAGE = 'SELECT * FROM "%s" WHERE (_index, _number) > (?, ?) AND (_index, _number) <= (?, ?) ' ..
-  "ORDER BY _index, _number LIMIT ?"
+local PAGE = 'SELECT * FROM "%s" WHERE (_index, _number) > (?, ?) AND (_index, _number) <= (?, ?) '
+  .. "ORDER BY _index, _number LIMIT ?"
 local LAST = 'SELECT _index, _number FROM "%s" ORDER BY _index DESC, _number DESC LIMIT 1'
 
-local function is_before(a, b) return a._index < b._index or a._index == b._index and a._number < b._number end
+local function is_before(a, b)
+  return a._index < b._index or a._index == b._index and a._number < b._number
+end
 
 local function select_on(node, statement, arguments)
   return (sql.select(node, statement, arguments, { consistency = "stale" }))
@@ -20,9 +24,13 @@ end
 -- Waits until each node has applied what any of them has.
 local function catch_up(cluster, nodes)
   local index = 0
-  for _, node in ipairs(nodes) do index = math.max(index, node:call "status".applied_index) end
+  for _, node in ipairs(nodes) do
+    index = math.max(index, node:call "status".applied_index)
+  end
   local behind = cluster:await_applied(index)
-  if behind[1] then fail("unavailable", "%s does not apply the log: see `moonclave health`", behind[1]) end
+  if behind[1] then
+    fail("unavailable", "%s does not apply the log: see `moonclave health`", behind[1])
+  end
 end
 
 local function same(a, b)
@@ -35,12 +43,17 @@ local function same(a, b)
   return true
 end
 
--- Reads the rows after `from` and up to `to`, as far as every node's page reaches. Returns the versions of each row
--- that is not the same on all nodes, by the row's id; the end of the page; and the number of equal rows.
+-- Reads the rows after `from` and up to `to`, as far as every node's page reaches. Returns the
+-- versions of each row that is not the same on all nodes, by the row's id; the end of the page; and
+-- the number of equal rows.
 local function read_page(nodes, name, from, to, limit)
   local found, last = {}, to
   for i, node in ipairs(nodes) do
-    local rows = select_on(node, PAGE:format(name), { from._index, from._number, to._index, to._number, limit })
+    local rows = select_on(
+      node,
+      PAGE:format(name),
+      { from._index, from._number, to._index, to._number, limit }
+    )
     if rows[limit] and is_before(rows[limit], last) then last = rows[limit] end
     for _, row in ipairs(rows) do
       local id = row._index .. "." .. row._number
@@ -51,7 +64,9 @@ local function read_page(nodes, name, from, to, limit)
   local differing, count = {}, 0
   for id, versions in pairs(found) do
     for i = 1, is_before(last, versions.any) and 0 or #nodes do
-      if not versions[i] or not same(versions[i], versions.any) then differing[id] = versions end
+      if not versions[i] or not same(versions[i], versions.any) then
+        differing[id] = versions
+      end
     end
     if not differing[id] and not is_before(last, versions.any) then count = count + 1 end
   end
@@ -75,11 +90,17 @@ local function compare_table(cluster, nodes, name)
       local first
       catch_up(cluster, nodes)
       for id, versions in pairs((read_page(nodes, name, from, last, 2 * limit))) do
-        if differing[id] and (not first or is_before(versions.any, first.any)) then first = versions end
+        if differing[id] and (not first or is_before(versions.any, first.any)) then
+          first = versions
+        end
       end
       if first then return total, first end
     end
-    if read then from, total = last, total + count else limit = limit // 2 end
+    if read then
+      from, total = last, total + count
+    else
+      limit = limit // 2
+    end
   end
   return total
 end
@@ -93,17 +114,22 @@ return function(cluster)
   end
   for i, declared in ipairs(sql.tables(cluster)) do
     local count, versions = compare_table(cluster, nodes, declared.table)
-    answer.tables[i] = { table = declared.table, same_rows = count, difference = versions and {} }
-    lines[#lines + 1] = versions and declared.table .. ": the first row that differs is" or
-      ("%s: %d rows, the same on %d members"):format(declared.table, count, #nodes)
+    answer.tables[i] =
+      { table = declared.table, same_rows = count, difference = versions and {} }
+    lines[#lines + 1] = versions and declared.table .. ": the first row that differs is"
+      or ("%s: %d rows, the same on %d members"):format(declared.table, count, #nodes)
     for n, node in ipairs(versions and nodes or {}) do
       answer.sound, answer.tables[i].difference[node.id] = false, versions[n] or false
-      lines[#lines + 1] = ("  on %s: %s"):format(node.id, versions[n] and printer.json(versions[n]) or "missing")
+      lines[#lines + 1] = ("  on %s: %s"):format(
+        node.id,
+        versions[n] and printer.json(versions[n]) or "missing"
+      )
     end
   end
   cluster:wait_text(nil)
   if not answer.sound then
-    lines[#lines + 1] = "stop the node that is wrong, move its tables.db* away, and start it: it fetches a copy"
+    lines[#lines + 1] =
+      "stop the node that is wrong, move its tables.db* away, and start it: it fetches a copy"
   end
   return answer, table.concat(lines, "\n"), answer.sound and 0 or 70
 end

@@ -1,7 +1,9 @@
--- A node's history: a base snapshot and the entries after it (src/node/disk/retention.h), fetched or from a backup.
--- Its bytes are HEAD, the base's data, and the encoded entries (src/raft/entry.h).
+-- A node's history: a base snapshot and the entries after it (src/node/disk/retention.h), fetched
+-- or from a backup. Its bytes are HEAD, the base's data, and the encoded entries
+-- (src/raft/entry.h).
 --
--- A history has `bytes`, `index` (of the base; 0: the empty state), `last`, and the node's `state_hash` at `last`.
+-- A history has `bytes`, `index` (of the base; 0: the empty state), `last`, and the node's
+-- `state_hash` at `last`.
 local fail = require "moonclave.cli.cluster".fail
 local folders = require "moonclave.folders"
 local replicas = require "moonclave.replica"
@@ -15,15 +17,28 @@ M.__index = M
 
 function M.decode(bytes)
   local valid, index, last, state_hash, meta, size, at = pcall(string.unpack, HEAD, bytes)
-  if not valid or size < 0 or size > #bytes then fail("corrupt", "the head of the history is damaged") end
-  return setmetatable({ bytes = bytes, index = index, last = last, state_hash = state_hash, meta = meta, base_at = at,
-    log_at = at + size }, M)
+  if not valid or size < 0 or size > #bytes then
+    fail("corrupt", "the head of the history is damaged")
+  end
+  return setmetatable(
+    {
+      bytes = bytes,
+      index = index,
+      last = last,
+      state_hash = state_hash,
+      meta = meta,
+      base_at = at,
+      log_at = at + size,
+    },
+    M
+  )
 end
 
 -- Fetches a node's history. `node` is a cluster whose calls all go to that node (backups.one_node).
 function M.fetch(node)
   local opened = node:call("backup/history", nil, PIECE_S)
-  local pieces = { HEAD:pack(opened.index, opened.last, opened.state_hash, opened.meta, opened.size) }
+  local pieces =
+    { HEAD:pack(opened.index, opened.last, opened.state_hash, opened.meta, opened.size) }
   repeat
     pieces[#pieces + 1] = node:call("backup/read", nil, PIECE_S)
   until pieces[#pieces] == ""
@@ -35,15 +50,17 @@ function M:each()
   local at, index = self.log_at, self.index
   return function()
     if index >= self.last then return end
-    if at + ENTRY_HEAD - 1 > #self.bytes then fail("corrupt", "the history ends after entry %d", index) end
+    if at + ENTRY_HEAD - 1 > #self.bytes then
+      fail("corrupt", "the history ends after entry %d", index)
+    end
     local from = at
     at, index = at + ENTRY_HEAD + string.unpack("<I4", self.bytes, at + 4), index + 1
     return index, self.bytes:sub(from, at - 1)
   end
 end
 
--- Returns the base's index, meta and pieces. M:snapshot and M:entries work like those of a data folder
--- (src/bindings/folders.c).
+-- Returns the base's index, meta and pieces. M:snapshot and M:entries work like those of a data
+-- folder (src/bindings/folders.c).
 function M:snapshot()
   if self.index == 0 then return 0 end
   return self.index, self.meta, { self.bytes:sub(self.base_at, self.log_at - 1) }
@@ -60,8 +77,8 @@ function M:range(last)
   return self.index < last and ("entries %d to %d"):format(self.index + 1, last) or "no entries"
 end
 
--- Returns the state after the entry `wanted`, as Lua tables. The first call replays all entries, to compare the result
--- with the node's.
+-- Returns the state after the entry `wanted`, as Lua tables. The first call replays all entries, to
+-- compare the result with the node's.
 function M:state(wanted)
   local replica, _, meta, pieces = replicas.new(), self:snapshot()
   if meta then replica:restore(meta, pieces) end
@@ -75,8 +92,13 @@ function M:state(wanted)
     if index == wanted then state = replica:get {} end
   end
   if not self.checked and replica:hash() ~= self.state_hash then
-    fail("corrupt", "the replayed state at index %d has the hash %s, and the node's has %s: ask another node",
-      self.last, replica:hash(), self.state_hash)
+    fail(
+      "corrupt",
+      "the replayed state at index %d has the hash %s, and the node's has %s: ask another node",
+      self.last,
+      replica:hash(),
+      self.state_hash
+    )
   end
   self.checked = true
   return state

@@ -1,5 +1,5 @@
--- Formats values: as pretty Lua or as tables with aligned columns for people, as JSON for programs. Keys are sorted
--- (integers, then strings), so that the same value always gives the same text.
+-- Formats values: as pretty Lua or as tables with aligned columns for people, as JSON for programs.
+-- Keys are sorted (integers, then strings), so that the same value always gives the same text.
 local channel = require "moonclave.channel"
 local errors = require "moonclave.client.errors"
 
@@ -16,21 +16,39 @@ local CELL, LINE_ITEMS = 60, 12
 -- These keys come first in a table of records.
 local FIRST = { "id", "key", "name", "index", "address", "role", "state", "value" }
 local RANK = {}
-for rank, name in ipairs(FIRST) do RANK[name] = rank end
+for rank, name in ipairs(FIRST) do
+  RANK[name] = rank
+end
 
 M.keywords = {}
-for word in ("and break do else elseif end false for function goto if in local nil not or repeat return then true " ..
-  "until while"):gmatch "%a+" do
+for word in
+  (
+    "and break do else elseif end false for function goto if in local nil not or repeat "
+    .. "return then true "
+    .. "until while"
+  ):gmatch "%a+"
+do
   M.keywords[word] = true
 end
 
 -- ---- colours ----
 
-local COLOURS = { string = "32", number = "36", boolean = "35", nothing = "35", dim = "2", error = "1;31", head = "1" }
+local COLOURS = {
+  string = "32",
+  number = "36",
+  boolean = "35",
+  nothing = "35",
+  dim = "2",
+  error = "1;31",
+  head = "1",
+}
 
--- Returns a function that colours text of a kind ("string", "dim", ...). Without colours it returns the text unchanged.
+-- Returns a function that colours text of a kind ("string", "dim", ...). Without colours it returns
+-- the text unchanged.
 function M.painter(colours)
-  if not colours then return function(text) return text end end
+  if not colours then
+    return function(text) return text end
+  end
   return function(text, kind) return "\27[" .. COLOURS[kind] .. "m" .. text .. "\27[0m" end
 end
 
@@ -46,17 +64,26 @@ end
 
 function M.sorted_keys(t)
   local keys = {}
-  for key in next, t do keys[#keys + 1] = key end
+  for key in next, t do
+    keys[#keys + 1] = key
+  end
   table.sort(keys, key_before)
   return keys
 end
 
-local ESCAPES = { ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t", ['"'] = '\\"', ["\\"] = "\\\\", ["\27"] = "\\27" }
+local ESCAPES = {
+  ["\n"] = "\\n",
+  ["\r"] = "\\r",
+  ["\t"] = "\\t",
+  ['"'] = '\\"',
+  ["\\"] = "\\\\",
+  ["\27"] = "\\27",
+}
 
 local function escape_byte(byte) return ESCAPES[byte] or ("\\%d"):format(byte:byte()) end
 
--- Returns a Lua string literal on one line. Control bytes are escaped; if the text is not UTF-8, so are all bytes above
--- 127.
+-- Returns a Lua string literal on one line. Control bytes are escaped; if the text is not UTF-8, so
+-- are all bytes above 127.
 function M.quote(text)
   local escaped = text:gsub('[%c"\\]%d?', function(found)
     local byte, digit = found:sub(1, 1), found:sub(2)
@@ -64,7 +91,10 @@ function M.quote(text)
     return ("\\%03d"):format(byte:byte()) .. digit
   end)
   if not utf8.len(text) then
-    escaped = escaped:gsub("[\128-\255]", function(byte) return ("\\x%02x"):format(byte:byte()) end)
+    escaped = escaped:gsub(
+      "[\128-\255]",
+      function(byte) return ("\\x%02x"):format(byte:byte()) end
+    )
   end
   return '"' .. escaped .. '"'
 end
@@ -91,7 +121,9 @@ local function scalar(value)
   if kind == "number" then return M.number(value) end
   if kind == "function" then return "function" end
   if value == null then return "null" end
-  if kind == "userdata" or kind == "thread" then return (tostring(value):gsub(": 0x%x+$", "")) end
+  if kind == "userdata" or kind == "thread" then
+    return (tostring(value):gsub(": 0x%x+$", ""))
+  end
   return tostring(value)
 end
 
@@ -118,15 +150,21 @@ local function shows_itself(value)
   return type(meta) == "table" and meta.__tostring ~= nil
 end
 
--- Returns up to `items` parts of a table, each as { key text or nil, value }, and the number of parts that are left
--- out.
+-- Returns up to `items` parts of a table, each as { key text or nil, value }, and the number of
+-- parts that are left out.
 local function parts_of(t, items)
   local parts, length = {}, #t
-  for i = 1, math.min(length, items) do parts[#parts + 1] = { nil, t[i] } end
+  for i = 1, math.min(length, items) do
+    parts[#parts + 1] = { nil, t[i] }
+  end
   local more = math.max(length - items, 0)
   for _, key in ipairs(M.sorted_keys(t)) do
     if math.type(key) ~= "integer" or key < 1 or key > length then
-      if #parts < items then parts[#parts + 1] = { key_text(key), t[key] } else more = more + 1 end
+      if #parts < items then
+        parts[#parts + 1] = { key_text(key), t[key] }
+      else
+        more = more + 1
+      end
     end
   end
   return parts, more
@@ -156,24 +194,36 @@ local function pretty(value, style, indent, depth, seen)
     texts[#texts + 1] = style.paint(("-- %d more"):format(more), "dim")
     width = nil
   end
-  if width and width - 2 + indent <= style.width then return "{ " .. table.concat(texts, ", ") .. " }", width - 2 end
+  if width and width - 2 + indent <= style.width then
+    return "{ " .. table.concat(texts, ", ") .. " }", width - 2
+  end
   local margin = (" "):rep(indent)
-  for i, text in ipairs(texts) do texts[i] = margin .. "  " .. text .. ((i < #texts or more == 0) and "," or "") end
+  for i, text in ipairs(texts) do
+    texts[i] = margin .. "  " .. text .. ((i < #texts or more == 0) and "," or "")
+  end
   return "{\n" .. table.concat(texts, "\n") .. "\n" .. margin .. "}"
 end
 
--- Returns a value as Lua. `style` may have `colours`, `width` (100), `depth` (8), and `whole` to leave nothing out.
+-- Returns a value as Lua. `style` may have `colours`, `width` (100), `depth` (8), and `whole` to
+-- leave nothing out.
 function M.lua(value, style)
   style = style or {}
-  return (pretty(value, {
-    paint = M.painter(style.colours), width = style.width or 100,
-    depth = style.whole and math.huge or style.depth or DEPTH, items = style.whole and math.huge or ITEMS,
-  }, 0, 1, {}))
+  return (
+    pretty(value, {
+      paint = M.painter(style.colours),
+      width = style.width or 100,
+      depth = style.whole and math.huge or style.depth or DEPTH,
+      items = style.whole and math.huge or ITEMS,
+    }, 0, 1, {})
+  )
 end
 
--- Quotes a text for one line. Bytes that are not text always become \xNN, because programs read these lines too.
+-- Quotes a text for one line. Bytes that are not text always become \xNN, because programs read
+-- these lines too.
 local function quote_line(text)
-  local function escape(byte) return byte ~= "\27" and ESCAPES[byte] or ("\\x%02x"):format(byte:byte()) end
+  local function escape(byte)
+    return byte ~= "\27" and ESCAPES[byte] or ("\\x%02x"):format(byte:byte())
+  end
   local escaped = text:gsub('[%c"\\]', escape)
   return '"' .. (utf8.len(text) and escaped or escaped:gsub("[\128-\255]", escape)) .. '"'
 end
@@ -187,7 +237,9 @@ function M.line(value, all)
   end
   if type(value) ~= "table" then return scalar(value) end
   local texts, parts, more = {}, parts_of(value, all and math.huge or LINE_ITEMS)
-  for i, part in ipairs(parts) do texts[i] = (part[1] and part[1] .. " = " or "") .. M.line(part[2], all) end
+  for i, part in ipairs(parts) do
+    texts[i] = (part[1] and part[1] .. " = " or "") .. M.line(part[2], all)
+  end
   if more > 0 then texts[#texts + 1] = ("... %d more"):format(more) end
   return texts[1] and "{ " .. table.concat(texts, ", ") .. " }" or "{}"
 end
@@ -205,10 +257,19 @@ end
 
 -- Returns the columns of a list of records, or nil if the value is not such a list.
 local function columns_of(list)
-  if type(list) ~= "table" or #list == 0 or not is_list(list) or shows_itself(list) then return nil end
+  if type(list) ~= "table" or #list == 0 or not is_list(list) or shows_itself(list) then
+    return nil
+  end
   local known, columns = {}, {}
   for _, record in ipairs(list) do
-    if type(record) ~= "table" or next(record) == nil or is_list(record) or shows_itself(record) then return nil end
+    if
+      type(record) ~= "table"
+      or next(record) == nil
+      or is_list(record)
+      or shows_itself(record)
+    then
+      return nil
+    end
     for key in next, record do
       if type(key) ~= "string" then return nil end
       if not known[key] then columns[#columns + 1] = key end
@@ -226,9 +287,12 @@ end
 
 local function cell(value, whole)
   if value == nil then return "-", "nothing" end
-  if type(value) == "table" then return M.lua(value, { width = math.huge, depth = 2, whole = whole }), "dim" end
+  if type(value) == "table" then
+    return M.lua(value, { width = math.huge, depth = 2, whole = whole }), "dim"
+  end
   if type(value) == "string" then
-    return utf8.len(value) and not value:find "%c" and value or M.quote(value):sub(2, -2), "string"
+    return utf8.len(value) and not value:find "%c" and value or M.quote(value):sub(2, -2),
+      "string"
   end
   return scalar(value), kind_of(value)
 end
@@ -244,7 +308,9 @@ end
 local function fit(widths, width)
   local function total()
     local sum = -2
-    for _, one in ipairs(widths) do sum = sum + one + 2 end
+    for _, one in ipairs(widths) do
+      sum = sum + one + 2
+    end
     return sum
   end
   while total() > width do
@@ -257,22 +323,26 @@ local function fit(widths, width)
   end
 end
 
--- Returns a list of records with aligned columns, or nil for any other value. `style` may have `colours`, `width`, and
--- `columns` (their names, in order). Cells are shortened only if there is a width.
+-- Returns a list of records with aligned columns, or nil for any other value. `style` may have
+-- `colours`, `width`, and `columns` (their names, in order). Cells are shortened only if there is a
+-- width.
 function M.columns(list, style)
   style = style or {}
   local columns = style.columns or columns_of(list)
   if not columns or type(list) ~= "table" or #list == 0 then return nil end
   local paint = M.painter(style.colours)
   local rows, widths, right = {}, {}, {}
-  for c, name in ipairs(columns) do widths[c], right[c] = width_of(name), true end
+  for c, name in ipairs(columns) do
+    widths[c], right[c] = width_of(name), true
+  end
   for r, record in ipairs(list) do
     rows[r] = {}
     for c, name in ipairs(columns) do
       local text = cut(cell(record[name], not style.width), style.width and CELL or math.huge)
       rows[r][c] = text
       widths[c] = math.max(widths[c], width_of(text))
-      right[c] = right[c] and (type(record[name]) == "number" or text == "-" or text:find "^%d+ ms$" ~= nil)
+      right[c] = right[c]
+        and (type(record[name]) == "number" or text == "-" or text:find "^%d+ ms$" ~= nil)
     end
   end
   if style.width then fit(widths, style.width) end
@@ -287,35 +357,48 @@ function M.columns(list, style)
     return kind and paint(whole, kind) or whole
   end
   local lines = { line(columns, "head") }
-  for r, cells in ipairs(rows) do lines[r + 1] = line(cells) end
+  for r, cells in ipairs(rows) do
+    lines[r + 1] = line(cells)
+  end
   return table.concat(lines, "\n")
 end
 
 -- ---- JSON ----
 
 local JSON_ESCAPES = {
-  ['"'] = '\\"', ["\\"] = "\\\\", ["\b"] = "\\b", ["\f"] = "\\f", ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t",
+  ['"'] = '\\"',
+  ["\\"] = "\\\\",
+  ["\b"] = "\\b",
+  ["\f"] = "\\f",
+  ["\n"] = "\\n",
+  ["\r"] = "\\r",
+  ["\t"] = "\\t",
 }
 
 local BASE64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 
 local function base64(bytes)
-  return (bytes:gsub("..?.?", function(group)
-    local bits, letters = string.unpack(">I3", group .. "\0\0"), ""
-    for i = 0, #group do
-      local digit_at = (bits >> 18 - 6 * i & 63) + 1
-      letters = letters .. BASE64:sub(digit_at, digit_at)
-    end
-    return letters .. ("="):rep(3 - #group)
-  end))
+  return (
+    bytes:gsub("..?.?", function(group)
+      local bits, letters = string.unpack(">I3", group .. "\0\0"), ""
+      for i = 0, #group do
+        local digit_at = (bits >> 18 - 6 * i & 63) + 1
+        letters = letters .. BASE64:sub(digit_at, digit_at)
+      end
+      return letters .. ("="):rep(3 - #group)
+    end)
+  )
 end
 
-local function not_json(what) error(errors.new("bad_request", what .. " cannot be shown as JSON"), 0) end
+local function not_json(what)
+  error(errors.new("bad_request", what .. " cannot be shown as JSON"), 0)
+end
 
 local function json_string(text)
-  local escaped = text:gsub('[%c"\\\127]', function(byte)
-    return JSON_ESCAPES[byte] or ("\\u%04x"):format(byte:byte())
-  end)
+  local escaped = text:gsub(
+    '[%c"\\\127]',
+    function(byte) return JSON_ESCAPES[byte] or ("\\u%04x"):format(byte:byte()) end
+  )
   return '"' .. escaped .. '"'
 end
 
@@ -334,10 +417,14 @@ local function json(value, is_object, seen)
   local kind = type(value)
   if kind == "nil" or value == null then return "null" end
   if kind == "boolean" then return tostring(value) end
-  if kind == "string" then return utf8.len(value) and json_string(value) or '{"$bytes":"' .. base64(value) .. '"}' end
+  if kind == "string" then
+    return utf8.len(value) and json_string(value) or '{"$bytes":"' .. base64(value) .. '"}'
+  end
   if kind == "number" then
     if value ~= value then return '{"$float":"nan"}' end
-    if math.abs(value) == math.huge then return ('{"$float":"%s"}'):format(value > 0 and "inf" or "-inf") end
+    if math.abs(value) == math.huge then
+      return ('{"$float":"%s"}'):format(value > 0 and "inf" or "-inf")
+    end
     return M.number(value)
   end
   if kind ~= "table" then not_json("a " .. kind) end
@@ -346,7 +433,9 @@ local function json(value, is_object, seen)
   local parts = {}
   local as_list = is_list(value) and not is_object(value)
   if as_list then
-    for i, item in ipairs(value) do parts[i] = json(item, is_object, seen) end
+    for i, item in ipairs(value) do
+      parts[i] = json(item, is_object, seen)
+    end
   else
     for i, key in ipairs(M.sorted_keys(value)) do
       if type(key) ~= "string" and rawget(value, scalar(key)) ~= nil then
@@ -360,14 +449,15 @@ local function json(value, is_object, seen)
   return as_list and "[" .. text .. "]" or "{" .. text .. "}"
 end
 
--- Returns JSON on one line. `style.is_object(list)` may say that a list is really a map; by default moonclave.object
--- decides. Bytes that are not UTF-8 are written as over HTTP. Raises for a value that JSON cannot hold.
+-- Returns JSON on one line. `style.is_object(list)` may say that a list is really a map; by default
+-- moonclave.object decides. Bytes that are not UTF-8 are written as over HTTP. Raises for a value
+-- that JSON cannot hold.
 function M.json(value, style) return json(value, style and style.is_object or is_map, {}) end
 
 -- ---- in a format ----
 
--- Returns a value in `style.format`: "table" (the default: columns where they fit, else Lua), "lua" or "json". The
--- other fields of `style` go to M.columns, M.lua or M.json.
+-- Returns a value in `style.format`: "table" (the default: columns where they fit, else Lua), "lua"
+-- or "json". The other fields of `style` go to M.columns, M.lua or M.json.
 function M.show(value, style)
   style = style or {}
   if style.format == "json" then return M.json(value, style) end

@@ -1,4 +1,5 @@
--- Ad hoc SQL, for `moonclave sql` and the prompt. `cluster` is as in cluster.lua. The functions raise its errors.
+-- Ad hoc SQL, for `moonclave sql` and the prompt. `cluster` is as in cluster.lua. The functions
+-- raise its errors.
 local errors = require "moonclave.client.errors"
 local null = require "moonclave.channel".null
 local object = require "moonclave.fsm".object
@@ -17,23 +18,42 @@ function M.tables(cluster)
     for i, one in ipairs(declared.columns) do
       columns[i] = one.name .. " " .. one.type .. (one.optional and "?" or "")
     end
-    for i, index in ipairs(declared.indexes) do indexes[i] = table.concat(index, ", ") end
-    list[#list + 1] = { table = name, key = table.concat(declared.key, ", "), columns = table.concat(columns, ", "),
-      indexes = indexes[1] and table.concat(indexes, "; ") }
+    for i, index in ipairs(declared.indexes) do
+      indexes[i] = table.concat(index, ", ")
+    end
+    list[#list + 1] = {
+      table = name,
+      key = table.concat(declared.key, ", "),
+      columns = table.concat(columns, ", "),
+      indexes = indexes[1] and table.concat(indexes, "; "),
+    }
   end
   if not list[1] then
-    error(errors.new("not_found", "the app has no SQL tables: `moonclave help guide/sql` says how to declare them"), 0)
+    error(
+      errors.new(
+        "not_found",
+        "the app has no SQL tables: `moonclave help guide/sql` says how to declare them"
+      ),
+      0
+    )
   end
   table.sort(list, function(a, b) return a.table < b.table end)
   return list
 end
 
--- Runs a SELECT. Returns its rows as records, and the names of its columns in order. A name that several columns have
--- is numbered, as in n, n:2. `options` may have `consistency` and `timeout`.
+-- Runs a SELECT. Returns its rows as records, and the names of its columns in order. A name that
+-- several columns have is numbered, as in n, n:2. `options` may have `consistency` and `timeout`.
 function M.select(cluster, statement, arguments, options)
-  local result, err = cluster.client:query("$sql", { sql = statement, arguments = arguments, columns = true },
-    { node = cluster.target, address = cluster.address, consistency = options.consistency,
-      timeout = options.timeout or SELECT_S })
+  local result, err = cluster.client:query(
+    "$sql",
+    { sql = statement, arguments = arguments, columns = true },
+    {
+      node = cluster.target,
+      address = cluster.address,
+      consistency = options.consistency,
+      timeout = options.timeout or SELECT_S,
+    }
+  )
   if err then error(errors.of(err), 0) end
   local columns, taken, rows = {}, {}, {}
   for i, name in ipairs(result.columns) do

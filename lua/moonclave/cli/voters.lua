@@ -3,7 +3,8 @@ local errors = require "moonclave.client.errors"
 
 local M = {}
 
-local NUMBERS = { [0] = "the cluster will not survive a failure", "the cluster will survive one failure" }
+local NUMBERS =
+  { [0] = "the cluster will not survive a failure", "the cluster will survive one failure" }
 
 local function fail(code, text, ...) error(errors.new(code, text:format(...)), 0) end
 
@@ -14,8 +15,8 @@ end
 
 local function counted(voters) return ("%d voter%s"):format(voters, voters == 1 and "" or "s") end
 
--- Returns the ids in `list` that do not answer the leader. Only the leader knows that, so the result is nil if
--- `members` comes from another node.
+-- Returns the ids in `list` that do not answer the leader. Only the leader knows that, so the
+-- result is nil if `members` comes from another node.
 local function silent_among(list, members)
   local from_leader = false
   for _, member in ipairs(members) do
@@ -29,21 +30,29 @@ local function silent_among(list, members)
   return ids
 end
 
--- Says how many failures these voters can survive if the silent ones never come back. The second result is true if they
--- will have no quorum.
+-- Says how many failures these voters can survive if the silent ones never come back. The second
+-- result is true if they will have no quorum.
 local function describe_tolerance(voters, members)
   local silent = silent_among(voters, members) or {}
   local answer, needed = #voters - #silent, #voters // 2 + 1
   if #silent == 0 then return survives(#voters), false end
-  local who = ("%s do%s not answer"):format(table.concat(silent, ", "), #silent == 1 and "es" or "")
+  local who = ("%s do%s not answer"):format(
+    table.concat(silent, ", "),
+    #silent == 1 and "es" or ""
+  )
   if answer < needed then
-    return ("%s, and %d of them are needed: the cluster will have no quorum"):format(who, needed), true
+    return ("%s, and %d of them are needed: the cluster will have no quorum"):format(
+      who,
+      needed
+    ),
+      true
   end
   return ("%s, so %s"):format(who, survives(2 * (answer - needed) + 1)), false
 end
 
--- Returns a text like "removing n2 leaves 2 voters: the cluster will not survive a failure", and whether the quorum
--- will be lost: the cluster refuses that unless it is forced. `members` is a node's list. Raises if it lacks `id`.
+-- Returns a text like "removing n2 leaves 2 voters: the cluster will not survive a failure", and
+-- whether the quorum will be lost: the cluster refuses that unless it is forced. `members` is a
+-- node's list. Raises if it lacks `id`.
 function M.consequence(doing, id, members)
   local remaining, ids, voters, member = {}, {}, 0, nil
   for i, one in ipairs(members) do
@@ -54,27 +63,36 @@ function M.consequence(doing, id, members)
       if one.id ~= id then remaining[#remaining + 1] = one end
     end
   end
-  if not member then fail("not_found", "there is no server %s: the members are %s", id, table.concat(ids, ", ")) end
-  if member.role ~= "voter" then
-    return ("%s %s, a %s, leaves the same %s"):format(doing, id, member.role, counted(voters)), false
+  if not member then
+    fail("not_found", "there is no server %s: the members are %s", id, table.concat(ids, ", "))
   end
-  if voters == 1 then return ("%s %s leaves no voter: the cluster will refuse"):format(doing, id), false end
+  if member.role ~= "voter" then
+    return ("%s %s, a %s, leaves the same %s"):format(doing, id, member.role, counted(voters)),
+      false
+  end
+  if voters == 1 then
+    return ("%s %s leaves no voter: the cluster will refuse"):format(doing, id), false
+  end
   local leads = member.state == "leader" and "; " .. id .. " leads, and steps down first" or ""
   local text, loses_quorum = describe_tolerance(remaining, members)
-  return ("%s %s leaves %s: %s%s"):format(doing, id, counted(voters - 1), text, leads), loses_quorum
+  return ("%s %s leaves %s: %s%s"):format(doing, id, counted(voters - 1), text, leads),
+    loses_quorum
 end
 
 -- Describes a change to exactly these voters. The results are like those of M.consequence.
 function M.consequence_of_all(ids, members)
   local by_id, named, voters = {}, {}, {}
-  for _, member in ipairs(members) do by_id[member.id] = member end
+  for _, member in ipairs(members) do
+    by_id[member.id] = member
+  end
   for i, id in ipairs(ids) do
     if named[id] then fail("usage", "%s is named twice", id) end
     named[id] = true
     voters[i] = by_id[id] or fail("not_found", "there is no server %s among the members", id)
   end
   local text, loses_quorum = describe_tolerance(voters, members)
-  return ("only %s will vote, %s: %s"):format(table.concat(ids, ", "), counted(#ids), text), loses_quorum
+  return ("only %s will vote, %s: %s"):format(table.concat(ids, ", "), counted(#ids), text),
+    loses_quorum
 end
 
 return M

@@ -1,8 +1,9 @@
--- The client's address book: the addresses that the script gave, the cluster's members, the last known leader, and
--- which node to ask next.
+-- The client's address book: the addresses that the script gave, the cluster's members, the last
+-- known leader, and which node to ask next.
 local channel = require "moonclave.channel"
 
-local BACKOFF_S, BACKOFF_S_MAX = 0.25, 8.0 -- for this long, a node that has failed is asked after all others
+-- for this long, a node that has failed is asked after all others
+local BACKOFF_S, BACKOFF_S_MAX = 0.25, 8.0
 
 local address_book = {}
 address_book.__index = address_book
@@ -40,16 +41,22 @@ function address_book:by_id(id)
   end
 end
 
--- Stores the cluster's members, as the RPC method `members` lists them. Addresses from the script are kept, because
--- they may be the only ones that work after all members have moved. Returns the addresses that no longer belong to
--- members.
+-- Stores the cluster's members, as the RPC method `members` lists them. Addresses from the script
+-- are kept, because they may be the only ones that work after all members have moved. Returns the
+-- addresses that no longer belong to members.
 function address_book:learn(members)
   self.learned_at = channel.clock()
   if #members == 0 then return {} end -- the node does not belong to a cluster yet
   local leader
-  for _, node in ipairs(self.nodes) do node.id, node.role = nil, nil end
+  for _, node in ipairs(self.nodes) do
+    node.id, node.role = nil, nil
+  end
   for _, member in ipairs(members) do
-    if type(member) == "table" and type(member.id) == "string" and type(member.address) == "string" then
+    if
+      type(member) == "table"
+      and type(member.id) == "string"
+      and type(member.address) == "string"
+    then
       local node = self:at(member.address) or add(self, member.address)
       node.id, node.role = member.id, member.role
       if member.state == "leader" then leader = node end
@@ -58,7 +65,9 @@ function address_book:learn(members)
   local gone = {}
   for i = #self.nodes, 1, -1 do
     local node = self.nodes[i]
-    if not node.id and not node.given then gone[#gone + 1] = table.remove(self.nodes, i).address end
+    if not node.id and not node.given then
+      gone[#gone + 1] = table.remove(self.nodes, i).address
+    end
   end
   self.leader = leader
   return gone
@@ -76,7 +85,8 @@ function address_book:failed(address)
   local node = self:at(address)
   if not node then return end
   node.failures = node.failures + 1
-  node.backoff_until = channel.clock() + math.min(BACKOFF_S * 2 ^ (node.failures - 1), BACKOFF_S_MAX)
+  node.backoff_until = channel.clock()
+    + math.min(BACKOFF_S * 2 ^ (node.failures - 1), BACKOFF_S_MAX)
   self:suspect(address)
 end
 
@@ -89,8 +99,8 @@ function address_book:suspect(address)
   self.learned_at = nil
 end
 
--- Returns a number that is lower for nodes to ask sooner. The order is: the leader, the node that answered last,
--- members, other addresses, and nodes that have failed.
+-- Returns a number that is lower for nodes to ask sooner. The order is: the leader, the node that
+-- answered last, members, other addresses, and nodes that have failed.
 local function preference(self, node, now)
   if node.backoff_until > now then return 4 + node.failures + node.rank end
   if node == self.leader then return 0 end
@@ -98,13 +108,16 @@ local function preference(self, node, now)
   return (node.id and 2 or 3) + node.rank
 end
 
--- Returns the address to ask next, of those that are not in the set `tried`; or nil if all have been tried.
+-- Returns the address to ask next, of those that are not in the set `tried`; or nil if all have
+-- been tried.
 function address_book:choose(tried)
   local now, best, best_preference = channel.clock(), nil, nil
   for _, node in ipairs(self.nodes) do
     if not tried[node.address] then
       local own = preference(self, node, now)
-      if not best or own < best_preference then best, best_preference = node, own end
+      if not best or own < best_preference then
+        best, best_preference = node, own
+      end
     end
   end
   return best and best.address
@@ -113,8 +126,13 @@ end
 function address_book:list()
   local list, now = {}, channel.clock()
   for i, node in ipairs(self.nodes) do
-    list[i] = { id = node.id, address = node.address, role = node.role, leader = node == self.leader,
-      seen = node.seen_at and now - node.seen_at }
+    list[i] = {
+      id = node.id,
+      address = node.address,
+      role = node.role,
+      leader = node == self.leader,
+      seen = node.seen_at and now - node.seen_at,
+    }
   end
   table.sort(list, function(a, b)
     if (a.id == nil) ~= (b.id == nil) then return a.id ~= nil end

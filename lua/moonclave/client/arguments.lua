@@ -1,5 +1,5 @@
--- Checks what scripts pass in, before anything is sent. Misuse raises an error at the script's line. The error for an
--- unknown option lists the valid ones.
+-- Checks what scripts pass in, before anything is sent. Misuse raises an error at the script's
+-- line. The error for an unknown option lists the valid ones.
 local channel = require "moonclave.channel"
 
 local M = {}
@@ -8,12 +8,18 @@ local LEVEL = 3 -- the stack level of the script, which called the method that c
 
 local function seconds(value) return type(value) == "number" and value > 0 and value <= 86400 end
 local SECONDS = { seconds, "a number of seconds, more than 0 and at most a day (86400)" }
-local TEXT = { function(value) return type(value) == "string" and value ~= "" end, "a string that is not empty" }
+local TEXT = {
+  function(value) return type(value) == "string" and value ~= "" end,
+  "a string that is not empty",
+}
 local FLAG = { function(value) return type(value) == "boolean" end, "true or false" }
-local KEY = { function(value) return type(value) == "string" and #value >= 1 and #value <= 255 end,
-  "a string of 1 to 255 bytes" }
+local KEY = {
+  function(value) return type(value) == "string" and #value >= 1 and #value <= 255 end,
+  "a string of 1 to 255 bytes",
+}
 local LEVELS = { linearizable = true, lease = true, stale = true }
-local CONSISTENCY = { function(value) return LEVELS[value] end, '"linearizable", "lease" or "stale"' }
+local CONSISTENCY =
+  { function(value) return LEVELS[value] end, '"linearizable", "lease" or "stale"' }
 
 local function is_addresses(value)
   if type(value) ~= "table" or #value == 0 then return false end
@@ -23,24 +29,36 @@ local function is_addresses(value)
   return true
 end
 
-local function is_cluster_id(value) return type(value) == "string" and #value == 16 and not value:find "[^0-9a-f]" end
+local function is_cluster_id(value)
+  return type(value) == "string" and #value == 16 and not value:find "[^0-9a-f]"
+end
 
 ---@class moonclave.client.connect_options
----@field addresses string[]   HOST:PORT of nodes, or paths of unix sockets; one that answers is enough
+---@field addresses string[] HOST:PORT of nodes, or paths of unix sockets; one that answers is
+---  enough
 ---@field timeout? number      seconds for each call without a timeout; default 5
 ---@field session? boolean     send commands in a session, so that each is done once; default true
 ---@field secret_file? string  the cluster's secret; default MOONCLAVE_SECRET_FILE
 ---@field token? string        or a token, from `moonclave token`; default MOONCLAVE_TOKEN
----@field cluster? string      the cluster's id, as in `status`; default: that of the first member that answers
+---@field cluster? string the cluster's id, as in `status`; default: that of the first member that
+---  answers
 ---@field loop? "luv"          calls within coroutines yield to luv's loop instead of blocking
-M.CONNECT = { addresses = { is_addresses, 'a list of texts, as in { "127.0.0.1:5001" }' }, timeout = SECONDS,
-  session = FLAG, secret_file = TEXT, token = TEXT, loop = { function(value) return value == "luv" end, '"luv"' },
-  cluster = { is_cluster_id, "the id of a cluster, which has 16 hexadecimal digits" } }
+M.CONNECT = {
+  addresses = { is_addresses, 'a list of texts, as in { "127.0.0.1:5001" }' },
+  timeout = SECONDS,
+  session = FLAG,
+  secret_file = TEXT,
+  token = TEXT,
+  loop = { function(value) return value == "luv" end, '"luv"' },
+  cluster = { is_cluster_id, "the id of a cluster, which has 16 hexadecimal digits" },
+}
 
 ---@class moonclave.client.propose_options
 ---@field timeout? number      seconds, for the whole call
----@field key? string          idempotency key: all commands with this key are done once; the call ends within 150 s
----@field session? boolean     false: no session; the command is retried only if it was certainly not done
+---@field key? string idempotency key: all commands with this key are done once; the call ends
+---  within 150 s
+---@field session? boolean false: no session; the command is retried only if it was certainly not
+---  done
 M.PROPOSE = { timeout = SECONDS, key = KEY, session = FLAG }
 
 ---@class moonclave.client.query_options
@@ -57,24 +75,40 @@ M.QUERY = { timeout = SECONDS, consistency = CONSISTENCY, node = TEXT, address =
 ---@field again? boolean       true: doing the call twice is harmless
 M.CALL = { timeout = SECONDS, node = TEXT, address = TEXT, again = FLAG }
 
-local TYPES = { function(value)
-  if type(value) ~= "table" then return false end
-  for _, name in ipairs(value) do
-    if type(name) ~= "string" then return false end
-  end
-  return true
-end, 'a list of names, as in { "role", "leader" }' }
-local NUMBER = { function(value) return math.type(value) == "integer" and value >= 0 end, "a whole number from 0" }
-M.EVENTS = { types = TYPES, node = TEXT, address = TEXT, after = NUMBER, boot_id = NUMBER, timeout = SECONDS }
+local TYPES = {
+  function(value)
+    if type(value) ~= "table" then return false end
+    for _, name in ipairs(value) do
+      if type(name) ~= "string" then return false end
+    end
+    return true
+  end,
+  'a list of names, as in { "role", "leader" }',
+}
+local NUMBER = {
+  function(value) return math.type(value) == "integer" and value >= 0 end,
+  "a whole number from 0",
+}
+M.EVENTS = {
+  types = TYPES,
+  node = TEXT,
+  address = TEXT,
+  after = NUMBER,
+  boot_id = NUMBER,
+  timeout = SECONDS,
+}
 
 local function names_of(rows)
   local list = {}
-  for name in pairs(rows) do list[#list + 1] = name end
+  for name in pairs(rows) do
+    list[#list + 1] = name
+  end
   table.sort(list)
   return table.concat(list, ", ")
 end
 
--- Checks options against `rows` and returns them; an empty table for nil. `what` is the function's name.
+-- Checks options against `rows` and returns them; an empty table for nil. `what` is the function's
+-- name.
 function M.options(what, options, rows, level)
   level = level or LEVEL
   if options == nil then return {} end
@@ -84,7 +118,10 @@ function M.options(what, options, rows, level)
   for name, value in pairs(options) do
     local row = rows[name]
     if not row then
-      error(("%s: there is no option %s; there are %s"):format(what, tostring(name), names_of(rows)), level)
+      error(
+        ("%s: there is no option %s; there are %s"):format(what, tostring(name), names_of(rows)),
+        level
+      )
     end
     if not row[1](value) then error(("%s: %s is %s"):format(what, name, row[2]), level) end
   end
@@ -93,15 +130,24 @@ end
 
 function M.name(what, name)
   if type(name) == "string" and name ~= "" then return end
-  error(("%s: the first argument is a name, as in client:%s(\"name\"), not a %s"):format(what, what, type(name)),
-    LEVEL)
+  error(
+    ('%s: the first argument is a name, as in client:%s("name"), not a %s'):format(
+      what,
+      what,
+      type(name)
+    ),
+    LEVEL
+  )
 end
 
 -- Packs arguments. The error for a value that is not plain data says where in the arguments it is.
 function M.pack(what, arguments)
   local ok, packed = pcall(channel.pack, arguments)
   if ok then return packed end
-  error(("%s: the arguments%s%s"):format(what, packed:find "^[.%[]" and "" or ": ", packed), LEVEL)
+  error(
+    ("%s: the arguments%s%s"):format(what, packed:find "^[.%[]" and "" or ": ", packed),
+    LEVEL
+  )
 end
 
 function M.open(client)
@@ -112,8 +158,12 @@ end
 function M.luv(what, level)
   local ok, found = pcall(require, "luv")
   if ok then return found end
-  error(what .. ": the module luv is not installed (Debian and Ubuntu: lua-luv): " .. found:match "[^\n]*",
-    level or LEVEL)
+  error(
+    what
+      .. ": the module luv is not installed (Debian and Ubuntu: lua-luv): "
+      .. found:match "[^\n]*",
+    level or LEVEL
+  )
 end
 
 -- Returns the checked options of `connect`, with their defaults and the module luv.
@@ -122,12 +172,21 @@ function M.connect(options)
     error('connect takes a table, as in connect { addresses = { "127.0.0.1:5001" } }', LEVEL)
   end
   M.options("connect", options, M.CONNECT, LEVEL + 1)
-  if not options.addresses then error('connect: addresses are missing, as in { "127.0.0.1:5001" }', LEVEL) end
+  if not options.addresses then
+    error('connect: addresses are missing, as in { "127.0.0.1:5001" }', LEVEL)
+  end
   local uv = options.loop and M.luv("connect", LEVEL + 1)
   local session = options.session
   if session == nil then session = true end
-  return { addresses = options.addresses, timeout = options.timeout or 5.0, session = session, uv = uv,
-    secret_file = options.secret_file, token = options.token, cluster = options.cluster }
+  return {
+    addresses = options.addresses,
+    timeout = options.timeout or 5.0,
+    session = session,
+    uv = uv,
+    secret_file = options.secret_file,
+    token = options.token,
+    cluster = options.cluster,
+  }
 end
 
 return M

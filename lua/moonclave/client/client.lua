@@ -1,5 +1,5 @@
--- The client's public functions. They check their arguments (misuse raises at the script's line) and send requests
--- through retry.lua.
+-- The client's public functions. They check their arguments (misuse raises at the script's line)
+-- and send requests through retry.lua.
 local retry = require "moonclave.client.retry"
 local address_book = require "moonclave.client.addresses"
 local channel = require "moonclave.channel"
@@ -12,14 +12,16 @@ local credentials = require "moonclave.client.credentials"
 local sessions = require "moonclave.client.session"
 local waiters = require "moonclave.client.waiters"
 
-local REFRESH_S = 5.0             -- how often the client asks for the members, along with other requests
+-- how often the client asks for the members, along with other requests
+local REFRESH_S = 5.0
 local REFRESH_LEADERLESS_S = 0.25 -- how often it asks while it knows no leader
-local LEADER_S = 1.0              -- how old a cached answer of leader() may be
-local CLOSE_S = 0.5               -- how long close() waits for the session to be closed
+local LEADER_S = 1.0 -- how old a cached answer of leader() may be
+local CLOSE_S = 0.5 -- how long close() waits for the session to be closed
 
 ---@class moonclave.client
 ---@field closed boolean
----@field cluster? string  the id of the only cluster that this client talks to; nil until a member has answered
+---@field cluster? string the id of the only cluster that this client talks to; nil until a member
+---  has answered
 local client = {}
 client.__index = client
 client.__name = "moonclave.client"
@@ -34,8 +36,9 @@ local function open_connection(self, address)
   return connection and connection:alive() and connection
 end
 
--- Makes the node refuse all later requests on this connection, unless the node belongs to the client's cluster. A
--- member's name may lead to another cluster here than on the node that reported it.
+-- Makes the node refuse all later requests on this connection, unless the node belongs to the
+-- client's cluster. A member's name may lead to another cluster here than on the node that reported
+-- it.
 local function expect_cluster(self, connection)
   if not self.cluster then return end
   connection:submit { method = "cluster/expect", params = "\x91" .. channel.pack(self.cluster) }
@@ -66,9 +69,9 @@ function client:connection(address, deadline)
   return connection, why
 end
 
--- Handles a refusal on this connection. If the secret has changed since the connection was opened, the next request
--- gets a new connection. The old one stays, with itself as its key, for the requests that still wait for answers on it.
--- Returns false if the secret has not changed.
+-- Handles a refusal on this connection. If the secret has changed since the connection was opened,
+-- the next request gets a new connection. The old one stays, with itself as its key, for the
+-- requests that still wait for answers on it. Returns false if the secret has not changed.
 ---@private
 function client:renew(connection)
   if credentials.get(self.credentials) == connection.token then return false end
@@ -78,17 +81,20 @@ function client:renew(connection)
   return true
 end
 
--- Stores the list of members; the first list decides the client's cluster. Closes idle connections to nodes that are
--- not members any more.
+-- Stores the list of members; the first list decides the client's cluster. Closes idle connections
+-- to nodes that are not members any more.
 ---@private
 function client:learn(members)
   if type(members) ~= "table" then return end
   local cluster = type(members[1]) == "table" and members[1].cluster
   if cluster and not self.cluster then
     self.cluster = cluster
-    for _, connection in pairs(self.connections) do expect_cluster(self, connection) end
+    for _, connection in pairs(self.connections) do
+      expect_cluster(self, connection)
+    end
   end
-  if cluster and cluster ~= self.cluster then return end -- the node was asked before the client knew its cluster
+  -- the node was asked before the client knew its cluster
+  if cluster and cluster ~= self.cluster then return end
   for _, address in ipairs(self.address_book:learn(members)) do
     local connection = self.connections[address]
     if connection and connection.count == 0 and not connection.dispatching then
@@ -100,13 +106,14 @@ end
 
 -- Sends a request that nobody waits for.
 local function send_in_background(connection, method, arguments, answered)
-  local request = { method = method, params = arguments and "\x91" .. channel.pack(arguments) or NO_PARAMS }
+  local request =
+    { method = method, params = arguments and "\x91" .. channel.pack(arguments) or NO_PARAMS }
   request.wake = function() answered(request) end
   connection:submit(request)
 end
 
--- Sends up to two more requests along with the next one, when they are due: one asks for the members, the other renews
--- the session.
+-- Sends up to two more requests along with the next one, when they are due: one asks for the
+-- members, the other renews the session.
 ---@private
 function client:refresh(connection)
   local now = channel.clock()
@@ -128,10 +135,12 @@ function client:refresh(connection)
   end
 end
 
-local function deadline_of(self, options) return channel.clock() + (options.timeout or self.timeout) end
+local function deadline_of(self, options)
+  return channel.clock() + (options.timeout or self.timeout)
+end
 
--- Returns the address that the options name, or nil if any node may be asked. Returns nil and an error if there is no
--- such node.
+-- Returns the address that the options name, or nil if any node may be asked. Returns nil and an
+-- error if there is no such node.
 local function target_of(self, options)
   if options.address then return options.address end
   if not options.node then return nil end
@@ -141,37 +150,57 @@ local function target_of(self, options)
   node = self.address_book:by_id(options.node)
   if node then return node.address end
   local ids = {}
-  for _, known in ipairs(self.address_book:list()) do ids[#ids + 1] = known.id end
-  return nil, errors.new("not_found", ("there is no node %s: the members are %s"):format(options.node,
-    #ids > 0 and table.concat(ids, ", ") or "not known"))
+  for _, known in ipairs(self.address_book:list()) do
+    ids[#ids + 1] = known.id
+  end
+  return nil,
+    errors.new(
+      "not_found",
+      ("there is no node %s: the members are %s"):format(
+        options.node,
+        #ids > 0 and table.concat(ids, ", ") or "not known"
+      )
+    )
 end
 
 -- ---- commands and queries ----
 
--- A retry after its key is forgotten would be done again. By default the cluster keeps a key for at least twice this.
+-- A retry after its key is forgotten would be done again. By default the cluster keeps a key for at
+-- least twice this.
 local KEYED_S = 150
 
 local function send_command(self, name, arguments, deadline, once)
-  return retry.ask(self, { name = name, method = "command/" .. name, arguments = arguments, options = once or {},
-    safe = once ~= nil }, deadline)
+  return retry.ask(
+    self,
+    {
+      name = name,
+      method = "command/" .. name,
+      arguments = arguments,
+      options = once or {},
+      safe = once ~= nil,
+    },
+    deadline
+  )
 end
 
--- Sends a command in the session, with the same sequence in all attempts. If the session has expired, a new one is
--- opened only if no earlier attempt can have done the command.
+-- Sends a command in the session, with the same sequence in all attempts. If the session has
+-- expired, a new one is opened only if no earlier attempt can have done the command.
 local function in_session(self, name, arguments, deadline)
   for round = 1, 2 do
     local entry, err = self.session:enter(deadline)
     if not entry then return nil, err end
     local _ <close> = entry -- frees the sequence number, also when the caller's coroutine is closed
     local result, problem = send_command(self, name, arguments, deadline, entry)
-    if not problem or problem.code ~= "session_expired" or problem.rejected ~= nil then return result, problem end
+    if not problem or problem.code ~= "session_expired" or problem.rejected ~= nil then
+      return result, problem
+    end
     self.session:expired(entry.session)
     if round == 2 then return nil, problem end
   end
 end
 
----Sends a command. With a `key` or in the client's session, the command is done exactly once, however often it is
----sent. Without either, it is retried only if it was certainly not done.
+---Sends a command. With a `key` or in the client's session, the command is done exactly once,
+---however often it is sent. Without either, it is retried only if it was certainly not done.
 ---@param name string       a command of the app
 ---@param arguments? any    plain data; nil is an empty table
 ---@param options? moonclave.client.propose_options
@@ -184,7 +213,13 @@ function client:propose(name, arguments, options)
   local packed = check.pack("propose", arguments)
   local deadline = deadline_of(self, options)
   if options.key then
-    return send_command(self, name, packed, math.min(deadline, channel.clock() + KEYED_S), { key = options.key })
+    return send_command(
+      self,
+      name,
+      packed,
+      math.min(deadline, channel.clock() + KEYED_S),
+      { key = options.key }
+    )
   end
   local use = options.session
   if use == nil then use = self.use_session end
@@ -205,17 +240,29 @@ function client:query(name, arguments, options)
   local packed = check.pack("query", arguments)
   local target, err = target_of(self, options)
   if err then return nil, err end
-  return retry.ask(self, { name = name, method = "query/" .. name, arguments = packed,
-    options = { consistency = options.consistency }, safe = true, effect = false, target = target },
-    deadline_of(self, options))
+  return retry.ask(
+    self,
+    {
+      name = name,
+      method = "query/" .. name,
+      arguments = packed,
+      options = { consistency = options.consistency },
+      safe = true,
+      effect = false,
+      target = target,
+    },
+    deadline_of(self, options)
+  )
 end
 
----Iterates over the results of a query: for top in client:live("top", { n = 10 }) do ... end. The first result comes
----at once, then each that differs. If a node fails, another one goes on, never with an older result.
+---Iterates over the results of a query: for top in client:live("top", { n = 10 }) do ... end. The
+---first result comes at once, then each that differs. If a node fails, another one goes on, never
+---with an older result.
 ---A nil result is `null`; a refusal by the query is `null, err`. Any other error is raised.
 ---@param name string
 ---@param arguments? any
----@param options? moonclave.client.query_options  timeout: the loop ends after so long without a new result
+---@param options? moonclave.client.query_options timeout: the loop ends after so long without a new
+---  result
 ---@return fun(): any, moonclave.client.error?
 function client:live(name, arguments, options)
   check.open(self)
@@ -226,17 +273,35 @@ function client:live(name, arguments, options)
     local target, err = target_of(self, options)
     if err then return nil, err end
     local wait = tag and seconds or 0
-    return retry.ask(self, { name = name, method = "live/" .. name, arguments = packed, safe = true, effect = false,
-      options = { consistency = options.consistency, after = tag, wait = wait }, target = target, wait = wait },
-      channel.clock() + self.timeout)
+    return retry.ask(
+      self,
+      {
+        name = name,
+        method = "live/" .. name,
+        arguments = packed,
+        safe = true,
+        effect = false,
+        options = { consistency = options.consistency, after = tag, wait = wait },
+        target = target,
+        wait = wait,
+      },
+      channel.clock() + self.timeout
+    )
   end, channel.null, errors.of, options.timeout)
 end
 
 -- ---- everything else ----
 
-local READ_ONLY = { status = true, members = true, events = true, ["session/open"] = true, ["session/renew"] = true }
+local READ_ONLY = {
+  status = true,
+  members = true,
+  events = true,
+  ["session/open"] = true,
+  ["session/renew"] = true,
+}
 
----Calls an RPC method directly. The call is retried only if it was certainly not done, or has no effect.
+---Calls an RPC method directly. The call is retried only if it was certainly not done, or has no
+---effect.
 ---@param method string     "status", "admin/transfer", "session/open" ...
 ---@param params? table     a list: the RPC's params; anything else: its only param
 ---@param options? moonclave.client.call_options
@@ -252,9 +317,19 @@ function client:call(method, params, options)
   local target, err = target_of(self, options)
   if err then return nil, err end
   local read_only = READ_ONLY[method] or method:sub(1, 6) == "query/"
-  return retry.ask(self, { name = method, method = method, params = is_list and packed or "\x91" .. packed,
-    safe = read_only or options.again, effect = not read_only, target = target, long_poll = method == "events" },
-    deadline_of(self, options))
+  return retry.ask(
+    self,
+    {
+      name = method,
+      method = method,
+      params = is_list and packed or "\x91" .. packed,
+      safe = read_only or options.again,
+      effect = not read_only,
+      target = target,
+      long_poll = method == "events",
+    },
+    deadline_of(self, options)
+  )
 end
 
 ---Returns the status of any node, or of options.node.
@@ -279,7 +354,8 @@ end
 ---@param addresses string[]
 ---@param method string     "status", "health" ...
 ---@param timeout number    seconds
----@return { result?: any, err?: moonclave.client.error, seconds?: number }[] answers  in the addresses' order
+---@return { result?: any, err?: moonclave.client.error, seconds?: number }[] answers in the
+---  addresses' order
 function client:ask_each(addresses, method, timeout)
   check.open(self)
   return retry.ask_each(self, addresses, method, channel.clock() + timeout)
@@ -298,12 +374,23 @@ function client:admin(action, arguments, options)
   local packed = arguments == nil and NO_ARGUMENTS or check.pack("admin", arguments)
   local target, err = target_of(self, options)
   if err then return nil, err end
-  return retry.ask(self, { name = action, method = "admin/" .. action, arguments = packed, options = {},
-    safe = options.again, target = target }, deadline_of(self, options))
+  return retry.ask(
+    self,
+    {
+      name = action,
+      method = "admin/" .. action,
+      arguments = packed,
+      options = {},
+      safe = options.again,
+      target = target,
+    },
+    deadline_of(self, options)
+  )
 end
 
----Iterates over events from now on: for event in client:events() do ... end. The events come from one node; if that
----node fails, from another. The iterator returns nil, err when there is no next event.
+---Iterates over events from now on: for event in client:events() do ... end. The events come from
+---one node; if that node fails, from another. The iterator returns nil, err when there is no next
+---event.
 ---@param options? moonclave.client.events_options
 ---@return fun(): moonclave.client.event?, moonclave.client.error?
 function client:events(options)
@@ -321,7 +408,9 @@ function client:leader(options)
   check.open(self)
   check.options("leader", options, check.CALL)
   local known = self.address_book
-  if not known.leader or channel.clock() - (known.learned_at or -math.huge) > LEADER_S then self:members(options) end
+  if not known.leader or channel.clock() - (known.learned_at or -math.huge) > LEADER_S then
+    self:members(options)
+  end
   if known.leader then return known.leader.id, known.leader.address end
 end
 
@@ -331,7 +420,8 @@ function client:nodes() return self.address_book:list() end
 
 -- ---- connecting and closing ----
 
----From now on, calls within coroutines yield to luv's loop instead of blocking. Many coroutines may share the client.
+---From now on, calls within coroutines yield to luv's loop instead of blocking. Many coroutines may
+---share the client.
 ---@return moonclave.client self
 function client:use_luv()
   check.open(self)
@@ -341,21 +431,45 @@ function client:use_luv()
   return self
 end
 
----Connects to a cluster. Returns nil and an error if no node accepts the client: "unauthorized" if the secret or token
----is missing, unreadable or refused, and "unavailable" if no node answers at any of the addresses.
+---Connects to a cluster. Returns nil and an error if no node accepts the client: "unauthorized" if
+---the secret or token is missing, unreadable or refused, and "unavailable" if no node answers at
+---any of the addresses.
 ---@param options moonclave.client.connect_options
 ---@return moonclave.client? client
 ---@return moonclave.client.error? err
 function client.connect(options)
   options = check.connect(options)
-  local self = setmetatable({ connections = {}, address_book = address_book.new(options.addresses),
-    timeout = options.timeout, use_session = options.session, credentials = options, refreshed_at = -math.huge,
-    closed = false, cluster = options.cluster }, client)
-  self.waiter = options.uv and waiters.luv(self.connections, options.uv) or waiters.blocking(self.connections)
-  self.session = sessions.new(function(method, arguments, deadline)
-    return retry.ask(self, { name = method, method = method, safe = true, effect = false,
-      params = arguments and "\x91" .. channel.pack(arguments) or NO_PARAMS }, deadline)
-  end, function(request, deadline) return self.waiter:wait(request, deadline) end)
+  local self = setmetatable(
+    {
+      connections = {},
+      address_book = address_book.new(options.addresses),
+      timeout = options.timeout,
+      use_session = options.session,
+      credentials = options,
+      refreshed_at = -math.huge,
+      closed = false,
+      cluster = options.cluster,
+    },
+    client
+  )
+  self.waiter = options.uv and waiters.luv(self.connections, options.uv)
+    or waiters.blocking(self.connections)
+  self.session = sessions.new(
+    function(method, arguments, deadline)
+      return retry.ask(
+        self,
+        {
+          name = method,
+          method = method,
+          safe = true,
+          effect = false,
+          params = arguments and "\x91" .. channel.pack(arguments) or NO_PARAMS,
+        },
+        deadline
+      )
+    end,
+    function(request, deadline) return self.waiter:wait(request, deadline) end
+  )
   local ok, err = self:contact_any(options.addresses, channel.clock() + options.timeout)
   if ok then return self end
   self:close()
@@ -371,8 +485,14 @@ function client:contact_any(addresses, deadline)
   self.refreshed_at = channel.clock() -- this call asks for the members itself
   for i, address in ipairs(addresses) do
     local share = (deadline - channel.clock()) / (#addresses - i + 1)
-    local call = { name = "members", method = "members", params = NO_PARAMS, safe = true, effect = false,
-      target = address }
+    local call = {
+      name = "members",
+      method = "members",
+      params = NO_PARAMS,
+      safe = true,
+      effect = false,
+      target = address,
+    }
     local members, err = retry.ask(self, call, channel.clock() + math.max(share, 0.01))
     if not err then
       self:learn(members)
@@ -380,14 +500,17 @@ function client:contact_any(addresses, deadline)
     end
     reasons[i] = address .. ": " .. (call.reasons[address] or tostring(err))
     if err.code == "unauthorized" then denied = err end
-    if (self.connections[address] or {}).unauthorized then denied = errors.new("unauthorized", reasons[i]) end
+    if (self.connections[address] or {}).unauthorized then
+      denied = errors.new("unauthorized", reasons[i])
+    end
   end
   if denied then return nil, denied end
-  return nil, errors.new("unavailable", ("no node answers (%s)"):format(table.concat(reasons, "; ")))
+  return nil,
+    errors.new("unavailable", ("no node answers (%s)"):format(table.concat(reasons, "; ")))
 end
 
--- Closes the session, so that it no longer counts towards sessions_max. Waits up to `wait_s` seconds for the answer, or
--- not at all if that is nil.
+-- Closes the session, so that it no longer counts towards sessions_max. Waits up to `wait_s`
+-- seconds for the answer, or not at all if that is nil.
 local function end_session(self, wait_s)
   local id = self.session.id
   self.session.id = nil
@@ -404,7 +527,9 @@ local function close(self, wait_s)
   if self.closed then return end
   end_session(self, wait_s)
   self.closed = true
-  for _, connection in pairs(self.connections) do connection:close "the client was closed" end
+  for _, connection in pairs(self.connections) do
+    connection:close "the client was closed"
+  end
   self.waiter:close()
 end
 
@@ -413,12 +538,15 @@ function client:close() close(self, CLOSE_S) end
 
 client.__close = function(self) close(self, CLOSE_S) end
 
--- Closes a client that the script has not closed, without waiting. Objects that are collected together are finalized in
--- the reverse order of their creation. The finalizer must run before those of the channels and of luv's handle, so the
--- client creates a new finalizer after each of them.
-local finalizer = { __gc = function(self)
-  if self.client then close(self.client, nil) end
-end }
+-- Closes a client that the script has not closed, without waiting. Objects that are collected
+-- together are finalized in the reverse order of their creation. The finalizer must run before
+-- those of the channels and of luv's handle, so the client creates a new finalizer after each of
+-- them.
+local finalizer = {
+  __gc = function(self)
+    if self.client then close(self.client, nil) end
+  end,
+}
 
 ---@private
 function client:renew_finalizer()

@@ -1,25 +1,29 @@
--- The connection to one address, and the requests that wait for answers on it. A new connection starts to connect at
--- once. Requests that are made before it is open are queued, and can still be cancelled. If the node refuses the
--- client's secret or token, the connection closes with `unauthorized` set.
+-- The connection to one address, and the requests that wait for answers on it. A new connection
+-- starts to connect at once. Requests that are made before it is open are queued, and can still be
+-- cancelled. If the node refuses the client's secret or token, the connection closes with
+-- `unauthorized` set.
 --
 -- A request is a table { method, params }. When it is `done`, `outcome` says how it ended:
 --   "answered"   err and result hold the answer
---   "unsent"     certainly not sent completely, or only to a node of another cluster; `why` says why
+--   "unsent"     certainly not sent completely, or only to a node of another cluster; `why` says
+--                why
 --   "lost"       it may have arrived, but no answer will come; `why` says why
--- If `began` (a time) is set, `took` gets the seconds since then. Then `wake` is called, if set; it may do anything,
--- also with this connection.
+-- If `began` (a time) is set, `took` gets the seconds since then. Then `wake` is called, if set; it
+-- may do anything, also with this connection.
 local channel = require "moonclave.channel"
 
 local connection = {}
 connection.__index = connection
 
--- Starts connecting to all resolved addresses at once, since some addresses of a name may be dead. The first channel
--- that opens is used. Returns false if none could be started.
+-- Starts connecting to all resolved addresses at once, since some addresses of a name may be dead.
+-- The first channel that opens is used. Returns false if none could be started.
 local function open_all(self, resolved, token)
   for _, target in ipairs(resolved) do
     local candidate, why = channel.open(target, token)
     local state, problem
-    if candidate then state, problem = candidate:state() end
+    if candidate then
+      state, problem = candidate:state()
+    end
     if candidate and state ~= "closed" then
       self.set:add(candidate)
       self.candidates[#self.candidates + 1] = candidate
@@ -31,7 +35,8 @@ local function open_all(self, resolved, token)
   return self.channel ~= nil
 end
 
--- Returns the first open channel, after closing the others; or false and the number of those that are still connecting.
+-- Returns the first open channel, after closing the others; or false and the number of those that
+-- are still connecting.
 local function first_open(self)
   local left = {}
   for _, candidate in ipairs(self.candidates) do
@@ -51,12 +56,24 @@ local function first_open(self)
   return false, #left
 end
 
--- Starts a connection to an address. `resolved` lists its numeric addresses, `set` holds the channels that the client
--- waits for, and `token` (optional) authenticates the client. Returns nil and the reason if no address accepts
--- connections.
+-- Starts a connection to an address. `resolved` lists its numeric addresses, `set` holds the
+-- channels that the client waits for, and `token` (optional) authenticates the client. Returns nil
+-- and the reason if no address accepts connections.
 function connection.new(address, resolved, set, token)
-  local self = setmetatable({ address = address, token = token, state = "connecting", candidates = {}, set = set,
-    pending = {}, count = 0, unsent = {}, last_id = 0 }, connection)
+  local self = setmetatable(
+    {
+      address = address,
+      token = token,
+      state = "connecting",
+      candidates = {},
+      set = set,
+      pending = {},
+      count = 0,
+      unsent = {},
+      last_id = 0,
+    },
+    connection
+  )
   self.dispatch_end = setmetatable({}, { __close = function() self.dispatching = false end })
   if not open_all(self, resolved, token) then return nil, self.why end
   self:dispatch()
@@ -104,7 +121,8 @@ function connection:flush()
   if self.channel:state() == "closed" then self:dispatch() end
 end
 
--- Cancels a request that is still queued. Returns true if the request was not sent, and so never will be.
+-- Cancels a request that is still queued. Returns true if the request was not sent, and so never
+-- will be.
 function connection:cancel(request)
   for i, queued in ipairs(self.unsent) do
     if queued == request then
@@ -122,19 +140,27 @@ function connection:forget(request)
   self.count = self.count - 1
 end
 
--- The answers of the methods that begin with these words have the app's data, so they keep their nulls.
+-- The answers of the methods that begin with these words have the app's data, so they keep their
+-- nulls.
 local KEEPS_NULLS = { command = true, query = true, state = true, console = true, log = true }
 
 -- Removes nulls: in a node's own answers they stand for unknown values.
 local function without_nulls(value)
   for key, inner in pairs(type(value) == "table" and value or {}) do
-    if inner == channel.null then value[key] = nil else without_nulls(inner) end
+    if inner == channel.null then
+      value[key] = nil
+    else
+      without_nulls(inner)
+    end
   end
   return value
 end
 
 local function is_from_another_cluster(err)
-  return type(err) == "table" and err.code == "id_mismatch" and err.cluster ~= nil and err.rejected == nil
+  return type(err) == "table"
+    and err.code == "id_mismatch"
+    and err.cluster ~= nil
+    and err.rejected == nil
 end
 
 local function deliver_answers(self)
@@ -164,11 +190,15 @@ local function fail_all(self, why)
   local pending, unsent = self.pending, self.unsent
   self.state, self.why, self.pending, self.unsent, self.count = "closed", why, {}, {}, 0
   self.channel:close()
-  for _, candidate in ipairs(self.candidates) do candidate:close() end
+  for _, candidate in ipairs(self.candidates) do
+    candidate:close()
+  end
   for _, request in pairs(pending) do
     finish(request, request.end_offset <= written and "lost" or "unsent", why)
   end
-  for _, request in ipairs(unsent) do finish(request, "unsent", why) end
+  for _, request in ipairs(unsent) do
+    finish(request, "unsent", why)
+  end
 end
 
 -- Makes `candidate` the connection's channel, and sends the queued requests.
@@ -176,7 +206,9 @@ local function opened(self, candidate)
   self.state, self.channel, self.candidates = "open", candidate, {}
   local unsent = self.unsent
   self.unsent = {}
-  for _, request in ipairs(unsent) do send(self, request) end
+  for _, request in ipairs(unsent) do
+    send(self, request)
+  end
 end
 
 -- Checks the channel once: hands out answers, and notices when it has connected or closed.
@@ -192,8 +224,9 @@ local function poll(self)
   if self.state ~= "closed" and state == "closed" then fail_all(self, why) end
 end
 
--- Delivers the answers that the channel has read. Callers who get their answers may make new requests, which are sent
--- together at the end. Callers and the script's hooks (Ctrl-C) may raise errors; the connection stays usable.
+-- Delivers the answers that the channel has read. Callers who get their answers may make new
+-- requests, which are sent together at the end. Callers and the script's hooks (Ctrl-C) may raise
+-- errors; the connection stays usable.
 function connection:dispatch()
   if self.dispatching or self.state == "closed" then return end
   self.dispatching = true

@@ -1,12 +1,16 @@
--- The credentials of a client, for nodes that require them: a token, or the cluster's secret in a file. The environment
--- variables apply if neither is given.
-local M = { secret_file = os.getenv "MOONCLAVE_SECRET_FILE", token = os.getenv "MOONCLAVE_TOKEN" }
+-- The credentials of a client, for nodes that require them: a token, or the cluster's secret in a
+-- file. The environment variables apply if neither is given.
+local M =
+  { secret_file = os.getenv "MOONCLAVE_SECRET_FILE", token = os.getenv "MOONCLAVE_TOKEN" }
 
--- Sets the secret file for all connections of this process. A command's flag overrides the environment.
-function M.use(secret_file) M.secret_file, M.token = secret_file, nil end
+-- Sets the secret file for all connections of this process. A command's flag overrides the
+-- environment.
+function M.use(secret_file)
+  M.secret_file, M.token = secret_file, nil
+end
 
----Returns a token for one connection, or nil if the client has no credentials. The file is read for each connection,
----because secrets change. Returns nil and the reason if the file cannot be read.
+---Returns a token for one connection, or nil if the client has no credentials. The file is read for
+---each connection, because secrets change. Returns nil and the reason if the file cannot be read.
 ---@param options? { secret_file?: string, token?: string }
 ---@return string? token
 ---@return string? why
@@ -22,7 +26,9 @@ end
 function M.given() return (M.token or M.secret_file) ~= nil end
 
 -- Does the text hold the cluster's secret, or a private key for TLS?
-function M.holds_secret(text) return text:find "mcs1%.%x" ~= nil or text:find("PRIVATE KEY-----", 1, true) ~= nil end
+function M.holds_secret(text)
+  return text:find "mcs1%.%x" ~= nil or text:find("PRIVATE KEY-----", 1, true) ~= nil
+end
 
 -- Returns the text with all secrets and tokens hidden.
 function M.redact(text) return (text:gsub("(mc[st]1%.)[%w._-]+", "%1***")) end

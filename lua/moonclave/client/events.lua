@@ -1,12 +1,13 @@
--- Reads the cluster's events from one node by long polls, and from another node when that one fails. Each node numbers
--- its own events and starts again after a restart, so the stream keeps a cursor for each node.
+-- Reads the cluster's events from one node by long polls, and from another node when that one
+-- fails. Each node numbers its own events and starts again after a restart, so the stream keeps a
+-- cursor for each node.
 local retry = require "moonclave.client.retry"
 local channel = require "moonclave.channel"
 local errors = require "moonclave.client.errors"
 
 local M = {}
 
-local POLL_S = 5.0                     -- the length of one long poll
+local POLL_S = 5.0 -- the length of one long poll
 local PAUSE_S, PAUSE_S_MAX = 0.05, 1.0 -- the pause while no node can be asked
 
 ---@class moonclave.client.event
@@ -15,8 +16,9 @@ local PAUSE_S, PAUSE_S_MAX = 0.05, 1.0 -- the pause while no node can be asked
 ---@field node? string    the node that reports the event
 ---@field time_ms? integer
 ---@field type string     "role", "leader", "configuration" ...; "lost": some events were missed
----@field data table      of "lost": { lost = how many the node does not keep any more, restarted = the node has
----                       restarted, moved = the address of another node, asked because the last one has failed }
+---@field data table of "lost": { lost = how many the node does not keep any more, restarted = the
+---  node has restarted, moved = the address of another node, asked because the last one has failed
+---  }
 
 ---@class moonclave.client.events_options
 ---@field types? string[]   only these
@@ -29,15 +31,27 @@ local PAUSE_S, PAUSE_S_MAX = 0.05, 1.0 -- the pause while no node can be asked
 local stream = {}
 stream.__index = stream
 
--- `options` are checked already. `target(options)` returns the address that they name, or nil and an error.
+-- `options` are checked already. `target(options)` returns the address that they name, or nil and
+-- an error.
 function M.new(client, options, target)
-  return setmetatable({ client = client, options = options, target = target, queue = {}, first = 1, cursors = {},
-    pause = PAUSE_S }, stream)
+  return setmetatable(
+    {
+      client = client,
+      options = options,
+      target = target,
+      queue = {},
+      first = 1,
+      cursors = {},
+      pause = PAUSE_S,
+    },
+    stream
+  )
 end
 
 local function add(self, event) self.queue[#self.queue + 1] = event end
 
--- Returns the address to ask, or false if there is none for now. Returns nil and an error if asking again is useless.
+-- Returns the address to ask, or false if there is none for now. Returns nil and an error if asking
+-- again is useless.
 local function address_of(self)
   if self.address then return self.address end
   if self.options.node or self.options.address then
@@ -59,7 +73,10 @@ end
 local function take(self, address, answer)
   local cursor = self.cursors[address]
   if answer.restarted or (answer.lost or 0) > 0 then
-    add(self, { type = "lost", data = { lost = answer.lost, restarted = answer.restarted or false } })
+    add(
+      self,
+      { type = "lost", data = { lost = answer.lost, restarted = answer.restarted or false } }
+    )
   elseif self.last_address and self.last_address ~= address then
     add(self, { type = "lost", data = { moved = address, restarted = false } })
   end
@@ -75,13 +92,28 @@ end
 local function poll(self, address, deadline)
   local client, options = self.client, self.options
   local wait = math.min(POLL_S, deadline - channel.clock())
-  local cursor = self.cursors[address] or (self.last_address and {})
+  local cursor = self.cursors[address]
+    or (self.last_address and {})
     or { after = options.after, boot_id = options.boot_id }
   self.cursors[address] = cursor
-  local ask = { after = cursor.after, boot_id = cursor.boot_id, types = options.types,
-    wait_ms = math.floor(wait * 1000) }
-  local answer, err = retry.ask(client, { name = "events", method = "events", safe = true, effect = false,
-    target = address, params = "\x91" .. channel.pack(channel.object(ask)) }, channel.clock() + wait + client.timeout)
+  local ask = {
+    after = cursor.after,
+    boot_id = cursor.boot_id,
+    types = options.types,
+    wait_ms = math.floor(wait * 1000),
+  }
+  local answer, err = retry.ask(
+    client,
+    {
+      name = "events",
+      method = "events",
+      safe = true,
+      effect = false,
+      target = address,
+      params = "\x91" .. channel.pack(channel.object(ask)),
+    },
+    channel.clock() + wait + client.timeout
+  )
   if type(answer) == "table" and type(answer.events) == "table" then
     self.address, self.tried, self.pause = address, nil, PAUSE_S
     take(self, address, answer)
@@ -93,12 +125,17 @@ local function poll(self, address, deadline)
   return true
 end
 
--- Returns the next event. Returns nil and an error if none comes in time, the client was closed, or the node refuses.
+-- Returns the next event. Returns nil and an error if none comes in time, the client was closed, or
+-- the node refuses.
 function stream:next()
   local deadline = self.options.timeout and channel.clock() + self.options.timeout or math.huge
   while not self.queue[self.first] do
-    if self.client.closed then return nil, errors.new("unavailable", "the client was closed") end
-    if channel.clock() >= deadline then return nil, errors.new("timeout", "nothing has happened in time") end
+    if self.client.closed then
+      return nil, errors.new("unavailable", "the client was closed")
+    end
+    if channel.clock() >= deadline then
+      return nil, errors.new("timeout", "nothing has happened in time")
+    end
     self.queue, self.first = {}, 1
     local address, err = address_of(self)
     if address == nil then return nil, err end

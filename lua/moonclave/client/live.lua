@@ -1,9 +1,10 @@
 -- The iterator of a live query, for clients, handlers and the test kit.
-local WAIT_S = 5   -- the length of one long poll; a silent node is noticed after this time
+local WAIT_S = 5 -- the length of one long poll; a silent node is noticed after this time
 local ATTEMPTS = 3 -- the loop fails after this many polls in a row without an answer
 
--- `poll(tag, seconds)` sends one request, and returns its answer, or nil and an error. `typed` makes an error value of
--- the query's refusal. The loop ends after `timeout` seconds without a new result, or never if that is nil.
+-- `poll(tag, seconds)` sends one request, and returns its answer, or nil and an error. `typed`
+-- makes an error value of the query's refusal. The loop ends after `timeout` seconds without a new
+-- result, or never if that is nil.
 return function(poll, null, typed, timeout)
   local tag
   return function()
@@ -20,7 +21,9 @@ return function(poll, null, typed, timeout)
         if answer.changed then return answer.result == nil and null or answer.result end
       else
         failures = failures + 1
-        if failures == ATTEMPTS or (err.code ~= "unavailable" and err.code ~= "timeout") then error(err) end
+        if failures == ATTEMPTS or (err.code ~= "unavailable" and err.code ~= "timeout") then
+          error(err)
+        end
       end
     end
   end

@@ -1,34 +1,43 @@
--- Sends one request until it has an outcome: decides which node to ask, how long to wait, and whether to retry.
+-- Sends one request until it has an outcome: decides which node to ask, how long to wait, and
+-- whether to retry.
 --
--- The rule: a request that was certainly not done may always be retried. A request that may have been done is retried
--- only if it is `safe` to do twice: a query, or a command with a session or a key. The deadline is for the whole call.
+-- The rule: a request that was certainly not done may always be retried. A request that may have
+-- been done is retried only if it is `safe` to do twice: a query, or a command with a session or a
+-- key. The deadline is for the whole call.
 local channel = require "moonclave.channel"
 local errors = require "moonclave.client.errors"
 
 local M = {}
 
--- A silent node gets this share of the whole time, within these limits, before another node is asked. Each further
--- attempt gets twice as long, for requests that are slow on every node.
+-- A silent node gets this share of the whole time, within these limits, before another node is
+-- asked. Each further attempt gets twice as long, for requests that are slow on every node.
 local ATTEMPT_SHARE, ATTEMPT_S_MIN, ATTEMPT_S_MAX = 4, 1.0, 3.0
-local PAUSE_S, PAUSE_S_MAX = 0.02, 0.5      -- the pause between rounds over all nodes; it doubles, with jitter
-local MARGIN_S = 0.1                        -- nodes give up this long before the client does
+-- the pause between rounds over all nodes; it doubles, with jitter
+local PAUSE_S, PAUSE_S_MAX = 0.02, 0.5
+local MARGIN_S = 0.1 -- nodes give up this long before the client does
 
--- No attempt begins in the last 0.05 s, or in the last tenth of a shorter time: its outcome could only be unknown.
+-- No attempt begins in the last 0.05 s, or in the last tenth of a shorter time: its outcome could
+-- only be unknown.
 local TIME_LEFT_MIN_S, TIME_LEFT_SHARE = 0.05, 10
 
--- Returns the timeout to send to a node. It is shorter than the client's, so that the node's own reason still arrives.
-local function node_timeout(seconds) return math.max(0.001, seconds - math.min(MARGIN_S, seconds / 10)) end
+-- Returns the timeout to send to a node. It is shorter than the client's, so that the node's own
+-- reason still arrives.
+local function node_timeout(seconds)
+  return math.max(0.001, seconds - math.min(MARGIN_S, seconds / 10))
+end
 
 local function params_of(call, seconds)
   if not call.options then return call.params end
   local options = { timeout = node_timeout(seconds) }
-  for name, value in pairs(call.options) do options[name] = value end
+  for name, value in pairs(call.options) do
+    options[name] = value
+  end
   return "\x92" .. call.arguments .. channel.pack(options)
 end
 
--- Waits for the answer. Returns "answered"; or "unsent", "lost" or "late", and the reason. A request that is still
--- unsent at the time `first` is cancelled. A command without a session or key cannot be cancelled once it is sent, so
--- this waits for its answer until the time `last`.
+-- Waits for the answer. Returns "answered"; or "unsent", "lost" or "late", and the reason. A
+-- request that is still unsent at the time `first` is cancelled. A command without a session or key
+-- cannot be cancelled once it is sent, so this waits for its answer until the time `last`.
 local function await(client, connection, request, first, last)
   local done = request.done or client.waiter:wait(request, first)
   if not done and connection:cancel(request) then return "unsent", "it does not answer" end
@@ -37,10 +46,15 @@ local function await(client, connection, request, first, last)
   return "late", "it does not answer in time"
 end
 
--- Drops a request that nobody waits for: its time is up, the coroutine was closed, or a hook has raised.
-local abandoned = { __close = function(request)
-  if not request.done and not request.connection:cancel(request) then request.connection:forget(request) end
-end }
+-- Drops a request that nobody waits for: its time is up, the coroutine was closed, or a hook has
+-- raised.
+local abandoned = {
+  __close = function(request)
+    if not request.done and not request.connection:cancel(request) then
+      request.connection:forget(request)
+    end
+  end,
+}
 
 -- Sends the request once.
 local function attempt(client, call, address, deadline)
@@ -51,8 +65,10 @@ local function attempt(client, call, address, deadline)
   local connection, why = client:connection(address, first)
   if not connection then return "unsent", why end
   client:refresh(connection)
-  local request <close> = setmetatable({ method = call.method, params = params_of(call, last - now),
-    connection = connection }, abandoned)
+  local request <close> = setmetatable(
+    { method = call.method, params = params_of(call, last - now), connection = connection },
+    abandoned
+  )
   connection:submit(request)
   local outcome, reason = await(client, connection, request, first, last + (call.wait or 0))
   return outcome, reason, request
@@ -60,29 +76,45 @@ end
 
 local function unavailable(call)
   local list = {}
-  for address, why in pairs(call.reasons) do list[#list + 1] = address .. ": " .. why end
+  for address, why in pairs(call.reasons) do
+    list[#list + 1] = address .. ": " .. why
+  end
   table.sort(list)
-  return errors.new("unavailable", ("%s was not done: no node accepted it in time (%s)"):format(call.name,
-    #list > 0 and table.concat(list, "; ") or "no node is known"))
+  return errors.new(
+    "unavailable",
+    ("%s was not done: no node accepted it in time (%s)"):format(
+      call.name,
+      #list > 0 and table.concat(list, "; ") or "no node is known"
+    )
+  )
 end
 
 local function unknown(call, why)
-  return errors.new("timeout", ("%s %s (%s)"):format(call.name, call.effect == false and "was not answered in time" or
-    "may or may not have been done", why))
+  return errors.new(
+    "timeout",
+    ("%s %s (%s)"):format(
+      call.name,
+      call.effect == false and "was not answered in time" or "may or may not have been done",
+      why
+    )
+  )
 end
 
--- Returns the result of a call whose time has run out. `call.maybe_done` says why the request may have been done.
+-- Returns the result of a call whose time has run out. `call.maybe_done` says why the request may
+-- have been done.
 local function give_up(call)
   if call.maybe_done then return nil, unknown(call, call.maybe_done) end
   return nil, call.last or unavailable(call)
 end
 
--- Handles an error answer. Returns true and the error for the caller, or false if the request is to be sent again.
+-- Handles an error answer. Returns true and the error for the caller, or false if the request is to
+-- be sent again.
 local function handle_error(client, call, address, err)
   local meaning = errors.meaning(err)
   if meaning == "outcome" then return true, err end
   if meaning == "refused" or call.target then
-    return true, call.maybe_done and unknown(call, call.maybe_done .. "; then: " .. tostring(err)) or err
+    return true,
+      call.maybe_done and unknown(call, call.maybe_done .. "; then: " .. tostring(err)) or err
   end
   client.address_book:suspect(address)
   if meaning == "unknown" then
@@ -108,7 +140,8 @@ local function handle_silence(client, call, address, outcome, why)
   return not call.safe or (call.target and (twice or outcome == "late"))
 end
 
--- Makes one attempt. Returns true, the result and the error when the call is over, or false if it is to be repeated.
+-- Makes one attempt. Returns true, the result and the error when the call is over, or false if it
+-- is to be repeated.
 local function try(client, call, address, deadline)
   local outcome, why, request = attempt(client, call, address, deadline)
   if outcome ~= "answered" then
@@ -119,8 +152,15 @@ local function try(client, call, address, deadline)
   if request.err == nil then return true, request.result end
   local answer = errors.of(request.err)
   if answer.code == "unauthorized" and client:renew(request.connection) then return false end
-  if call.wait and answer.code == "no_such_command" and answer.message:find('"live/', 1, true) then
-    answer = errors.new("unavailable", address .. " runs a program without live queries: upgrade that node")
+  if
+    call.wait
+    and answer.code == "no_such_command"
+    and answer.message:find('"live/', 1, true)
+  then
+    answer = errors.new(
+      "unavailable",
+      address .. " runs a program without live queries: upgrade that node"
+    )
   end
   local final, err = handle_error(client, call, address, answer)
   return final, nil, err
@@ -129,12 +169,17 @@ end
 -- Waits between two rounds over all nodes.
 local function pause(client, round, deadline)
   local pause_s = math.min(PAUSE_S * 2 ^ (round - 1), PAUSE_S_MAX)
-  client.waiter:wait({}, math.min(deadline, channel.clock() + pause_s * (0.5 + channel.random() / 2)))
+  client.waiter:wait(
+    {},
+    math.min(deadline, channel.clock() + pause_s * (0.5 + channel.random() / 2))
+  )
 end
 
--- Sends a call until it has an outcome. Returns the result, or nil and an error. A call has these fields:
+-- Sends a call until it has an outcome. Returns the result, or nil and an error. A call has these
+-- fields:
 --   name, method         the name for error messages, and the RPC method
---   params               the packed params; or `arguments` (packed) and `options`, which get the remaining time added
+--   params               the packed params; or `arguments` (packed) and `options`, which get the
+--                        remaining time added
 --   safe                 true if doing the call twice is harmless
 --   effect               false if the call changes nothing
 --   target               the address of the only node to ask, or nil
@@ -143,7 +188,8 @@ end
 function M.ask(client, call, deadline)
   local tried, round, latest = {}, 0, deadline
   call.began, call.reasons = channel.clock(), {}
-  call.attempt_s = math.min(math.max((deadline - call.began) / ATTEMPT_SHARE, ATTEMPT_S_MIN), ATTEMPT_S_MAX)
+  call.attempt_s =
+    math.min(math.max((deadline - call.began) / ATTEMPT_SHARE, ATTEMPT_S_MIN), ATTEMPT_S_MAX)
   while channel.clock() < latest and not client.closed do
     local address = call.target or client.address_book:choose(tried)
     if address then
@@ -159,14 +205,20 @@ function M.ask(client, call, deadline)
   return give_up(call)
 end
 
--- Sends a request without effect to all these addresses at once, without retries. Returns the answers in the order of
--- the addresses: { result, err, seconds }. `params` are packed, or nil.
+-- Sends a request without effect to all these addresses at once, without retries. Returns the
+-- answers in the order of the addresses: { result, err, seconds }. `params` are packed, or nil.
 function M.ask_each(client, addresses, method, deadline, params)
   local requests, answers = {}, {}
   for i, address in ipairs(addresses) do
     local connection, why = client:connection(address, deadline)
-    requests[i] = { method = method, params = params or "\x90", connection = connection, began = channel.clock(),
-      done = not connection, why = why }
+    requests[i] = {
+      method = method,
+      params = params or "\x90",
+      connection = connection,
+      began = channel.clock(),
+      done = not connection,
+      why = why,
+    }
     if connection then connection:submit(requests[i]) end
   end
   for i, request in ipairs(requests) do
@@ -174,8 +226,10 @@ function M.ask_each(client, addresses, method, deadline, params)
     local err = request.err and errors.of(request.err)
     if err and err.code == "unauthorized" then client:renew(request.connection) end
     if request.outcome ~= "answered" then
-      local code = request.connection and request.connection.unauthorized and "unauthorized" or "unavailable"
-      err = errors.new(code, addresses[i] .. ": " .. (request.why or "it does not answer in time"))
+      local code = request.connection and request.connection.unauthorized and "unauthorized"
+        or "unavailable"
+      err =
+        errors.new(code, addresses[i] .. ": " .. (request.why or "it does not answer in time"))
     end
     answers[i] = { result = request.result, err = err, seconds = request.took }
   end

@@ -1,5 +1,6 @@
--- A client's session. Within it the cluster does each command once, however often the command is sent. The session is
--- opened for the first command. Each command takes the next sequence number and keeps it in all attempts.
+-- A client's session. Within it the cluster does each command once, however often the command is
+-- sent. The session is opened for the first command. Each command takes the next sequence number
+-- and keeps it in all attempts.
 local channel = require "moonclave.channel"
 local errors = require "moonclave.client.errors"
 
@@ -8,11 +9,14 @@ local RENEW_SHARE = 3 -- a session is renewed when it has not been used for a th
 local session = {}
 session.__index = session
 
--- `ask(method, arguments, deadline)` sends a request with retries, and returns its result, or nil and an error.
--- `wait(waiter, deadline)` waits until `waiter.done` is set, and returns false after the deadline.
+-- `ask(method, arguments, deadline)` sends a request with retries, and returns its result, or nil
+-- and an error. `wait(waiter, deadline)` waits until `waiter.done` is set, and returns false after
+-- the deadline.
 function session.new(ask, wait)
-  local in_flight = setmetatable({}, { __mode = "k" }) -- the keys are weak, because a script may drop a coroutine
-  local self = setmetatable({ ask = ask, wait = wait, in_flight = in_flight, blocked = {} }, session)
+  -- the keys are weak, because a script may drop a coroutine
+  local in_flight = setmetatable({}, { __mode = "k" })
+  local self =
+    setmetatable({ ask = ask, wait = wait, in_flight = in_flight, blocked = {} }, session)
   self.entry_metatable = { __close = function(entry) self:leave(entry) end }
   return self
 end
@@ -24,14 +28,16 @@ local function wake_all(waiters)
   end
 end
 
--- One caller opens the session, the others wait. They are woken in any case, also when the caller's coroutine is closed
--- or the script's hook raises.
+-- One caller opens the session, the others wait. They are woken in any case, also when the caller's
+-- coroutine is closed or the script's hook raises.
 local function open(self, deadline)
   local waiters = {}
-  local _ <close> = setmetatable({}, { __close = function()
-    self.opening = nil
-    wake_all(waiters)
-  end })
+  local _ <close> = setmetatable({}, {
+    __close = function()
+      self.opening = nil
+      wake_all(waiters)
+    end,
+  })
   self.opening = waiters
   local opened, err = self.ask("session/open", nil, deadline)
   if not opened then return nil, err end
@@ -40,7 +46,8 @@ local function open(self, deadline)
   return true
 end
 
--- Returns the oldest sequence that may still be sent again. The cluster must keep its reply and all later ones.
+-- Returns the oldest sequence that may still be sent again. The cluster must keep its reply and all
+-- later ones.
 local function oldest(self)
   local sequence = self.next
   for entry in pairs(self.in_flight) do
@@ -49,14 +56,16 @@ local function oldest(self)
   return sequence
 end
 
--- Does the session's window allow another command? `window_start` is updated only when the window seems full.
+-- Does the session's window allow another command? `window_start` is updated only when the window
+-- seems full.
 local function window_allows(self)
   if self.next - self.window_start < self.window then return true end
   self.window_start = oldest(self)
   return self.next - self.window_start < self.window
 end
 
--- Ends a command that is finished or given up. Wakes the callers that wait for the window, in their order.
+-- Ends a command that is finished or given up. Wakes the callers that wait for the window, in their
+-- order.
 function session:leave(entry)
   self.in_flight[entry] = nil
   while self.blocked[1] and self.id and window_allows(self) do
@@ -66,8 +75,8 @@ function session:leave(entry)
   end
 end
 
--- Takes the next sequence number. Returns { session, sequence }, which the caller must close; or nil and an error if
--- there is none before the deadline.
+-- Takes the next sequence number. Returns { session, sequence }, which the caller must close; or
+-- nil and an error if there is none before the deadline.
 function session:enter(deadline)
   while true do
     local waiter = {}
@@ -78,7 +87,8 @@ function session:enter(deadline)
       local ok, err = open(self, deadline)
       if not ok then return nil, err end
     elseif window_allows(self) then
-      local entry = setmetatable({ session = self.id, sequence = self.next }, self.entry_metatable)
+      local entry =
+        setmetatable({ session = self.id, sequence = self.next }, self.entry_metatable)
       self.next, self.used_at = self.next + 1, channel.clock()
       self.in_flight[entry] = true
       return entry
@@ -87,9 +97,15 @@ function session:enter(deadline)
       if not self.wait(waiter, deadline) then break end
     end
   end
-  return nil, errors.new("overloaded", self.window and
-    ("%d commands of this session are pending: session_window allows no more"):format(self.window) or
-    "no session could be opened in time")
+  return nil,
+    errors.new(
+      "overloaded",
+      self.window
+          and ("%d commands of this session are pending: session_window allows no more"):format(
+            self.window
+          )
+        or "no session could be opened in time"
+    )
 end
 
 -- Records that the cluster has closed this session. The next command opens another.
@@ -103,7 +119,9 @@ end
 
 -- Returns the arguments of session/renew, or nil if the session need not be renewed yet.
 function session:due()
-  if not self.id or channel.clock() - self.used_at < self.timeout_s / RENEW_SHARE then return nil end
+  if not self.id or channel.clock() - self.used_at < self.timeout_s / RENEW_SHARE then
+    return nil
+  end
   self.used_at = channel.clock()
   return { session = self.id, acknowledged = oldest(self) - 1 }
 end

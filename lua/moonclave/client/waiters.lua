@@ -1,8 +1,9 @@
--- Two ways to wait for a request: block until a socket is readable; or, within a coroutine on luv's loop, yield.
+-- Two ways to wait for a request: block until a socket is readable; or, within a coroutine on luv's
+-- loop, yield.
 --
--- A waiter has these members: `wait(request, deadline)` returns whether the request was done in time; `resolve(address,
--- deadline)` returns a list of numeric addresses, or nil and the reason; `set` holds the channels of the connections;
--- `close()` ends the waiter.
+-- A waiter has these members: `wait(request, deadline)` returns whether the request was done in
+-- time; `resolve(address, deadline)` returns a list of numeric addresses, or nil and the reason;
+-- `set` holds the channels of the connections; `close()` ends the waiter.
 local channel = require "moonclave.channel"
 
 local M = {}
@@ -14,7 +15,10 @@ blocking.__index = blocking
 
 -- `connections` is the client's map from addresses to connections.
 function M.blocking(connections, set)
-  return setmetatable({ connections = connections, set = set or channel.set(), ready = {} }, blocking)
+  return setmetatable(
+    { connections = connections, set = set or channel.set(), ready = {} },
+    blocking
+  )
 end
 
 function blocking:close() self.set:close() end
@@ -22,8 +26,8 @@ function blocking:close() self.set:close() end
 -- The system's resolver has no deadline.
 function blocking.resolve(_, address) return channel.resolve(address) end
 
--- Waits for the sockets, for at most so many seconds. Callers that get answers may open and close connections
--- meanwhile, so this goes through a copy of the list.
+-- Waits for the sockets, for at most so many seconds. Callers that get answers may open and close
+-- connections meanwhile, so this goes through a copy of the list.
 function blocking:poll(seconds)
   self.set:wait(seconds)
   local ready, count = self.ready, 0
@@ -53,15 +57,19 @@ end
 local loop = {}
 loop.__index = loop
 
--- `uv` is the luv module. Outside a coroutine, calls block as they do without luv. The poll handle does not keep the
--- loop alive (the timer of a waiting call does), and its callback does not keep the client alive.
+-- `uv` is the luv module. Outside a coroutine, calls block as they do without luv. The poll handle
+-- does not keep the loop alive (the timer of a waiting call does), and its callback does not keep
+-- the client alive.
 function M.luv(connections, uv, set)
-  local self = setmetatable({ uv = uv, blocking = M.blocking(connections, set), timers = {} }, loop)
-  self.slot = { __close = function(slot) -- the waiting is over
-    slot.timer:stop()
-    slot.request.wake, slot.request, slot.box.thread = nil, nil, nil
-    table.insert(self.timers, slot)
-  end }
+  local self =
+    setmetatable({ uv = uv, blocking = M.blocking(connections, set), timers = {} }, loop)
+  self.slot = {
+    __close = function(slot) -- the waiting is over
+      slot.timer:stop()
+      slot.request.wake, slot.request, slot.box.thread = nil, nil, nil
+      table.insert(self.timers, slot)
+    end,
+  }
   local weak = setmetatable({ blocking = self.blocking }, { __mode = "v" })
   self.set = self.blocking.set
   self.handle = assert(uv.new_poll(self.set:fd()))
@@ -72,9 +80,9 @@ function M.luv(connections, uv, set)
   return self
 end
 
--- The garbage collector closes the handle and then the set's descriptor. luv (1.44) crashes if a Lua state is closed
--- before the loop has finished closing a handle. And if libuv closes a handle after its descriptor, it drops whatever
--- uses the same descriptor number by then.
+-- The garbage collector closes the handle and then the set's descriptor. luv (1.44) crashes if a
+-- Lua state is closed before the loop has finished closing a handle. And if libuv closes a handle
+-- after its descriptor, it drops whatever uses the same descriptor number by then.
 function loop:close() self.handle:stop() end
 
 local function resume(thread)
@@ -83,8 +91,8 @@ local function resume(thread)
   if not ok then error(debug.traceback(thread, problem), 0) end
 end
 
--- Returns an idle timer, or a new one. luv keeps the timer's callback. That refers only to `box`, so that an idle timer
--- does not keep a coroutine alive.
+-- Returns an idle timer, or a new one. luv keeps the timer's callback. That refers only to `box`,
+-- so that an idle timer does not keep a coroutine alive.
 local function take_timer(self)
   local idle = self.timers[#self.timers]
   if idle then
@@ -92,9 +100,13 @@ local function take_timer(self)
     return idle
   end
   local box = {}
-  local slot = setmetatable({ timer = self.uv.new_timer(), box = box, callback = function()
-    if box.thread then resume(box.thread) end
-  end }, self.slot)
+  local slot = setmetatable({
+    timer = self.uv.new_timer(),
+    box = box,
+    callback = function()
+      if box.thread then resume(box.thread) end
+    end,
+  }, self.slot)
   return slot
 end
 
@@ -127,12 +139,19 @@ function loop:resolve(address, deadline)
   if resolved or why then return resolved, why end
   if not coroutine.isyieldable() then return self.blocking:resolve(address) end
   local asked = {}
-  local begun, problem = self.uv.getaddrinfo(host, nil, { socktype = "stream" }, function(err, found)
-    asked.err, asked.found, asked.done = err, found, true
-    if asked.wake then asked.wake() end
-  end)
+  local begun, problem = self.uv.getaddrinfo(
+    host,
+    nil,
+    { socktype = "stream" },
+    function(err, found)
+      asked.err, asked.found, asked.done = err, found, true
+      if asked.wake then asked.wake() end
+    end
+  )
   if not begun then return nil, "the host is not known: " .. tostring(problem) end
-  if not self:wait(asked, deadline) then return nil, "the host's name was not resolved in time" end
+  if not self:wait(asked, deadline) then
+    return nil, "the host's name was not resolved in time"
+  end
   if asked.err then return nil, "the host is not known: " .. tostring(asked.err) end
   return numbers_of(asked.found, port)
 end

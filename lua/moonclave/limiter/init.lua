@@ -1,5 +1,5 @@
--- A rate limiter: each name may make so many requests in a window of time. The options `limit` and `window_ms` fix
--- those two for all names. Without them, each call gives its own.
+-- A rate limiter: each name may make so many requests in a window of time. The options `limit` and
+-- `window_ms` fix those two for all names. Without them, each call gives its own.
 local DAY_MS = 24 * 60 * 60 * 1000
 local NAME = { type = "string", required = true, max = 256 }
 
@@ -7,12 +7,15 @@ local commands, queries = {}, {}
 
 local function init() return { windows = {} } end
 
--- Counts one request, or refuses it if the name has reached the limit. A window begins with its first request.
+-- Counts one request, or refuses it if the name has reached the limit. A window begins with its
+-- first request.
 function commands.take(state, command, ctx)
-  local limit, window_ms = ctx.options.limit or command.limit, ctx.options.window_ms or command.window_ms
+  local limit, window_ms =
+    ctx.options.limit or command.limit, ctx.options.window_ms or command.window_ms
   local window = state.windows[command.name] or { used = 0, ends = ctx.time + window_ms }
   if window.used >= limit then
-    return nil, { code = "exhausted", message = "the quota is used up", wait_ms = window.ends - ctx.time }
+    return nil,
+      { code = "exhausted", message = "the quota is used up", wait_ms = window.ends - ctx.time }
   end
   window.used = window.used + 1
   state.windows[command.name] = window
@@ -27,15 +30,28 @@ function queries.used(state, query)
 end
 
 return function(name, options)
-  local take = { name = NAME, limit = { type = "integer", required = true, min = 1 },
-    window_ms = { type = "integer", default = 60000, min = 1, max = DAY_MS } }
+  local take = {
+    name = NAME,
+    limit = { type = "integer", required = true, min = 1 },
+    window_ms = { type = "integer", default = 60000, min = 1, max = DAY_MS },
+  }
   for _, option in ipairs { "limit", "window_ms" } do
     local value = options[option]
     if value ~= nil and (math.type(value) ~= "integer" or value < 1) then
-      error(("the module %s: the option `%s` must be an integer from 1"):format(name, option), 3)
+      error(
+        ("the module %s: the option `%s` must be an integer from 1"):format(name, option),
+        3
+      )
     end
     if value then take[option] = nil end
   end
-  return { version = 1, init = init, commands = commands, queries = queries, options = { "limit", "window_ms" },
-    arguments = { take = take, used = { name = NAME } }, sim = "moonclave.limiter.sim" }
+  return {
+    version = 1,
+    init = init,
+    commands = commands,
+    queries = queries,
+    options = { "limit", "window_ms" },
+    arguments = { take = take, used = { name = NAME } },
+    sim = "moonclave.limiter.sim",
+  }
 end

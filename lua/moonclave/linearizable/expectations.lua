@@ -1,9 +1,9 @@
--- What later operations expect: which values they must find, which they must not find, and which they can still make.
--- With this the search of linearizable.lua skips useless orders.
+-- What later operations expect: which values they must find, which they must not find, and which
+-- they can still make. With this the search of linearizable.lua skips useless orders.
 local M = {}
 
 local NOTHING = {} -- stands for nil where a table's key is needed
-local LONG = 256   -- for longer values not every prefix is counted, so they are always told apart
+local LONG = 256 -- for longer values not every prefix is counted, so they are always told apart
 
 ---Stands for every value that no later operation can tell from others.
 M.UNSEEN = {}
@@ -13,7 +13,8 @@ local function key_of(value) return value == nil and NOTHING or value end
 
 local function add(counts, key, n) counts[key] = (counts[key] or 0) + n end
 
--- Returns what an operation must find, and what it must not find. Both are nil if its outcome is unknown.
+-- Returns what an operation must find, and what it must not find. Both are nil if its outcome is
+-- unknown.
 local function expectation(op)
   if op.unknown or op.kind == "write" or op.kind == "append" then return nil, nil end
   if op.kind == "read" then return key_of(op.result) end
@@ -28,12 +29,14 @@ end
 -- Returns all prefixes of a text, ending with the text itself.
 local function beginnings(text)
   local list = {}
-  for length = #text > LONG and #text or 0, #text do list[#list + 1] = text:sub(1, length) end
+  for length = #text > LONG and #text or 0, #text do
+    list[#list + 1] = text:sub(1, length)
+  end
   return list
 end
 
--- Maps each operation to the values that it may leave. For appends, only values that another operation finds or misses
--- are known.
+-- Maps each operation to the values that it may leave. For appends, only values that another
+-- operation finds or misses are known.
 local function makers_of(ops, expected)
   local makes, appends, lengths = {}, {}, {}
   for _, op in ipairs(ops) do
@@ -48,7 +51,9 @@ local function makers_of(ops, expected)
   for value in pairs(expected) do
     for length in pairs(value == NOTHING and {} or lengths) do
       local ending = length <= #value and appends[value:sub(#value - length + 1)]
-      for _, op in ipairs(ending or {}) do table.insert(makes[op], value) end
+      for _, op in ipairs(ending or {}) do
+        table.insert(makes[op], value)
+      end
     end
   end
   return makes
@@ -61,8 +66,9 @@ function M.new(completed, unknown)
   table.move(unknown, 1, #unknown, #ops + 1, ops)
 
   local finds, misses = {}, {} -- of each operation: the value it must find, or must not
-  local begins = {}            -- of each value: its beginnings
-  -- How many later operations find or make exactly this value; find or miss, or only miss, a value with this prefix.
+  local begins = {} -- of each value: its beginnings
+  -- How many later operations find or make exactly this value; find or miss, or only miss, a value
+  -- with this prefix.
   local seers, makers, wanted, avoided = {}, {}, {}, {}
   local guessed, has_long = {}, false
   local has_appends, has_misses = false, false
@@ -93,11 +99,15 @@ function M.new(completed, unknown)
   local guessed_begins = {}
   for _, value in ipairs(guessed) do
     has_long = has_long or (value ~= NOTHING and #value > LONG)
-    for _, beginning in ipairs(value == NOTHING and {} or beginnings(value)) do guessed_begins[beginning] = true end
+    for _, beginning in ipairs(value == NOTHING and {} or beginnings(value)) do
+      guessed_begins[beginning] = true
+    end
   end
   local makes = makers_of(ops, expected)
   for _, values in pairs(makes) do
-    for _, value in ipairs(values) do add(makers, value, 1) end
+    for _, value in ipairs(values) do
+      add(makers, value, 1)
+    end
   end
 
   local self = {}
@@ -105,10 +115,13 @@ function M.new(completed, unknown)
   ---Notes that an operation was taken (n = -1), or taken back (n = 1).
   function self.take(op, n)
     count(op, n)
-    for _, value in ipairs(makes[op]) do add(makers, value, n) end
+    for _, value in ipairs(makes[op]) do
+      add(makers, value, n)
+    end
   end
 
-  ---Returns the value; or UNSEEN if no later operation can tell it from others, not even after appends.
+  ---Returns the value; or UNSEEN if no later operation can tell it from others, not even after
+  ---appends.
   function self.settle(value)
     if value == nil or value == UNSEEN or has_long then return value end
     return ((wanted[value] or 0) > 0 or guessed_begins[value]) and value or UNSEEN
@@ -123,8 +136,9 @@ function M.new(completed, unknown)
   ---Is the value needed for this operation?
   function self.waits_for(op, value) return self.needed(value) and finds[op] == key_of(value) end
 
-  ---Can a later operation depend on one with an unknown outcome that changes `before` to `after` (settled)? Only if
-  ---there are at most appends between them; otherwise it might as well not have happened.
+  ---Can a later operation depend on one with an unknown outcome that changes `before` to `after`
+  ---(settled)? Only if there are at most appends between them; otherwise it might as well not have
+  ---happened.
   function self.matters(before, after)
     if has_long then return true end
     if after == nil then

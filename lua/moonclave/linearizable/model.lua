@@ -1,12 +1,13 @@
--- Is this history linearizable, by the user's own model? Takes what clients saw of any service. It looks for one order
--- of the operations in which the model gives every answer, and which keeps real time: an operation that ended before
--- another began comes first.
+-- Is this history linearizable, by the user's own model? Takes what clients saw of any service. It
+-- looks for one order of the operations in which the model gives every answer, and which keeps real
+-- time: an operation that ended before another began comes first.
 --
--- There are two ways. If operations have the `index` at which the service says they took effect, that order is checked
--- first, real time included. This needs only one step for each operation, and for a correct service it succeeds. If
--- there is no such order, or it fails, search.lua tries all orders. Three things keep that search short without losing
--- a solution: queries and refusals change nothing, so one that fits is taken at once; an operation with an unknown
--- outcome is taken last, and only if it changes something; and of several equal ones only the oldest is tried.
+-- There are two ways. If operations have the `index` at which the service says they took effect,
+-- that order is checked first, real time included. This needs only one step for each operation, and
+-- for a correct service it succeeds. If there is no such order, or it fails, search.lua tries all
+-- orders. Three things keep that search short without losing a solution: queries and refusals
+-- change nothing, so one that fits is taken at once; an operation with an unknown outcome is taken
+-- last, and only if it changes something; and of several equal ones only the oldest is tried.
 local names = require "moonclave.sim.names"
 local searches = require "moonclave.linearizable.search"
 local values = require "moonclave.linearizable.values"
@@ -14,16 +15,19 @@ local values = require "moonclave.linearizable.values"
 local M = {}
 
 ---A sequential service: the answers that it gives to one operation after another.
----`step` says whether an answer is right, and gives the next state. It may change the given state in place, and
----return only one result; a second result replaces the state, even nil. For queries, and for commands that the service
----answered with an error, only the first result counts. An operation with `unknown` has neither result nor error:
----return true and the state after it, or false if it could not have had an effect.
+---`step` says whether an answer is right, and gives the next state. It may change the given state
+---in place, and return only one result; a second result replaces the state, even nil. For queries,
+---and for commands that the service answered with an error, only the first result counts. An
+---operation with `unknown` has neither result nor error: return true and the state after it, or
+---false if it could not have had an effect.
 ---@class moonclave.model
 ---@field init? fun(): any  the first state: plain data; default nil
 ---@field step fun(state: any, operation: moonclave.model.operation): boolean, any
----@field partition? fun(operation: moonclave.model.operation): any  its key: keys are independent; false: not checked
+---@field partition? fun(operation: moonclave.model.operation): any its key: keys are independent;
+---  false: not checked
 ---@field equal? fun(a: any, b: any): boolean  default: deeply equal
----@field hash? fun(state: any): string|number  the same for equal states; default: the whole state as text
+---@field hash? fun(state: any): string|number the same for equal states; default: the whole state
+---  as text
 ---@field describe? fun(operation: moonclave.model.operation): string
 
 ---@class moonclave.model.operation
@@ -33,31 +37,44 @@ local M = {}
 ---@field user? table  its ctx.user
 ---@field result? any
 ---@field error? any                the service refused, and changed nothing
----@field outcome? "ok"|"failed"|"unknown"  default: "ok" with a `returned`, else "unknown"; "failed": not done
+---@field outcome? "ok"|"failed"|"unknown" default: "ok" with a `returned`, else "unknown";
+---  "failed": not done
 ---@field unknown? true             set by the checker
 ---@field invoked number            when it was sent, on one clock for all clients
 ---@field returned? number          when the answer came
----@field index? integer            of a command: where it took effect; of a query: the command whose state it saw
----@field time? integer             ctx.time there, from the simulator: for models of timers and expiry
----@field consistency? string       of a query; "stale" ones need not be linearizable, and are only checked by `index`
+---@field index? integer of a command: where it took effect; of a query: the command whose state it
+---  saw
+---@field time? integer ctx.time there, from the simulator: for models of timers and expiry
+---@field consistency? string of a query; "stale" ones need not be linearizable, and are only
+---  checked by `index`
 ---@field client? any
 
 local FALLBACK_STEPS = 200000 -- steps of the search after a wrong order of indexes
-local LISTED = 8          -- operations shown before the one that does not fit
+local LISTED = 8 -- operations shown before the one that does not fit
 
 local function describe(model, op)
   local text
   if model.describe then
     text = tostring(model.describe(op))
   else
-    text = ("%s %s"):format(op.name or op.kind, values.show(op.arguments == nil and {} or op.arguments, 60))
+    text = ("%s %s"):format(
+      op.name or op.kind,
+      values.show(op.arguments == nil and {} or op.arguments, 60)
+    )
     if op.user then text = ("%s as %s"):format(text, op.user.id) end
   end
-  local answer = op.unknown and "unknown" or op.error ~= nil and "error " .. values.show(op.error, 60)
+  local answer = op.unknown and "unknown"
+    or op.error ~= nil and "error " .. values.show(op.error, 60)
     or values.show(op.result, 60)
   local index_text = op.index and op.index > 0 and (", index %d"):format(op.index) or ""
-  return ("%s -> %s  (client %s, %s to %s%s)"):format(text, answer, tostring(op.client or "?"), tostring(op.invoked),
-    op.unknown and "" or tostring(op.returned), index_text)
+  return ("%s -> %s  (client %s, %s to %s%s)"):format(
+    text,
+    answer,
+    tostring(op.client or "?"),
+    tostring(op.invoked),
+    op.unknown and "" or tostring(op.returned),
+    index_text
+  )
 end
 
 local function first_state(model)
@@ -81,21 +98,27 @@ local function step(model, state, op)
   return outcome_of(model, state, op, pcall(model.step, state, op))
 end
 
--- Returns a copy with its outcome, or nil if the operation says nothing: it was certainly not done, or is a query
--- without an answer.
+-- Returns a copy with its outcome, or nil if the operation says nothing: it was certainly not done,
+-- or is a query without an answer.
 local function normal(op)
   local outcome, kind = searches.outcome(op), op.kind or "command"
-  if kind ~= "command" and kind ~= "query" then error("an operation is a command or a query: " .. tostring(kind), 0) end
+  if kind ~= "command" and kind ~= "query" then
+    error("an operation is a command or a query: " .. tostring(kind), 0)
+  end
   if outcome == "failed" or (outcome == "unknown" and kind == "query") then return nil end
   local copy = {}
-  for name, value in pairs(op) do copy[name] = value end
+  for name, value in pairs(op) do
+    copy[name] = value
+  end
   copy.kind, copy.outcome = kind, outcome
-  if outcome == "unknown" then copy.unknown, copy.returned, copy.result, copy.error = true, nil, nil, nil end
+  if outcome == "unknown" then
+    copy.unknown, copy.returned, copy.result, copy.error = true, nil, nil, nil
+  end
   return copy
 end
 
--- Returns the keys in the order of their first operation, and the operations of each key. There is a single key if the
--- model has no partition.
+-- Returns the keys in the order of their first operation, and the operations of each key. There is
+-- a single key if the model has no partition.
 local function partition(history, model)
   local keys, by_key = {}, {}
   for _, op in ipairs(history) do
@@ -104,7 +127,11 @@ local function partition(history, model)
     if plain and model.partition then
       key = model.partition(plain)
       if key == nil then
-        error("the model's partition gives no key (nor false, to leave it out) for " .. describe(model, plain), 0)
+        error(
+          "the model's partition gives no key (nor false, to leave it out) for "
+            .. describe(model, plain),
+          0
+        )
       end
     end
     if key then
@@ -124,7 +151,8 @@ end
 
 -- ---- in the order of the indexes ----
 
--- Sorts commands before the queries that saw their state, and the queries of one state as they were asked.
+-- Sorts commands before the queries that saw their state, and the queries of one state as they were
+-- asked.
 local function by_index(a, b)
   if a.index ~= b.index then return a.index < b.index end
   if a.kind ~= b.kind then return a.kind == "command" end
@@ -133,8 +161,8 @@ local function by_index(a, b)
   return a.order < b.order
 end
 
--- Returns the operations in the order of their indexes, or nil if one has no index. Unknown ones without an index did
--- not happen.
+-- Returns the operations in the order of their indexes, or nil if one has no index. Unknown ones
+-- without an index did not happen.
 local function named_order(ops)
   local list = {}
   for i, op in ipairs(ops) do
@@ -164,15 +192,22 @@ local function keeps_real_time(list)
 end
 
 local function explain_order(model, key, list, at, state)
-  local lines = { heading(model, key) .. "the model gives another answer in the order in which the service did these:" }
-  for i = math.max(1, at - LISTED), at - 1 do lines[#lines + 1] = "  " .. describe(model, list[i]) end
-  lines[#lines + 1] = ("the model's state is %s, which does not explain:"):format(values.show(state, 200))
+  local lines = {
+    heading(model, key)
+      .. "the model gives another answer in the order in which the service did these:",
+  }
+  for i = math.max(1, at - LISTED), at - 1 do
+    lines[#lines + 1] = "  " .. describe(model, list[i])
+  end
+  lines[#lines + 1] = ("the model's state is %s, which does not explain:"):format(
+    values.show(state, 200)
+  )
   lines[#lines + 1] = "  " .. describe(model, list[at])
   return table.concat(lines, "\n")
 end
 
--- Returns true; or false, an explanation and the operation. Returns nil if there is no order of indexes, or if that
--- order contradicts real time.
+-- Returns true; or false, an explanation and the operation. Returns nil if there is no order of
+-- indexes, or if that order contradicts real time.
 local function in_order(model, key, ops)
   local list = named_order(ops)
   if not list or not keeps_real_time(list) then return nil end
@@ -193,8 +228,8 @@ end
 
 -- ---- in any order ----
 
--- Returns a function that says whether a configuration was tried before, and records it: by its text, or by the model's
--- `hash` and `equal`.
+-- Returns a function that says whether a configuration was tried before, and records it: by its
+-- text, or by the model's `hash` and `equal`.
 local function memory(model)
   local seen = {}
   local equal = model.equal or values.equal
@@ -216,11 +251,14 @@ local function memory(model)
   end
 end
 
--- Maps the number of an unknown operation to the number of an older equal one, which is tried first.
+-- Maps the number of an unknown operation to the number of an older equal one, which is tried
+-- first.
 local function elder_twins(unknown)
   local last, elder = {}, {}
   for i, op in ipairs(unknown) do
-    local text = tostring(op.name) .. values.text(op.arguments) .. (op.user and values.text(op.user) or "")
+    local text = tostring(op.name)
+      .. values.text(op.arguments)
+      .. (op.user and values.text(op.user) or "")
     elder[i], last[text] = last[text], i
   end
   return elder
@@ -230,15 +268,28 @@ end
 local function search(model, key, completed, unknown, steps_max)
   local equal = model.equal or values.equal
   local found, best = searches.run(completed, unknown, {
-    state = first_state(model), observes = observes, tried = memory(model), elder = elder_twins(unknown),
+    state = first_state(model),
+    observes = observes,
+    tried = memory(model),
+    elder = elder_twins(unknown),
     step = function(state, op, guessed)
       local ok, after = step(model, values.copy(state), op)
       return ok and not (guessed and equal(state, after)), after
     end,
   }, steps_max)
-  if found == nil then return nil, ("%sundecided after %d steps"):format(heading(model, key), steps_max) end
-  return found, best and table.concat(searches.explain(heading(model, key), best,
-    "the model's state is " .. values.show(best.state, 200), function(op) return describe(model, op) end), "\n")
+  if found == nil then
+    return nil, ("%sundecided after %d steps"):format(heading(model, key), steps_max)
+  end
+  return found,
+    best and table.concat(
+      searches.explain(
+        heading(model, key),
+        best,
+        "the model's state is " .. values.show(best.state, 200),
+        function(op) return describe(model, op) end
+      ),
+      "\n"
+    )
 end
 
 local function by_invocation(a, b)
@@ -257,19 +308,32 @@ local function search_all(model, key, ops, steps_max)
   return search(model, key, completed, unknown, steps_max)
 end
 
-local FIELDS = { init = "function", step = "function", partition = "function", equal = "function", hash = "function",
-  describe = "function" }
+local FIELDS = {
+  init = "function",
+  step = "function",
+  partition = "function",
+  equal = "function",
+  hash = "function",
+  describe = "function",
+}
 
 ---Says what is wrong with a model, or returns nil if it is valid.
 ---@param model any
 ---@return string?
 function M.objection(model)
-  if type(model) ~= "table" then return "a model is a table with init and step, not a " .. type(model) end
+  if type(model) ~= "table" then
+    return "a model is a table with init and step, not a " .. type(model)
+  end
   for name, value in pairs(model) do
     if not FIELDS[name] then
-      return ("a model has no field %s: it has init, step, partition, equal, hash, describe"):format(values.show(name))
+      return string.format(
+        "a model has no field %s: it has init, step, partition, equal, hash, describe",
+        values.show(name)
+      )
     end
-    if type(value) ~= "function" then return ("model.%s must be a function, not a %s"):format(name, type(value)) end
+    if type(value) ~= "function" then
+      return ("model.%s must be a function, not a %s"):format(name, type(value))
+    end
   end
   if not model.step then return "the model has no step(state, operation)" end
   return nil
@@ -281,7 +345,8 @@ end
 ---@param options? { steps_max?: integer }  effort for each key; default 10,000,000 steps
 ---@return boolean|nil answer   nil: undecided within steps_max
 ---@return string? explanation  of false and nil
----@return moonclave.model.operation? operation  the one that does not fit, if the operations have indexes
+---@return moonclave.model.operation? operation the one that does not fit, if the operations have
+---  indexes
 function M.check(history, model, options)
   local objection = M.objection(model)
   if objection then error(objection, 2) end
@@ -291,12 +356,15 @@ function M.check(history, model, options)
   for _, key in ipairs(keys) do
     local answer, text, misfit = in_order(model, key, by_key[key])
     if not answer then
-      -- If the order of the indexes is wrong, another one is unlikely, so the search for it is short.
+      -- If the order of the indexes is wrong, another one is unlikely, so the search for it is
+      -- short.
       local effort = answer == false and math.min(steps_max, FALLBACK_STEPS) or steps_max
       local found, explanation = search_all(model, key, by_key[key], effort)
       if not found then
         -- The first explanation is better: it follows the order of the indexes.
-        if answer == false then explanation = text .. (found == nil and "\n(" .. explanation .. ")" or "") end
+        if answer == false then
+          explanation = text .. (found == nil and "\n(" .. explanation .. ")" or "")
+        end
         return found, explanation, misfit
       end
     end

@@ -1,8 +1,10 @@
--- The search for one order of operations that explains a history and keeps real time: Wing and Gong's, with Lowe's
--- memory of configurations (the operations done so far, and the state) that were tried in vain. linearizable.lua and
--- linearizable/model.lua say what an operation does to a state.
+-- The search for one order of operations that explains a history and keeps real time: Wing and
+-- Gong's, with Lowe's memory of configurations (the operations done so far, and the state) that
+-- were tried in vain. linearizable.lua and linearizable/model.lua say what an operation does to a
+-- state.
 --
--- References: Wing, Gong: Testing and Verifying Concurrent Objects (1993); Lowe: Testing for Linearizability (2017).
+-- References: Wing, Gong: Testing and Verifying Concurrent Objects (1993); Lowe: Testing for
+-- Linearizability (2017).
 local timeline = require "moonclave.linearizable.timeline"
 
 local M = {}
@@ -11,14 +13,18 @@ local LISTED = 8 -- operations shown before the ones that do not fit
 
 ---@class moonclave.linearizable.rules
 ---@field state any  the first state; states are never changed in place
----Can the operation come next, and what is the state after it? `guessed`: its outcome is unknown, and it need not have
----happened; `after_guess`: so was the one before.
+---Can the operation come next, and what is the state after it? `guessed`: its outcome is unknown,
+---and it need not have happened; `after_guess`: so was the one before.
 ---@field step fun(state: any, op: table, guessed: boolean, after_guess: boolean): boolean, any
----@field tried fun(done: string, state: any, guessed: boolean): boolean  was this configuration tried before? Notes it
----@field observes fun(op: table): boolean  true: it changes nothing, so it is done at once if it fits
+---@field tried fun(done: string, state: any, guessed: boolean): boolean was this configuration
+---  tried before? Notes it
+---@field observes fun(op: table): boolean true: it changes nothing, so it is done at once if it
+---  fits
 ---@field undo? fun(op: table)  called when a step that was possible is taken back
----@field note? fun(best: table, node: table)  adds to what `explain` will show; node: the first end in the timeline
----@field elder? table<integer, integer>  number of an unknown operation -> of an equal one that is tried first
+---@field note? fun(best: table, node: table) adds to what `explain` will show; node: the first end
+---  in the timeline
+---@field elder? table<integer, integer> number of an unknown operation -> of an equal one that is
+---  tried first
 
 ---@param completed table[]  in the order in which they were invoked
 ---@param unknown table[]    likewise; their outcome is unknown
@@ -36,8 +42,16 @@ function M.run(completed, unknown, rules, steps_max)
 
   local function remember()
     if #stack <= best.depth then return end
-    best = { depth = #stack, state = state, done = {}, next = {}, left_out = math.max(0, #stack - LISTED) }
-    for i = best.left_out + 1, #stack do best.done[#best.done + 1] = stack[i].op end
+    best = {
+      depth = #stack,
+      state = state,
+      done = {},
+      next = {},
+      left_out = math.max(0, #stack - LISTED),
+    }
+    for i = best.left_out + 1, #stack do
+      best.done[#best.done + 1] = stack[i].op
+    end
     local node = head.next
     while not node.is_end do
       best.next[#best.next + 1] = node.op
@@ -47,12 +61,21 @@ function M.run(completed, unknown, rules, steps_max)
   end
 
   local function flip()
-    if guess > 0 then done_unknown.flip(guess) else done.flip(at.id) end
+    if guess > 0 then
+      done_unknown.flip(guess)
+    else
+      done.flip(at.id)
+    end
   end
 
   local function take(op, after)
-    stack[#stack + 1] = { op = op, node = at, guess = guess, state = state,
-      certain = guess == 0 and rules.observes(op) }
+    stack[#stack + 1] = {
+      op = op,
+      node = at,
+      guess = guess,
+      state = state,
+      certain = guess == 0 and rules.observes(op),
+    }
     if guess > 0 then
       taken[guess] = true
     else
@@ -83,7 +106,8 @@ function M.run(completed, unknown, rules, steps_max)
     return false
   end
 
-  -- Takes the operation if it can come next and that was not tried before. Else says why not: "unfit" or "again".
+  -- Takes the operation if it can come next and that was not tried before. Else says why not:
+  -- "unfit" or "again".
   local function attempt(op)
     local last = stack[#stack]
     local fits, after = rules.step(state, op, guess > 0, last ~= nil and last.guess > 0)
@@ -103,7 +127,9 @@ function M.run(completed, unknown, rules, steps_max)
     used = used + 1
     if used > steps_max then return nil end
     if guess == 0 and at.is_end then guess = 1 end
-    while taken[guess] or (elder[guess] and not taken[elder[guess]]) do guess = guess + 1 end
+    while taken[guess] or (elder[guess] and not taken[elder[guess]]) do
+      guess = guess + 1
+    end
     local op = at.op
     if guess > 0 then op = unknown[guess] end
     local dead = not op or (guess > 0 and op.invoked > at.time)
@@ -111,7 +137,11 @@ function M.run(completed, unknown, rules, steps_max)
       local answer = attempt(op)
       if answer ~= "taken" then
         dead = answer == "again" and guess == 0 and rules.observes(op)
-        if guess > 0 then guess = guess + 1 else at = at.next end
+        if guess > 0 then
+          guess = guess + 1
+        else
+          at = at.next
+        end
       end
     end
     if dead and not back() then return false, best end
@@ -126,11 +156,18 @@ end
 ---@param describe fun(op: table): string
 ---@return string[]
 function M.explain(heading, best, state, describe)
-  local lines = { heading .. "no order of its operations explains what the clients saw",
-    best.left_out > 0 and ("after %d operations and then:"):format(best.left_out) or "after these:" }
-  for _, op in ipairs(best.done) do lines[#lines + 1] = "  " .. describe(op) end
+  local lines = {
+    heading .. "no order of its operations explains what the clients saw",
+    best.left_out > 0 and ("after %d operations and then:"):format(best.left_out)
+      or "after these:",
+  }
+  for _, op in ipairs(best.done) do
+    lines[#lines + 1] = "  " .. describe(op)
+  end
   lines[#lines + 1] = state .. ", and one of these would have to come next:"
-  for _, op in ipairs(best.next) do lines[#lines + 1] = "  " .. describe(op) end
+  for _, op in ipairs(best.next) do
+    lines[#lines + 1] = "  " .. describe(op)
+  end
   return lines
 end
 
@@ -138,7 +175,9 @@ end
 ---@param op { invoked: number, returned?: number, outcome?: string }
 ---@return "ok"|"failed"|"unknown"
 function M.outcome(op)
-  if type(op.invoked) ~= "number" then error("an operation has a time at which it was invoked", 0) end
+  if type(op.invoked) ~= "number" then
+    error("an operation has a time at which it was invoked", 0)
+  end
   local outcome = op.outcome or (op.returned and "ok" or "unknown")
   if outcome ~= "ok" and outcome ~= "failed" and outcome ~= "unknown" then
     error("no such outcome: " .. tostring(outcome), 0)

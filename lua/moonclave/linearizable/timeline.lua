@@ -1,12 +1,12 @@
--- The data of search.lua: a list of completed operations, from which one can be taken and put back, and sets of numbers
--- that can be written as text.
+-- The data of search.lua: a list of completed operations, from which one can be taken and put back,
+-- and sets of numbers that can be written as text.
 local M = {}
 
 local WORD_BITS = 60
 
----A linked list of the beginnings and ends of operations in the order of time. With equal times, beginnings come first.
----Returns the head; from `head.next` on there are nodes { op, id, time, finish } and { is_end, time }. ids count from
----1.
+---A linked list of the beginnings and ends of operations in the order of time. With equal times,
+---beginnings come first. Returns the head; from `head.next` on there are nodes { op, id, time,
+---finish } and { is_end, time }. ids count from 1.
 ---@param completed { invoked: number, returned: number }[]
 ---@return table head
 function M.new(completed)
@@ -48,18 +48,22 @@ function M.take(node)
   unlink(node.finish)
 end
 
----Puts an operation's beginning and end back into the list. Operations must be put back in the reverse order of taking.
+---Puts an operation's beginning and end back into the list. Operations must be put back in the
+---reverse order of taking.
 function M.put_back(node)
   relink(node.finish)
   relink(node)
 end
 
----Returns a set of numbers 1..n that can be written as text. Full words at the beginning are only counted.
+---Returns a set of numbers 1..n that can be written as text. Full words at the beginning are only
+---counted.
 ---@param n integer
 function M.set(n)
   local words, full = {}, (1 << WORD_BITS) - 1
   local count = (n + WORD_BITS - 1) // WORD_BITS
-  for i = 1, count do words[i] = 0 end
+  for i = 1, count do
+    words[i] = 0
+  end
   local set = {}
 
   function set.flip(id)
@@ -69,8 +73,12 @@ function M.set(n)
 
   local low = 1
   function set.text()
-    while low <= count and words[low] == full do low = low + 1 end
-    while low > 1 and words[low - 1] ~= full do low = low - 1 end
+    while low <= count and words[low] == full do
+      low = low + 1
+    end
+    while low > 1 and words[low - 1] ~= full do
+      low = low - 1
+    end
     local high = low
     for i = count, low, -1 do
       if words[i] ~= 0 then
@@ -78,7 +86,8 @@ function M.set(n)
         break
       end
     end
-    return count == 0 and "" or low .. ":" .. table.concat(words, ",", low, math.min(high, count))
+    return count == 0 and ""
+      or low .. ":" .. table.concat(words, ",", low, math.min(high, count))
   end
 
   return set

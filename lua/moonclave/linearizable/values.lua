@@ -1,7 +1,9 @@
--- Plain Lua values for the model checker: copies, comparison, a text as a key for equal values, and a text for people.
+-- Plain Lua values for the model checker: copies, comparison, a text as a key for equal values, and
+-- a text for people.
 local M = {}
 
-local KINDS = { ["nil"] = true, boolean = true, number = true, string = true, table = true, null = true }
+local KINDS =
+  { ["nil"] = true, boolean = true, number = true, string = true, table = true, null = true }
 
 -- The only userdata in plain data is null.
 local function kind_of(value) return type(value) == "userdata" and "null" or type(value) end
@@ -18,7 +20,9 @@ end
 ---@param t table
 function M.keys(t)
   local keys = {}
-  for key in pairs(t) do keys[#keys + 1] = key end
+  for key in pairs(t) do
+    keys[#keys + 1] = key
+  end
   table.sort(keys, before)
   return keys
 end
@@ -27,7 +31,9 @@ end
 function M.copy(value)
   if type(value) ~= "table" then return value end
   local copy = {}
-  for key, inner in pairs(value) do copy[key] = M.copy(inner) end
+  for key, inner in pairs(value) do
+    copy[key] = M.copy(inner)
+  end
   return copy
 end
 
@@ -46,9 +52,13 @@ end
 
 local function write(value, out, depth)
   local kind = kind_of(value)
-  if not KINDS[kind] then error("a model's state must be plain data, but it has a " .. kind, 0) end
+  if not KINDS[kind] then
+    error("a model's state must be plain data, but it has a " .. kind, 0)
+  end
   if kind ~= "table" then
-    out[#out + 1] = kind == "string" and #value .. ":" .. value or kind == "null" and kind or tostring(value)
+    out[#out + 1] = kind == "string" and #value .. ":" .. value
+      or kind == "null" and kind
+      or tostring(value)
     return
   end
   if depth > 100 then error("a model's state must not be nested deeper than 100 tables", 0) end

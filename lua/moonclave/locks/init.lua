@@ -1,5 +1,6 @@
 -- Locks as leases: a lock is free again when its owner stops renewing it.
-local M = { version = 1, commands = {}, queries = {}, options = {}, sim = "moonclave.locks.sim" }
+local M =
+  { version = 1, commands = {}, queries = {}, options = {}, sim = "moonclave.locks.sim" }
 
 local DAY_MS = 24 * 60 * 60 * 1000
 
@@ -7,23 +8,34 @@ function M.init() return { leases = {}, token = 0 } end
 
 local NAME = { type = "string", required = true }
 M.arguments = {
-  acquire = { name = NAME, owner = NAME, ttl_ms = { type = "integer", default = 10000, min = 1, max = DAY_MS } },
+  acquire = {
+    name = NAME,
+    owner = NAME,
+    ttl_ms = { type = "integer", default = 10000, min = 1, max = DAY_MS },
+  },
   release = { name = NAME, owner = NAME },
   holder = { name = NAME },
 }
 
--- The log's index also grows across a restore from a backup, but one entry can run several commands.
+-- The log's index also grows across a restore from a backup, but one entry can run several
+-- commands.
 local function new_lease(state, owner, ctx)
   state.token = math.max(ctx.index, state.token + 1)
   return { owner = owner, token = state.token, since = ctx.time, ends = 0 }
 end
 
--- Takes a free lock, or renews the owner's lease. Each new lease has a higher token than all before it.
+-- Takes a free lock, or renews the owner's lease. Each new lease has a higher token than all before
+-- it.
 function M.commands.acquire(state, command, ctx)
   local name, ttl_ms = command.name, command.ttl_ms
   local lease = state.leases[name] or new_lease(state, command.owner, ctx)
   if lease.owner ~= command.owner then
-    return nil, { code = "held", message = lease.owner .. " holds this lock", left_ms = lease.ends - ctx.time }
+    return nil,
+      {
+        code = "held",
+        message = lease.owner .. " holds this lock",
+        left_ms = lease.ends - ctx.time,
+      }
   end
   lease.ends = math.max(lease.ends, ctx.time + ttl_ms)
   state.leases[name] = lease

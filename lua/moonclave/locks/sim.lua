@@ -1,5 +1,8 @@
--- Locks in the simulator. examples/locks/sim.lua adds a model of the answers, which holds if only clients take locks.
-local function claim(random) return { name = random:choice { "a", "b" }, owner = random:choice { "ann", "bob" } } end
+-- Locks in the simulator. examples/locks/sim.lua adds a model of the answers, which holds if only
+-- clients take locks.
+local function claim(random)
+  return { name = random:choice { "a", "b" }, owner = random:choice { "ann", "bob" } }
+end
 
 return function()
   return {

@@ -3,70 +3,87 @@
 --[[
 ## In api.lua
 
-Handlers and tasks are ordinary Lua 5.4, without `os.exit` and `os.setlocale`. `require` also finds a node's own rocks.
-]]
+Handlers and tasks are ordinary Lua 5.4, without `os.exit` and `os.setlocale`. `require` also finds
+a node's own rocks. ]]
 
----What api.lua returns. The names of routes are "METHOD /path/:parameter/*rest". If several match, the most literal one
----is used. GET routes also serve HEAD. "GET /*rest" does not hide the node's own paths (/v1/status, /metrics ...); a
----route replaces one of them only if it names the path.
+---What api.lua returns. The names of routes are "METHOD /path/:parameter/*rest". If several match,
+---the most literal one is used. GET routes also serve HEAD. "GET /*rest" does not hide the node's
+---own paths (/v1/status, /metrics ...); a route replaces one of them only if it names the path.
 ---@class moonclave.api
 ---@field routes? table<string, moonclave.handler>
 ---@field start? fun(config: table)  called in each worker after loading, before the first request
 ---@field tasks? table<string, fun(task: moonclave.task)>  run on the leader only
 ---@field stop? fun()                called when a newer version takes over, or the node stops
----@field on_event? fun(event: moonclave.event)  called for events of this node, after loading. It cannot wait
----@field globals? string[]  the globals that handlers and tasks may set. Setting another one raises an error
----@field authenticate? fun(request: moonclave.request): moonclave.user?, moonclave.error?  says which of
----[the app's users](users.md) sends an HTTP request that has no token of the cluster; nil: nobody. It may wait
----@field access? table<string, moonclave.role|"user"|"internal">  the role that a command or query needs, if more than
----the usual one. "user" also opens it to the app's users, and "internal" closes it to all clients.
----It applies to calls by name, not to the app's own handlers, which decide for themselves whom they serve.
----A name that the app lacks is an error, except SUBSCRIBE, which stands for subscriptions on the Redis port
----@field cors? { origins: string[], credentials?: boolean, headers?: string[], expose?: string[] }  lets pages of these
----origins use the app, with cookies if `credentials`. They may also send `headers`, and read the headers of `expose`
----@field require_key? true|string[]  the commands and routes that HTTP clients must call with an Idempotency-Key, as in
----{ "pay", "POST /orders" }. true: all commands, and all routes except for GET, HEAD and OPTIONS. A command may have
----a session instead. Like `access`, it does not apply to the commands that the app's own handlers send
----@field secrets? string[]  the names that moonclave.secret may be given. Each node must have all of them
----@field generic? boolean  false: only the roles operate and admin may call commands and queries by name, or subscribe
----@field ["public"]? boolean true: clients without a token reach the routes. Handlers check request.identity
+---@field on_event? fun(event: moonclave.event) called for events of this node, after loading. It
+---  cannot wait
+---@field globals? string[] the globals that handlers and tasks may set. Setting another one raises
+---  an error
+---@field authenticate? fun(request: moonclave.request): moonclave.user?, moonclave.error? says
+---  which of [the app's users](users.md) sends an HTTP request that has no token of the cluster;
+---  nil: nobody. It may wait
+---@field access? table<string, moonclave.role|"user"|"internal"> the role that a command or query
+---  needs, if more than the usual one. "user" also opens it to the app's users, and "internal"
+---  closes it to all clients.
+---It applies to calls by name, not to the app's own handlers, which decide for themselves whom they
+---serve. A name that the app lacks is an error, except SUBSCRIBE, which stands for subscriptions on
+---the Redis port
+---@field cors? { origins: string[], credentials?: boolean, headers?: string[], expose?: string[] }
+---  lets pages of these origins use the app, with cookies if `credentials`. They may also send
+---  `headers`, and read the headers of `expose`
+---@field require_key? true|string[] the commands and routes that HTTP clients must call with an
+---  Idempotency-Key, as in { "pay", "POST /orders" }. true: all commands, and all routes except for
+---  GET, HEAD and OPTIONS. A command may have a session instead. Like `access`, it does not apply
+---  to the commands that the app's own handlers send
+---@field secrets? string[] the names that moonclave.secret may be given. Each node must have all of
+---  them
+---@field generic? boolean false: only the roles operate and admin may call commands and queries by
+---  name, or subscribe
+---@field ["public"]? boolean true: clients without a token reach the routes. Handlers check
+---  request.identity
 
 ---@alias moonclave.role "read"|"write"|"operate"|"admin"
 
----A user of the app: plain data of at most 4 KiB, with any fields besides these. Each of its commands logs a copy.
+---A user of the app: plain data of at most 4 KiB, with any fields besides these. Each of its
+---commands logs a copy.
 ---@class moonclave.user
 ---@field id string         1 to 255 bytes
----@field expires? integer  in milliseconds since 1970: the user's requests and streams are refused from then on
+---@field expires? integer in milliseconds since 1970: the user's requests and streams are refused
+---  from then on
 
----Handles one request, in its own coroutine. It runs in a worker process, whose other handlers wait while it
----computes or blocks. After api_stall_ms (5 s) without a wait, the worker is replaced, and all requests that it has
----begun fail. A handler waits in cluster.propose, cluster.query and sleep; or in coroutine.yield(), until a callback of
----luv resumes it.
+---Handles one request, in its own coroutine. It runs in a worker process, whose other handlers wait
+---while it computes or blocks. After api_stall_ms (5 s) without a wait, the worker is replaced, and
+---all requests that it has begun fail. A handler waits in cluster.propose, cluster.query and sleep;
+---or in coroutine.yield(), until a callback of luv resumes it.
 ---
----It returns the status, the body and headers. A table is sent as JSON. A string is sent as text/plain or as bytes,
----depending on its content, unless the headers have a content-type. So a page needs `["content-type"] = "text/html"`.
+---It returns the status, the body and headers. A table is sent as JSON. A string is sent as
+---text/plain or as bytes, depending on its content, unless the headers have a content-type. So a
+---page needs `["content-type"] = "text/html"`.
 ---
----With the status 200 and no headers, the body may be [a stream](users.md#streams-from-a-handler): the iterator of
----cluster.live, or a function that gets `send(data, { event = ..., id = ... })`.
+---With the status 200 and no headers, the body may be [a stream](users.md#streams-from-a-handler):
+---the iterator of cluster.live, or a function that gets `send(data, { event = ..., id = ... })`.
 ---
----error{ code = "sold_out", status = 410, message = "none left" } is sent to the client; without a status, the status
----is that of cluster.http_status. So assert(cluster.propose(...)) passes errors on. Any other error is 500, and is
----logged. Below the role operate, a client gets no text or traceback of a command_failed: they are logged, too.
+---error{ code = "sold_out", status = 410, message = "none left" } is sent to the client; without a
+---status, the status is that of cluster.http_status. So assert(cluster.propose(...)) passes errors
+---on. Any other error is 500, and is logged. Below the role operate, a client gets no text or
+---traceback of a command_failed: they are logged, too.
 ---@alias moonclave.handler fun(request: moonclave.request): integer, any, table<string, string|number|string[]>?
 
----A task starts when its node leads and is ready, in one worker. It is cancelled where it waits: when the node no
----longer leads, at a deploy, when its worker is replaced and when the node stops. Its to-be-closed variables are closed
----then, and cannot wait. A task that raises starts again after a pause, which doubles from 100 ms to 30 s. A task that
----returns runs again when the tasks next start. `moonclave status` and `health` show the tasks.
+---A task starts when its node leads and is ready, in one worker. It is cancelled where it waits:
+---when the node no longer leads, at a deploy, when its worker is replaced and when the node stops.
+---Its to-be-closed variables are closed then, and cannot wait. A task that raises starts again
+---after a pause, which doubles from 100 ms to 30 s. A task that returns runs again when the tasks
+---next start. `moonclave status` and `health` show the tasks.
 ---
----Every command of a task is fenced, also one from cluster.propose or in a session: it is done before any command of a
----later leader, or never. HTTP requests are not fenced: send task.term, or an id of the job, for the server to check.
----A task has no role, so it cannot use cluster.admin.
+---Every command of a task is fenced, also one from cluster.propose or in a session: it is done
+---before any command of a later leader, or never. HTTP requests are not fenced: send task.term, or
+---an id of the job, for the server to check. A task has no role, so it cannot use cluster.admin.
 ---@class moonclave.task
 ---@field name string
 ---@field term integer  in which this node leads, as in ctx.term
----@field propose fun(self, name: string, arguments?: any, options?: table): any, moonclave.error?  as cluster.propose
----@field query fun(self, name: string, arguments?: any, options?: table): any, moonclave.error?  as cluster.query
+---@field propose fun(self, name: string, arguments?: any, options?: table): any, moonclave.error?
+---  as cluster.propose
+---@field query fun(self, name: string, arguments?: any, options?: table): any, moonclave.error? as
+---  cluster.query
 ---@field live fun(self, name: string, arguments?: any, options?: table): function  as cluster.live
 
 ---An event of this node. `moonclave help monitoring/events` lists the types and their data.
@@ -85,13 +102,15 @@ Handlers and tasks are ordinary Lua 5.4, without `os.exit` and `os.setlocale`. `
 ---@field headers table<string, string>  names in lower case; equal names as one list
 ---@field cookies table<string, string>  percent-decoded; the first of equal names
 ---@field body string                    any bytes; gzip is unpacked
----@field address string                 the client's address without a port: "127.0.0.1"; or the address of a proxy
----@field identity { name: string, role: moonclave.role|"user"|"anybody" }  the client's token. Without a secret
----every client is admin, with an empty name, unless the app has api.authenticate
----@field user? moonclave.user  from api.authenticate. The handler's commands and queries get it as ctx.user
+---@field address string the client's address without a port: "127.0.0.1"; or the address of a proxy
+---@field identity { name: string, role: moonclave.role|"user"|"anybody" } the client's token.
+---  Without a secret every client is admin, with an empty name, unless the app has api.authenticate
+---@field user? moonclave.user from api.authenticate. The handler's commands and queries get it as
+---  ctx.user
 local request = {}
 
----The body as JSON. An absent or null value is nil, bytes are {"$bytes": base64}. nil and an error if it is not JSON.
+---The body as JSON. An absent or null value is nil, bytes are {"$bytes": base64}. nil and an error
+---if it is not JSON.
 ---@return any value
 ---@return moonclave.error? err
 function request:json() end
@@ -107,15 +126,17 @@ moonclave = {}
 ---@type userdata
 moonclave.null = nil
 
----Runs a function in a coroutine of its own, and returns when that has ended or waits for the first time. The function
----goes on if its caller ends or is cancelled. Its commands have no user, no idempotency key and no fence. An error that
----it raises is logged. Only within a handler, a task, or another such function.
+---Runs a function in a coroutine of its own, and returns when that has ended or waits for the first
+---time. The function goes on if its caller ends or is cancelled. Its commands have no user, no
+---idempotency key and no fence. An error that it raises is logged. Only within a handler, a task,
+---or another such function.
 ---@async
 ---@param body fun()
 function moonclave.spawn(body) end
 
----Returns one of api.secrets: the node's environment variable of that name, or else that file in the folder of
----`start --app-secrets`. It can be called while api.lua loads. In `check` and the dry run of `deploy` it is a stand-in.
+---Returns one of api.secrets: the node's environment variable of that name, or else that file in
+---the folder of `start --app-secrets`. It can be called while api.lua loads. In `check` and the dry
+---run of `deploy` it is a stand-in.
 ---@param name string  capitals, digits and _
 ---@return string
 function moonclave.secret(name) end
@@ -128,8 +149,9 @@ function moonclave.secret(name) end
 ---@field secure? boolean  false: also send it over plain HTTP
 ---@field http_only? boolean  false: scripts of the page may read it
 
----Returns the value for a header Set-Cookie: `return 204, nil, { ["set-cookie"] = moonclave.cookie("a", "1") }`.
----Bytes that a cookie cannot hold are percent-encoded. It raises an error for a cookie that browsers would drop.
+---Returns the value for a header Set-Cookie: `return 204, nil, { ["set-cookie"] =
+---moonclave.cookie("a", "1") }`. Bytes that a cookie cannot hold are percent-encoded. It raises an
+---error for a cookie that browsers would drop.
 ---@param name string
 ---@param value? string  nil removes the cookie
 ---@param options? moonclave.cookie.options
@@ -146,7 +168,8 @@ function moonclave.key(...) end
 ---@return string|number ...
 function moonclave.unkey(key) end
 
----Marks a table as a JSON object. Without the mark, a table that is empty or has the keys 1..n is sent as an array.
+---Marks a table as a JSON object. Without the mark, a table that is empty or has the keys 1..n is
+---sent as an array.
 ---@generic T: table
 ---@param table? T
 ---@return T

@@ -3,30 +3,32 @@
 --[[
 ## Modules, in fsm.lua
 
-`local fsm = require "moonclave.app" { version = 1 }` begins an app with [modules](modules.md). It returns the given
-table, with empty `commands`, `queries` and `arguments`, and with these functions.
+`local fsm = require "moonclave.app" { version = 1 }` begins an app with [modules](modules.md). It
+returns the given table, with empty `commands`, `queries` and `arguments`, and with these functions.
 ]]
 
 ---@class moonclave.app: moonclave.fsm
 local fsm = {}
 
----Adds a module while fsm.lua loads. Its state is state[name], and its commands and queries are "name.take" and so on.
+---Adds a module while fsm.lua loads. Its state is state[name], and its commands and queries are
+---"name.take" and so on.
 ---@param name string  lower-case letters, digits and _
 ---@param module table|fun(name: string, options: table): table
 ---@param options? table  for the module
----@return table calls  a function for each command and query, which works like fsm.call; and the module's exports
+---@return table calls a function for each command and query, which works like fsm.call; and the
+---  module's exports
 function fsm.use(name, module, options) end
 
----Runs a command of the app or of a module, in the current transaction. If it refuses, only its own changes are undone.
----If it fails, the error is raised again.
+---Runs a command of the app or of a module, in the current transaction. If it refuses, only its own
+---changes are undone. If it fails, the error is raised again.
 ---@param name string
 ---@param arguments? any  copied, and checked like those of a client
 ---@return any result
 ---@return table? err  the refusal, with its `code`; also bad_request and no_such_command
 function fsm.call(name, arguments) end
 
----Works like fsm.call, but a failure is returned too, as a command_failed. Its `traceback` has one "FILE:LINE" in
----each line.
+---Works like fsm.call, but a failure is returned too, as a command_failed. Its `traceback` has one
+---"FILE:LINE" in each line.
 ---@param name string
 ---@param arguments? any
 ---@return any result

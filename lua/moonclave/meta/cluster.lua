@@ -3,23 +3,26 @@
 --[[
 ## The cluster, from api.lua
 
-`local cluster = require "moonclave.cluster"` lets handlers and tasks send commands and queries. A function that fails
-returns nil and an [error](http.md#errors).
+`local cluster = require "moonclave.cluster"` lets handlers and tasks send commands and queries. A
+function that fails returns nil and an [error](http.md#errors).
 ]]
 
----An error. tostring(err) is for people, err.code for programs. An app's errors have the app's own code and fields.
+---An error. tostring(err) is for people, err.code for programs. An app's errors have the app's own
+---code and fields.
 ---@class moonclave.error
----@field code string     "not_leader", "timeout" (the outcome is unknown), "unavailable", "overloaded" ...
+---@field code string "not_leader", "timeout" (the outcome is unknown), "unavailable", "overloaded"
+---  ...
 ---@field message string
 ---@field status? integer  the HTTP status, from 400 to 599, if the app's error has one
 
 ---@class moonclave.propose_options
 ---@field timeout? number    seconds; default: the setting request_timeout_ms
----@field term? integer      a fence: "not_leader" unless this node leads in that ctx.term. In a task: task.term
----@field key? string|false  an idempotency key of the app, the same for all clients: the command is done once.
----                          Default: the request's Idempotency-Key, which belongs to its client; false: no key
----@field session? integer   with sequence: the command is done once in this session; a repeat gives the first reply.
----                          In a handler, it must be a session that the client has opened
+---@field term? integer a fence: "not_leader" unless this node leads in that ctx.term. In a task:
+---  task.term
+---@field key? string|false an idempotency key of the app, the same for all clients: the command is
+---  done once. Default: the request's Idempotency-Key, which belongs to its client; false: no key
+---@field session? integer with sequence: the command is done once in this session; a repeat gives
+---  the first reply. In a handler, it must be a session that the client has opened
 ---@field sequence? integer
 
 ---@class moonclave.query_options
@@ -29,8 +32,9 @@ returns nil and an [error](http.md#errors).
 ---@class moonclave.cluster
 local cluster = {}
 
----Sends a command, and waits until it is committed and applied. Only within a handler. If the client retries under an
----Idempotency-Key, the result is that of the first attempt, even if the arguments differ: see
+---Sends a command, and waits until it is committed and applied. Only within a handler. If the
+---client retries under an Idempotency-Key, the result is that of the first attempt, even if the
+---arguments differ: see
 ---[retried handlers](apps.md#retried-handlers).
 ---@async
 ---@param command string     a name in fsm.commands
@@ -40,8 +44,9 @@ local cluster = {}
 ---@return moonclave.error? err
 function cluster.propose(command, arguments, options) end
 
----Like cluster.propose, for a handler that answers with the command's result: `return cluster.relay("put", item)`. The
----response is that of POST /v1/command/NAME. The result stays bytes on its way: use propose to look into it.
+---Like cluster.propose, for a handler that answers with the command's result:
+---`return cluster.relay("put", item)`. The response is that of POST /v1/command/NAME. The result
+---stays bytes on its way: use propose to look into it.
 ---@async
 ---@param command string
 ---@param arguments? any
@@ -51,11 +56,13 @@ function cluster.propose(command, arguments, options) end
 function cluster.relay(command, arguments, options) end
 
 ---@class moonclave.session_options
----@field attempts? integer  how often a command is sent at most, while its outcome is unknown; default 3
+---@field attempts? integer how often a command is sent at most, while its outcome is unknown;
+---  default 3
 
----A session: each of its commands is done once, however often it is sent. Handlers can keep and share a session. With
----more than `window` pending commands it refuses (overloaded). It expires if it is not used for `timeout` seconds of
----the replicated clock (session_expired): then open a new one. It belongs to the app: no client can use it.
+---A session: each of its commands is done once, however often it is sent. Handlers can keep and
+---share a session. With more than `window` pending commands it refuses (overloaded). It expires if
+---it is not used for `timeout` seconds of the replicated clock (session_expired): then open a new
+---one. It belongs to the app: no client can use it.
 ---@class moonclave.session
 ---@field id integer
 ---@field window integer
@@ -90,7 +97,8 @@ function session:close() end
 ---@return moonclave.error? err
 function cluster.session(options) end
 
----Sends a query, and waits for its answer, which may be nil without an error. Only within a handler.
+---Sends a query, and waits for its answer, which may be nil without an error. Only within a
+---handler.
 ---@async
 ---@param query string       a name in fsm.queries
 ---@param arguments? any     plain data; nil is an empty table
@@ -99,8 +107,8 @@ function cluster.session(options) end
 ---@return moonclave.error? err
 function cluster.query(query, arguments, options) end
 
----Runs a SELECT on the tables of fsm.sql, and waits for its rows. Only within a handler or a task. Never build the
----statement from what a client has sent: pass that in `arguments`.
+---Runs a SELECT on the tables of fsm.sql, and waits for its rows. Only within a handler or a task.
+---Never build the statement from what a client has sent: pass that in `arguments`.
 ---@async
 ---@param statement string
 ---@param arguments? table   the values of its parameters: by name for `:name`, or a list for `?`
@@ -109,8 +117,9 @@ function cluster.query(query, arguments, options) end
 ---@return moonclave.error? err
 function cluster.sql(statement, arguments, options) end
 
----Iterates over the results of a query: the first at once, then each that differs. A nil result is `null`; a refusal
----by the query is `null, err`. Other errors are raised, `unavailable` after three times request_timeout_ms.
+---Iterates over the results of a query: the first at once, then each that differs. A nil result is
+---`null`; a refusal by the query is `null, err`. Other errors are raised, `unavailable` after three
+---times request_timeout_ms.
 ---@async
 ---@param query string
 ---@param arguments? any
@@ -118,22 +127,25 @@ function cluster.sql(statement, arguments, options) end
 ---@return fun(): any, moonclave.error?
 function cluster.live(query, arguments, options) end
 
----Changes the cluster itself, through the leader, and waits until that is done: "add" {id, address, learner?, labels?,
----force?}, "remove" {id, force?}, "promote" {id, force?}, "demote" {id, force?}, "address" {id, address}, "priority"
----{id, priority}, "labels" {id, labels}, "set" {voters, force?}, "transfer" {id?}. "snapshot" takes a snapshot on this
----node. "config" {name = value} changes settings: the cluster's, or this node's own until it restarts; a value is a
----number or a text ("64MiB"). Only within a handler, whose client needs the role for the action (guide/security.md).
+---Changes the cluster itself, through the leader, and waits until that is done: "add" {id, address,
+---learner?, labels?, force?}, "remove" {id, force?}, "promote" {id, force?}, "demote" {id, force?},
+---"address" {id, address}, "priority" {id, priority}, "labels" {id, labels}, "set" {voters,
+---force?}, "transfer" {id?}. "snapshot" takes a snapshot on this node. "config" {name = value}
+---changes settings: the cluster's, or this node's own until it restarts; a value is a number or a
+---text ("64MiB"). Only within a handler, whose client needs the role for the action
+---(guide/security.md).
 ---@async
 ---@param action string
 ---@param arguments? table<string, any>
 ---@param options? { timeout?: number }
----@return any result        { index = of the configuration }, { leader = }, { index =, size = of the snapshot },
----                          { index = at which the cluster's settings changed } or { id = of this node }
+---@return any result { index = of the configuration }, { leader = }, { index =, size = of the
+---  snapshot }, { index = at which the cluster's settings changed } or { id = of this node }
 ---@return moonclave.error? err
 function cluster.admin(action, arguments, options) end
 
----The HTTP status for an error. 503 and 429: certainly not done; 504: unknown. An error of the app gives its `status`
----(from 400 to 599); without one 409, except for codes like "not_found", which is 404.
+---The HTTP status for an error. 503 and 429: certainly not done; 504: unknown. An error of the app
+---gives its `status` (from 400 to 599); without one 409, except for codes like "not_found", which
+---is 404.
 ---@param err moonclave.error|string
 ---@return integer status
 function cluster.http_status(err) end
@@ -163,8 +175,8 @@ function cluster.members() end
 ---@return { applied_index: integer, id: string, settings: table<string, moonclave.setting> }
 function cluster.config() end
 
----Writes a line to the node's log, with the values separated by spaces, and tables as `log` in fsm.lua writes them.
----`print` does the same at the level info.
+---Writes a line to the node's log, with the values separated by spaces, and tables as `log` in
+---fsm.lua writes them. `print` does the same at the level info.
 ---@param level "debug"|"info"|"warn"|"error"
 ---@param ... any
 function cluster.log(level, ...) end

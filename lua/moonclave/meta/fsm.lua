@@ -3,59 +3,71 @@
 --[[
 ## In fsm.lua
 
-The state machine runs in a sandbox, so that every node computes the same result. It has no files, network, wall clock
-or coroutines. `require` loads the app's files and [its rocks](libraries.md). The sandbox has these parts of Lua 5.4:
+The state machine runs in a sandbox, so that every node computes the same result. It has no files,
+network, wall clock or coroutines. `require` loads the app's files and [its rocks](libraries.md).
+The sandbox has these parts of Lua 5.4:
 
-- globals: `_G _VERSION assert error getmetatable ipairs load next pairs pcall print rawequal rawget rawlen rawset
-  require select setmetatable tonumber tostring type xpcall`
-- string: `byte char find format gmatch gsub len lower match pack packsize rep reverse sub unpack upper`
+- globals: `_G _VERSION assert error getmetatable ipairs load next pairs pcall print rawequal rawget
+  rawlen rawset require select setmetatable tonumber tostring type xpcall`
+- string: `byte char find format gmatch gsub len lower match pack packsize rep reverse sub unpack
+  upper`
 - table: `concat insert move pack remove sort unpack`
-- math: `abs acos asin atan ceil cos deg exp floor fmod huge log max maxinteger min mininteger modf pi rad random sin
-  sqrt tan tointeger type ult`
+- math: `abs acos asin atan ceil cos deg exp floor fmod huge log max maxinteger min mininteger modf
+  pi rad random sin sqrt tan tointeger type ult`
 - utf8: `char charpattern codepoint codes len offset`
 - os: `date time`
 - debug: `getinfo traceback`
 - package: `config`
 ]]
 
----What fsm.lua returns. Commands change the state, through the log, in the same way on every node; queries read it.
+---What fsm.lua returns. Commands change the state, through the log, in the same way on every node;
+---queries read it.
 ---
----`moonclave deploy` replaces the running version. If the new `version` differs (newer or older), `migrate` is called
----once on every node, in one transaction, with the state and its version. It returns the state, or a table to replace
----the state. If migrate raises an error, every node refuses the new version, and nothing changes. Without a migrate, a
----newer version takes the state as it is, and an older one is refused. migrate has its own budget (migrate_steps_max,
----migrate_memory_max); commands and queries wait meanwhile. `init` is not called. The code is loaded again after
----migrate, so variables that migrate sets in its module are lost.
+---`moonclave deploy` replaces the running version. If the new `version` differs (newer or older),
+---`migrate` is called once on every node, in one transaction, with the state and its version. It
+---returns the state, or a table to replace the state. If migrate raises an error, every node
+---refuses the new version, and nothing changes. Without a migrate, a newer version takes the state
+---as it is, and an older one is refused. migrate has its own budget (migrate_steps_max,
+---migrate_memory_max); commands and queries wait meanwhile. `init` is not called. The code is
+---loaded again after migrate, so variables that migrate sets in its module are lost.
 ---
----To refuse, a command or query returns `nil, err` or `false, err`, or calls `error(err)`. err is a table with a
----`code`, which is sent to the client as it is, with `message`, `status` (for HTTP, from 400 to 599) and any other
----fields. A returned string is both code and message. The code "bad_request" is for wrong arguments. Any other raised
----error is a failure: `command_failed`.
+---To refuse, a command or query returns `nil, err` or `false, err`, or calls `error(err)`. err is a
+---table with a `code`, which is sent to the client as it is, with `message`, `status` (for HTTP,
+---from 400 to 599) and any other fields. A returned string is both code and message. The code
+---"bad_request" is for wrong arguments. Any other raised error is a failure: `command_failed`.
 ---
----`arguments` declares the arguments of commands and queries: `{ range = { from = "integer", to = "integer" } }`. Other
----names and types are then refused (bad_request), and text is converted to a number or boolean: `?from=10` gives 10.
----A table in place of a type says more: see moonclave.argument. Null counts as absent, unless the type is "any". The
----arguments of a command or query that is not listed are not checked.
+---`arguments` declares the arguments of commands and queries: `{ range = { from = "integer", to =
+---"integer" } }`. Other names and types are then refused (bad_request), and text is converted to a
+---number or boolean: `?from=10` gives 10. A table in place of a type says more: see
+---moonclave.argument. Null counts as absent, unless the type is "any". The arguments of a command
+---or query that is not listed are not checked.
 ---@class moonclave.fsm
----@field version? integer                                                      of the code and its state; default 0
----@field migrate? fun(state: table, from_version: integer, ctx: moonclave.context): table  converts the state
+---@field version? integer of the code and its state; default 0
+---@field migrate? fun(state: table, from_version: integer, ctx: moonclave.context): table converts
+---  the state
 ---@field init? fun(config: table, ctx: moonclave.context): table                the first state
 ---@field commands? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any, any>
 ---@field queries? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any, any>
----@field arguments? table<string, table<string, moonclave.type|moonclave.argument>>  of commands and queries
----@field redis? table<string, "command"|"query"|table>  the names that the Redis port serves: `moonclave help redis`
----@field sql? moonclave.sql  tables on disk, and the SELECTs that read them: `moonclave help guide/sql`
----@field on_deploy? fun(state: table, ctx: moonclave.context): any, any  in an app with [modules](modules.md): runs
----after init and in each deploy, which it may refuse
+---@field arguments? table<string, table<string, moonclave.type|moonclave.argument>> of commands and
+---  queries
+---@field redis? table<string, "command"|"query"|table> the names that the Redis port serves:
+---  `moonclave help redis`
+---@field sql? moonclave.sql tables on disk, and the SELECTs that read them:
+---  `moonclave help guide/sql`
+---@field on_deploy? fun(state: table, ctx: moonclave.context): any, any in an app with
+---  [modules](modules.md): runs after init and in each deploy, which it may refuse
 
 ---`fsm.sql`: tables that commands write with `ctx.sql`, and that only SELECTs read.
 ---@class moonclave.sql
 ---@field tables table<string, moonclave.sql_table>  by name, in lower case
----@field queries? table<string, string>  SELECTs by name, which are served as queries; `:name` is an argument
+---@field queries? table<string, string> SELECTs by name, which are served as queries; `:name` is an
+---  argument
 
----A table of `fsm.sql`. Each row also has `_index` and `_number`, which say where in the log it was written.
+---A table of `fsm.sql`. Each row also has `_index` and `_number`, which say where in the log it was
+---written.
 ---@class moonclave.sql_table
----@field columns table<string, string>  "boolean", "bytes", "integer", "number" or "string"; "string?" may be missing
+---@field columns table<string, string> "boolean", "bytes", "integer", "number" or "string";
+---  "string?" may be missing
 ---@field key string[]        the columns that identify a row: integers and strings
 ---@field indexes? string[][]  more orders in which SELECTs find rows quickly
 ---@field keep_ms? integer    a row is deleted so long after it was last written
@@ -67,34 +79,41 @@ or coroutines. `require` loads the app's files and [its rocks](libraries.md). Th
 ---@field type moonclave.type
 ---@field required? boolean  a call without it is refused
 ---@field default? any       its value if a call has none
----@field min? number        the lowest number, or the least characters of a string or items of a list
+---@field min? number the lowest number, or the least characters of a string or items of a list
 ---@field max? number        the highest number, or the most characters or items
 ---@field one_of? (string|integer)[]  the only values of a string or an integer
----@field fields? table<string, moonclave.type|moonclave.argument>  of a table; other names are refused
+---@field fields? table<string, moonclave.type|moonclave.argument> of a table; other names are
+---  refused
 ---@field items? moonclave.type|moonclave.argument                  what each item of a list must be
 
 ---The entry that is being applied: the same on every node.
 ---
----`time` never goes back, unless an operator runs `moonclave repair time`. It runs like real time, even if the clocks
----of a minority of the nodes are wrong, and it is right again after the cluster was stopped. Small differences are
----corrected slowly, by 1 % of the time that passes.
----In a query it is at most 10 ms behind, unless the query is stale. That may cost a write to the log.
+---`time` never goes back, unless an operator runs `moonclave repair time`. It runs like real time,
+---even if the clocks of a minority of the nodes are wrong, and it is right again after the cluster
+---was stopped. Small differences are corrected slowly, by 1 % of the time that passes.
+---In a query it is at most 10 ms behind, unless the query is stale. That may cost a write to the
+---log.
 ---
----`index` and `term` never go back, so they can serve as revisions and fencing tokens. They are the log's own numbers
----until a backup is restored or the cluster is recovered. Then both jump far ahead, and need 64 bits.
+---`index` and `term` never go back, so they can serve as revisions and fencing tokens. They are the
+---log's own numbers until a backup is restored or the cluster is recovered. Then both jump far
+---ahead, and need 64 bits.
 ---@class moonclave.context
 ---@field index integer  grows with each entry of the log
 ---@field term integer   grows with each new leader
 ---@field time integer   milliseconds since 1970
 ---@field session integer  0: no session
----@field user? moonclave.user  a copy of the caller, from api.authenticate; nil for tokens, timers and tasks
----@field due? integer    in a timer's command: the time for which the timer was set; nil if a client calls the command
+---@field user? moonclave.user a copy of the caller, from api.authenticate; nil for tokens, timers
+---  and tasks
+---@field due? integer in a timer's command: the time for which the timer was set; nil if a client
+---  calls the command
 ---@field timer? integer  in a timer's command: the timer's id
----@field denied? table<string, true>  in a Redis command with `dispatches`: the names that its client may not call
+---@field denied? table<string, true> in a Redis command with `dispatches`: the names that its
+---  client may not call
 local ctx = {}
 
----Sets a timer: the command runs once, with a copy of the argument, at that time or as soon as possible after it.
----If the command fails or refuses, that goes to the log and the events. Also for init and migrate.
+---Sets a timer: the command runs once, with a copy of the argument, at that time or as soon as
+---possible after it. If the command fails or refuses, that goes to the log and the events. Also for
+---init and migrate.
 ---@param time integer  milliseconds since 1970
 ---@param command string
 ---@param argument? any
@@ -108,7 +127,8 @@ function ctx.at(time, command, argument) end
 ---@return integer id
 function ctx.after(ms, command, argument) end
 
----Runs the command every `ms` from now, until the timer is cancelled. After a pause it runs once for all missed times.
+---Runs the command every `ms` from now, until the timer is cancelled. After a pause it runs once
+---for all missed times.
 ---@param ms integer
 ---@param command string
 ---@param argument? any
@@ -125,23 +145,24 @@ function ctx.cancel(id) end
 ---@param message string
 function ctx.publish(channel, message) end
 
----Lets this command take the state above `state_bytes_max`. Use it for commands that users need in order to make room,
----and that add a little to the state first, such as one that sets an expiry. If the disks are the limit, the state
----may exceed that limit by 3% and 3 MiB at most.
+---Lets this command take the state above `state_bytes_max`. Use it for commands that users need in
+---order to make room, and that add a little to the state first, such as one that sets an expiry. If
+---the disks are the limit, the state may exceed that limit by 3% and 3 MiB at most.
 ---@param percent integer  how far above the limit the state may then be, from 0 to 100
 function ctx.overdraw(percent) end
 
 ctx.sql = {}
 
----Inserts a row into a table of `fsm.sql`, or replaces the row that has its key, if the command commits. A wrong type,
----an unknown column or a missing value raises an error. Also for init and migrate.
+---Inserts a row into a table of `fsm.sql`, or replaces the row that has its key, if the command
+---commits. A wrong type, an unknown column or a missing value raises an error. Also for init and
+---migrate.
 ---@param table string
 ---@param row table<string, any>  the values by column
 function ctx.sql.put(table, row) end
 
----Deletes the row that has this key, if there is one and the command commits. With `range`, `key` has only the first
----columns of the key, and all rows that begin so are deleted. `from` and `to` are then the lowest and the highest value
----of the next column, and `{}` stands for all values.
+---Deletes the row that has this key, if there is one and the command commits. With `range`, `key`
+---has only the first columns of the key, and all rows that begin so are deleted. `from` and `to`
+---are then the lowest and the highest value of the next column, and `{}` stands for all values.
 ---@param table string
 ---@param key table<string, string|integer>
 ---@param range? { from: string|integer?, to: string|integer? }
@@ -157,13 +178,14 @@ function ctx.random(m, n) end
 ---@class moonclave.range
 ---@field from? string|integer    the lowest key, inclusive; also with `reverse`
 ---@field to? string|integer      the highest key, inclusive
----@field after? string|integer   the last key of the previous page: only higher keys follow; with `reverse`, lower ones
+---@field after? string|integer the last key of the previous page: only higher keys follow; with
+---  `reverse`, lower ones
 ---@field prefix? string
 ---@field limit? integer
 ---@field reverse? boolean
 
----JSON's null: a value within tables and lists, in the state and in results. It equals itself, and conditions treat it
----as true.
+---JSON's null: a value within tables and lists, in the state and in results. It equals itself, and
+---conditions treat it as true.
 ---@type userdata
 null = nil
 
@@ -171,22 +193,24 @@ null = nil
 ---@type userdata
 moonclave.null = nil
 
----Marks a table as a JSON object, even if it is empty or has the keys 1..n. Returns the table; for nil, a new one.
+---Marks a table as a JSON object, even if it is empty or has the keys 1..n. Returns the table; for
+---nil, a new one.
 ---@generic T: table
 ---@param table? T
 ---@return T
 function moonclave.object(table) end
 
----Marks a table as a JSON array. Use it for a list that may be empty when it is stored: in the state, an unmarked empty
----table is an object until the first append. Returns the table; for nil, a new one. Like `moonclave.object`, it raises
----for a table that is in the state already.
+---Marks a table as a JSON array. Use it for a list that may be empty when it is stored: in the
+---state, an unmarked empty table is an object until the first append. Returns the table; for nil, a
+---new one. Like `moonclave.object`, it raises for a table that is in the state already.
 ---@generic T: table
 ---@param table? T
 ---@return T
 function moonclave.array(table) end
 
----Works like xpcall. If `f` raises, all its changes are undone: those of the state, of expiries, timers and rows, and
----its ctx.publish. The handler runs before that. Variables keep their values. Savepoints may be nested.
+---Works like xpcall. If `f` raises, all its changes are undone: those of the state, of expiries,
+---timers and rows, and its ctx.publish. The handler runs before that. Variables keep their values.
+---Savepoints may be nested.
 ---To put a value back costs as much as to write it.
 ---@param f function
 ---@param handler fun(err: any): any
@@ -195,8 +219,9 @@ function moonclave.array(table) end
 ---@return any ...  the results of f, or of the handler
 function moonclave.savepoint(f, handler, ...) end
 
----A savepoint with a limit of its own. If `f` takes more steps or overflows the stack, it is undone, and the results
----are false and a message, without the handler. The steps count for the command, whose own limits are never caught.
+---A savepoint with a limit of its own. If `f` takes more steps or overflows the stack, it is
+---undone, and the results are false and a message, without the handler. The steps count for the
+---command, whose own limits are never caught.
 ---@param steps integer  at least 1000
 ---@param f function
 ---@param handler fun(err: any): any
@@ -213,25 +238,26 @@ function moonclave.limited(steps, f, handler, ...) end
 ---@return any ...
 function moonclave.stoppable(f, handler, ...) end
 
----Ends the innermost moonclave.stoppable. No pcall or xpcall in between catches that, and no handler is called.
----Savepoints in between are undone, and to-be-closed variables are closed.
+---Ends the innermost moonclave.stoppable. No pcall or xpcall in between catches that, and no
+---handler is called. Savepoints in between are undone, and to-be-closed variables are closed.
 function moonclave.stop() end
 
----For functions that are replayed, such as workflows. While it is on, math.random raises, and so do calls of commands
----and queries. A change lasts until the innermost moonclave.stoppable ends.
+---For functions that are replayed, such as workflows. While it is on, math.random raises, and so do
+---calls of commands and queries. A change lasts until the innermost moonclave.stoppable ends.
 ---@param on? boolean
 ---@return boolean is_on
 function moonclave.pure(on) end
 
----A plain Lua table with the contents of `value`, a table of the state or any other. Other values are returned as they
----are.
+---A plain Lua table with the contents of `value`, a table of the state or any other. Other values
+---are returned as they are.
 ---@generic T
 ---@param value T
 ---@return T
 function copy(value) end
 
----Iterates over a table in the order of its keys: integers, then strings. Unknown options raise an error.
----range, count, at and rank search a table of the state in O(log n). They sort a plain table's keys in each call.
+---Iterates over a table in the order of its keys: integers, then strings. Unknown options raise an
+---error. range, count, at and rank search a table of the state in O(log n). They sort a plain
+---table's keys in each call.
 ---@param table table
 ---@param options? moonclave.range
 ---@return fun(): any, any
@@ -256,9 +282,9 @@ function at(table, n) end
 ---@return integer?
 function rank(table, k) end
 
----A string that sorts as its parts do: numbers by value, then strings by bytes. It is valid UTF-8 if the parts are.
----key(a, b) is key(a) .. key(b). So `prefix = key(a)` selects all keys that begin with the part a, and `to = key(a)`
----ends before key(a, b).
+---A string that sorts as its parts do: numbers by value, then strings by bytes. It is valid UTF-8
+---if the parts are. key(a, b) is key(a) .. key(b). So `prefix = key(a)` selects all keys that begin
+---with the part a, and `to = key(a)` ends before key(a, b).
 ---@param ... number|string
 ---@return string
 function key(...) end
@@ -268,8 +294,8 @@ function key(...) end
 ---@return number|string ...
 function unkey(text) end
 
----Removes the key from a table of the state at that time (a TTL); at once if the time has come. nil ends the expiry.
----Assigning to the key ends it, too. A change within the key's value does not.
+---Removes the key from a table of the state at that time (a TTL); at once if the time has come. nil
+---ends the expiry. Assigning to the key ends it, too. A change within the key's value does not.
 ---@param table table
 ---@param key string|integer
 ---@param time integer|nil  milliseconds since 1970, such as ctx.time + 2000
@@ -282,8 +308,9 @@ function expire(table, key, time) end
 ---@return integer?
 function expires(table, key) end
 
----Writes a line to the log of each node, with the values separated by spaces. `print` does the same. A table is written
----as Lua, up to 50 entries, 5 levels and 100 bytes of each string in it. That takes steps, whatever the log's level.
----A line that begins with `warning: ` has the level WARN, and any other has INFO.
+---Writes a line to the log of each node, with the values separated by spaces. `print` does the
+---same. A table is written as Lua, up to 50 entries, 5 levels and 100 bytes of each string in it.
+---That takes steps, whatever the log's level. A line that begins with `warning: ` has the level
+---WARN, and any other has INFO.
 ---@param ... any
 function log(...) end

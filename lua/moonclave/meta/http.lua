@@ -23,11 +23,12 @@ local http = {}
 ---@field body string
 ---@field json fun(self): any, moonclave.error?  the body as JSON
 
----Sends a request and waits for the response. Other handlers run meanwhile. The request ends when its handler or task
----is cancelled. It does not work in the static program.
+---Sends a request and waits for the response. Other handlers run meanwhile. The request ends when
+---its handler or task is cancelled. It does not work in the static program.
 ---
----An error's code is "http_timeout", "http_too_large" or "http_failed". The server may have got the request anyway.
----A url can reach everything that the node can, the node included: check a url that comes from a client.
+---An error's code is "http_timeout", "http_too_large" or "http_failed". The server may have got the
+---request anyway. A url can reach everything that the node can, the node included: check a url that
+---comes from a client.
 ---@param options moonclave.http.options
 ---@return moonclave.http.response?
 ---@return moonclave.error? err

@@ -3,22 +3,24 @@
 --[[
 ## JSON, base64, SHA-256 and dates
 
-fsm.lua and api.lua have these functions under the same names. In a state machine they give the same result on every
-node, and cost steps for each byte. Specs, sim.lua and the prompt can require the three modules, too.
+fsm.lua and api.lua have these functions under the same names. In a state machine they give the same
+result on every node, and cost steps for each byte. Specs, sim.lua and the prompt can require the
+three modules, too.
 
-    local json, base64, sha256 = require "moonclave.json", require "moonclave.base64", require "moonclave.sha256"
+    local json, base64, sha256 = require "moonclave.json", require "moonclave.base64", require
+    "moonclave.sha256"
 ]]
 local json, base64, sha256 = {}, {}, {}
 
----The JSON that a client would get for a value: keys in order, no spaces, integers with all their digits. A string that
----is not UTF-8 becomes {"$bytes": base64}, and a float that JSON lacks {"$float": "inf"}. Raises if the value is not
----plain data.
+---The JSON that a client would get for a value: keys in order, no spaces, integers with all their
+---digits. A string that is not UTF-8 becomes {"$bytes": base64}, and a float that JSON lacks
+---{"$float": "inf"}. Raises if the value is not plain data.
 ---@param value any
 ---@return string
 function json.encode(value) end
 
----The value of a JSON text, as json.encode would have written it. Integers of 64 bits are exact. null becomes `null`.
----A key that occurs twice is an error.
+---The value of a JSON text, as json.encode would have written it. Integers of 64 bits are exact.
+---null becomes `null`. A key that occurs twice is an error.
 ---@param text string
 ---@return any value  nil if the text is not JSON
 ---@return string? problem  with line and column, except in a state machine
@@ -56,15 +58,17 @@ function sha256.digest(bytes) end
 ---@return string
 function sha256.hex(bytes) end
 
----Lua's os.date, for the years 1000 to 9999. The time zone of an app is UTC, with or without `!`, whatever the node's
----is. For example, `os.date("!%FT%TZ", ctx.time // 1000)` is "2031-05-17T09:30:00Z".
+---Lua's os.date, for the years 1000 to 9999. The time zone of an app is UTC, with or without `!`,
+---whatever the node's is. For example, `os.date("!%FT%TZ", ctx.time // 1000)` is
+---"2031-05-17T09:30:00Z".
 ---@param format? string  "*t" for a table; otherwise as for strftime, without `%E` and `%O`
 ---@param time? integer  seconds since 1970; required in a state machine
 ---@return string|table
 function os.date(format, time) end
 
----Lua's os.time, in UTC. Fields may be out of their range: day 0 is the last day of the previous month. Like Lua, it
----brings the table's fields into their ranges, unless the table is in the state or was made while fsm.lua loaded.
+---Lua's os.time, in UTC. Fields may be out of their range: day 0 is the last day of the previous
+---month. Like Lua, it brings the table's fields into their ranges, unless the table is in the state
+---or was made while fsm.lua loaded.
 ---@param date? table  year, month, day, hour (12), min (0) and sec (0); required in a state machine
 ---@return integer time  seconds since 1970
 function os.time(date) end

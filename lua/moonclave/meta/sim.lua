@@ -3,10 +3,11 @@
 --[[
 ## In sim.lua and specs
 
-`sim.lua` tells [the simulator](apps.md#test-it-with-faults) what clients ask, and which answers are right. Its
-functions get `random`, which is called like `math.random` and has the methods below.
+`sim.lua` tells [the simulator](apps.md#test-it-with-faults) what clients ask, and which answers are
+right. Its functions get `random`, which is called like `math.random` and has the methods below.
 
-`require "moonclave.sim"` is the [test kit](../sim/README.md). It adds one function to busted's `assert`.
+`require "moonclave.sim"` is the [test kit](../sim/README.md). It adds one function to busted's
+`assert`.
 ]]
 
 ---@class luassert

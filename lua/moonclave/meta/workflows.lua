@@ -3,38 +3,46 @@
 --[[
 ## Workflows
 
-`local flows = fsm.use("flows", require "moonclave.workflows", options)` gives an app [workflows](workflows.md). Each
-is a function `flows.define.NAME(flow, input)`. Values that pass through a step are JSON of at most 256 KiB.
-]]
+`local flows = fsm.use("flows", require "moonclave.workflows", options)` gives an app
+[workflows](workflows.md). Each is a function `flows.define.NAME(flow, input)`. Values that pass
+through a step are JSON of at most 256 KiB. ]]
 
 ---The options of the module.
 ---@class moonclave.workflows.options
 ---@field actions? table<string, moonclave.workflows.action_options>  by the name of the action
----@field keep_ms? integer    how long an ended workflow is kept, with its result and its id; default: a day
----@field ended? string       a command of the app. It gets each workflow that ends, in the same transaction
+---@field keep_ms? integer how long an ended workflow is kept, with its result and its id; default:
+---  a day
+---@field ended? string a command of the app. It gets each workflow that ends, in the same
+---  transaction
 ---@field steps_max? integer  a workflow with more steps is parked; default 1,000
----@field instructions_max? integer  a wake-up that takes more, with its commands, parks it; default 50,000,000
----@field check_max? integer  a deploy replays so many steps, and then only samples; default 1,000,000
+---@field instructions_max? integer a wake-up that takes more, with its commands, parks it; default
+---  50,000,000
+---@field check_max? integer a deploy replays so many steps, and then only samples; default
+---  1,000,000
 
 ---The options of an action. A deploy changes them also for the calls that wait.
 ---@class moonclave.workflows.action_options
----@field concurrency? integer  how many calls of one group workers may have at once; default: no limit
----@field rate? integer      how many attempts of one group may begin within any `per_ms`; default: no limit
+---@field concurrency? integer how many calls of one group workers may have at once; default: no
+---  limit
+---@field rate? integer how many attempts of one group may begin within any `per_ms`; default: no
+---  limit
 ---@field per_ms? integer    default 1,000
----@field tries? integer     after so many failed attempts the step raises `call_failed`; default: no limit
+---@field tries? integer after so many failed attempts the step raises `call_failed`; default: no
+---  limit
 ---@field lease_ms? integer  an attempt without an answer has failed after this time; default 30,000
----@field retry_ms? integer  the pause after the first failure, which doubles up to a minute; default 500
+---@field retry_ms? integer the pause after the first failure, which doubles up to a minute; default
+---  500
 
 ---The options of one call. They replace those of its action.
 ---@class moonclave.workflows.call_options
----@field group? string  the limits of the action count for each group on its own, such as a customer
+---@field group? string the limits of the action count for each group on its own, such as a customer
 ---@field tries? integer
 ---@field lease_ms? integer
 ---@field retry_ms? integer
 
 ---The second argument of a function in `api.actions`.
 ---@class moonclave.workflows.call
----@field key string        32 hexadecimal digits, the same in all attempts: use it as an idempotency key
+---@field key string 32 hexadecimal digits, the same in all attempts: use it as an idempotency key
 ---@field attempt integer   from 1
 ---@field id string         of the workflow
 ---@field lease_ms integer  how long this attempt may take
@@ -58,14 +66,16 @@ function flow:command(name, arguments) end
 ---@return any
 function flow:query(name, arguments) end
 
----Has a worker run an action at least once, and returns its result. Raises its refusal, or `call_failed`.
+---Has a worker run an action at least once, and returns its result. Raises its refusal, or
+---`call_failed`.
 ---@param action string
 ---@param input? any
 ---@param options? moonclave.workflows.call_options
 ---@return any
 function flow:call(action, input, options) end
 
----Registers what must be done if the workflow fails or is cancelled: the app's command of that name, or else an action.
+---Registers what must be done if the workflow fails or is cancelled: the app's command of that
+---name, or else an action.
 ---@param name string
 ---@param input? any
 ---@param options? moonclave.workflows.call_options  for an action
@@ -75,26 +85,28 @@ function flow:undo(name, input, options) end
 ---@param ms number
 function flow:sleep(ms) end
 
----Waits for a signal of that name. Returns its value, true if it has none, or nil after the timeout.
+---Waits for a signal of that name. Returns its value, true if it has none, or nil after the
+---timeout.
 ---@param name string
 ---@param timeout_ms? number
 ---@return any
 function flow:wait(name, timeout_ms) end
 
----Runs functions side by side, and returns the list of their results. If one raises an error with a code, the others
----are called off, and this raises that error.
+---Runs functions side by side, and returns the list of their results. If one raises an error with a
+---code, the others are called off, and this raises that error.
 ---@param branches (fun(): any)[]
 ---@return any[]
 function flow:all(branches) end
 
----Runs functions side by side until one ends. Returns its position and its result, or raises its error.
+---Runs functions side by side until one ends. Returns its position and its result, or raises its
+---error.
 ---@param branches (fun(): any)[]
 ---@return integer position
 ---@return any result
 function flow:first(branches) end
 
----Begins the workflow again under the same id, in its newest version, without its steps and undos. Unread signals stay.
----It does not return.
+---Begins the workflow again under the same id, in its newest version, without its steps and undos.
+---Unread signals stay. It does not return.
 ---@param input? any
 function flow:restart(input) end
 

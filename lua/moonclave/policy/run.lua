@@ -1,10 +1,18 @@
--- Runs an app's policy: checks what policy.lua returns, and turns a view into a list of actions. The policy VM
--- (src/script/policy.c) loads this before any file of the app. defined_at(f) says where a function is defined.
+-- Runs an app's policy: checks what policy.lua returns, and turns a view into a list of actions.
+-- The policy VM (src/script/policy.c) loads this before any file of the app. defined_at(f) says
+-- where a function is defined.
 -- luacheck: globals rawset _G
 local defined_at = ...
 rawset, _G = nil, _ENV
 local error, ipairs, pairs, tostring, type = error, ipairs, pairs, tostring, type
-local FUNCTIONS = { admit = true, promote = true, demote = true, evict = true, replace = true, prefer_leader = true }
+local FUNCTIONS = {
+  admit = true,
+  promote = true,
+  demote = true,
+  evict = true,
+  replace = true,
+  prefer_leader = true,
+}
 local NAMES = "admit, promote, demote, evict, replace and prefer_leader"
 local policy -- the app's functions, and the default's for those that it does not define
 
@@ -18,7 +26,8 @@ local function line_of(source, name)
   return "policy.lua:" .. lines + 1
 end
 
--- A misspelled function would never be called. `pairs` has an order here: the first mistake by name is reported.
+-- A misspelled function would never be called. `pairs` has an order here: the first mistake by name
+-- is reported.
 local function check(own, source)
   if type(own) ~= "table" then
     fail("policy.lua must return a table with %s; it returned a %s", NAMES, type(own))
@@ -26,15 +35,21 @@ local function check(own, source)
   for name, value in pairs(own) do
     local is_function = type(value) == "function"
     local at = is_function and defined_at(value) or line_of(source, tostring(name))
-    if not FUNCTIONS[name] then fail("%s: a policy has no `%s`: it has %s", at, tostring(name), NAMES) end
-    if not is_function then fail("%s: `%s` must be a function, it is a %s", at, name, type(value)) end
+    if not FUNCTIONS[name] then
+      fail("%s: a policy has no `%s`: it has %s", at, tostring(name), NAMES)
+    end
+    if not is_function then
+      fail("%s: `%s` must be a function, it is a %s", at, name, type(value))
+    end
   end
 end
 
 local function load(default, own, source)
   check(own, source)
   policy = {}
-  for name in pairs(FUNCTIONS) do policy[name] = own[name] or default[name] end
+  for name in pairs(FUNCTIONS) do
+    policy[name] = own[name] or default[name]
+  end
 end
 
 -- ---- from a view to actions ----
@@ -43,7 +58,9 @@ local function add_zone(server) server.zone = server.labels and server.labels.zo
 
 -- Adds view.voters and view.learners, which list the servers by role.
 local function open(view)
-  if type(view) ~= "table" or type(view.servers) ~= "table" then fail "the view has no servers" end
+  if type(view) ~= "table" or type(view.servers) ~= "table" then
+    fail "the view has no servers"
+  end
   view.voters, view.learners = {}, {}
   for _, server in ipairs(view.servers) do
     local list = server.role == "learner" and view.learners or view.voters
@@ -53,8 +70,16 @@ local function open(view)
 end
 
 local function refuse(name, expected, got)
-  local shown = type(got) == "string" and '"' .. got .. '"' or got == nil and "nil" or "a " .. type(got)
-  fail("%s: %s must return %s; it returned %s", defined_at(policy[name]) or "policy.lua", name, expected, shown)
+  local shown = type(got) == "string" and '"' .. got .. '"'
+    or got == nil and "nil"
+    or "a " .. type(got)
+  fail(
+    "%s: %s must return %s; it returned %s",
+    defined_at(policy[name]) or "policy.lua",
+    name,
+    expected,
+    shown
+  )
 end
 
 local function admit(view)
@@ -67,13 +92,20 @@ local function admit(view)
   return { { "refuse", reason } }
 end
 
--- Asks about every server in the list except the leader, which runs this. Operators keep some learners as they are:
--- those are not promotable. Only a server that has lost its data can be replaced.
+-- Asks about every server in the list except the leader, which runs this. Operators keep some
+-- learners as they are: those are not promotable. Only a server that has lost its data can be
+-- replaced.
 local function ask(name, servers, view, actions)
   for _, server in ipairs(servers) do
-    if not server.leader and (name ~= "promote" or server.promotable) and (name ~= "replace" or server.wiped) then
+    if
+      not server.leader
+      and (name ~= "promote" or server.promotable)
+      and (name ~= "replace" or server.wiped)
+    then
       local answer = policy[name](server, view)
-      if answer ~= nil and type(answer) ~= "boolean" then refuse(name, "true or false", answer) end
+      if answer ~= nil and type(answer) ~= "boolean" then
+        refuse(name, "true or false", answer)
+      end
       if answer then actions[#actions + 1] = { name, server.id } end
     end
   end
@@ -89,7 +121,9 @@ local function decide(view)
   ask("evict", view.learners, view, actions)
   ask("demote", view.voters, view, actions)
   local leader = policy.prefer_leader(view)
-  if leader and type(leader) ~= "string" then refuse("prefer_leader", "a server's id or nil", leader) end
+  if leader and type(leader) ~= "string" then
+    refuse("prefer_leader", "a server's id or nil", leader)
+  end
   if leader then actions[#actions + 1] = { "leader", leader } end
   return actions
 end

@@ -1,12 +1,15 @@
--- The membership policy for the pods of a Kubernetes StatefulSet: `moonclave start --policy statefulset`. An app's
--- policy.lua can call these functions too: require "moonclave.policy.statefulset".
+-- The membership policy for the pods of a Kubernetes StatefulSet:
+-- `moonclave start --policy statefulset`. An app's policy.lua can call these functions too: require
+-- "moonclave.policy.statefulset".
 --
--- The members follow the replicas, although the policy cannot see their number. A pod's id ends with its ordinal, and
--- scaling down stops the highest ordinals. The first policy_voters_min pods are the *base*, and always keep their vote.
+-- The members follow the replicas, although the policy cannot see their number. A pod's id ends
+-- with its ordinal, and scaling down stops the highest ordinals. The first policy_voters_min pods
+-- are the *base*, and always keep their vote.
 --
--- A pod beyond the base gives up its vote before it stops, so scaling down never costs the majority. If it was only
--- restarted, it gets its vote back. It is removed when it has been silent for policy_dead_ms, unless a higher pod
--- answers. A pod that has lost its volume replaces its former self.
+-- A pod beyond the base gives up its vote before it stops, so scaling down never costs the
+-- majority. If it was only restarted, it gets its vote back. It is removed when it has been silent
+-- for policy_dead_ms, unless a higher pod answers. A pod that has lost its volume replaces its
+-- former self.
 local default = require "moonclave.policy"
 
 local policy = { admit = default.admit, prefer_leader = default.prefer_leader }
@@ -16,10 +19,13 @@ local function ordinal(server) return tonumber(server.id:match "%-(%d+)$") or -1
 
 local function is_beyond_base(server, view) return ordinal(server) >= view.settings.voters_min end
 
-local function is_silent(server, view) return not server.healthy and server.silent_for >= view.settings.stable_for end
+local function is_silent(server, view)
+  return not server.healthy and server.silent_for >= view.settings.stable_for
+end
 
--- Returns the voter that gives up its vote next. Silent ones go first, because that makes the majority smaller at no
--- cost. There is only one at a time, because the host refuses an answer that takes many votes.
+-- Returns the voter that gives up its vote next. Silent ones go first, because that makes the
+-- majority smaller at no cost. There is only one at a time, because the host refuses an answer that
+-- takes many votes.
 local function to_demote(view)
   local leaving
   for _, server in ipairs(view.voters) do
@@ -31,14 +37,20 @@ local function to_demote(view)
   return leaving
 end
 
-function policy.promote(server, view) return not server.leaving and default.promote(server, view) end
+function policy.promote(server, view)
+  return not server.leaving and default.promote(server, view)
+end
 
-function policy.demote(server, view) return #view.voters > view.settings.voters_min and to_demote(view) == server end
+function policy.demote(server, view)
+  return #view.voters > view.settings.voters_min and to_demote(view) == server
+end
 
 function policy.evict(server, view)
   if server.role ~= "learner" or not is_beyond_base(server, view) then return false end
   for _, other in ipairs(view.servers) do
-    if ordinal(other) >= ordinal(server) and other.silent_for < view.settings.dead_after then return false end
+    if ordinal(other) >= ordinal(server) and other.silent_for < view.settings.dead_after then
+      return false
+    end
   end
   return true
 end

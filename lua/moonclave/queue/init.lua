@@ -1,17 +1,23 @@
 -- A job queue. A job is delayed, ready, taken or dead, until a worker acknowledges it.
-local M = { version = 1, commands = {}, queries = {}, options = {}, sim = "moonclave.queue.sim" }
+local M =
+  { version = 1, commands = {}, queries = {}, options = {}, sim = "moonclave.queue.sim" }
 
 local YEAR_MS = 365 * 24 * 60 * 60 * 1000
 
 -- `ready` and `dead` are sets of ids, so the oldest job comes first.
 function M.init() return { jobs = {}, ready = {}, dead = {}, pushed = 0, done = 0 } end
 
-local function integer(default, min, max) return { type = "integer", default = default, min = min, max = max } end
+local function integer(default, min, max)
+  return { type = "integer", default = default, min = min, max = max }
+end
 local NUMBER = { type = "integer", required = true }
 
 M.arguments = {
   push = {
-    body = "any", delay_ms = integer(0, 0, YEAR_MS), attempts = integer(3, 1, 20), retry_ms = integer(1000, 0, 3600000),
+    body = "any",
+    delay_ms = integer(0, 0, YEAR_MS),
+    attempts = integer(3, 1, 20),
+    retry_ms = integer(1000, 0, 3600000),
   },
   take = { timeout_ms = integer(30000, 1, YEAR_MS) },
   ack = { id = NUMBER, attempt = NUMBER },
@@ -32,7 +38,9 @@ end
 -- The pause doubles with each failed attempt. After the last one the job is a dead letter.
 local function retry(state, id, job, reason, ctx)
   job.reason = reason
-  if job.attempt < job.attempts then return enqueue(state, id, job, job.retry_ms << (job.attempt - 1), ctx) end
+  if job.attempt < job.attempts then
+    return enqueue(state, id, job, job.retry_ms << (job.attempt - 1), ctx)
+  end
   job.status, job.timer, state.dead[id] = "dead", nil, true
 end
 
@@ -47,19 +55,22 @@ local function finish(state, command, ctx)
 end
 
 local function take_dead(state, id)
-  if not state.dead[id] then error { code = "not_found", message = "there is no such dead letter" } end
+  if not state.dead[id] then
+    error { code = "not_found", message = "there is no such dead letter" }
+  end
   state.dead[id] = nil
 end
 
 -- Adds a job, and returns its id.
 function M.commands.push(state, command, ctx)
-  local id, job = state.pushed + 1, {
-    body = command.body,
-    status = "new",
-    attempt = 0,
-    attempts = command.attempts,
-    retry_ms = command.retry_ms,
-  }
+  local id, job =
+    state.pushed + 1, {
+      body = command.body,
+      status = "new",
+      attempt = 0,
+      attempts = command.attempts,
+      retry_ms = command.retry_ms,
+    }
   enqueue(state, id, job, command.delay_ms, ctx)
   state.jobs[id], state.pushed = job, id
   return id
@@ -71,7 +82,8 @@ function M.commands.take(state, command, ctx)
   if not id then return nil end
   local job = state.jobs[id]
   state.ready[id] = nil
-  job.status, job.attempt, job.timer = "taken", job.attempt + 1, ctx.after(command.timeout_ms, "wake", id)
+  job.status, job.attempt, job.timer =
+    "taken", job.attempt + 1, ctx.after(command.timeout_ms, "wake", id)
   return { id = id, attempt = job.attempt, body = job.body }
 end
 
@@ -115,7 +127,12 @@ end
 
 -- Workers follow this query live, and take jobs while `ready` is above 0.
 function M.queries.counts(state)
-  return { pushed = state.pushed, ready = count(state.ready), dead = count(state.dead), done = state.done }
+  return {
+    pushed = state.pushed,
+    ready = count(state.ready),
+    dead = count(state.dead),
+    done = state.done,
+  }
 end
 
 -- The first 100 dead letters after an id.

@@ -2,17 +2,26 @@
 local INVARIANTS = {
   accounted = function(state)
     local jobs = 0
-    for _ in pairs(state.jobs) do jobs = jobs + 1 end
-    return state.pushed == state.done + jobs, ("%d pushed, %d done, %d left"):format(state.pushed, state.done, jobs)
+    for _ in pairs(state.jobs) do
+      jobs = jobs + 1
+    end
+    return state.pushed == state.done + jobs,
+      ("%d pushed, %d done, %d left"):format(state.pushed, state.done, jobs)
   end,
   one_place = function(state)
     for id, job in pairs(state.jobs) do
-      local places = (state.ready[id] and 1 or 0) + (state.dead[id] and 1 or 0) + (job.timer and 1 or 0)
-      if places ~= 1 then return false, ("the %s job %d is in %d places"):format(job.status, id, places) end
+      local places = (state.ready[id] and 1 or 0)
+        + (state.dead[id] and 1 or 0)
+        + (job.timer and 1 or 0)
+      if places ~= 1 then
+        return false, ("the %s job %d is in %d places"):format(job.status, id, places)
+      end
     end
     for _, set in ipairs { state.ready, state.dead } do
       for id in pairs(set) do
-        if not state.jobs[id] then return false, ("job %d is done, but still listed"):format(id) end
+        if not state.jobs[id] then
+          return false, ("job %d is done, but still listed"):format(id)
+        end
       end
     end
     return true
@@ -32,7 +41,12 @@ return function()
   return {
     commands = {
       push = function(random)
-        return { body = random:unique(), delay_ms = random:choice { 0, 0, 200 }, attempts = random(3), retry_ms = 20 }
+        return {
+          body = random:unique(),
+          delay_ms = random:choice { 0, 0, 200 },
+          attempts = random(3),
+          retry_ms = 20,
+        }
       end,
       take = function(random) return { timeout_ms = random(500) } end,
       ack = report,
@@ -41,7 +55,16 @@ return function()
       discard = dead_letter,
     },
     queries = { counts = function() return {} end, dead = function() return {} end },
-    weights = { push = 2, take = 5, ack = 5, fail = 2, revive = 2, discard = 1, counts = 1, dead = 1 },
+    weights = {
+      push = 2,
+      take = 5,
+      ack = 5,
+      fail = 2,
+      revive = 2,
+      discard = 1,
+      counts = 1,
+      dead = 1,
+    },
     answered = function(operation)
       if operation.name == "take" then taken[#taken + 1] = operation.result end
       if operation.name == "dead" then dead = operation.result or dead end

@@ -1,12 +1,14 @@
--- Runs commands of the app, or calls webhooks, by cron lines in UTC. The option `commands` lists the commands that a
--- schedule may run. With the option `webhooks`, a schedule may have a URL, which the task in api.lua calls.
+-- Runs commands of the app, or calls webhooks, by cron lines in UTC. The option `commands` lists
+-- the commands that a schedule may run. With the option `webhooks`, a schedule may have a URL,
+-- which the task in api.lua calls.
 local next_time = require "moonclave.scheduler.cron"
 
 local commands, queries = {}, {}
 
 local ATTEMPTS = 5
 
--- A webhook has at most one call in progress. `due` has the names of those whose call can be made now, oldest first.
+-- A webhook has at most one call in progress. `due` has the names of those whose call can be made
+-- now, oldest first.
 local function init() return { schedules = {}, due = {} } end
 
 local TEXT = { type = "string", required = true }
@@ -45,31 +47,51 @@ function commands.remove(state, command, ctx)
   return true
 end
 
--- Adds or replaces a schedule, which has either a command with its arguments, or a url. Returns the time of its next
--- call. If the cron line stays the same, so does that time.
+-- Adds or replaces a schedule, which has either a command with its arguments, or a url. Returns the
+-- time of its next call. If the cron line stays the same, so does that time.
 function commands.set(state, command, ctx)
-  if (command.url == nil) == (command.command == nil) then refuse "a schedule has either a command or a url" end
-  if command.command and not is_allowed(ctx.options, command.command) then
-    refuse(("no schedule may run %s: list it in the scheduler's option `commands`"):format(command.command))
+  if (command.url == nil) == (command.command == nil) then
+    refuse "a schedule has either a command or a url"
   end
-  if command.url and not ctx.options.webhooks then refuse "a url needs the scheduler's option `webhooks`" end
-  if command.url and not command.url:find "^https?://" then refuse "the url must begin with http:// or https://" end
-  if command.url and command.arguments ~= nil then refuse "only a command has arguments, a url has none" end
+  if command.command and not is_allowed(ctx.options, command.command) then
+    refuse(
+      ("no schedule may run %s: list it in the scheduler's option `commands`"):format(
+        command.command
+      )
+    )
+  end
+  if command.url and not ctx.options.webhooks then
+    refuse "a url needs the scheduler's option `webhooks`"
+  end
+  if command.url and not command.url:find "^https?://" then
+    refuse "the url must begin with http:// or https://"
+  end
+  if command.url and command.arguments ~= nil then
+    refuse "only a command has arguments, a url has none"
+  end
   local schedule = state.schedules[command.name]
-  if not schedule or schedule.cron ~= command.cron or (schedule.url == nil) ~= (command.url == nil) then
+  if
+    not schedule
+    or schedule.cron ~= command.cron
+    or (schedule.url == nil) ~= (command.url == nil)
+  then
     commands.remove(state, command, ctx)
     schedule = { cron = command.cron, calls = 0 }
     plan(command.name, schedule, ctx)
     state.schedules[command.name] = schedule
   end
-  schedule.url, schedule.command, schedule.arguments = command.url, command.command, command.arguments
+  schedule.url, schedule.command, schedule.arguments =
+    command.url, command.command, command.arguments
   return schedule.time
 end
 
--- A schedule's timer. Its command gets a second timer, so that the schedule goes on if the command exceeds a limit.
+-- A schedule's timer. Its command gets a second timer, so that the schedule goes on if the command
+-- exceeds a limit.
 function commands.wake(state, command, ctx)
   local schedule = ctx.timer and state.schedules[command.name]
-  if not schedule or schedule.timer ~= ctx.timer then refuse "only the timer of a schedule calls this command" end
+  if not schedule or schedule.timer ~= ctx.timer then
+    refuse "only the timer of a schedule calls this command"
+  end
   if schedule.url then
     schedule.timer, state.due[key(schedule.time, command.name)] = nil, command.name
   else
@@ -89,8 +111,8 @@ function commands.run(state, command, ctx)
   if err then log(("the schedule %s has failed: %s"):format(command.name, schedule.failure)) end
 end
 
--- The task reports the call of a webhook. A failed one is tried again after 1, 2, 4 and 8 seconds. Returns false if the
--- call is no longer due.
+-- The task reports the call of a webhook. A failed one is tried again after 1, 2, 4 and 8 seconds.
+-- Returns false if the call is no longer due.
 function commands.called(state, command, ctx)
   local due_key = key(command.time, command.name)
   local schedule = state.due[due_key] and state.schedules[command.name]
@@ -121,24 +143,47 @@ function queries.schedules(state) return state.schedules end
 local function on_deploy(state, ctx)
   for _, command in ipairs(ctx.options.commands or {}) do
     if ctx.has(command) ~= "command" then
-      return nil, ("the option `commands` of %s names %s, which is not a command"):format(ctx.name, command)
+      return nil,
+        ("the option `commands` of %s names %s, which is not a command"):format(
+          ctx.name,
+          command
+        )
     end
   end
   for name, schedule in pairs(state.schedules) do
-    if not (schedule.url and ctx.options.webhooks or is_allowed(ctx.options, schedule.command)) then
-      return nil, ("the options of %s no longer allow the schedule %s: remove it first"):format(ctx.name, name)
+    if
+      not (schedule.url and ctx.options.webhooks or is_allowed(ctx.options, schedule.command))
+    then
+      return nil,
+        ("the options of %s no longer allow the schedule %s: remove it first"):format(
+          ctx.name,
+          name
+        )
     end
   end
 end
 
 return function(name, options)
-  if options.commands ~= nil and type(options.commands) ~= "table" or not (options.commands or options.webhooks) then
-    error(('the module %s needs the option commands = { "NAME" }, or webhooks = true'):format(name), 3)
+  if
+    options.commands ~= nil and type(options.commands) ~= "table"
+    or not (options.commands or options.webhooks)
+  then
+    error(
+      ('the module %s needs the option commands = { "NAME" }, or webhooks = true'):format(name),
+      3
+    )
   end
   return {
-    version = 1, init = init, on_deploy = on_deploy, commands = commands, queries = queries, arguments = ARGUMENTS,
-    options = { "commands", "webhooks" }, sim = "moonclave.scheduler.sim",
+    version = 1,
+    init = init,
+    on_deploy = on_deploy,
+    commands = commands,
+    queries = queries,
+    arguments = ARGUMENTS,
+    options = { "commands", "webhooks" },
+    sim = "moonclave.scheduler.sim",
     api = options.webhooks and "moonclave.scheduler.api" or nil,
-    access = options.webhooks and { called = "internal", run = "internal", wake = "internal" } or nil,
+    access = options.webhooks and { called = "internal", run = "internal", wake = "internal" }
+      or nil,
   }
 end

@@ -1,8 +1,8 @@
--- An app for the simulator: its bundle, the names it serves, and its sim.lua, which defines what clients ask, a model
--- that judges the answers, and invariants of the state.
+-- An app for the simulator: its bundle, the names it serves, and its sim.lua, which defines what
+-- clients ask, a model that judges the answers, and invariants of the state.
 --
--- sim.lua is loaded again for each run, so that its variables start fresh. It is ordinary Lua with all libraries, and
--- `require` finds files in its folder, and the rocks in lua_modules.
+-- sim.lua is loaded again for each run, so that its variables start fresh. It is ordinary Lua with
+-- all libraries, and `require` finds files in its folder, and the rocks in lua_modules.
 local fields = require "moonclave.sim.fields"
 local fsm = require "moonclave.fsm"
 local model_checker = require "moonclave.linearizable.model"
@@ -12,21 +12,28 @@ local names = require "moonclave.sim.names"
 local M = {}
 
 -- sim.lua also has the range, count, at, rank, key and unkey of fsm.lua.
-local GLOBALS = setmetatable({}, { __newindex = _G, __index = function(_, name)
-  if _G[name] == nil then return fsm.ranges[name] end
-  return _G[name]
-end })
+local GLOBALS = setmetatable({}, {
+  __newindex = _G,
+  __index = function(_, name)
+    if _G[name] == nil then return fsm.ranges[name] end
+    return _G[name]
+  end,
+})
 
 ---What sim.lua returns. All fields are optional.
 ---@class moonclave.sim.scenario
----@field commands? table<string, fun(random: moonclave.sim.random): any>  name -> returns random arguments
+---@field commands? table<string, fun(random: moonclave.sim.random): any> name -> returns random
+---  arguments
 ---@field queries? table<string, fun(random: moonclave.sim.random): any>
----@field user? fun(random: moonclave.sim.random): table?  returns the ctx.user of a request, or nil; default: made up
+---@field user? fun(random: moonclave.sim.random): table? returns the ctx.user of a request, or nil;
+---  default: made up
 ---@field weights? table<string, number>  how often each is asked; default 1
----@field answered? fun(operation: moonclave.model.operation)  sees each outcome, so that later requests can use it
+---@field answered? fun(operation: moonclave.model.operation) sees each outcome, so that later
+---  requests can use it
 ---@field model? moonclave.model
 ---@field invariants? table<string, fun(state: table): boolean, string?>  must hold on every node
----@field modules? table<string, true|table>  the modules whose own requests clients also send, with their settings
+---@field modules? table<string, true|table> the modules whose own requests clients also send, with
+---  their settings
 ---@field settings? moonclave.sim.scenario_settings
 
 ---@class moonclave.sim.scenario_settings
@@ -42,18 +49,36 @@ end })
 ---@field path string
 ---@field bundle string
 ---@field names { commands: string[], queries: string[], types: table<string, table<string, string>> }
----@field users? fun(random: moonclave.sim.random): table  makes up users; nil: the app does not read ctx.user
+---@field users? fun(random: moonclave.sim.random): table makes up users; nil: the app does not read
+---  ctx.user
 ---@field scenario_path? string  the path of sim.lua; nil: there is none
 ---@field next_path? string     the path of the next version, to deploy during the run
 ---@field next_bundle? string
 local app = {}
 app.__index = app
 
-local APP_PATH = "@/?.lua;@/?/init.lua;@/lua_modules/share/lua/5.4/?.lua;@/lua_modules/share/lua/5.4/?/init.lua;"
-local SETTINGS = { nodes = "integer", clients = "integer", duration = "number", state_every = "integer",
-  stale = "number", model_steps = "integer", state_bytes_max = "integer" }
-local FIELDS = { commands = "table", queries = "table", weights = "table", model = "table", invariants = "table",
-  settings = "table", answered = "function", user = "function", modules = "table" }
+local APP_PATH =
+  "@/?.lua;@/?/init.lua;@/lua_modules/share/lua/5.4/?.lua;@/lua_modules/share/lua/5.4/?/init.lua;"
+local SETTINGS = {
+  nodes = "integer",
+  clients = "integer",
+  duration = "number",
+  state_every = "integer",
+  stale = "number",
+  model_steps = "integer",
+  state_bytes_max = "integer",
+}
+local FIELDS = {
+  commands = "table",
+  queries = "table",
+  weights = "table",
+  model = "table",
+  invariants = "table",
+  settings = "table",
+  answered = "function",
+  user = "function",
+  modules = "table",
+}
 
 local function exists(path)
   local file = io.open(path, "rb")
@@ -75,7 +100,11 @@ end
 -- The names that the app serves; or nil, and what is wrong with it. Loads the app as a node does.
 local function served_by(bundle, config)
   local machine = fsm.new()
-  local code, why = machine:load(bundle, next(config or {}) and config or fsm.object {}, { index = 1, term = 1 })
+  local code, why = machine:load(
+    bundle,
+    next(config or {}) and config or fsm.object {},
+    { index = 1, term = 1 }
+  )
   if code ~= "ok" then return nil, why end
   local served = machine:names()
   served.types = machine:types()
@@ -92,8 +121,10 @@ function M.load(path, config)
   if not bundle then return nil, problem end
   local served, why = served_by(bundle, config)
   if not served then return nil, path .. ": " .. why end
-  local self = setmetatable({ path = path, bundle = bundle, names = served, users = fields.users(fsm.files(bundle)) },
-    app)
+  local self = setmetatable(
+    { path = path, bundle = bundle, names = served, users = fields.users(fsm.files(bundle)) },
+    app
+  )
   self.scenario_path = scenario_path(path)
   if self.scenario_path then
     local file = assert(io.open(self.scenario_path, "rb"))
@@ -105,14 +136,23 @@ function M.load(path, config)
   end
   local fine, scenario = pcall(self.scenario, self)
   if not fine then return nil, scenario end
-  if #scenario.list == 0 then return nil, path .. ": the app has no commands and no queries to call" end
+  if #scenario.list == 0 then
+    return nil, path .. ": the app has no commands and no queries to call"
+  end
   return self
 end
 
 local function check_known(where, t, known)
   for name in pairs(t) do
     if not known[name] then
-      error(("%s has no field %s%s"):format(where, tostring(name), names.hint(name, names.of(known))), 0)
+      error(
+        ("%s has no field %s%s"):format(
+          where,
+          tostring(name),
+          names.hint(name, names.of(known))
+        ),
+        0
+      )
     end
   end
 end
@@ -124,7 +164,9 @@ end
 
 local function check_functions(where, t)
   for name, value in pairs(t) do
-    if type(name) ~= "string" then error(("%s: names must be strings, not %s"):format(where, tostring(name)), 0) end
+    if type(name) ~= "string" then
+      error(("%s: names must be strings, not %s"):format(where, tostring(name)), 0)
+    end
     check_type(("%s.%s"):format(where, name), value, "function")
   end
 end
@@ -133,21 +175,37 @@ end
 local function check_served(where, t, served)
   check_functions(where, t)
   local known = {}
-  for _, name in ipairs(served) do known[name] = true end
+  for _, name in ipairs(served) do
+    known[name] = true
+  end
   for name in pairs(t) do
-    if not known[name] then error(("%s.%s: the app has none of that name%s"):format(where, name,
-      names.hint(name, served)), 0) end
+    if not known[name] then
+      error(
+        ("%s.%s: the app has none of that name%s"):format(where, name, names.hint(name, served)),
+        0
+      )
+    end
   end
 end
 
 local function check_weights(where, weights, served)
   local known, all = {}, {}
   for _, list in ipairs { served.commands, served.queries } do
-    for _, name in ipairs(list) do known[name], all[#all + 1] = true, name end
+    for _, name in ipairs(list) do
+      known[name], all[#all + 1] = true, name
+    end
   end
   for name, weight in pairs(weights) do
-    if not known[name] then error(("%s.weights.%s: the app has none of that name%s"):format(where, tostring(name),
-      names.hint(name, all)), 0) end
+    if not known[name] then
+      error(
+        ("%s.weights.%s: the app has none of that name%s"):format(
+          where,
+          tostring(name),
+          names.hint(name, all)
+        ),
+        0
+      )
+    end
     check_type(where .. ".weights." .. name, weight, "number")
     if weight < 0 then error(("%s.weights.%s: must not be negative"):format(where, name), 0) end
   end
@@ -155,14 +213,20 @@ end
 
 local function check_settings(where, settings)
   check_known(where .. ": settings", settings, SETTINGS)
-  for name, value in pairs(settings) do check_type(("%s: settings.%s"):format(where, name), value, SETTINGS[name]) end
+  for name, value in pairs(settings) do
+    check_type(("%s: settings.%s"):format(where, name), value, SETTINGS[name])
+  end
   local nodes, stale = settings.nodes or 3, settings.stale or 0
   if nodes < 1 or nodes > 7 then error(where .. ": settings.nodes: 1 to 7", 0) end
   local clients = settings.clients or 1
   if clients < 1 or clients > 28 then error(where .. ": settings.clients: 1 to 28", 0) end
   if stale < 0 or stale > 1 then error(where .. ": settings.stale: a share, 0 to 1", 0) end
-  if (settings.duration or 1) <= 0 then error(where .. ": settings.duration: seconds, more than 0", 0) end
-  if (settings.state_every or 1) < 1 then error(where .. ": settings.state_every: at least 1", 0) end
+  if (settings.duration or 1) <= 0 then
+    error(where .. ": settings.duration: seconds, more than 0", 0)
+  end
+  if (settings.state_every or 1) < 1 then
+    error(where .. ": settings.state_every: at least 1", 0)
+  end
 end
 
 local function check(where, scenario, served)
@@ -170,7 +234,9 @@ local function check(where, scenario, served)
     error(("%s: it must return a table, it returned %s"):format(where, type(scenario)), 0)
   end
   check_known(where, scenario, FIELDS)
-  for name, value in pairs(scenario) do check_type(where .. ": " .. name, value, FIELDS[name]) end
+  for name, value in pairs(scenario) do
+    check_type(where .. ": " .. name, value, FIELDS[name])
+  end
   check_served(where .. ": commands", scenario.commands or {}, served.commands)
   check_served(where .. ": queries", scenario.queries or {}, served.queries)
   check_weights(where, scenario.weights or {}, served)
@@ -180,14 +246,19 @@ local function check(where, scenario, served)
   if objection then error(where .. ": " .. objection, 0) end
 end
 
--- Runs the function `body`, which is from the file `where`. Meanwhile `require` looks in the app's folder first.
+-- Runs the function `body`, which is from the file `where`. Meanwhile `require` looks in the app's
+-- folder first.
 local function run_beside(self, where, body, ...)
   local folder = (self.scenario_path or self.path .. "/"):match "^(.*)/[^/]*$" or "."
   local path = package.path
   package.path = APP_PATH:gsub("@", { ["@"] = folder }) .. path
-  local fine, result = xpcall(body, function(why)
-    return type(why) == "string" and why or where .. ": it raised " .. tostring(why)
-  end, ...)
+  local fine, result = xpcall(
+    body,
+    function(why)
+      return type(why) == "string" and why or where .. ": it raised " .. tostring(why)
+    end,
+    ...
+  )
   package.path = path
   if not fine then error(result, 0) end
   return result
@@ -211,7 +282,9 @@ local function list_of(self, scenario, guesses)
         draw = fields.generator(guessed[key][name], self.names.types[name])
       end
       local weight = (scenario.weights or {})[name] or 1
-      if draw and weight > 0 then list[#list + 1] = { kind = kind, name = name, draw = draw, weight = weight } end
+      if draw and weight > 0 then
+        list[#list + 1] = { kind = kind, name = name, draw = draw, weight = weight }
+      end
     end
   end
   table.sort(list, function(a, b)
@@ -221,8 +294,8 @@ local function list_of(self, scenario, guesses)
   return list
 end
 
----Sets the app's next version, which each run deploys at some moment. It must serve the same requests. nil, text: what
----is wrong with it; only the runs can tell whether its migrate works.
+---Sets the app's next version, which each run deploys at some moment. It must serve the same
+---requests. nil, text: what is wrong with it; only the runs can tell whether its migrate works.
 ---@param path string
 ---@return moonclave.sim.app? self
 ---@return string? problem
@@ -231,7 +304,9 @@ function app:followed_by(path)
   if not bundle then return nil, problem end
   local served, why = served_by(bundle)
   if not served then return nil, path .. ": " .. why end
-  if bundle == self.bundle then return nil, path .. ": this is the same app: there is nothing to deploy" end
+  if bundle == self.bundle then
+    return nil, path .. ": this is the same app: there is nothing to deploy"
+  end
   self.next_path, self.next_bundle = path, bundle
   return self
 end
@@ -242,11 +317,32 @@ function app:scenario()
   local scenario = self.chunk and run_chunk(self) or {}
   scenario.settings = scenario.settings or {}
   scenario.user = scenario.user or self.users
-  local given, used = scenario.commands or scenario.queries, self.names.modules and self.names.modules.list or {}
-  run_beside(self, self.path, modules.add, scenario, used, not given, used[1] and fsm.files(self.bundle))
-  check(self.scenario_path or self.path, { commands = scenario.commands, queries = scenario.queries,
-    weights = scenario.weights, invariants = scenario.invariants }, self.names)
-  scenario.list = list_of(self, scenario, not given and function(name) return not modules.hides(used, name) end)
+  local given, used =
+    scenario.commands or scenario.queries, self.names.modules and self.names.modules.list or {}
+  run_beside(
+    self,
+    self.path,
+    modules.add,
+    scenario,
+    used,
+    not given,
+    used[1] and fsm.files(self.bundle)
+  )
+  check(
+    self.scenario_path or self.path,
+    {
+      commands = scenario.commands,
+      queries = scenario.queries,
+      weights = scenario.weights,
+      invariants = scenario.invariants,
+    },
+    self.names
+  )
+  scenario.list = list_of(
+    self,
+    scenario,
+    not given and function(name) return not modules.hides(used, name) end
+  )
   return scenario
 end
 

@@ -1,8 +1,10 @@
--- The test kit: a cluster that a spec drives by hand, on virtual time. Faults happen only when the spec asks for them.
--- The simulator's invariants are checked all the time: if one fails, the current call raises an error.
+-- The test kit: a cluster that a spec drives by hand, on virtual time. Faults happen only when the
+-- spec asks for them. The simulator's invariants are checked all the time: if one fails, the
+-- current call raises an error.
 --
--- Time passes only in calls that wait: propose, query, request, wait, run, settle. The same calls with the same seed
--- give the same run. Each node runs api.lua, with its handlers and tasks (front.lua).
+-- Time passes only in calls that wait: propose, query, request, wait, run, settle. The same calls
+-- with the same seed give the same run. Each node runs api.lua, with its handlers and tasks
+-- (front.lua).
 local apps = require "moonclave.sim.app"
 local core = require "moonclave.simcore"
 local errors = require "moonclave.client.errors"
@@ -13,7 +15,7 @@ local names = require "moonclave.sim.names"
 
 local M = {}
 
-local STEP_US = 500               -- how often to check for an answer, in virtual time
+local STEP_US = 500 -- how often to check for an answer, in virtual time
 local PATIENCE_US = 600 * 1000000 -- after this virtual time without an answer something hangs
 
 ---@class moonclave.sim.cluster
@@ -28,8 +30,9 @@ cluster.__index = cluster
 ---@field disk? "model"|"sqlite"
 ---@field model? moonclave.model  default: the one of the app's sim.lua
 ---@field settle? boolean   false: do not wait for a leader
----@field http? fun(call: moonclave.sim.call): moonclave.sim.answer?  answers the app's calls of moonclave.http
----@field secret? boolean   true: the cluster has a secret, so requests need tokens, as in production
+---@field http? fun(call: moonclave.sim.call): moonclave.sim.answer? answers the app's calls of
+---  moonclave.http
+---@field secret? boolean true: the cluster has a secret, so requests need tokens, as in production
 ---@field secrets? table<string, string>  the values of api.secrets; default: a stand-in for each
 ---@field api? boolean      false: api.lua is not loaded, so no task runs, and `request` raises
 
@@ -39,8 +42,19 @@ cluster.__index = cluster
 ---@field node string
 ---@field done boolean
 
-local OPTIONS = { app = "string", nodes = "number", seed = "number", disk = "string", model = "table",
-  settle = "boolean", http = "function", secret = "boolean", secrets = "table", api = "boolean", config = "table" }
+local OPTIONS = {
+  app = "string",
+  nodes = "number",
+  seed = "number",
+  disk = "string",
+  model = "table",
+  settle = "boolean",
+  http = "function",
+  secret = "boolean",
+  secrets = "table",
+  api = "boolean",
+  config = "table",
+}
 
 local function new_error(fields, outcome)
   if type(fields) ~= "table" then fields = { code = tostring(fields) } end
@@ -49,30 +63,46 @@ local function new_error(fields, outcome)
 end
 
 local function check_options(options)
-  if type(options) ~= "table" then error("sim.cluster takes a table: sim.cluster { app = \"examples/kv\" }", 3) end
+  if type(options) ~= "table" then
+    error('sim.cluster takes a table: sim.cluster { app = "examples/kv" }', 3)
+  end
   names.check("sim.cluster", options, names.of(OPTIONS), 3)
   for name, value in pairs(options) do
     if type(value) ~= OPTIONS[name] then
-      error(("sim.cluster: %s must be a %s, not a %s"):format(name, OPTIONS[name], type(value)), 3)
+      error(
+        ("sim.cluster: %s must be a %s, not a %s"):format(name, OPTIONS[name], type(value)),
+        3
+      )
     end
   end
-  if not options.app then error("sim.cluster needs an app: a folder with an fsm.lua, or a .lua file", 3) end
+  if not options.app then
+    error("sim.cluster needs an app: a folder with an fsm.lua, or a .lua file", 3)
+  end
 end
 
 local function ended(self, reported)
   local op = self.operations[reported.number]
-  if not op then -- a command of a handler, a task or an HTTP client, at the moment when it takes effect
-    op = { kind = "command", name = reported.name, arguments = reported.arguments, user = reported.user,
-      client = "api", invoked = reported.returned_us / 1e6 }
+  if not op then
+    -- a command of a handler, a task or an HTTP client, at the moment when it takes effect
+    op = {
+      kind = "command",
+      name = reported.name,
+      arguments = reported.arguments,
+      user = reported.user,
+      client = "api",
+      invoked = reported.returned_us / 1e6,
+    }
     self.served[#self.served + 1] = op
   end
   op.done = true
-  op.outcome, op.returned, op.result = reported.outcome, reported.returned_us / 1e6, reported.result
+  op.outcome, op.returned, op.result =
+    reported.outcome, reported.returned_us / 1e6, reported.result
   op.index, op.time = reported.index or op.index, reported.time or op.time
   if reported.error ~= nil then op.error = new_error(reported.error) end
 end
 
----Starts a cluster with all nodes, and waits for a leader unless options.settle is false. Raises if the app is wrong.
+---Starts a cluster with all nodes, and waits for a leader unless options.settle is false. Raises if
+---the app is wrong.
 ---@param options moonclave.sim.cluster_options
 ---@return moonclave.sim.cluster
 function M.new(options)
@@ -80,9 +110,13 @@ function M.new(options)
   local app, problem = apps.load(options.app, options.config)
   if not app then error(problem, 2) end
   local nodes = options.nodes or 3
-  if math.type(nodes) ~= "integer" or nodes < 1 or nodes > 7 then error("sim.cluster: nodes: 1 to 7", 2) end
-  local self = setmetatable({ operations = {}, served = {}, seed = options.seed or 1, names = {}, numbers = {} },
-    cluster)
+  if math.type(nodes) ~= "integer" or nodes < 1 or nodes > 7 then
+    error("sim.cluster: nodes: 1 to 7", 2)
+  end
+  local self = setmetatable(
+    { operations = {}, served = {}, seed = options.seed or 1, names = {}, numbers = {} },
+    cluster
+  )
   self.model = options.model or app:scenario().model
   for i = 1, nodes do
     self.names[i] = "n" .. i
@@ -91,8 +125,13 @@ function M.new(options)
   local front = options.api ~= false and fronts.new(self, options) or nil
   self.front = front
   self.box = core.new {
-    front = front and function(...) return front:take(...) end, secret_file = front and front.secret_file,
-    manual = true, bundle = app.bundle, nodes = nodes, seed = self.seed, disk = options.disk,
+    front = front and function(...) return front:take(...) end,
+    secret_file = front and front.secret_file,
+    manual = true,
+    bundle = app.bundle,
+    nodes = nodes,
+    seed = self.seed,
+    disk = options.disk,
     config = next(options.config or {}) and core.pack(options.config),
     ended = function(reported) ended(self, reported) end,
     applied = function(number, index, time)
@@ -109,8 +148,15 @@ local function check_violation(self)
   if self.front then self.front:raise() end
   if not self.box:violated() then return end
   local result = self.box:so_far()
-  error(("seed %d: %s does not hold at %.6f s\n  %s"):format(self.seed, result.violation.invariant,
-    result.violation.time_us / 1e6, result.violation.detail), 0)
+  error(
+    ("seed %d: %s does not hold at %.6f s\n  %s"):format(
+      self.seed,
+      result.violation.invariant,
+      result.violation.time_us / 1e6,
+      result.violation.detail
+    ),
+    0
+  )
 end
 
 local function open_box(self) return self.box or error("the cluster is closed", 3) end
@@ -126,8 +172,16 @@ local function until_true(self, so, what, max_us)
   local box = open_box(self)
   local deadline = box:now() + (max_us or PATIENCE_US)
   while not so() do
-    if box:now() >= deadline then error(("seed %d: %s within %.0f virtual seconds"):format(self.seed, what,
-      (max_us or PATIENCE_US) / 1e6), 3) end
+    if box:now() >= deadline then
+      error(
+        ("seed %d: %s within %.0f virtual seconds"):format(
+          self.seed,
+          what,
+          (max_us or PATIENCE_US) / 1e6
+        ),
+        3
+      )
+    end
     advance(self, STEP_US)
   end
 end
@@ -144,8 +198,8 @@ function cluster:run(seconds)
   advance(self, math.floor(seconds * 1e6))
 end
 
----Waits until there is a leader with the app, all running nodes have applied everything, and no command or query is
----pending. Raises if that takes longer than `max` virtual seconds (60).
+---Waits until there is a leader with the app, all running nodes have applied everything, and no
+---command or query is pending. Raises if that takes longer than `max` virtual seconds (60).
 ---@param max? number
 function cluster:settle(max)
   local function settled()
@@ -162,7 +216,13 @@ local function node_number(self, name)
   open_box(self)
   local number = self.numbers[name]
   if not number then
-    error(("there is no node %s: there are %s"):format(tostring(name), table.concat(self.names, ", ")), 3)
+    error(
+      ("there is no node %s: there are %s"):format(
+        tostring(name),
+        table.concat(self.names, ", ")
+      ),
+      3
+    )
   end
   return number
 end
@@ -178,18 +238,29 @@ end
 
 local function start(self, kind, name, arguments, options)
   open_box(self)
-  names.check("a " .. kind, options, { "client", "node", "timeout", "user", kind == "query" and "consistency" or nil },
-    3)
+  names.check(
+    "a " .. kind,
+    options,
+    { "client", "node", "timeout", "user", kind == "query" and "consistency" or nil },
+    3
+  )
   options = options or {}
   local node = options.node and node_number(self, options.node) or any_node(self)
   local timeout_ms = options.timeout and math.max(1, math.floor(options.timeout * 1000)) or 5000
   if arguments == nil then arguments = {} end
   local op = {
-    kind = kind, name = name, arguments = core.unpack(core.pack(arguments)), node = node and self.names[node + 1],
-    client = options.client or 1, invoked = self:now(), done = false, consistency = options.consistency,
+    kind = kind,
+    name = name,
+    arguments = core.unpack(core.pack(arguments)),
+    node = node and self.names[node + 1],
+    client = options.client or 1,
+    invoked = self:now(),
+    done = false,
+    consistency = options.consistency,
     user = options.user and core.unpack(core.pack(options.user)),
   }
-  local number = node and self.box:ask(node, kind, name, arguments, options.consistency, timeout_ms, options.user)
+  local number = node
+    and self.box:ask(node, kind, name, arguments, options.consistency, timeout_ms, options.user)
   if number then
     op.number = number
     self.operations[number] = op
@@ -206,16 +277,20 @@ end
 ---@param arguments? any
 ---@param options? { node?: string, timeout?: number, client?: any, user?: table }
 ---@return moonclave.sim.operation
-function cluster:start_propose(name, arguments, options) return start(self, "command", name, arguments, options) end
+function cluster:start_propose(name, arguments, options)
+  return start(self, "command", name, arguments, options)
+end
 
 ---@param name string
 ---@param arguments? any
 ---@param options? { node?: string, timeout?: number, client?: any, user?: table, consistency?: string }
 ---@return moonclave.sim.operation
-function cluster:start_query(name, arguments, options) return start(self, "query", name, arguments, options) end
+function cluster:start_query(name, arguments, options)
+  return start(self, "query", name, arguments, options)
+end
 
----Waits until the operation is done. Returns the same as the real client: the result; or nil, err. After start_request
----it returns the same as `request`.
+---Waits until the operation is done. Returns the same as the real client: the result; or nil, err.
+---After start_request it returns the same as `request`.
 ---@param op moonclave.sim.operation|moonclave.sim.exchange
 ---@return any result
 ---@return moonclave.error? err
@@ -227,15 +302,22 @@ function cluster:wait(op)
   if op.response then return op.response end
   if op.error == nil and op.outcome ~= "unknown" then return op.result end
   local fields = {}
-  for key, value in pairs(op.error or
-    { code = "timeout", message = op.node .. " went down: it may or may not have been done" }) do
+  for key, value in
+    pairs(
+      op.error
+        or {
+          code = "timeout",
+          message = op.node .. " went down: it may or may not have been done",
+        }
+    )
+  do
     fields[key] = value
   end
   return nil, new_error(fields, op.outcome)
 end
 
----Sends a command and waits for its result. Without options.node the leader is asked, or any running node.
----options.user becomes ctx.user, as if api.authenticate had returned it.
+---Sends a command and waits for its result. Without options.node the leader is asked, or any
+---running node. options.user becomes ctx.user, as if api.authenticate had returned it.
 ---@param name string
 ---@param arguments? any
 ---@param options? { node?: string, timeout?: number, client?: any, user?: table }
@@ -261,11 +343,14 @@ end
 ---@return table[]? rows
 ---@return moonclave.error? err
 function cluster:sql(statement, arguments, options)
-  return self:wait(start(self, "query", "$sql", { sql = statement, arguments = arguments }, options))
+  return self:wait(
+    start(self, "query", "$sql", { sql = statement, arguments = arguments }, options)
+  )
 end
 
----Follows a query, as the client's `live` does. Each call of the iterator lets time pass until the result differs from
----the last one. It returns nil after options.timeout (5) virtual seconds without a change.
+---Follows a query, as the client's `live` does. Each call of the iterator lets time pass until the
+---result differs from the last one. It returns nil after options.timeout (5) virtual seconds
+---without a change.
 ---@param name string
 ---@param arguments? any
 ---@param options? { node?: string, timeout?: number, user?: table }
@@ -277,7 +362,11 @@ function cluster:live(name, arguments, options)
     local box = open_box(self)
     local node = options.node and node_number(self, options.node) or any_node(self)
     if node and box:live(node, query, tag or "", math.ceil(seconds * 1000)) then
-      until_true(self, function() return box:live_reply() or not box:up(node) end, name .. " was not answered")
+      until_true(
+        self,
+        function() return box:live_reply() or not box:up(node) end,
+        name .. " was not answered"
+      )
       local reply = box:live_reply()
       if reply then return reply.result, reply.error and new_error(reply.error) end
     end
@@ -300,12 +389,13 @@ end
 
 ---@class moonclave.sim.response
 ---@field status integer
----@field headers table<string, string>  by names in lower case; the values of one name are joined with ", "
+---@field headers table<string, string> by names in lower case; the values of one name are joined
+---  with ", "
 ---@field cookies table<string, string>  the names and values that Set-Cookie sets
 ---@field body string       of a stream: what has arrived until now
 ---@field json fun(self: moonclave.sim.response): any  the body as a value; raises if it is not JSON
----@field next_event fun(self: moonclave.sim.response, seconds?: number): moonclave.sim.event?  of a stream: waits up to
----5 virtual seconds; nil, and "timeout" or "ended", if there is none
+---@field next_event fun(self: moonclave.sim.response, seconds?: number): moonclave.sim.event? of a
+---  stream: waits up to 5 virtual seconds; nil, and "timeout" or "ended", if there is none
 
 ---@alias moonclave.sim.event { event: string?, id: string?, data: string, json: fun(self: table): any }
 ---@alias moonclave.sim.exchange { done: boolean, response: moonclave.sim.response? }
@@ -318,12 +408,14 @@ end
 ---@field headers? table<string, string>
 ---@field body? string
 ---@field json? any         the body, as a value
----@field seconds? number   how long the answer takes, in virtual time; the call may time out meanwhile
+---@field seconds? number how long the answer takes, in virtual time; the call may time out
+---  meanwhile
 ---@field error? string     the call fails with http_failed and this message
 
 local function front_of(self)
   open_box(self)
-  return self.front or error("this cluster runs no api.lua and serves no HTTP: leave out `api = false`", 3)
+  return self.front
+    or error("this cluster runs no api.lua and serves no HTTP: leave out `api = false`", 3)
 end
 
 ---Sends an HTTP request without waiting. Pass the result to `wait`.
@@ -332,18 +424,25 @@ end
 function cluster:start_request(request)
   local front = front_of(self)
   local text, name = fronts.request_text(request)
-  return front:send(request.node and node_number(self, request.node) or any_node(self), text, name)
+  return front:send(
+    request.node and node_number(self, request.node) or any_node(self),
+    text,
+    name
+  )
 end
 
----Sends an HTTP request to a node, and waits for the response. The node serves api.lua's routes, the app's files, and
----the routes under /v1/ for commands, queries and sessions. A route for operators raises an error.
+---Sends an HTTP request to a node, and waits for the response. The node serves api.lua's routes,
+---the app's files, and the routes under /v1/ for commands, queries and sessions. A route for
+---operators raises an error.
 ---@param request moonclave.sim.request
 ---@return moonclave.sim.response? response  nil: the node is down, or went down before it answered
 ---@return moonclave.error? err
 function cluster:request(request)
   local front = front_of(self)
   local text, name = fronts.request_text(request)
-  return self:wait(front:send(request.node and node_number(self, request.node) or any_node(self), text, name))
+  return self:wait(
+    front:send(request.node and node_number(self, request.node) or any_node(self), text, name)
+  )
 end
 
 ---Makes a token, as `moonclave token` does. The cluster needs the option `secret = true`.
@@ -352,20 +451,22 @@ end
 ---@return string
 function cluster:token(role, name) return front_of(self):token(role, name or role) end
 
----The lines that api.lua has logged on all nodes, such as "n1 error: GET /a failed: api.lua:3: ...". They include
----`print`, and the errors of handlers and tasks.
+---The lines that api.lua has logged on all nodes, such as "n1 error: GET /a failed: api.lua:3:
+---...". They include `print`, and the errors of handlers and tasks.
 ---@return string[]
 function cluster:log()
   local lines = front_of(self).lines
   return table.move(lines, 1, #lines, 1, {})
 end
 
----All requests, with the model: for assert.linearizable. Commands that came over HTTP or from api.lua follow the
----others, each at the moment when it took effect. Such queries are left out.
+---All requests, with the model: for assert.linearizable. Commands that came over HTTP or from
+---api.lua follow the others, each at the moment when it took effect. Such queries are left out.
 ---@return moonclave.model.operation[]
 function cluster:history()
   local history = { model = self.model }
-  for i, op in ipairs(self.operations) do history[i] = op end
+  for i, op in ipairs(self.operations) do
+    history[i] = op
+  end
   table.move(self.served, 1, #self.served, #history + 1, history)
   return history
 end
@@ -398,7 +499,9 @@ end
 
 local function length_us(seconds, what, default)
   seconds = seconds or default
-  if type(seconds) ~= "number" or seconds < 0 then error(what .. " takes a node and seconds", 3) end
+  if type(seconds) ~= "number" or seconds < 0 then
+    error(what .. " takes a node and seconds", 3)
+  end
   return math.floor(seconds * 1e6)
 end
 
@@ -412,29 +515,41 @@ end
 ---Drops all messages in one direction.
 ---@param from string
 ---@param to string
-function cluster:cut(from, to) self.box:inject("cut", node_number(self, from), node_number(self, to)) end
+function cluster:cut(from, to)
+  self.box:inject("cut", node_number(self, from), node_number(self, to))
+end
 
----Closes the connection between two nodes and refuses new ones, until `heal`. To each, the other seems to have ended.
+---Closes the connection between two nodes and refuses new ones, until `heal`. To each, the other
+---seems to have ended.
 ---@param a string
 ---@param b string
-function cluster:refuse(a, b) self.box:inject("refuse", node_number(self, a), node_number(self, b)) end
+function cluster:refuse(a, b)
+  self.box:inject("refuse", node_number(self, a), node_number(self, b))
+end
 
 ---Ends a `cut` in one direction.
 ---@param from string
 ---@param to string
-function cluster:mend(from, to) self.box:inject("mend", node_number(self, from), node_number(self, to)) end
+function cluster:mend(from, to)
+  self.box:inject("mend", node_number(self, from), node_number(self, to))
+end
 
----Splits the network into groups of nodes: messages between groups are dropped. Nodes in no group reach all others.
+---Splits the network into groups of nodes: messages between groups are dropped. Nodes in no group
+---reach all others.
 ---@param ... string[]
 function cluster:partition(...)
   local groups = { ... }
-  if #groups < 2 then error('partition takes groups: partition({ "n1" }, { "n2", "n3" })', 2) end
+  if #groups < 2 then
+    error('partition takes groups: partition({ "n1" }, { "n2", "n3" })', 2)
+  end
   for i, group in ipairs(groups) do
     if type(group) ~= "table" then error("partition takes groups of nodes, each a table", 2) end
     for j, other in ipairs(groups) do
       if i ~= j then
         for _, a in ipairs(group) do
-          for _, b in ipairs(other) do self.box:inject("cut", node_number(self, a), node_number(self, b)) end
+          for _, b in ipairs(other) do
+            self.box:inject("cut", node_number(self, a), node_number(self, b))
+          end
         end
       end
     end
@@ -459,20 +574,28 @@ function cluster:heal() open_box(self):inject("heal", 0) end
 ---Drops this share of all messages between nodes.
 ---@param share number  0 to 1
 function cluster:loss(share)
-  if type(share) ~= "number" or share < 0 or share > 1 then error("loss takes a share, 0 to 1", 2) end
+  if type(share) ~= "number" or share < 0 or share > 1 then
+    error("loss takes a share, 0 to 1", 2)
+  end
   open_box(self):inject("loss", 0, math.floor(share * 1000 + 0.5))
 end
 
----Takes a snapshot on a node, and waits for it. The node starts from it after a restart, and sends it to nodes that
----need entries which are not in the log any more.
+---Takes a snapshot on a node, and waits for it. The node starts from it after a restart, and sends
+---it to nodes that need entries which are not in the log any more.
 ---@param node string
 ---@return { index: integer, size: integer }? snapshot  its last index, and its size in bytes
 ---@return moonclave.error? err
 function cluster:snapshot(node)
   local number = node_number(self, node)
   local asked = self.box:admin(number, "")
-  if not asked then return nil, new_error({ code = "unavailable", message = node .. " is down" }, "failed") end
-  until_true(self, function() return self.box:admin_done(asked) end, node .. " did not finish its snapshot")
+  if not asked then
+    return nil, new_error({ code = "unavailable", message = node .. " is down" }, "failed")
+  end
+  until_true(
+    self,
+    function() return self.box:admin_done(asked) end,
+    node .. " did not finish its snapshot"
+  )
   local reply = self.box:admin_done(asked)
   if reply.result then return { index = reply.result.index, size = reply.result.size } end
   local code = reply.error and reply.error.code or "unavailable"
@@ -481,9 +604,10 @@ end
 
 ---Deploys another version of the app, and waits until it runs. It may drop data of SQL tables.
 ---@param app string|table<string, string>  a folder or file, or { ["fsm.lua"] = text }
----@return { index: integer, hash: string, from: integer?, to: integer? }? deployed  from, to: the versions; absent if
----this version ran already
----@return moonclave.error? err  script_error: it does not load, or its migrate fails; nothing has changed
+---@return { index: integer, hash: string, from: integer?, to: integer? }? deployed from, to: the
+---  versions; absent if this version ran already
+---@return moonclave.error? err script_error: it does not load, or its migrate fails; nothing has
+---  changed
 function cluster:deploy(app)
   open_box(self)
   if type(app) ~= "table" and type(app) ~= "string" then
@@ -493,8 +617,14 @@ function cluster:deploy(app)
   if not bundle then error(problem, 2) end
   local node = any_node(self)
   local asked = node and self.box:admin(node, bundle)
-  if not asked then return nil, new_error({ code = "unavailable", message = "no node is up" }, "failed") end
-  until_true(self, function() return self.box:admin_done(asked) end, "the deploy was not answered")
+  if not asked then
+    return nil, new_error({ code = "unavailable", message = "no node is up" }, "failed")
+  end
+  until_true(
+    self,
+    function() return self.box:admin_done(asked) end,
+    "the deploy was not answered"
+  )
   local reply = self.box:admin_done(asked)
   if reply.result then return reply.result end
   local fields = reply.error or { code = "timeout" } -- the node that was asked has crashed
@@ -525,7 +655,8 @@ end
 ---@param node string
 function cluster:disk_fail(node) self.box:inject("disk_fail", node_number(self, node)) end
 
----The node's wall clock jumps. `ctx.time` follows the clocks of a majority only, after 60 election timeouts.
+---The node's wall clock jumps. `ctx.time` follows the clocks of a majority only, after 60 election
+---timeouts.
 ---@param node string
 ---@param seconds number  may be negative
 function cluster:clock_jump(node, seconds)
@@ -568,7 +699,14 @@ function cluster:close()
   local result = box:finish()
   if self.front then self.front:close() end
   if not result.ok then
-    error(("seed %d: %s does not hold\n  %s"):format(self.seed, result.violation.invariant, result.violation.detail), 2)
+    error(
+      ("seed %d: %s does not hold\n  %s"):format(
+        self.seed,
+        result.violation.invariant,
+        result.violation.detail
+      ),
+      2
+    )
   end
 end
 

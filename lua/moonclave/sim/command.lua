@@ -1,5 +1,5 @@
--- `moonclave sim`: runs seeds of an app on every core, and shrinks the first failure. command/sim.lua reads the flags
--- and calls main.
+-- `moonclave sim`: runs seeds of an app on every core, and shrinks the first failure.
+-- command/sim.lua reads the flags and calls main.
 local apps = require "moonclave.sim.app"
 local core = require "moonclave.simcore"
 local coverages = require "moonclave.watch.coverage"
@@ -43,22 +43,30 @@ end
 
 -- A progress line; only on a terminal.
 local function progress_bar()
-  if not tty.isatty(2) then return nil, function() end end
+  if not tty.isatty(2) then
+    return nil, function() end
+  end
   local function clear() io.stderr:write "\r\27[K" end
   return function(state)
     local done, planned = state.sums.seeds, state.planned
     local share = math.min(1, done / planned)
     if state.limit then share = math.max(share, math.min(1, state.seconds / state.limit)) end
     local left = share > 0.01 and duration(state.seconds / share - state.seconds) or "?"
-    local counts = ("%d%s seeds, %d violation%s, %.1f seeds/s, %s left"):format(done,
-      state.limit and "" or "/" .. planned, #state.violations, #state.violations == 1 and "" or "s",
-      done / math.max(state.seconds, 0.001), left)
+    local counts = ("%d%s seeds, %d violation%s, %.1f seeds/s, %s left"):format(
+      done,
+      state.limit and "" or "/" .. planned,
+      #state.violations,
+      #state.violations == 1 and "" or "s",
+      done / math.max(state.seconds, 0.001),
+      left
+    )
     local width = math.max(0, math.min(30, tty.size(2) - #counts - 8))
     local full = math.floor(width * share)
     clear()
     io.stderr:write("[", ("#"):rep(full), ("."):rep(width - full), "] ", counts)
     io.stderr:flush()
-  end, clear
+  end,
+    clear
 end
 
 -- ---- results ----
@@ -68,24 +76,42 @@ local function rates(state)
   return state.sums.steps / s, state.sums.virtual_us / 1e6 / s
 end
 
-local function plural(count, what) return ("%d %s%s"):format(count, what, count == 1 and "" or "s") end
+local function plural(count, what)
+  return ("%d %s%s"):format(count, what, count == 1 and "" or "s")
+end
 
 local function summary(state)
-  return ("sim: %s, %s, %.2f simulated hours, %.1f s, %.0f events/s"):format(plural(state.sums.seeds, "seed"),
-    plural(#state.violations, "violation"), state.sums.virtual_us / 3.6e9, state.seconds, (rates(state)))
+  return ("sim: %s, %s, %.2f simulated hours, %.1f s, %.0f events/s"):format(
+    plural(state.sums.seeds, "seed"),
+    plural(#state.violations, "violation"),
+    state.sums.virtual_us / 3.6e9,
+    state.seconds,
+    (rates(state))
+  )
 end
 
 local function print_rates(state, jobs)
   local rate, times = rates(state)
-  print(("%d raft steps, %d requests; on each of %s %.0f events/s; %.0f times real time"):format(
-    state.sums.steps, state.sums.requests, plural(jobs, "core"), rate / jobs, times))
+  print(
+    ("%d raft steps, %d requests; on each of %s %.0f events/s; %.0f times real time"):format(
+      state.sums.steps,
+      state.sums.requests,
+      plural(jobs, "core"),
+      rate / jobs,
+      times
+    )
+  )
 end
 
 local function print_table(title, counts)
   local list, widest = names.of(counts), 0
-  for _, name in ipairs(list) do widest = math.max(widest, #name) end
+  for _, name in ipairs(list) do
+    widest = math.max(widest, #name)
+  end
   print(title)
-  for _, name in ipairs(list) do print(("  %-" .. widest .. "s %d"):format(name, counts[name])) end
+  for _, name in ipairs(list) do
+    print(("  %-" .. widest .. "s %d"):format(name, counts[name]))
+  end
 end
 
 local function print_situations(state)
@@ -102,21 +128,31 @@ end
 -- Warns about commands and queries that never succeeded: they were not really tested.
 local function print_never_done(options, app, state)
   for _, one in ipairs(tallies.never_done(state.sums.tally)) do
-    print(("%s: every %s %s, %d of %d: %s%s"):format(options.app, one.what, one.raised and "fails" or "is refused",
-      one.tried, one.tried, one.text, app.scenario_path and "" or
-      ". Its arguments are made up: write real ones in a sim.lua"))
+    print(
+      ("%s: every %s %s, %d of %d: %s%s"):format(
+        options.app,
+        one.what,
+        one.raised and "fails" or "is refused",
+        one.tried,
+        one.tried,
+        one.text,
+        app.scenario_path and "" or ". Its arguments are made up: write real ones in a sim.lua"
+      )
+    )
   end
 end
 
 -- ---- the page ----
 
--- Writes the page of one run, and prints its path. The run has its own process, since an assert may end it.
+-- Writes the page of one run, and prints its path. The run has its own process, since an assert may
+-- end it.
 local function write_page(options, app, seed, trim)
   local worker = workers.start(function(send)
-    local result = seeds.run(app,
-      { seed = seed, trim = trim, disk = options.disk, record = true })
+    local result =
+      seeds.run(app, { seed = seed, trim = trim, disk = options.disk, record = true })
     send(page.html(result, {
-      title = ("%s, seed %d"):format(options.app, seed), replay = stories.replay_command(options, seed, trim),
+      title = ("%s, seed %d"):format(options.app, seed),
+      replay = stories.replay_command(options, seed, trim),
       schedule = not result.ok and words.steps(result) or nil,
     }))
   end)
@@ -136,21 +172,30 @@ end
 
 local function json_of(state, jobs, options, story)
   local out = core.object {
-    seeds = state.sums.seeds, violations = #state.violations, steps = state.sums.steps, jobs = jobs,
-    requests = state.sums.requests, simulated_hours = state.sums.virtual_us / 3.6e9, seconds = state.seconds,
-    events_per_second = (rates(state)), times_real_time = select(2, rates(state)),
+    seeds = state.sums.seeds,
+    violations = #state.violations,
+    steps = state.sums.steps,
+    jobs = jobs,
+    requests = state.sums.requests,
+    simulated_hours = state.sums.virtual_us / 3.6e9,
+    seconds = state.seconds,
+    events_per_second = (rates(state)),
+    times_real_time = select(2, rates(state)),
   }
   if options.situations then
-    out.situations, out.states = core.object(state.sums.coverage), core.object(state.sums.states)
+    out.situations, out.states =
+      core.object(state.sums.coverage), core.object(state.sums.states)
   end
   out.coverage = state.files
   local never = tallies.never_done(state.sums.tally)
-  for i, one in ipairs(never) do never[i] = core.object { what = one.what, tried = one.tried, error = one.text } end
+  for i, one in ipairs(never) do
+    never[i] = core.object { what = one.what, tried = one.tried, error = one.text }
+  end
   out.never_done = never
   local failing = state.violations[1]
   if failing then
-    out.seed, out.invariant, out.detail = failing.seed, failing.result.violation.invariant,
-      failing.result.violation.detail
+    out.seed, out.invariant, out.detail =
+      failing.seed, failing.result.violation.invariant, failing.result.violation.detail
     if options.all then
       out.failing = {}
       for i, one in ipairs(state.violations) do
@@ -160,7 +205,8 @@ local function json_of(state, jobs, options, story)
   end
   if story then
     out.schedule = words.schedule(story.result)
-    out.replay, out.replay_text = stories.replay_command(options, failing.seed, story.trim), trims.text(story.trim)
+    out.replay, out.replay_text =
+      stories.replay_command(options, failing.seed, story.trim), trims.text(story.trim)
   end
   return json.encode(out)
 end
@@ -170,13 +216,19 @@ local function story_of(options, app, run, jobs, failing)
     -- There is no result yet if the process was aborted.
     if failing.result.violation.invariant == "process_ended" then
       local again = { seed = failing.seed }
-      for name, value in pairs(run) do again[name] = value end
+      for name, value in pairs(run) do
+        again[name] = value
+      end
       failing.result = pool.run(app, again) or failing.result
     end
     return { trim = run.trim, result = failing.result, runs = 0 }
   end
   if tty.isatty(2) then io.stderr:write("seed ", failing.seed, " fails: shrinking it ...") end
-  local story = shrink.shrink(app, failing, { seconds = options.shrink_seconds or 20, jobs = jobs, run = run })
+  local story = shrink.shrink(
+    app,
+    failing,
+    { seconds = options.shrink_seconds or 20, jobs = jobs, run = run }
+  )
   if tty.isatty(2) then io.stderr:write "\r\27[K" end
   return story
 end
@@ -196,16 +248,22 @@ local function report(options, app, run, jobs, state)
     print(json_of(state, jobs, options, story))
   else
     if failing then
-      for _, line in ipairs(stories.lines(failing, story, options)) do print(line) end
+      for _, line in ipairs(stories.lines(failing, story, options)) do
+        print(line)
+      end
       for i = 2, math.min(#state.violations, 20) do
         local other = state.violations[i]
-        print(("seed %d: %s does not hold"):format(other.seed, other.result.violation.invariant))
+        print(
+          ("seed %d: %s does not hold"):format(other.seed, other.result.violation.invariant)
+        )
       end
       if #state.violations > 20 then print(("and %d more"):format(#state.violations - 20)) end
     end
     print_never_done(options, app, state)
     if options.situations then print_situations(state) end
-    for _, file in ipairs(state.files or {}) do print(coverages.summary(file)) end
+    for _, file in ipairs(state.files or {}) do
+      print(coverages.summary(file))
+    end
   end
   local status = failing and VIOLATION or DONE
   if options.trace then
@@ -232,36 +290,59 @@ end
 function M.main(options)
   options.program = arg and arg[0]
   if options.faults == "list" then
-    for _, name in ipairs(trims.fault_names) do print(name) end
+    for _, name in ipairs(trims.fault_names) do
+      print(name)
+    end
     return DONE
   end
   if not options.app then
-    return fail(USAGE, ("which app? `%s sim APP`, a folder with an fsm.lua or a .lua file"):format(
-      options.program or "moonclave"))
+    return fail(
+      USAGE,
+      ("which app? `%s sim APP`, a folder with an fsm.lua or a .lua file"):format(
+        options.program or "moonclave"
+      )
+    )
   end
   local fine, trim = pcall(run_trim, options)
-  if not fine then return fail(USAGE, (options.replay and "--replay: " or "--faults: ") .. trim) end
-  if options.replay and not options.seed then return fail(USAGE, "--replay needs the --seed that it belongs to") end
+  if not fine then
+    return fail(USAGE, (options.replay and "--replay: " or "--faults: ") .. trim)
+  end
+  if options.replay and not options.seed then
+    return fail(USAGE, "--replay needs the --seed that it belongs to")
+  end
   local app, problem = apps.load(options.app)
-  if app and options.deploy then app, problem = app:followed_by(options.deploy) end
+  if app and options.deploy then
+    app, problem = app:followed_by(options.deploy)
+  end
   if not app then return fail(SCRIPT, problem) end
-  local unwritable = options.coverage and write_file("--coverage", options.coverage, "") -- before the long run
+  -- before the long run
+  local unwritable = options.coverage and write_file("--coverage", options.coverage, "")
   if unwritable then return unwritable end
   local first, last = range(options)
   local jobs = math.max(1, math.min(options.jobs or workers.cores(), last - first + 1, 256))
   local run = { trim = trim, disk = options.disk }
-  local coverage = options.coverage and
-    coverages.new { app, app.next_bundle and { path = app.next_path, bundle = app.next_bundle } }
+  local coverage = options.coverage
+    and coverages.new {
+      app,
+      app.next_bundle and { path = app.next_path, bundle = app.next_bundle },
+    }
   local progress, clear = progress_bar()
   local state = pool.search(app, {
-    first = first, last = last, jobs = jobs, options = run, all = options.all, situations = options.situations,
-    coverage = coverage, seconds = options.minutes and options.minutes * 60,
+    first = first,
+    last = last,
+    jobs = jobs,
+    options = run,
+    all = options.all,
+    situations = options.situations,
+    coverage = coverage,
+    seconds = options.minutes and options.minutes * 60,
   }, progress)
   clear()
   if state.problem then return fail(SCRIPT, state.problem) end
   run.first, state.files = first, coverage and coverage:report(state.sums.lines)
   local status = report(options, app, run, jobs, state)
-  return coverage and write_file("--coverage", options.coverage, coverages.lcov(state.files)) or status
+  return coverage and write_file("--coverage", options.coverage, coverages.lcov(state.files))
+    or status
 end
 
 return M

@@ -1,5 +1,6 @@
--- Makes up arguments for an app without a sim.lua. The fields that a command or query reads are found in its source as
--- `command.NAME`, whatever the parameter is called. Wrong guesses are harmless: the app refuses them.
+-- Makes up arguments for an app without a sim.lua. The fields that a command or query reads are
+-- found in its source as `command.NAME`, whatever the parameter is called. Wrong guesses are
+-- harmless: the app refuses them.
 local names = require "moonclave.sim.names"
 
 local M = {}
@@ -10,26 +11,46 @@ local HEADS = {
   "%f[%w_](commands)%.([%a_][%w_]*)%s*=%s*function%s*(%b())",
   "%f[%w_](queries)%.([%a_][%w_]*)%s*=%s*function%s*(%b())",
 }
-local LIBRARY = { sub = true, len = true, byte = true, upper = true, lower = true, find = true, match = true,
-  format = true, rep = true, gsub = true, gmatch = true }
+local LIBRARY = {
+  sub = true,
+  len = true,
+  byte = true,
+  upper = true,
+  lower = true,
+  find = true,
+  match = true,
+  format = true,
+  rep = true,
+  gsub = true,
+  gmatch = true,
+}
 
-local function second(parameters) return parameters:match "^%(%s*[%a_][%w_]*%s*,%s*([%a_][%w_]*)" end
+local function second(parameters)
+  return parameters:match "^%(%s*[%a_][%w_]*%s*,%s*([%a_][%w_]*)"
+end
 
 -- Finds functions within `commands = { name = function(state, command) ... }`.
 local function literal_heads(text, kind, list)
   for at, literal in text:gmatch("%f[%w_]" .. kind .. "%s*=%s*()(%b{})") do
     local from = 1
     while true do
-      local first, after, name, parameters = literal:find("([%a_][%w_]*)%s*=%s*function%s*(%b())", from)
+      local first, after, name, parameters =
+        literal:find("([%a_][%w_]*)%s*=%s*function%s*(%b())", from)
       if not first then break end
-      list[#list + 1] = { at = at + first - 1, after = at + after - 1, kind = kind, name = name,
-        parameter = second(parameters) }
+      list[#list + 1] = {
+        at = at + first - 1,
+        after = at + after - 1,
+        kind = kind,
+        name = name,
+        parameter = second(parameters),
+      }
       from = after + 1
     end
   end
 end
 
--- The beginnings of all command and query functions: { at, kind, name, parameter }, in the order of the text.
+-- The beginnings of all command and query functions: { at, kind, name, parameter }, in the order of
+-- the text.
 local function heads(text)
   local list = {}
   for _, pattern in ipairs(HEADS) do
@@ -37,7 +58,8 @@ local function heads(text)
     while true do
       local at, after, kind, name, parameters = text:find(pattern, from)
       if not at then break end
-      list[#list + 1] = { at = at, after = after, kind = kind, name = name, parameter = second(parameters) }
+      list[#list + 1] =
+        { at = at, after = after, kind = kind, name = name, parameter = second(parameters) }
       from = after + 1
     end
   end
@@ -54,7 +76,8 @@ local function add(set, list, name)
 end
 
 ---@param files table<string, string>  the app's files
----@return { commands: table<string, string[]>, queries: table<string, string[]> }  name -> fields; absent: takes none
+---@return { commands: table<string, string[]>, queries: table<string, string[]> } name -> fields;
+---  absent: takes none
 function M.of(files)
   local found = { commands = {}, queries = {} }
   local all, every = {}, {}
@@ -74,8 +97,10 @@ function M.of(files)
           add(set, fields, name)
           add(all, every, name)
         end
-        -- The function passes its arguments on as a whole, so any field that others read may be used.
-        fields.unknown = #fields == 0 and body:find("%f[%w_]" .. head.parameter .. "%f[^%w_]") ~= nil
+        -- The function passes its arguments on as a whole, so any field that others read may be
+        -- used.
+        fields.unknown = #fields == 0
+          and body:find("%f[%w_]" .. head.parameter .. "%f[^%w_]") ~= nil
       end
       found[head.kind][head.name] = fields
     end
@@ -89,7 +114,8 @@ function M.of(files)
   return found
 end
 
----Returns a function that makes up users if the app's source reads `ctx.user`. Made-up arguments also have their ids.
+---Returns a function that makes up users if the app's source reads `ctx.user`. Made-up arguments
+---also have their ids.
 ---@param files table<string, string>  the app's files
 ---@return (fun(random: moonclave.sim.random): table)?
 function M.users(files)
@@ -142,7 +168,9 @@ end
 function OF_TYPE.list(random, declared)
   local items = {}
   for i = 1, between(random, declared, 0, 3) do
-    repeat items[i] = of_declared(random, declared.items) until items[i] ~= nil
+    repeat
+      items[i] = of_declared(random, declared.items)
+    until items[i] ~= nil
   end
   return items
 end
@@ -152,12 +180,15 @@ function OF_TYPE.table(random, declared)
   local fields = {}
   for _, name in ipairs(names.of(declared.fields)) do
     local field = declared.fields[name]
-    if field.required or field.type == "any" or random(20) > 1 then fields[name] = of_declared(random, field) end
+    if field.required or field.type == "any" or random(20) > 1 then
+      fields[name] = of_declared(random, field)
+    end
   end
   return fields
 end
 
----A function that makes up arguments with these fields, or as the app declares them in fsm.arguments.
+---A function that makes up arguments with these fields, or as the app declares them in
+---fsm.arguments.
 ---@param fields? string[]
 ---@param types? table<string, table>
 ---@return fun(random: moonclave.sim.random): table
@@ -165,7 +196,9 @@ function M.generator(fields, types)
   return function(random)
     if types then return OF_TYPE.table(random, { fields = types }) end
     local arguments = {}
-    for _, name in ipairs(fields or {}) do arguments[name] = value(random) end
+    for _, name in ipairs(fields or {}) do
+      arguments[name] = value(random)
+    end
     return arguments
   end
 end

@@ -1,6 +1,7 @@
--- HTTP in the test kit. Each simulated node has the server of a real node, and runs api.lua (src/bindings/sim/front.c).
--- This file is the client of those servers, and answers what api.lua asks of its node: the time, secrets, and calls of
--- moonclave.http. cluster.lua documents what a spec sees.
+-- HTTP in the test kit. Each simulated node has the server of a real node, and runs api.lua
+-- (src/bindings/sim/front.c). This file is the client of those servers, and answers what api.lua
+-- asks of its node: the time, secrets, and calls of moonclave.http. cluster.lua documents what a
+-- spec sees.
 local core = require "moonclave.simcore"
 local errors = require "moonclave.client.errors"
 local json = require "moonclave.json"
@@ -11,23 +12,44 @@ local M = {}
 
 local LEVELS = { [0] = "debug", "info", "warn", "error" }
 local TOKEN_UNTIL_S = 4102444800 -- the year 2100
-local STEP_S = 0.001             -- how often to check for an event of a stream, in virtual time
+local STEP_S = 0.001 -- how often to check for an event of a stream, in virtual time
 local NOT_SERVED = '"message":"the test kit does not serve'
 
-local REQUEST = { method = "string", path = "string", query = "table", headers = "table", body = "string", json = true,
-  token = "string", node = "string" }
-local ANSWER = { status = "number", headers = "table", body = "string", json = true, seconds = "number",
-  error = "string" }
+local REQUEST = {
+  method = "string",
+  path = "string",
+  query = "table",
+  headers = "table",
+  body = "string",
+  json = true,
+  token = "string",
+  node = "string",
+}
+local ANSWER = {
+  status = "number",
+  headers = "table",
+  body = "string",
+  json = true,
+  seconds = "number",
+  error = "string",
+}
 
 local function check_fields(what, given, known, level)
-  if type(given) ~= "table" then error(("%s is a table, not a %s"):format(what, type(given)), level) end
+  if type(given) ~= "table" then
+    error(("%s is a table, not a %s"):format(what, type(given)), level)
+  end
   names.check(what, given, names.of(known), level)
   for name, value in pairs(given) do
     if known[name] ~= true and type(value) ~= known[name] then
-      error(("%s: %s must be a %s, not a %s"):format(what, name, known[name], type(value)), level)
+      error(
+        ("%s: %s must be a %s, not a %s"):format(what, name, known[name], type(value)),
+        level
+      )
     end
   end
-  if given.body and given.json ~= nil then error(what .. ": give body or json, not both", level) end
+  if given.body and given.json ~= nil then
+    error(what .. ": give body or json, not both", level)
+  end
 end
 
 -- ---- messages ----
@@ -41,14 +63,18 @@ local function json_of(field)
   end
 end
 
-local Call, Event = { __index = { json = json_of "body" } }, { __index = { json = json_of "data" } }
+local Call, Event =
+  { __index = { json = json_of "body" } }, { __index = { json = json_of "data" } }
 local Response = { __index = { json = json_of "body" } }
 
--- Returns the lines of the headers, and the body, of a request or an answer. `headers` are those that it may replace.
+-- Returns the lines of the headers, and the body, of a request or an answer. `headers` are those
+-- that it may replace.
 local function encode(message, headers)
   local body = message.json ~= nil and json.encode(message.json) or message.body or ""
   if message.json ~= nil then headers["content-type"] = "application/json" end
-  for name, value in pairs(message.headers or {}) do headers[tostring(name):lower()] = value end
+  for name, value in pairs(message.headers or {}) do
+    headers[tostring(name):lower()] = value
+  end
   headers["content-length"] = #body
   local lines = {}
   for i, name in ipairs(names.of(headers)) do
@@ -70,25 +96,40 @@ local function escaped(text)
   return (tostring(text):gsub("[^%w._~-]", function(c) return ("%%%02X"):format(c:byte()) end))
 end
 
----Returns the bytes of a request, and a name for it. Raises at the line of the spec if the request is wrong.
+---Returns the bytes of a request, and a name for it. Raises at the line of the spec if the request
+---is wrong.
 ---@param request moonclave.sim.request
 function M.request_text(request)
   check_fields("a request", request, REQUEST, 4)
   local path = request.path
   if not path or not path:find "^/[^%c ]*$" then
-    error('a request needs a path that begins with / and has no blanks: { path = "/items/a%20b" }', 3)
+    error(
+      'a request needs a path that begins with / and has no blanks: { path = "/items/a%20b" }',
+      3
+    )
   end
   for _, name in ipairs(names.of(request.query or {})) do
-    path = ("%s%s%s=%s"):format(path, path:find "?" and "&" or "?", escaped(name), escaped(request.query[name]))
+    path = ("%s%s%s=%s"):format(
+      path,
+      path:find "?" and "&" or "?",
+      escaped(name),
+      escaped(request.query[name])
+    )
   end
-  local name = (request.method or (request.body or request.json ~= nil) and "POST" or "GET") .. " " .. path
-  local head, body = encode(request,
-    { host = "localhost", connection = "close", authorization = request.token and "Bearer " .. request.token })
+  local name = (request.method or (request.body or request.json ~= nil) and "POST" or "GET")
+    .. " "
+    .. path
+  local head, body = encode(request, {
+    host = "localhost",
+    connection = "close",
+    authorization = request.token and "Bearer " .. request.token,
+  })
   return name .. " HTTP/1.1\r\n" .. head .. body, name
 end
 
 local function read_head(head)
-  local response = { status = tonumber(head:match "^%S+ (%d+)"), headers = {}, cookies = {}, body = "" }
+  local response =
+    { status = tonumber(head:match "^%S+ (%d+)"), headers = {}, cookies = {}, body = "" }
   for name, value in head:gmatch "\n([^:]+): *([^\r]*)" do
     add_header(response.headers, name, value)
     local cookie, content = value:match "^([^=;]+)=([^;]*)"
@@ -99,9 +140,11 @@ end
 
 -- ---- streams ----
 
-local streams = setmetatable({}, { __mode = "k" }) -- by response: its exchange and cluster, and how much was read
+-- by response: its exchange and cluster, and how much was read
+local streams = setmetatable({}, { __mode = "k" })
 
--- Returns the next whole event that has data, or nil. The format is that of the HTML standard, section 9.2.
+-- Returns the next whole event that has data, or nil. The format is that of the HTML standard,
+-- section 9.2.
 local function take_event(body, stream)
   local text, after = body:match("^(.-\n)\n()", stream.at)
   if not text then return nil end
@@ -115,7 +158,8 @@ local function take_event(body, stream)
 end
 
 function Response.__index:next_event(seconds)
-  local stream = streams[self] or error(("this response is not a stream: %d %s"):format(self.status, self.body), 2)
+  local stream = streams[self]
+    or error(("this response is not a stream: %d %s"):format(self.status, self.body), 2)
   local deadline = stream.cluster:now() + (seconds or 5)
   while true do
     local event = take_event(self.body, stream)
@@ -134,10 +178,19 @@ front.__index = front
 ---@param cluster moonclave.sim.cluster
 ---@param options moonclave.sim.cluster_options
 function M.new(cluster, options)
-  local self = setmetatable({ cluster = cluster, http = options.http, secrets = options.secrets or {}, exchanges = {},
-    sent = 0, lines = {}, task_rows = {} }, front)
+  local self = setmetatable({
+    cluster = cluster,
+    http = options.http,
+    secrets = options.secrets or {},
+    exchanges = {},
+    sent = 0,
+    lines = {},
+    task_rows = {},
+  }, front)
   for name, value in pairs(self.secrets) do
-    if type(value) ~= "string" then error(("sim.cluster: secrets.%s must be a string"):format(name), 3) end
+    if type(value) ~= "string" then
+      error(("sim.cluster: secrets.%s must be a string"):format(name), 3)
+    end
   end
   if options.secret then
     self.secret_file = os.tmpname() -- only its owner can read it, as a node demands
@@ -153,7 +206,9 @@ end
 front.__gc = front.close
 
 function front:token(role, name)
-  if not self.secret_file then error("this cluster has no secret: write sim.cluster { secret = true }", 2) end
+  if not self.secret_file then
+    error("this cluster has no secret: write sim.cluster { secret = true }", 2)
+  end
   local token, _, problem = secret.token(self.secret_file, role, name, TOKEN_UNTIL_S)
   return token or error(problem, 2)
 end
@@ -178,7 +233,12 @@ function front:send(node, text, name)
   local exchange, box = { name = name, done = false, parts = {} }, self.cluster.box
   self.sent = self.sent + 1
   if not node or not box:up(node) then
-    fail(exchange, "failed", "unavailable", node and self.cluster.names[node + 1] .. " is down" or "no node is up")
+    fail(
+      exchange,
+      "failed",
+      "unavailable",
+      node and self.cluster.names[node + 1] .. " is down" or "no node is up"
+    )
   elseif box:send(node, self.sent, text) then
     self.exchanges[self.sent] = exchange
   else
@@ -200,7 +260,13 @@ function told:received(_, number, bytes)
   end
   exchange.parts[#exchange.parts + 1] = bytes
   local head, body = exchange.parts[1]:match "^(.-\r\n)\r\n(.*)"
-  if not head or not head:find "\ncontent%-type: text/event%-stream" or head:find "\ncontent%-length:" then return end
+  if
+    not head
+    or not head:find "\ncontent%-type: text/event%-stream"
+    or head:find "\ncontent%-length:"
+  then
+    return
+  end
   exchange.done, exchange.response = true, read_head(head)
   exchange.response.body = body
   streams[exchange.response] = { exchange = exchange, cluster = self.cluster, at = 1 }
@@ -212,19 +278,33 @@ function told:closed(node, number)
   if exchange.done then return end
   local head, body = table.concat(exchange.parts):match "^(.-\r\n)\r\n(.*)"
   if not head then
-    return fail(exchange, "unknown", "timeout",
-      self.cluster.names[node + 1] .. " closed the connection: the request may or may not have been done")
+    return fail(
+      exchange,
+      "unknown",
+      "timeout",
+      self.cluster.names[node + 1]
+        .. " closed the connection: the request may or may not have been done"
+    )
   end
   exchange.done, exchange.response, exchange.parts = true, read_head(head), nil
   exchange.response.body = body
   if exchange.response.status == 404 and body:find(NOT_SERVED, 1, true) then
-    error(("%s: %s: use the methods of the cluster, such as status and deploy"):format(exchange.name,
-      json.decode(body).error.message), 0)
+    error(
+      ("%s: %s: use the methods of the cluster, such as status and deploy"):format(
+        exchange.name,
+        json.decode(body).error.message
+      ),
+      0
+    )
   end
 end
 
 function told:log(node, level, text)
-  self.lines[#self.lines + 1] = ("%s %s: %s"):format(self.cluster.names[node + 1], LEVELS[level], text)
+  self.lines[#self.lines + 1] = ("%s %s: %s"):format(
+    self.cluster.names[node + 1],
+    LEVELS[level],
+    text
+  )
 end
 
 function told:tasks(node, _, rows) self.task_rows[node] = core.unpack(rows) end
@@ -232,14 +312,23 @@ function told:tasks(node, _, rows) self.task_rows[node] = core.unpack(rows) end
 function told.failed(_, _, _, text) error(text, 0) end
 
 function told.admin(_, _, _, call)
-  error(('api.lua calls cluster.admin "%s", which the test kit does not do: test that with real nodes'):format(
-    core.unpack(call)[1]), 0)
+  error(
+    (
+      'api.lua calls cluster.admin "%s", which the test kit does not do: '
+      .. "test that with real nodes"
+    ):format(core.unpack(call)[1]),
+    0
+  )
 end
 
 -- Without an answer for a secret, api.lua gets a stand-in.
 function told:report(node, now_ms, what)
-  if what == "status" then return core.pack(self.cluster:status(self.cluster.names[node + 1])) end
-  if what == "clock" then return core.pack { ms = now_ms, seed = self.cluster.seed * 1000003 + now_ms * 8 + node } end
+  if what == "status" then
+    return core.pack(self.cluster:status(self.cluster.names[node + 1]))
+  end
+  if what == "clock" then
+    return core.pack { ms = now_ms, seed = self.cluster.seed * 1000003 + now_ms * 8 + node }
+  end
   local value = self.secrets[what:match "^secret/(.*)"]
   return value and core.pack(value)
 end
@@ -248,7 +337,10 @@ end
 local function fetched(answer, options)
   local ms = math.ceil((answer.seconds or 0.001) * 1000)
   if ms > options.timeout_ms then
-    return { code = "http_timeout", message = ("no response within %d ms"):format(options.timeout_ms) },
+    return {
+      code = "http_timeout",
+      message = ("no response within %d ms"):format(options.timeout_ms),
+    },
       options.timeout_ms
   end
   if answer.error then return { code = "http_failed", message = answer.error }, ms end
@@ -257,7 +349,8 @@ local function fetched(answer, options)
   return { status = answer.status or 200, head = head, body = body }, ms
 end
 
----Lets `http` answer the options that api/http.lua gives to its `fetch`. Returns the same as `fetched`.
+---Lets `http` answer the options that api/http.lua gives to its `fetch`. Returns the same as
+---`fetched`.
 function M.fetch(http, options)
   local headers = {}
   for _, line in ipairs(options.headers) do -- "name:" is no header, and "name;" an empty one
@@ -265,11 +358,20 @@ function M.fetch(http, options)
     if name or line:find ";$" then add_header(headers, name or line:sub(1, -2), value or "") end
   end
   local body = options.json ~= nil and json.encode(options.json) or options.body or ""
-  local call = setmetatable({ method = options.method, url = options.url, headers = headers, body = body }, Call)
+  local call = setmetatable(
+    { method = options.method, url = options.url, headers = headers, body = body },
+    Call
+  )
   local answer = http and http(call)
   if not answer then
-    error(("api.lua calls %s %s, and the spec gives no answer: sim.cluster { http = function(call) return { status = "
-      .. "200, json = {} } end }"):format(call.method, call.url), 0)
+    error(
+      (
+        "api.lua calls %s %s, and the spec gives no answer: sim.cluster { http = "
+        .. "function(call) return { status = "
+        .. "200, json = {} } end }"
+      ):format(call.method, call.url),
+      0
+    )
   end
   check_fields("the answer of the option http", answer, ANSWER, 0)
   return fetched(answer, options)
@@ -280,7 +382,8 @@ function told:fetch(_, _, bytes)
   return core.pack(value), math.max(ms, 1)
 end
 
----The option `front` of moonclave.simcore. An error must not end the simulation, so it is kept for `raise`.
+---The option `front` of moonclave.simcore. An error must not end the simulation, so it is kept for
+---`raise`.
 function front:take(node, what, number, bytes)
   local fine, first, second = pcall(told[what], self, node, number, bytes)
   if fine then return first, second end

@@ -1,5 +1,5 @@
--- Adds the invariants and the requests of an app's modules to what its sim.lua has returned. `modules` is always a list
--- of { name, options, access, sim } from ../app.lua.
+-- Adds the invariants and the requests of an app's modules to what its sim.lua has returned.
+-- `modules` is always a list of { name, options, access, sim } from ../app.lua.
 local names = require "moonclave.sim.names"
 
 local M = {}
@@ -15,13 +15,17 @@ local function add_named(scenario, field, prefix, values)
 end
 
 local function add_requests(scenario, prefix, part)
-  for _, field in ipairs { "commands", "queries", "weights" } do add_named(scenario, field, prefix, part[field]) end
+  for _, field in ipairs { "commands", "queries", "weights" } do
+    add_named(scenario, field, prefix, part[field])
+  end
   local others = scenario.answered
   if not part.answered then return end
   function scenario.answered(operation)
     if others then others(operation) end
     if operation.name:sub(1, #prefix) ~= prefix then return end
-    part.answered(setmetatable({ name = operation.name:sub(#prefix + 1) }, { __index = operation }))
+    part.answered(
+      setmetatable({ name = operation.name:sub(#prefix + 1) }, { __index = operation })
+    )
   end
 end
 
@@ -29,7 +33,9 @@ local function add_module(scenario, module, settings, sends, files)
   local make = require(module.sim)
   if settings == true then settings = {} end
   local part = type(make) == "function" and make(module.name, module.options, settings, files)
-  if type(part) ~= "table" then error(module.sim .. " must return a function that returns a table", 0) end
+  if type(part) ~= "table" then
+    error(module.sim .. " must return a function that returns a table", 0)
+  end
   names.check(module.sim, part, FIELDS, 0)
   local invariants = {}
   for name, holds in pairs(part.invariants or {}) do
@@ -46,7 +52,7 @@ end
 ---Changes the scenario. Raises if it, or a module's part, is not valid.
 ---@param scenario moonclave.sim.scenario
 ---@param modules table[]
----@param sends_all boolean  clients also send the requests of the modules that sim.lua does not list
+---@param sends_all boolean clients also send the requests of the modules that sim.lua does not list
 ---@param files table<string, string>  the app's files
 function M.add(scenario, modules, sends_all, files)
   local listed, known = scenario.modules or {}, {}
@@ -54,20 +60,29 @@ function M.add(scenario, modules, sends_all, files)
     local settings = listed[module.name]
     if module.sim then
       known[#known + 1] = module.name
-      add_module(scenario, module, settings or nil, settings or settings == nil and sends_all, files)
+      add_module(
+        scenario,
+        module,
+        settings or nil,
+        settings or settings == nil and sends_all,
+        files
+      )
     end
   end
   names.check("`modules` of sim.lua", listed, known, 0)
 end
 
----Is the name one for which no arguments must be made up? Its module has its own requests, or has closed it to clients.
+---Is the name one for which no arguments must be made up? Its module has its own requests, or has
+---closed it to clients.
 ---@param modules table[]
 ---@param name string  of a command or query
 ---@return boolean
 function M.hides(modules, name)
   local prefix, own = name:match "^([^.]*)%.(.*)$"
   for _, module in ipairs(modules) do
-    if module.name == prefix then return module.sim ~= nil or (module.access or {})[own] == "internal" end
+    if module.name == prefix then
+      return module.sim ~= nil or (module.access or {})[own] == "internal"
+    end
   end
   return false
 end

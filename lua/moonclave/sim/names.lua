@@ -23,18 +23,25 @@ function M.of(t)
   return names
 end
 
----Raises if `options` has a name that is not in the list. `level` is as for the caller's own `error`.
+---Raises if `options` has a name that is not in the list. `level` is as for the caller's own
+---`error`.
 ---@param what string  the function that takes the options
 ---@param options? table
 ---@param known string[]
 ---@param level integer
 function M.check(what, options, known, level)
   level = level > 0 and level + 1 or 0
-  if options ~= nil and type(options) ~= "table" then error(what .. ": options must be a table", level) end
+  if options ~= nil and type(options) ~= "table" then
+    error(what .. ": options must be a table", level)
+  end
   local set = {}
-  for _, name in ipairs(known) do set[name] = true end
+  for _, name in ipairs(known) do
+    set[name] = true
+  end
   for name in pairs(options or {}) do
-    if not set[name] then error(("%s has no option %s%s"):format(what, tostring(name), M.hint(name, known)), level) end
+    if not set[name] then
+      error(("%s has no option %s%s"):format(what, tostring(name), M.hint(name, known)), level)
+    end
   end
 end
 

@@ -1,17 +1,18 @@
 -- Turns a simulated run into one HTML page, which needs no network and no other file.
 --
 --   local page = require "moonclave.sim.page"
---   local text = page.html(sim.run { seed = 7, record = true }, { title = "kv", replay = "moonclave sim ..." })
+--   local text = page.html(sim.run { seed = 7, record = true }, { title = "kv", replay = "moonclave
+--   sim ..." })
 --
--- Keys, errors and log lines of the run are untrusted text. They are escaped, as HTML or within JSON, and the page's
--- script inserts them only as text.
+-- Keys, errors and log lines of the run are untrusted text. They are escaped, as HTML or within
+-- JSON, and the page's script inserts them only as text.
 local M = {}
 
 ---@class moonclave.sim.page.options
 ---@field title? string     the heading; default "simulated run"
 ---@field replay? string    the command that repeats the run
----@field schedule? (string|{ text: string, step: integer?, time_us: integer? })[]  the steps of a shrunk run, in words;
----                          an item with a step or a time links to that moment
+---@field schedule? (string|{ text: string, step: integer?, time_us: integer? })[] the steps of a
+---  shrunk run, in words; an item with a step or a time links to that moment
 
 -- ---- text ----
 
@@ -28,7 +29,8 @@ local function clean(text)
   return table.concat(parts) .. text:sub(at)
 end
 
-local entities = { ["&"] = "&amp;", ["<"] = "&lt;", [">"] = "&gt;", ['"'] = "&quot;", ["'"] = "&#39;" }
+local entities =
+  { ["&"] = "&amp;", ["<"] = "&lt;", [">"] = "&gt;", ['"'] = "&quot;", ["'"] = "&#39;" }
 
 local function escape(text)
   return (clean(text):gsub("[&<>\"']", entities):gsub("[\0-\8\11\12\14-\31\127]", "\u{fffd}"))
@@ -36,7 +38,10 @@ end
 
 -- A JSON string that cannot end a script element.
 local function json_string(text)
-  text = clean(text):gsub("[\0-\31\127\"\\<>&']", function(byte) return ("\\u%04x"):format(byte:byte()) end)
+  text = clean(text):gsub(
+    "[\0-\31\127\"\\<>&']",
+    function(byte) return ("\\u%04x"):format(byte:byte()) end
+  )
   return '"' .. text:gsub("\u{2028}", "\\u2028"):gsub("\u{2029}", "\\u2029") .. '"'
 end
 
@@ -48,13 +53,19 @@ local function json(value)
   if kind ~= "table" then return "null" end
   local parts = {}
   if value[1] ~= nil then
-    for i, item in ipairs(value) do parts[i] = json(item) end
+    for i, item in ipairs(value) do
+      parts[i] = json(item)
+    end
     return "[" .. table.concat(parts, ",") .. "]"
   end
   local names = {}
-  for name in pairs(value) do names[#names + 1] = name end
+  for name in pairs(value) do
+    names[#names + 1] = name
+  end
   table.sort(names)
-  for i, name in ipairs(names) do parts[i] = json_string(name) .. ":" .. json(value[name]) end
+  for i, name in ipairs(names) do
+    parts[i] = json_string(name) .. ":" .. json(value[name])
+  end
   return "{" .. table.concat(parts, ",") .. "}"
 end
 
@@ -68,7 +79,8 @@ end
 
 local SCRIPTS = { "model.js", "describe.js", "lanes.js", "strips.js", "panel.js", "input.js" }
 
--- Returns a file of moonclave/web/trace: from the program, or in any other Lua from the folder of this library.
+-- Returns a file of moonclave/web/trace: from the program, or in any other Lua from the folder of
+-- this library.
 local function read(name)
   local in_program, library = pcall(require, "moonclave.library")
   if in_program then return assert(library.read("moonclave/web/trace/" .. name), name) end
@@ -83,8 +95,10 @@ local function outcome(result)
     local word = result.cut and "cut, no violation" or "holds"
     return ('<span class="pill good">%s</span>'):format(word)
   end
-  return ('<span class="pill bad">%s</span> <span class="detail">%s</span>'):format(escape(violation.invariant),
-    escape(violation.detail))
+  return ('<span class="pill bad">%s</span> <span class="detail">%s</span>'):format(
+    escape(violation.invariant),
+    escape(violation.detail)
+  )
 end
 
 local function facts(result)
@@ -106,28 +120,38 @@ end
 local function failing_step(result)
   local violation = result.violation
   if not violation then return "" end
-  return ('<a class="button bad" id="failing" href="#step=%d">failing step %s, %.6f s</a>'):format(violation.step,
-    grouped(violation.step), violation.time_us / 1e6)
+  return ('<a class="button bad" id="failing" href="#step=%d">failing step %s, %.6f s</a>'):format(
+    violation.step,
+    grouped(violation.step),
+    violation.time_us / 1e6
+  )
 end
 
 local function replay(options)
   if not options.replay then return "" end
-  return ('<div class="replay"><code id="replay">%s</code><button id="copy" type="button">copy</button></div>'):format(
-    escape(options.replay))
+  return (
+    '<div class="replay"><code id="replay">%s</code><button id="copy" '
+    .. 'type="button">copy</button></div>'
+  ):format(escape(options.replay))
 end
 
 local function about(result, options)
   local violation, schedule = result.violation, {}
   for i, item in ipairs(options.schedule or {}) do
-    schedule[i] = type(item) == "table" and { text = item.text, step = item.step, time_us = item.time_us }
+    schedule[i] = type(item) == "table"
+        and { text = item.text, step = item.step, time_us = item.time_us }
       or { text = item }
   end
   return json {
     ok = result.ok,
     election_us = result.election_us,
     virtual_us = result.virtual_us,
-    violation = violation and { invariant = violation.invariant, detail = violation.detail, step = violation.step,
-      time_us = violation.time_us } or false,
+    violation = violation and {
+      invariant = violation.invariant,
+      detail = violation.detail,
+      step = violation.step,
+      time_us = violation.time_us,
+    } or false,
     schedule = #schedule > 0 and schedule or false,
   }
 end
@@ -143,11 +167,18 @@ function M.html(result, options)
   end
   local title = options.title or "simulated run"
   local scripts = {}
-  for i, name in ipairs(SCRIPTS) do scripts[i] = read(name) end
+  for i, name in ipairs(SCRIPTS) do
+    scripts[i] = read(name)
+  end
   local parts = {
     TITLE = escape(title),
-    NAME = escape(("%s, seed %d: %s"):format(title, result.seed,
-      result.violation and result.violation.invariant or "holds")),
+    NAME = escape(
+      ("%s, seed %d: %s"):format(
+        title,
+        result.seed,
+        result.violation and result.violation.invariant or "holds"
+      )
+    ),
     STYLE = read "style.css",
     OUTCOME = outcome(result),
     FACTS = facts(result),
@@ -170,7 +201,12 @@ function M.write(path, result, options)
   if not file then error("cannot write the page: " .. why, 2) end
   local ok, trouble = file:write(text)
   ok = file:close() and ok
-  if not ok then error(("cannot write the page to %s: %s"):format(path, trouble or "the disk may be full"), 2) end
+  if not ok then
+    error(
+      ("cannot write the page to %s: %s"):format(path, trouble or "the disk may be full"),
+      2
+    )
+  end
 end
 
 return M

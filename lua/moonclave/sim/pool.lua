@@ -1,5 +1,5 @@
--- Runs many seeds in child processes, one for each core. If an assert aborts a process, only that seed fails, with the
--- violation "process_ended".
+-- Runs many seeds in child processes, one for each core. If an assert aborts a process, only that
+-- seed fails, with the violation "process_ended".
 local channel = require "moonclave.channel"
 local core = require "moonclave.simcore"
 local seeds = require "moonclave.sim.seed"
@@ -12,7 +12,9 @@ local function process_ended(ending)
   local how = ending.signal and "by signal " .. ending.signal or "with status " .. ending.status
   local noise = ending.output:gsub("%s+$", "")
   return {
-    invariant = "process_ended", time_us = 0, step = 0,
+    invariant = "process_ended",
+    time_us = 0,
+    step = 0,
     detail = ("the process ended %s%s"):format(how, noise ~= "" and ":\n" .. noise or ""),
   }
 end
@@ -25,7 +27,9 @@ local function start_list(app, list, from, stride, wanted)
     for i = from, #list, stride do
       send(core.pack { begins = i })
       local given = {}
-      for name, value in pairs(list[i]) do given[name] = value end
+      for name, value in pairs(list[i]) do
+        given[name] = value
+      end
       given.report = function(what) send(core.pack(what)) end
       local fine, result = pcall(seeds.run, app, given)
       if fine and wanted(result) then
@@ -37,25 +41,29 @@ local function start_list(app, list, from, stride, wanted)
   end)
 end
 
--- Reads a process's messages: which run it is at, and the wanted result. true: the process has ended.
+-- Reads a process's messages: which run it is at, and the wanted result. true: the process has
+-- ended.
 local function hear(job)
   for message in job.worker.take, job.worker do
     local what = core.unpack(message)
-    if what.begins then job.at, job.strikes, job.asks = what.begins, {}, {} end
+    if what.begins then
+      job.at, job.strikes, job.asks = what.begins, {}, {}
+    end
     if what.strike then table.insert(job.strikes, what.strike) end
     if what.ask then table.insert(job.asks, what.ask) end
     job.result, job.done = job.result or what.result, job.done or what.done
   end
   local ending = job.worker:ended()
   if ending and not job.result and not job.done and job.at then
-    job.result = { ok = false, violation = process_ended(ending), strikes = job.strikes, asks = job.asks }
+    job.result =
+      { ok = false, violation = process_ended(ending), strikes = job.strikes, asks = job.asks }
   end
   return ending ~= nil
 end
 
----Does the runs of the list in several processes, until the first one that is wanted is known. A run whose process is
----aborted has the violation "process_ended", and the faults and requests up to then. A run whose sim.lua raises an
----error is not wanted.
+---Does the runs of the list in several processes, until the first one that is wanted is known. A
+---run whose process is aborted has the violation "process_ended", and the faults and requests up to
+---then. A run whose sim.lua raises an error is not wanted.
 ---@param app moonclave.sim.app
 ---@param list moonclave.sim.seed_options[]
 ---@param jobs integer
@@ -67,11 +75,14 @@ end
 function M.first(app, list, jobs, wanted, deadline)
   local running, best, tried = {}, nil, 0
   for i = 1, math.min(jobs, #list) do
-    running[i] = { worker = start_list(app, list, i, jobs, wanted), at = i, strikes = {}, asks = {} }
+    running[i] =
+      { worker = start_list(app, list, i, jobs, wanted), at = i, strikes = {}, asks = {} }
   end
   while #running > 0 do
     local handles = {}
-    for i, job in ipairs(running) do handles[i] = job.worker end
+    for i, job in ipairs(running) do
+      handles[i] = job.worker
+    end
     workers.wait(handles, 0.2)
     for i = #running, 1, -1 do
       local job = running[i]
@@ -83,8 +94,12 @@ function M.first(app, list, jobs, wanted, deadline)
         if job.result and wanted(job.result) and not (best and best.index < job.at) then
           best = { index = job.at, result = job.result }
         elseif job.result and not wanted(job.result) and job.at + jobs <= #list then
-          running[#running + 1] =
-            { worker = start_list(app, list, job.at + jobs, jobs, wanted), at = job.at + jobs, strikes = {}, asks = {} }
+          running[#running + 1] = {
+            worker = start_list(app, list, job.at + jobs, jobs, wanted),
+            at = job.at + jobs,
+            strikes = {},
+            asks = {},
+          }
         end
         table.remove(running, i)
       elseif (best and best.index < job.at) or (deadline and channel.clock() >= deadline) then
@@ -129,14 +144,18 @@ local function start_job(app, search, from)
       for seed = from, search.last, search.jobs do
         send(core.pack { begins = seed })
         local options = { seed = seed }
-        for name, value in pairs(search.options) do options[name] = value end
+        for name, value in pairs(search.options) do
+          options[name] = value
+        end
         local fine, result = pcall(run_counted, app, options, search.coverage)
         if not fine then
           send(core.pack { problem = tostring(result) })
           return
         end
         if result.ok then result.strikes = nil end
-        if not search.situations then result.coverage, result.states = nil, nil end
+        if not search.situations then
+          result.coverage, result.states = nil, nil
+        end
         send(core.pack { result = result })
       end
       send(core.pack { done = true })
@@ -151,7 +170,9 @@ local function add(sums, result)
   end
   tallies.add(sums.tally, result.tally)
   for _, kind in ipairs { "coverage", "states", "lines" } do
-    for name, count in pairs(result[kind] or {}) do sums[kind][name] = (sums[kind][name] or 0) + count end
+    for name, count in pairs(result[kind] or {}) do
+      sums[kind][name] = (sums[kind][name] or 0) + count
+    end
   end
 end
 
@@ -177,30 +198,53 @@ local function listen(state, job)
   if not ending then return true end
   if not job.done and not state.problem and job.seed and job.finished ~= job.seed then
     state.sums.seeds = state.sums.seeds + 1
-    note_violation(state, job.seed, { ok = false, violation = process_ended(ending), strikes = {}, asks = {} })
+    note_violation(
+      state,
+      job.seed,
+      { ok = false, violation = process_ended(ending), strikes = {}, asks = {} }
+    )
     job.died = true
   end
   return false
 end
 
----Runs a range of seeds; calls `progress(state)` a few times a second. After a violation it still finishes all smaller
----seeds, so that the same seed is reported for any number of jobs.
+---Runs a range of seeds; calls `progress(state)` a few times a second. After a violation it still
+---finishes all smaller seeds, so that the same seed is reported for any number of jobs.
 ---@param app moonclave.sim.app
 ---@param search moonclave.sim.search
 ---@param progress? fun(state: table)
----@return { sums: table, violations: { seed: integer, result: table }[], problem: string?, seconds: number }
+---@return { sums: table, violations: { seed: integer, result: table }[], problem: string?, seconds:
+---  number }
 function M.search(app, search, progress)
   local began = channel.clock()
   local state = {
-    sums = { seeds = 0, steps = 0, virtual_us = 0, requests = 0, coverage = {}, states = {}, lines = {}, tally = {} },
-    violations = {}, seconds = 0, planned = search.last - search.first + 1, limit = search.seconds,
+    sums = {
+      seeds = 0,
+      steps = 0,
+      virtual_us = 0,
+      requests = 0,
+      coverage = {},
+      states = {},
+      lines = {},
+      tally = {},
+    },
+    violations = {},
+    seconds = 0,
+    planned = search.last - search.first + 1,
+    limit = search.seconds,
   }
   local jobs = {}
-  for i = 1, math.min(search.jobs, state.planned) do jobs[i] = start_job(app, search, search.first + i - 1) end
-  local function is_needed(seed) return search.all or #state.violations == 0 or seed < state.violations[1].seed end
+  for i = 1, math.min(search.jobs, state.planned) do
+    jobs[i] = start_job(app, search, search.first + i - 1)
+  end
+  local function is_needed(seed)
+    return search.all or #state.violations == 0 or seed < state.violations[1].seed
+  end
   while #jobs > 0 do
     local list = {}
-    for i, job in ipairs(jobs) do list[i] = job.worker end
+    for i, job in ipairs(jobs) do
+      list[i] = job.worker
+    end
     workers.wait(list, 0.2)
     state.seconds = channel.clock() - began
     local out_of_time = search.seconds and state.seconds >= search.seconds
@@ -210,7 +254,11 @@ function M.search(app, search, progress)
       if runs and (out_of_time or state.problem or not is_needed(job.seed or job.from)) then
         job.worker:kill()
         runs = false
-      elseif job.died and job.seed + search.jobs <= search.last and is_needed(job.seed + search.jobs) then
+      elseif
+        job.died
+        and job.seed + search.jobs <= search.last
+        and is_needed(job.seed + search.jobs)
+      then
         jobs[i] = start_job(app, search, job.seed + search.jobs)
         runs = true
       end
@@ -219,7 +267,9 @@ function M.search(app, search, progress)
     if progress then progress(state) end
   end
   if not search.all then
-    for i = #state.violations, 2, -1 do state.violations[i] = nil end
+    for i = #state.violations, 2, -1 do
+      state.violations[i] = nil
+    end
   end
   state.seconds = channel.clock() - began
   return state

@@ -24,7 +24,9 @@ local function below(self, n) return (next64(self) >> 11) % n end
 
 function random.__call(self, m, n)
   if m == nil then return (next64(self) >> 11) * 0x1p-53 end
-  if n == nil then m, n = 1, m end
+  if n == nil then
+    m, n = 1, m
+  end
   m, n = math.tointeger(m), math.tointeger(n)
   if not m or not n or n < m then error("random(m, n) takes whole numbers, m <= n", 2) end
   return m + below(self, n - m + 1)
@@ -37,7 +39,9 @@ function random:key() return KEYS[1 + below(self, #KEYS)] end
 ---One of the list's values.
 ---@param list any[]
 function random:choice(list)
-  if type(list) ~= "table" or #list == 0 then error("random:choice takes a list that is not empty", 2) end
+  if type(list) ~= "table" or #list == 0 then
+    error("random:choice takes a list that is not empty", 2)
+  end
   return list[1 + below(self, #list)]
 end
 
@@ -57,7 +61,8 @@ end
 ---@return boolean
 function random:boolean(share) return self() < (share or 0.5) end
 
----A string that is returned only once in a run, so that a value read tells which write it came from.
+---A string that is returned only once in a run, so that a value read tells which write it came
+---from.
 ---@return string
 function random:unique()
   self.given = self.given + 1
@@ -72,7 +77,9 @@ function random:reseed(seed) self.state = seed end
 ---@param list { weight: number }[]
 function random:weighted(list)
   local weights = 0
-  for _, one in ipairs(list) do weights = weights + one.weight end
+  for _, one in ipairs(list) do
+    weights = weights + one.weight
+  end
   local at = self() * weights
   for _, one in ipairs(list) do
     at = at - one.weight

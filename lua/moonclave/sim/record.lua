@@ -1,14 +1,16 @@
 -- A simulated run as one compact JSON text, for page.lua.
 --
---   {"version":1, "nodes":n, "dropped":d, "time":t, "step":s, "kinds":[[name, format], ...], "types":[...],
+--   {"version":1, "nodes":n, "dropped":d, "time":t, "step":s, "kinds":[[name, format], ...],
+--   "types":[...],
 --    "strings":[...], "rows":[[dt, ds, kind, ...], ...]}
 --
--- A row is a moment of the run (src/sim/moment.h): how much later it is than the row before, in time and in steps, its
--- position in `kinds`, and the values that its format names (src/bindings/sim/moments.c). `time` and `step` are where
--- the rows begin. A text is its position in `strings`; -1 means no node, or no text.
+-- A row is a moment of the run (src/sim/moment.h): how much later it is than the row before, in
+-- time and in steps, its position in `kinds`, and the values that its format names
+-- (src/bindings/sim/moments.c). `time` and `step` are where the rows begin. A text is its position
+-- in `strings`; -1 means no node, or no text.
 --
--- Only the last moments of a long run are kept: between half of ROWS_MAX and all of it. They are preceded by rows that
--- give the state at that time.
+-- Only the last moments of a long run are kept: between half of ROWS_MAX and all of it. They are
+-- preceded by rows that give the state at that time.
 local bodies = require "moonclave.sim.body"
 local core = require "moonclave.simcore"
 
@@ -19,7 +21,8 @@ local NODES, STATE_FIELDS = 7, 12 -- of src/sim/moment.h
 
 local kinds, types = core.moments()
 local kind_of = {} -- the kinds' numbers by name
-local texts_of, nodes_of, body_of = {}, {}, {} -- by kind: the columns of a row with texts, with nodes, with a body
+-- by kind: the columns of a row with texts, with nodes, with a body
+local texts_of, nodes_of, body_of = {}, {}, {}
 for i, kind in ipairs(kinds) do
   local texts, nodes, at = {}, {}, 3
   for letter in kind[2]:gmatch "." do
@@ -34,18 +37,36 @@ end
 local record = {}
 record.__index = record
 
--- Half of what is kept, as a list of rows. The first `preface` of them say how things were when it began.
+-- Half of what is kept, as a list of rows. The first `preface` of them say how things were when it
+-- began.
 local function new_half(time, step) return { time = time, step = step, preface = 0 } end
 
 local function new(rows_max)
-  if rows_max < 2 or rows_max > ROWS_MAX then error(("record_rows: 2 to %d"):format(ROWS_MAX), 0) end
+  if rows_max < 2 or rows_max > ROWS_MAX then
+    error(("record_rows: 2 to %d"):format(ROWS_MAX), 0)
+  end
   local nodes = {}
-  for node = 0, NODES - 1 do nodes[node] = { state = {}, faults = {}, order = {} } end
-  return setmetatable({ half_max = rows_max // 2, newer = new_half(0, 0), dropped = 0, time = 0, step = 0, strings = {},
-    positions = { [""] = -1 }, nodes = nodes, node_count = 0 }, record)
+  for node = 0, NODES - 1 do
+    nodes[node] = { state = {}, faults = {}, order = {} }
+  end
+  return setmetatable(
+    {
+      half_max = rows_max // 2,
+      newer = new_half(0, 0),
+      dropped = 0,
+      time = 0,
+      step = 0,
+      strings = {},
+      positions = { [""] = -1 },
+      nodes = nodes,
+      node_count = 0,
+    },
+    record
+  )
 end
 
--- A text that can also stand in a script element: nothing in it ends that. Bytes that are not UTF-8 are shown as \xNN.
+-- A text that can also stand in a script element: nothing in it ends that. Bytes that are not UTF-8
+-- are shown as \xNN.
 local function json_string(text)
   text = text:gsub("[%c\"\\<>&']", function(char) return ("\\u%04x"):format(char:byte()) end)
   if utf8.len(text) then
@@ -72,11 +93,14 @@ local remember = {
   [kind_of.cut] = function(self, row) self.cut = row end,
   [kind_of.state] = function(self, row)
     local node = self.nodes[row[4]]
-    for i = 5, #row, 2 do node.state[row[i]] = row[i + 1] end
+    for i = 5, #row, 2 do
+      node.state[row[i]] = row[i + 1]
+    end
   end,
 }
 
--- Keeps the rows of a node's faults by their texts; false: the fault is over. `order` lists the texts as they came.
+-- Keeps the rows of a node's faults by their texts; false: the fault is over. `order` lists the
+-- texts as they came.
 local function remember_fault(self, row)
   local node, text = self.nodes[row[4]], row[3] == kind_of.impaired and row[6] or row[5]
   if node.faults[text] == nil then node.order[#node.order + 1] = text end
@@ -98,10 +122,14 @@ function record:turn_over()
     local node, row = self.nodes[number], { 0, 0, kind_of.state, number }
     for field = 0, STATE_FIELDS - 1 do
       local value = node.state[field] or 0
-      if value ~= 0 then row[#row + 1], row[#row + 2] = field, value end
+      if value ~= 0 then
+        row[#row + 1], row[#row + 2] = field, value
+      end
     end
     if row[5] then restate(row) end
-    for _, text in ipairs(node.order) do restate(node.faults[text]) end
+    for _, text in ipairs(node.order) do
+      restate(node.faults[text])
+    end
   end
   restate(self.cut)
   half.preface = #half
@@ -110,10 +138,13 @@ end
 function record:moment(time, step, kind, ...)
   if #self.newer - self.newer.preface >= self.half_max then self:turn_over() end
   local half, row = self.newer, { time - self.time, step - self.step, kind, ... }
-  for _, at in ipairs(nodes_of[kind]) do self.node_count = math.max(self.node_count, row[at] + 1) end
+  for _, at in ipairs(nodes_of[kind]) do
+    self.node_count = math.max(self.node_count, row[at] + 1)
+  end
   if body_of[kind] then row[body_of[kind]] = bodies.text(row[body_of[kind]]) end
   for _, at in ipairs(texts_of[kind]) do
-    if type(row[at]) == "string" then row[at] = self:intern(row[at]) end -- most messages have a number there
+    -- most messages have a number there
+    if type(row[at]) == "string" then row[at] = self:intern(row[at]) end
   end
   half[#half + 1] = table.concat(row, ",")
   self.time, self.step = time, step
@@ -123,14 +154,25 @@ end
 function record:text(nodes)
   local first, rows, heads = self.older or self.newer, self.newer, {}
   if self.older then rows = table.move(rows, rows.preface + 1, #rows, #first + 1, first) end
-  for i, kind in ipairs(kinds) do heads[i] = ('["%s","%s"]'):format(kind[1], kind[2]) end
-  return ('{"version":1,"nodes":%d,"dropped":%d,"time":%d,"step":%d'):format(nodes, self.dropped, first.time,
-    first.step) .. ',\n"kinds":[' .. table.concat(heads, ",") .. '],\n"types":["forwarded","' ..
-    table.concat(types, '","') .. '"],\n"strings":[' .. table.concat(self.strings, ",") .. '],\n"rows":[\n[' ..
-    table.concat(rows, "],\n[") .. "]\n]}\n"
+  for i, kind in ipairs(kinds) do
+    heads[i] = ('["%s","%s"]'):format(kind[1], kind[2])
+  end
+  return ('{"version":1,"nodes":%d,"dropped":%d,"time":%d,"step":%d'):format(
+    nodes,
+    self.dropped,
+    first.time,
+    first.step
+  ) .. ',\n"kinds":[' .. table.concat(heads, ",") .. '],\n"types":["forwarded","' .. table.concat(
+    types,
+    '","'
+  ) .. '"],\n"strings":[' .. table.concat(self.strings, ",") .. '],\n"rows":[\n[' .. table.concat(
+    rows,
+    "],\n["
+  ) .. "]\n]}\n"
 end
 
--- Runs the simulator. With options.record the result has the record; options.record_rows: how many moments that keeps.
+-- Runs the simulator. With options.record the result has the record; options.record_rows: how many
+-- moments that keeps.
 function M.run(given, options)
   if not options.record then return core.run(given) end
   local made = new(options.record_rows or ROWS_MAX)

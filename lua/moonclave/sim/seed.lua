@@ -1,5 +1,5 @@
--- One run of an app: returns the simulator's result, with the app's model and invariants checked, and with the faults
--- and requests.
+-- One run of an app: returns the simulator's result, with the app's model and invariants checked,
+-- and with the faults and requests.
 local records = require "moonclave.sim.record"
 local trims = require "moonclave.sim.trim"
 local workloads = require "moonclave.sim.workload"
@@ -15,16 +15,28 @@ local M = {}
 ---@field steps? integer
 ---@field record? boolean  result.record: what the page shows
 ---@field record_rows? integer
----@field report? fun(what: table)  called for each fault and request as it happens, since the run may be aborted
+---@field report? fun(what: table) called for each fault and request as it happens, since the run
+---  may be aborted
 
 -- The requests, with only the fields that can be sent to another process.
 local function asks_of(workload)
   local list = {}
   for i, op in ipairs(workload:history()) do
     list[i] = {
-      number = op.number, client = op.client, node = op.node, kind = op.kind, name = op.name,
-      arguments = op.arguments, user = op.user, outcome = op.outcome, result = op.result, error = op.error,
-      consistency = op.consistency, invoked_us = op.invoked_us, returned_us = op.returned_us, index = op.index,
+      number = op.number,
+      client = op.client,
+      node = op.node,
+      kind = op.kind,
+      name = op.name,
+      arguments = op.arguments,
+      user = op.user,
+      outcome = op.outcome,
+      result = op.result,
+      error = op.error,
+      consistency = op.consistency,
+      invoked_us = op.invoked_us,
+      returned_us = op.returned_us,
+      index = op.index,
     }
   end
   return list
@@ -34,7 +46,9 @@ end
 local function report_live(given, report)
   local struck, next_request, number = given.struck, given.next, 0
   local made = {}
-  for _, one in ipairs(given.asks or {}) do made[one] = true end
+  for _, one in ipairs(given.asks or {}) do
+    made[one] = true
+  end
   function given.struck(...)
     struck(...)
     local at, kind, time_us, what = ...
@@ -44,8 +58,16 @@ local function report_live(given, report)
     local kind, name, arguments, consistency, timeout_ms, user = next_request(client, random)
     if kind then number = number + 1 end
     if kind and (made[number] or not given.only_asks) then
-      report { ask = { number = number, client = client + 1, kind = kind, name = name, arguments = arguments,
-        user = user } }
+      report {
+        ask = {
+          number = number,
+          client = client + 1,
+          kind = kind,
+          name = name,
+          arguments = arguments,
+          user = user,
+        },
+      }
     end
     return kind, name, arguments, consistency, timeout_ms, user
   end
@@ -54,17 +76,24 @@ end
 ---Runs one seed. Errors of the app's sim.lua are raised, with file and line.
 ---@param app moonclave.sim.app
 ---@param options moonclave.sim.seed_options
----@return moonclave.sim.result  with strikes; after a violation also with asks and, if there was a second one, `also`
+---@return moonclave.sim.result with strikes; after a violation also with asks and, if there was a
+---  second one, `also`
 function M.run(app, options)
   math.randomseed(options.seed, 0)
   local workload = workloads.new(app:scenario())
   local given = {
-    seed = options.seed, bundle = app.bundle, disk = options.disk, trace = options.trace,
-    steps = options.steps, next_bundle = app.next_bundle, divergence = options.divergence,
+    seed = options.seed,
+    bundle = app.bundle,
+    disk = options.disk,
+    trace = options.trace,
+    steps = options.steps,
+    next_bundle = app.next_bundle,
+    divergence = options.divergence,
   }
   local deployed = {}
   function given.deployed(time_us, index)
-    deployed[1] = { time_us = time_us, text = ("the next version runs, at index %d"):format(index) }
+    deployed[1] =
+      { time_us = time_us, text = ("the next version runs, at index %d"):format(index) }
   end
   trims.apply(options.trim or {}, given)
   workload:attach(given)
@@ -79,7 +108,8 @@ function M.run(app, options)
     result.violation = workload:judge()
     result.ok = result.violation == nil
   end
-  result.requests, result.strikes, result.tally = #workload.operations, workload.strikes, workload.tally
+  result.requests, result.strikes, result.tally =
+    #workload.operations, workload.strikes, workload.tally
   result.deployed = deployed
   if not result.ok then result.asks = asks_of(workload) end
   return result

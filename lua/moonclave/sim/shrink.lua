@@ -1,6 +1,7 @@
--- Shrinks a failing run: leaves out everything that is not needed for the same invariant to fail. It tries fewer nodes,
--- less time, fewer kinds of faults and a calmer network and disk, then removes single faults and requests (Zeller and
--- Hildebrandt's ddmin). Attempts run in child processes, several at a time, since each may be aborted.
+-- Shrinks a failing run: leaves out everything that is not needed for the same invariant to fail.
+-- It tries fewer nodes, less time, fewer kinds of faults and a calmer network and disk, then
+-- removes single faults and requests (Zeller and Hildebrandt's ddmin). Attempts run in child
+-- processes, several at a time, since each may be aborted.
 local channel = require "moonclave.channel"
 local pool = require "moonclave.sim.pool"
 local trims = require "moonclave.sim.trim"
@@ -14,12 +15,15 @@ local function out_of_time(self) return channel.clock() >= self.deadline end
 
 local function run_options(self, trim)
   local options = { seed = self.seed, trim = trim }
-  for name, value in pairs(self.options) do options[name] = value end
+  for name, value in pairs(self.options) do
+    options[name] = value
+  end
   options.trim = trim
   return options
 end
 
--- Does the run fail while there are still faults? Later requests cannot be left out, so a late failure is less useful.
+-- Does the run fail while there are still faults? Later requests cannot be left out, so a late
+-- failure is less useful.
 local function is_early(result)
   local at = result.violation.time_us
   return not result.safety_us or not at or at == 0 or at <= result.safety_us
@@ -28,16 +32,23 @@ end
 -- Does the same invariant fail?
 local function fails_alike(self, result)
   local also = result and result.also
-  if also and also.invariant == self.invariant then result.violation, result.also = also, result.violation end
-  return result and not result.ok and result.violation.invariant == self.invariant
+  if also and also.invariant == self.invariant then
+    result.violation, result.also = also, result.violation
+  end
+  return result
+    and not result.ok
+    and result.violation.invariant == self.invariant
     and (is_early(result) or not self.early)
 end
 
--- Tries several trims; the first one that still fails becomes the best. false: none does, or time is up.
+-- Tries several trims; the first one that still fails becomes the best. false: none does, or time
+-- is up.
 local function try(self, candidates)
   if #candidates == 0 or out_of_time(self) then return false end
   local list = {}
-  for i, trim in ipairs(candidates) do list[i] = run_options(self, trim) end
+  for i, trim in ipairs(candidates) do
+    list[i] = run_options(self, trim)
+  end
   local function wanted(result) return fails_alike(self, result) end
   local index, result, tried = pool.first(self.app, list, self.jobs, wanted, self.deadline)
   self.runs = self.runs + tried
@@ -64,10 +75,14 @@ end
 local function fewer_clients(self)
   local candidates, clients, count = {}, {}, 0
   for _, ask in ipairs(self.best.result.asks or {}) do
-    if not clients[ask.client] then clients[ask.client], count = true, count + 1 end
+    if not clients[ask.client] then
+      clients[ask.client], count = true, count + 1
+    end
   end
   for _, fewer in ipairs { 1, 2, 4, 8 } do
-    if fewer < count then candidates[#candidates + 1] = with(self, function(trim) trim.clients = fewer end) end
+    if fewer < count then
+      candidates[#candidates + 1] = with(self, function(trim) trim.clients = fewer end)
+    end
   end
   try(self, candidates)
 end
@@ -80,9 +95,16 @@ local function shorter(self)
     local candidates, last = {}, nil
     local at = result.violation.time_us
     local wanted = { length // 8, length // 4, length // 2, length * 3 // 4 }
-    if at and at > 0 and at < length then wanted = { at + 1000, at // 4, at // 2, at * 3 // 4 } end
+    if at and at > 0 and at < length then
+      wanted = { at + 1000, at // 4, at // 2, at * 3 // 4 }
+    end
     for _, us in ipairs(wanted) do
-      if us < length and us > 0 and us ~= last and not (us > length * 19 // 20 and self.best.trim.us) then
+      if
+        us < length
+        and us > 0
+        and us ~= last
+        and not (us > length * 19 // 20 and self.best.trim.us)
+      then
         candidates[#candidates + 1] = with(self, function(trim) trim.us = us end)
         last = us
       end
@@ -93,7 +115,9 @@ end
 
 local function set_of(list)
   local set = {}
-  for _, name in ipairs(list) do set[name] = true end
+  for _, name in ipairs(list) do
+    set[name] = true
+  end
   return set
 end
 
@@ -115,10 +139,15 @@ local function each_of(self, field, list)
   for _, name in ipairs(list) do
     local left_out = self.best.trim[field]
     if not (left_out and left_out[name]) then
-      try(self, { with(self, function(trim)
-        trim[field] = trim[field] or {}
-        trim[field][name] = true
-      end) })
+      try(
+        self,
+        {
+          with(self, function(trim)
+            trim[field] = trim[field] or {}
+            trim[field][name] = true
+          end),
+        }
+      )
     end
   end
 end
@@ -128,7 +157,9 @@ local function numbers_of(self, field)
   local list = {}
   local result = self.best.result
   for _, one in ipairs(result[field == "faults" and "strikes" or "asks"] or {}) do
-    local under_faults = field == "faults" or not one.invoked_us or not result.safety_us
+    local under_faults = field == "faults"
+      or not one.invoked_us
+      or not result.safety_us
       or one.invoked_us < result.safety_us
     if under_faults then list[#list + 1] = one.number end
   end
@@ -173,27 +204,41 @@ end
 
 local function measure(self)
   local result = self.best.result
-  return #(result.strikes or {}) * 1000 + #numbers_of(self, "asks") + (self.best.trim.us or 0) // 1000
+  return #(result.strikes or {}) * 1000
+    + #numbers_of(self, "asks")
+    + (self.best.trim.us or 0) // 1000
 end
 
 ---Shrinks a failing run. If that fails, returns the run itself.
 ---@param app moonclave.sim.app
 ---@param failing { seed: integer, result: moonclave.sim.result }
 ---@param options { seconds: number, jobs: integer, run: moonclave.sim.seed_options }
----@return { trim: moonclave.sim.trim, result: table, runs: integer, seconds: number, whole: table }  `whole`: unshrunk
+---@return { trim: moonclave.sim.trim, result: table, runs: integer, seconds: number, whole: table } `whole`:
+---  unshrunk
 function M.shrink(app, failing, options)
   local began = channel.clock()
   local self = setmetatable({
-    app = app, seed = failing.seed, options = options.run, jobs = options.jobs, runs = 0,
-    invariant = failing.result.violation.invariant, deadline = began + options.seconds,
+    app = app,
+    seed = failing.seed,
+    options = options.run,
+    jobs = options.jobs,
+    runs = 0,
+    invariant = failing.result.violation.invariant,
+    deadline = began + options.seconds,
     best = { trim = trims.copy(options.run.trim or {}), result = failing.result },
     early = failing.result.safety_us and is_early(failing.result),
   }, shrinker)
-  -- First repeats the run unchanged. This gives the faults and requests of an aborted process, and finds failures that
-  -- cannot be repeated, because sim.lua uses other random numbers.
+  -- First repeats the run unchanged. This gives the faults and requests of an aborted process, and
+  -- finds failures that cannot be repeated, because sim.lua uses other random numbers.
   if not try(self, { self.best.trim }) then
-    return { trim = self.best.trim, result = failing.result, whole = failing.result, runs = self.runs,
-      seconds = channel.clock() - began, not_again = not out_of_time(self) }
+    return {
+      trim = self.best.trim,
+      result = failing.result,
+      whole = failing.result,
+      runs = self.runs,
+      seconds = channel.clock() - began,
+      not_again = not out_of_time(self),
+    }
   end
   local whole = self.best.result
   local no_faults = all_of(self, "kinds", trims.fault_names)
@@ -216,7 +261,13 @@ function M.shrink(app, failing, options)
   -- The faults are listed by number, so their kinds need not be named.
   trim.kinds = nil
   trim.faults = numbers_of(self, "faults")
-  return { trim = trim, result = self.best.result, whole = whole, runs = self.runs, seconds = channel.clock() - began }
+  return {
+    trim = trim,
+    result = self.best.result,
+    whole = whole,
+    runs = self.runs,
+    seconds = channel.clock() - began,
+  }
 end
 
 return M

@@ -1,4 +1,5 @@
--- The report of a failing seed: the invariant, the schedule, and the command that repeats exactly this run.
+-- The report of a failing seed: the invariant, the schedule, and the command that repeats exactly
+-- this run.
 local trims = require "moonclave.sim.trim"
 local words = require "moonclave.sim.words"
 
@@ -13,9 +14,12 @@ local function plain(text) return text:find "^[%w_./@%%+=:,-]+$" and text or quo
 ---@param seed integer
 ---@param trim moonclave.sim.trim
 function M.replay_command(options, seed, trim)
-  local parts = { options.program or "moonclave", "sim", plain(options.app), "--seed", tostring(seed) }
+  local parts =
+    { options.program or "moonclave", "sim", plain(options.app), "--seed", tostring(seed) }
   if options.deploy then parts[#parts + 1] = "--deploy " .. plain(options.deploy) end
-  if options.disk and options.disk ~= "model" then parts[#parts + 1] = "--disk " .. options.disk end
+  if options.disk and options.disk ~= "model" then
+    parts[#parts + 1] = "--disk " .. options.disk
+  end
   local text = trims.text(trim)
   if text ~= "" then parts[#parts + 1] = "--replay " .. quote(text) end
   return table.concat(parts, " ")
@@ -23,17 +27,21 @@ end
 
 local function indent(text) return "  " .. text:gsub("\n", "\n  ") end
 
-local function plural(count, what) return ("%d %s%s"):format(count, what, count == 1 and "" or "s") end
+local function plural(count, what)
+  return ("%d %s%s"):format(count, what, count == 1 and "" or "s")
+end
 
 local function heading(seed, violation)
-  local at = violation.time_us and violation.time_us > 0 and (" at %.3f s"):format(violation.time_us / 1e6) or ""
+  local at = violation.time_us
+      and violation.time_us > 0
+      and (" at %.3f s"):format(violation.time_us / 1e6)
+    or ""
   return ("seed %d: %s does not hold%s"):format(seed, violation.invariant, at)
 end
 
 ---The report's lines.
 ---@param failing { seed: integer, result: table }
----@param found { trim: moonclave.sim.trim, result: table, runs: integer, seconds: number, whole: table?,
----  not_again: boolean? }
+---@param found { trim: moonclave.sim.trim, result: table, runs: integer, seconds: number, whole: table?, not_again: boolean? }
 ---@param options { app: string, disk?: string }
 ---@return string[]
 function M.lines(failing, found, options)
@@ -47,13 +55,22 @@ function M.lines(failing, found, options)
   local whole = found.whole or failing.result
   local strikes, asks = whole.strikes or {}, whole.asks or {}
   if found.not_again then
-    lines[#lines + 1] = "a second run did not fail: does sim.lua use random numbers or data from elsewhere?"
+    lines[#lines + 1] =
+      "a second run did not fail: does sim.lua use random numbers or data from elsewhere?"
   elseif found.runs > 0 then
-    lines[#lines + 1] = ("shrunk in %.1f s, %s: %s to %d, %s to %d"):format(found.seconds, plural(found.runs, "run"),
-      plural(#strikes, "fault"), #(found.result.strikes or {}), plural(#asks, "request"), #(found.result.asks or {}))
+    lines[#lines + 1] = ("shrunk in %.1f s, %s: %s to %d, %s to %d"):format(
+      found.seconds,
+      plural(found.runs, "run"),
+      plural(#strikes, "fault"),
+      #(found.result.strikes or {}),
+      plural(#asks, "request"),
+      #(found.result.asks or {})
+    )
   end
   lines[#lines + 1] = "schedule:"
-  for _, line in ipairs(words.schedule(found.result)) do lines[#lines + 1] = line end
+  for _, line in ipairs(words.schedule(found.result)) do
+    lines[#lines + 1] = line
+  end
   if found.result.violation.detail ~= violation.detail then
     lines[#lines + 1] = indent(found.result.violation.detail)
   end

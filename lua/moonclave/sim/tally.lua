@@ -1,11 +1,12 @@
--- Finds commands and queries that always failed, with their first error. A run in which all writes fail finds no
--- mistakes, and proves nothing.
+-- Finds commands and queries that always failed, with their first error. A run in which all writes
+-- fail finds no mistakes, and proves nothing.
 local errors = require "moonclave.client.errors"
 
 local M = {}
 
 local TRIES_MIN = 5 -- tries, before "every time" means anything
-local NO_MESSAGE = "the state machine refused the command" -- the host adds this to an error that has no message
+-- the host adds this to an error that has no message
+local NO_MESSAGE = "the state machine refused the command"
 local RAISED = { command_failed = true, bad_request = true }
 
 ---@class moonclave.sim.tried
@@ -34,7 +35,9 @@ function M.note(tally, kind, name, err)
     one.refused = one.refused or tostring(err.message ~= NO_MESSAGE and err.message or err.code)
   end
   local status = err and err.status
-  if status ~= nil and not (math.type(status) == "integer" and status >= 400 and status <= 599) then
+  if
+    status ~= nil and not (math.type(status) == "integer" and status >= 400 and status <= 599)
+  then
     one.status = one.status or status
   end
 end
@@ -49,13 +52,19 @@ function M.add(sums, more)
   end
 end
 
----Those that never succeeded, sorted: { what = "command put", tried, raised = true, text = the first error }.
+---Those that never succeeded, sorted: { what = "command put", tried, raised = true, text = the
+---first error }.
 ---@param tally table<string, moonclave.sim.tried>
 function M.never_done(tally)
   local list = {}
   for key, one in pairs(tally) do
     if one.done == 0 and one.tried >= TRIES_MIN then
-      list[#list + 1] = { what = key, tried = one.tried, raised = one.raised ~= nil, text = one.raised or one.refused }
+      list[#list + 1] = {
+        what = key,
+        tried = one.tried,
+        raised = one.raised ~= nil,
+        text = one.raised or one.refused,
+      }
     end
   end
   table.sort(list, function(a, b) return a.what < b.what end)

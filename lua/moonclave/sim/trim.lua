@@ -1,11 +1,11 @@
--- A trim says what to leave out of a seed's run: as a table, as text for the command line, and as options of the
--- simulator.
+-- A trim says what to leave out of a seed's run: as a table, as text for the command line, and as
+-- options of the simulator.
 --
 --   nodes=3 clients=1 us=350000 kinds=wipe,stop calm=drops,late faults=3,9 asks=1-100,104
 --
--- nodes: cluster size; clients: number of clients; us: time with faults, in virtual microseconds; kinds: no faults of
--- these kinds; calm: without these disturbances; faults, asks: only the faults and requests with these numbers. `all`
--- and `none` may replace a list.
+-- nodes: cluster size; clients: number of clients; us: time with faults, in virtual microseconds;
+-- kinds: no faults of these kinds; calm: without these disturbances; faults, asks: only the faults
+-- and requests with these numbers. `all` and `none` may replace a list.
 local core = require "moonclave.simcore"
 local names = require "moonclave.sim.names"
 
@@ -28,7 +28,9 @@ function M.copy(trim)
   for name, value in pairs(trim) do
     if type(value) == "table" then
       local inner = {}
-      for key, one in pairs(value) do inner[key] = one end
+      for key, one in pairs(value) do
+        inner[key] = one
+      end
       value = inner
     end
     copy[name] = value
@@ -63,7 +65,9 @@ local function numbers_text(list)
   local parts, i = {}, 1
   while i <= #list do
     local last = i
-    while list[last + 1] == list[last] + 1 do last = last + 1 end
+    while list[last + 1] == list[last] + 1 do
+      last = last + 1
+    end
     parts[#parts + 1] = last > i and list[i] .. "-" .. list[last] or tostring(list[i])
     i = last + 1
   end
@@ -86,8 +90,12 @@ function M.text(trim)
   if trim.nodes then parts[#parts + 1] = "nodes=" .. trim.nodes end
   if trim.clients then parts[#parts + 1] = "clients=" .. trim.clients end
   if trim.us then parts[#parts + 1] = "us=" .. trim.us end
-  if trim.kinds and next(trim.kinds) then parts[#parts + 1] = "kinds=" .. set_text(trim.kinds, M.fault_names) end
-  if trim.calm and next(trim.calm) then parts[#parts + 1] = "calm=" .. set_text(trim.calm, M.calm_names) end
+  if trim.kinds and next(trim.kinds) then
+    parts[#parts + 1] = "kinds=" .. set_text(trim.kinds, M.fault_names)
+  end
+  if trim.calm and next(trim.calm) then
+    parts[#parts + 1] = "calm=" .. set_text(trim.calm, M.calm_names)
+  end
   if trim.faults then parts[#parts + 1] = "faults=" .. numbers_text(trim.faults) end
   if trim.asks then parts[#parts + 1] = "asks=" .. numbers_text(trim.asks) end
   return table.concat(parts, " ")
@@ -108,11 +116,17 @@ local function parse_numbers(text, field)
   if text == "none" then return list end
   for part in (text .. ","):gmatch "([^,]*)," do
     local first, final = part:match "^(%d+)%-?(%d*)$"
-    if not first then error(("%s=%s: numbers and ranges, like 3,7-9, or none"):format(field, text), 0) end
+    if not first then
+      error(("%s=%s: numbers and ranges, like 3,7-9, or none"):format(field, text), 0)
+    end
     first = parse_integer(first, 1, NUMBERS_MAX, field)
     final = final ~= "" and parse_integer(final, 1, NUMBERS_MAX, field) or first
-    if first <= last or final < first then error(("%s=%s: the numbers must ascend"):format(field, text), 0) end
-    for number = first, final do list[#list + 1] = number end
+    if first <= last or final < first then
+      error(("%s=%s: the numbers must ascend"):format(field, text), 0)
+    end
+    for number = first, final do
+      list[#list + 1] = number
+    end
     last = final
   end
   return list
@@ -120,10 +134,14 @@ end
 
 local function parse_set(text, known, field)
   local set, is_known = {}, {}
-  for _, name in ipairs(known) do is_known[name] = true end
+  for _, name in ipairs(known) do
+    is_known[name] = true
+  end
   if text == "all" then return is_known end
   for name in text:gmatch "[^,]+" do
-    if not is_known[name] then error(("%s: there is no %s%s"):format(field, name, names.hint(name, known)), 0) end
+    if not is_known[name] then
+      error(("%s: there is no %s%s"):format(field, name, names.hint(name, known)), 0)
+    end
     set[name] = true
   end
   return set
@@ -147,19 +165,28 @@ function M.parse(text)
   for part in text:gmatch "%S+" do
     local field, value = part:match "^(%w+)=(.+)$"
     if not parsers[field] then
-      error(("there is no %s in a replay%s"):format(part, names.hint(field or part, names.of(parsers))), 0)
+      error(
+        ("there is no %s in a replay%s"):format(
+          part,
+          names.hint(field or part, names.of(parsers))
+        ),
+        0
+      )
     end
     trim[field] = parsers[field](value)
   end
   return trim
 end
 
----The kinds of faults that --faults LIST leaves out. "crash,partition": all others; "-wipe": only this one.
+---The kinds of faults that --faults LIST leaves out. "crash,partition": all others; "-wipe": only
+---this one.
 ---@param list string
 ---@return table<string, true>
 function M.kinds_left_out(list)
   local known, chosen, left_out, positive = {}, {}, {}, false
-  for _, name in ipairs(M.fault_names) do known[name] = true end
+  for _, name in ipairs(M.fault_names) do
+    known[name] = true
+  end
   for word in list:gmatch "[^,%s]+" do
     local minus, name = word:match "^(%-?)(.*)$"
     name = name:gsub("-", "_")

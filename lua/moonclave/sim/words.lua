@@ -1,4 +1,5 @@
--- Describes a run in words: faults and requests in the order of virtual time, similar requests in one line.
+-- Describes a run in words: faults and requests in the order of virtual time, similar requests in
+-- one line.
 local values = require "moonclave.linearizable.values"
 
 local M = {}
@@ -9,7 +10,9 @@ local function seconds(us) return us and ("%.3f s"):format(us / 1e6) or "       
 
 local function answer_of(ask)
   if ask.outcome == "unknown" then return " -> no answer" end
-  if ask.outcome == "failed" then return " -> not done: " .. tostring(ask.error and ask.error.code) end
+  if ask.outcome == "failed" then
+    return " -> not done: " .. tostring(ask.error and ask.error.code)
+  end
   if ask.error ~= nil then return " -> error " .. values.show(ask.error, 60) end
   if ask.outcome then return " -> " .. values.show(ask.result, 60) end
   return ""
@@ -18,8 +21,14 @@ end
 local function describe(ask)
   local at = ask.node and " at n" .. ask.node + 1 or ""
   local stale = ask.consistency == "stale" and " (stale)" or ""
-  return ("%s %s%s by client %d%s%s"):format(ask.name, values.show(ask.arguments, 60), stale, ask.client, at,
-    answer_of(ask))
+  return ("%s %s%s by client %d%s%s"):format(
+    ask.name,
+    values.show(ask.arguments, 60),
+    stale,
+    ask.client,
+    at,
+    answer_of(ask)
+  )
 end
 
 local function count_of(run)
@@ -47,13 +56,17 @@ local function sums_of(asks)
   for _, ask in ipairs(asks) do
     if not counts[ask.name] then list[#list + 1] = ask.name end
     counts[ask.name] = (counts[ask.name] or 0) + 1
-    if not clients[ask.client] then clients[ask.client], client_count = true, client_count + 1 end
+    if not clients[ask.client] then
+      clients[ask.client], client_count = true, client_count + 1
+    end
   end
   table.sort(list, function(a, b)
     if counts[a] ~= counts[b] then return counts[a] > counts[b] end
     return a < b
   end)
-  for i, name in ipairs(list) do list[i] = ("%d x %s"):format(counts[name], name) end
+  for i, name in ipairs(list) do
+    list[i] = ("%d x %s"):format(counts[name], name)
+  end
   local by = client_count == 1 and "client " .. asks[1].client or client_count .. " clients"
   return table.concat(list, ", ") .. " by " .. by
 end
@@ -78,10 +91,16 @@ end
 
 -- The command at the index at which nodes disagree.
 local function culprit(result)
-  local index = math.tointeger(tonumber(result.violation.detail:match "^n%d+: index (%d+) of term"))
+  local index =
+    math.tointeger(tonumber(result.violation.detail:match "^n%d+: index (%d+) of term"))
   for _, ask in ipairs(result.asks or {}) do
     if index and ask.index == index and ask.kind == "command" then
-      return (" (index %d is %s %s by client %d)"):format(index, ask.name, values.show(ask.arguments, 60), ask.client)
+      return (" (index %d is %s %s by client %d)"):format(
+        index,
+        ask.name,
+        values.show(ask.arguments, 60),
+        ask.client
+      )
     end
   end
   return ""
@@ -93,17 +112,32 @@ end
 function M.steps(result)
   local violation = result.violation
   local lines, waiting = {}, {}
-  local until_us = violation.time_us and violation.time_us > 0 and violation.time_us or math.huge
+  local until_us = violation.time_us and violation.time_us > 0 and violation.time_us
+    or math.huge
   if result.nodes then
-    lines[1] = { 0, ("%d node%s start%s, election timeout %d ms"):format(result.nodes, result.nodes == 1 and "" or "s",
-      result.nodes == 1 and "s" or "", result.election_us // 1000) }
+    lines[1] = {
+      0,
+      ("%d node%s start%s, election timeout %d ms"):format(
+        result.nodes,
+        result.nodes == 1 and "" or "s",
+        result.nodes == 1 and "s" or "",
+        result.election_us // 1000
+      ),
+    }
   end
   local events = {}
-  for i, strike in ipairs(result.strikes or {}) do events[#events + 1] = { strike.time_us, i, strike = strike } end
-  for i, ask in ipairs(result.asks or {}) do events[#events + 1] = { ask.invoked_us or 0, i, ask = ask } end
-  for i, one in ipairs(result.deployed or {}) do events[#events + 1] = { one.time_us, i, text = one.text } end
+  for i, strike in ipairs(result.strikes or {}) do
+    events[#events + 1] = { strike.time_us, i, strike = strike }
+  end
+  for i, ask in ipairs(result.asks or {}) do
+    events[#events + 1] = { ask.invoked_us or 0, i, ask = ask }
+  end
+  for i, one in ipairs(result.deployed or {}) do
+    events[#events + 1] = { one.time_us, i, text = one.text }
+  end
   if result.safety_us and result.safety_us < until_us then
-    events[#events + 1] = { result.safety_us, 0, text = "no more faults: first a majority is healed, then all" }
+    events[#events + 1] =
+      { result.safety_us, 0, text = "no more faults: first a majority is healed, then all" }
   end
   table.sort(events, function(a, b)
     if a[1] ~= b[1] then return a[1] < b[1] end
@@ -122,7 +156,9 @@ function M.steps(result)
   describe_asks(waiting, lines)
   local last = until_us < math.huge and until_us or nil
   lines[#lines + 1] = { last, violation.invariant .. " does not hold" .. culprit(result) }
-  for i, line in ipairs(lines) do lines[i] = { time_us = line[1], text = line[2] } end
+  for i, line in ipairs(lines) do
+    lines[i] = { time_us = line[1], text = line[2] }
+  end
   return lines
 end
 

@@ -1,5 +1,5 @@
--- The clients of one run: sends the requests that an app's sim.lua defines, keeps their outcomes, and judges them by
--- the model.
+-- The clients of one run: sends the requests that an app's sim.lua defines, keeps their outcomes,
+-- and judges them by the model.
 local model_checker = require "moonclave.linearizable.model"
 local names = require "moonclave.sim.names"
 local randoms = require "moonclave.sim.random"
@@ -12,7 +12,10 @@ local STALE, STATE_EVERY, MODEL_STEPS = 0.05, 20, 200000
 
 ---@param scenario moonclave.sim.scenario  of app:scenario()
 function M.new(scenario)
-  return setmetatable({ scenario = scenario, operations = {}, took_effect = {}, strikes = {}, tally = {} }, M)
+  return setmetatable(
+    { scenario = scenario, operations = {}, took_effect = {}, strikes = {}, tally = {} },
+    M
+  )
 end
 
 local function next_request(self, random, seed, stale)
@@ -20,7 +23,12 @@ local function next_request(self, random, seed, stale)
   local entry = random:weighted(self.scenario.list)
   local consistency = entry.kind == "query" and random() < stale and "stale" or nil
   local arguments = entry.draw(random)
-  return entry.kind, entry.name, arguments, consistency, nil, self.scenario.user and self.scenario.user(random)
+  return entry.kind,
+    entry.name,
+    arguments,
+    consistency,
+    nil,
+    self.scenario.user and self.scenario.user(random)
 end
 
 -- A function that checks the app's invariants; nil: there are none.
@@ -32,7 +40,8 @@ local function state_check(invariants)
       local holds, why = invariants[name](state)
       if not holds then
         self.broken = name
-        return false, ("%s: %s"):format(name, why == nil and "it does not hold" or tostring(why))
+        return false,
+          ("%s: %s"):format(name, why == nil and "it does not hold" or tostring(why))
       end
     end
     return true
@@ -45,16 +54,20 @@ function M:attach(options)
   local random, stale = randoms.new(0), settings.stale or STALE
   options.next = function(_, seed) return next_request(self, random, seed, stale) end
   options.ended = function(operation)
-    operation.invoked, operation.returned = operation.invoked_us / 1e6, operation.returned_us / 1e6
+    operation.invoked, operation.returned =
+      operation.invoked_us / 1e6, operation.returned_us / 1e6
     self.operations[#self.operations + 1] = operation
     if operation.outcome ~= "unknown" then
       tallies.note(self.tally, operation.kind, operation.name, operation.error)
       if self.scenario.answered then self.scenario.answered(operation) end
     end
   end
-  options.applied = function(number, index, time) self.took_effect[number] = { index = index, time = time } end
+  options.applied = function(number, index, time)
+    self.took_effect[number] = { index = index, time = time }
+  end
   options.struck = function(number, kind, time_us, what)
-    self.strikes[#self.strikes + 1] = { number = number, kind = kind, time_us = time_us, what = what }
+    self.strikes[#self.strikes + 1] =
+      { number = number, kind = kind, time_us = time_us, what = what }
   end
   local holds = state_check(self.scenario.invariants or {})
   if holds then
@@ -64,7 +77,8 @@ function M:attach(options)
   options.nodes = options.nodes or settings.nodes
   options.clients = options.clients or settings.clients
   options.state_bytes_max = settings.state_bytes_max
-  options.duration_us = options.duration_us or settings.duration and math.floor(settings.duration * 1000000)
+  options.duration_us = options.duration_us
+    or settings.duration and math.floor(settings.duration * 1000000)
 end
 
 ---The operations by number, each command with the index at which it took effect.
@@ -72,7 +86,8 @@ function M:history()
   table.sort(self.operations, function(a, b) return a.number < b.number end)
   for _, operation in ipairs(self.operations) do
     local effect = self.took_effect[operation.number] or {}
-    operation.index, operation.time = operation.index or effect.index, operation.time or effect.time
+    operation.index, operation.time =
+      operation.index or effect.index, operation.time or effect.time
   end
   return self.operations
 end
@@ -83,9 +98,15 @@ function M:judge()
   local model = self.scenario.model
   if not model then return nil end
   local steps_max = self.scenario.settings.model_steps or MODEL_STEPS
-  local answer, text, operation = model_checker.check(self:history(), model, { steps_max = steps_max })
+  local answer, text, operation =
+    model_checker.check(self:history(), model, { steps_max = steps_max })
   if answer or (answer == nil and not operation) then return nil end
-  return { invariant = "model", detail = text, time_us = operation and operation.returned_us or 0, step = 0 }
+  return {
+    invariant = "model",
+    detail = text,
+    time_us = operation and operation.returned_us or 0,
+    step = 0,
+  }
 end
 
 return M

@@ -13,10 +13,12 @@ local M = {}
 ---A listener has `begin`, and any of the other methods. It may add fields to frames.
 ---@class moonclave.watch.listener
 ---@field begin fun(self, kind: string, name: string, files: table): boolean  true: follow this call
----@field spend? fun(self, frame: moonclave.watch.frame?, steps: integer)  no frame: on arguments or the result
+---@field spend? fun(self, frame: moonclave.watch.frame?, steps: integer) no frame: on arguments or
+---  the result
 ---@field enter? fun(self, frame: moonclave.watch.frame)
 ---@field line? fun(self, frame: moonclave.watch.frame)
----@field leave? fun(self, frame: moonclave.watch.frame, returns: boolean)  false: by an error or a tail call
+---@field leave? fun(self, frame: moonclave.watch.frame, returns: boolean) false: by an error or a
+---  tail call
 ---@field error? fun(self, frame: moonclave.watch.frame?, message: string)
 
 local function ignore() end
@@ -24,7 +26,8 @@ local function ignore() end
 ---Calls `body`, and returns its first result. Meanwhile the listener hears what state machines do.
 ---@param listener moonclave.watch.listener
 function M.watch(listener, body)
-  local spend, enter, line = listener.spend or ignore, listener.enter or ignore, listener.line or ignore
+  local spend, enter, line =
+    listener.spend or ignore, listener.enter or ignore, listener.line or ignore
   local leave, on_error = listener.leave or ignore, listener.error or ignore
   local events, files_of, files, frame = {}, {}, nil, nil
 
@@ -36,7 +39,9 @@ function M.watch(listener, body)
   end
 
   function events.begin(vm, kind, name)
-    if kind == "load" then files_of[vm], name = sources.of(name), "" end
+    if kind == "load" then
+      files_of[vm], name = sources.of(name), ""
+    end
     files = files_of[vm] or {}
     return listener:begin(kind, name, files)
   end

@@ -1,8 +1,9 @@
--- Looks into a call that has stopped in a listener (calls.lua). Each look runs in a child process, on that process's
--- copy of the state machine. So an expression may call any function, and still changes nothing, not even the budget.
+-- Looks into a call that has stopped in a listener (calls.lua). Each look runs in a child process,
+-- on that process's copy of the state machine. So an expression may call any function, and still
+-- changes nothing, not even the budget.
 --
--- Each function takes a frame, and raises { code, message }. Tables come back as copies, which are cut where they are
--- large. What cannot be copied is a table that prints itself.
+-- Each function takes a frame, and raises { code, message }. Tables come back as copies, which are
+-- cut where they are large. What cannot be copied is a table that prints itself.
 local channel = require "moonclave.channel"
 local core = require "moonclave.simcore"
 local fail = require "moonclave.cli.cluster".fail
@@ -14,22 +15,30 @@ local M = {}
 
 local LIMIT_S = 10
 
--- This function is dumped and runs in the state machine, with its globals. So it must have no other upvalues.
--- It returns { names, values } or { problem }. A table becomes { keys, values, more } or { text }.
+-- This function is dumped and runs in the state machine, with its globals. So it must have no other
+-- upvalues. It returns { names, values } or { problem }. A table becomes { keys, values, more } or
+-- { text }.
 local function inside(request, debug, state, ctx)
   local level = 1
-  while debug.getinfo(level + request.depth, "") do level = level + 1 end
+  while debug.getinfo(level + request.depth, "") do
+    level = level + 1
+  end
   local info, names, values, varargs = debug.getinfo(level, "fr"), {}, {}, { n = 0 }
   local scope, copies_left = { state = { state }, ctx = { ctx } }, 5000
 
   local function copy(value, depth)
     if type(value) == "function" then
       local place = debug.getinfo(value, "S")
-      return { text = place.what == "C" and "function" or "function " .. place.short_src .. ":" .. place.linedefined }
+      return {
+        text = place.what == "C" and "function"
+          or "function " .. place.short_src .. ":" .. place.linedefined,
+      }
     end
     if value == nil then return { text = "nil" } end
     if type(value) ~= "table" then return value end
-    if rawequal(value, ctx) then value = { index = ctx.index, term = ctx.term, time = ctx.time } end
+    if rawequal(value, ctx) then
+      value = { index = ctx.index, term = ctx.term, time = ctx.time }
+    end
     if not pcall(pairs, value) then return { text = "{ keys without an order }" } end
     local made = { keys = {}, values = {}, more = 0 }
     for key, item in pairs(value) do
@@ -45,12 +54,16 @@ local function inside(request, debug, state, ctx)
     return made
   end
   local function answer(...)
-    for i = 1, select("#", ...) do values[#values + 1] = copy((select(i, ...)), request.levels) end
+    for i = 1, select("#", ...) do
+      values[#values + 1] = copy((select(i, ...)), request.levels)
+    end
     return { names = names, values = values }
   end
 
   if request.returned then
-    for i = 1, info.ntransfer do answer((select(2, debug.getlocal(level, info.ftransfer + i - 1)))) end
+    for i = 1, info.ntransfer do
+      answer((select(2, debug.getlocal(level, info.ftransfer + i - 1))))
+    end
     return answer()
   end
   for i = 1, math.huge do
@@ -61,7 +74,9 @@ local function inside(request, debug, state, ctx)
   for i = 1, math.huge do
     local name, value = debug.getlocal(level, i)
     if not name or name == "(temporary)" then break end
-    if name ~= "(for state)" then names[#names + 1], scope[name] = name, { value } end
+    if name ~= "(for state)" then
+      names[#names + 1], scope[name] = name, { value }
+    end
     if name ~= "(for state)" and not request.text then answer(value) end
   end
   while debug.getlocal(level, -varargs.n - 1) do
@@ -74,32 +89,56 @@ local function inside(request, debug, state, ctx)
     return answer(varargs)
   end
 
-  local chunk, problem = load("return " .. request.text, "=expression", "t", setmetatable({}, {
-    __index = function(_, name)
-      if scope[name] then return scope[name][1] end
-      local fine, value = pcall(function() return (scope._ENV and scope._ENV[1] or _G)[name] end)
-      if fine and value ~= nil then return value end
-      error("there is no variable " .. name .. " here; a function sees only those outer locals that it uses", 0)
-    end,
-  }))
-  if not chunk then return { problem = "this is not a command or an expression (see `help`): " .. problem } end
-  local fine, result = pcall(function() return answer(chunk(table.unpack(varargs, 1, varargs.n))) end)
-  return fine and result or { problem = tostring(type(result) == "table" and result.message or result) }
+  local chunk, problem = load(
+    "return " .. request.text,
+    "=expression",
+    "t",
+    setmetatable({}, {
+      __index = function(_, name)
+        if scope[name] then return scope[name][1] end
+        local fine, value = pcall(
+          function() return (scope._ENV and scope._ENV[1] or _G)[name] end
+        )
+        if fine and value ~= nil then return value end
+        error(
+          "there is no variable "
+            .. name
+            .. " here; a function sees only those outer locals that it uses",
+          0
+        )
+      end,
+    })
+  )
+  if not chunk then
+    return { problem = "this is not a command or an expression (see `help`): " .. problem }
+  end
+  local fine, result = pcall(
+    function() return answer(chunk(table.unpack(varargs, 1, varargs.n))) end
+  )
+  return fine and result
+    or { problem = tostring(type(result) == "table" and result.message or result) }
 end
 
-local function shown_as(text) return setmetatable({}, { __tostring = function() return text end }) end
+local function shown_as(text)
+  return setmetatable({}, { __tostring = function() return text end })
+end
 
 local function rebuilt(value)
   if type(value) ~= "table" or value == channel.null then return value end
   if value.text then return shown_as(value.text) end
   local t = { ["..."] = value.more > 0 and shown_as(value.more .. " more") or nil }
-  for i, key in ipairs(value.keys) do t[rebuilt(key)] = rebuilt(value.values[i]) end
+  for i, key in ipairs(value.keys) do
+    t[rebuilt(key)] = rebuilt(value.values[i])
+  end
   return t
 end
 
--- Returns the answer's bytes, or nil and the reason. However this function ends, it leaves no child.
+-- Returns the answer's bytes, or nil and the reason. However this function ends, it leaves no
+-- child.
 local function run_in_child(request)
-  local child = workers.start(function(send) send(core.pack(fsm.inside(string.dump(inside), request))) end)
+  local child = workers.start(
+    function(send) send(core.pack(fsm.inside(string.dump(inside), request))) end
+  )
   local _ <close> = setmetatable({}, { __close = function() child:kill() end })
   local deadline = channel.clock() + LIMIT_S
   while channel.clock() < deadline do
@@ -117,7 +156,9 @@ local function ask(frame, request)
   if not bytes then fail("usage", "the expression has no value: %s", why) end
   local answer = core.unpack(bytes)
   if answer.problem then fail("usage", "%s", (answer.problem:gsub("expression:1: ", ""))) end
-  for i, value in ipairs(answer.values) do answer.values[i] = rebuilt(value) end
+  for i, value in ipairs(answer.values) do
+    answer.values[i] = rebuilt(value)
+  end
   return answer.values, answer.names
 end
 

@@ -1,18 +1,26 @@
--- A listener (calls.lua) that counts steps by command, function and line, and by the stack that leads to each line. It
--- follows calls while its field `index` is that of an entry. It leaves out the loading of an app.
+-- A listener (calls.lua) that counts steps by command, function and line, and by the stack that
+-- leads to each line. It follows calls while its field `index` is that of an entry. It leaves out
+-- the loading of an app.
 local printer = require "moonclave.cli.printer"
 
 local M = {}
 M.__index = M
 
-local STACK_MAX = 100     -- Deeper functions are drawn beside each other, at this height.
-local SHARE_MIN = 1 / 200 -- The text leaves out functions and lines with a smaller share of the steps.
+local STACK_MAX = 100 -- Deeper functions are drawn beside each other, at this height.
+-- The text leaves out functions and lines with a smaller share of the steps.
+local SHARE_MIN = 1 / 200
 
 function M.new() return setmetatable({ steps = 0, calls = {}, functions = {} }, M) end
 
--- A node stands for one stack. It has the steps of its function's lines, and a node for each function that this calls.
+-- A node stands for one stack. It has the steps of its function's lines, and a node for each
+-- function that this calls.
 local function new_node(parent)
-  return { parent = parent, height = parent and parent.height + 1 or 0, lines = {}, callees = {} }
+  return {
+    parent = parent,
+    height = parent and parent.height + 1 or 0,
+    lines = {},
+    callees = {},
+  }
 end
 
 -- ---- listening ----
@@ -20,7 +28,8 @@ end
 function M:begin(kind, name)
   if not self.index or kind == "load" then return false end
   name = kind == "migrate" and kind or name
-  self.call = self.calls[name] or { name = name, calls = 0, steps = 0, most = 0, outside = 0, root = new_node() }
+  self.call = self.calls[name]
+    or { name = name, calls = 0, steps = 0, most = 0, outside = 0, root = new_node() }
   self.calls[name], self.call.calls, self.began = self.call, self.call.calls + 1, self.steps
   return true
 end
@@ -28,7 +37,9 @@ end
 function M:spend(frame, steps)
   local call = self.call
   self.steps, call.steps = self.steps + steps, call.steps + steps
-  if self.steps - self.began > call.most then call.most, call.index = self.steps - self.began, self.index end
+  if self.steps - self.began > call.most then
+    call.most, call.index = self.steps - self.began, self.index
+  end
   if frame then
     frame.node.lines[frame.line] = (frame.node.lines[frame.line] or 0) + steps
   else
@@ -63,11 +74,14 @@ end
 
 local function plain(name) return (name:gsub("[;%c]", " ")) end
 
--- Calls visit(stack, fn, line, steps) for each line of each stack. A stack is a text with `;` between its names.
+-- Calls visit(stack, fn, line, steps) for each line of each stack. A stack is a text with `;`
+-- between its names.
 local function walk(node, stack, visit)
   for fn, callee in pairs(node.callees) do
     local longer = stack .. ";" .. plain(fn.name .. " " .. fn.place)
-    for line, steps in pairs(callee.lines) do visit(longer, fn, line, steps) end
+    for line, steps in pairs(callee.lines) do
+      visit(longer, fn, line, steps)
+    end
     walk(callee, longer, visit)
   end
 end
@@ -94,24 +108,43 @@ local function most_first(rows)
   return rows
 end
 
--- Returns all `steps`, and the lists `calls`, `functions` and `lines`, each with the most steps first. A function's
--- `steps` are those of its own lines, and its `total` includes the functions that it calls.
+-- Returns all `steps`, and the lists `calls`, `functions` and `lines`, each with the most steps
+-- first. A function's `steps` are those of its own lines, and its `total` includes the functions
+-- that it calls.
 function M:report()
   local calls, functions, lines, own, rows = {}, {}, {}, {}, {}
   for name, call in pairs(self.calls) do
-    calls[#calls + 1] = { name = name, calls = call.calls, steps = call.steps, most = call.most, index = call.index }
+    calls[#calls + 1] = {
+      name = name,
+      calls = call.calls,
+      steps = call.steps,
+      most = call.most,
+      index = call.index,
+    }
     walk(call.root, "", function(_, fn, line, steps)
       local place, source = fn.file.path .. ":" .. line, fn.file:line(line)
       local row = rows[place .. source] or { place = place, source = source, steps = 0 }
       rows[place .. source], row.steps, own[fn] = row, row.steps + steps, (own[fn] or 0) + steps
     end)
   end
-  for _, row in pairs(rows) do lines[#lines + 1] = row end
-  for fn, counts in pairs(self.functions) do
-    functions[#functions + 1] =
-      { name = fn.name, place = fn.place, calls = counts.calls, steps = own[fn] or 0, total = counts.total }
+  for _, row in pairs(rows) do
+    lines[#lines + 1] = row
   end
-  return { steps = self.steps, calls = most_first(calls), functions = most_first(functions), lines = most_first(lines) }
+  for fn, counts in pairs(self.functions) do
+    functions[#functions + 1] = {
+      name = fn.name,
+      place = fn.place,
+      calls = counts.calls,
+      steps = own[fn] or 0,
+      total = counts.total,
+    }
+  end
+  return {
+    steps = self.steps,
+    calls = most_first(calls),
+    functions = most_first(functions),
+    lines = most_first(lines),
+  }
 end
 
 local TABLES = {
@@ -127,7 +160,9 @@ function M:text()
     local shown = {}
     for _, row in ipairs(report[part[1]]) do
       row["%"] = math.floor(100 * row.steps / math.max(self.steps, 1) + 0.5)
-      if part[1] == "calls" or (row.total or row.steps) >= self.steps * SHARE_MIN then shown[#shown + 1] = row end
+      if part[1] == "calls" or (row.total or row.steps) >= self.steps * SHARE_MIN then
+        shown[#shown + 1] = row
+      end
     end
     texts[#texts + 1] = printer.columns(shown, { columns = part[2] })
   end

@@ -1,7 +1,8 @@
 -- The files of apps, as the profiler, the debugger and coverage need them.
 --
--- A file has `path` and `lines`, the list of its lines. A file that is not a part of the app, such as the text of a
--- `load`, has no lines. A function has `file`, `defined` (its first line; 0: the main chunk), `name` and `place`.
+-- A file has `path` and `lines`, the list of its lines. A file that is not a part of the app, such
+-- as the text of a `load`, has no lines. A function has `file`, `defined` (its first line; 0: the
+-- main chunk), `name` and `place`.
 local fsm = require "moonclave.fsm"
 
 local M = {}
@@ -9,7 +10,8 @@ local M = {}
 local File = {}
 File.__index = File
 
-local NAMES = { "function%s+([%w_.:]+)", "([%w_.]+)%s*=%s*function", '"([%w_.]+)"%]%s*=%s*function' }
+local NAMES =
+  { "function%s+([%w_.:]+)", "([%w_.]+)%s*=%s*function", '"([%w_.]+)"%]%s*=%s*function' }
 local CLOSERS = { ["end"] = true, ["else"] = true, ["do"] = true, ["then"] = true }
 
 local files, apps = {}, {} -- by path and text; by bundle
@@ -25,7 +27,8 @@ local function file_of(path, text)
   return files[key]
 end
 
--- Returns the Lua files of a bundle by their paths. A file that two bundles share is the same object in both.
+-- Returns the Lua files of a bundle by their paths. A file that two bundles share is the same
+-- object in both.
 function M.of(bundle)
   if not apps[bundle] then
     apps[bundle] = {}
@@ -42,13 +45,20 @@ function M.unknown(path) return file_of(path) end
 -- Returns the text of a line, without its indentation.
 function File:line(number) return (self.lines[number] or ""):match "^%s*(.-)%s*$" end
 
--- Returns the function that is defined at a line. Functions that begin on the same line count as one.
+-- Returns the function that is defined at a line. Functions that begin on the same line count as
+-- one.
 function File:function_at(defined)
   if not self.functions[defined] then
     local name = defined == 0 and "main chunk" or nil
-    for _, pattern in ipairs(NAMES) do name = name or self:line(defined):match(pattern) end
-    self.functions[defined] =
-      { file = self, defined = defined, name = name or "function", place = self.path .. ":" .. defined }
+    for _, pattern in ipairs(NAMES) do
+      name = name or self:line(defined):match(pattern)
+    end
+    self.functions[defined] = {
+      file = self,
+      defined = defined,
+      name = name or "function",
+      place = self.path .. ":" .. defined,
+    }
   end
   return self.functions[defined]
 end
@@ -59,8 +69,8 @@ local function only_closes(text)
   return not text:find "[^%s)},;]"
 end
 
--- Returns code[defined][line] = true for each function and each of its lines that has code. It is empty for a file that
--- does not compile.
+-- Returns code[defined][line] = true for each function and each of its lines that has code. It is
+-- empty for a file that does not compile.
 function File:code()
   if self.code_lines then return self.code_lines end
   local code, chunk = {}, load(self.text or "", "=", "t")

@@ -1,14 +1,16 @@
--- The worker for api.actions: a task on the leader. One command at a time sends all answers that are ready, and takes
--- as many calls as there is room for. So the batches grow with the load.
+-- The worker for api.actions: a task on the leader. One command at a time sends all answers that
+-- are ready, and takes as many calls as there is room for. So the batches grow with the load.
 --
--- The actions and the sender run outside the task. When it is cancelled, they finish what they have taken.
+-- The actions and the sender run outside the task. When it is cancelled, they finish what they have
+-- taken.
 local cluster = require "moonclave.cluster"
 local run_action = require "moonclave.workflows.action"
 local sleep, spawn = sleep, moonclave.spawn -- the app may have globals of these names
 
-local HELD_MAX = 256        -- calls that are taken and not answered
+local HELD_MAX = 256 -- calls that are taken and not answered
 local BATCH_BYTES = 1 << 19 -- a batch gets no further answer after this size
-local PAUSE_MS, FAILURES_MAX = 250, 40 -- after so many failed commands in a row, the answers are left to the leases
+-- after so many failed commands in a row, the answers are left to the leases
+local PAUSE_MS, FAILURES_MAX = 250, 40
 
 local Worker = {}
 Worker.__index = Worker
@@ -26,8 +28,15 @@ function Worker:run()
     function call.renew() self:post({ key = call.key, attempt = call.attempt, renew = true }, 0) end
     local answer, bytes = run_action(self.actions[call.action], call)
     if answer.failure then
-      cluster.log("warn", ("attempt %d of %s for the workflow %s failed: %s"):format(call.attempt, call.action, call.id,
-        answer.failure))
+      cluster.log(
+        "warn",
+        ("attempt %d of %s for the workflow %s failed: %s"):format(
+          call.attempt,
+          call.action,
+          call.id,
+          answer.failure
+        )
+      )
     end
     self.running = self.running - 1
     self:post(answer, bytes)
@@ -40,7 +49,9 @@ end
 
 function Worker:dispatch(calls)
   self.queue, self.running = calls, self.running + #calls
-  while self.queue[1] do spawn(function() self:run() end) end
+  while self.queue[1] do
+    spawn(function() self:run() end)
+  end
 end
 
 function Worker:batch(limit)
@@ -52,30 +63,43 @@ function Worker:batch(limit)
   return answers
 end
 
-function Worker:forget(count) self.answers = table.move(self.answers, count + 1, #self.answers, 1, {}) end
+function Worker:forget(count)
+  self.answers = table.move(self.answers, count + 1, #self.answers, 1, {})
+end
 
 -- Sends commands while there is anything to answer or to take.
 function Worker:exchange()
   local failures, limit, careful = 0, HELD_MAX, nil
   while true do
     local answers = self:batch(limit)
-    local take = self.is_leading and math.max(HELD_MAX - self.running - #self.answers + #answers, 0) or 0
+    local take = self.is_leading
+        and math.max(HELD_MAX - self.running - #self.answers + #answers, 0)
+      or 0
     if not answers[1] and (take == 0 or not self.has_news) then return end
     self.has_news = false
-    local reply, err = cluster.propose(self.command,
-      { answers = answers, actions = self.names, take = take, careful = careful })
+    local reply, err = cluster.propose(
+      self.command,
+      { answers = answers, actions = self.names, take = take, careful = careful }
+    )
     if reply then
       self:forget(#answers)
       failures, careful, self.has_news = 0, nil, self.has_news or reply.more
       for _, one in ipairs(reply.rejected) do
-        cluster.log("warn", ("the answer for the call %s was rejected: %s"):format(one.key, one.message))
+        cluster.log(
+          "warn",
+          ("the answer for the call %s was rejected: %s"):format(one.key, one.message)
+        )
       end
       self:dispatch(reply.calls)
     else
-      failures, careful, self.has_news = failures + 1, careful or err.code == "command_failed", true
+      failures, careful, self.has_news =
+        failures + 1, careful or err.code == "command_failed", true
       if err.code == "too_large" then limit = math.max(#answers // 2, 1) end
       if failures % FAILURES_MAX == 0 then
-        cluster.log("error", ("%s fails, so %d calls will be repeated: %s"):format(self.command, #answers, err))
+        cluster.log(
+          "error",
+          ("%s fails, so %d calls will be repeated: %s"):format(self.command, #answers, err)
+        )
         self:forget(#answers)
       end
       sleep(PAUSE_MS)
@@ -94,11 +118,19 @@ function Worker:notify()
 end
 
 local function names_of(actions)
-  if type(actions) ~= "table" then error(("api.actions must be a table, not a %s"):format(type(actions)), 0) end
+  if type(actions) ~= "table" then
+    error(("api.actions must be a table, not a %s"):format(type(actions)), 0)
+  end
   local names = {}
   for name, action in pairs(actions) do
     if type(name) ~= "string" or type(action) ~= "function" then
-      error(("api.actions[%s] is not an action: write function api.actions.NAME(input, call) ... end"):format(name), 0)
+      error(
+        (
+          "api.actions[%s] is not an action: write function "
+          .. "api.actions.NAME(input, call) ... end"
+        ):format(name),
+        0
+      )
     end
     names[#names + 1] = name
   end
@@ -107,8 +139,14 @@ local function names_of(actions)
 end
 
 return function(name, _, app)
-  local worker = setmetatable({ actions = app.actions, names = names_of(app.actions or {}), command = name .. ".work",
-    answers = {}, queue = {}, running = 0 }, Worker)
+  local worker = setmetatable({
+    actions = app.actions,
+    names = names_of(app.actions or {}),
+    command = name .. ".work",
+    answers = {},
+    queue = {},
+    running = 0,
+  }, Worker)
   local function work(task)
     local _ <close> = setmetatable({}, { __close = function() worker.is_leading = false end })
     worker.is_leading = true

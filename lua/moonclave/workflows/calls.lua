@@ -1,12 +1,14 @@
 -- Outside calls: their queues, limits, leases and retries.
 --
---   state.calls[key]                     a call. It is queued (`ticket`), leased (`leased`), or pauses before a retry
---   state.lanes[key(action, group)]      counts the calls that share limits; it exists only while it has any
+--   state.calls[key]                     a call. It is queued (`ticket`), leased (`leased`), or
+--                                        pauses before a retry
+--   state.lanes[key(action, group)]      counts the calls that share limits; it exists only while
+--                                        it has any
 --   state.queue[lane .. key(ticket)]     the keys of the queued calls, oldest first
 --   state.ready[key(action, ticket)]     the lanes from which a worker may take a call now
 --
--- Tickets only grow. A lane gets a new one after each call that is taken from it, so the groups take turns.
--- `world` has the module's state, ctx and options (init.lua).
+-- Tickets only grow. A lane gets a new one after each call that is taken from it, so the groups
+-- take turns. `world` has the module's state, ctx and options (init.lua).
 local options = require "moonclave.workflows.options"
 local sha256 = require "moonclave.sha256"
 local values = require "moonclave.workflows.values"
@@ -25,11 +27,15 @@ function M.next_ticket(state)
   return ticket
 end
 
----Lists a lane as ready if it has a queued call, and its limits allow one more. Call it after each change of the lane.
+---Lists a lane as ready if it has a queued call, and its limits allow one more. Call it after each
+---change of the lane.
 function M.review(world, name, lane)
   local state, action, ticket = world.state, lane.action, lane.ticket
-  local limits, queued, leased, recent = options.of_action(world.options, action), lane.queued, lane.leased, lane.recent
-  local is_ready = queued > 0 and leased < limits.concurrency and recent < (limits.rate or math.huge)
+  local limits, queued, leased, recent =
+    options.of_action(world.options, action), lane.queued, lane.leased, lane.recent
+  local is_ready = queued > 0
+    and leased < limits.concurrency
+    and recent < (limits.rate or math.huge)
   if is_ready and not ticket then
     ticket = M.next_ticket(state)
     state.ready[key(action, ticket)], lane.ticket = name, ticket
@@ -39,7 +45,8 @@ function M.review(world, name, lane)
   if queued + leased + recent == 0 then state.lanes[name] = nil end
 end
 
----Takes one from a lane's count: "queued", "leased", or "recent" for the calls that count for its rate.
+---Takes one from a lane's count: "queued", "leased", or "recent" for the calls that count for its
+---rate.
 function M.count_down(world, name, field)
   local lane = world.state.lanes[name]
   lane[field] = lane[field] - 1
@@ -60,17 +67,28 @@ end
 
 -- ---- for workflows ----
 
----Returns the key of a step's call. It is also the same if the call is made again after a backup was restored. The
----workflow may then call another action at the same place, so the action's name is a part of the key.
+---Returns the key of a step's call. It is also the same if the call is made again after a backup
+---was restored. The workflow may then call another action at the same place, so the action's name
+---is a part of the key.
 function M.key(world, run, step)
-  return sha256.hex(key(world.ctx.name, run.id, run.started, run.round, step.place, step.name)):sub(1, 32)
+  return sha256
+    .hex(key(world.ctx.name, run.id, run.started, run.round, step.place, step.name))
+    :sub(1, 32)
 end
 
 ---Queues the call of a step. `input` is JSON text, and `given` has the options of the call.
 function M.add(world, run, step, input, given)
   local call_key = M.key(world, run, step)
-  local call = { id = run.id, place = step.place, lane = key(step.name, given.group or ""), input = input, attempt = 0,
-    tries = given.tries, lease_ms = given.lease_ms, retry_ms = given.retry_ms }
+  local call = {
+    id = run.id,
+    place = step.place,
+    lane = key(step.name, given.group or ""),
+    input = input,
+    attempt = 0,
+    tries = given.tries,
+    lease_ms = given.lease_ms,
+    retry_ms = given.retry_ms,
+  }
   enqueue(world, call_key, call)
   world.state.calls[call_key] = call
 end
@@ -105,7 +123,8 @@ end
 
 -- ---- for workers ----
 
----Returns the key in state.ready of the action's lane whose turn it is, and the lane's name; or nil.
+---Returns the key in state.ready of the action's lane whose turn it is, and the lane's name; or
+---nil.
 function M.first_ready(state, action) return range(state.ready, { prefix = key(action) })() end
 
 -- Returns the length of the new lease: that of the call's options, or `lease_ms_max`.
@@ -120,7 +139,13 @@ end
 function M.renew(world, call_key, lease_ms_max)
   local call = world.state.calls[call_key]
   world.ctx.cancel(call.timer)
-  lease(world, call_key, call, options.of_action(world.options, (unkey(call.lane))), lease_ms_max)
+  lease(
+    world,
+    call_key,
+    call,
+    options.of_action(world.options, (unkey(call.lane))),
+    lease_ms_max
+  )
 end
 
 -- Returns the action's next call as a worker gets it, and the size of its input; or nil.
@@ -138,14 +163,23 @@ local function take_one(world, action, lease_ms_max)
     world.ctx.after(limits.per_ms, "end_period", name)
   end
   M.review(world, name, lane)
-  return { key = call_key, attempt = attempt, action = action, id = call.id, input = values.decode(input),
-    lease_ms = lease(world, call_key, call, limits, lease_ms_max) }, #(input or "")
+  return {
+    key = call_key,
+    attempt = attempt,
+    action = action,
+    id = call.id,
+    input = values.decode(input),
+    lease_ms = lease(world, call_key, call, limits, lease_ms_max),
+  },
+    #(input or "")
 end
 
----Leases up to `limit` calls, from each of the actions in turn. Returns them, and whether more may be ready.
+---Leases up to `limit` calls, from each of the actions in turn. Returns them, and whether more may
+---be ready.
 function M.take(world, actions, limit, lease_ms_max)
   local taken, bytes, turns = {}, 0, copy(actions)
-  local turn = world.ctx.random(math.max(#turns, 1)) -- so that a small limit does not always favour the first action
+  -- so that a small limit does not always favour the first action
+  local turn = world.ctx.random(math.max(#turns, 1))
   while turns[1] and #taken < limit and bytes < BATCH_BYTES do
     turn = turn % #turns + 1
     local call, size = take_one(world, turns[turn], lease_ms_max)
@@ -159,8 +193,9 @@ function M.take(world, actions, limit, lease_ms_max)
   return taken, turns[1] ~= nil
 end
 
----Ends the attempt of a leased call. `outcome` has `result` or `error` as JSON text, or `failure`, which says why the
----attempt has failed. If that ends the call and its workflow waits for it, returns the event for the workflow.
+---Ends the attempt of a leased call. `outcome` has `result` or `error` as JSON text, or `failure`,
+---which says why the attempt has failed. If that ends the call and its workflow waits for it,
+---returns the event for the workflow.
 function M.finish(world, call_key, outcome)
   local call, ctx, failure = world.state.calls[call_key], world.ctx, outcome.failure
   ctx.cancel(call.timer)
@@ -171,16 +206,27 @@ function M.finish(world, call_key, outcome)
     failure = values.cut(failure)
     if call.attempt < (call.tries or limits.tries) then
       local first_ms = call.retry_ms or limits.retry_ms
-      local pause_ms = math.min(first_ms << math.min(call.attempt - 1, 15), math.max(first_ms, PAUSE_MS_MAX))
+      local pause_ms =
+        math.min(first_ms << math.min(call.attempt - 1, 15), math.max(first_ms, PAUSE_MS_MAX))
       call.leased, call.failure = nil, failure
       call.timer = ctx.after(pause_ms + ctx.random(0, pause_ms // 4), "end_pause", call_key)
       return nil
     end
-    outcome = { error = values.encode { code = "call_failed",
-      message = ("the last of %d attempts of %s failed: %s"):format(call.attempt, action, failure) } }
+    outcome = {
+      error = values.encode {
+        code = "call_failed",
+        message = ("the last of %d attempts of %s failed: %s"):format(
+          call.attempt,
+          action,
+          failure
+        ),
+      },
+    }
   end
   world.state.calls[call_key] = nil
-  return not call.dropped and { place = call.place, result = outcome.result, error = outcome.error } or nil
+  return not call.dropped
+      and { place = call.place, result = outcome.result, error = outcome.error }
+    or nil
 end
 
 return M

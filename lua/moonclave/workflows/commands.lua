@@ -1,4 +1,5 @@
--- The module's commands. Each takes `world` (init.lua) and its arguments. guide/workflows.md describes them.
+-- The module's commands. Each takes `world` (init.lua) and its arguments. guide/workflows.md
+-- describes them.
 local calls = require "moonclave.workflows.calls"
 local journal = require "moonclave.workflows.journal"
 local runs = require "moonclave.workflows.runs"
@@ -35,14 +36,29 @@ end
 
 function clients.start(world, command)
   local id, name = command.id, command.name
-  if not world.define[name] then refuse("bad_request", "the app defines no workflow %s", name) end
+  if not world.define[name] then
+    refuse("bad_request", "the app defines no workflow %s", name)
+  end
   local other = runs.find(world.state, id)
   if other then
-    error { code = "already_started", workflow = reply(other),
-      message = ("the workflow %s was started before (%s): follow it, or take another id"):format(id, other.status) }
+    error {
+      code = "already_started",
+      workflow = reply(other),
+      message = ("the workflow %s was started before (%s): follow it, or take another id"):format(
+        id,
+        other.status
+      ),
+    }
   end
-  local run = { id = id, name = name, status = "running", version = world.versions[name] or 1, round = 1,
-    started = world.ctx.time, input = encode(command.input, "the input") }
+  local run = {
+    id = id,
+    name = name,
+    status = "running",
+    version = world.versions[name] or 1,
+    round = 1,
+    started = world.ctx.time,
+    input = encode(command.input, "the input"),
+  }
   world.state.runs.running[id] = run
   return reply(runs.wake(world, run))
 end
@@ -50,16 +66,29 @@ end
 -- A signal for which the workflow waits is read at once, so it needs no room.
 local function has_room(world, run, name)
   if count(world.state.events, { prefix = key(run.id) }) < SIGNALS_MAX then return true end
-  return run.status == "running" and not run.guard and journal.waiting_for(journal.decode(run.steps), { signal = name })
+  return run.status == "running"
+    and not run.guard
+    and journal.waiting_for(journal.decode(run.steps), { signal = name })
 end
 
 function clients.signal(world, command)
   local run = find_open(world, command.id)
-  if run.error then refuse("ended", "the workflow %s is undoing its steps, and takes no signals", run.id) end
-  if not has_room(world, run, command.name) then
-    refuse("overloaded", "the workflow %s has %d unread signals: send this one later", run.id, SIGNALS_MAX)
+  if run.error then
+    refuse("ended", "the workflow %s is undoing its steps, and takes no signals", run.id)
   end
-  runs.post(world.state, run.id, { signal = command.name, result = encode(command.value, "the value") or "true" })
+  if not has_room(world, run, command.name) then
+    refuse(
+      "overloaded",
+      "the workflow %s has %d unread signals: send this one later",
+      run.id,
+      SIGNALS_MAX
+    )
+  end
+  runs.post(
+    world.state,
+    run.id,
+    { signal = command.name, result = encode(command.value, "the value") or "true" }
+  )
   return reply(notify(world, run.id, runs.wake))
 end
 
@@ -87,11 +116,15 @@ end
 
 function clients.retry(world, command)
   local run = runs.get(world.state, command.id)
-  if run.status == "done" then refuse("ended", "the workflow %s is done: start another", run.id) end
+  if run.status == "done" then
+    refuse("ended", "the workflow %s is done: start another", run.id)
+  end
   if command.skip then skip_undo(world, run) end
   if run.ended then run = runs.begin_again(world, run, run.input) end
   for _, step in ipairs(journal.decode(run.steps)) do
-    if step.kind == "call" or step.calling then calls.end_pause(world, calls.key(world, run, step)) end
+    if step.kind == "call" or step.calling then
+      calls.end_pause(world, calls.key(world, run, step))
+    end
   end
   return reply(runs.wake(world, run))
 end
@@ -108,19 +141,28 @@ end
 
 local function one_if(value) return value and value ~= null and 1 or 0 end
 
--- Returns the result of `finish`, and the code and the message of an error if the answer is rejected.
+-- Returns the result of `finish`, and the code and the message of an error if the answer is
+-- rejected.
 local function accept(world, answer, command)
   local call = world.state.calls[answer.key]
   if not call or call.dropped and answer.renew then
-    return nil, "call_ended", "the call was answered before, or its workflow no longer waits for it"
+    return nil,
+      "call_ended",
+      "the call was answered before, or its workflow no longer waits for it"
   end
   if not call.leased or call.attempt ~= answer.attempt then
-    return nil, "lease_ended",
+    return nil,
+      "lease_ended",
       "the attempt was answered before, or its lease has ended: the call goes on with the same key"
   end
-  local given = one_if(answer.result) + one_if(answer.error) + one_if(answer.failure) + one_if(answer.renew)
+  local given = one_if(answer.result)
+    + one_if(answer.error)
+    + one_if(answer.failure)
+    + one_if(answer.renew)
   if given > 1 or answer.error and not values.is_refusal(answer.error) then
-    return nil, "bad_request", "an answer has at most one of result, error (with a code), failure and renew"
+    return nil,
+      "bad_request",
+      "an answer has at most one of result, error (with a code), failure and renew"
   end
   if answer.renew then
     calls.renew(world, answer.key, command.lease_ms)
@@ -129,20 +171,29 @@ local function accept(world, answer, command)
   local field = answer.error and "error" or "result"
   local text, wrong, code = values.encode(answer[field])
   wrong = wrong and ("the %s %s"):format(field, wrong)
-  return finish(world, answer.key, { [field] = text, failure = wrong or answer.failure }), code, wrong
+  return finish(world, answer.key, { [field] = text, failure = wrong or answer.failure }),
+    code,
+    wrong
 end
 
--- If a wake-up spends the budget of this command, all its answers are lost. So the workflows of later attempts are
--- woken in their own transactions: the one at fault is then parked, and the others go on.
+-- If a wake-up spends the budget of this command, all its answers are lost. So the workflows of
+-- later attempts are woken in their own transactions: the one at fault is then parked, and the
+-- others go on.
 function clients.work(world, command)
   local rejected, ids, wakes = {}, {}, {}
   for _, answer in ipairs(command.answers or {}) do
     local id, code, message = accept(world, answer, command)
-    if code then rejected[#rejected + 1] = { key = answer.key, code = code, message = message } end
-    if id and not wakes[id] then ids[#ids + 1], wakes[id] = id, runs.wake end
+    if code then
+      rejected[#rejected + 1] = { key = answer.key, code = code, message = message }
+    end
+    if id and not wakes[id] then
+      ids[#ids + 1], wakes[id] = id, runs.wake
+    end
     if id and (command.careful or answer.attempt > 1) then wakes[id] = runs.wake_later end
   end
-  for _, id in ipairs(ids) do notify(world, id, wakes[id]) end
+  for _, id in ipairs(ids) do
+    notify(world, id, wakes[id])
+  end
   local taken, more = calls.take(world, command.actions or {}, command.take, command.lease_ms)
   return { calls = taken, more = more, rejected = rejected }
 end
@@ -159,7 +210,11 @@ function timers.guard(world, id)
   if not run or run.guard ~= world.ctx.timer then return end
   run.guard = nil
   if run.ended then return end
-  runs.park(world, run, { message = "its wake-up exceeded a limit of commands: see timer_failed in the node's log" })
+  runs.park(
+    world,
+    run,
+    { message = "its wake-up exceeded a limit of commands: see timer_failed in the node's log" }
+  )
 end
 
 function timers.unpark(world, page)

@@ -1,4 +1,5 @@
--- What a deploy does to the open workflows: it replays them through the new code, without any effect.
+-- What a deploy does to the open workflows: it replays them through the new code, without any
+-- effect.
 local calls = require "moonclave.workflows.calls"
 local failures = require "moonclave.failures"
 local journal = require "moonclave.workflows.journal"
@@ -6,27 +7,43 @@ local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
 
 local NAMED_MAX, LOGGED_MAX = 3, 100 -- how many broken workflows the error names, and the log
-local BYTES_PER_STEP = 80            -- for check_max, so many bytes of a workflow count as one more step
+-- for check_max, so many bytes of a workflow count as one more step
+local BYTES_PER_STEP = 80
 
 -- Says why the new code cannot go on with a workflow, or returns nil.
 local function objection(world, run)
   local steps = journal.decode(run.steps)
   for _, step in ipairs(steps) do
-    local is_command = step.kind == "undo" and not step.options and not step.done and not step.dropped
+    local is_command = step.kind == "undo"
+      and not step.options
+      and not step.done
+      and not step.dropped
     if is_command and world.ctx.has(step.name) ~= "command" then
       return ("its undo needs the command %s"):format(step.name)
     end
   end
-  if run.error or not steps[1] and world.define[run.name] then return nil end -- it is undoing, or has not begun
-  local fine, pass = moonclave.limited(world.options.instructions_max, replay.run, tostring, world, run, steps, "check")
+  -- it is undoing, or has not begun
+  if run.error or not steps[1] and world.define[run.name] then return nil end
+  local fine, pass = moonclave.limited(
+    world.options.instructions_max,
+    replay.run,
+    tostring,
+    world,
+    run,
+    steps,
+    "check"
+  )
   if not fine then return pass end
   local bug = pass.bug
-  local line = bug and not bug.message:find "^%S+:%d+: " and failures.positions(bug.traceback, true)
+  local line = bug
+    and not bug.message:find "^%S+:%d+: "
+    and failures.positions(bug.traceback, true)
   return bug and (line and line:match "[^\n]+" .. ": " or "") .. bug.message
 end
 
--- Returns the first workflows that would break, how many would, and how many were not replayed. After check_max steps,
--- a workflow is only replayed if no other of its name, version and number of steps was.
+-- Returns the first workflows that would break, how many would, and how many were not replayed.
+-- After check_max steps, a workflow is only replayed if no other of its name, version and number of
+-- steps was.
 local function check(world)
   local broken, total, skipped, seen, left = {}, 0, 0, {}, world.options.check_max
   for _, status in ipairs { "parked", "undoing", "running" } do
@@ -38,7 +55,9 @@ local function check(world)
         left = left - math.max(1, length) - runs.size(run) // BYTES_PER_STEP
         local wrong = objection(world, run)
         if wrong then total = total + 1 end
-        if wrong and total <= LOGGED_MAX then broken[total] = ("%s (%s): %s"):format(id, run.name, wrong) end
+        if wrong and total <= LOGGED_MAX then
+          broken[total] = ("%s (%s): %s"):format(id, run.name, wrong)
+        end
       else
         skipped = skipped + 1
       end
@@ -50,32 +69,57 @@ end
 local function check_definitions(world)
   local name, hook = world.ctx.name, world.options.ended
   for workflow, body in pairs(world.define) do
-    if type(body) ~= "function" then error(("%s.define.%s must be a function"):format(name, workflow), 0) end
+    if type(body) ~= "function" then
+      error(("%s.define.%s must be a function"):format(name, workflow), 0)
+    end
   end
   for workflow, version in pairs(world.versions) do
     if not world.define[workflow] or math.type(version) ~= "integer" then
-      error(("%s.versions.%s must be an integer, for a workflow in %s.define"):format(name, workflow, name), 0)
+      error(
+        ("%s.versions.%s must be an integer, for a workflow in %s.define"):format(
+          name,
+          workflow,
+          name
+        ),
+        0
+      )
     end
   end
   if hook and world.ctx.has(hook) ~= "command" then
-    error(("%s: the option ended names %s, and the app has no such command"):format(name, hook), 0)
+    error(
+      ("%s: the option ended names %s, and the app has no such command"):format(name, hook),
+      0
+    )
   end
 end
 
--- Raises if a workflow would break. Otherwise the new limits apply, and the parked workflows are tried again.
+-- Raises if a workflow would break. Otherwise the new limits apply, and the parked workflows are
+-- tried again.
 return function(world)
   check_definitions(world)
   local broken, total, skipped = check(world)
   if total > 0 then
-    for i = NAMED_MAX + 1, #broken do log("this workflow would break too: " .. broken[i]) end
-    error(("%s would break. Keep the old steps for the old flow.version, or cancel first:\n%s"):format(
-      total == 1 and "an open workflow" or total .. " open workflows",
-      table.concat(broken, "\n", 1, math.min(total, NAMED_MAX))), 0)
+    for i = NAMED_MAX + 1, #broken do
+      log("this workflow would break too: " .. broken[i])
+    end
+    error(
+      ("%s would break. Keep the old steps for the old flow.version, or cancel first:\n%s"):format(
+        total == 1 and "an open workflow" or total .. " open workflows",
+        table.concat(broken, "\n", 1, math.min(total, NAMED_MAX))
+      ),
+      0
+    )
   end
   if skipped > 0 then
-    log(("%d open workflows were not replayed (check_max): each is parked when it wakes, if its steps differ"):format(
-      skipped))
+    log(
+      (
+        "%d open workflows were not replayed (check_max): each is parked when it wakes, "
+        .. "if its steps differ"
+      ):format(skipped)
+    )
   end
-  for name, lane in pairs(world.state.lanes) do calls.review(world, name, lane) end
+  for name, lane in pairs(world.state.lanes) do
+    calls.review(world, name, lane)
+  end
   if next(world.state.runs.parked) then world.ctx.after(0, "unpark", {}) end
 end

@@ -1,5 +1,5 @@
--- Durable workflows, as a module: fsm.use("flows", require "moonclave.workflows"). README.md describes the files, and
--- guide/workflows.md the behaviour.
+-- Durable workflows, as a module: fsm.use("flows", require "moonclave.workflows"). README.md
+-- describes the files, and guide/workflows.md the behaviour.
 local commands = require "moonclave.workflows.commands"
 local deploy = require "moonclave.workflows.deploy"
 local options = require "moonclave.workflows.options"
@@ -7,8 +7,17 @@ local queries = require "moonclave.workflows.queries"
 local runs = require "moonclave.workflows.runs"
 
 local NAME = { type = "string", required = true, min = 1, max = 255 }
-local ANSWER = { type = "table", fields = { key = NAME, attempt = { type = "integer", required = true }, result = "any",
-  error = "table", failure = "string", renew = "boolean" } }
+local ANSWER = {
+  type = "table",
+  fields = {
+    key = NAME,
+    attempt = { type = "integer", required = true },
+    result = "any",
+    error = "table",
+    failure = "string",
+    renew = "boolean",
+  },
+}
 
 local ARGUMENTS = {
   start = { id = NAME, name = NAME, input = "any" },
@@ -16,21 +25,30 @@ local ARGUMENTS = {
   cancel = { id = NAME, force = "boolean" },
   retry = { id = NAME, skip = "boolean" },
   work = {
-    answers = { type = "list", items = ANSWER, max = 1000 }, actions = { type = "list", items = "string", max = 1000 },
-    take = { type = "integer", default = 1, min = 0, max = 1000 }, lease_ms = { type = "integer", min = 1 },
+    answers = { type = "list", items = ANSWER, max = 1000 },
+    actions = { type = "list", items = "string", max = 1000 },
+    take = { type = "integer", default = 1, min = 0, max = 1000 },
+    lease_ms = { type = "integer", min = 1 },
     careful = "boolean",
   },
   get = { id = NAME },
   result = { id = NAME },
-  list = { status = { type = "string", one_of = runs.STATUSES }, prefix = "string", after = "string",
-    limit = { type = "integer", default = 50, min = 1, max = 500 } },
+  list = {
+    status = { type = "string", one_of = runs.STATUSES },
+    prefix = "string",
+    after = "string",
+    limit = { type = "integer", default = 50, min = 1, max = 500 },
+  },
   counts = {},
   ready = { actions = { type = "list", items = "string", required = true, max = 1000 } },
 }
 
 local function init()
-  local state = { runs = {}, events = {}, calls = {}, lanes = {}, queue = {}, ready = {}, tickets = 0 }
-  for _, status in ipairs(runs.STATUSES) do state.runs[status] = {} end
+  local state =
+    { runs = {}, events = {}, calls = {}, lanes = {}, queue = {}, ready = {}, tickets = 0 }
+  for _, status in ipairs(runs.STATUSES) do
+    state.runs[status] = {}
+  end
   return state
 end
 
@@ -39,12 +57,27 @@ return function(name, given)
 
   -- The other files get what a command needs as one table: `world`. `replayed` adds up runs.size.
   local function world(state, ctx)
-    return { state = state, ctx = ctx, options = checked, define = define, versions = versions, replayed = 0 }
+    return {
+      state = state,
+      ctx = ctx,
+      options = checked,
+      define = define,
+      versions = versions,
+      replayed = 0,
+    }
   end
 
-  local module = { version = 1, init = init, arguments = ARGUMENTS, commands = {}, queries = {}, access = {},
+  local module = {
+    version = 1,
+    init = init,
+    arguments = ARGUMENTS,
+    commands = {},
+    queries = {},
+    access = {},
     exports = { define = define, versions = versions },
-    api = "moonclave.workflows.api", sim = "moonclave.workflows.sim" }
+    api = "moonclave.workflows.api",
+    sim = "moonclave.workflows.sim",
+  }
   function module.on_deploy(state, ctx) return deploy(world(state, ctx)) end
   for own, body in pairs(commands.timers) do
     module.commands[own] = function(state, command, ctx) return body(world(state, ctx), command) end
@@ -54,35 +87,51 @@ return function(name, given)
   -- The prompt, the web page and OpenAPI show the comment above each of these functions.
 
   -- Starts the workflow `name` under an id of your choice, and runs it until it first waits.
-  function module.commands.start(state, command, ctx) return commands.clients.start(world(state, ctx), command) end
+  function module.commands.start(state, command, ctx)
+    return commands.clients.start(world(state, ctx), command)
+  end
 
   -- Ends the workflow's `flow:wait` of that name, now or later. The wait returns `value`.
-  function module.commands.signal(state, command, ctx) return commands.clients.signal(world(state, ctx), command) end
+  function module.commands.signal(state, command, ctx)
+    return commands.clients.signal(world(state, ctx), command)
+  end
 
-  -- Stops a workflow, and runs its undos. With `force`, it does not wait for calls that workers have begun.
-  function module.commands.cancel(state, command, ctx) return commands.clients.cancel(world(state, ctx), command) end
+  -- Stops a workflow, and runs its undos. With `force`, it does not wait for calls that workers
+  -- have begun.
+  function module.commands.cancel(state, command, ctx)
+    return commands.clients.cancel(world(state, ctx), command)
+  end
 
-  -- Wakes a parked workflow, ends the pauses of its calls, or begins a failed or cancelled one again. `skip` leaves
-  -- out an undo that fails.
-  function module.commands.retry(state, command, ctx) return commands.clients.retry(world(state, ctx), command) end
+  -- Wakes a parked workflow, ends the pauses of its calls, or begins a failed or cancelled one
+  -- again. `skip` leaves out an undo that fails.
+  function module.commands.retry(state, command, ctx)
+    return commands.clients.retry(world(state, ctx), command)
+  end
 
   -- For workers: accepts `answers`, and then takes up to `take` calls of `actions`.
-  function module.commands.work(state, command, ctx) return commands.clients.work(world(state, ctx), command) end
+  function module.commands.work(state, command, ctx)
+    return commands.clients.work(world(state, ctx), command)
+  end
 
   -- Returns a workflow with its steps, what it waits for, and its result, error or traceback.
   function module.queries.get(state, query, ctx) return queries.get(world(state, ctx), query) end
 
   -- Returns null until a workflow has ended, and then its status and its result or error.
-  function module.queries.result(state, query, ctx) return queries.result(world(state, ctx), query) end
+  function module.queries.result(state, query, ctx)
+    return queries.result(world(state, ctx), query)
+  end
 
-  -- Returns a page of workflows in the order of their ids. The answer's `after` leads to the next page.
+  -- Returns a page of workflows in the order of their ids. The answer's `after` leads to the next
+  -- page.
   function module.queries.list(state, query, ctx) return queries.list(world(state, ctx), query) end
 
   -- Counts the workflows of each status, and the open calls.
   function module.queries.counts(state, _, ctx) return queries.counts(world(state, ctx)) end
 
   -- For workers: returns false until a call of one of `actions` can be taken.
-  function module.queries.ready(state, query, ctx) return queries.ready(world(state, ctx), query) end
+  function module.queries.ready(state, query, ctx)
+    return queries.ready(world(state, ctx), query)
+  end
 
   return module
 end

@@ -1,8 +1,10 @@
--- A workflow's journal: the list of its steps, in the order in which they were first reached. The state holds it as one
--- string, which takes far less memory than tables, and is read much faster than JSON.
+-- A workflow's journal: the list of its steps, in the order in which they were first reached. The
+-- state holds it as one string, which takes far less memory than tables, and is read much faster
+-- than JSON.
 --
 --   kind, name         the method of `flow`, and its first argument if that is a name
---   place              "3" is the third step, and "3.2.1" the first step in the second branch of that
+--   place              "3" is the third step, and "3.2.1" the first step in the second branch of
+--                      that
 --   done, dropped      it has its `result` or `error`; it will never be done
 --   due, timer         of a sleep, or of a wait with a timeout
 --   decided            the branch that has ended a `first`, or has failed in an `all`
@@ -21,9 +23,23 @@ function M.encode(steps)
   local parts = {}
   for i = 1, #steps do
     local step = steps[i]
-    local flags = (step.done and DONE or 0) | (step.dropped and DROPPED or 0) | (step.calling and CALLING or 0)
-    parts[i] = pack(FORMAT, step.kind, step.name or "", step.place, flags, step.due or 0, step.timer or 0,
-      step.decided or 0, step.result or "", step.error or "", step.input or "", step.options or "")
+    local flags = (step.done and DONE or 0)
+      | (step.dropped and DROPPED or 0)
+      | (step.calling and CALLING or 0)
+    parts[i] = pack(
+      FORMAT,
+      step.kind,
+      step.name or "",
+      step.place,
+      flags,
+      step.due or 0,
+      step.timer or 0,
+      step.decided or 0,
+      step.result or "",
+      step.error or "",
+      step.input or "",
+      step.options or ""
+    )
   end
   return table.concat(parts)
 end
@@ -34,8 +50,13 @@ function M.decode(bytes)
   while from <= size do
     local kind, name, place, flags, due, timer, decided, result, err, input, options, after =
       unpack(FORMAT, bytes, from)
-    local step = { kind = kind, place = place, name = name ~= "" and name or nil, done = flags & DONE ~= 0 or nil,
-      result = result ~= "" and result or nil }
+    local step = {
+      kind = kind,
+      place = place,
+      name = name ~= "" and name or nil,
+      done = flags & DONE ~= 0 or nil,
+      result = result ~= "" and result or nil,
+    }
     if flags & DROPPED ~= 0 then step.dropped = true end
     if flags & CALLING ~= 0 then step.calling = true end
     if due ~= 0 then step.due = due end
@@ -53,7 +74,11 @@ end
 ---Does the workflow wait for this step?
 function M.is_pending(step)
   if step.done or step.dropped then return false end
-  return step.kind == "call" or step.kind == "wait" or step.kind == "sleep" or step.calling or false
+  return step.kind == "call"
+    or step.kind == "wait"
+    or step.kind == "sleep"
+    or step.calling
+    or false
 end
 
 ---Returns the first step that waits for an event (runs.lua), or nil.
@@ -61,12 +86,19 @@ function M.waiting_for(steps, event)
   local place, signal = event.place, event.signal
   for i = 1, #steps do
     local step = steps[i]
-    if (step.place == place or step.kind == "wait" and step.name == signal) and M.is_pending(step) then return step end
+    if
+      (step.place == place or step.kind == "wait" and step.name == signal)
+      and M.is_pending(step)
+    then
+      return step
+    end
   end
 end
 
 ---Ends a step with the outcome that an event has.
-function M.finish(step, event) step.done, step.result, step.error, step.timer = true, event.result, event.error, nil end
+function M.finish(step, event)
+  step.done, step.result, step.error, step.timer = true, event.result, event.error, nil
+end
 
 ---Does the workflow wait within a flow:all, and within no flow:first?
 function M.is_gathering(steps)
@@ -80,6 +112,8 @@ function M.is_gathering(steps)
 end
 
 ---Returns a step in words, such as `call "charge"`.
-function M.title(step) return step.name and ('%s "%s"'):format(step.kind, step.name) or step.kind end
+function M.title(step)
+  return step.name and ('%s "%s"'):format(step.kind, step.name) or step.kind
+end
 
 return M

@@ -1,4 +1,5 @@
--- The module's queries. Each takes `world` (init.lua) and its arguments. guide/workflows.md describes them.
+-- The module's queries. Each takes `world` (init.lua) and its arguments. guide/workflows.md
+-- describes them.
 local calls = require "moonclave.workflows.calls"
 local journal = require "moonclave.workflows.journal"
 local replay = require "moonclave.workflows.replay"
@@ -9,24 +10,33 @@ local queries = {}
 
 local PAGE_BYTES = 2 << 20 -- a page ends after replays of this size
 
--- Returns the steps for which a workflow waits, and its unread signals. A step whose event has come is marked as done
--- in `steps`, even if the workflow is parked. The lines come from a dry pass, so they are right after a deploy.
+-- Returns the steps for which a workflow waits, and its unread signals. A step whose event has come
+-- is marked as done in `steps`, even if the workflow is parked. The lines come from a dry pass, so
+-- they are right after a deploy.
 local function waits_of(world, run, steps)
   local waits, signals = {}, {}
   if run.ended then return waits, signals end
-  local lines = steps[1] and not run.error and replay.run(world, run, steps, "lines").lines or {}
+  local lines = steps[1] and not run.error and replay.run(world, run, steps, "lines").lines
+    or {}
   for _, event in runs.events(world.state, run.id) do
     local step = journal.waiting_for(steps, event)
-    if step then journal.finish(step, event) elseif event.signal then signals[#signals + 1] = event end
+    if step then
+      journal.finish(step, event)
+    elseif event.signal then
+      signals[#signals + 1] = event
+    end
   end
   for _, step in ipairs(steps) do
     if journal.is_pending(step) then
       local wait, at = runs.show_step(step), lines[step.place]
       local call_key = (step.kind == "call" or step.calling) and calls.key(world, run, step)
       local call = call_key and world.state.calls[call_key]
-      if at then wait.file, wait.line = at.short_src, at.currentline end
+      if at then
+        wait.file, wait.line = at.short_src, at.currentline
+      end
       if call then
-        wait.key, wait.attempt, wait.leased, wait.failure = call_key, call.attempt, call.leased, call.failure
+        wait.key, wait.attempt, wait.leased, wait.failure =
+          call_key, call.attempt, call.leased, call.failure
       end
       waits[#waits + 1], wait.input = wait, nil
     end
@@ -45,7 +55,9 @@ function queries.get(world, query)
   local steps = journal.decode(run.steps)
   local waits, signals = waits_of(world, run, steps)
   local shown = runs.show(run, steps)
-  for i, event in ipairs(signals) do signals[i] = { name = event.signal, value = values.decode(event.result) } end
+  for i, event in ipairs(signals) do
+    signals[i] = { name = event.signal, value = values.decode(event.result) }
+  end
   shown.waits, shown.signals = waits, signals
   return shown
 end
@@ -54,10 +66,14 @@ function queries.list(world, query)
   local found, page, bytes = {}, {}, 0
   for _, status in ipairs(query.status and { query.status } or runs.STATUSES) do
     local within = { prefix = query.prefix, after = query.after, limit = query.limit + 1 }
-    for id, run in range(world.state.runs[status], within) do found[id] = run end
+    for id, run in range(world.state.runs[status], within) do
+      found[id] = run
+    end
   end
   for _, run in pairs(found) do
-    if #page == query.limit or bytes > PAGE_BYTES then return { workflows = page, after = page[#page].id } end
+    if #page == query.limit or bytes > PAGE_BYTES then
+      return { workflows = page, after = page[#page].id }
+    end
     local shown = runs.show(run)
     shown.waits = waits_of(world, run, run.ended and {} or journal.decode(run.steps))
     page[#page + 1], bytes = shown, bytes + (run.ended and 0 or runs.size(run))
@@ -67,11 +83,14 @@ end
 
 function queries.counts(world)
   local counts = { calls = count(world.state.calls), queued = count(world.state.queue) }
-  for _, status in ipairs(runs.STATUSES) do counts[status] = count(world.state.runs[status]) end
+  for _, status in ipairs(runs.STATUSES) do
+    counts[status] = count(world.state.runs[status])
+  end
   return counts
 end
 
--- A ticket is never ready twice. So a worker that has taken all calls cannot miss the next one while it follows this.
+-- A ticket is never ready twice. So a worker that has taken all calls cannot miss the next one
+-- while it follows this.
 function queries.ready(world, query)
   local lowest = false
   for _, action in ipairs(query.actions) do

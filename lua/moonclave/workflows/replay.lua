@@ -2,9 +2,9 @@
 --
 -- A step that is done answers from the journal. Any other step stops the function, or its branch.
 --
--- A *pass* is one run of the function. A *dry* pass changes nothing. A pass or a branch that *drains* has been called
--- off: it goes on only to register the undos of what has happened. It runs commands only while it `seeks_undo`, which
--- is from the result of a call to the next undo.
+-- A *pass* is one run of the function. A *dry* pass changes nothing. A pass or a branch that
+-- *drains* has been called off: it goes on only to register the undos of what has happened. It runs
+-- commands only while it `seeks_undo`, which is from the result of a call to the next undo.
 local calls = require "moonclave.workflows.calls"
 local journal = require "moonclave.workflows.journal"
 local options = require "moonclave.workflows.options"
@@ -29,7 +29,8 @@ local function note_bug(pass, message, traceback)
   pass.bug = pass.bug or { message = message, traceback = traceback or debug.traceback() }
 end
 
--- Ends the pass with a bug. The workflow's pcall must not catch it, because the step was not recorded.
+-- Ends the pass with a bug. The workflow's pcall must not catch it, because the step was not
+-- recorded.
 local function bug(pass, format, ...)
   note_bug(pass, format:format(...))
   stop(pass)
@@ -40,18 +41,24 @@ local function purely(body, ...)
   return body(...)
 end
 
--- Calls the workflow's function or a branch. Returns true and its result, false and its refusal, or nil if it stopped.
+-- Calls the workflow's function or a branch. Returns true and its result, false and its refusal, or
+-- nil if it stopped.
 local function attempt(pass, body, ...)
   local ended, result, err = moonclave.stoppable(purely, function(raised)
     if not values.is_refusal(raised) then
-      note_bug(pass, type(raised) == "table" and "a table without a `code` was raised" or tostring(raised))
+      note_bug(
+        pass,
+        type(raised) == "table" and "a table without a `code` was raised" or tostring(raised)
+      )
     end
     return raised
   end, body, ...)
   pass.stopped = false
   if not ended or result or err == nil then return ended, result end
   if type(err) == "string" then err = { code = err, message = err } end
-  if not values.is_refusal(err) then note_bug(pass, "the second result is not an error: give it a `code`") end
+  if not values.is_refusal(err) then
+    note_bug(pass, "the second result is not an error: give it a `code`")
+  end
   return false, err
 end
 
@@ -65,7 +72,8 @@ end
 
 -- Returns the pass, its next step, and whether that is new.
 local function next_step(flow, kind, name)
-  local pass = type(flow) == "table" and flow._pass or error(("write flow:%s(...), with a colon"):format(kind), 0)
+  local pass = type(flow) == "table" and flow._pass
+    or error(("write flow:%s(...), with a colon"):format(kind), 0)
   if pass.stopped then stop(pass) end -- a to-be-closed variable is being closed
   pass.position = pass.position + 1
   local place = pass.branch .. pass.position
@@ -79,12 +87,19 @@ local function next_step(flow, kind, name)
     if pass.lines then pass.lines[place] = pass.line end
     return pass, step, false
   end
-  if pass.dry or pass.draining and not (WHILE_DRAINING[kind] or kind == "command" and pass.seeks_undo) then
+  if
+    pass.dry
+    or pass.draining and not (WHILE_DRAINING[kind] or kind == "command" and pass.seeks_undo)
+  then
     stop(pass)
   end
   if #pass.steps >= pass.world.options.steps_max then
-    bug(pass, "the workflow has more than %d steps: call flow:restart in its loop, or raise the option steps_max",
-      #pass.steps)
+    bug(
+      pass,
+      "the workflow has more than %d steps: call flow:restart in its loop, "
+        .. "or raise the option steps_max",
+      #pass.steps
+    )
   end
   step = { kind = kind, name = name, place = place }
   pass.steps[#pass.steps + 1] = step
@@ -105,8 +120,8 @@ local function outcome(pass, step)
   return values.decode(step.result)
 end
 
----Drops the pending steps whose places begin with `prefix`. Without `force`, calls that have begun are kept, because
----their effect may need an undo. Returns whether any was kept.
+---Drops the pending steps whose places begin with `prefix`. Without `force`, calls that have begun
+---are kept, because their effect may need an undo. Returns whether any was kept.
 function M.drop(world, run, steps, prefix, force)
   local kept = false
   for _, step in ipairs(steps) do
@@ -115,7 +130,11 @@ function M.drop(world, run, steps, prefix, force)
       if call_key and not force and calls.has_begun(world, call_key) then
         kept = true
       else
-        if call_key then calls.drop(world, call_key) else world.ctx.cancel(step.timer) end
+        if call_key then
+          calls.drop(world, call_key)
+        else
+          world.ctx.cancel(step.timer)
+        end
         step.dropped, step.timer = true, nil
       end
     end
@@ -155,7 +174,9 @@ function Flow:query(name, arguments) return app_step(self, "query", "query", nam
 
 function Flow:now()
   local pass, step, is_new = next_step(self, "now")
-  if is_new then step.done, step.result = true, values.encode(pass.world.ctx.time) end
+  if is_new then
+    step.done, step.result = true, values.encode(pass.world.ctx.time)
+  end
   return outcome(pass, step)
 end
 
@@ -176,7 +197,9 @@ function Flow:undo(name, input, given)
   pass.seeks_undo = false
   if not is_new then return end
   step.input = encode(pass, step, "input", input)
-  if pass.world.ctx.has(name) ~= "command" then step.options = values.encode(check_options(pass, step, given)) end
+  if pass.world.ctx.has(name) ~= "command" then
+    step.options = values.encode(check_options(pass, step, given))
+  end
 end
 
 -- ---- steps that wait ----
@@ -184,7 +207,13 @@ end
 function Flow:call(name, input, given)
   local pass, step, is_new = named_step(self, "call", name)
   if is_new then
-    calls.add(pass.world, pass.run, step, encode(pass, step, "input", input), check_options(pass, step, given))
+    calls.add(
+      pass.world,
+      pass.run,
+      step,
+      encode(pass, step, "input", input),
+      check_options(pass, step, given)
+    )
   end
   pass.seeks_undo = not step.error
   return outcome(pass, step)
@@ -213,7 +242,9 @@ end
 
 function Flow:restart(input)
   local pass, step = next_step(self, "restart")
-  if pass.branch ~= "" then bug(pass, "flow:restart cannot be called in a branch of flow:all or flow:first") end
+  if pass.branch ~= "" then
+    bug(pass, "flow:restart cannot be called in a branch of flow:all or flow:first")
+  end
   pass.restart = { input = encode(pass, step, "input", input) }
   stop(pass)
 end
@@ -230,13 +261,19 @@ local function is_function_list(list)
   return true
 end
 
--- Runs each branch until it ends or waits. The first that `decides(ended)` becomes step.decided, and the others drain
--- from then on. Returns the results, how many branches have returned, and whether the deciding one has.
+-- Runs each branch until it ends or waits. The first that `decides(ended)` becomes step.decided,
+-- and the others drain from then on. Returns the results, how many branches have returned, and
+-- whether the deciding one has.
 local function run_branches(pass, step, branches, decides, force)
   if not is_function_list(branches) then
-    bug(pass, "flow:%s takes one list of functions, without names or gaps: { function() ... end, ... }", step.kind)
+    bug(
+      pass,
+      "flow:%s takes one list of functions, without names or gaps: { function() ... end, ... }",
+      step.kind
+    )
   end
-  local branch, position, draining, seeks_undo = pass.branch, pass.position, pass.draining, false
+  local branch, position, draining, seeks_undo =
+    pass.branch, pass.position, pass.draining, false
   local results, returned, decision = {}, 0, nil
   for i = 1, #branches do
     pass.branch, pass.position, pass.seeks_undo = ("%s.%d."):format(step.place, i), 0, false
@@ -251,7 +288,8 @@ local function run_branches(pass, step, branches, decides, force)
     end
     if step.decided == i then decision = ended end
   end
-  pass.branch, pass.position, pass.draining, pass.seeks_undo = branch, position, draining, seeks_undo
+  pass.branch, pass.position, pass.draining, pass.seeks_undo =
+    branch, position, draining, seeks_undo
   if step.decided and not decides(decision) then
     bug(pass, "branch %d of step %s had ended it, and does not now", step.decided, step.place)
   end
@@ -269,7 +307,11 @@ function Flow:all(branches)
     step.done = returned == #branches or stop(pass)
     return results
   end
-  if not step.done and (pass.dry or M.drop(pass.world, pass.run, pass.steps, step.place .. ".")) then stop(pass) end
+  if
+    not step.done and (pass.dry or M.drop(pass.world, pass.run, pass.steps, step.place .. "."))
+  then
+    stop(pass)
+  end
   step.done = true
   error(results[step.decided])
 end
@@ -287,37 +329,65 @@ end
 
 local PLAIN = { __index = Flow }
 
--- `return flow:call(...)` removes the frame of its caller. So the line is noted earlier, when the method is looked up.
-local NOTING = { __index = function(_, name)
-  local method, at = Flow[name], debug.getinfo(2)
-  return method and function(flow, ...)
-    if type(flow) == "table" and flow._pass then flow._pass.line = at end
-    return method(flow, ...)
-  end
-end }
+-- `return flow:call(...)` removes the frame of its caller. So the line is noted earlier, when the
+-- method is looked up.
+local NOTING = {
+  __index = function(_, name)
+    local method, at = Flow[name], debug.getinfo(2)
+    return method
+      and function(flow, ...)
+        if type(flow) == "table" and flow._pass then flow._pass.line = at end
+        return method(flow, ...)
+      end
+  end,
+}
 
----Runs a workflow's function over its journal `steps`, and adds new steps to that. Returns the pass, which has `bug`
----(as for runs.park), `restart` (input), or `ended` with `result` or `error`; otherwise the workflow waits.
----`dry` is nil, "check" or "lines". With "lines", the pass has `lines`: debug.getinfo of each step, by its place.
+---Runs a workflow's function over its journal `steps`, and adds new steps to that. Returns the
+---pass, which has `bug` (as for runs.park), `restart` (input), or `ended` with `result` or `error`;
+---otherwise the workflow waits. `dry` is nil, "check" or "lines". With "lines", the pass has
+---`lines`: debug.getinfo of each step, by its place.
 function M.run(world, run, steps, dry)
   local recorded, known = {}, #steps
-  for i = 1, known do recorded[steps[i].place] = steps[i] end
-  local pass = { world = world, run = run, steps = steps, recorded = recorded, branch = "", position = 0,
-    stopped = false, draining = run.cancel, dry = dry, lines = dry == "lines" and {} }
+  for i = 1, known do
+    recorded[steps[i].place] = steps[i]
+  end
+  local pass = {
+    world = world,
+    run = run,
+    steps = steps,
+    recorded = recorded,
+    branch = "",
+    position = 0,
+    stopped = false,
+    draining = run.cancel,
+    dry = dry,
+    lines = dry == "lines" and {},
+  }
   local body = world.define[run.name]
-  if not body then return { bug = { message = ("the app no longer defines %s"):format(run.name) } } end
-  local flow = setmetatable({ id = run.id, version = run.version, _pass = pass }, pass.lines and NOTING or PLAIN)
+  if not body then
+    return { bug = { message = ("the app no longer defines %s"):format(run.name) } }
+  end
+  local flow = setmetatable(
+    { id = run.id, version = run.version, _pass = pass },
+    pass.lines and NOTING or PLAIN
+  )
   local returned, value = attempt(pass, body, flow, values.decode(run.input))
   for i = 1, known do
     local step = recorded[steps[i].place]
     if step then
-      note_bug(pass, ("step %s was %s, and is no longer reached"):format(step.place, journal.title(step)), "")
+      note_bug(
+        pass,
+        ("step %s was %s, and is no longer reached"):format(step.place, journal.title(step)),
+        ""
+      )
       break
     end
   end
   if returned == nil or pass.bug then return pass end
   local text, wrong = values.encode(value)
-  if wrong then note_bug(pass, ("the workflow's %s %s"):format(returned and "result" or "error", wrong), "") end
+  if wrong then
+    note_bug(pass, ("the workflow's %s %s"):format(returned and "result" or "error", wrong), "")
+  end
   pass.ended, pass[returned and "result" or "error"] = true, text
   return pass
 end

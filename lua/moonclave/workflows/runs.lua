@@ -1,12 +1,14 @@
 -- The life of a workflow: it starts, is woken by events, undoes its steps, is parked, and ends.
 --
 --   state.runs[status][id]          a workflow: one flat record, with its journal in `steps`
---   state.busy                      set during a wake-up, whose steps may call the module's commands
---   state.events[key(id, number)]   what it has not seen yet: { place, result, error } or { signal, result }
+--   state.busy                      set during a wake-up, whose steps may call the module's
+--                                   commands
+--   state.events[key(id, number)]   what it has not seen yet: { place, result, error } or { signal,
+--                                   result }
 --
--- A wake-up gives a workflow its oldest event, and runs one pass. So the workflow decides alike, and a wake-up costs
--- the same, however many events have piled up. A wake-up is one savepoint: after a bug, the journal and the events are
--- as before.
+-- A wake-up gives a workflow its oldest event, and runs one pass. So the workflow decides alike,
+-- and a wake-up costs the same, however many events have piled up. A wake-up is one savepoint:
+-- after a bug, the journal and the events are as before.
 local calls = require "moonclave.workflows.calls"
 local failures = require "moonclave.failures"
 local journal = require "moonclave.workflows.journal"
@@ -18,9 +20,12 @@ local M = {}
 M.STATUSES = { "running", "undoing", "parked", "done", "failed", "cancelled" }
 
 local JOURNAL_BYTES_MAX = 4 << 20
-local INLINE_BYTES = 2 << 20 -- after replays of this size (M.size), a command leaves further wake-ups to timers
--- The line at which a budget runs out may differ between releases of Lua, so the state must not have it.
-local ENDLESS = "it has an endless loop or recursion, or needs a higher instructions_max: the node's log names the line"
+-- after replays of this size (M.size), a command leaves further wake-ups to timers
+local INLINE_BYTES = 2 << 20
+-- The line at which a budget runs out may differ between releases of Lua, so the state must not
+-- have it.
+local ENDLESS = "it has an endless loop or recursion, or needs a higher instructions_max: "
+  .. "the node's log names the line"
 local CANCELLED = values.encode { code = "cancelled", message = "the workflow was cancelled" }
 
 ---Returns the workflow with this id, or nil.
@@ -34,8 +39,14 @@ end
 
 ---Returns the workflow with this id, or refuses the command or query.
 function M.get(state, id)
-  return M.find(state, id) or error { code = "not_found",
-    message = ("there is no workflow %s: it has not started, or has ended more than keep_ms ago"):format(id) }
+  return M.find(state, id)
+    or error {
+      code = "not_found",
+      message = string.format(
+        "there is no workflow %s: it has not started, or has ended more than keep_ms ago",
+        id
+      ),
+    }
 end
 
 ---Returns the bytes that a replay of the workflow reads.
@@ -51,13 +62,19 @@ local function move(state, run, status)
   return moved
 end
 
----Parks a workflow. `bug` has a `message`. It may have a `traceback`, the `step` that has failed, and a `detail` for
----the log, which may differ between nodes. Returns the new record.
+---Parks a workflow. `bug` has a `message`. It may have a `traceback`, the `step` that has failed,
+---and a `detail` for the log, which may differ between nodes. Returns the new record.
 function M.park(world, run, bug)
   run = move(world.state, run, "parked")
   run.problem, run.failed_step = values.cut(failures.message(bug.message)), bug.step
   run.traceback = failures.positions(bug.traceback, true)
-  log(("warning: the workflow %s (%s) is parked: %s"):format(run.id, run.name, bug.detail or run.problem))
+  log(
+    ("warning: the workflow %s (%s) is parked: %s"):format(
+      run.id,
+      run.name,
+      bug.detail or run.problem
+    )
+  )
   return run
 end
 
@@ -69,8 +86,8 @@ function M.events(state, id) return range(state.events, { prefix = key(id) }) en
 ---Adds an event. The caller wakes the workflow.
 function M.post(state, id, event) state.events[key(id, calls.next_ticket(state))] = event end
 
--- Returns the oldest event for which a step waits, that step, and the event's key. A signal stays until its wait, but
--- the event of a dropped step is deleted.
+-- Returns the oldest event for which a step waits, that step, and the event's key. A signal stays
+-- until its wait, but the event of a dropped step is deleted.
 local function next_event(state, id, steps)
   for position, event in M.events(state, id) do
     local step = journal.waiting_for(steps, event)
@@ -79,11 +96,15 @@ local function next_event(state, id, steps)
   end
 end
 
--- Ends a step by the oldest event. Results of calls that follow each other count as one event, unless a flow:first
--- depends on their order. Otherwise a flow:all would be replayed once for each of its calls.
+-- Ends a step by the oldest event. Results of calls that follow each other count as one event,
+-- unless a flow:first depends on their order. Otherwise a flow:all would be replayed once for each
+-- of its calls.
 local function apply_event(world, id, steps)
   local event, step, position = next_event(world.state, id, steps)
-  local merges = event and step.kind == "call" and not event.error and journal.is_gathering(steps)
+  local merges = event
+    and step.kind == "call"
+    and not event.error
+    and journal.is_gathering(steps)
   while event do
     if step.timer then world.ctx.cancel(step.timer) end
     journal.finish(step, event)
@@ -96,14 +117,16 @@ end
 
 -- ---- beginnings and ends ----
 
----Lets a workflow begin with an empty journal, in its newest version. Returns the new record. The caller wakes it.
+---Lets a workflow begin with an empty journal, in its newest version. Returns the new record. The
+---caller wakes it.
 function M.begin_again(world, run, input)
   run = move(world.state, run, "running")
   for position, event in M.events(world.state, run.id) do
     if event.place then world.state.events[position] = nil end
   end
   run.input, run.round, run.version = input, run.round + 1, world.versions[run.name] or 1
-  run.steps, run.length, run.error, run.ended, run.cancel, run.unread = nil, nil, nil, nil, nil, nil
+  run.steps, run.length, run.error, run.ended, run.cancel, run.unread =
+    nil, nil, nil, nil, nil, nil
   return run
 end
 
@@ -111,27 +134,50 @@ end
 function M.save(run, steps)
   local text = journal.encode(steps)
   if #text > JOURNAL_BYTES_MAX then
-    error { message = ("the journal has more than %d bytes: call flow:restart, or return less from the steps"):format(
-      JOURNAL_BYTES_MAX) }
+    error {
+      message = (
+        "the journal has more than %d bytes: call flow:restart, "
+        .. "or return less from the steps"
+      ):format(JOURNAL_BYTES_MAX),
+    }
   end
   run.steps, run.length = text, #steps
 end
 
 ---Returns what clients see of a step.
 function M.show_step(step)
-  return { place = step.place, kind = step.kind, name = step.name, done = step.done, dropped = step.dropped,
-    due = step.due, input = values.decode(step.input), result = values.decode(step.result),
-    error = values.decode(step.error) }
+  return {
+    place = step.place,
+    kind = step.kind,
+    name = step.name,
+    done = step.done,
+    dropped = step.dropped,
+    due = step.due,
+    input = values.decode(step.input),
+    result = values.decode(step.result),
+    error = values.decode(step.error),
+  }
 end
 
 ---Returns what clients see of a workflow. With `steps`, that includes its values and its journal.
 function M.show(run, steps)
-  local shown = { id = run.id, name = run.name, status = run.status, version = run.version, started = run.started,
-    ended = run.ended, problem = run.problem, cancelling = not run.ended and run.cancel and true or nil }
+  local shown = {
+    id = run.id,
+    name = run.name,
+    status = run.status,
+    version = run.version,
+    started = run.started,
+    ended = run.ended,
+    problem = run.problem,
+    cancelling = not run.ended and run.cancel and true or nil,
+  }
   if not steps then return shown end
-  shown.input, shown.result, shown.error = values.decode(run.input), values.decode(run.result), values.decode(run.error)
+  shown.input, shown.result, shown.error =
+    values.decode(run.input), values.decode(run.result), values.decode(run.error)
   shown.traceback, shown.unread, shown.steps = run.traceback, run.unread, {}
-  for i, step in ipairs(steps) do shown.steps[i] = M.show_step(step) end
+  for i, step in ipairs(steps) do
+    shown.steps[i] = M.show_step(step)
+  end
   if run.failed_step then
     shown.steps[#steps + 1] = M.show_step(run.failed_step)
     shown.steps[#steps + 1].failed = true
@@ -139,7 +185,8 @@ function M.show(run, steps)
   return shown
 end
 
----Returns what clients see of a workflow, with its result or error, but without its input and journal.
+---Returns what clients see of a workflow, with its result or error, but without its input and
+---journal.
 function M.show_outcome(run)
   local shown = M.show(run)
   shown.result, shown.error = values.decode(run.result), values.decode(run.error)
@@ -154,17 +201,25 @@ local function finish(world, run, steps, status)
     if event.signal then run.unread = (run.unread or 0) + 1 end
     state.events[position] = nil
   end
-  if status == "done" then run.steps, run.length = nil, nil else M.save(run, steps) end
+  if status == "done" then
+    run.steps, run.length = nil, nil
+  else
+    M.save(run, steps)
+  end
   expire(state.runs[status], run.id, ctx.time + world.options.keep_ms)
   if not hook then return run end
   local _, err = ctx.try(hook, M.show(run, steps))
   if not err then return run end
-  error { message = ("the command %s failed: %s"):format(hook, err.message), traceback = err.traceback }
+  error {
+    message = ("the command %s failed: %s"):format(hook, err.message),
+    traceback = err.traceback,
+  }
 end
 
 -- ---- waking ----
 
--- Runs the undos, newest first, until one waits for a worker. If one fails, those before it stay done.
+-- Runs the undos, newest first, until one waits for a worker. If one fails, those before it stay
+-- done.
 local function undo(world, run, steps)
   run = move(world.state, run, "undoing")
   apply_event(world, run.id, steps)
@@ -179,16 +234,25 @@ local function undo(world, run, steps)
         calls.add(world, run, step, step.input, values.decode(step.options))
         step.calling = true
       end
-      if err then step.done, step.calling, step.error = nil, nil, nil end
+      if err then
+        step.done, step.calling, step.error = nil, nil, nil
+      end
       if not step.done then
         M.save(run, steps)
         if not err then return run end
-        return M.park(world, run, { traceback = err.traceback,
-          message = ("%s failed: %s"):format(journal.title(step), err.message or err.code) })
+        return M.park(world, run, {
+          traceback = err.traceback,
+          message = ("%s failed: %s"):format(journal.title(step), err.message or err.code),
+        })
       end
     end
   end
-  return finish(world, run, steps, run.cancel and run.error == CANCELLED and "cancelled" or "failed")
+  return finish(
+    world,
+    run,
+    steps,
+    run.cancel and run.error == CANCELLED and "cancelled" or "failed"
+  )
 end
 
 -- Returns the pass that has seen the next event, or raises its bug.
@@ -205,7 +269,9 @@ local function advance(world, run)
   run = move(world.state, run, "running")
   local goes_on = not cancel or replay.drop(world, run, steps, "", cancel == "force")
   local pass = goes_on and replay_event(world, run, steps) or {}
-  if pass.restart and not run.cancel then return M.wake_later(world, M.begin_again(world, run, pass.restart.input)) end
+  if pass.restart and not run.cancel then
+    return M.wake_later(world, M.begin_again(world, run, pass.restart.input))
+  end
   if pass.ended and not pass.error then
     run.result = pass.result
     return finish(world, run, steps, "done")
@@ -228,15 +294,16 @@ function M.wake_now(world, run)
     run.guard = nil
   end
   state.busy = true
-  local fine, outcome = moonclave.limited(world.options.instructions_max, advance, as_bug, world, run)
+  local fine, outcome =
+    moonclave.limited(world.options.instructions_max, advance, as_bug, world, run)
   state.busy = nil
   if fine then return outcome end
   if type(outcome) == "string" then outcome = { message = ENDLESS, detail = outcome } end
   return M.park(world, M.find(state, id), outcome)
 end
 
----Wakes a workflow in a transaction of its own. If it exceeds a limit that nothing can catch, such as
----command_memory_max, a second timer parks it. Otherwise the first timer cancels the second.
+---Wakes a workflow in a transaction of its own. If it exceeds a limit that nothing can catch, such
+---as command_memory_max, a second timer parks it. Otherwise the first timer cancels the second.
 function M.wake_later(world, run)
   if run.guard then return run end
   world.ctx.after(0, "wake", run.id)
@@ -244,10 +311,12 @@ function M.wake_later(world, run)
   return run
 end
 
----Wakes a workflow within this command if that is safe. It is not while a step of any workflow runs, or if the steps
----would see the user who sent this command as their ctx.user.
+---Wakes a workflow within this command if that is safe. It is not while a step of any workflow
+---runs, or if the steps would see the user who sent this command as their ctx.user.
 function M.wake(world, run)
-  if world.state.busy or world.ctx.user or world.replayed > INLINE_BYTES then return M.wake_later(world, run) end
+  if world.state.busy or world.ctx.user or world.replayed > INLINE_BYTES then
+    return M.wake_later(world, run)
+  end
   return M.wake_now(world, run)
 end
 

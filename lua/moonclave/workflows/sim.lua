@@ -1,6 +1,6 @@
--- Workflows in the simulator. Its clients start, signal and cancel workflows, and play workers that are as bad as
--- workers can be: they lose calls and answers, repeat calls, and run and answer them long after their leases.
--- guide/workflows.md describes the settings.
+-- Workflows in the simulator. Its clients start, signal and cancel workflows, and play workers that
+-- are as bad as workers can be: they lose calls and answers, repeat calls, and run and answer them
+-- long after their leases. guide/workflows.md describes the settings.
 local fronts = require "moonclave.sim.front"
 local journal = require "moonclave.workflows.journal"
 local json = require "moonclave.json"
@@ -10,8 +10,10 @@ local sha256 = require "moonclave.sha256"
 local values = require "moonclave.workflows.values"
 
 local SETTINGS = { "actions", "ended", "http", "signals", "start" }
-local LATE, DIES, UNANSWERED, REPEATED = 0.2, 0.05, 0.1, 0.2 -- the shares of what happens to a call in a worker
-local HTTP_LOST = 0.05                                       -- of the requests, and again of the responses
+-- the shares of what happens to a call in a worker
+local LATE, DIES, UNANSWERED, REPEATED = 0.2, 0.05, 0.1, 0.2
+-- of the requests, and again of the responses
+local HTTP_LOST = 0.05
 
 -- ---- api.lua, with sim.lua's `http` as the world outside ----
 
@@ -27,20 +29,27 @@ local function http_module(http)
   local function lossy(call)
     if math.random() < HTTP_LOST then return { error = "the request was lost" } end
     local answer = http(call)
-    return answer and math.random() < HTTP_LOST and { error = "the response was lost" } or answer
+    return answer and math.random() < HTTP_LOST and { error = "the response was lost" }
+      or answer
   end
   local function body_of(response)
     local value, why = json.decode(response.body)
     return value, why and { message = why }
   end
-  return api_module("http", function(options) return (fronts.fetch(lossy, options)) end, body_of,
-    function(err) return ("%s: %s"):format(err.code, err.message) end)
+  return api_module(
+    "http",
+    function(options) return (fronts.fetch(lossy, options)) end,
+    body_of,
+    function(err) return ("%s: %s"):format(err.code, err.message) end
+  )
 end
 
 -- RFC 2104.
 local function hmac(key, text)
   local block = ("c64"):pack(#key > 64 and sha256.digest(key) or key)
-  local function masked(mask) return (block:gsub(".", function(byte) return string.char(byte:byte() ~ mask) end)) end
+  local function masked(mask)
+    return (block:gsub(".", function(byte) return string.char(byte:byte() ~ mask) end))
+  end
   return sha256.digest(masked(0x5c) .. sha256.digest(masked(0x36) .. text))
 end
 
@@ -51,26 +60,41 @@ local function crypto_module(missing)
     last = sha256.digest(last)
     return last:sub(1, 1)
   end
-  return api_module("crypto", { hmac = hmac, equal = rawequal,
+  return api_module("crypto", {
+    hmac = hmac,
+    equal = rawequal,
     random = function(size) return (("."):rep(size):gsub(".", next_byte)) end,
-    scrypt = function() missing "a password function of moonclave.crypto" end })
+    scrypt = function() missing "a password function of moonclave.crypto" end,
+  })
 end
 
 -- Returns api.actions. `missing(name)` is called if api.lua uses what only a node has.
 local function actions_of_api(http, missing)
   local function absent(name)
-    return setmetatable({}, { __index = function(_, field) return function() missing(name .. "." .. field) end end })
+    return setmetatable({}, {
+      __index = function(_, field)
+        return function() missing(name .. "." .. field) end
+      end,
+    })
   end
   local path = package.path
-  local loaded = { ["moonclave.http"] = http_module(http), ["moonclave.crypto"] = crypto_module(missing) }
-  for _, name in ipairs { "moonclave.cluster", "moonclave.jwt", "luv" } do loaded[name] = absent(name) end
-  loaded["moonclave.jwt"].verifier = function() return absent "api".authenticate end -- It is called during loading.
+  local loaded =
+    { ["moonclave.http"] = http_module(http), ["moonclave.crypto"] = crypto_module(missing) }
+  for _, name in ipairs { "moonclave.cluster", "moonclave.jwt", "luv" } do
+    loaded[name] = absent(name)
+  end
+  -- It is called during loading.
+  loaded["moonclave.jwt"].verifier = function() return absent "api".authenticate end
   local function same(value) return value or {} end
-  local globals = setmetatable({ null = json.decode "null", sleep = same, print = same,
-    moonclave = absent "moonclave" }, { __index = _G })
+  local globals = setmetatable(
+    { null = json.decode "null", sleep = same, print = same, moonclave = absent "moonclave" },
+    { __index = _G }
+  )
   globals.moonclave.secret, globals.moonclave.object, globals.moonclave.array = same, same, same
   function globals.require(name)
-    local file = not loaded[name] and not name:find "^moonclave%f[.\0]" and package.searchpath(name, path)
+    local file = not loaded[name]
+      and not name:find "^moonclave%f[.\0]"
+      and package.searchpath(name, path)
     if file then loaded[name] = assert(loadfile(file, "t", globals))(name, file) or true end
     return loaded[name] or require(name)
   end
@@ -84,12 +108,16 @@ end
 local function workers_of(settings)
   local held, problem = {}, nil
   local function missing(what)
-    problem = ("api.lua calls %s, which the simulator lacks: give sim.lua its own `actions`, in place of `http`")
-      :format(what)
+    problem = (
+      "api.lua calls %s, which the simulator lacks: give sim.lua its own `actions`, "
+      .. "in place of `http`"
+    ):format(what)
     error(problem, 0)
   end
   local actions = settings.http and actions_of_api(settings.http, missing) or {}
-  for name, action in pairs(settings.actions or {}) do actions[name] = action end
+  for name, action in pairs(settings.actions or {}) do
+    actions[name] = action
+  end
 
   local function work(random)
     local answers, calls = {}, held
@@ -105,10 +133,17 @@ local function workers_of(settings)
         if not random:boolean(UNANSWERED) then answers[#answers + 1] = answer end
       end
     end
-    return { answers = answers, actions = names.of(actions), take = random(8), lease_ms = random(50, 1000) }
+    return {
+      answers = answers,
+      actions = names.of(actions),
+      take = random(8),
+      lease_ms = random(50, 1000),
+    }
   end
   local function taken(calls)
-    for _, call in ipairs(calls) do held[#held + 1] = json.encode(call) end
+    for _, call in ipairs(calls) do
+      held[#held + 1] = json.encode(call)
+    end
   end
   return work, taken
 end
@@ -123,7 +158,9 @@ end
 -- Each open workflow waits for something that can happen.
 local function none_forgotten(state)
   local has_call = {}
-  for _, call in pairs(state.calls) do has_call[call.id] = has_call[call.id] or not call.dropped end
+  for _, call in pairs(state.calls) do
+    has_call[call.id] = has_call[call.id] or not call.dropped
+  end
   for _, status in ipairs { "running", "undoing" } do
     for id, run in pairs(state.runs[status]) do
       local waits = run.guard or has_call[id]
@@ -137,17 +174,25 @@ local function none_forgotten(state)
 end
 
 local function ended_well(holds)
-  return holds and function(state, whole)
-    for _, status in ipairs { "done", "failed", "cancelled" } do
-      for _, id in ipairs(names.of(state.runs[status])) do
-        local run = state.runs[status][id]
-        local fine, why = holds({ id = id, name = run.name, status = status, result = values.decode(run.result),
-          error = values.decode(run.error) }, whole)
-        if not fine then return false, ("%s is %s: %s"):format(id, status, why or "that is wrong") end
+  return holds
+    and function(state, whole)
+      for _, status in ipairs { "done", "failed", "cancelled" } do
+        for _, id in ipairs(names.of(state.runs[status])) do
+          local run = state.runs[status][id]
+          local fine, why = holds({
+            id = id,
+            name = run.name,
+            status = status,
+            result = values.decode(run.result),
+            error = values.decode(run.error),
+          }, whole)
+          if not fine then
+            return false, ("%s is %s: %s"):format(id, status, why or "that is wrong")
+          end
+        end
       end
+      return true
     end
-    return true
-  end
 end
 
 -- ---- clients ----
@@ -159,10 +204,11 @@ return function(name, _, settings)
   local open, after = {}, nil -- the last page of running workflows that a client has seen
   local function some_id(random) return open[1] and random:choice(open).id or "none" end
   local function sender(makers, field, id_of)
-    return next(makers or {}) and function(random)
-      local one = random:choice(names.of(makers))
-      return { id = id_of(random), name = one, [field] = makers[one](random) }
-    end
+    return next(makers or {})
+      and function(random)
+        local one = random:choice(names.of(makers))
+        return { id = id_of(random), name = one, [field] = makers[one](random) }
+      end
   end
   return {
     commands = {
@@ -176,8 +222,14 @@ return function(name, _, settings)
     answered = function(operation)
       if not operation.result then return end
       if operation.name == "work" then taken(operation.result.calls) end
-      if operation.name == "list" then open, after = operation.result.workflows, operation.result.after end
+      if operation.name == "list" then
+        open, after = operation.result.workflows, operation.result.after
+      end
     end,
-    invariants = { none_parked = none_parked, none_forgotten = none_forgotten, ended = ended_well(settings.ended) },
+    invariants = {
+      none_parked = none_parked,
+      none_forgotten = none_forgotten,
+      ended = ended_well(settings.ended),
+    },
   }
 end

@@ -1,5 +1,5 @@
--- Inputs, results, errors and signals are kept as JSON text. So they are small, a workflow cannot change what was
--- recorded, and it sees the same value in the first run as in each replay.
+-- Inputs, results, errors and signals are kept as JSON text. So they are small, a workflow cannot
+-- change what was recorded, and it sees the same value in the first run as in each replay.
 local json = require "moonclave.json"
 
 local M = {}
@@ -7,29 +7,42 @@ local M = {}
 local BYTES_MAX = 256 << 10
 local MESSAGE_BYTES_MAX = 1000
 
--- A reply has a value within up to four tables. If it were too deep there, each `work` that takes its call would fail.
+-- A reply has a value within up to four tables. If it were too deep there, each `work` that takes
+-- its call would fail.
 local function encode_nested(value)
   if type(value) ~= "table" then return json.encode(value) end
   local text = json.encode { { { { value } } } }:sub(5, -5)
   local is_doubtful = text:find("\\u0000", 1, true) or text:find('"$', 1, true)
   local looks_like_tag = text:find('{"\\u0024', 1, true)
-  if looks_like_tag or is_doubtful and (text:find '[{,]"%$bytes:[%w+/=]*":' or not json.decode(text)) then
-    error("a key is not UTF-8, has a zero byte, or is $bytes or $float, which JSON reserves here", 0)
+  if
+    looks_like_tag
+    or is_doubtful and (text:find '[{,]"%$bytes:[%w+/=]*":' or not json.decode(text))
+  then
+    error(
+      "a key is not UTF-8, has a zero byte, or is $bytes or $float, which JSON reserves here",
+      0
+    )
   end
   return text
 end
 
----Returns the text of a value, which is nil for nil and null; or nil, the end of a sentence about what is wrong, and
----the code for that.
+---Returns the text of a value, which is nil for nil and null; or nil, the end of a sentence about
+---what is wrong, and the code for that.
 function M.encode(value)
   if value == nil or value == null then return nil end
   local fine, text = pcall(encode_nested, value)
   if not fine then
-    return nil, "is not plain data: " .. M.without_engine(text):gsub("^%[1]%[1]%[1]%[1]:? ?", ""), "bad_request"
+    return nil,
+      "is not plain data: " .. M.without_engine(text):gsub("^%[1]%[1]%[1]%[1]:? ?", ""),
+      "bad_request"
   end
   if #text <= BYTES_MAX then return text end
-  return nil, ("has %d bytes as JSON, and %d are allowed: store it elsewhere, and pass its name"):format(#text,
-    BYTES_MAX), "too_large"
+  return nil,
+    ("has %d bytes as JSON, and %d are allowed: store it elsewhere, and pass its name"):format(
+      #text,
+      BYTES_MAX
+    ),
+    "too_large"
 end
 
 ---The reverse of encode.
@@ -44,7 +57,8 @@ function M.cut(text)
   return text:sub(1, MESSAGE_BYTES_MAX):gsub("[\xC0-\xFF][\x80-\xBF]*$", "") .. "..."
 end
 
----Returns a message without its position if that is in Moonclave's own files, which would not help the app's author.
+---Returns a message without its position if that is in Moonclave's own files, which would not help
+---the app's author.
 function M.without_engine(text) return (text:gsub("^%S*/moonclave/%S+:%d+: ", "")) end
 
 return M

@@ -5,19 +5,28 @@ local ACCOUNTS = 10000
 
 function fsm.init()
   local counts = {}
-  for account = 1, ACCOUNTS do counts[account] = 0 end
+  for account = 1, ACCOUNTS do
+    counts[account] = 0
+  end
   return { counts = counts }
 end
 
 fsm.sql = {
   tables = {
     entries = {
-      columns = { account = "integer", n = "integer", cents = "integer", memo = "string", time = "integer" },
+      columns = {
+        account = "integer",
+        n = "integer",
+        cents = "integer",
+        memo = "string",
+        time = "integer",
+      },
       key = { "account", "n" },
     },
   },
   queries = {
-    page = "SELECT n, cents, memo, time FROM entries WHERE account = :account AND n <= :last ORDER BY n DESC LIMIT 50",
+    page = "SELECT n, cents, memo, time FROM entries WHERE account = :account AND n <= :last "
+      .. "ORDER BY n DESC LIMIT 50",
   },
 }
 
@@ -29,7 +38,13 @@ fsm.arguments = {
 function fsm.commands.pay(state, command, ctx)
   local account, count = command.account, state.counts[command.account]
   for n = count + 1, count + command.times do
-    ctx.sql.put("entries", { account = account, n = n, cents = command.cents, memo = "invoice " .. n, time = ctx.time })
+    ctx.sql.put("entries", {
+      account = account,
+      n = n,
+      cents = command.cents,
+      memo = "invoice " .. n,
+      time = ctx.time,
+    })
   end
   state.counts[account] = count + command.times
 end
@@ -37,7 +52,9 @@ end
 -- The number of rows that the table must have.
 function fsm.queries.rows(state)
   local sum = 0
-  for _, count in ipairs(state.counts) do sum = sum + count end
+  for _, count in ipairs(state.counts) do
+    sum = sum + count
+  end
   return sum
 end
 

@@ -6,19 +6,38 @@ local FILLER = (" "):rep(84) -- pgbench fills this column only in the accounts
 local HISTORY = "state" -- where the history is: "state", "sql" or "none"
 
 if HISTORY == "sql" then
-  fsm.sql = { tables = { history = { key = { "id" }, columns = { id = "integer", teller = "integer", branch = "integer",
-    account = "integer", delta = "integer", time = "integer" } } } }
+  fsm.sql = {
+    tables = {
+      history = {
+        key = { "id" },
+        columns = {
+          id = "integer",
+          teller = "integer",
+          branch = "integer",
+          account = "integer",
+          delta = "integer",
+          time = "integer",
+        },
+      },
+    },
+  }
 end
 
 function fsm.init() return { accounts = {}, tellers = {}, branches = {}, history = {} } end
 
-fsm.arguments = { transact = { account = "integer", teller = "integer", branch = "integer", delta = "integer" } }
+fsm.arguments = {
+  transact = { account = "integer", teller = "integer", branch = "integer", delta = "integer" },
+}
 
 function fsm.commands.add_branch(state)
   local accounts, tellers, branch = state.accounts, state.tellers, #state.branches + 1
   state.branches[branch] = { balance = 0 }
-  for _ = 1, TELLERS do tellers[#tellers + 1] = { branch = branch, balance = 0 } end
-  for _ = 1, ACCOUNTS do accounts[#accounts + 1] = { branch = branch, balance = 0, filler = FILLER } end
+  for _ = 1, TELLERS do
+    tellers[#tellers + 1] = { branch = branch, balance = 0 }
+  end
+  for _ = 1, ACCOUNTS do
+    accounts[#accounts + 1] = { branch = branch, balance = 0, filler = FILLER }
+  end
   return branch
 end
 
@@ -29,11 +48,28 @@ function fsm.commands.transact(state, command, ctx)
   teller.balance = teller.balance + delta
   branch.balance = branch.balance + delta
   if HISTORY == "state" then
-    table.insert(state.history,
-      { teller = command.teller, branch = command.branch, account = command.account, delta = delta, time = ctx.time })
+    table.insert(
+      state.history,
+      {
+        teller = command.teller,
+        branch = command.branch,
+        account = command.account,
+        delta = delta,
+        time = ctx.time,
+      }
+    )
   elseif HISTORY == "sql" then
-    ctx.sql.put("history", { id = ctx.index, teller = command.teller, branch = command.branch,
-      account = command.account, delta = delta, time = ctx.time })
+    ctx.sql.put(
+      "history",
+      {
+        id = ctx.index,
+        teller = command.teller,
+        branch = command.branch,
+        account = command.account,
+        delta = delta,
+        time = ctx.time,
+      }
+    )
   end
   return account.balance
 end
@@ -42,7 +78,9 @@ end
 function fsm.queries.sum(state, query)
   local rows, sum = state[query.table], 0
   local last = math.min(#rows, query.after + 100000)
-  for id = query.after + 1, last do sum = sum + rows[id][query.column] end
+  for id = query.after + 1, last do
+    sum = sum + rows[id][query.column]
+  end
   return { sum, last }
 end
 

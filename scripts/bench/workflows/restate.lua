@@ -1,5 +1,6 @@
--- Three nodes of Restate, as a cluster of spec/support/cluster.lua that is not yet started. `http_port` is the ingress.
--- Logs and partitions have two copies, so that the cluster survives the loss of a node. All else is the default.
+-- Three nodes of Restate, as a cluster of spec/support/cluster.lua that is not yet started.
+-- `http_port` is the ingress. Logs and partitions have two copies, so that the cluster survives the
+-- loss of a node. All else is the default.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
 
@@ -20,16 +21,23 @@ local JSON = { headers = { ["content-type"] = "application/json" }, limit_ms = 5
 
 -- `packages` is the folder node_modules.
 return function(packages)
-  local program = shell.output("ls " .. packages .. "/@restatedev/restate-server-*/bin/restate-server"):match "[^\n]+"
+  local program = shell
+    .output("ls " .. packages .. "/@restatedev/restate-server-*/bin/restate-server")
+    :match "[^\n]+"
   assert(program, "Restate is missing: run scripts/deps --restate")
   local peers = {}
-  local c = cluster.new { wrap = function(c, name)
-    local node = c.nodes[name]
-    node.name, node.is_first, node.peers = name, tostring(name == "n1"), table.concat(peers, ", ")
-    cluster.write_file(node.data .. ".toml", (CONFIGURATION:gsub("%$([%w_]+)", node)))
-    -- If the user's environment asks for backtraces, they stall Restate for so long that its nodes lose each other.
-    return "env", { "RUST_BACKTRACE=0", program, "--config-file", node.data .. ".toml" }
-  end }
+  local c = cluster.new {
+    wrap = function(c, name)
+      local node = c.nodes[name]
+      node.name, node.is_first, node.peers =
+        name, tostring(name == "n1"), table.concat(peers, ", ")
+      cluster.write_file(node.data .. ".toml", (CONFIGURATION:gsub("%$([%w_]+)", node)))
+      -- If the user's environment asks for backtraces, they stall Restate for so long that its
+      -- nodes
+      -- lose each other.
+      return "env", { "RUST_BACKTRACE=0", program, "--config-file", node.data .. ".toml" }
+    end,
+  }
   for i, name in ipairs(c.names) do
     c.nodes[name].admin_port = cluster.free_port(c.claims)
     peers[i] = ('"http://127.0.0.1:%d"'):format(c.nodes[name].port)
@@ -45,7 +53,12 @@ return function(packages)
   function c:register(port)
     cluster.eventually("Restate has registered the service", function()
       local admin = cluster.client(self.nodes.n1.admin_port)
-      local answer, why = admin:request("POST", "/deployments", ('{"uri":"http://127.0.0.1:%d"}'):format(port), JSON)
+      local answer, why = admin:request(
+        "POST",
+        "/deployments",
+        ('{"uri":"http://127.0.0.1:%d"}'):format(port),
+        JSON
+      )
       admin:close()
       return answer and answer.status < 300, why or answer.body
     end)

@@ -1,5 +1,6 @@
--- The manifest in one namespace. Every change is made with kubectl. Frequent looks at the pods go through
--- `kubectl proxy`, because starting kubectl takes much processor time. Pods are named by their ordinals.
+-- The manifest in one namespace. Every change is made with kubectl. Frequent looks at the pods go
+-- through `kubectl proxy`, because starting kubectl takes much processor time. Pods are named by
+-- their ordinals.
 local json = require "moonclave_client.json"
 local tasks = require "tasks"
 
@@ -17,17 +18,28 @@ end
 
 -- Returns an object or a list of the core API, such as "pods", or false.
 function M:object(path)
-  return get { ip = "127.0.0.1", port = M.PROXY_PORT, path = "/api/v1/namespaces/" .. self.namespace .. "/" .. path }
+  return get {
+    ip = "127.0.0.1",
+    port = M.PROXY_PORT,
+    path = "/api/v1/namespaces/" .. self.namespace .. "/" .. path,
+  }
 end
 
--- Returns { uid, ip, revision, restarts, running, ready, terminating }, or nil if the pod does not exist.
+-- Returns { uid, ip, revision, restarts, running, ready, terminating }, or nil if the pod does not
+-- exist.
 function M:pod(ordinal)
   local pod = self:object("pods/" .. name(ordinal))
   if not pod then return nil end
   local container = (pod.status.containerStatuses or {})[1] or { state = {}, restartCount = 0 }
-  return { uid = pod.metadata.uid, ip = pod.status.podIP, revision = pod.metadata.labels["controller-revision-hash"],
-    restarts = container.restartCount, running = container.state.running ~= nil, ready = container.ready,
-    terminating = pod.metadata.deletionTimestamp ~= nil }
+  return {
+    uid = pod.metadata.uid,
+    ip = pod.status.podIP,
+    revision = pod.metadata.labels["controller-revision-hash"],
+    restarts = container.restartCount,
+    running = container.state.running ~= nil,
+    ready = container.ready,
+    terminating = pod.metadata.deletionTimestamp ~= nil,
+  }
 end
 
 -- Returns the JSON that a pod answers to a GET, or a false value and the reason.
@@ -42,7 +54,9 @@ function M:members(ordinal)
   local list, why = self:ask(ordinal, "/v1/members")
   if not list then return nil, why end
   local members = {}
-  for _, member in ipairs(list) do members[tonumber(member.id:match "%d+$")] = member end
+  for _, member in ipairs(list) do
+    members[tonumber(member.id:match "%d+$")] = member
+  end
   return members, why
 end
 
@@ -54,13 +68,16 @@ function M:leader()
   end)
 end
 
--- Waits until exactly `count` pods exist and are ready, and each knows exactly these as the members, all as voters.
+-- Waits until exactly `count` pods exist and are ready, and each knows exactly these as the
+-- members, all as voters.
 function M:await_voters(count)
   tasks.await(count .. " pods are ready voters", function()
     if self:pod(count) then return false, name(count) .. " still exists" end
     for ordinal = 0, count - 1 do
       local pod = self:pod(ordinal)
-      if not (pod and pod.ready) or pod.terminating then return false, name(ordinal) .. " is not ready" end
+      if not (pod and pod.ready) or pod.terminating then
+        return false, name(ordinal) .. " is not ready"
+      end
       local members, text = self:members(ordinal)
       if not members or #members ~= count - 1 then return false, text end
       for other = 0, count - 1 do
@@ -73,13 +90,18 @@ end
 
 -- Waits until another pod than `old` has that ordinal.
 function M:await_successor(ordinal, old)
-  tasks.await(name(ordinal) .. " is replaced", function() return (self:pod(ordinal) or old).uid ~= old.uid end)
+  tasks.await(
+    name(ordinal) .. " is replaced",
+    function() return (self:pod(ordinal) or old).uid ~= old.uid end
+  )
 end
 
 -- ---- changing ----
 
 -- Returns whether kubectl succeeded, and what it printed.
-function M:try(format, ...) return tasks.shell(("kubectl -n %s " .. format):format(self.namespace, ...)) end
+function M:try(format, ...)
+  return tasks.shell(("kubectl -n %s " .. format):format(self.namespace, ...))
+end
 
 -- Returns what kubectl printed. Raises if it fails.
 function M:kubectl(format, ...)
@@ -100,22 +122,30 @@ function M:lose_volume(ordinal)
   self:replace(ordinal)
 end
 
--- Keeps the next pod with this ordinal Pending, as if its machine were down. Returns a function that ends this.
+-- Keeps the next pod with this ordinal Pending, as if its machine were down. Returns a function
+-- that ends this.
 function M:take_machine(ordinal)
   local volume = self:object("persistentvolumeclaims/data-" .. name(ordinal)).spec.volumeName
   self:kubectl("label node node %s-", volume)
   return function() self:kubectl("label node node %s=up", volume) end
 end
 
--- Drains the machine of one pod: asks for its eviction until the disruption budget allows that. There is only one
--- node, which `kubectl drain` would close to all pods. Returns the number of refusals.
+-- Drains the machine of one pod: asks for its eviction until the disruption budget allows that.
+-- There is only one node, which `kubectl drain` would close to all pods. Returns the number of
+-- refusals.
 function M:evict(ordinal)
   local refusals = 0
-  local eviction = json.encode({ apiVersion = "policy/v1", kind = "Eviction", metadata = { name = name(ordinal) } },
-    "eviction")
+  local eviction = json.encode(
+    { apiVersion = "policy/v1", kind = "Eviction", metadata = { name = name(ordinal) } },
+    "eviction"
+  )
   tasks.await("the budget allows an eviction", function()
-    local fine, text = self:try("create --raw /api/v1/namespaces/%s/pods/%s/eviction -f - <<END\n%s\nEND",
-      self.namespace, name(ordinal), eviction)
+    local fine, text = self:try(
+      "create --raw /api/v1/namespaces/%s/pods/%s/eviction -f - <<END\n%s\nEND",
+      self.namespace,
+      name(ordinal),
+      eviction
+    )
     if not fine then refusals = refusals + 1 end
     return fine, text
   end)
@@ -132,14 +162,20 @@ function M.install(namespace)
   self:kubectl("create secret generic moonclave --from-file=%s", M.SECRET)
   self:kubectl "apply -f examples/deploy/kubernetes.yaml"
   self.ip = self:object "services/moonclave".spec.clusterIP
-  self.token = select(2, assert(tasks.shell("moonclave token --name verify --role write --secret-file " .. M.SECRET)))
-    :match "%S+"
+  self.token = select(
+    2,
+    assert(tasks.shell("moonclave token --name verify --role write --secret-file " .. M.SECRET))
+  ):match "%S+"
   self:await_voters(3)
-  tasks.await("the Service answers", function() return get { ip = self.ip, port = M.HTTP_PORT, path = "/readyz" } end)
+  tasks.await(
+    "the Service answers",
+    function() return get { ip = self.ip, port = M.HTTP_PORT, path = "/readyz" } end
+  )
   return self
 end
 
--- Saves what Kubernetes knows of this namespace among the logs, and frees the node for another cluster.
+-- Saves what Kubernetes knows of this namespace among the logs, and frees the node for another
+-- cluster.
 function M:abandon()
   self:try("get pods,pvc,events -o wide >/run/cache/logs/%s.log", self.namespace)
   self:try "delete statefulset moonclave --wait=false"

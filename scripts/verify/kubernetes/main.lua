@@ -1,5 +1,5 @@
--- main.lua [--list | --check] [SCENARIO...]: runs scenarios on the node that `node` has started, and prints a line for
--- each. With --check it only checks the names.
+-- main.lua [--list | --check] [SCENARIO...]: runs scenarios on the node that `node` has started,
+-- and prints a line for each. With --check it only checks the names.
 local here = arg[0]:match "(.*)/"
 package.path = ("%s/?.lua;%s/../../../lua/?.lua;"):format(here, here) .. package.path
 
@@ -15,7 +15,9 @@ local failures, installed = 0, 0
 
 local function choose(names)
   local wanted, chosen = {}, {}
-  for _, name in ipairs(names) do wanted[name] = true end
+  for _, name in ipairs(names) do
+    wanted[name] = true
+  end
   for _, scenario in ipairs(scenarios) do
     if wanted[scenario.name] or #names == 0 then chosen[#chosen + 1] = scenario end
     wanted[scenario.name] = nil
@@ -39,10 +41,23 @@ local function run(scenario, cluster, neighbour)
   tasks.sleep(1)
   load:stop()
   local counted, lost = pcall(load.lost, load)
-  local fine = finished and lost == 0 and #load.keys > 0 and (load.gap_s <= GAP_S_MAX or scenario.outage)
+  local fine = finished
+    and lost == 0
+    and #load.keys > 0
+    and (load.gap_s <= GAP_S_MAX or scenario.outage)
     and (load.failed == 0 or not scenario.flawless)
-  print(("%-4s  %-10s %3.0f s  %5d writes, %s lost, %d failed, longest gap %.2f s: %s"):format(fine and "ok" or "FAIL",
-    scenario.name, tasks.now() - start, #load.keys, counted and lost or "?", load.failed, load.gap_s, text))
+  print(
+    ("%-4s  %-10s %3.0f s  %5d writes, %s lost, %d failed, longest gap %.2f s: %s"):format(
+      fine and "ok" or "FAIL",
+      scenario.name,
+      tasks.now() - start,
+      #load.keys,
+      counted and lost or "?",
+      load.failed,
+      load.gap_s,
+      text
+    )
+  )
   if not fine then failures = failures + 1 end
   if finished and counted then return cluster end
   cluster:abandon()
@@ -50,16 +65,29 @@ local function run(scenario, cluster, neighbour)
 end
 
 local function work(queue, cluster)
-  while queue[1] do cluster = run(table.remove(queue, 1), cluster) end
+  while queue[1] do
+    cluster = run(table.remove(queue, 1), cluster)
+  end
 end
 
--- Two clusters share the scenarios, because most of a scenario's time is spent waiting for Kubernetes.
+-- Two clusters share the scenarios, because most of a scenario's time is spent waiting for
+-- Kubernetes.
 local function main(queue)
   local _ <close> = tasks.serve("kubectl", "proxy", "--port=" .. Cluster.PROXY_PORT)
-  assert(tasks.shell("umask 077 && moonclave secret >" .. Cluster.SECRET .. " && chown 10001 " .. Cluster.SECRET))
-  tasks.await("the proxy answers", function()
-    return tasks.http { ip = "127.0.0.1", port = Cluster.PROXY_PORT, path = "/readyz" }
-  end)
+  assert(
+    tasks.shell(
+      "umask 077 && moonclave secret >"
+        .. Cluster.SECRET
+        .. " && chown 10001 "
+        .. Cluster.SECRET
+    )
+  )
+  tasks.await(
+    "the proxy answers",
+    function()
+      return tasks.http { ip = "127.0.0.1", port = Cluster.PROXY_PORT, path = "/readyz" }
+    end
+  )
   local installing = tasks.start(install)
   local second = (queue[2] or queue[1].neighbour) and install()
   local first = installing()
@@ -70,12 +98,15 @@ local function main(queue)
 end
 
 if arg[1] == "--list" then
-  for _, scenario in ipairs(scenarios) do print(("  %-12s%s"):format(scenario.name, scenario.about)) end
+  for _, scenario in ipairs(scenarios) do
+    print(("  %-12s%s"):format(scenario.name, scenario.about))
+  end
 elseif arg[1] == "--check" then
   choose { table.unpack(arg, 2) }
 else
   io.stdout:setvbuf "line"
-  uv.new_signal():start("sigpipe", function() end) -- a write to a closed connection must not end this program
+  -- a write to a closed connection must not end this program
+  uv.new_signal():start("sigpipe", function() end)
   tasks.start(function()
     local fine, err = pcall(main, choose(arg))
     if not fine then print("FAIL  " .. err) end

@@ -1,4 +1,5 @@
--- Coroutines on libuv, so that writers go on while a scenario waits. Call these functions only inside a task.
+-- Coroutines on libuv, so that writers go on while a scenario waits. Call these functions only
+-- inside a task.
 local uv = require "luv"
 
 local M = {}
@@ -36,13 +37,16 @@ function M.sleep(seconds)
   timer:close()
 end
 
--- Calls `condition` until it returns a true value, and returns that. Its second result may say what is missing.
+-- Calls `condition` until it returns a true value, and returns that. Its second result may say what
+-- is missing.
 function M.await(what, condition)
   local deadline = M.now() + 180
   while true do
     local value, detail = condition()
     if value then return value end
-    if M.now() > deadline then error(("waited in vain until %s: %s"):format(what, detail or "no details"), 0) end
+    if M.now() > deadline then
+      error(("waited in vain until %s: %s"):format(what, detail or "no details"), 0)
+    end
     M.sleep(0.25)
   end
 end
@@ -61,19 +65,28 @@ end
 function M.shell(command)
   local pipe, process = uv.new_pipe(), nil
   local script = "{ " .. command .. '\n} 2>&1; echo " $?"'
-  process = assert(uv.spawn("sh", { args = { "-c", script }, stdio = { nil, pipe } }, function() process:close() end))
+  process = assert(
+    uv.spawn(
+      "sh",
+      { args = { "-c", script }, stdio = { nil, pipe } },
+      function() process:close() end
+    )
+  )
   local text, code = read_all(pipe, waker()):match "^(.-)%s* (%d+)\n$"
   pipe:close()
   return code == "0", text
 end
 
--- Starts a program that serves until the result, which belongs in a <close> variable, goes out of scope.
+-- Starts a program that serves until the result, which belongs in a <close> variable, goes out of
+-- scope.
 function M.serve(program, ...)
   local process = assert(uv.spawn(program, { args = { ... } }, function() end))
-  return setmetatable({}, { __close = function()
-    process:kill "sigterm"
-    process:close()
-  end })
+  return setmetatable({}, {
+    __close = function()
+      process:kill "sigterm"
+      process:close()
+    end,
+  })
 end
 
 ---Sends one HTTP request on a new connection, and waits at most 5 s.
@@ -82,15 +95,32 @@ end
 ---@return string body  without a status: the reason
 function M.http(request)
   local socket, timer, resume, ended = uv.new_tcp(), uv.new_timer(), waker(), false
-  local function wake(...) if not ended then resume(...) end end
+  local function wake(...)
+    if not ended then resume(...) end
+  end
   timer:start(5000, 0, function() wake(nil, "timeout") end)
-  local text, err = socket:connect(request.ip, request.port, function(problem) wake(not problem, problem) end)
-  if text then text, err = coroutine.yield() end
+  local text, err = socket:connect(
+    request.ip,
+    request.port,
+    function(problem) wake(not problem, problem) end
+  )
+  if text then
+    text, err = coroutine.yield()
+  end
   if text then
     local body = request.body or ""
-    local authorization = request.token and "authorization: Bearer " .. request.token .. "\r\n" or ""
-    socket:write(("%s %s HTTP/1.0\r\nhost: %s\r\n%scontent-length: %d\r\n\r\n%s")
-      :format(request.method or "GET", request.path, request.ip, authorization, #body, body))
+    local authorization = request.token and "authorization: Bearer " .. request.token .. "\r\n"
+      or ""
+    socket:write(
+      ("%s %s HTTP/1.0\r\nhost: %s\r\n%scontent-length: %d\r\n\r\n%s"):format(
+        request.method or "GET",
+        request.path,
+        request.ip,
+        authorization,
+        #body,
+        body
+      )
+    )
     text, err = read_all(socket, wake)
   end
   ended = true

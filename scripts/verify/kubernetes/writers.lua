@@ -1,4 +1,5 @@
--- Six writers behind the Service. Each puts new keys, one at a time, each on a new connection and without retries.
+-- Six writers behind the Service. Each puts new keys, one at a time, each on a new connection and
+-- without retries.
 local Cluster = require "cluster"
 local tasks = require "tasks"
 
@@ -18,8 +19,14 @@ local function write(self, writer)
   for n = 1, math.huge do
     if self.stopping then return end
     local key = ("%s%d.%d"):format(self.prefix, writer, n)
-    local status, body = tasks.http { ip = self.cluster.ip, port = Cluster.HTTP_PORT, token = self.cluster.token,
-      method = "PUT", path = "/kv/" .. key, body = key }
+    local status, body = tasks.http {
+      ip = self.cluster.ip,
+      port = Cluster.HTTP_PORT,
+      token = self.cluster.token,
+      method = "PUT",
+      path = "/kv/" .. key,
+      body = key,
+    }
     if status == 200 then
       self.keys[#self.keys + 1] = key
       note_gap(self)
@@ -31,18 +38,34 @@ local function write(self, writer)
   end
 end
 
--- Starts the writers. The result has `keys` (those acknowledged), `failed` (a count), and `gap_s`: the longest time in
--- which no write was acknowledged. The failed writes are listed in a log with the scenario's name.
+-- Starts the writers. The result has `keys` (those acknowledged), `failed` (a count), and `gap_s`:
+-- the longest time in which no write was acknowledged. The failed writes are listed in a log with
+-- the scenario's name.
 function M.start(cluster, scenario)
-  local self = setmetatable({ cluster = cluster, prefix = scenario .. ".", keys = {}, failed = 0, gap_s = 0,
-    last = tasks.now(), log = assert(io.open("/run/cache/logs/" .. scenario .. ".failed", "w")), joins = {} }, M)
-  for writer = 1, WRITERS do self.joins[writer] = tasks.start(write, self, writer) end
+  local self = setmetatable(
+    {
+      cluster = cluster,
+      prefix = scenario .. ".",
+      keys = {},
+      failed = 0,
+      gap_s = 0,
+      last = tasks.now(),
+      log = assert(io.open("/run/cache/logs/" .. scenario .. ".failed", "w")),
+      joins = {},
+    },
+    M
+  )
+  for writer = 1, WRITERS do
+    self.joins[writer] = tasks.start(write, self, writer)
+  end
   return self
 end
 
 function M:stop()
   self.stopping = true
-  for _, join in ipairs(self.joins) do join() end
+  for _, join in ipairs(self.joins) do
+    join()
+  end
   note_gap(self)
   self.log:close()
 end
@@ -50,10 +73,18 @@ end
 local function values_at(self, ordinal)
   local values, after = {}, self.prefix
   repeat
-    local page = tasks.await("a pod lists its keys", function()
-      return self.cluster:ask(ordinal, ("/kv?prefix=%s&after=%s&limit=%d"):format(self.prefix, after, PAGE))
-    end)
-    for _, item in ipairs(page) do values[item.key], after = item.value, item.key end
+    local page = tasks.await(
+      "a pod lists its keys",
+      function()
+        return self.cluster:ask(
+          ordinal,
+          ("/kv?prefix=%s&after=%s&limit=%d"):format(self.prefix, after, PAGE)
+        )
+      end
+    )
+    for _, item in ipairs(page) do
+      values[item.key], after = item.value, item.key
+    end
   until #page < PAGE
   return values
 end

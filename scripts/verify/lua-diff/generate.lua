@@ -1,21 +1,31 @@
--- Random programs from a grammar: $x stands for a choice of rules.x. A seed gives the same text in every Lua 5.4.
+-- Random programs from a grammar: $x stands for a choice of rules.x. A seed gives the same text in
+-- every Lua 5.4.
 local function list(text)
   local items = {}
-  for item in text:gmatch("%s*([^;]+)") do items[#items + 1] = item end
+  for item in text:gmatch("%s*([^;]+)") do
+    items[#items + 1] = item
+  end
   return items
 end
 
 local leaves = {
   i = list "0;1;2;3;(-1);7;64;255;n;math.maxinteger;math.mininteger",
   f = list "0.$d$d$d;$d$d.$d$d;$d.$d$de$d;(-0.0);1e308;5e-324;(0/0);math.huge;math.pi;999999.5",
-  s = list [["";"a b";"$d$d";"0x1p$d";"$d.$d$de-3$d$d";"0x$d.$d$dp-107$d";"\u{20AC}x";"a\x80";"\0z";utf8.charpattern]],
+  s = list [["";"a b";"$d$d";"0x1p$d";"$d.$d$de-3$d$d";"0x$d.$d$dp-107$d";
+    "\u{20AC}x";"a\x80";"\0z";utf8.charpattern]],
   t = list "{};{3,1,2};{1,nil,3};{a=1};word",
   v = list "nil;true;mode;$i;$f;$s",
 }
 local rules = {
-  d = list "0;1;2;3;4;5;6;7;8;9", o = list "+;-;*;//;%", b = list "&;|;~;<<;>>", c = list "<;<=;==;>",
-  p = list [["%a+";"(.)(.?)";"%d*$";"()";"[^a]-b";"%f[%w]";"("]], k = list [[">d";"<f";"l";"!j";"T";"i3";"n"]],
-  g = list "-;+;#;0;1", e = list "e;E;f;g;G;s", u = list "d;i;o;u;x;X",
+  d = list "0;1;2;3;4;5;6;7;8;9",
+  o = list "+;-;*;//;%",
+  b = list "&;|;~;<<;>>",
+  c = list "<;<=;==;>",
+  p = list [["%a+";"(.)(.?)";"%d*$";"()";"[^a]-b";"%f[%w]";"("]],
+  k = list [[">d";"<f";"l";"!j";"T";"i3";"n"]],
+  g = list "-;+;#;0;1",
+  e = list "e;E;f;g;G;s",
+  u = list "d;i;o;u;x;X",
   m = list "sin;cos;tan;asin;acos;atan;exp;log;sqrt;abs;ceil;floor;modf;deg;rad",
   i = list [[($i $o $i);($i $b $i);($d $b (mode or $d));#$s;#$t;rawlen($t);select("#",$v,$v);string.len($s);
     utf8.len($s);utf8.offset($s,$i);utf8.codepoint($s,$i);string.byte($s,$i);string.packsize($k);math.tointeger($v)]],
@@ -37,7 +47,8 @@ local rules = {
     out(moonclave.savepoint(function() state.x=$v $x end,type)) out(state.x);
     out(moonclave.limited(1000,function() for n=1,$d$d do $x end end,type));
     out(moonclave.stoppable(function() out(moonclave.pure($v)) $x pcall(moonclave.stop,$v) $x end,type));
-    out(math.random($i));out(require("moonclave").object(),moonclave.array());log($v)]], -- only the sandbox has these
+    -- only the sandbox has these
+    out(math.random($i));out(require("moonclave").object(),moonclave.array());log($v)]],
   x = list [[out($v);out($f);out($s);out($i);state.x=$v out(state.x);if $v then $x else $x end;for n=1,3 do $x end;
     if null then state.t=$t $y end;for i=1,16 do out(($d.$d$d+i/97)^$d.$d$d) end;
     for k,v in pairs({$v,$v}) do out(k,v) end;for k,v in ipairs($t) do out(k,v) end;
@@ -48,7 +59,9 @@ local rules = {
     out(object()+$v,object()[$v],object() .. $v)]],
 }
 local constants = {}
-for i = 1, 260 do constants[i] = i .. ".5" end
+for i = 1, 260 do
+  constants[i] = i .. ".5"
+end
 local many = "local _={" .. table.concat(constants, ",") .. "} "
 
 return function(seed)
@@ -58,10 +71,15 @@ return function(seed)
   end
   local function expand(name, depth)
     local from = below(4) < depth - 1 and leaves[name] or rules[name]
-    return (from[below(#from) + 1]:gsub("%$(%a)", function(inner) return expand(inner, depth + 1) end))
+    return (
+      from[below(#from) + 1]:gsub("%$(%a)", function(inner) return expand(inner, depth + 1) end)
+    )
   end
   local body = expand("x", 0)
   local large = below(32) == 0
   return "local state,out,object=... local word={[true]=1,[false]=2} return function(n,mode) "
-    .. (large and many or "") .. body .. " end", (large and "--[[260 constants]] " or "") .. body
+    .. (large and many or "")
+    .. body
+    .. " end",
+    (large and "--[[260 constants]] " or "") .. body
 end

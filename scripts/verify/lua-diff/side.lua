@@ -1,6 +1,6 @@
 -- side.lua WHERE PROGRAMS: prints the outcome of each program, in the "sandbox" or in "bare" Lua.
--- "kinds" is bare Lua too: it removes the known causes of differences one by one, and prints each outcome.
--- PROGRAMS is a count, or a file with a seed at the start of each line.
+-- "kinds" is bare Lua too: it removes the known causes of differences one by one, and prints each
+-- outcome. PROGRAMS is a count, or a file with a seed at the start of each line.
 local where, programs = ...
 local generate = require "lua-diff.generate"
 local app = [[
@@ -48,7 +48,9 @@ local function run(seed)
   local result = outcome(command)
   if where ~= "kinds" then return write(seed, body, result) end
   for at, kind in ipairs(require "lua-diff.kinds") do
-    for i = 3, #kind do text = text:gsub(table.unpack(kind[i])) end
+    for i = 3, #kind do
+      text = text:gsub(table.unpack(kind[i]))
+    end
     if text ~= command.text then
       command.text = text
       result = outcome(command)
@@ -58,8 +60,12 @@ local function run(seed)
 end
 
 if tonumber(programs) then
-  for seed = 1, tonumber(programs) do run(seed) end
+  for seed = 1, tonumber(programs) do
+    run(seed)
+  end
 else
-  for line in io.lines(programs) do run(tonumber(line:match "%d+")) end
+  for line in io.lines(programs) do
+    run(tonumber(line:match "%d+"))
+  end
 end
 flush()

@@ -1,29 +1,60 @@
--- Parses as much C as mutants need: tokens, statements and their conditions. Returns the file with switches for every
--- condition, and the list of mutants.
+-- Parses as much C as mutants need: tokens, statements and their conditions. Returns the file with
+-- switches for every condition, and the list of mutants.
 --
 --   local text, mutants = c.mutate(source, "raft/election.c", first_number)
 --   mutants: array of { number =, file =, line =, func =, kind =, text =, change = }
 --
--- It mutates the conditions of if, while, for and ?:, and every comparison, && and || whose value is returned, stored
--- or passed on. The changes are:
+-- It mutates the conditions of if, while, for and ?:, and every comparison, && and || whose value
+-- is returned, stored or passed on. The changes are:
 --   negate   the whole condition is negated
 --   never    an if or a loop is never entered: its body is never run
 --   remove   an operand of && or || is ignored
 --   invert   an operand of && or || is negated
 --   bound    < becomes <=, <= becomes <, > becomes >=, >= becomes >
--- Left out are assertions, conditions within log messages, and bounds whose form shows that they cannot matter (the
--- larger of two).
+-- Left out are assertions, conditions within log messages, and bounds whose form shows that they
+-- cannot matter (the larger of two).
 local M = {}
 
-local PUNCTUATION = { "<<=", ">>=", "...", "->", "++", "--", "<=", ">=", "==", "!=", "&&", "||", "+=", "-=", "*=", "/=",
-  "%=", "&=", "|=", "^=", "<<", ">>" }
+local PUNCTUATION = {
+  "<<=",
+  ">>=",
+  "...",
+  "->",
+  "++",
+  "--",
+  "<=",
+  ">=",
+  "==",
+  "!=",
+  "&&",
+  "||",
+  "+=",
+  "-=",
+  "*=",
+  "/=",
+  "%=",
+  "&=",
+  "|=",
+  "^=",
+  "<<",
+  ">>",
+}
 local ASSIGNS = {}
-for text in ("= += -= *= /= %= &= |= ^= <<= >>="):gmatch "%S+" do ASSIGNS[text] = true end
+for text in ("= += -= *= /= %= &= |= ^= <<= >>="):gmatch "%S+" do
+  ASSIGNS[text] = true
+end
 local BOUNDS = { ["<"] = "<=", ["<="] = "<", [">"] = ">=", [">="] = ">" }
-local BOUND_CALLS = { ["<"] = "MUTANT_BELOW", ["<="] = "MUTANT_UP_TO", [">"] = "MUTANT_ABOVE", [">="] = "MUTANT_FROM" }
-local OPENS, CLOSES = { ["("] = ")", ["["] = "]", ["{"] = "}" }, { [")"] = true, ["]"] = true, ["}"] = true }
+local BOUND_CALLS = {
+  ["<"] = "MUTANT_BELOW",
+  ["<="] = "MUTANT_UP_TO",
+  [">"] = "MUTANT_ABOVE",
+  [">="] = "MUTANT_FROM",
+}
+local OPENS, CLOSES =
+  { ["("] = ")", ["["] = "]", ["{"] = "}" }, { [")"] = true, ["]"] = true, ["}"] = true }
 -- Calls whose arguments are texts for people, or evaluated by the compiler.
-local OPAQUE = { assert = true, host_log = true, error_set = true, sizeof = true, _Static_assert = true }
+local OPAQUE =
+  { assert = true, host_log = true, error_set = true, sizeof = true, _Static_assert = true }
 
 -- ---- tokens: { text =, space = the whitespace before it, line = } ----
 
@@ -31,13 +62,17 @@ local function next_token(source, at)
   for _, text in ipairs(PUNCTUATION) do
     if source:sub(at, at + #text - 1) == text then return text end
   end
-  return source:match("^[%a_][%w_]*", at) or source:match("^%.?%d[%w_.]*", at) or source:match('^"[^"\\]*"', at) or
-    source:sub(at, at)
+  return source:match("^[%a_][%w_]*", at)
+    or source:match("^%.?%d[%w_.]*", at)
+    or source:match('^"[^"\\]*"', at)
+    or source:sub(at, at)
 end
 
 local function quoted(source, at, quote)
   local last = at + 1
-  while source:sub(last, last) ~= quote do last = last + (source:sub(last, last) == "\\" and 2 or 1) end
+  while source:sub(last, last) ~= quote do
+    last = last + (source:sub(last, last) == "\\" and 2 or 1)
+  end
   return source:sub(at, last)
 end
 
@@ -45,12 +80,15 @@ end
 local function space_at(source, at)
   local first = at
   while true do
-    local last = select(2, source:find("^%s+", at)) or select(2, source:find("^/%*.-%*/", at)) or
-      select(2, source:find("^//[^\n]*", at))
+    local last = select(2, source:find("^%s+", at))
+      or select(2, source:find("^/%*.-%*/", at))
+      or select(2, source:find("^//[^\n]*", at))
     local line_begins = at == 1 or source:sub(first, at - 1):find "\n[ \t]*$"
     if not last and line_begins and source:sub(at, at) == "#" then
       last = at
-      while source:sub(last, last) ~= "\n" or source:sub(last - 1, last - 1) == "\\" do last = last + 1 end
+      while source:sub(last, last) ~= "\n" or source:sub(last - 1, last - 1) == "\\" do
+        last = last + 1
+      end
     end
     if not last then return source:sub(first, at - 1), at end
     at = last + 1
@@ -68,7 +106,8 @@ function M.tokens(source)
       return list
     end
     local character = source:sub(at, at)
-    local text = (character == '"' or character == "'") and quoted(source, at, character) or next_token(source, at)
+    local text = (character == '"' or character == "'") and quoted(source, at, character)
+      or next_token(source, at)
     list[#list + 1] = { text = text, space = space, line = line }
     at = at + #text
   end
@@ -83,7 +122,9 @@ function Reader:text(i) return self.tokens[i] and self.tokens[i].text end
 
 function Reader:raw(first, last)
   local parts = {}
-  for i = first, last do parts[#parts + 1] = self.tokens[i].space .. self.tokens[i].text end
+  for i = first, last do
+    parts[#parts + 1] = self.tokens[i].space .. self.tokens[i].text
+  end
   return table.concat(parts)
 end
 
@@ -120,7 +161,9 @@ function Reader:find(first, last, wanted)
   end
 end
 
-function Reader:find_text(first, last, text) return self:find(first, last, function(t) return t == text end) end
+function Reader:find_text(first, last, text)
+  return self:find(first, last, function(t) return t == text end)
+end
 
 function Reader:split(first, last, text)
   local parts, begin = {}, first
@@ -135,8 +178,15 @@ end
 function Reader:add(kind, first, last, change)
   local number = self.number
   self.number = number + 1
-  self.mutants[#self.mutants + 1] = { number = number, file = self.file, line = self.tokens[first].line,
-    func = self.func, kind = kind, text = self:words(first, last), change = change }
+  self.mutants[#self.mutants + 1] = {
+    number = number,
+    file = self.file,
+    line = self.tokens[first].line,
+    func = self.func,
+    kind = kind,
+    text = self:words(first, last),
+    change = change,
+  }
   return number
 end
 
@@ -144,7 +194,9 @@ end
 
 local function join(parts, separator, each)
   local texts = {}
-  for i, part in ipairs(parts) do texts[i] = each(part[1], part[2]) end
+  for i, part in ipairs(parts) do
+    texts[i] = each(part[1], part[2])
+  end
   return table.concat(texts, separator)
 end
 
@@ -162,9 +214,14 @@ function Reader:value(first, last)
 end
 
 function Reader:is_condition(first, last)
-  return self:text(first) == "!" or self:find(first, last, function(text)
-    return text == "&&" or text == "||" or text == "==" or text == "!=" or BOUNDS[text]
-  end)
+  return self:text(first) == "!"
+    or self:find(
+      first,
+      last,
+      function(text)
+        return text == "&&" or text == "||" or text == "==" or text == "!=" or BOUNDS[text]
+      end
+    )
 end
 
 function Reader:choice(first, last)
@@ -179,8 +236,11 @@ function Reader:choice(first, last)
   self.larger = { [left .. right] = true, [right .. left] = true }
   local condition = self:condition(first, question - 1, "choice")
   self.larger = nil
-  return condition .. self:raw(question, question) .. self:value(question + 1, colon - 1) ..
-    self:raw(colon, colon) .. self:value(colon + 1, last)
+  return condition
+    .. self:raw(question, question)
+    .. self:value(question + 1, colon - 1)
+    .. self:raw(colon, colon)
+    .. self:value(colon + 1, last)
 end
 
 -- Names, calls, brackets: searches inside the brackets.
@@ -202,7 +262,12 @@ function Reader:plain(first, last)
   return table.concat(parts)
 end
 
-local WHOLE = { ["if"] = "mutant_if", loop = "mutant_loop", choice = "mutant_negate", value = "mutant_negate" }
+local WHOLE = {
+  ["if"] = "mutant_if",
+  loop = "mutant_loop",
+  choice = "mutant_negate",
+  value = "mutant_negate",
+}
 
 -- A whole condition.
 function Reader:condition(first, last, context)
@@ -239,15 +304,23 @@ function Reader:comparison(first, last)
   end
   local bound = self:find(first, last, function(text) return BOUNDS[text] end)
   if bound then return self:bound(first, bound, last) end
-  if self:text(first) == "!" then return self:raw(first, first) .. self:plain(first + 1, last) end
+  if self:text(first) == "!" then
+    return self:raw(first, first) .. self:plain(first + 1, last)
+  end
   return self:plain(first, last)
 end
 
 function Reader:bound(first, at, last)
-  local operator, left, right = self:text(at), self:words(first, at - 1), self:words(at + 1, last)
+  local operator, left, right =
+    self:text(at), self:words(first, at - 1), self:words(at + 1, last)
   if self.larger and self.larger[left .. right] then return self:raw(first, last) end
   local number = self:add("bound", first, last, left .. " " .. BOUNDS[operator] .. " " .. right)
-  return (" %s(%d, %s, %s)"):format(BOUND_CALLS[operator], number, self:value(first, at - 1), self:value(at + 1, last))
+  return (" %s(%d, %s, %s)"):format(
+    BOUND_CALLS[operator],
+    number,
+    self:value(first, at - 1),
+    self:value(at + 1, last)
+  )
 end
 
 -- ---- statements ----
@@ -255,8 +328,11 @@ end
 -- Is the statement empty, or does it only log?
 function Reader:only_logs(first, last)
   if first > last then return true end
-  if self:text(first) == "{" and self:closing(first) == last then return self:only_logs(first + 1, last - 1) end
-  if self:text(first) == "if" and self:end_of(first) == last then -- for example after an else: all its branches
+  if self:text(first) == "{" and self:closing(first) == last then
+    return self:only_logs(first + 1, last - 1)
+  end
+  if self:text(first) == "if" and self:end_of(first) == last then
+    -- for example after an else: all its branches
     local body = self:closing(first + 1) + 1
     local stop = self:end_of(body)
     return self:only_logs(body, stop) and (stop == last or self:only_logs(stop + 2, last))
@@ -279,7 +355,9 @@ function Reader:end_of(i)
     local last = self:end_of(self:closing(i + 1) + 1)
     return self:text(last + 1) == "else" and self:end_of(last + 2) or last
   end
-  if text == "while" or text == "for" or text == "switch" then return self:end_of(self:closing(i + 1) + 1) end
+  if text == "while" or text == "for" or text == "switch" then
+    return self:end_of(self:closing(i + 1) + 1)
+  end
   return self:find_text(i, #self.tokens, ";")
 end
 
@@ -288,12 +366,19 @@ function Reader:if_statement(i)
   local last = self:end_of(close + 1)
   local otherwise = self:text(last + 1) == "else"
   local whole = otherwise and self:end_of(last + 2) or last
-  local silent = not self:only_logs(close + 1, last) or (otherwise and not self:only_logs(last + 2, whole))
+  local silent = not self:only_logs(close + 1, last)
+    or (otherwise and not self:only_logs(last + 2, whole))
   self.larger = self:keeps_larger(close + 1, last)
-  local condition = silent and self:condition(i + 2, close - 1, "if") or self:raw(i + 2, close - 1)
+  local condition = silent and self:condition(i + 2, close - 1, "if")
+    or self:raw(i + 2, close - 1)
   self.larger = nil
-  local text = self:raw(i, i + 1) .. condition .. self:raw(close, close) .. self:statements(close + 1, last)
-  if otherwise then text = text .. self:raw(last + 1, last + 1) .. self:statements(last + 2, whole) end
+  local text = self:raw(i, i + 1)
+    .. condition
+    .. self:raw(close, close)
+    .. self:statements(close + 1, last)
+  if otherwise then
+    text = text .. self:raw(last + 1, last + 1) .. self:statements(last + 2, whole)
+  end
   return text, whole + 1
 end
 
@@ -303,27 +388,34 @@ function Reader:loop_statement(i)
   if self:text(i) == "for" then
     local parts = self:split(i + 2, close - 1, ";")
     local first, condition, step = parts[1], parts[2], parts[3]
-    local test = condition[1] > condition[2] and "" or self:condition(condition[1], condition[2], "loop")
+    local test = condition[1] > condition[2] and ""
+      or self:condition(condition[1], condition[2], "loop")
     head = self:value(first[1], first[2]) .. ";" .. test .. ";" .. self:raw(step[1], step[2])
   else
     head = self:condition(i + 2, close - 1, "loop")
   end
   local last = self:end_of(close + 1)
-  return self:raw(i, i + 1) .. head .. self:raw(close, close) .. self:statements(close + 1, last), last + 1
+  return self:raw(i, i + 1) .. head .. self:raw(close, close) .. self:statements(
+    close + 1,
+    last
+  ),
+    last + 1
 end
 
 function Reader:statement(i)
   local text = self:text(i)
   if text == "{" then
     local close = self:closing(i)
-    return self:raw(i, i) .. self:statements(i + 1, close - 1) .. self:raw(close, close), close + 1
+    return self:raw(i, i) .. self:statements(i + 1, close - 1) .. self:raw(close, close),
+      close + 1
   elseif text == "if" then
     return self:if_statement(i)
   elseif text == "while" or text == "for" then
     return self:loop_statement(i)
   elseif text == "switch" then
     local close = self:closing(i + 1)
-    return self:raw(i, i + 1) .. self:value(i + 2, close - 1) .. self:raw(close, close), close + 1
+    return self:raw(i, i + 1) .. self:value(i + 2, close - 1) .. self:raw(close, close),
+      close + 1
   elseif text == "case" or text == "default" then
     local colon = self:find_text(i, #self.tokens, ":")
     return self:raw(i, colon), colon + 1
@@ -356,14 +448,19 @@ function Reader:function_at(i)
 end
 
 function M.mutate(source, file, first_number)
-  local reader = setmetatable({ tokens = M.tokens(source), file = file, number = first_number, mutants = {} }, Reader)
+  local reader = setmetatable(
+    { tokens = M.tokens(source), file = file, number = first_number, mutants = {} },
+    Reader
+  )
   local parts, i = { '#include "base/mutant_points.h"\n' }, 1
   while i <= #reader.tokens do
     local name = reader:function_at(i)
     if name then
       local close = reader:closing(i)
       reader.func = name
-      parts[#parts + 1] = reader:raw(i, i) .. reader:statements(i + 1, close - 1) .. reader:raw(close, close)
+      parts[#parts + 1] = reader:raw(i, i)
+        .. reader:statements(i + 1, close - 1)
+        .. reader:raw(close, close)
       i = close + 1
     elseif OPENS[reader:text(i)] then
       local close = reader:closing(i)

@@ -1,170 +1,157 @@
--- Generated mutants that cannot make a difference, and why: the key is file, function, kind and source text (and a
--- number where the same stands there more than once). They count neither as killed nor as alive. An entry that a run
--- kills after all, or that names what is not there any more, is reported.
+-- Generated mutants that cannot make a difference, and why: the key is file, function, kind and
+-- source text (and a number where the same stands there more than once). They count neither as
+-- killed nor as alive. An entry that a run kills after all, or that names what is not there any
+-- more, is reported.
 local MEMORY = "only when memory grows, or how much; what is in it is the same"
 local EQUAL = "for equal ones both ways give the same"
-local CHECKED = "role and capacity were checked in this turn: only a leader in a transfer refuses now"
+local CHECKED =
+  "role and capacity were checked in this turn: only a leader in a transfer refuses now"
 local MOMENT = "the order of those of one time among each other changes nothing"
 local LOG_ONLY = "only what is said in the log depends on it"
 local AFRESH = "what a server thinks of its peers begins afresh when it campaigns or leads"
 local CALLERS = "every caller has checked this already; the condition protects future callers"
-local SPARE = "the array has a slot for the server itself, which is not in it: no voter, and sent nothing"
-local HANDED = "no change is taken meanwhile, and what ends a joint configuration keeps its voters"
-local MADE = "whoever asks has it decoded, or built by configuration.c: both refuse such; this protects raft.h"
+local SPARE =
+  "the array has a slot for the server itself, which is not in it: no voter, and sent nothing"
+local HANDED =
+  "no change is taken meanwhile, and what ends a joint configuration keeps its voters"
+local MADE =
+  "whoever asks has it decoded, or built by configuration.c: both refuse such; this protects raft.h"
 local SPEED = "a shortcut: the long way finds nothing to do"
 local WHOLE = "admin_request_read has checked that the arguments are exactly one whole value"
 local ELECTED = "a leader's term and leader change only after it has stepped down"
 
 return {
   -- ---- host ----
-  ["host/members/admin.c admin_turn remove: host_runs(host)"] =
-    "who stops has answered everyone by the time its core is left alone, and none of these steps ends a node",
-  ["host/members/admin.c admin_turn remove: host->role == RAFT_LEADER"] =
-    "only a leader's status has peers, who may catch up",
+  ["host/members/admin.c admin_turn remove: host_runs(host)"] = "who stops has answered everyone by the time its core "
+    .. "is left alone, "
+    .. "and none of these steps ends a node",
+  ["host/members/admin.c admin_turn remove: host->role == RAFT_LEADER"] = "only a leader's status has peers, who may catch up",
   ["host/members/admin.c promote_one remove: host->roster->learner_count == 0"] = SPEED,
-  ["host/core/core.c address_valid remove: raft_address_split(address, name, &port)"] =
-    "where there is no address no port is read",
+  ["host/core/core.c address_valid remove: raft_address_split(address, name, &port)"] = "where there is no address no port is read",
   ["host/members/compare.c holds remove: member != NULL"] = "every server of the configuration is a member",
   ["host/members/compare.c has_answered remove: member != NULL"] = "every server of the configuration is a member",
-  ["host/members/compare.c on_heartbeat remove: host->role == RAFT_LEADER"] =
-    "the core refuses a transfer in any other role",
-  ["host/members/contacts.c contact_prove_lead remove: host->role != RAFT_LEADER"] =
-    "the core refuses a proposal in any other role",
+  ["host/members/compare.c on_heartbeat remove: host->role == RAFT_LEADER"] = "the core refuses a transfer in any other role",
+  ["host/members/contacts.c contact_prove_lead remove: host->role != RAFT_LEADER"] = "the core refuses a proposal in any other role",
   ["host/replica/difference.c descend bound: order <= 0"] = EQUAL,
   ["host/replica/snapshot.c compact_last bound: index > trailing"] = EQUAL,
   ["host/replica/snapshot.c compact_last bound: from > up_to + 1"] = EQUAL,
   ["host/replica/apply.c hold never: apply->held_at > apply->held_capacity / 2"] = MEMORY,
   ["host/replica/apply.c apply_release never: apply->held_count == 0"] = MEMORY,
   ["host/replica/apply.c answer_index never: host->waiters.lists[WAITER_PROPOSED].count == 0"] = SPEED,
-  ["host/replica/apply.c next_entry bound: apply->held_bytes < READ_AHEAD_BYTES / 2"] =
-    "the next piece is asked for one entry sooner or later, at exactly that many bytes",
-  ["host/replica/apply.c apply_new remove: entry->type >= RAFT_ENTRY_TYPES"] =
-    "entry.c and wire decode no such type: a newer program's entry ends the node before; this protects the table",
-  ["host/replica/apply.c apply_new bound: entry->type >= RAFT_ENTRY_TYPES"] =
-    "entry.c and wire decode no such type: a newer program's entry ends the node before; this protects the table",
-  ["host/core/answer.c admin_request_read remove: mp_read_array(&reader, &count)"] =
-    "what is no list has no two elements",
-  ["host/core/answer.c admin_request_read remove: mp_read_string(&reader, action)"] =
-    "what is no text is the name of no action",
+  ["host/replica/apply.c next_entry bound: apply->held_bytes < READ_AHEAD_BYTES / 2"] = "the next piece is asked for one entry sooner or later, "
+    .. "at exactly that many bytes",
+  ["host/replica/apply.c apply_new remove: entry->type >= RAFT_ENTRY_TYPES"] = "entry.c and wire decode no such type: a newer program's entry ends "
+    .. "the node before; "
+    .. "this protects the table",
+  ["host/replica/apply.c apply_new bound: entry->type >= RAFT_ENTRY_TYPES"] = "entry.c and wire decode no such type: a newer program's entry ends "
+    .. "the node before; "
+    .. "this protects the table",
+  ["host/core/answer.c admin_request_read remove: mp_read_array(&reader, &count)"] = "what is no list has no two elements",
+  ["host/core/answer.c admin_request_read remove: mp_read_string(&reader, action)"] = "what is no text is the name of no action",
   ["host/requests/forward.c remaining_ms bound: waiter->deadline_us > host->now_us"] = EQUAL,
-  ["host/requests/forward.c remaining_ms bound: left_ms > 0"] =
-    "who is due has been told earlier in the turn, by the same reading of the clock: some time is left",
+  ["host/requests/forward.c remaining_ms bound: left_ms > 0"] = "who is due has been told earlier in the turn, "
+    .. "by the same reading of the clock: "
+    .. "some time is left",
   ["host/members/members.c members_set negate: server->role == RAFT_LEARNER"] = SPEED,
-  ["host/members/members.c members_remember bound: i <= durable->configuration_count"] =
-    "the last one is the effective one, in which it looks for itself when the core starts",
-  ["host/members/members.c members_remember never: raft_configuration_decode(bytes, &configuration, NULL) != " ..
-    "ERROR_OK"] = "what cannot be read names nobody, and the core does not start with it",
-  ["host/members/members.c check_own_removal remove: host_runs(host)"] =
-    "an uninitialized node was no member; a node that stops or has ended need not stop again",
-  ["host/replica/restore_log.c read_payload never: !mp_read_array(&reader, &count) || !mp_read_string(&reader, " ..
-    "&name)"] = "what is no list, or begins with no text, has no step's name",
-  ["host/replica/restore_log.c read_payload remove: !mp_read_array(&reader, &count)"] =
-    "what is no list has no two elements",
-  ["host/replica/restore_log.c read_payload remove: !mp_read_string(&reader, &name)"] =
-    "what is no text is no step's name",
+  ["host/members/members.c members_remember bound: i <= durable->configuration_count"] = "the last one is the effective one, in which it looks for itself when "
+    .. "the core starts",
+  ["host/members/members.c members_remember never: raft_configuration_decode(bytes, &configuration, NULL) != ERROR_OK"] = "what cannot be read names nobody, and the core does "
+    .. "not start with it",
+  ["host/members/members.c check_own_removal remove: host_runs(host)"] = "an uninitialized node was no member; "
+    .. "a node that stops or has ended "
+    .. "need not stop again",
+  ["host/replica/restore_log.c read_payload never: !mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)"] = "what is no list, or begins with no text, "
+    .. "has no step's name",
+  ["host/replica/restore_log.c read_payload remove: !mp_read_array(&reader, &count)"] = "what is no list has no two elements",
+  ["host/replica/restore_log.c read_payload remove: !mp_read_string(&reader, &name)"] = "what is no text is no step's name",
   ["host/replica/restore_log.c apply_chunk bound: had < bytes.size"] = EQUAL,
-  ["host/replica/restore_log.c restore_drop never: staged->id == 0"] =
-    "stage_end is harmless where nothing is staged (machine.h), and there is nothing else to free",
-  ["host/replica/skip.c note never: !read_payload(entry->payload.bytes, &skip.index)"] =
-    "it would be noted as one of index 0, which no entry has",
-  ["host/replica/skip.c skip_passed remove: skips->crash_index == 0"] =
-    "nothing is being applied: that it is over is said once more",
-  ["host/replica/snapshot.c snapshot_note bound: snapshots->bytes - newest->bytes <= " ..
-    "host->settings.trailing_bytes / LOG_SAMPLES"] = "about so many bytes: a sample an entry sooner or later",
-  ["host/replica/snapshot.c keep_from bound: snapshots->bytes - sample->bytes >= host->settings.trailing_bytes"] =
-    "about so many bytes: a mark more or less",
-  ["host/replica/snapshot.c keep_from bound: sample->index > 0"] =
-    "a sample that is not there keeps from 1 on, as 0 does",
-  ["host/replica/snapshot.c write_slice bound: " ..
-    "snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES)"] =
-    "a piece of exactly that size, or one slice longer",
+  ["host/replica/restore_log.c restore_drop never: staged->id == 0"] = "stage_end is harmless where nothing is staged (machine.h), "
+    .. "and there is nothing else to free",
+  ["host/replica/skip.c note never: !read_payload(entry->payload.bytes, &skip.index)"] = "it would be noted as one of index 0, which no entry has",
+  ["host/replica/skip.c skip_passed remove: skips->crash_index == 0"] = "nothing is being applied: that it is over is said once more",
+  ["host/replica/snapshot.c snapshot_note bound: snapshots->bytes - newest->bytes <= " .. "host->settings.trailing_bytes / LOG_SAMPLES"] = "about so many bytes: a sample an entry "
+    .. "sooner or later",
+  ["host/replica/snapshot.c keep_from bound: snapshots->bytes - sample->bytes >= host->settings.trailing_bytes"] = "about so many bytes: a mark more or less",
+  ["host/replica/snapshot.c keep_from bound: sample->index > 0"] = "a sample that is not there keeps from 1 on, as 0 does",
+  ["host/replica/snapshot.c write_slice bound: snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES)"] = "a piece of exactly that size, or one slice longer",
   ["host/replica/system.c add_setting bound: name.size < sizeof text"] = "no setting has a name of that length",
   ["host/requests/status.c write_member bound: status->last_index > match"] = EQUAL,
   ["host/core/waiters.c before bound: a->wake_us < b->wake_us"] = "they differ here",
   ["host/core/waiters.c before bound: a->arrival < b->arrival"] = "no two waiters arrive together; none meets itself",
 
-  ["host/requests/forward.c forward_or_park remove: !host_runs(host)"] =
-    "an uninitialized node knows no leader, and a draining one has answered everyone",
-  ["host/requests/forward.c forward_or_park remove: is_self(host, leader->id.text)"] =
-    "who is its own leader leads: what comes to it does not come here",
+  ["host/requests/forward.c forward_or_park remove: !host_runs(host)"] = "an uninitialized node knows no leader, and a draining one has "
+    .. "answered everyone",
+  ["host/requests/forward.c forward_or_park remove: is_self(host, leader->id.text)"] = "who is its own leader leads: what comes to it does not come here",
 
   ["host/requests/host.c host_turn remove: !host->dead"] = "one turn more, which a dead host ends at once",
-  ["host/requests/host.c host_receive remove: is_self(host, message->to.text)"] =
-    "the core asks the same",
-  ["host/core/core.c host_fatal never: host->dead"] = "a dead host ignores all calls, and its loops end",
-  ["host/requests/host.c update_ready remove: host_runs(host)"] =
-    "host_ready asks whether it stops or is dead; an uninitialized one has no leader",
+  ["host/requests/host.c host_receive remove: is_self(host, message->to.text)"] = "the core asks the same",
+  ["host/core/core.c host_fatal never: host->dead"] = "a dead host ignores all calls, "
+    .. "and its loops end",
+  ["host/requests/host.c update_ready remove: host_runs(host)"] = "host_ready asks whether it stops or is dead; "
+    .. "an uninitialized one has no leader",
   ["host/requests/host.c update_ready remove: host->stop.stage == STOP_NONE"] = "host_ready asks the same",
-  ["host/requests/host.c update_ready remove: able"] = "until it is able, what was noted is noted anew each time",
-  ["host/members/policy.c policy_read_action remove: mp_read_array(reader, &two)"] =
-    "what is no list has no two elements",
-  ["host/members/policy_view.c peer_status bound: i < status->peer_count"] =
-    "the slot after the last peer never has the wanted id: all servers but the leader are peers",
+  ["host/requests/host.c update_ready remove: able"] = "until it is able, what was noted is "
+    .. "noted anew each time",
+  ["host/members/policy.c policy_read_action remove: mp_read_array(reader, &two)"] = "what is no list has no two elements",
+  ["host/members/policy_view.c peer_status bound: i < status->peer_count"] = "the slot after the last peer never has the wanted id: "
+    .. "all servers but the leader are peers",
   ["host/members/policy_view.c write_server bound: last > match"] = EQUAL,
   ["host/replica/propose.c propose_turn remove: host_runs(host)"] = "a proposal cannot end the node",
   ["host/replica/propose.c propose_commands never: host->dead"] = "a proposal cannot end the node",
   ["host/requests/reads.c round_find remove: round != NULL"] = "every context that the core answers is in a round",
-  ["host/requests/reads.c run_query never: !host->apply->app_loaded"] =
-    "both ways here pass one who asks whether the app is loaded",
+  ["host/requests/reads.c run_query never: !host->apply->app_loaded"] = "both ways here pass one who asks whether the app is loaded",
   ["host/requests/status.c write_member remove: now_us >= peer->contact_us"] = "the clock does not go back (host.h)",
-  ["host/requests/stop.c answer_the_rest remove: (state == WAITER_PROPOSED || state == WAITER_FORWARDED || state == " ..
-    "WAITER_TRANSFER)"] = "everyone else was refused as the stop began",
+  ["host/requests/stop.c answer_the_rest remove: (state == WAITER_PROPOSED || state == WAITER_FORWARDED || state == WAITER_TRANSFER)"] = "everyone else was refused as the stop began",
   ["host/core/answer.c answer_error remove: message == NULL"] = "nobody gives a text of its own with a script's error",
   ["host/replica/system.c app_string never: app == NULL"] = "nobody asks before there is one",
-  ["host/replica/system.c init_payload_decode remove: !mp_map_get(bytes, \"settings\", &settings)"] =
-    "what is not there is empty, and no map",
+  ['host/replica/system.c init_payload_decode remove: !mp_map_get(bytes, "settings", &settings)'] = "what is not there is empty, and no map",
   ["host/requests/effects.c on_role negate: host->role == RAFT_LEADER"] = LOG_ONLY,
-  ["host/core/waiters.c heap_up remove: before(waiter, waiters->heap[(index - 1) / 2])"] =
-    "a waiter that is added or moved sinks to its position right after",
-  ["host/requests/effects.c on_role negate: !raft_id_equal(&host->leader, &effect->role.leader) || host->term != " ..
-    "effect->role.term"] = LOG_ONLY,
+  ["host/core/waiters.c heap_up remove: before(waiter, waiters->heap[(index - 1) / 2])"] = "a waiter that is added or moved sinks to its position right after",
+  ["host/requests/effects.c on_role negate: !raft_id_equal(&host->leader, &effect->role.leader) || host->term != effect->role.term"] = LOG_ONLY,
   ["host/requests/effects.c effects_carry_out remove: !host->dead"] = "no effect ends the node while it is carried out",
   ["host/requests/effects.c on_role remove: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
   ["host/requests/effects.c on_role remove: host->term != effect->role.term"] = LOG_ONLY,
-  ["host/core/waiters.c waiter_index_add never: index->count == index->slot_count"] =
-    "chains grow instead of the table",
-  ["host/core/waiters.c waiter_index_find remove: fits"] =
-    "a log index and a forward id, which begins at random in 64 bits, would have to be one number",
+  ["host/core/waiters.c waiter_index_add never: index->count == index->slot_count"] = "chains grow instead of the table",
+  ["host/core/waiters.c waiter_index_find remove: fits"] = "a log index and a forward id, which begins at "
+    .. "random in 64 bits, "
+    .. "would have to be one number",
 
-  ["host/replica/propose.c propose_turn never: !host_runs(host)"] =
-    "who does not run leads nobody, or has refused all commands",
-  ["host/replica/propose.c gather remove: before > 0"] =
-    "the core refuses it then, and the answer is the same",
+  ["host/replica/propose.c propose_turn never: !host_runs(host)"] = "who does not run leads nobody, or has refused all commands",
+  ["host/replica/propose.c gather remove: before > 0"] = "the core refuses it then, "
+    .. "and the answer is the same",
   ["host/requests/effects.c on_role invert: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
   ["host/requests/effects.c on_role invert: host->term != effect->role.term"] = LOG_ONLY,
-  ["host/core/waiters.c heap_remove never: last == waiter"] =
-    "the last one is not before its parent, and has no children",
+  ["host/core/waiters.c heap_remove never: last == waiter"] = "the last one is not before its parent, "
+    .. "and has no children",
 
   ["host/members/contacts.c contact_heard never: host->roster->contact_count == 0"] = SPEED,
-  ["host/members/bootstrap.c bootstrap_wakes_us remove: !raft_id_none(&bootstrap->target)"] =
-    "until a member is known that can be asked, there is no time to ask at",
+  ["host/members/bootstrap.c bootstrap_wakes_us remove: !raft_id_none(&bootstrap->target)"] = "until a member is known that can be asked, there is no time to ask at",
   ["host/replica/propose.c batch_accepted never: !waiter_is_deduplicated(waiter)"] = MEMORY,
   ["host/replica/propose.c batch_refused remove: code == ERROR_NOT_LEADER"] = CHECKED,
   ["host/replica/propose.c batch_refused invert: code == ERROR_NOT_LEADER"] = CHECKED,
   ["host/replica/propose.c batch_refused remove: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
   ["host/replica/propose.c batch_refused invert: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
-  ["host/replica/propose.c batch_refused remove: temporary"] =
-    "a leader with a full disk leads no more: the code is OVERLOADED",
-  ["host/replica/propose.c batch_refused remove: may_ask_again(host, waiter)"] =
-    "who may not be asked again was parked earlier in this turn",
-  ["host/requests/reads.c reads_ask remove: !host_runs(host)"] =
-    "queries gather with one who runs; one that stops has told them",
+  ["host/replica/propose.c batch_refused remove: temporary"] = "a leader with a full disk leads no more: "
+    .. "the code is OVERLOADED",
+  ["host/replica/propose.c batch_refused remove: may_ask_again(host, waiter)"] = "who may not be asked again was parked earlier in this turn",
+  ["host/requests/reads.c reads_ask remove: !host_runs(host)"] = "queries gather with one who runs; "
+    .. "one that stops has told them",
   ["host/sessions/sessions.c sessions_advance bound: clock_ms > sessions->clock_ms"] = EQUAL,
   ["host/sessions/sessions.c admit_in_session bound: highest > window"] = "nothing is kept up to 0",
-  ["host/sessions/sessions.c keep_in_session bound: session->highest > settings->session_window"] =
-    "nothing is kept up to 0",
+  ["host/sessions/sessions.c keep_in_session bound: session->highest > settings->session_window"] = "nothing is kept up to 0",
   ["host/sessions/sessions.c renew_session bound: acknowledged > session->floor"] = EQUAL,
   ["host/sessions/sessions.c touch never: session->active_ms == sessions->clock_ms"] = MOMENT,
   ["host/sessions/sessions.c raise_floor bound: floor <= session->floor"] = "nothing is kept up to the floor",
-  ["host/sessions/saved.c read_session remove: reply.type != STATE_STRING"] =
-    "what is no string has no bytes here",
-  ["host/requests/submit.c route remove: waiter->kind == REQUEST_ADMIN"] =
-    "who has forwarded it looks at the code, and knows the leader's address",
-  ["host/requests/submit.c route remove: host_runs(host)"] =
-    "an uninitialized node knows no leader, and a stopping one has refused it above",
+  ["host/sessions/saved.c read_session remove: reply.type != STATE_STRING"] = "what is no string has no bytes here",
+  ["host/requests/submit.c route remove: waiter->kind == REQUEST_ADMIN"] = "who has forwarded it looks at the code, "
+    .. "and knows the leader's address",
+  ["host/requests/submit.c route remove: host_runs(host)"] = "an uninitialized node knows no leader, "
+    .. "and a stopping one has "
+    .. "refused it above",
 
-  ["host/members/config.c read_change remove: map"] =
-    "behind a name that cannot be read nothing is added, and the answer is the same",
+  ["host/members/config.c read_change remove: map"] = "behind a name that cannot be read "
+    .. "nothing is added, "
+    .. "and the answer is the same",
   ["host/members/config.c add_pair bound: name.size < sizeof key"] = "either way it is cut to what fits",
   ["host/requests/status.c write_last_contact bound: now_us > host->heard_us"] = EQUAL,
   ["host/core/monitor.c monitor_write_ended bound: took_us > monitor->disk.longest_us"] = EQUAL,
@@ -172,19 +159,15 @@ return {
   ["host/requests/status.c host_load bound: now_us > none_us"] = EQUAL,
 
   ["host/requests/health_report.c health_report_evaluate bound: report->voters_good > majority"] = EQUAL,
-  ["host/requests/health_report.c health_report_read remove: mp_skip(&reader, &item)"] =
-    "mp_map_get has skipped the whole list",
-  ["host/requests/health_report.c health_report_read remove: mp_skip(&reader, &item) (2)"] =
-    "mp_map_get has skipped the whole list",
+  ["host/requests/health_report.c health_report_read remove: mp_skip(&reader, &item)"] = "mp_map_get has skipped the whole list",
+  ["host/requests/health_report.c health_report_read remove: mp_skip(&reader, &item) (2)"] = "mp_map_get has skipped the whole list",
   ["host/members/clocks.c right_us bound: time_us < clock->min_us"] = EQUAL,
   ["host/members/clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
   ["host/members/clocks.c clocks_on_result remove: host->role != RAFT_LEADER"] = AFRESH,
-  ['host/members/config.c revoke_propose remove: !mp_get_string(arguments, "name", &change.revoked)'] =
-    "a name that was not read is empty, which is not valid",
+  ['host/members/config.c revoke_propose remove: !mp_get_string(arguments, "name", &change.revoked)'] = "a name that was not read is empty, which is not valid",
   ["host/members/loss.c loss_check remove: index == 0"] = SPEED,
   ["host/members/addresses.c addresses_turn remove: !roster->addresses_differ"] = SPEED,
-  ["host/members/members.c candidate_info remove: raft_id_equal(&candidate->id, &member->id)"] =
-    "two servers would have to draw the same incarnation",
+  ["host/members/members.c candidate_info remove: raft_id_equal(&candidate->id, &member->id)"] = "two servers would have to draw the same incarnation",
   ["host/members/bootstrap.c choose_state_limit remove: smallest == 0 (2)"] = "the result is 0, which is the default",
   ["host/members/bootstrap.c choose_state_limit bound: limit > MIB"] = EQUAL,
   ["host/replica/clock.c passed_us bound: clock->correction_us < 0"] = EQUAL,
@@ -202,9 +185,7 @@ return {
   ["host/members/admin.c unknown_argument bound: count > 0"] = WHOLE,
   ["host/members/admin.c unknown_argument remove: mp_skip(&reader, &value)"] = WHOLE,
   ["host/members/members.c cluster_recovered_from remove: first_configuration.size == 0"] = SPEED,
-  ["host/members/members.c cluster_recovered_from remove: " ..
-    "raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] =
-    "a configuration that was not read has no servers",
+  ["host/members/members.c cluster_recovered_from remove: " .. "raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] = "a configuration that was not read has no servers",
   ["host/members/policy.c admission_of remove: free == NULL"] = "any free slot will do",
   ["host/replica/apply.c hold bound: apply->held_at > apply->held_capacity / 2"] = MEMORY,
   ["host/replica/apply.c apply_new remove: type_rows[entry->type] == NULL"] = "every type has a row",
@@ -214,16 +195,14 @@ return {
   ["host/replica/snapshot.c keep_from remove: sample->index > 0"] = "an unused sample keeps from 1 on, as 0 does",
   ["host/core/monitor.c compare_disks remove: took_us >= min_us"] = SPEED,
   ["host/core/monitor.c compare_disks remove: host->role == RAFT_LEADER"] = "only a leader's status has peers",
-  ["host/replica/system.c system_feed remove: code != ERROR_OK"] =
-    "after an error the tree is not whole, or state_restore_finish returns the same error",
+  ["host/replica/system.c system_feed remove: code != ERROR_OK"] = "after an error the tree is not whole, "
+    .. "or state_restore_finish "
+    .. "returns the same error",
   ["host/members/admin.c unknown_argument never: !mp_read_map(&reader, &count)"] = "the count stays 0",
-  ["host/members/members.c cluster_recovered_from never: " ..
-    "first_configuration.size == 0 || raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] =
-    "a configuration that was not read has no servers",
+  ["host/members/members.c cluster_recovered_from never: " .. "first_configuration.size == 0 || raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] = "a configuration that was not read has no servers",
   ["host/replica/propose.c propose_for never: host->dead"] = "a proposal cannot end the node",
   ["host/replica/snapshot.c snapshot_abandon never: snapshots->stage == SNAPSHOT_NONE"] = SPEED,
-  ["host/replica/apply.c apply_new never: entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL"] =
-    "every type that is decoded has a row",
+  ["host/replica/apply.c apply_new never: entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL"] = "every type that is decoded has a row",
 
   -- ---- raft ----
   ["raft/configuration.c raft_quorum_index bound: capacity > VOTERS_ON_STACK"] = MEMORY,
@@ -233,42 +212,37 @@ return {
   ["raft/configuration.c parse_address remove: raft_address_split(text, host, port)"] = "a port that was not read is 0",
   ["raft/log.c raft_log_slice bound: last - first + 1 < until_wrap"] = EQUAL,
   ["raft/reads.c raft_advance_reads bound: reads->asked.count > 0"] = "where nothing is asked nothing is answered",
-  ["raft/raft.c on_receive bound: (size_t)message->type >= sizeof rows / sizeof *rows"] =
-    "wire decodes no such type; this protects the table",
+  ["raft/raft.c on_receive bound: (size_t)message->type >= sizeof rows / sizeof *rows"] = "wire decodes no such type; this protects the table",
   ["raft/election.c goes_before bound: a->priority > b->priority"] = "the priorities differ here",
   ["raft/election.c goes_before bound: strcmp(one->text, other->text) < 0"] = "no server is compared with itself",
   ["raft/raft.c trim_unneeded bound: unneeded > SPARE_ENTRIES"] = EQUAL,
   ["raft/leader.c raft_advance_commit never: raft->role != RAFT_LEADER"] = CALLERS,
   ["raft/election.c has_granted remove: peer"] = "every voter but oneself is a peer",
-  ["raft/gate.c has_unwritten remove: given->last > given->index"] =
-    "a truncation is always followed by an append, which the operand before it sees",
+  ["raft/gate.c has_unwritten remove: given->last > given->index"] = "a truncation is always followed by an append, "
+    .. "which the operand before it sees",
   ["raft/log.c raft_log_trim remove: log->tail_count > 0"] = "an empty tail weighs nothing",
   ["raft/log.c raft_log_keep_payload remove: payload->blob"] = "a copy is as good as a reference",
   ["raft/log.c raft_log_keep_payload remove: payload->bytes.size == 0"] = MEMORY,
-  ["raft/raft.c on_persisted remove: !raft->gate.refused"] =
-    "it campaigns only once the gate is open, and then the timeout begins anew",
-  ["raft/raft.c on_persisted remove: raft->role == RAFT_CANDIDATE"] =
-    "the votes of anyone else are counted for nothing",
+  ["raft/raft.c on_persisted remove: !raft->gate.refused"] = "it campaigns only once the gate is open, "
+    .. "and then the timeout begins anew",
+  ["raft/raft.c on_persisted remove: raft->role == RAFT_CANDIDATE"] = "the votes of anyone else are counted for nothing",
   ["raft/raft.c on_persisted remove: !raft->own_vote"] = "counting again finds the same",
   ["raft/reads.c raft_advance_reads remove: reads->asked.count > 0"] = "where nothing is asked nothing is answered",
   ["raft/reads.c raft_advance_reads never: raft->role != RAFT_LEADER"] = CALLERS,
-  ["raft/raft.c on_receive remove: (size_t)message->type >= sizeof rows / sizeof *rows"] =
-    "wire decodes no such type; this protects the table",
+  ["raft/raft.c on_receive remove: (size_t)message->type >= sizeof rows / sizeof *rows"] = "wire decodes no such type; this protects the table",
   ["raft/raft.c on_receive remove: !rows[message->type].handle"] = "wire decodes no such type; this protects the table",
-  ["raft/raft.c on_receive never: (size_t)message->type >= sizeof rows / sizeof *rows || " ..
-    "!rows[message->type].handle"] =
-    "wire decodes no such type; this protects the table",
-  ["raft/raft.c raises remove: message->vote.pre"] =
-    "a granted vote is for a term one has asked in, which was durable: it is not higher than one's own",
-  ["raft/leader.c refused remove: !probing"] = "what is answered was sent: its prev_index is below next",
+  ["raft/raft.c on_receive never: (size_t)message->type >= sizeof rows / sizeof *rows || " .. "!rows[message->type].handle"] = "wire decodes no such type; this protects the table",
+  ["raft/raft.c raises remove: message->vote.pre"] = "a granted vote is for a term one has asked in, "
+    .. "which was durable: "
+    .. "it is not higher than one's own",
+  ["raft/leader.c refused remove: !probing"] = "what is answered was sent: "
+    .. "its prev_index is below next",
   ["raft/leader.c raft_receive_append_result never: raft->role != RAFT_LEADER"] = AFRESH,
   ["raft/leader.c raft_unreachable remove: raft->role != RAFT_LEADER"] = AFRESH,
   ["raft/configuration.c raft_configuration_copy never: to == from"] = CALLERS,
-  ["raft/configuration.c read_configuration never: !mp_read_map(reader, &count)"] =
-    "its version was found in it: it is a map",
+  ["raft/configuration.c read_configuration never: !mp_read_map(reader, &count)"] = "its version was found in it: it is a map",
   ["raft/configuration.c read_configuration never: !mp_skip(reader, NULL)"] = "its version was read before",
-  ["raft/configuration.c read_addresses remove: mp_read_array(reader, &fields)"] =
-    "what is no list has no three fields",
+  ["raft/configuration.c read_addresses remove: mp_read_array(reader, &fields)"] = "what is no list has no three fields",
   ["raft/configuration.c read_id remove: !mp_read_string(reader, &text)"] = "no string is no id, as an empty one",
   ["raft/configuration.c read_text remove: text.size"] = "of no bytes none is zero",
   ["raft/leader.c reader_of remove: token == 0"] = "a read has a token: they count from 1",
@@ -277,62 +251,57 @@ return {
   ["raft/election.c campaign bound: i < raft->peers.count"] = SPARE,
   ["raft/leader.c raft_heartbeat_all bound: i < raft->peers.count"] = SPARE,
   ["raft/install.c reader_of bound: i < raft->peers.count"] = SPARE,
-  ["raft/follower.c raft_ack_durable bound: following->verified > raft->gate.durable.index"] =
-    "what becomes durable next has been appended since, and an answer is due for that",
-  ["raft/follower.c skip_known never: entry->index > raft->log.last_index"] =
-    "no term is known there: it differs, and is not committed",
+  ["raft/follower.c raft_ack_durable bound: following->verified > raft->gate.durable.index"] = "what becomes durable next has been appended since, and an answer is due for that",
+  ["raft/follower.c skip_known never: entry->index > raft->log.last_index"] = "no term is known there: it differs, and is not committed",
   ["raft/configuration.c raft_address_split never: !colon"] = "a host that ends at nothing is empty",
   ["raft/log.c raft_log_trim bound: log->tail_count > 0"] = "an empty tail weighs nothing",
   ["raft/raft.c check never: i < raft->peers.count"] = "it is there for assertions",
   ["raft/leader.c sendable never: peer->progress == RAFT_PROBE"] = "a probe has nothing in flight: its window is open",
   ["raft/leader.c sendable remove: peer->flight_count == 0"] = "nothing in flight weighs nothing",
-  ["raft/leader.c raft_leader_timer never: raft->peers.count == 0"] =
-    "alone it is its own quorum, and there is nobody to speak to",
+  ["raft/leader.c raft_leader_timer never: raft->peers.count == 0"] = "alone it is its own quorum, and there is nobody to speak to",
   ["raft/leader.c raft_leader_timer remove: raft->commit_push_us != 0"] = "whoever is replicated to was told by then",
-  ["raft/election.c raft_election_timer remove: raft->role != RAFT_FOLLOWER"] =
-    "the gate drops what a follower asks, as of a campaign that is over",
+  ["raft/election.c raft_election_timer remove: raft->role != RAFT_FOLLOWER"] = "the gate drops what a follower asks, as of a campaign that is over",
   ["raft/leader.c push_commit bound: i < raft->peers.count"] = SPARE,
-  ["raft/follower.c skip_known bound: entry->index <= raft->log.base.index"] =
-    "the entry at the base's index has its term and its chain: it is known there too",
-  ["raft/membership.c raft_catch_up_moved remove: catch_up->target == 0"] =
-    "what a peer lacks begins a round in the same step: none moves up without one",
-  ["raft/configuration.c raft_configuration_insert bound: " ..
-    "strcmp(configuration->servers[position].id.text, server->id.text) < 0"] = "nobody is inserted who is there",
+  ["raft/follower.c skip_known bound: entry->index <= raft->log.base.index"] = "the entry at the base's index has its term and its chain: "
+    .. "it is known there too",
+  ["raft/membership.c raft_catch_up_moved remove: catch_up->target == 0"] = "what a peer lacks begins a round in the same step: "
+    .. "none moves up without one",
+  ["raft/configuration.c raft_configuration_insert bound: strcmp(configuration->servers[position].id.text, server->id.text) < 0"] = "nobody is inserted who is there",
   ["raft/transfer.c raft_advance_transfer remove: !peer"] = HANDED,
-  ["raft/transfer.c raft_advance_transfer remove: " ..
-    "!raft_configuration_stays_voter(raft_effective(raft), &peer->id)"] = HANDED,
+  ["raft/transfer.c raft_advance_transfer remove: !raft_configuration_stays_voter(raft_effective(raft), &peer->id)"] = HANDED,
   ["raft/transfer.c best_of bound: i < raft->peers.count"] = SPARE,
   ["raft/transfer.c better bound: priority > other"] = "they differ here",
-  ["raft/install.c log_covers bound: meta->index <= raft->commit_index"] =
-    "an entry that is committed has the leader's term: it is here by that too",
-  ["raft/log.c raft_log_keep_payload never: payload->blob || payload->bytes.size == 0"] =
-    "a copy is as good as a reference",
+  ["raft/install.c log_covers bound: meta->index <= raft->commit_index"] = "an entry that is committed has the leader's term: "
+    .. "it is here by that too",
+  ["raft/log.c raft_log_keep_payload never: payload->blob || payload->bytes.size == 0"] = "a copy is as good as a reference",
   ["raft/log.c raft_log_term_at bound: index < log->base.index"] = "the base's index is answered above",
-  ["raft/log.c forget_configurations bound: log->configurations[count].index <= upto"] =
-    "it is kept twice then, as the snapshot's and as the log's: whoever asks is told the same",
-  ["raft/membership.c check_difference remove: !peer"] =
-    "a leader has a vote in what is committed, and everyone else in it is a peer",
+  ["raft/log.c forget_configurations bound: log->configurations[count].index <= upto"] = "it is kept twice then, as the snapshot's and as the log's: "
+    .. "whoever asks is told the same",
+  ["raft/membership.c check_difference remove: !peer"] = "a leader has a vote in what is committed, "
+    .. "and everyone else in it is a peer",
   ["raft/membership.c check_servers bound: strcmp(server[-1].id.text, server->id.text) < 0"] = MADE,
   ["raft/membership.c check_servers remove: !sorted"] = MADE,
   ["raft/membership.c check_servers remove: !id_valid(server->id.text)"] = MADE,
-  ["raft/membership.c renew_peers bound: departed_until_us > 0"] =
-    "who does not lead drops the departed as its next step begins, and tells them nothing until then",
-  ["raft/membership.c raft_follow_configuration never: peers->configuration_changes == changes"] =
-    "a shortcut: to follow the same configuration again changes no peer",
-  ["raft/raft.c follow_term remove: raft_may_campaign(raft)"] =
-    "whoever led has a vote, or had one before what is not committed, and a disk that takes writes",
+  ["raft/membership.c renew_peers bound: departed_until_us > 0"] = "who does not lead drops the departed as its "
+    .. "next step begins, "
+    .. "and tells them nothing until then",
+  ["raft/membership.c raft_follow_configuration never: peers->configuration_changes == changes"] = "a shortcut: to follow the same configuration again changes no peer",
+  ["raft/raft.c follow_term remove: raft_may_campaign(raft)"] = "whoever led has a vote, or had one before what is "
+    .. "not committed, "
+    .. "and a disk that takes writes",
   ["raft/snapshot.c is_being_sent bound: i < raft->peers.count"] = MEMORY,
   ["raft/snapshot.c is_being_sent remove: peer->progress == RAFT_SNAPSHOT"] = MEMORY,
   ["raft/snapshot.c is_being_sent remove: peer->sending.index == index"] = MEMORY,
   ["raft/snapshot.c raft_compact bound: newest->index > trailing"] = EQUAL,
-  ["raft/raft.c on_start bound: durable->snapshot.index > 0"] =
-    "a snapshot of index 0 would be none: nothing is before it, and nobody needs it",
+  ["raft/raft.c on_start bound: durable->snapshot.index > 0"] = "a snapshot of index 0 would be none: "
+    .. "nothing is before it, "
+    .. "and nobody needs it",
   ["raft/install.c raft_receive_snapshot_result remove: raft->role != RAFT_LEADER"] = AFRESH,
   ["raft/core.h raft_reads_wait bound: raft->reads.asked.count > 0"] = SPEED,
   ["raft/core.h raft_reads_wait bound: raft->reads.waiting.count > 0"] = SPEED,
   ["raft/snapshot.c raft_compact bound: keep_from > up_to + 1"] = EQUAL,
-  ["raft/membership.c raft_follow_configuration remove: leads"] =
-    "a server that does not lead drops all departed peers right after",
+  ["raft/membership.c raft_follow_configuration remove: leads"] = "a server that does not lead drops all departed "
+    .. "peers right after",
   ["raft/leader.c contact_with never: !peer"] = "every other voter is a peer",
   ["raft/membership.c raft_follow_configuration remove: peer->departed"] = "the time is set anew when the peer departs",
 }

@@ -1,5 +1,6 @@
 -- Makes a copy of src in which conditions can be switched off at run time, with MOONCLAVE_MUTANT.
---   lua5.4 scripts/verify/mutants/generate.lua OUT           every condition of raft and host (see OUT/mutants.lua)
+--   lua5.4 scripts/verify/mutants/generate.lua OUT           every condition of raft and host (see
+--                                                            OUT/mutants.lua)
 --   lua5.4 scripts/verify/mutants/generate.lua --named OUT   the mutants of named.lua, by name
 -- The Makefile builds OUT/src in place of src if its SOURCE is set to that folder.
 local here = debug.getinfo(1, "S").source:match "^@(.*/)" or "./"
@@ -10,7 +11,9 @@ local out = assert(arg[named and 2 or 1], "usage: generate.lua [--named] OUT")
 
 local function lines_of(command)
   local pipe, list = assert(io.popen(command)), {}
-  for line in pipe:lines() do list[#list + 1] = line end
+  for line in pipe:lines() do
+    list[#list + 1] = line
+  end
   pipe:close()
   return list
 end
@@ -41,10 +44,12 @@ local function mutate_all(texts)
     table.move(found, 1, #found, #mutants + 1, mutants)
   end
   texts["src/base/mutant_points.h"] = read(here .. "points.h")
-  texts["src/base/mutant_points.c"] = ("#define MUTANT_POINTS %d\n"):format(#mutants + 1) .. read(here .. "points.c")
+  texts["src/base/mutant_points.c"] = ("#define MUTANT_POINTS %d\n"):format(#mutants + 1)
+    .. read(here .. "points.c")
   local list = { "return {\n" }
   for _, m in ipairs(mutants) do
-    local row = "  { number = %d, file = %q, line = %d, func = %q, kind = %q, text = %q, change = %q },\n"
+    local row =
+      "  { number = %d, file = %q, line = %d, func = %q, kind = %q, text = %q, change = %q },\n"
     list[#list + 1] = row:format(m.number, m.file, m.line, m.func, m.kind, m.text, m.change)
   end
   list[#list + 1] = "}\n"
@@ -52,7 +57,9 @@ local function mutate_all(texts)
 end
 
 local texts = {}
-for _, path in ipairs(lines_of "find src -name '*.[ch]'") do texts[path] = read(path) end
+for _, path in ipairs(lines_of "find src -name '*.[ch]'") do
+  texts[path] = read(path)
+end
 if named then
   local ok, wrong = pcall(require "patch", texts, dofile(here .. "named.lua"))
   if not ok then
@@ -62,8 +69,12 @@ if named then
 else
   mutate_all(texts)
 end
-for _, folder in ipairs(lines_of "find src -type d") do os.execute(("mkdir -p '%s/%s'"):format(out, folder)) end
-for path, text in pairs(texts) do write(out .. "/" .. path, text) end
+for _, folder in ipairs(lines_of "find src -type d") do
+  os.execute(("mkdir -p '%s/%s'"):format(out, folder))
+end
+for path, text in pairs(texts) do
+  write(out .. "/" .. path, text)
+end
 for _, path in ipairs(lines_of(("cd '%s' && find src -name '*.[ch]'"):format(out))) do
   if not texts[path] then os.remove(out .. "/" .. path) end
 end

@@ -1,6 +1,7 @@
 /*
- * What the copy with the named mutants asks (named.lua): MUTANT("stale_read") holds in a process that was started with
- * MOONCLAVE_MUTANT=stale_read. The compiler includes this by itself (the Makefile's MUTANTS=1).
+ * What the copy with the named mutants asks (named.lua): MUTANT("stale_read") holds in a process
+ * that was started with MOONCLAVE_MUTANT=stale_read. The compiler includes this by itself (the
+ * Makefile's MUTANTS=1).
  */
 #ifndef MOONCLAVE_MUTANT_H
 #define MOONCLAVE_MUTANT_H

@@ -1,5 +1,6 @@
--- Inserts the named mutants into the sources: patch(texts, mutants). `texts`: the sources by path; named.lua describes
--- a mutant. Raises an error that lists all edits whose text does not occur exactly once.
+-- Inserts the named mutants into the sources: patch(texts, mutants). `texts`: the sources by path;
+-- named.lua describes a mutant. Raises an error that lists all edits whose text does not occur
+-- exactly once.
 local function pattern_of(text)
   if not text:find("`", 1, true) then text = "`" .. text .. "`" end
   return (text:gsub("[%^$()%%.%[%]*+?-]", "%%%0"):gsub("%s+", "%%s+"):gsub("`", "()"))
@@ -7,7 +8,9 @@ end
 
 local function longest_word(text)
   local longest = ""
-  for word in text:gmatch "[^%s`]+" do longest = #word > #longest and word or longest end
+  for word in text:gmatch "[^%s`]+" do
+    longest = #word > #longest and word or longest
+  end
   return longest
 end
 
@@ -35,9 +38,9 @@ return function(texts, mutants)
         local path, first, last = table.unpack(found[1])
         local source = texts[path]
         local was = source:sub(first, last)
-        local is = mutant[i + 1]:gsub("%f[%w_]ON%f[^%w_]", ('MUTANT("%s")'):format(name)):gsub("%.%.%.", function()
-          return was
-        end)
+        local is = mutant[i + 1]
+          :gsub("%f[%w_]ON%f[^%w_]", ('MUTANT("%s")'):format(name))
+          :gsub("%.%.%.", function() return was end)
         texts[path] = source:sub(1, first - 1) .. is .. source:sub(last + 1)
       else
         wrong[#wrong + 1] = ("  %s, found %d times: %s"):format(name, #found, mutant[i])
@@ -45,7 +48,11 @@ return function(texts, mutants)
     end
   end
   if #wrong > 0 then
-    error("these texts of named mutants must occur exactly once in src. Change them in named.lua to " ..
-      "what src has now, and add surrounding text if there are several:\n" .. table.concat(wrong, "\n"), 0)
+    error(
+      "these texts of named mutants must occur exactly once in src. Change them in named.lua to "
+        .. "what src has now, and add surrounding text if there are several:\n"
+        .. table.concat(wrong, "\n"),
+      0
+    )
   end
 end

@@ -1,7 +1,7 @@
 /*
- * The variables of a generated copy, set from the environment: MOONCLAVE_MUTANT, a number to switch on;
- * MOONCLAVE_MUTANTS_TICKS, how many conditions this process may meet; MOONCLAVE_MUTANTS_MET, a file to which what
- * was met is added at its end: the count of conditions, then NUMBER:TIMES.
+ * The variables of a generated copy, set from the environment: MOONCLAVE_MUTANT, a number to switch
+ * on; MOONCLAVE_MUTANTS_TICKS, how many conditions this process may meet; MOONCLAVE_MUTANTS_MET, a
+ * file to which what was met is added at its end: the count of conditions, then NUMBER:TIMES.
  */
 #include "base/mutant_points.h"
 

@@ -1,7 +1,8 @@
 /*
- * What a generated copy of the sources calls in place of its conditions: see scripts/verify/mutants/c.lua. Each answers
- * the condition as it is, unless one of its numbers is the one switched on; and notes which of its mutants would have
- * answered something else here, so that a run in which none did need not be made again with that mutant.
+ * What a generated copy of the sources calls in place of its conditions: see
+ * scripts/verify/mutants/c.lua. Each answers the condition as it is, unless one of its numbers is
+ * the one switched on; and notes which of its mutants would have answered something else here, so
+ * that a run in which none did need not be made again with that mutant.
  */
 #ifndef MOONCLAVE_BASE_MUTANT_POINTS_H
 #define MOONCLAVE_BASE_MUTANT_POINTS_H
@@ -9,8 +10,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-extern unsigned mutant_point;                   /* the mutant that is on; 0: none. From MOONCLAVE_MUTANT */
-extern unsigned mutant_met[];                   /* by number: how often it would have answered something else */
+extern unsigned mutant_point; /* the mutant that is on; 0: none. From MOONCLAVE_MUTANT */
+extern unsigned mutant_met[]; /* by number: how often it would have answered something else */
 extern uint64_t mutant_ticks, mutant_ticks_max; /* conditions met, and to be met at most */
 void mutant_ends(void);                         /* too many: it goes round in circles */
 

@@ -1,7 +1,7 @@
 -- Runs the given seeds in their order, until one has a violation. run.lua starts this as a process.
 --   lua5.4 scripts/verify/mutants/seeds.lua [name=value ...] SEED ...
--- Names are options of sim.run. Prints "seed N" before each, "violation N invariant" for a bad one, "done CPU" at the
--- end.
+-- Names are options of sim.run. Prints "seed N" before each, "violation N invariant" for a bad one,
+-- "done CPU" at the end.
 local sim = require "moonclave.sim"
 
 local options = {}

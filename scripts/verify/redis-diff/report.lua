@@ -1,5 +1,5 @@
--- Writes the text of examples/redis/COMMANDS.md. The names come from the real server, and the node tells which of them
--- it has. Raises if differences.lua does not agree with what the servers do.
+-- Writes the text of examples/redis/COMMANDS.md. The names come from the real server, and the node
+-- tells which of them it has. Raises if differences.lua does not agree with what the servers do.
 local compare = require "redis-diff.compare"
 local known = require "redis-diff.differences"
 
@@ -31,7 +31,9 @@ reply is one that Redis could give. Some things hold for all commands:
 
 local function names_of(reply)
   local names = {}
-  for _, command in ipairs(reply.value) do names[command[1]:upper()] = true end
+  for _, command in ipairs(reply.value) do
+    names[command[1]:upper()] = true
+  end
   return names
 end
 
@@ -39,7 +41,9 @@ local function requests_of(script)
   local requests = {}
   for line in script:gmatch "[^;]+" do
     requests[#requests + 1] = {}
-    for word in line:gmatch "[^ ]+" do table.insert(requests[#requests], word) end
+    for word in line:gmatch "[^ ]+" do
+      table.insert(requests[#requests], word)
+    end
   end
   return requests
 end
@@ -53,12 +57,15 @@ local function demonstrate(pair, name, script, earlier)
   assert(differs, name .. " no longer differs: change differences.lua")
 end
 
--- `counts`: how many requests of each name were compared. Returns the text, and the names that were never compared.
+-- `counts`: how many requests of each name were compared. Returns the text, and the names that were
+-- never compared.
 return function(pair, counts)
   local theirs, ours = compare.ask(pair, { { "RESET" }, { "COMMAND" }, { "INFO", "server" } })
   local all, served, rows = names_of(theirs[2]), names_of(ours[2]), {}
   for names, why in pairs(known.missing) do
-    for name in names:gmatch "%S+" do rows[name] = { "missing", why } end
+    for name in names:gmatch "%S+" do
+      rows[name] = { "missing", why }
+    end
   end
   for _, difference in ipairs(known.different) do
     for name in difference[1]:gmatch "%S+" do
@@ -72,14 +79,25 @@ return function(pair, counts)
   local lines, totals, untried, requests = {}, { same = 0, different = 0, missing = 0 }, {}, 0
   for name in pairs(all) do
     local status, text = table.unpack(rows[name] or { "same", "" })
-    assert((status == "missing") == not served[name], ("%s is not %s: change differences.lua"):format(name, status))
+    assert(
+      (status == "missing") == not served[name],
+      ("%s is not %s: change differences.lua"):format(name, status)
+    )
     if status == "same" and not counts[name] then untried[#untried + 1] = name end
     totals[status] = totals[status] + 1
-    lines[#lines + 1] = ("| %s | %s | %s | %s |\n"):format(name, status, counts[name] or "", text)
+    lines[#lines + 1] = ("| %s | %s | %s | %s |\n"):format(
+      name,
+      status,
+      counts[name] or "",
+      text
+    )
   end
   table.sort(lines)
-  for _, count in pairs(counts) do requests = requests + count end
+  for _, count in pairs(counts) do
+    requests = requests + count
+  end
   local version = theirs[3].value:match "redis_version:(%S+)"
-  return HEAD:format(version, requests, #lines, totals.same, totals.different, totals.missing) .. table.concat(lines),
+  return HEAD:format(version, requests, #lines, totals.same, totals.different, totals.missing)
+    .. table.concat(lines),
     untried
 end

@@ -1,6 +1,7 @@
 -- Compares examples/redis with a real Redis, and writes examples/redis/COMMANDS.md if they agree.
 --   make compare-redis ARGS="[REQUESTS] [FIRST SEED]"
--- The default is a million requests from seed 1. A shorter run, or one from another seed, leaves the page as it is.
+-- The default is a million requests from seed 1. A shorter run, or one from another seed, leaves
+-- the page as it is.
 package.path = "scripts/verify/?.lua;" .. package.path
 
 local cluster = require "support.cluster"

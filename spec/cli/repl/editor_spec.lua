@@ -1,4 +1,5 @@
--- The REPL's line editor alone, in a terminal: keys are sent, and what the editor returns is printed in quotes.
+-- The REPL's line editor alone, in a terminal: keys are sent, and what the editor returns is
+-- printed in quotes.
 local cluster = require "support.cluster"
 local screens = require "support.screen"
 
@@ -21,17 +22,24 @@ for number = 1, math.huge do
 end
 ]]
 
--- Runs the test with a function that types text, or keys by tmux's names, and then Enter. That function returns the
--- editor's result.
+-- Runs the test with a function that types text, or keys by tmux's names, and then Enter. That
+-- function returns the editor's result.
 local function edit(test)
   cluster.run(function()
     local sanitizers = "LD_PRELOAD=" .. (os.getenv "LD_PRELOAD" or "")
-    local screen <close> = screens.open({ "env", sanitizers, "lua5.4", "-e", PROGRAM }, { columns = 20, rows = 8 })
+    local screen <close> = screens.open(
+      { "env", sanitizers, "lua5.4", "-e", PROGRAM },
+      { columns = 20, rows = 8 }
+    )
     local number = 0
     screen:expect "^>$"
     test(screen, function(...)
       for _, key in ipairs { ... } do
-        if key:find "^[CM]%-." or key:find "^%u%u?%l+$" then screen:keys(key) else screen:type(key) end
+        if key:find "^[CM]%-." or key:find "^%u%u?%l+$" then
+          screen:keys(key)
+        else
+          screen:type(key)
+        end
       end
       screen:keys "Enter"
       number = number + 1
@@ -42,29 +50,38 @@ local function edit(test)
 end
 
 describe("the line editor", function()
-  it("moves and deletes by characters, words and lines, and inserts what was deleted", function()
-    edit(function(_, typed)
-      assert.equal("xab日", typed("ab日", "C-a", "x"))
-      assert.equal("aöc", typed("abc", "Left", "BSpace", "ö"))
-      assert.equal("ONE two x", typed("one two three", "M-b", "C-k", "x", "C-a", "M-u"))
-      assert.equal("b a", typed("a b", "C-w", "BSpace", "BSpace", "C-y", " a"))
-      assert.equal("ab", typed("ba", "C-t"))
-      assert.equal("acb!", typed("abc", "Left", "C-t", "!"))
-      assert.equal("acb", typed("ab", "Escape", "Left", "C-z", "c"))
-      assert.equal("x", typed("gone", "C-u", "x"))
-      assert.equal("a\\9b", typed("a", "C-v", "Tab", "b"))
-      assert.equal("cb", typed("a b", "Home", "M-f", "C-u", "a b", "Home", "M-d", "Delete", "c"))
-    end)
-  end)
+  it(
+    "moves and deletes by characters, words and lines, and inserts what was deleted",
+    function()
+      edit(function(_, typed)
+        assert.equal("xab日", typed("ab日", "C-a", "x"))
+        assert.equal("aöc", typed("abc", "Left", "BSpace", "ö"))
+        assert.equal("ONE two x", typed("one two three", "M-b", "C-k", "x", "C-a", "M-u"))
+        assert.equal("b a", typed("a b", "C-w", "BSpace", "BSpace", "C-y", " a"))
+        assert.equal("ab", typed("ba", "C-t"))
+        assert.equal("acb!", typed("abc", "Left", "C-t", "!"))
+        assert.equal("acb", typed("ab", "Escape", "Left", "C-z", "c"))
+        assert.equal("x", typed("gone", "C-u", "x"))
+        assert.equal("a\\9b", typed("a", "C-v", "Tab", "b"))
+        assert.equal(
+          "cb",
+          typed("a b", "Home", "M-f", "C-u", "a b", "Home", "M-d", "Delete", "c")
+        )
+      end)
+    end
+  )
 
-  it("goes through the history and searches it, and comes back to what was being typed", function()
-    edit(function(_, typed)
-      assert.equal("draft!", typed("draft", "Up", "C-p", "Down", "C-n", "C-n", "!"))
-      assert.equal("one", typed("C-r", "o", "C-r", "C-r"))
-      assert.equal("two words", typed("C-r", "o", "C-r", "C-r", "C-s"))
-      assert.equal("mine", typed("mine", "C-r", "one", "C-g"))
-    end)
-  end)
+  it(
+    "goes through the history and searches it, and comes back to what was being typed",
+    function()
+      edit(function(_, typed)
+        assert.equal("draft!", typed("draft", "Up", "C-p", "Down", "C-n", "C-n", "!"))
+        assert.equal("one", typed("C-r", "o", "C-r", "C-r"))
+        assert.equal("two words", typed("C-r", "o", "C-r", "C-r", "C-s"))
+        assert.equal("mine", typed("mine", "C-r", "one", "C-g"))
+      end)
+    end
+  )
 
   it("completes, and shows what there is below the input", function()
     edit(function(screen, typed)
@@ -82,7 +99,9 @@ describe("the line editor", function()
       screen:keys "C-u"
       screen:type "do\n1\n2\n3\n4\n5\n6\n7\n8"
       screen:expect "^1\n2\n3\n4\n5\n6\n7\n8$"
-      for _ = 1, 8 do screen:keys "Up" end
+      for _ = 1, 8 do
+        screen:keys "Up"
+      end
       screen:expect "^> do\n1\n2\n3\n4\n5\n6\n7$"
       screen:keys "C-c"
       screen:expect '2: "cancelled"\n>$'

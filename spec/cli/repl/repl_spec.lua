@@ -1,5 +1,6 @@
--- `moonclave repl` without a terminal: what is typed and how it is taken apart, what is shown, what Tab offers; and
--- against a real cluster -e, pipes, --json, exit codes, and Lua on a node over its unix socket.
+-- `moonclave repl` without a terminal: what is typed and how it is taken apart, what is shown, what
+-- Tab offers; and against a real cluster -e, pipes, --json, exit codes, and Lua on a node over its
+-- unix socket.
 local cluster = require "support.cluster"
 local completer = require "moonclave.cli.repl.completer"
 local expect = require "support.expect"
@@ -10,7 +11,8 @@ local shell = require "support.shell"
 local uv = require "luv"
 local voters = require "moonclave.cli.voters"
 
--- Runs the program with `input` in a pipe. Returns the exit code, standard output and standard error.
+-- Runs the program with `input` in a pipe. Returns the exit code, standard output and standard
+-- error.
 local function run(arguments, input)
   local given = os.tmpname()
   shell.write(given, input or "")
@@ -22,16 +24,35 @@ end
 describe("an input", function()
   -- Each row has a text, and whether Enter ends the input.
   for _, row in ipairs {
-    { "1 + 1", true }, { "members()", true }, { "", true }, { "-- a remark", true }, { "x = 1", true },
-    { "put{", false }, { "put{ key = 'a',", false }, { "1 +", false }, { "for i = 1, 2 do", false },
-    { "for i = 1, 2 do\n  print(i)", false }, { "for i = 1, 2 do\n  print(i)\nend", true }, { "x =", false },
-    { "function f()", false }, { "[[ a long", false }, { "--[[ a long", false }, { "return", true },
-    { "f(", false }, { "if x then y() else", false }, { "'not closed", true }, { "foo bar", true }, { "x y z(", true },
-    { "\\watch 1 members()", true }, { "\\use", true }, { "put{\n", true },
+    { "1 + 1", true },
+    { "members()", true },
+    { "", true },
+    { "-- a remark", true },
+    { "x = 1", true },
+    { "put{", false },
+    { "put{ key = 'a',", false },
+    { "1 +", false },
+    { "for i = 1, 2 do", false },
+    { "for i = 1, 2 do\n  print(i)", false },
+    { "for i = 1, 2 do\n  print(i)\nend", true },
+    { "x =", false },
+    { "function f()", false },
+    { "[[ a long", false },
+    { "--[[ a long", false },
+    { "return", true },
+    { "f(", false },
+    { "if x then y() else", false },
+    { "'not closed", true },
+    { "foo bar", true },
+    { "x y z(", true },
+    { "\\watch 1 members()", true },
+    { "\\use", true },
+    { "put{\n", true },
   } do
-    it(("%q is %s"):format(row[1], row[2] and "whole" or "not whole yet"), function()
-      assert.equal(row[2], reader.finished(row[1]))
-    end)
+    it(
+      ("%q is %s"):format(row[1], row[2] and "whole" or "not whole yet"),
+      function() assert.equal(row[2], reader.finished(row[1])) end
+    )
   end
 
   it("of a file is not ended by an empty line", function()
@@ -47,8 +68,12 @@ describe("an input", function()
     assert.is_nil(made)
     assert.same({ "syntax error near 'b'", 7, 1 }, { reader.split_position(problem) })
     assert.same({ "a plain text" }, { reader.split_position "a plain text" })
-    for text, wanted in pairs { ["1 +"] = "unexpected symbol near <eof>", [")"] = "unexpected symbol near ')'",
-      ["not x y"] = "<eof> expected near 'y'", ["x = ="] = "unexpected symbol near '='" } do
+    for text, wanted in pairs {
+      ["1 +"] = "unexpected symbol near <eof>",
+      [")"] = "unexpected symbol near ')'",
+      ["not x y"] = "<eof> expected near 'y'",
+      ["x = ="] = "unexpected symbol near '='",
+    } do
       assert.equal(wanted, (reader.split_position(select(2, reader.compile(text, {}, 1)))))
     end
     assert.equal("b", reader.line("a\nb\nc", 2))
@@ -61,10 +86,21 @@ end)
 
 describe("what is shown", function()
   it("is Lua, in one order, and can be read back", function()
-    local value = { 3, 2, b = "x\n\"\0001", a = { c = true }, [-1] = 0.5, ["no name"] = 1e100, ["end"] = 2.0 }
+    local value = {
+      3,
+      2,
+      b = 'x\n"\0001',
+      a = { c = true },
+      [-1] = 0.5,
+      ["no name"] = 1e100,
+      ["end"] = 2.0,
+    }
     local text = printer.lua(value)
-    assert.equal('{ 3, 2, [-1] = 0.5, a = { c = true }, b = "x\\n\\"\\0001", ["end"] = 2.0, ["no name"] = 1e+100 }',
-      text)
+    assert.equal(
+      '{ 3, 2, [-1] = 0.5, a = { c = true }, b = "x\\n\\"\\0001", ["end"] = 2.0, '
+        .. '["no name"] = 1e+100 }',
+      text
+    )
     assert.same(value, load("return " .. text)())
     assert.equal('"gr\u{fc}n"', printer.lua "gr\u{fc}n")
     assert.equal('"\\xff"', printer.lua "\xff")
@@ -75,45 +111,75 @@ describe("what is shown", function()
     assert.equal("0.1", printer.lua(0.1))
   end)
 
-  it("goes over lines where it is wide, is cut where it is deep or long, and survives a cycle", function()
-    assert.equal('{\n  a = "1234567890",\n  b = { "1234567890" },\n}',
-      printer.lua({ a = "1234567890", b = { "1234567890" } }, { width = 30 }))
-    assert.equal("{ { { ... } } }", printer.lua({ { { { 1 } } } }, { depth = 2 }))
-    local t = {}
-    t.t = t
-    assert.equal("{ t = { a cycle } }", printer.lua(t))
-    local long = {}
-    for i = 1, 300 do long[i] = i end
-    assert.matches("  200,\n  %-%- 100 more\n}$", printer.lua(long))
-  end)
+  it(
+    "goes over lines where it is wide, is cut where it is deep or long, and survives a cycle",
+    function()
+      assert.equal(
+        '{\n  a = "1234567890",\n  b = { "1234567890" },\n}',
+        printer.lua({ a = "1234567890", b = { "1234567890" } }, { width = 30 })
+      )
+      assert.equal("{ { { ... } } }", printer.lua({ { { { 1 } } } }, { depth = 2 }))
+      local t = {}
+      t.t = t
+      assert.equal("{ t = { a cycle } }", printer.lua(t))
+      local long = {}
+      for i = 1, 300 do
+        long[i] = i
+      end
+      assert.matches("  200,\n  %-%- 100 more\n}$", printer.lua(long))
+    end
+  )
 
   it("is a table with aligned columns where it is a list of records", function()
     local list = { { id = "n1", lag = 5, address = "h:1" }, { id = "n22", lag = 12 } }
-    assert.equal("id   address  lag\nn1   h:1        5\nn22  -         12", printer.columns(list))
-    assert.equal("lag  id\n  5  n1\n 12  n22", printer.columns(list, { columns = { "lag", "id" } }))
+    assert.equal(
+      "id   address  lag\nn1   h:1        5\nn22  -         12",
+      printer.columns(list)
+    )
+    assert.equal(
+      "lag  id\n  5  n1\n 12  n22",
+      printer.columns(list, { columns = { "lag", "id" } })
+    )
     assert.is_nil(printer.columns { 1, 2 })
     assert.is_nil(printer.columns { { 1 }, { 2 } })
     assert.is_nil(printer.columns {})
-    assert.equal("id  address  lag", printer.columns({ { id = "n1", address = ("x"):rep(40), lag = 1 } },
-      { width = 20 }):match "^[^\n]+":gsub("%s%s+", "  "))
-    for line in printer.columns({ { a = ("x"):rep(50), b = ("y"):rep(50) } }, { width = 40 }):gmatch "[^\n]+" do
+    assert.equal(
+      "id  address  lag",
+      printer
+        .columns({ { id = "n1", address = ("x"):rep(40), lag = 1 } }, { width = 20 })
+        :match "^[^\n]+"
+        :gsub("%s%s+", "  ")
+    )
+    for line in
+      printer
+        .columns({ { a = ("x"):rep(50), b = ("y"):rep(50) } }, { width = 40 })
+        :gmatch "[^\n]+"
+    do
       assert.is_true(#line <= 40, line)
     end
   end)
 
   it("is JSON where that is asked for", function()
-    assert.equal('{"a":[1,2.5,true],"b":null}', (printer.json({ a = { 1, 2.5, true } }):gsub("}$", ',"b":null}')))
-    assert.equal('"\\u0001\\n\\"\\\\"', printer.json "\1\n\"\\")
-    assert.equal('[{"$bytes":"/w=="},{"$bytes":"/wA="},{"$bytes:/2Fi/g==":"\u{ff}"}]',
-      printer.json { "\xff", "\xff\0", { ["\xffab\xfe"] = "\u{ff}" } })
+    assert.equal(
+      '{"a":[1,2.5,true],"b":null}',
+      (printer.json({ a = { 1, 2.5, true } }):gsub("}$", ',"b":null}'))
+    )
+    assert.equal('"\\u0001\\n\\"\\\\"', printer.json '\1\n"\\')
+    assert.equal(
+      '[{"$bytes":"/w=="},{"$bytes":"/wA="},{"$bytes:/2Fi/g==":"\u{ff}"}]',
+      printer.json { "\xff", "\xff\0", { ["\xffab\xfe"] = "\u{ff}" } }
+    )
     assert.equal("[]", printer.json {})
     assert.equal("{}", printer.json({}, { is_object = function() return true end }))
     assert.equal('{"1":"a","3":"c"}', printer.json { "a", [3] = "c" })
     assert.equal("null", printer.json(nil))
     local t = {}
     t.t = t
-    for what, value in pairs { ["contains itself"] = t, ["a function"] = print,
-      ['both keys 1 and "1"'] = { true, ["1"] = false } } do
+    for what, value in pairs {
+      ["contains itself"] = t,
+      ["a function"] = print,
+      ['both keys 1 and "1"'] = { true, ["1"] = false },
+    } do
       assert.matches(what, select(2, pcall(printer.json, { value })).message, 1, true)
     end
   end)
@@ -124,40 +190,85 @@ describe("Tab", function()
   local object = setmetatable({ field = 1 }, { __index = { method = function() end } })
   local trap = setmetatable({ seen = 1 }, { __index = function() called = true end })
   local context = {
-    environment = { members = print, put = print, print = print, string = string, object = object, trap = trap,
-      printer = {}, text = "x", command = { put = print } },
-    arguments = { put = { "key", "value" }, cas = { "key", "expected", "value" } }, takes_table = { add = true },
-    commands = { "format", "use", "quit" }, ids = function() return { "n1", "n2", "n10" } end,
-    topics = function() return { "put", "transfer" } end, width = 40,
-    values_of = function(name, argument) return name == "put" and argument == "key" and { "apple" } end,
+    environment = {
+      members = print,
+      put = print,
+      print = print,
+      string = string,
+      object = object,
+      trap = trap,
+      printer = {},
+      text = "x",
+      command = { put = print },
+    },
+    arguments = { put = { "key", "value" }, cas = { "key", "expected", "value" } },
+    takes_table = { add = true },
+    commands = { "format", "use", "quit" },
+    ids = function() return { "n1", "n2", "n10" } end,
+    topics = function() return { "put", "transfer" } end,
+    width = 40,
+    values_of = function(name, argument)
+      return name == "put" and argument == "key" and { "apple" }
+    end,
   }
   local function tab(text, cursor) return { completer.complete(context, text, cursor or #text) } end
 
-  -- Each row has the text before the cursor, its completion (nil if it stays), and the names that are listed.
+  -- Each row has the text before the cursor, its completion (nil if it stays), and the names that
+  -- are listed.
   for _, row in ipairs {
-    { "mem", "members(" }, { "x = mem", "x = members(" }, { "pu", "put{" }, { "pri", "print" },
-    { "print", nil, "print    printer\n" }, { "string.for", "string.format(" }, { "text:for", "text:format(" },
-    { "object.fi", "object.field" }, { "object:me", "object:method(" }, { "object:fi", nil },
+    { "mem", "members(" },
+    { "x = mem", "x = members(" },
+    { "pu", "put{" },
+    { "pri", "print" },
+    { "print", nil, "print    printer\n" },
+    { "string.for", "string.format(" },
+    { "text:for", "text:format(" },
+    { "object.fi", "object.field" },
+    { "object:me", "object:method(" },
+    { "object:fi", nil },
     { "trap.se", "trap.seen" },
-    { "trap.x.y", nil }, { "put{ ke", "put{ key = " }, { "put{ key = 1, va", "put{ key = 1, value = " },
-    { "put{ key = 1, ", "put{ key = 1, value = " }, { "put({ ", nil, "key    value\n" },
+    { "trap.x.y", nil },
+    { "put{ ke", "put{ key = " },
+    { "put{ key = 1, va", "put{ key = 1, value = " },
+    { "put{ key = 1, ", "put{ key = 1, value = " },
+    { "put({ ", nil, "key    value\n" },
     { "put{ ", nil, "key    value\n" },
-    { 'put{ key = "a', 'put{ key = "apple"' }, { 'command.put({ key = "', 'command.put({ key = "apple"' },
+    { 'put{ key = "a', 'put{ key = "apple"' },
+    { 'command.put({ key = "', 'command.put({ key = "apple"' },
     { 'put{ key = 1, value = "a', nil },
-    { "put{ key = mem", "put{ key = members(" }, { "command.pu", "command.put{" },
-    { "remove\"n2", 'remove"n2"' }, { 'remove "', 'remove "n' }, { 'transfer("n1', nil, "n1   n10\n" },
-    { 'help "tr', 'help "transfer"' }, { "\\us", "\\use " }, { "\\use n2", "\\use n2" },
+    { "put{ key = mem", "put{ key = members(" },
+    { "command.pu", "command.put{" },
+    { 'remove"n2', 'remove"n2"' },
+    { 'remove "', 'remove "n' },
+    { 'transfer("n1', nil, "n1   n10\n" },
+    { 'help "tr', 'help "transfer"' },
+    { "\\us", "\\use " },
+    { "\\use n2", "\\use n2" },
     { "\\format j", "\\format json" },
-    { "\\watch 1 mem", "\\watch 1 members(" }, { "fun", "function" }, { "'mem", nil }, { "-- mem", nil },
-    { "[[ mem", nil }, { "nothing_like_it", nil }, { '("x"):rev', '("x"):reverse(' }, { "put{}.", nil },
-    { "members()[1].m", nil }, { '"x" .. mem', '"x" .. members(' }, { "f() .. pu", "f() .. put{" },
+    { "\\watch 1 mem", "\\watch 1 members(" },
+    { "fun", "function" },
+    { "'mem", nil },
+    { "-- mem", nil },
+    { "[[ mem", nil },
+    { "nothing_like_it", nil },
+    { '("x"):rev', '("x"):reverse(' },
+    { "put{}.", nil },
+    { "members()[1].m", nil },
+    { '"x" .. mem', '"x" .. members(' },
+    { "f() .. pu", "f() .. put{" },
   } do
-    it(("makes %q %s"):format(row[1], row[2] and ("%q"):format(row[2]) or row[3] and "a list" or "nothing"), function()
-      local gone, instead, below = table.unpack(tab(row[1]), 1, 3)
-      assert.equal(row[2] or row[1], row[1]:sub(1, #row[1] - gone) .. instead)
-      assert.equal(row[3], below)
-      assert.is_false(called)
-    end)
+    it(
+      ("makes %q %s"):format(
+        row[1],
+        row[2] and ("%q"):format(row[2]) or row[3] and "a list" or "nothing"
+      ),
+      function()
+        local gone, instead, below = table.unpack(tab(row[1]), 1, 3)
+        assert.equal(row[2] or row[1], row[1]:sub(1, #row[1] - gone) .. instead)
+        assert.equal(row[3], below)
+        assert.is_false(called)
+      end
+    )
   end
 
   it("works in the middle of a line, and does not double what stands there", function()
@@ -167,23 +278,30 @@ describe("Tab", function()
 
   it("asks for the keys of a node's state where a control socket is attached", function()
     local asked
-    local inside = setmetatable({ keys_of = function(path, prefix)
-      asked = { path, prefix }
-      return { "alpha", "alps", "beta" }
-    end }, { __index = context })
+    local inside = setmetatable({
+      keys_of = function(path, prefix)
+        asked = { path, prefix }
+        return { "alpha", "alps", "beta" }
+      end,
+    }, { __index = context })
     assert.same({ 1, "alp" }, { completer.complete(inside, "count(state.items.a", 19) })
     assert.same({ "state.items", "a" }, asked)
   end)
 end)
 
 describe("before a change of voters", function()
-  -- Returns the members as the leader n1 lists them. The argument has their ids, with a suffix on those that are
-  -- silent.
+  -- Returns the members as the leader n1 lists them. The argument has their ids, with a suffix on
+  -- those that are silent.
   local function members(ids, leader)
     local list = {}
     for i, id in ipairs(ids) do
-      list[i] = { id = id:match "^%w+", role = "voter", state = i == 1 and "leader" or "follower", match = leader and 5,
-        heard = leader and not id:find "!" }
+      list[i] = {
+        id = id:match "^%w+",
+        role = "voter",
+        state = i == 1 and "leader" or "follower",
+        match = leader and 5,
+        heard = leader and not id:find "!",
+      }
     end
     return list
   end
@@ -192,24 +310,46 @@ describe("before a change of voters", function()
     { { "n1", "n2", "n3" }, "n2", "2 voters: the cluster will not survive a failure" },
     { { "n1", "n2", "n3", "n4" }, "n2", "3 voters: the cluster will survive one failure" },
     { { "n1", "n2", "n3", "n4!" }, "n4", "3 voters: the cluster will survive one failure" },
-    { { "n1", "n2", "n3", "n4!" }, "n2", "3 voters: n4 does not answer, so the cluster will not survive a failure" },
-    { { "n1", "n2", "n3", "n4!" }, "n1", "3 voters: n4 does not answer, so the cluster will not survive a failure; " ..
-      "n1 leads, and steps down first" },
-    { { "n1", "n2", "n3!" }, "n2", "2 voters: n3 does not answer, and 2 of them are needed: the cluster will have " ..
-      "no quorum" },
-    { { "n1", "n2", "n3", "n4!", "n5", "n6" }, "n6", "5 voters: n4 does not answer, so the cluster will survive one " ..
-      "failure" },
+    {
+      { "n1", "n2", "n3", "n4!" },
+      "n2",
+      "3 voters: n4 does not answer, so the cluster will not survive a failure",
+    },
+    {
+      { "n1", "n2", "n3", "n4!" },
+      "n1",
+      "3 voters: n4 does not answer, so the cluster will not survive a failure; "
+        .. "n1 leads, and steps down first",
+    },
+    {
+      { "n1", "n2", "n3!" },
+      "n2",
+      "2 voters: n3 does not answer, and 2 of them are needed: the cluster will have "
+        .. "no quorum",
+    },
+    {
+      { "n1", "n2", "n3", "n4!", "n5", "n6" },
+      "n6",
+      "5 voters: n4 does not answer, so the cluster will survive one failure",
+    },
     { { "n1" }, "n1", "no voter: the cluster will refuse" },
   } do
-    it(("of %s it is said what removing %s means"):format(table.concat(row[1], " "), row[2]), function()
-      assert.equal(("removing %s leaves %s"):format(row[2], row[3]),
-        (voters.consequence("removing", row[2], members(row[1], true))))
-    end)
+    it(
+      ("of %s it is said what removing %s means"):format(table.concat(row[1], " "), row[2]),
+      function()
+        assert.equal(
+          ("removing %s leaves %s"):format(row[2], row[3]),
+          (voters.consequence("removing", row[2], members(row[1], true)))
+        )
+      end
+    )
   end
 
   it("nobody is called silent by a follower's list, and an unknown server is named", function()
-    assert.equal("removing n2 leaves 2 voters: the cluster will not survive a failure",
-      (voters.consequence("removing", "n2", members { "n1", "n2", "n3" })))
+    assert.equal(
+      "removing n2 leaves 2 voters: the cluster will not survive a failure",
+      (voters.consequence("removing", "n2", members { "n1", "n2", "n3" }))
+    )
     local fine, err = pcall(voters.consequence, "removing", "n9", members({ "n1", "n2" }, true))
     assert.is_false(fine)
     assert.equal("not_found: there is no server n9: the members are n1, n2", tostring(err))
@@ -226,27 +366,48 @@ describe("the help", function()
         assert.is_truthy(text:find(example, 1, true))
       end
     end
-    for _, row in ipairs(help.commands) do assert.is_truthy(help.topic("\\" .. row[1])) end
+    for _, row in ipairs(help.commands) do
+      assert.is_truthy(help.topic("\\" .. row[1]))
+    end
     assert.is_nil(help.topic "xyzzy")
     for _, width in ipairs { 60, 80, 100 } do
-      for line in help.overview({ commands = { "put", "remove_all" }, queries = { "get" } }, width):gmatch "[^\n]+" do
+      for line in
+        help
+          .overview({ commands = { "put", "remove_all" }, queries = { "get" } }, width)
+          :gmatch "[^\n]+"
+      do
         assert.is_true(#line <= width, line)
       end
     end
   end)
 
   it("shows the app's own, with the comment above it", function()
-    local app = { commands = { "cas" }, queries = {}, arguments = { command = { cas = { "key", "value" } } },
-      about = { command = { cas = "Only where it is expected." } } }
-    assert.equal("cas{ key = ..., value = ... }    a command of the app\nOnly where it is expected.",
-      help.topic("cas", app))
-    app.types = loadfile "lua/moonclave/arguments.lua"(function() return {} end) { cas = {
-      key = { type = "string", required = true, max = 9 },
-      value = { type = "list", items = { type = "table", fields = { n = { type = "integer", default = 1 } } } },
-    } }.types
-    assert.equal("cas{ key = string, value = list }    a command of the app\nOnly where it is expected.\n"
-      .. "  key: a string of at most 9 characters; required\n  value: a list\n  value[]: a table\n"
-      .. "  value[].n: an integer; default 1", help.topic("cas", app))
+    local app = {
+      commands = { "cas" },
+      queries = {},
+      arguments = { command = { cas = { "key", "value" } } },
+      about = { command = { cas = "Only where it is expected." } },
+    }
+    assert.equal(
+      "cas{ key = ..., value = ... }    a command of the app\nOnly where it is expected.",
+      help.topic("cas", app)
+    )
+    app.types = loadfile "lua/moonclave/arguments.lua"(function() return {} end) {
+      cas = {
+        key = { type = "string", required = true, max = 9 },
+        value = {
+          type = "list",
+          items = { type = "table", fields = { n = { type = "integer", default = 1 } } },
+        },
+      },
+    }.types
+    assert.equal(
+      "cas{ key = string, value = list }    a command of the app\nOnly where it is expected.\n"
+        .. "  key: a string of at most 9 characters; required\n  value: a list\n"
+        .. "  value[]: a table\n"
+        .. "  value[].n: an integer; default 1",
+      help.topic("cas", app)
+    )
   end)
 end)
 
@@ -264,50 +425,90 @@ describe("moonclave repl", function()
     assert.matches('^{"error":{"code":"unavailable","message":".+"}}\n$', complaint)
   end)
 
-  cluster.it("reaches the app's functions that are named like its own, or says how to", function()
-    cluster.in_folder(function(app)
-      cluster.write_file(app .. "/fsm.lua", [[
+  cluster.it(
+    "reaches the app's functions that are named like its own, or says how to",
+    function()
+      cluster.in_folder(function(app)
+        cluster.write_file(
+          app .. "/fsm.lua",
+          [[
         local function own(_, arguments) return "the app's " .. arguments.id end
         return { commands = { transfer = own, add = own, snapshot = own, next = own },
-          queries = { status = own, show = own } }]])
-      local c <close> = cluster.started { nodes = 1, app = app }
-      local function eval(text) return run { c:address "n1", "-e", text } end
-      for _, name in ipairs { "transfer", "snapshot", "status", "command.add", "command.next", "query.show" } do
-        assert.equal("the app's x\n", (expect.exit(0, eval(name .. '{ id = "x" }'))))
-      end
-      assert.equal("n1\n", (expect.exit(0, eval "status().id")))
-      for text, form in pairs { ['add{ id = "x" }'] = "command.add{", ['next{ id = "x" }'] = "command.next{",
-        ['show({ id = "x" })'] = "query.show{", ['transfer "n9"'] = "command.transfer{",
-        ["transfer x"] = "command.transfer{ id" } do
-        assert.matches("the app's own is " .. form, select(2, expect.exit(1, eval(text))), 1, true)
-      end
-      assert.matches('^transfer "n2".*\ncommand%.transfer{ id', (expect.exit(0, eval 'help "transfer"')))
-      assert.matches("command%.add{},.*query%.status{}", (expect.exit(0, eval "help()")))
-    end)
-  end)
+          queries = { status = own, show = own } }]]
+        )
+        local c <close> = cluster.started { nodes = 1, app = app }
+        local function eval(text) return run { c:address "n1", "-e", text } end
+        for _, name in ipairs {
+          "transfer",
+          "snapshot",
+          "status",
+          "command.add",
+          "command.next",
+          "query.show",
+        } do
+          assert.equal("the app's x\n", (expect.exit(0, eval(name .. '{ id = "x" }'))))
+        end
+        assert.equal("n1\n", (expect.exit(0, eval "status().id")))
+        for text, form in pairs {
+          ['add{ id = "x" }'] = "command.add{",
+          ['next{ id = "x" }'] = "command.next{",
+          ['show({ id = "x" })'] = "query.show{",
+          ['transfer "n9"'] = "command.transfer{",
+          ["transfer x"] = "command.transfer{ id",
+        } do
+          assert.matches(
+            "the app's own is " .. form,
+            select(2, expect.exit(1, eval(text))),
+            1,
+            true
+          )
+        end
+        assert.matches(
+          '^transfer "n2".*\ncommand%.transfer{ id',
+          (expect.exit(0, eval 'help "transfer"'))
+        )
+        assert.matches("command%.add{},.*query%.status{}", (expect.exit(0, eval "help()")))
+      end)
+    end
+  )
 
-  cluster.it("fails where a node cannot return all of a result, and tells how to get it", function()
-    cluster.in_folder(function(app)
-      cluster.write_file(app .. "/fsm.lua", [[return { commands = {}, init = function()
+  cluster.it(
+    "fails where a node cannot return all of a result, and tells how to get it",
+    function()
+      cluster.in_folder(function(app)
+        cluster.write_file(
+          app .. "/fsm.lua",
+          [[return { commands = {}, init = function()
         local many, deep = {}, 1
         for i = 1, 10001 do many[i] = { n = i } end
         for _ = 1, 9 do deep = { deep } end
         return { many = many, deep = deep }
-      end }]])
-      local c <close> = cluster.started { nodes = 1, app = app }
-      local data = c.nodes.n1.data
-      for _, expression in ipairs { "state", "state.deep", "{ 1, print }", "('x'):rep(5 << 20)",
-        "for i = 1, 20000 do print(i) end" } do
-        for _, words in ipairs { { data, "-e", expression }, { data, "-e", expression, "--json" } } do
-          local _, complaint = expect.exit(1, run(words))
-          assert.matches("too_large.*the result is not complete.*at%(INDEX%)", complaint)
+      end }]]
+        )
+        local c <close> = cluster.started { nodes = 1, app = app }
+        local data = c.nodes.n1.data
+        for _, expression in ipairs {
+          "state",
+          "state.deep",
+          "{ 1, print }",
+          "('x'):rep(5 << 20)",
+          "for i = 1, 20000 do print(i) end",
+        } do
+          for _, words in ipairs {
+            { data, "-e", expression },
+            { data, "-e", expression, "--json" },
+          } do
+            local _, complaint = expect.exit(1, run(words))
+            assert.matches("too_large.*the result is not complete.*at%(INDEX%)", complaint)
+          end
         end
-      end
-      local index = expect.exit(0, run { data, "-e", "status().applied_index" })
-      local text = expect.exit(0, run { data, "--json", "-e", ("at(%d)"):format(tonumber(index)) })
-      assert.equal(10001, select(2, text:gsub('{"n":%d+}', "")))
-    end)
-  end)
+        local index = expect.exit(0, run { data, "-e", "status().applied_index" })
+        local text =
+          expect.exit(0, run { data, "--json", "-e", ("at(%d)"):format(tonumber(index)) })
+        assert.equal(10001, select(2, text:gsub('{"n":%d+}', "")))
+      end)
+    end
+  )
 
   describe("against a cluster", function()
     local c, address, data
@@ -323,8 +524,21 @@ describe("moonclave repl", function()
     end)
 
     it("runs expressions, prints what they give, and ends at the first that fails", function()
-      local code, text, complaint = run { address, "-e", 'put{ key = "a", value = "1" }', "-e",
-        'get{ key = "a" }.value', "-e", "x = 4", "-e", "x, _2, nil", "-e", 'get{ key = "none" }', "-e", "return" }
+      local code, text, complaint = run {
+        address,
+        "-e",
+        'put{ key = "a", value = "1" }',
+        "-e",
+        'get{ key = "a" }.value',
+        "-e",
+        "x = 4",
+        "-e",
+        "x, _2, nil",
+        "-e",
+        'get{ key = "none" }',
+        "-e",
+        "return",
+      }
       assert.equal("", complaint)
       assert.equal(0, code)
       local revision = text:match "^{ revision = (%d+) }\n"
@@ -332,28 +546,43 @@ describe("moonclave repl", function()
       code, text, complaint = run { address, "-e", "1", "-e", "foo()", "-e", "2" }
       assert.equal(1, code)
       assert.equal("1\n", text)
-      assert.equal('moonclave: repl: there is no name foo: assign it first, or write "foo" if it is a text\n' ..
-        "  1 | foo()\n", complaint)
+      assert.equal(
+        'moonclave: repl: there is no name foo: assign it first, or write "foo" if it is a text\n'
+          .. "  1 | foo()\n",
+        complaint
+      )
     end)
 
     it("says what went wrong, and the line that matters", function()
       -- Each row has expressions, and the error of the last one.
       for _, row in ipairs {
         { { "memberss()" }, "did you mean members?" },
-        { { "local a = 1\na = a + nil" }, "attempt to perform arithmetic on a nil value\n  2 | a = a + nil\n" },
-        { { "function f()\n  return nil + 1\nend", "1 + f()" },
-          "attempt to perform arithmetic on a nil value\n  2 |   return nil + 1\n" },
+        {
+          { "local a = 1\na = a + nil" },
+          "attempt to perform arithmetic on a nil value\n  2 | a = a + nil\n",
+        },
+        {
+          { "function f()\n  return nil + 1\nend", "1 + f()" },
+          "attempt to perform arithmetic on a nil value\n  2 |   return nil + 1\n",
+        },
         { { "a b" }, "syntax error near 'b'\n  1 | a b\n" },
         { { 'delete{ key = "none" }' }, "not_found: there is no such key" },
         { { "put{ key = 1 }" }, "bad_request: a key is a string that is not empty" },
-        { { 'error{ code = "mine", message = "said" }' }, "code = \"mine\"" },
-        { { 'remove "n3"' }, "unconfirmed: removing n3 leaves 2 voters: the cluster will not survive a failure" },
+        { { 'error{ code = "mine", message = "said" }' }, 'code = "mine"' },
+        {
+          { 'remove "n3"' },
+          "unconfirmed: removing n3 leaves 2 voters: the cluster will not survive a failure",
+        },
         { { 'remove "n9"' }, "there is no server n9: the members are n1, n2, n3" },
         { { 'voters{ "n1", "n9" }' }, "there is no server n9 among the members" },
-        { { "config{ command_steps_max = 1000000 }" },
-          "unconfirmed: command_steps_max becomes 1000000 in the whole cluster" },
-        { { "\\use n2", "config{ trailing_entries = 7 }" },
-          "unconfirmed: trailing_entries becomes 7 on n2 only, until it restarts" },
+        {
+          { "config{ command_steps_max = 1000000 }" },
+          "unconfirmed: command_steps_max becomes 1000000 in the whole cluster",
+        },
+        {
+          { "\\use n2", "config{ trailing_entries = 7 }" },
+          "unconfirmed: trailing_entries becomes 7 on n2 only, until it restarts",
+        },
         { { 'on("n9", status)' }, "there is no node n9: the members are n1, n2, n3" },
         { { 'help "xyzzy"' }, 'there is no help about "xyzzy"' },
         { { 'call "no/such"' }, "this node does not know `no/such`" },
@@ -363,7 +592,9 @@ describe("moonclave repl", function()
         { { "\\use n9" }, "there is no server n9; the members are n1, n2, n3" },
       } do
         local words = { address }
-        for _, expression in ipairs(row[1]) do words[#words + 1], words[#words + 2] = "-e", expression end
+        for _, expression in ipairs(row[1]) do
+          words[#words + 1], words[#words + 2] = "-e", expression
+        end
         local _, complaint = expect.exit(1, run(words))
         assert.is_truthy(complaint:find(row[2], 1, true), complaint)
         assert.matches("^moonclave: repl: ", complaint)
@@ -373,10 +604,15 @@ describe("moonclave repl", function()
     it("does what a newcomer means, or says how it is written", function()
       -- Each row has an input, and what it prints.
       for _, row in ipairs {
-        { "members", "id +address +role" }, { "status", "applied_index = " }, { "help", "Lua, with functions" },
-        { "?", "Lua, with functions" }, { "? transfer", "transfer leadership" }, { "help put", "put{ key = " },
-        { "put", "put{ key = ..., value = ... }    a command of the app" }, { "transfer", "transfer leadership" },
-        { "all 'leader'", "n1 = \"n%d\"" },
+        { "members", "id +address +role" },
+        { "status", "applied_index = " },
+        { "help", "Lua, with functions" },
+        { "?", "Lua, with functions" },
+        { "? transfer", "transfer leadership" },
+        { "help put", "put{ key = " },
+        { "put", "put{ key = ..., value = ... }    a command of the app" },
+        { "transfer", "transfer leadership" },
+        { "all 'leader'", 'n1 = "n%d"' },
       } do
         local code, text, complaint = run { address, "-e", row[1] }
         assert.same({ 0, "" }, { code, complaint }, row[1])
@@ -392,10 +628,14 @@ describe("moonclave repl", function()
         { 'put({ key = "a", value = "1" }, 5)', "put takes one table" },
         { "put a 1", "write put{ key = ..., value = ... }" },
         { "get a", "write get{ key = string }" },
-        { "remove n3", 'write remove "n4"' }, { "use n2", "begins with a backslash: \\use" },
+        { "remove n3", 'write remove "n4"' },
+        { "use n2", "begins with a backslash: \\use" },
         { 'get{ kye = "a" }', "get has no argument 'kye': it takes key" },
         { 'put({ key = "a", value = "1" }, { timeuot = 1 })', "there is no option timeuot" },
-        { 'deploy("examples/kv", { dryrun = true })', "deploy has no option dryrun: did you mean dry_run" },
+        {
+          'deploy("examples/kv", { dryrun = true })',
+          "deploy has no option dryrun: did you mean dry_run",
+        },
         { 'backup("none/x", { histroy = true })', "backup has no option histroy" },
         { 'remove("n9", { force = true })', "remove has no option force" },
       } do
@@ -410,7 +650,9 @@ describe("moonclave repl", function()
     end)
 
     it("takes a pipe, each input as soon as it is whole", function()
-      local code, text, complaint = run({ address }, [[
+      local code, text, complaint = run(
+        { address },
+        [[
 -- a script
 function double(x)
 
@@ -426,10 +668,14 @@ status().id
 print("a", { 1 })
 \quit
 error "not reached"
-]])
+]]
+      )
       assert.equal("", complaint)
       assert.equal(0, code)
-      assert.equal('8\n[2,"x"]\neverything goes to n2\n"n2"\neverything goes to the leader\n3\na\t[1]\n', text)
+      assert.equal(
+        '8\n[2,"x"]\neverything goes to n2\n"n2"\neverything goes to the leader\n3\na\t[1]\n',
+        text
+      )
       code, text, complaint = run({ address }, "1\nput{\n")
       assert.equal(1, code)
       assert.equal("1\n", text)
@@ -437,32 +683,67 @@ error "not reached"
     end)
 
     it("speaks JSON, one line for each result, errors too", function()
-      local code, text, complaint = run { address, "--json", "-e", "members()", "-e", "1, nil, 'x'", "-e", "list{}[0]",
-        "-e", "{}", "-e", "foo()" }
+      local code, text, complaint = run {
+        address,
+        "--json",
+        "-e",
+        "members()",
+        "-e",
+        "1, nil, 'x'",
+        "-e",
+        "list{}[0]",
+        "-e",
+        "{}",
+        "-e",
+        "foo()",
+      }
       assert.equal(1, code)
       local lines = {}
-      for line in text:gmatch "[^\n]+" do lines[#lines + 1] = line end
+      for line in text:gmatch "[^\n]+" do
+        lines[#lines + 1] = line
+      end
       assert.equal(4, #lines)
       assert.matches('^%[{"address":"127.0.0.1:%d+",.*"id":"n1",', lines[1])
       assert.same({ '[1,null,"x"]', "null", "[]" }, { lines[2], lines[3], lines[4] })
-      assert.equal('{"error":{"code":"lua_error","line":1,"message":"there is no name foo: assign it first, or ' ..
-        'write \\"foo\\" if it is a text"}}\n', complaint)
+      assert.equal(
+        '{"error":{"code":"lua_error","line":1,"message":"there is no name foo: '
+          .. "assign it first, or "
+          .. 'write \\"foo\\" if it is a text"}}\n',
+        complaint
+      )
       complaint = select(3, run { address, "--json", "-e", 'delete{ key = "none" }' })
-      assert.equal('{"error":{"code":"not_found","message":"there is no such key"}}\n',
-        (complaint:gsub(',"rejected":%a+', "")))
+      assert.equal(
+        '{"error":{"code":"not_found","message":"there is no such key"}}\n',
+        (complaint:gsub(',"rejected":%a+', ""))
+      )
     end)
 
     it("never paints what is not for a terminal", function()
       local _, text = run { address, "-e", "members()", "-e", "status()", "-e", "help()" }
       assert.is_nil(text:find "\27")
       assert.matches("^id  address +role   state     match  lag  contact\nn1  ", text)
-      assert.is_truthy(text:find("  commands: append, cas, delete, put\n  queries:  get, list\n", 1, true), text)
+      assert.is_truthy(
+        text:find("  commands: append, cas, delete, put\n  queries:  get, list\n", 1, true),
+        text
+      )
     end)
 
     it("asks one node, or all", function()
-      local code, text = run { address, "-e", 'on("n3", status).id', "-e", 'on("n3", "status().id")', "-e",
-        "all 'status().id'", "-e", 'on("n2", function() return put{ key = "b", value = "2" } end) ~= nil', "-e",
-        'on("n2", function() return get({ key = "b" }).value end)', "-e", "#health(), health()[1].ready" }
+      local code, text = run {
+        address,
+        "-e",
+        'on("n3", status).id',
+        "-e",
+        'on("n3", "status().id")',
+        "-e",
+        "all 'status().id'",
+        "-e",
+        'on("n2", function() return put{ key = "b", value = "2" } end) ~= nil',
+        "-e",
+        'on("n2", function() return get({ key = "b" }).value end)',
+        "-e",
+        "#health(), health()[1].ready",
+      }
       assert.equal(0, code)
       assert.equal('n3\nn3\n{ n1 = "n1", n2 = "n2", n3 = "n3" }\ntrue\n2\n3\ntrue\n', text)
     end)
@@ -476,60 +757,114 @@ error "not reached"
       assert.equal(0, code)
     end)
 
-    it("shows settings and health as the nodes have them, and changes the setting of a node on that node", function()
-      local code, text, complaint = run { address, "-y", "-e", "config()", "-e", "health()", "-e",
-        "config{ session_timeout_ms = 7200000 }.index > 0", "-e", 'config{ session_timeout_ms = "1h" }.index > 0', "-e",
-        'on("n3", function() return config{ trailing_entries = 7777 } end).id', "-e",
-        "all 'config().settings.trailing_entries.value'" }
-      assert.equal("", complaint)
-      assert.equal(0, code)
-      assert.matches("^name +value +default +scope +source\nblock_bytes_max +16777216 +16777216 +cluster +cluster\n",
-        text)
-      assert.matches("\nhealthy: 3 of 3 voters, survives the loss of 1\nid  address +role +state +ready ", text)
-      assert.matches("\ntrue\ntrue\nn3\n{ n1 = 10000, n2 = 10000, n3 = 7777 }\n$", text)
-    end)
+    it(
+      "shows settings and health as the nodes have them, and changes the setting of a "
+        .. "node on that node",
+      function()
+        local code, text, complaint = run {
+          address,
+          "-y",
+          "-e",
+          "config()",
+          "-e",
+          "health()",
+          "-e",
+          "config{ session_timeout_ms = 7200000 }.index > 0",
+          "-e",
+          'config{ session_timeout_ms = "1h" }.index > 0',
+          "-e",
+          'on("n3", function() return config{ trailing_entries = 7777 } end).id',
+          "-e",
+          "all 'config().settings.trailing_entries.value'",
+        }
+        assert.equal("", complaint)
+        assert.equal(0, code)
+        assert.matches(
+          "^name +value +default +scope +source\nblock_bytes_max +16777216 +16777216 "
+            .. "+cluster +cluster\n",
+          text
+        )
+        assert.matches(
+          "\nhealthy: 3 of 3 voters, survives the loss of 1\nid  address +role +state +ready ",
+          text
+        )
+        assert.matches("\ntrue\ntrue\nn3\n{ n1 = 10000, n2 = 10000, n3 = 7777 }\n$", text)
+      end
+    )
 
-    cluster.it("shows the labels that servers have, as the command does that gives them", function()
-      local function member(...)
-        local words = { "member", ... }
-        words[#words + 1] = "--addr=" .. address
-        return cluster.execute(cluster.program, words)
+    cluster.it(
+      "shows the labels that servers have, as the command does that gives them",
+      function()
+        local function member(...)
+          local words = { "member", ... }
+          words[#words + 1] = "--addr=" .. address
+          return cluster.execute(cluster.program, words)
+        end
+        local heads, of_n1 = {}, "\nn1  [^\n]*  (%S+)\n"
+        local rows = {
+          { { "zone=b", "rack=7" }, "rack=7,zone=b" },
+          { { "zone=", "row=2" }, "rack=7,row=2" },
+        }
+        for i, row in ipairs(rows) do
+          assert.same(
+            { 0, "n1 is labelled\n" },
+            { member("label", "n1", table.unpack(row[1])) }
+          )
+          local text = expect.exit(0, member "list")
+          heads[i] = text:match "^[^\n]+"
+          assert.equal(row[2], text:match(of_n1), text)
+          local _, shown = run { address, "-e", "members()" }
+          assert.equal(row[2], shown:match(of_n1), shown)
+          local answer = c:http("n2", "GET", "/v1/members")
+          assert.is_truthy(
+            answer.body:find('"id":"n1","labels":{"rack":"7",', 1, true),
+            answer.body
+          )
+        end
+        assert.matches("contact  labels$", heads[1])
+        assert.same({ 0, "n1 is labelled\n" }, { member("label", "n1", "rack=", "row=") })
+        local _, text = member "list"
+        assert.matches("contact\n", text)
+        assert.is_nil(c:http("n2", "GET", "/v1/members").body:find "labels")
+        for _, row in ipairs {
+          { { "n1" }, "NAME=TEXT is missing" },
+          { { "n1", "zone" }, '"zone" is not NAME=TEXT' },
+          { { "n1", "=b" }, '"=b" is not NAME=TEXT' },
+        } do
+          local problem = expect.exit(2, member("label", table.unpack(row[1])))
+          assert.matches(row[2], problem, 1, true)
+        end
+        local code, problem = member("label", "n9", "zone=a")
+        assert.is_true(code ~= 0 and problem:find "n9" ~= nil, problem)
+        code, problem = member("label", "n1", "moonclave.wants=voter")
+        assert.is_true(code ~= 0 and problem:find "reserved for the program" ~= nil, problem)
       end
-      local heads, of_n1 = {}, "\nn1  [^\n]*  (%S+)\n"
-      local rows = { { { "zone=b", "rack=7" }, "rack=7,zone=b" }, { { "zone=", "row=2" }, "rack=7,row=2" } }
-      for i, row in ipairs(rows) do
-        assert.same({ 0, "n1 is labelled\n" }, { member("label", "n1", table.unpack(row[1])) })
-        local text = expect.exit(0, member "list")
-        heads[i] = text:match "^[^\n]+"
-        assert.equal(row[2], text:match(of_n1), text)
-        local _, shown = run { address, "-e", "members()" }
-        assert.equal(row[2], shown:match(of_n1), shown)
-        local answer = c:http("n2", "GET", "/v1/members")
-        assert.is_truthy(answer.body:find('"id":"n1","labels":{"rack":"7",', 1, true), answer.body)
-      end
-      assert.matches("contact  labels$", heads[1])
-      assert.same({ 0, "n1 is labelled\n" }, { member("label", "n1", "rack=", "row=") })
-      local _, text = member "list"
-      assert.matches("contact\n", text)
-      assert.is_nil(c:http("n2", "GET", "/v1/members").body:find "labels")
-      for _, row in ipairs { { { "n1" }, "NAME=TEXT is missing" }, { { "n1", "zone" }, '"zone" is not NAME=TEXT' },
-        { { "n1", "=b" }, '"=b" is not NAME=TEXT' } } do
-        local problem = expect.exit(2, member("label", table.unpack(row[1])))
-        assert.matches(row[2], problem, 1, true)
-      end
-      local code, problem = member("label", "n9", "zone=a")
-      assert.is_true(code ~= 0 and problem:find "n9" ~= nil, problem)
-      code, problem = member("label", "n1", "moonclave.wants=voter")
-      assert.is_true(code ~= 0 and problem:find "reserved for the program" ~= nil, problem)
-    end)
+    )
 
     it("knows what the app's source says of its commands", function()
       local _, text = run { address, "--json", "-e", 'call "app"' }
-      assert.is_truthy(text:find('"arguments":{"command":{"append":["key","value"],"cas":["key","expected","value"],' ..
-        '"delete":["key"],"put":["key","value"]},"query":{"get":["key"],"list":["after","limit","prefix"]}}', 1, true),
-        text)
-      assert.is_truthy(text:find('"cas":"Writes only if the current value is `expected`. Without', 1, true), text)
-      assert.is_truthy(text:find('"commands":["append","cas","delete","put"],"queries":["get","list"]', 1, true), text)
+      assert.is_truthy(
+        text:find(
+          '"arguments":{"command":{"append":["key","value"],"cas":["key","expected","value"],'
+            .. '"delete":["key"],"put":["key","value"]},'
+            .. '"query":{"get":["key"],"list":["after","limit","prefix"]}}',
+          1,
+          true
+        ),
+        text
+      )
+      assert.is_truthy(
+        text:find('"cas":"Writes only if the current value is `expected`. Without', 1, true),
+        text
+      )
+      assert.is_truthy(
+        text:find(
+          '"commands":["append","cas","delete","put"],"queries":["get","list"]',
+          1,
+          true
+        ),
+        text
+      )
     end)
 
     it("runs Lua on a node, over a socket that only its owner may use", function()
@@ -537,38 +872,85 @@ error "not reached"
       assert.equal("socket", socket.type)
       assert.equal(384, socket.mode & 511) -- 0600
       run { address, "-e", 'for i = 1, 9 do put{ key = "k" .. i, value = ("v"):rep(i) } end' }
-      local code, text, complaint = run { data, "-e", "status().id", "-e",
-        "while status().applied_index < status().commit_index do end", "-e", "state.items.k3.value", "-e",
-        "count(range and state.items) >= 9, type(state), #state.items", "-e",
-        'for k, v in range(state.items, { prefix = "k", from = "k2", limit = 2 }) do print(k, v.value) end', "-e",
-        'for k in range(state.items, { to = "k9", reverse = true, limit = 1 }) do print(k) end', "-e",
-        "n = 0; for key in pairs(state.items) do n = n + 1 end", "-e", "n == count(state.items)", "-e", "#members()",
-        "-e", "tostring(state.items.k1)", "-e", "state.items.none, rawget(_G, 'io'), os.execute", "-e",
-        "next(state) ~= nil" }
+      local code, text, complaint = run {
+        data,
+        "-e",
+        "status().id",
+        "-e",
+        "while status().applied_index < status().commit_index do end",
+        "-e",
+        "state.items.k3.value",
+        "-e",
+        "count(range and state.items) >= 9, type(state), #state.items",
+        "-e",
+        'for k, v in range(state.items, { prefix = "k", from = "k2", '
+          .. "limit = 2 }) do print(k, v.value) end",
+        "-e",
+        'for k in range(state.items, { to = "k9", reverse = true, limit = 1 }) do print(k) end',
+        "-e",
+        "n = 0; for key in pairs(state.items) do n = n + 1 end",
+        "-e",
+        "n == count(state.items)",
+        "-e",
+        "#members()",
+        "-e",
+        "tostring(state.items.k1)",
+        "-e",
+        "state.items.none, rawget(_G, 'io'), os.execute",
+        "-e",
+        "next(state) ~= nil",
+      }
       assert.equal("", complaint)
       assert.equal(0, code)
-      assert.equal("n2\nvvv\ntrue\ntable\n0\nk2\tvv\nk3\tvvv\nk9\ntrue\n3\nstate.items.k1 (2 keys)\n" ..
-        "nil\nnil\nnil\ntrue\n", text)
-      for target, items in pairs { [data] = "state.items", [address] = "at(status().applied_index).items" } do
-        assert.same({ 0, "k2\nk1\n7\tvvv\t-1\ta\n", "" }, { run { target, "-e", "t = " .. items, "-e",
-          'for k in range(t, { from = "k1", after = "k3", reverse = true }) do print(k) end', "-e",
-          'k, v = at(t, rank(t, "k3"))', "-e",
-          'print(count(t, { after = "k2", to = "k9" }), v.value, unkey(key(-1, "a")))' } })
+      assert.equal(
+        "n2\nvvv\ntrue\ntable\n0\nk2\tvv\nk3\tvvv\nk9\ntrue\n3\nstate.items.k1 (2 keys)\n"
+          .. "nil\nnil\nnil\ntrue\n",
+        text
+      )
+      for target, items in pairs {
+        [data] = "state.items",
+        [address] = "at(status().applied_index).items",
+      } do
+        assert.same({ 0, "k2\nk1\n7\tvvv\t-1\ta\n", "" }, {
+          run {
+            target,
+            "-e",
+            "t = " .. items,
+            "-e",
+            'for k in range(t, { from = "k1", after = "k3", reverse = true }) do print(k) end',
+            "-e",
+            'k, v = at(t, rank(t, "k3"))',
+            "-e",
+            'print(count(t, { after = "k2", to = "k9" }), v.value, unkey(key(-1, "a")))',
+          },
+        })
       end
     end)
 
     it("prints all of a result for a program, however long, deep or wide it is", function()
-      local make = "local t = {} for i = 1, 300 do t[i] = i end for _ = 1, 12 do t = { t } end return t"
+      local make =
+        "local t = {} for i = 1, 300 do t[i] = i end for _ = 1, 12 do t = { t } end return t"
       local text = expect.exit(0, run { address, "-e", make })
       assert.same(load(make)(), load("return " .. text)())
-      text = expect.exit(0, run { address, "-e", '{ { key = ("k"):rep(99) .. "!", value = { { { 7 } } } } }' })
+      text = expect.exit(
+        0,
+        run { address, "-e", '{ { key = ("k"):rep(99) .. "!", value = { { { 7 } } } } }' }
+      )
       assert.matches(("k"):rep(99) .. "!  { { { 7 } } }", text, 1, true)
     end)
 
     cluster.it("fails where its output cannot be written, like every other command", function()
-      for _, words in ipairs { { "repl", address, "--json", "-e", "status()" }, { "status", "--addr", address } } do
-        local text = expect.exit(74, cluster.execute("/bin/sh",
-          { "-c", '"$0" "$@" > /dev/full', cluster.program, table.unpack(words) }))
+      for _, words in ipairs {
+        { "repl", address, "--json", "-e", "status()" },
+        { "status", "--addr", address },
+      } do
+        local text = expect.exit(
+          74,
+          cluster.execute(
+            "/bin/sh",
+            { "-c", '"$0" "$@" > /dev/full', cluster.program, table.unpack(words) }
+          )
+        )
         assert.matches("stdout cannot be written", text)
       end
     end)
@@ -581,19 +963,37 @@ error "not reached"
         { "local t = {} while true do t[#t + 1] = ('x'):rep(100000) end", "not enough memory" },
         { "local function f() return 1 + f() end return f()", "ended: it ran" },
         { "local function f() while true do pcall(f) end end f()", "ended: it ran" },
-        { "('a'):gsub('a', function() while true do pcall(error) end end)", "where it cannot be interrupted" },
+        {
+          "('a'):gsub('a', function() while true do pcall(error) end end)",
+          "where it cannot be interrupted",
+        },
         { "('a'):rep(3000):find('.-.-.-b')", "where it cannot be interrupted" },
         { "('a'):rep(3000):gmatch('.-.-.-b')()", "where it cannot be interrupted" },
         { "coroutine.wrap(table.move)({}, 1, 1e15, 2)", "where it cannot be interrupted" },
-        { "coroutine.wrap(table.insert)(setmetatable({}, { __len = function() return 1e15 end }), 1, 1)",
-          "where it cannot be interrupted" },
-        { "local function f() while true do end end coroutine.wrap(xpcall)(f, f)", "where it cannot be interrupted" },
-        { "local function f() while true do end end " ..
-          "coroutine.wrap(function() local _ <close> = setmetatable({}, { __close = f }) f() end)()",
-          "where it cannot be interrupted" },
-        { "setmetatable({}, { __gc = function() while true do end end })", "__gc is not available" },
+        {
+          "coroutine.wrap(table.insert)(setmetatable({}, { __len = function() return "
+            .. "1e15 end }), 1, 1)",
+          "where it cannot be interrupted",
+        },
+        {
+          "local function f() while true do end end coroutine.wrap(xpcall)(f, f)",
+          "where it cannot be interrupted",
+        },
+        {
+          "local function f() while true do end end "
+            .. "coroutine.wrap(function() local _ <close> = setmetatable({}, "
+            .. "{ __close = f }) f() end)()",
+          "where it cannot be interrupted",
+        },
+        {
+          "setmetatable({}, { __gc = function() while true do end end })",
+          "__gc is not available",
+        },
         { "assert(load(math.random))", "too long" },
-        { "coroutine.wrap(function() while true do end end)()", "where it cannot be interrupted" },
+        {
+          "coroutine.wrap(function() while true do end end)()",
+          "where it cannot be interrupted",
+        },
         { "coroutine.yield()", "outside a coroutine" },
         { "load(string.dump(function() end))()", "attempt to call a nil value" },
         { "a b", "syntax error near 'b'" },
@@ -608,12 +1008,18 @@ error "not reached"
     it("gives Lua's own results there from the functions that can be interrupted", function()
       for _, text in ipairs {
         "return #(''):rep(3e6) .. #('ab'):rep(2500, ',') .. ('ab'):rep(2001, ','):sub(-7)",
-        "return #('%q'):format(('\\0'):rep(1 << 20))", -- One call takes longer than the limit, and ends.
-        "local t = {} for i = 1, 3000 do t[i] = i * 7919 % 3001 end table.sort(t) table.insert(t, 2, 'x') " ..
-          "table.insert(t, table.remove(t, 1)) table.move(t, 1, 2500, 3) return table.concat(t, ' ')",
-        "local t = { 'a', 'c', 'b' } table.sort(t, function(a, b) return a > b end) return table.concat(t)",
-        "local s = '' for k in ('a=1 b=2'):gmatch '(%a)=' do s = s .. k end return (s:gsub('.', { a = 1.5 }))",
-        "return select(2, xpcall(error, string.upper, 'x')) .. coroutine.wrap(coroutine.yield)('y')",
+        -- One call takes longer than the limit, and ends.
+        "return #('%q'):format(('\\0'):rep(1 << 20))",
+        "local t = {} for i = 1, 3000 do t[i] = i * 7919 % 3001 end table.sort(t) "
+          .. "table.insert(t, 2, 'x') "
+          .. "table.insert(t, table.remove(t, 1)) table.move(t, 1, 2500, "
+          .. "3) return table.concat(t, ' ')",
+        "local t = { 'a', 'c', 'b' } table.sort(t, function(a, "
+          .. "b) return a > b end) return table.concat(t)",
+        "local s = '' for k in ('a=1 b=2'):gmatch '(%a)=' do s = s .. "
+          .. "k end return (s:gsub('.', { a = 1.5 }))",
+        "return select(2, xpcall(error, string.upper, 'x')) .. "
+          .. "coroutine.wrap(coroutine.yield)('y')",
         "return load 'return 1'()",
       } do
         local code, output, complaint = run { data, "-e", text }
@@ -628,7 +1034,8 @@ error "not reached"
     end)
 
     cluster.it("answers a client of the socket that only sends no more", function()
-      local long = "(function() local n = 0 for _ = 1, 500000 do n = n + 1 end return n - 499958 end)()"
+      local long =
+        "(function() local n = 0 for _ = 1, 500000 do n = n + 1 end return n - 499958 end)()"
       for _, text in ipairs { "6 * 7", long } do
         local pipe, answer = uv.new_pipe(), ""
         cluster.await(function(resume) pipe:connect(data .. "/control.sock", resume) end)
@@ -656,7 +1063,8 @@ error "not reached"
         return user + system
       end
       local before = ticks()
-      local client = cluster.process(cluster.program, { "repl", data, "-e", "while true do end" })
+      local client =
+        cluster.process(cluster.program, { "repl", data, "-e", "while true do end" })
       cluster.eventually("it runs", function() return ticks() > before + 10 end)
       cluster.signal(client, "sigkill")
       cluster.wait(client)

@@ -1,5 +1,6 @@
--- The REPL as a person sees it: keys are sent, screens are compared. The cluster is real. The first test is a whole
--- session, with each screen as it is; what differs from run to run is in `alike`. The others are about one thing each.
+-- The REPL as a person sees it: keys are sent, screens are compared. The cluster is real. The first
+-- test is a whole session, with each screen as it is; what differs from run to run is in `alike`.
+-- The others are about one thing each.
 local cluster = require "support.cluster"
 local screens = require "support.screen"
 
@@ -7,7 +8,9 @@ local PROMPT = "n%d leader t%d+ #%d+>"
 
 local function addresses(c)
   local list = {}
-  for _, name in ipairs(c.names) do list[#list + 1] = c:address(name) end
+  for _, name in ipairs(c.names) do
+    list[#list + 1] = c:address(name)
+  end
   return table.concat(list, ",")
 end
 
@@ -15,17 +18,25 @@ local function open(c, options)
   options = options or {}
   options.environment = options.environment or { MOONCLAVE_HISTORY = c.folder .. "/history" }
   local command = { cluster.program, "repl", options.address or addresses(c) }
-  if options.kept then -- called by its short name; the settings of the terminal before and after, into that folder
+  if options.kept then
+    -- called by its short name; the settings of the terminal before and after, into that folder
     options.environment.PATH = cluster.program:match "^(.*)/" .. ":" .. os.getenv "PATH"
-    command = { "sh", "-c", 'stty -g >"$0/terminal before"; "$@"; code=$?; stty -g >"$0/terminal after"; exit $code',
-      options.kept, "moonclave", table.unpack(command, 2) }
+    command = {
+      "sh",
+      "-c",
+      'stty -g >"$0/terminal before"; "$@"; code=$?; stty -g >"$0/terminal after"; exit $code',
+      options.kept,
+      "moonclave",
+      table.unpack(command, 2),
+    }
   end
   local screen = screens.open(command, options)
   screen:expect(PROMPT .. "$")
   return screen
 end
 
--- What stands before the prompt of the next input; types it. Returns the lines since the input was typed.
+-- What stands before the prompt of the next input; types it. Returns the lines since the input was
+-- typed.
 local function ask(screen, text)
   local before = screen:text()
   screen:type(text .. "\n")
@@ -47,13 +58,22 @@ local function cancel(screen, prompt)
   end)
 end
 
--- Returns a screen without what differs from run to run: the version, ports, the node that is asked while none leads,
--- terms, indexes, durations, and the numbers in a member's row.
+-- Returns a screen without what differs from run to run: the version, ports, the node that is asked
+-- while none leads, terms, indexes, durations, and the numbers in a member's row.
 local function alike(text)
-  return (text:gsub("moonclave %d+%.%d+%.%d+:", "moonclave VERSION:"):gsub("127%.0%.0%.1:%d+", "127.0.0.1:PORT")
-    :gsub("n%d no leader t%d+ #%d+>", "ID no leader tTERM #INDEX>"):gsub("t%d+ #%d+>", "tTERM #INDEX>")
-    :gsub("{ (%l+) = %d+ } +%-%-", "{ %1 = INDEX } --"):gsub("%-%- %d+%.%d+ m?s", "-- TIME")
-    :gsub("(n%d  %S+ +%l+ +[%l.]+)([^\n]+)", function(head, numbers) return head .. numbers:gsub(" +%d+", " N") end))
+  return (
+    text
+      :gsub("moonclave %d+%.%d+%.%d+:", "moonclave VERSION:")
+      :gsub("127%.0%.0%.1:%d+", "127.0.0.1:PORT")
+      :gsub("n%d no leader t%d+ #%d+>", "ID no leader tTERM #INDEX>")
+      :gsub("t%d+ #%d+>", "tTERM #INDEX>")
+      :gsub("{ (%l+) = %d+ } +%-%-", "{ %1 = INDEX } --")
+      :gsub("%-%- %d+%.%d+ m?s", "-- TIME")
+      :gsub(
+        "(n%d  %S+ +%l+ +[%l.]+)([^\n]+)",
+        function(head, numbers) return head .. numbers:gsub(" +%d+", " N") end
+      )
+  )
 end
 
 -- Waits until the screen ends with these whole lines, except for what differs; returns the screen.
@@ -71,90 +91,97 @@ end
 local function lead(c, id, dead)
   local first = c:leader(dead)
   if first ~= id then
-    assert.equal(200, c:http(first, "POST", "/v1/leader/transfer", '{"id":"' .. id .. '"}').status)
+    assert.equal(
+      200,
+      c:http(first, "POST", "/v1/leader/transfer", '{"id":"' .. id .. '"}').status
+    )
   end
   cluster.eventually(id .. " leads", function() return c:leader(dead) == id end)
 end
 
 describe("moonclave repl at a terminal", function()
-  cluster.it("is a session: from the greeting to \\quit, through members that come, lead, die and go", function()
-    local c <close> = cluster.started()
-    lead(c, "n1")
-    local screen <close> = open(c, { kept = c.folder })
-    local function shows(text) return see(screen, text) end
-    shows [[
+  cluster.it(
+    "is a session: from the greeting to \\quit, through members that come, lead, die and go",
+    function()
+      local c <close> = cluster.started()
+      lead(c, "n1")
+      local screen <close> = open(c, { kept = c.folder })
+      local function shows(text) return see(screen, text) end
+      shows [[
 moonclave 0.1.0: 3 members, n1 leads. help() explains more, Ctrl-D ends it.
 n1 leader t1 #2>]]
 
-    -- Commands and queries of the app; Tab knows their names, their arguments, and who is a member.
-    screen:type 'put{ key = "a", value = "1" }\n'
-    local text = shows [[
+      -- Commands and queries of the app; Tab knows their names, their arguments, and who is a
+      -- member.
+      screen:type 'put{ key = "a", value = "1" }\n'
+      local text = shows [[
 n1 leader t1 #2> put{ key = "a", value = "1" }
 { revision = 3 }                                                  -- 2.8 ms
 n1 leader t1 #3>]]
-    local revision, index = text:match "{ revision = (%d+) }.*#(%d+)>$"
-    assert.equal(revision, index) -- the prompt shows it at once
-    screen:type "get{ k"
-    screen:keys "Tab"
-    shows "n1 leader t1 #3> get{ key ="
-    screen:type '"a" }.value\n'
-    shows [[
+      local revision, index = text:match "{ revision = (%d+) }.*#(%d+)>$"
+      assert.equal(revision, index) -- the prompt shows it at once
+      screen:type "get{ k"
+      screen:keys "Tab"
+      shows "n1 leader t1 #3> get{ key ="
+      screen:type '"a" }.value\n'
+      shows [[
 n1 leader t1 #3> get{ key = "a" }.value
 "1"                                                               -- 1.1 ms
 n1 leader t1 #3>]]
-    screen:type "he"
-    screen:keys "Tab"
-    shows [[
+      screen:type "he"
+      screen:keys "Tab"
+      shows [[
 n1 leader t1 #3> he
 health  help
 n1 leader t1 #3> he]]
-    screen:type "l"
-    screen:keys "Tab"
-    screen:type '"put")\n'
-    shows [[
+      screen:type "l"
+      screen:keys "Tab"
+      screen:type '"put")\n'
+      shows [[
 n1 leader t1 #3> help("put")
 put{ key = ..., value = ... }    a command of the app
 n1 leader t1 #3>]]
-    screen:type 'help "watch"\n' -- the backslash may be forgotten
-    shows [[
+      screen:type 'help "watch"\n' -- the backslash may be forgotten
+      shows [[
 n1 leader t1 #3> help "watch"
 \watch [SECONDS] EXPR    repeat an expression until Enter or Ctrl-C
 
   \watch 1 members()
 n1 leader t1 #3>]]
-    screen:type "memers()\n"
-    shows [[
+      screen:type "memers()\n"
+      shows [[
 n1 leader t1 #3> memers()
 error: there is no name memers: did you mean members?
   1 | memers()
 n1 leader t1 #3>]]
-    screen:type 'delete{ key = "none" }\n'
-    shows [[
+      screen:type 'delete{ key = "none" }\n'
+      shows [[
 n1 leader t1 #3> delete{ key = "none" }
 error: not_found: there is no such key
 n1 leader t1 #4>]]
 
-    -- A fourth server is added before it runs. It becomes a learner, then a voter.
-    local port, http_port = cluster.free_port(c.claims), cluster.free_port(c.claims)
-    screen:type 'add{ id = "n4", addr'
-    screen:keys "Tab"
-    screen:type(('"127.0.0.1:%d", learner = true }\n'):format(port))
-    shows [[
+      -- A fourth server is added before it runs. It becomes a learner, then a voter.
+      local port, http_port = cluster.free_port(c.claims), cluster.free_port(c.claims)
+      screen:type 'add{ id = "n4", addr'
+      screen:keys "Tab"
+      screen:type(('"127.0.0.1:%d", learner = true }\n'):format(port))
+      shows [[
 n1 leader t1 #4> add{ id = "n4", address = "127.0.0.1:5004", learner = true }
 n4 does not answer yet. Waiting for it; start it with
   moonclave start --join 127.0.0.1:5001 --id n4 \
     --addr 127.0.0.1:5004 --data DIR    (an empty folder)]]
-    c.names[4], c.nodes.n4 = "n4", { id = "n4", port = port, http_port = http_port, data = c.folder .. "/n4" }
-    c:join("n4", "n1", "n2", "n3")
-    shows [[
+      c.names[4], c.nodes.n4 =
+        "n4", { id = "n4", port = port, http_port = http_port, data = c.folder .. "/n4" }
+      c:join("n4", "n1", "n2", "n3")
+      shows [[
 { index = 5 }                                                     -- 1.92 s
 n1 leader t1 #5>]]
-    cluster.eventually("n4 has the log", function()
-      local answer = c:http("n1", "GET", "/v1/members")
-      return answer and answer.body:find '"id":"n4"[^}]*"lag":0,', answer and answer.body
-    end)
-    screen:type "members()\n"
-    shows [[
+      cluster.eventually("n4 has the log", function()
+        local answer = c:http("n1", "GET", "/v1/members")
+        return answer and answer.body:find '"id":"n4"[^}]*"lag":0,', answer and answer.body
+      end)
+      screen:type "members()\n"
+      shows [[
 n1 leader t1 #5> members()
 id  address          role     state     match  lag  contact
 n1  127.0.0.1:25001  voter    leader        5    0        -
@@ -163,13 +190,13 @@ n3  127.0.0.1:25003  voter    follower      5    0    84 ms
 n4  127.0.0.1:25004  learner  follower      5    0    40 ms
 -- 5.4 ms
 n1 leader t1 #5>]]
-    screen:type 'promote "n4"\n' -- which waits until it has caught up
-    shows [[
+      screen:type 'promote "n4"\n' -- which waits until it has caught up
+      shows [[
 n1 leader t1 #5> promote "n4"
 { index = 6 }                                                     -- 23.5 ms
 n1 leader t1 #7>]]
-    screen:type "members()\n"
-    shows [[
+      screen:type "members()\n"
+      shows [[
 n1 leader t1 #7> members()
 id  address          role   state     match  lag  contact
 n1  127.0.0.1:25001  voter  leader        7    0        -
@@ -179,35 +206,36 @@ n4  127.0.0.1:25004  voter  follower      7    0    12 ms
 -- 5.4 ms
 n1 leader t1 #7>]]
 
-    -- The new server becomes the leader, and dies while a line is typed. The line stays, and its prompt changes.
-    screen:type 'transfer "n'
-    screen:keys "Tab"
-    shows [[
+      -- The new server becomes the leader, and dies while a line is typed. The line stays, and its
+      -- prompt changes.
+      screen:type 'transfer "n'
+      screen:keys "Tab"
+      shows [[
 n1 leader t1 #7> transfer "n
 n1  n2  n3  n4
 n1 leader t1 #7> transfer "n]]
-    screen:type "4"
-    screen:keys "Tab"
-    screen:type "\n"
-    shows [[
+      screen:type "4"
+      screen:keys "Tab"
+      screen:type "\n"
+      shows [[
 n1 leader t1 #7> transfer "n4"
 { leader = "n4" }                                                 -- 14.9 ms
 n4 leader t2 #8>]]
-    screen:type 'put{ key = "b", '
-    shows 'n4 leader t2 #8> put{ key = "b",'
-    c:signal("n3", "sigstop") -- otherwise the election is over before the prompt can show it
-    c:kill "n4"
-    shows 'n2 no leader t2 #8> put{ key = "b",'
-    c:signal("n3", "sigcont")
-    lead(c, "n2", "n4") -- if another one of the three has taken over
-    shows 'n2 leader t3 #9> put{ key = "b",'
-    screen:type 'value = "2" }\n'
-    shows [[
+      screen:type 'put{ key = "b", '
+      shows 'n4 leader t2 #8> put{ key = "b",'
+      c:signal("n3", "sigstop") -- otherwise the election is over before the prompt can show it
+      c:kill "n4"
+      shows 'n2 no leader t2 #8> put{ key = "b",'
+      c:signal("n3", "sigcont")
+      lead(c, "n2", "n4") -- if another one of the three has taken over
+      shows 'n2 leader t3 #9> put{ key = "b",'
+      screen:type 'value = "2" }\n'
+      shows [[
 n2 leader t3 #9> put{ key = "b", value = "2" }
 { revision = 10 }                                                 -- 11.4 ms
 n2 leader t3 #10>]]
-    screen:type "health()\n"
-    shows [[
+      screen:type "health()\n"
+      shows [[
 n2 leader t3 #10> health()
 degraded: 3 of 4 voters, no further failure can be survived: n4 has not answered
 in this term
@@ -220,134 +248,149 @@ n4: Connection refused
 -- 20.3 ms
 n2 leader t3 #10>]]
 
-    -- The prompt says what will be left before it removes a server.
-    screen:type 'remove "n1"\n'
-    shows [[
+      -- The prompt says what will be left before it removes a server.
+      screen:type 'remove "n1"\n'
+      shows [[
 n2 leader t3 #10> remove "n1"
 removing n1 leaves 3 voters: n4 does not answer, so the cluster will not survive
 a failure
 go on? [y/N] ]]
-    screen:type "n\n"
-    shows [[
+      screen:type "n\n"
+      shows [[
 go on? [y/N] n
 not done
 n2 leader t3 #10>]]
-    screen:type 'remove "n4"\n'
-    shows [[
+      screen:type 'remove "n4"\n'
+      shows [[
 n2 leader t3 #10> remove "n4"
 removing n4 leaves 3 voters: the cluster will survive one failure
 go on? [y/N] ]]
-    screen:type "y\n"
-    shows [[
+      screen:type "y\n"
+      shows [[
 go on? [y/N] y
 { index = 11 }                                                    -- 353.8 ms
 n2 leader t3 #11>]]
-    screen:type "\\use n1\n"
-    shows [[
+      screen:type "\\use n1\n"
+      shows [[
 n2 leader t3 #11> \use n1
 everything goes to n1
 n1 follower t3 #11>]]
-    screen:type "\\use\n"
-    shows [[
+      screen:type "\\use\n"
+      shows [[
 n1 follower t3 #11> \use
 everything goes to the leader
 n2 leader t3 #11>]]
 
-    -- \watch repeats an expression, also after the window is resized. Ending the prompt leaves nothing behind.
-    screen:type "\\watch 0.2 members()\n"
-    shows [[
+      -- \watch repeats an expression, also after the window is resized. Ending the prompt leaves
+      -- nothing behind.
+      screen:type "\\watch 0.2 members()\n"
+      shows [[
 every 0.2 s (Enter or Ctrl-C ends it): members()
 
 id  address          role   state     match  lag  contact
 n1  127.0.0.1:25001  voter  follower     11    0    17 ms
 n2  127.0.0.1:25002  voter  leader       11    0        -
 n3  127.0.0.1:25003  voter  follower     11    0    17 ms]]
-    screen:resize(48, 24)
-    shows [[
+      screen:resize(48, 24)
+      shows [[
 every 0.2 s (Enter or Ctrl-C ends it): members()
 
 id  address  role   state    match  lag  contact
 n1  127.0..  voter  follo..     11    0    17 ms
 n2  127.0..  voter  leader      11    0        -
 n3  127.0..  voter  follo..     11    0    17 ms]]
-    screen:resize(80, 24)
-    screen:keys "Enter"
-    shows "\nn2 leader t3 #11>"
-    screen:type "\\quit\n"
-    assert.equal(0, screen:ended())
-    screen:expect("\n" .. PROMPT .. " \\quit") -- nothing after it, except for what tmux says
-    assert.equal(cluster.read_file(c.folder .. "/terminal before"), cluster.read_file(c.folder .. "/terminal after"))
-    assert.is_true(#cluster.read_file(c.folder .. "/terminal after") > 20)
-  end)
-
-  cluster.it("edits over lines, pastes, paints where that is wanted, searches, keeps its history, and cancels",
-      function()
-    local c <close> = cluster.started { nodes = 1 }
-    do
-      local screen <close> = open(c)
-      assert.matches("\27%[1mn1\27", screen:text(true))
-      screen:type "for i = 1, 2 do\n  print(i * 11)\nend\n"
-      screen:expect "> for i = 1, 2 do\n  print%(i %* 11%)\nend\n11\n22\nn1 leader"
-      screen:keys "Up" -- the whole input comes back, and is changed in its middle
-      screen:expect "end\n11\n22\nn1 leader t%d+ #%d+> for i = 1, 2 do\n  print%(i %* 11%)\nend$"
-      screen:keys("Up", "End", "BSpace", "BSpace")
-      screen:type "2)\n"
-      screen:expect "print%(i %* 12%)\nend\n12\n24\nn1 leader t%d+ #%d+>$"
-
-      screen:type '"painted"\n'
-      screen:expect '\n"painted" +%-%- '
-      assert.matches('\27%[32m"painted"\27', screen:text(true))
-
-      screen:paste "function f(x)\n\tlocal y = x\n\n  return y * 3\nend\n"
-      screen:expect "return y %* 3\nend$"
-      screen:type "\nf(14)\n"
-      screen:expect "> f%(14%)\n42 "
-
-      screen:type "5 * 9"
-      screen:resize(60, 24)
-      screen:type "\n"
-      screen:expect "> 5 %* 9\n45 +%-%- %d+%.%d m?s\nn1 leader t%d+ #%d+>$"
       screen:resize(80, 24)
-
-      cancel(screen, "n1 leader t%d+ #%d+>")
-      screen:type "half a line"
-      screen:keys "C-c"
-      screen:expect "> half a line\nn1 leader t%d+ #%d+>$"
-      screen:keys "C-r"
-      screen:type "f(1"
-      screen:expect "bck:f%(1"
       screen:keys "Enter"
-      screen:expect "half a line\n[^\n]+> f%(14%)\n42 +%-%- [^\n]+\nn1 leader t%d+ #%d+>$"
+      shows "\nn2 leader t3 #11>"
+      screen:type "\\quit\n"
+      assert.equal(0, screen:ended())
+      screen:expect("\n" .. PROMPT .. " \\quit") -- nothing after it, except for what tmux says
+      assert.equal(
+        cluster.read_file(c.folder .. "/terminal before"),
+        cluster.read_file(c.folder .. "/terminal after")
+      )
+      assert.is_true(#cluster.read_file(c.folder .. "/terminal after") > 20)
+    end
+  )
+
+  cluster.it(
+    "edits over lines, pastes, paints where that is wanted, searches, "
+      .. "keeps its history, and cancels",
+    function()
+      local c <close> = cluster.started { nodes = 1 }
+      do
+        local screen <close> = open(c)
+        assert.matches("\27%[1mn1\27", screen:text(true))
+        screen:type "for i = 1, 2 do\n  print(i * 11)\nend\n"
+        screen:expect "> for i = 1, 2 do\n  print%(i %* 11%)\nend\n11\n22\nn1 leader"
+        screen:keys "Up" -- the whole input comes back, and is changed in its middle
+        screen:expect "end\n11\n22\nn1 leader t%d+ #%d+> for i = 1, 2 do\n  print%(i %* 11%)\nend$"
+        screen:keys("Up", "End", "BSpace", "BSpace")
+        screen:type "2)\n"
+        screen:expect "print%(i %* 12%)\nend\n12\n24\nn1 leader t%d+ #%d+>$"
+
+        screen:type '"painted"\n'
+        screen:expect '\n"painted" +%-%- '
+        assert.matches('\27%[32m"painted"\27', screen:text(true))
+
+        screen:paste "function f(x)\n\tlocal y = x\n\n  return y * 3\nend\n"
+        screen:expect "return y %* 3\nend$"
+        screen:type "\nf(14)\n"
+        screen:expect "> f%(14%)\n42 "
+
+        screen:type "5 * 9"
+        screen:resize(60, 24)
+        screen:type "\n"
+        screen:expect "> 5 %* 9\n45 +%-%- %d+%.%d m?s\nn1 leader t%d+ #%d+>$"
+        screen:resize(80, 24)
+
+        cancel(screen, "n1 leader t%d+ #%d+>")
+        screen:type "half a line"
+        screen:keys "C-c"
+        screen:expect "> half a line\nn1 leader t%d+ #%d+>$"
+        screen:keys "C-r"
+        screen:type "f(1"
+        screen:expect "bck:f%(1"
+        screen:keys "Enter"
+        screen:expect "half a line\n[^\n]+> f%(14%)\n42 +%-%- [^\n]+\nn1 leader t%d+ #%d+>$"
+        screen:keys "C-c"
+        screen:expect "#%d+>\nCtrl%-D or exit ends it\nn1 leader t%d+ #%d+>$"
+        screen:keys "C-d"
+        assert.equal(0, screen:ended())
+      end
+      local stat = assert(require "luv".fs_stat(c.folder .. "/history"))
+      assert.equal(384, stat.mode & 511) -- 0600
+      local screen <close> = open(
+        c,
+        { environment = { NO_COLOR = "1", MOONCLAVE_HISTORY = c.folder .. "/history" } }
+      )
+      screen:type '"text"\n'
+      screen:expect '\n"text" +%-%- '
+      assert.is_nil(screen:text(true):find "\27%[")
+      screen:type "\\history 3\n"
+      screen:expect '\n +%d+  f%(14%)\n +%d+  "text"\n +%d+  \\history 3\n'
+      screen:keys("Up", "Up", "Up")
+      screen:expect "#%d+> f%(14%)$"
       screen:keys "C-c"
-      screen:expect "#%d+>\nCtrl%-D or exit ends it\nn1 leader t%d+ #%d+>$"
-      screen:keys "C-d"
+      screen:expect "> f%(14%)\nn1 leader t%d+ #%d+>$"
+      screen:type "exit\n"
       assert.equal(0, screen:ended())
     end
-    local stat = assert(require "luv".fs_stat(c.folder .. "/history"))
-    assert.equal(384, stat.mode & 511) -- 0600
-    local screen <close> = open(c, { environment = { NO_COLOR = "1", MOONCLAVE_HISTORY = c.folder .. "/history" } })
-    screen:type '"text"\n'
-    screen:expect '\n"text" +%-%- '
-    assert.is_nil(screen:text(true):find "\27%[")
-    screen:type "\\history 3\n"
-    screen:expect "\n +%d+  f%(14%)\n +%d+  \"text\"\n +%d+  \\history 3\n"
-    screen:keys("Up", "Up", "Up")
-    screen:expect "#%d+> f%(14%)$"
-    screen:keys "C-c"
-    screen:expect "> f%(14%)\nn1 leader t%d+ #%d+>$"
-    screen:type "exit\n"
-    assert.equal(0, screen:ended())
-  end)
+  )
 
   cluster.it("edits over lines at a terminal that the system cannot describe, too", function()
     local c <close> = cluster.started { nodes = 1 }
-    local screen <close> = open(c, { environment = { TERM = "unheard-of", MOONCLAVE_HISTORY = "" } })
+    local screen <close> =
+      open(c, { environment = { TERM = "unheard-of", MOONCLAVE_HISTORY = "" } })
     assert.matches("^moonclave [^\n]+ends it.\nn1 leader", screen:text())
     screen:type "for i = 1, 2 do\n  print(i * 11)\nend\n"
     screen:expect "end\n11\n22\nn1 leader t%d+ #%d+>$"
     screen:keys("Up", "Up", "End", "BSpace", "BSpace")
     screen:type "2)\n"
-    screen:expect "22\n[^\n]+> for i = 1, 2 do\n  print%(i %* 12%)\nend\n12\n24\nn1 leader t%d+ #%d+>$"
+    screen:expect(
+      "22\n[^\n]+> for i = 1, 2 do\n  print%(i %* 12%)\nend\n12\n24\n"
+        .. "n1 leader t%d+ #%d+>$"
+    )
     screen:type(("#'%s'"):format(("x"):rep(100))) -- longer than the screen is wide
     screen:keys("Home", "Delete")
     screen:type "'y' .. "
@@ -356,14 +399,20 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     screen:expect "> 'y' .. 'x+\nx+z'\n\"yx+\nx*z\""
   end)
 
-  cluster.it("takes letters beyond ASCII, and runs state machines between the lines, which must not know its locale",
-      function()
-    local c <close> = cluster.started { nodes = 1 }
-    local screen <close> = open(c)
-    assert.matches("revision", (ask(screen, 'put{ key = "ä", value = "日ö" }')))
-    assert.matches('\n"日ö"', (ask(screen, 'get{ key = "ä" }.value')))
-    assert.matches("dry run: nothing was sent", (ask(screen, 'deploy("examples/counter", { dry_run = true })')))
-  end)
+  cluster.it(
+    "takes letters beyond ASCII, and runs state machines between the lines, "
+      .. "which must not know its locale",
+    function()
+      local c <close> = cluster.started { nodes = 1 }
+      local screen <close> = open(c)
+      assert.matches("revision", (ask(screen, 'put{ key = "ä", value = "日ö" }')))
+      assert.matches('\n"日ö"', (ask(screen, 'get{ key = "ä" }.value')))
+      assert.matches(
+        "dry run: nothing was sent",
+        (ask(screen, 'deploy("examples/counter", { dry_run = true })'))
+      )
+    end
+  )
 
   cluster.it("lists, signals, cancels and retries workflows", function()
     cluster.in_folder(function(app)
@@ -375,17 +424,25 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
         screen:expect(pattern .. ".*\n" .. PROMPT .. "$")
       end
       shows('flows.start{ id = "\\27[2J", name = "trip" }', 'status = "running"')
-      shows("flows.list{ limit = 2 }", 'waits at\n\\27%[2J +trip +running +fsm.lua:4  flow:all [^\n]*"hotel"[^\n]*\n'
-        .. ' +fsm.lua:5  function%(%) flow:sleep[^\n]*\na01 +ask +running +fsm.lua:9  local answer = [^\n]*\n'
-        .. 'next page: flows.list{ after = "a01", limit = 2 }')
+      shows(
+        "flows.list{ limit = 2 }",
+        'waits at\n\\27%[2J +trip +running +fsm.lua:4  flow:all [^\n]*"hotel"[^\n]*\n'
+          .. " +fsm.lua:5  function%(%) flow:sleep[^\n]*\n"
+          .. "a01 +ask +running +fsm.lua:9  local answer = [^\n]*\n"
+          .. 'next page: flows.list{ after = "a01", limit = 2 }'
+      )
       screen:type 'flows.signal{ name = "answer", value = {}, id = "a6'
-      cluster.eventually("Tab completes", function() -- which asks the node, and waits half a second at most
+      cluster.eventually("Tab completes", function()
+        -- which asks the node, and waits half a second at most
         screen:keys "Tab"
         return screen:text():find 'id = "a60"$' ~= nil, screen:text()
       end)
       shows("}", 'status = "parked"')
-      shows('flows.get{ id = "a60" }', "\nproblem +fsm.lua:10: attempt to index[^\n]*\n +fsm.lua:10\n.*"
-        .. "\n1 +now +%- +done +%d+\n2 +wait +answer +done")
+      shows(
+        'flows.get{ id = "a60" }',
+        "\nproblem +fsm.lua:10: attempt to index[^\n]*\n +fsm.lua:10\n.*"
+          .. "\n1 +now +%- +done +%d+\n2 +wait +answer +done"
+      )
       shows('flows.cancel{ id = "a01" }.status', '\n"cancelled"')
       shows('flows.retry{ id = "a01" }.status', '\n"running"')
       shows("flows.cancel", "force = boolean, id = string.*\nStops a workflow")
@@ -402,7 +459,8 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     screen:type(("\\attach %s\n"):format(c.nodes.n1.data))
     screen:expect "\nn1 inside leader t%d+ #%d+>$"
     screen:type "state.items.de"
-    cluster.eventually("Tab completes", function() -- which asks the node, and waits half a second at most
+    cluster.eventually("Tab completes", function()
+      -- which asks the node, and waits half a second at most
       screen:keys "Tab"
       local text = screen:text()
       return text:find "> state.items.deep$" ~= nil, text
@@ -423,13 +481,30 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
   cluster.it("is where `moonclave cluster` ends, which goes with it", function()
     local folder = cluster.folder()
     local port, http = cluster.free_port(), cluster.free_port()
-    local screen <close> = screens.open({ cluster.program, "cluster", "examples/counter.lua", "--nodes", "1",
-      "--port", tostring(port), "--http-port", tostring(http), "--data", folder .. "/data" },
-      { columns = 100, environment = { MOONCLAVE_HISTORY = "" } })
+    local screen <close> = screens.open({
+      cluster.program,
+      "cluster",
+      "examples/counter.lua",
+      "--nodes",
+      "1",
+      "--port",
+      tostring(port),
+      "--http-port",
+      tostring(http),
+      "--data",
+      folder .. "/data",
+    }, { columns = 100, environment = { MOONCLAVE_HISTORY = "" } })
     local text = screen:expect "\nn1 leader t%d+ #%d+>$"
-    assert.is_truthy(text:find("The nodes' logs continue in\n  " .. folder .. "/data/cluster.log\n", 1, true), text)
-    screen:type 'add{ name = "x", by = 3 }\n' -- the app's, and the cluster's: the cluster's has the short name
-    screen:expect "\nerror: usage: add takes a server, as in [^;]+; the app's own%s+is command.add{ %.%.%. }\n"
+    assert.is_truthy(
+      text:find("The nodes' logs continue in\n  " .. folder .. "/data/cluster.log\n", 1, true),
+      text
+    )
+    -- the app's, and the cluster's: the cluster's has the short name
+    screen:type 'add{ name = "x", by = 3 }\n'
+    screen:expect(
+      "\nerror: usage: add takes a server, as in [^;]+; the app's own%s+is "
+        .. "command.add{ %.%.%. }\n"
+    )
     screen:type 'command.add{ name = "x", by = 3 }\n'
     screen:expect "\n3 +%-%- "
     cancel(screen, "n1 leader t%d+ #%d+>") -- Ctrl-C is the REPL's alone

@@ -1,5 +1,5 @@
--- What an app's clients meet, over every protocol: its own errors, numbers and packed bodies, limits, routes beside the
--- node's own, and mistakes that nobody may pass over in silence.
+-- What an app's clients meet, over every protocol: its own errors, numbers and packed bodies,
+-- limits, routes beside the node's own, and mistakes that nobody may pass over in silence.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local moonclave = require "moonclave"
@@ -58,15 +58,19 @@ describe("an app's clients", function()
   -- f(http) with http(method, path, body, headers) -> answer
   local function ask(f)
     cluster.run(function()
-      f(function(method, path, body, headers)
-        return assert(c:http("n1", method, path, body, { headers = headers }))
-      end)
+      f(
+        function(method, path, body, headers)
+          return assert(c:http("n1", method, path, body, { headers = headers }))
+        end
+      )
     end)
   end
 
   local function run(...)
     local arguments, code, text = { ... }, nil, nil
-    cluster.run(function() code, text = cluster.execute(cluster.program, arguments) end)
+    cluster.run(function()
+      code, text = cluster.execute(cluster.program, arguments)
+    end)
     return code, text
   end
 
@@ -76,16 +80,29 @@ describe("an app's clients", function()
         for _, body in ipairs { "{}", '{"raise":true}' } do
           local answer = http("POST", path, body)
           assert.equal(410, answer.status, answer.body)
-          assert.equal('{"error":{"code":"sold_out","message":"none left","status":410}}', answer.body)
+          assert.equal(
+            '{"error":{"code":"sold_out","message":"none left","status":410}}',
+            answer.body
+          )
         end
       end
       assert.equal(409, http("POST", "/v1/command/refuse").status)
-      assert.equal(400, http("POST", "/v1/command/check").status, "a wrong argument is no refusal")
-      assert.same({ 400, 404, 500 }, { http("POST", "/v1/command/buy", "{").status,
-        http("POST", "/v1/command/sell").status, http("POST", "/v1/command/fail").status })
+      assert.equal(
+        400,
+        http("POST", "/v1/command/check").status,
+        "a wrong argument is no refusal"
+      )
+      assert.same({ 400, 404, 500 }, {
+        http("POST", "/v1/command/buy", "{").status,
+        http("POST", "/v1/command/sell").status,
+        http("POST", "/v1/command/fail").status,
+      })
     end)
     local _, err = client:propose("buy", { raise = true })
-    assert.same({ "sold_out", 410, true, "sold_out: none left" }, { err.code, err.status, err.rejected, tostring(err) })
+    assert.same(
+      { "sold_out", 410, true, "sold_out: none left" },
+      { err.code, err.status, err.rejected, tostring(err) }
+    )
     local text = expect.exit(1, run("repl", address, "-e", "buy{ raise = true }"))
     assert.truthy(text:find("moonclave: repl: sold_out: none left", 1, true), text)
   end)
@@ -97,29 +114,52 @@ describe("an app's clients", function()
       assert.equal("[1e+19,1e+21,9007199254740993]", http("GET", "/v1/query/kept").body)
       cluster.write_file(c.folder .. "/body", '{"value":"packed"}')
       local packed = shell.output("gzip -nc " .. c.folder .. "/body")
-      assert.equal(200, http("POST", "/v1/command/keep", packed, { ["content-encoding"] = "gzip" }).status)
+      assert.equal(
+        200,
+        http("POST", "/v1/command/keep", packed, { ["content-encoding"] = "gzip" }).status
+      )
       assert.equal('"packed"', http("GET", "/v1/query/kept").body)
-      assert.equal(415, http("POST", "/v1/command/keep", packed, { ["content-encoding"] = "br" }).status)
-      local latin = http("POST", "/v1/command/keep", '{"value":1}', { ["content-type"] = "text/json; charset=latin1" })
+      assert.equal(
+        415,
+        http("POST", "/v1/command/keep", packed, { ["content-encoding"] = "br" }).status
+      )
+      local latin = http(
+        "POST",
+        "/v1/command/keep",
+        '{"value":1}',
+        { ["content-type"] = "text/json; charset=latin1" }
+      )
       assert.same({ 400, true }, { latin.status, latin.body:find("latin1", 1, true) ~= nil })
     end)
   end)
 
-  it("send text where an address has nothing else, and it comes as the number that the app declares", function()
-    ask(function(http)
-      for _, path in ipairs { "/v1/query/range", "/range" } do
-        assert.equal('[10,"integer",true]', http("GET", path .. "?from=10&on=true").body)
-        local answer = http("GET", path .. "?form=10")
-        assert.equal(400, answer.status)
-        assert.matches([["code":"bad_request","message":"range has no argument 'form': it takes from and on"]],
-          answer.body, 1, true)
-        assert.matches("'from' must be an integer, not the text \\\"ten\\\"", http("GET", path .. "?from=ten").body)
-      end
-    end)
-    assert.same({ 3, "integer", false }, client:query("range", { from = "3", on = false }))
-    assert.equal("range: the argument 'on' must be true or false, not the number 1",
-      select(2, client:query("range", { on = 1 })).message)
-  end)
+  it(
+    "send text where an address has nothing else, and it comes as the number that the app declares",
+    function()
+      ask(function(http)
+        for _, path in ipairs { "/v1/query/range", "/range" } do
+          assert.equal('[10,"integer",true]', http("GET", path .. "?from=10&on=true").body)
+          local answer = http("GET", path .. "?form=10")
+          assert.equal(400, answer.status)
+          assert.matches(
+            [["code":"bad_request","message":"range has no argument 'form': it takes from and on"]],
+            answer.body,
+            1,
+            true
+          )
+          assert.matches(
+            "'from' must be an integer, not the text \\\"ten\\\"",
+            http("GET", path .. "?from=ten").body
+          )
+        end
+      end)
+      assert.same({ 3, "integer", false }, client:query("range", { from = "3", on = false }))
+      assert.equal(
+        "range: the argument 'on' must be true or false, not the number 1",
+        select(2, client:query("range", { on = 1 })).message
+      )
+    end
+  )
 
   it("keep null, in lists and in tables", function()
     local json = '{"a":null,"list":[1,null,3]}'
@@ -136,46 +176,70 @@ describe("an app's clients", function()
 
   it("are told which limit was too small, and its setting", function()
     ask(function(http)
-      local answer = http("POST", "/v1/command/keep", '{"value":"' .. ("x"):rep(1 << 20) .. '"}')
+      local answer =
+        http("POST", "/v1/command/keep", '{"value":"' .. ("x"):rep(1 << 20) .. '"}')
       assert.equal(413, answer.status)
       assert.truthy(answer.body:find("entry_bytes_max is 1MiB", 1, true), answer.body)
       answer = http("POST", "/v1/command/keep", ("x"):rep(9 << 20))
       assert.equal(413, answer.status)
       assert.truthy(answer.body:find("http_body_bytes_max", 1, true), answer.body)
     end)
-    local result, err = client:propose("keep", { value = ("x"):rep(17 << 20) }, { timeout = 60 })
+    local result, err = client:propose(
+      "keep",
+      { value = ("x"):rep(17 << 20) },
+      { timeout = 60 }
+    )
     assert.is_nil(result)
     assert.equal("too_large", err.code)
     assert.truthy(err.message:find("frame_bytes_max", 1, true), err.message)
   end)
 
-  it("find the node's own paths beside a route that takes all, pages as pages, and are known by address", function()
-    ask(function(http)
-      assert.truthy(http("GET", "/metrics").body:find("moonclave_info", 1, true))
-      assert.equal("application/json", http("GET", "/v1/status").headers["content-type"])
-      assert.equal("all: v1/nothing", http("GET", "/v1/nothing").body)
-      assert.equal("127.0.0.1", http("GET", "/who").body)
-      assert.equal("text/plain; charset=utf-8", http("GET", "/who").headers["content-type"])
-      assert.equal("text/plain; charset=utf-8", http("GET", "/page").headers["content-type"])
-      local split = http("GET", "/split")
-      assert.same({ 500 }, { split.status, split.headers["x-b"] })
-      assert.equal("no", http("GET", "/v1/events?after=0").headers["x-accel-buffering"])
-    end)
-    assert.truthy(c:log("n1"):find("the header x-a cannot be sent", 1, true))
-  end)
+  it(
+    "find the node's own paths beside a route that takes all, pages as pages, "
+      .. "and are known by address",
+    function()
+      ask(function(http)
+        assert.truthy(http("GET", "/metrics").body:find("moonclave_info", 1, true))
+        assert.equal("application/json", http("GET", "/v1/status").headers["content-type"])
+        assert.equal("all: v1/nothing", http("GET", "/v1/nothing").body)
+        assert.equal("127.0.0.1", http("GET", "/who").body)
+        assert.equal("text/plain; charset=utf-8", http("GET", "/who").headers["content-type"])
+        assert.equal("text/plain; charset=utf-8", http("GET", "/page").headers["content-type"])
+        local split = http("GET", "/split")
+        assert.same({ 500 }, { split.status, split.headers["x-b"] })
+        assert.equal("no", http("GET", "/v1/events?after=0").headers["x-accel-buffering"])
+      end)
+      assert.truthy(c:log("n1"):find("the header x-a cannot be sent", 1, true))
+    end
+  )
 
   it("are told of what nobody reads", function()
     ask(function(http)
-      for path, method in pairs { ["/v1/status?x=1"] = "GET", ["/v1/members?x=1"] = "GET", ["/v1/config?x=1"] = "GET",
-        ["/v1/health?x=1"] = "GET", ["/v1/command/refuse?x=1"] = "POST", ["/v1/snapshot?x=1"] = "POST",
-        ["/v1/sessions?x=1"] = "POST", ["/v1/members/n9?x=1"] = "DELETE", ["/v1/backup?x=1"] = "GET" } do
+      for path, method in pairs {
+        ["/v1/status?x=1"] = "GET",
+        ["/v1/members?x=1"] = "GET",
+        ["/v1/config?x=1"] = "GET",
+        ["/v1/health?x=1"] = "GET",
+        ["/v1/command/refuse?x=1"] = "POST",
+        ["/v1/snapshot?x=1"] = "POST",
+        ["/v1/sessions?x=1"] = "POST",
+        ["/v1/members/n9?x=1"] = "DELETE",
+        ["/v1/backup?x=1"] = "GET",
+      } do
         local answer = http(method, path)
-        assert.same({ 400, true }, { answer.status, answer.body:find('\\"x\\"', 1, true) ~= nil }, path .. answer.body)
+        assert.same(
+          { 400, true },
+          { answer.status, answer.body:find('\\"x\\"', 1, true) ~= nil },
+          path .. answer.body
+        )
       end
       assert.equal(400, http("POST", "/v1/query/kept?a=1", "{}").status)
     end)
     local _, err = client:call("query/kept", { {}, { consistancy = "stale" } })
-    assert.same({ "bad_request", true }, { err.code, err.message:find('no option "consistancy"', 1, true) ~= nil })
+    assert.same(
+      { "bad_request", true },
+      { err.code, err.message:find('no option "consistancy"', 1, true) ~= nil }
+    )
   end)
 
   it("of several addresses ask the first that answers", function()

@@ -5,13 +5,17 @@ local shell = require "support.shell"
 local uv = require "luv"
 
 local function start(nodes)
-  local c = cluster.new { nodes = nodes, app = uv.cwd() .. "/spec/support/inboxes",
-    flags = { "--heartbeat-ms=20", "--election-timeout-ms=300" } }
+  local c = cluster.new {
+    nodes = nodes,
+    app = uv.cwd() .. "/spec/support/inboxes",
+    flags = { "--heartbeat-ms=20", "--election-timeout-ms=300" },
+  }
   local file = c.folder .. "/secret"
   cluster.write_file(file, secret.make() .. "\n")
   shell.must("chmod 600 '%s'", file)
   table.insert(c.flags, "--secret-file=" .. file)
-  c.headers = { authorization = "Bearer " .. assert(secret.token(file, "read", "spec", 4102444800)) }
+  c.headers =
+    { authorization = "Bearer " .. assert(secret.token(file, "read", "spec", 4102444800)) }
   return c
 end
 
@@ -24,7 +28,10 @@ describe("/v1/client.js", function()
     assert.equal(cluster.read_file "lua/moonclave/web/client/client.js", module.body)
     assert.matches("^text/javascript", module.headers["content-type"])
     assert.equal("*", module.headers["access-control-allow-origin"])
-    assert.matches("export function connect", c:http("n1", "GET", "/v1/client.d.ts", nil, options).body)
+    assert.matches(
+      "export function connect",
+      c:http("n1", "GET", "/v1/client.d.ts", nil, options).body
+    )
   end)
 
   cluster.it("passes its cases in Node.js #extra", function()
@@ -32,11 +39,21 @@ describe("/v1/client.js", function()
     c:start()
     cluster.write_file(c.folder .. "/client.mjs", c:http("n1", "GET", "/v1/client.js").body)
     local leader = c:leader()
-    local words = { "--expose-gc", "spec/cluster/apps/client_js.mjs", c.folder .. "/client.mjs",
-      secret.operator(c.folder .. "/secret"), c.nodes[leader].process.pid }
-    for _, name in ipairs { leader, table.unpack(c:others(leader)) } do words[#words + 1] = c.nodes[name].http_port end
+    local words = {
+      "--expose-gc",
+      "spec/cluster/apps/client_js.mjs",
+      c.folder .. "/client.mjs",
+      secret.operator(c.folder .. "/secret"),
+      c.nodes[leader].process.pid,
+    }
+    for _, name in ipairs { leader, table.unpack(c:others(leader)) } do
+      words[#words + 1] = c.nodes[name].http_port
+    end
     local process = cluster.nodejs(words, { log = c.folder .. "/node.log" })
-    local _ <close> = setmetatable({}, { __close = function() cluster.signal(process, "sigkill") end })
+    local _ <close> = setmetatable(
+      {},
+      { __close = function() cluster.signal(process, "sigkill") end }
+    )
     local code = cluster.wait(process)
     assert.equal(0, code, cluster.read_file(process.log))
     assert.matches("# pass 13\n", cluster.read_file(process.log))

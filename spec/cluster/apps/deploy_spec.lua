@@ -1,5 +1,6 @@
--- Another version of the app in a cluster of real processes, under a load that never stops: what was acknowledged is
--- there, each thing once, on every node, including nodes that were away or down, or that join later.
+-- Another version of the app in a cluster of real processes, under a load that never stops: what
+-- was acknowledged is there, each thing once, on every node, including nodes that were away or
+-- down, or that join later.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shim = require "support.shim"
@@ -48,19 +49,23 @@ function fsm.migrate(state, from)
 end
 return fsm
 ]],
-  ["api.lua"] = V1["api.lua"]:gsub('"GET /old"%] = function%(%) return 200, "old"',
-    '"GET /new"] = function() return 200, "new"'),
+  ["api.lua"] = V1["api.lua"]:gsub(
+    '"GET /old"%] = function%(%) return 200, "old"',
+    '"GET /new"] = function() return 200, "new"'
+  ),
 }
 
 local function app(folder, name, files)
   local path = folder .. "/" .. name
   assert(os.execute("mkdir " .. path))
-  for file, text in pairs(files) do cluster.write_file(path .. "/" .. file, text) end
+  for file, text in pairs(files) do
+    cluster.write_file(path .. "/" .. file, text)
+  end
   return path
 end
 
--- A client that adds to keys of its own until it is told to stop: done[key] is what it was told was done, unknown[key]
--- what may have been.
+-- A client that adds to keys of its own until it is told to stop: done[key] is what it was told was
+-- done, unknown[key] what may have been.
 local function load_on(c, number, names, work)
   local client, at, sequence = nil, number, 0
   while not work.over do
@@ -93,109 +98,149 @@ local function agree(c, names)
     for _, name in ipairs(names) do
       local status = c:status(name)
       if not status then return false, name .. " does not answer" end
-      local all = { field(status, "applied_index"), field(status, "chain"), field(status, "state_hash"),
-        status:match '"app":{[^}]*"hash":"(%x+)"' }
+      local all = {
+        field(status, "applied_index"),
+        field(status, "chain"),
+        field(status, "state_hash"),
+        status:match '"app":{[^}]*"hash":"(%x+)"',
+      }
       told = table.concat(all, " ")
       first = first or told
-      if told ~= first then return false, name .. " has " .. told .. ", and " .. names[1] .. " " .. first end
+      if told ~= first then
+        return false, name .. " has " .. told .. ", and " .. names[1] .. " " .. first
+      end
     end
     return true
   end)
 end
 
 describe("another version of the app, in a cluster of three", function()
-  cluster.it("takes the place of the one that runs: nothing is lost, nothing is done twice, no matter who is there",
-      function()
-    local apps = cluster.folder()
-    local c <close> = cluster.new { app = app(apps, "v1", V1), flags = { "--trailing-entries=50" } }
-    local v2 = app(apps, "v2", V2)
-    local raises = app(apps, "raises", { ["fsm.lua"] = V2["fsm.lua"]:gsub("version = 2", "version = 3"):gsub(
-      "state.items = nil", "error 'half way'"), ["api.lua"] = V2["api.lua"] })
-    c:start()
-    local leader = c:leader()
-    local others = {}
-    for _, name in ipairs(c.names) do others[#others + 1] = name ~= leader and name or nil end
-    local dead = others[1]
-    local alive = { leader, others[2] }
-    local work = { done = {}, unknown = {}, count = 0 }
-    local function more(count)
-      local wanted = work.count + count
-      cluster.eventually("the load goes on", function() return work.count >= wanted, work.wrong end)
-    end
-    local function deploy(path, ...)
-      return cluster.execute(cluster.program,
-        { "deploy", path, "--addr", "127.0.0.1:" .. c.nodes[alive[2]].port, ... })
-    end
+  cluster.it(
+    "takes the place of the one that runs: nothing is lost, nothing is done twice, "
+      .. "no matter who is there",
+    function()
+      local apps = cluster.folder()
+      local c <close> =
+        cluster.new { app = app(apps, "v1", V1), flags = { "--trailing-entries=50" } }
+      local v2 = app(apps, "v2", V2)
+      local raises = app(apps, "raises", {
+        ["fsm.lua"] = V2["fsm.lua"]
+          :gsub("version = 2", "version = 3")
+          :gsub("state.items = nil", "error 'half way'"),
+        ["api.lua"] = V2["api.lua"],
+      })
+      c:start()
+      local leader = c:leader()
+      local others = {}
+      for _, name in ipairs(c.names) do
+        others[#others + 1] = name ~= leader and name or nil
+      end
+      local dead = others[1]
+      local alive = { leader, others[2] }
+      local work = { done = {}, unknown = {}, count = 0 }
+      local function more(count)
+        local wanted = work.count + count
+        cluster.eventually(
+          "the load goes on",
+          function() return work.count >= wanted, work.wrong end
+        )
+      end
+      local function deploy(path, ...)
+        return cluster.execute(
+          cluster.program,
+          { "deploy", path, "--addr", "127.0.0.1:" .. c.nodes[alive[2]].port, ... }
+        )
+      end
 
-    local bodies = {}
-    for number = 1, 4 do bodies[number] = function() load_on(c, number, alive, work) end end
-    bodies[5] = function()
-      local ok, problem = xpcall(function()
-        more(100)
-        c:kill(dead)
-        assert.equal("old", c:http(leader, "GET", "/old").body)
+      local bodies = {}
+      for number = 1, 4 do
+        bodies[number] = function() load_on(c, number, alive, work) end
+      end
+      bodies[5] = function()
+        local ok, problem = xpcall(function()
+          more(100)
+          c:kill(dead)
+          assert.equal("old", c:http(leader, "GET", "/old").body)
 
-        local code, text = deploy(raises, "--no-dry-run", "-y") -- so that it comes to the nodes
-        assert.equal(1, code)
-        assert.matches("nothing has changed: migrate from version 1: fsm.lua:%d+: half way", text)
-        more(50)
-        for _, name in ipairs(alive) do assert.equal("old", c:http(name, "GET", "/old").body) end
+          local code, text = deploy(raises, "--no-dry-run", "-y") -- so that it comes to the nodes
+          assert.equal(1, code)
+          assert.matches(
+            "nothing has changed: migrate from version 1: fsm.lua:%d+: half way",
+            text
+          )
+          more(50)
+          for _, name in ipairs(alive) do
+            assert.equal("old", c:http(name, "GET", "/old").body)
+          end
 
-        text = expect.exit(0, deploy(v2, "-y"))
-        assert.matches("version   1 %-> 2\n", text)
-        assert.matches("deployed at index %d+: version 1 %-> 2 %(app %x+%)\nnot confirmed by " .. dead, text)
-        for _, name in ipairs(alive) do
-          cluster.eventually(name .. " has the new routes", function()
-            return c:http(name, "GET", "/new").body == "new" and c:http(name, "GET", "/old").status == 404
+          text = expect.exit(0, deploy(v2, "-y"))
+          assert.matches("version   1 %-> 2\n", text)
+          assert.matches(
+            "deployed at index %d+: version 1 %-> 2 %(app %x+%)\nnot confirmed by " .. dead,
+            text
+          )
+          for _, name in ipairs(alive) do
+            cluster.eventually(
+              name .. " has the new routes",
+              function()
+                return c:http(name, "GET", "/new").body == "new"
+                  and c:http(name, "GET", "/old").status == 404
+              end
+            )
+          end
+          more(100)
+          text = expect.exit(0, deploy(v2, "-y"))
+          assert.matches("the cluster runs this app already", text)
+
+          c:start(dead) -- with the files of the old one
+          cluster.eventually("it has caught up", function() -- it is ready a moment before that
+            return c:http(dead, "GET", "/new").body == "new"
+              and c:http(dead, "GET", "/old").status == 404
           end)
-        end
-        more(100)
-        text = expect.exit(0, deploy(v2, "-y"))
-        assert.matches("the cluster runs this app already", text)
+          c:join("n4", leader)
+          cluster.eventually("n4 is ready", function() return c:ready "n4" end)
+          cluster.eventually(
+            "n4 has the code",
+            function() return c:http("n4", "GET", "/new").body == "new" end
+          )
+          more(50)
+        end, debug.traceback)
+        work.over = true
+        if not ok then error(problem, 0) end
+      end
+      cluster.all(bodies)
+      assert.is_nil(work.wrong)
+      assert.is_true(work.count >= 300, work.count)
 
-        c:start(dead) -- with the files of the old one
-        cluster.eventually("it has caught up", function() -- it is ready a moment before that
-          return c:http(dead, "GET", "/new").body == "new" and c:http(dead, "GET", "/old").status == 404
-        end)
-        c:join("n4", leader)
-        cluster.eventually("n4 is ready", function() return c:ready "n4" end)
-        cluster.eventually("n4 has the code", function() return c:http("n4", "GET", "/new").body == "new" end)
-        more(50)
-      end, debug.traceback)
-      work.over = true
-      if not ok then error(problem, 0) end
-    end
-    cluster.all(bodies)
-    assert.is_nil(work.wrong)
-    assert.is_true(work.count >= 300, work.count)
+      local migration = c:http(leader, "GET", "/v1/query/migration").body
+      assert.matches('"from":1', migration)
+      assert.is_true(tonumber(field(migration, "migrated")) >= 150, migration)
+      local connection = c:client "n4"
+      for key, count in pairs(work.done) do
+        assert.equal(1, count)
+        assert.equal("1", connection:request("GET", "/v1/query/get?key=" .. key).body, key)
+      end
+      for key in pairs(work.unknown) do
+        local found = connection:request("GET", "/v1/query/get?key=" .. key).body
+        assert.is_true(found == "1" or found == "null", key .. " is there as " .. found)
+      end
+      connection:close()
+      agree(c, c.names)
 
-    local migration = c:http(leader, "GET", "/v1/query/migration").body
-    assert.matches('"from":1', migration)
-    assert.is_true(tonumber(field(migration, "migrated")) >= 150, migration)
-    local connection = c:client "n4"
-    for key, count in pairs(work.done) do
-      assert.equal(1, count)
-      assert.equal("1", connection:request("GET", "/v1/query/get?key=" .. key).body, key)
+      for _, name in ipairs(c.names) do -- a snapshot has it too
+        assert.equal(200, c:http(name, "POST", "/v1/snapshot").status)
+      end
+      c:kill(table.unpack(c.names))
+      c:start(table.unpack(c.names))
+      agree(c, c.names)
+      for _, name in ipairs(c.names) do
+        -- from its snapshot, before anything else
+        assert.equal("new", c:http(name, "GET", "/new").body)
+        assert.equal(migration, c:http(name, "GET", "/v1/query/migration").body)
+      end
+      cluster.remove(apps)
     end
-    for key in pairs(work.unknown) do
-      local found = connection:request("GET", "/v1/query/get?key=" .. key).body
-      assert.is_true(found == "1" or found == "null", key .. " is there as " .. found)
-    end
-    connection:close()
-    agree(c, c.names)
-
-    for _, name in ipairs(c.names) do -- a snapshot has it too
-      assert.equal(200, c:http(name, "POST", "/v1/snapshot").status)
-    end
-    c:kill(table.unpack(c.names))
-    c:start(table.unpack(c.names))
-    agree(c, c.names)
-    for _, name in ipairs(c.names) do
-      assert.equal("new", c:http(name, "GET", "/new").body) -- from its snapshot, before anything else
-      assert.equal(migration, c:http(name, "GET", "/v1/query/migration").body)
-    end
-    cluster.remove(apps)
-  end)
+  )
 
   cluster.it("may be asked for again where nobody knows what has become of it", function()
     local apps = cluster.folder()
@@ -207,14 +252,27 @@ describe("another version of the app, in a cluster of three", function()
     for _, name in ipairs(c.names) do
       if name ~= leader then c:signal(name, "sigstop") end
     end
-    local code, text = cluster.execute(cluster.program,
-      { "deploy", v2, "--addr", address, "--no-dry-run", "-y", "--timeout", "1" })
+    local code, text = cluster.execute(
+      cluster.program,
+      { "deploy", v2, "--addr", address, "--no-dry-run", "-y", "--timeout", "1" }
+    )
     assert.equal(1, code)
-    assert.matches("the app may or may not be deployed: repeat the command, nothing is done twice", text)
-    for _, name in ipairs(c.names) do c:signal(name, "sigcont") end
+    assert.matches(
+      "the app may or may not be deployed: repeat the command, nothing is done twice",
+      text
+    )
+    for _, name in ipairs(c.names) do
+      c:signal(name, "sigcont")
+    end
     c:leader()
-    text = expect.exit(0, cluster.execute(cluster.program, { "deploy", v2, "--addr", address, "-y" }))
-    assert.is_truthy(text:find "deployed at index %d+: version 1 %-> 2" or text:find "runs this app already", text)
+    text = expect.exit(
+      0,
+      cluster.execute(cluster.program, { "deploy", v2, "--addr", address, "-y" })
+    )
+    assert.is_truthy(
+      text:find "deployed at index %d+: version 1 %-> 2" or text:find "runs this app already",
+      text
+    )
     agree(c, c.names)
     assert.matches('"from":1', c:http(leader, "GET", "/v1/query/migration").body)
     cluster.remove(apps)
@@ -223,17 +281,32 @@ describe("another version of the app, in a cluster of three", function()
   cluster.it("is told of where the leader dies meanwhile, whichever node was asked", function()
     local apps = cluster.folder()
     local c <close> = cluster.new { app = app(apps, "v1", V1) }
-    local slow = app(apps, "slow", { ["api.lua"] = V2["api.lua"],
-      ["fsm.lua"] = V2["fsm.lua"]:gsub("state.items = nil", "for _ = 1, 3e8 do end state.items = nil") })
+    local slow = app(apps, "slow", {
+      ["api.lua"] = V2["api.lua"],
+      ["fsm.lua"] = V2["fsm.lua"]:gsub(
+        "state.items = nil",
+        "for _ = 1, 3e8 do end state.items = nil"
+      ),
+    })
     c:start()
     local leader = c:leader()
     local alive = {}
-    for _, name in ipairs(c.names) do alive[#alive + 1] = name ~= leader and name or nil end
+    for _, name in ipairs(c.names) do
+      alive[#alive + 1] = name ~= leader and name or nil
+    end
     local code, text
     cluster.all {
       function()
-        code, text = cluster.execute(cluster.program, { "deploy", slow, "-y", "--no-dry-run", "--timeout", "60",
-          "--addr", "127.0.0.1:" .. c.nodes[alive[1]].port })
+        code, text = cluster.execute(cluster.program, {
+          "deploy",
+          slow,
+          "-y",
+          "--no-dry-run",
+          "--timeout",
+          "60",
+          "--addr",
+          "127.0.0.1:" .. c.nodes[alive[1]].port,
+        })
       end,
       function()
         -- What is under way is said by the node that is asked.
@@ -262,11 +335,13 @@ describe("another version of the app, in a cluster of three", function()
     local apps = cluster.folder()
     -- A handler that goes on with the command that the version has.
     local function version(number)
-      return { ["fsm.lua"] = ([[
+      return {
+        ["fsm.lua"] = ([[
 local fsm = { version = %d, commands = {}, queries = {} }
 function fsm.init() return { n = 0 } end
 function fsm.commands.bump(state) state.n = state.n + 1 return state.n end
-return fsm]]):format(number), ["api.lua"] = ([[
+return fsm]]):format(number),
+        ["api.lua"] = ([[
 local cluster = require "moonclave.cluster"
 local api = { routes = {} }
 api.routes["POST /many"] = function(request)
@@ -278,7 +353,8 @@ api.routes["POST /many"] = function(request)
   end
   return 200, "begun in %d"
 end
-return api]]):format(number) }
+return api]]):format(number),
+      }
     end
     local c <close> = cluster.new { nodes = 1, app = app(apps, "v1", version(1)) }
     local v2 = app(apps, "v2", version(2))
@@ -286,38 +362,62 @@ return api]]):format(number) }
     local answers, code, text = {}, nil, nil
     local bodies = {}
     for i = 1, 8 do
-      bodies[i] = function() answers[i] = c:http("n1", "POST", "/many", "", { limit_ms = 50000 }) end
+      bodies[i] = function()
+        answers[i] = c:http("n1", "POST", "/many", "", { limit_ms = 50000 })
+      end
     end
     bodies[9] = function()
-      cluster.eventually("they are under way", function()
-        return tonumber(field(c:status "n1", "applied_index")) > 50
-      end)
-      code, text = cluster.execute(cluster.program, { "deploy", v2, "-y", "--addr", "127.0.0.1:" .. c.nodes.n1.port })
+      cluster.eventually(
+        "they are under way",
+        function() return tonumber(field(c:status "n1", "applied_index")) > 50 end
+      )
+      code, text = cluster.execute(
+        cluster.program,
+        { "deploy", v2, "-y", "--addr", "127.0.0.1:" .. c.nodes.n1.port }
+      )
     end
     cluster.all(bodies)
     assert.equal(0, code, text)
-    for i = 1, 8 do assert.same({ 200, "begun in 1" }, { answers[i].status, answers[i].body }) end
+    for i = 1, 8 do
+      assert.same({ 200, "begun in 1" }, { answers[i].status, answers[i].body })
+    end
     assert.equal("begun in 2", c:http("n1", "POST", "/many", "").body)
     cluster.remove(apps)
   end)
 end)
 
 describe("the command `deploy`", function()
-  cluster.it("ends when a slow follower has the new routes, and names a node that is down", function()
-    local library, why = shim.library()
-    if not library then return pending(why) end
-    local c <close> = cluster.new { wrap = shim.wrap }
-    c.app = app(c.folder, "v1", V1)
-    c:start()
-    local leader = c:leader()
-    local slow = c:others(leader)[1]
-    local function deploy(path)
-      return expect.exit(0, cluster.moonclave("deploy", path, "--yes", "--no-dry-run", "--addr", c:address(leader)))
+  cluster.it(
+    "ends when a slow follower has the new routes, and names a node that is down",
+    function()
+      local library, why = shim.library()
+      if not library then return pending(why) end
+      local c <close> = cluster.new { wrap = shim.wrap }
+      c.app = app(c.folder, "v1", V1)
+      c:start()
+      local leader = c:leader()
+      local slow = c:others(leader)[1]
+      local function deploy(path)
+        return expect.exit(
+          0,
+          cluster.moonclave(
+            "deploy",
+            path,
+            "--yes",
+            "--no-dry-run",
+            "--addr",
+            c:address(leader)
+          )
+        )
+      end
+      shim.set(c, slow, { sync_ms = 500 })
+      assert.not_matches("not confirmed", deploy(app(c.folder, "v2", V2)))
+      assert.equal("new", c:http(slow, "GET", "/new").body)
+      c:kill(slow)
+      assert.matches(
+        "not confirmed by " .. slow,
+        deploy(app(c.folder, "v3", { ["fsm.lua"] = V2["fsm.lua"] }))
+      )
     end
-    shim.set(c, slow, { sync_ms = 500 })
-    assert.not_matches("not confirmed", deploy(app(c.folder, "v2", V2)))
-    assert.equal("new", c:http(slow, "GET", "/new").body)
-    c:kill(slow)
-    assert.matches("not confirmed by " .. slow, deploy(app(c.folder, "v3", { ["fsm.lua"] = V2["fsm.lua"] })))
-  end)
+  )
 end)

@@ -22,22 +22,32 @@ describe("moonclave.http", function()
       if not chunk then return peer.socket:close() end
       peer.got = peer.got .. chunk
       local body = peer.got:match "\r\n\r\n(.*)"
-      if answer and body and #body == tonumber(peer.got:match "Length: (%d+)" or 0) then peer.socket:write(answer) end
+      if answer and body and #body == tonumber(peer.got:match "Length: (%d+)" or 0) then
+        peer.socket:write(answer)
+      end
     end)
   end
 
   local function response(status, body, headers)
-    return ("HTTP/1.1 %d X\r\nConnection: close\r\nContent-Length: %d\r\n%s\r\n%s"):format(status, #body,
-      headers or "", body)
+    return ("HTTP/1.1 %d X\r\nConnection: close\r\nContent-Length: %d\r\n%s\r\n%s"):format(
+      status,
+      #body,
+      headers or "",
+      body
+    )
   end
 
   local function path() return "/run?url=http://127.0.0.1:" .. server:getsockname().port end
   local function run(code) return assert(c:http("n1", "POST", path(), code)).body end
 
   local function start()
-    return cluster.started { nodes = 1, app = folder, wrap = function(_, _, program, arguments)
-      return "env", { "no_proxy=*", program, table.unpack(arguments) }
-    end }
+    return cluster.started {
+      nodes = 1,
+      app = folder,
+      wrap = function(_, _, program, arguments)
+        return "env", { "no_proxy=*", program, table.unpack(arguments) }
+      end,
+    }
   end
 
   lazy_setup(function()
@@ -53,42 +63,79 @@ describe("moonclave.http", function()
     cluster.run(function() c:close() end)
     cluster.remove(folder)
   end)
-  before_each(function() peers, answer = {}, nil end)
+  before_each(function()
+    peers, answer = {}, nil
+  end)
 
-  cluster.it("sends JSON and headers, and gives the status, the headers and the body", function()
-    answer = "HTTP/1.1 103 Hints\r\nX-A: 0\r\n\r\n" .. response(418, '{"n":7}', "X-A: 1 \r\nx-a: 2\r\n")
-    assert.equal("418|1, 2|7", run [[
+  cluster.it(
+    "sends JSON and headers, and gives the status, the headers and the body",
+    function()
+      answer = "HTTP/1.1 103 Hints\r\nX-A: 0\r\n\r\n"
+        .. response(418, '{"n":7}', "X-A: 1 \r\nx-a: 2\r\n")
+      assert.equal(
+        "418|1, 2|7",
+        run [[
       local got = assert(http.request { url = url .. "/a?b", json = { x = { true } }, headers = { ["X-Term"] = 3 } })
-      return table.concat({ got.status, got.headers["x-a"], got:json().n }, "|")]])
-    assert.matches('^POST /a%?b .*\nX%-Term: 3\r.*content%-type: application/json\r.*\n{"x":%[true%]}$', peers[1].got)
-  end)
+      return table.concat({ got.status, got.headers["x-a"], got:json().n }, "|")]]
+      )
+      assert.matches(
+        '^POST /a%?b .*\nX%-Term: 3\r.*content%-type: application/json\r.*\n{"x":%[true%]}$',
+        peers[1].got
+      )
+    end
+  )
 
-  cluster.it("carries any bytes, knows that HEAD has no body, and does not follow a redirect", function()
-    answer = response(302, "\0\255", "Location: /other\r\n")
-    assert.equal("\0\255", run [[return http.request { url = url, method = "PUT", body = "a\0b" }.body]])
-    assert.matches("^PUT / .*\r\n\r\na\0b$", peers[1].got)
-    answer = answer:sub(1, -3)
-    assert.equal("302", run [[return http.request { url = url, method = "HEAD" }.status]])
-    assert.equal(2, #peers)
-  end)
+  cluster.it(
+    "carries any bytes, knows that HEAD has no body, and does not follow a redirect",
+    function()
+      answer = response(302, "\0\255", "Location: /other\r\n")
+      assert.equal(
+        "\0\255",
+        run [[return http.request { url = url, method = "PUT", body = "a\0b" }.body]]
+      )
+      assert.matches("^PUT / .*\r\n\r\na\0b$", peers[1].got)
+      answer = answer:sub(1, -3)
+      assert.equal("302", run [[return http.request { url = url, method = "HEAD" }.status]])
+      assert.equal(2, #peers)
+    end
+  )
 
-  cluster.it("lets other handlers run, and ends a request whose handler is cancelled", function()
-    local client, code = uv.new_tcp(), "http.request { url = url, timeout_ms = 1e9 }"
-    client:connect("127.0.0.1", c.nodes.n1.http_port, function()
-      client:write(("POST %s HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: %d\r\n\r\n%s"):format(path(), #code, code))
-    end)
-    cluster.eventually("the request arrives", function() return peers[1] end)
-    assert.equal("1", run "return 1")
-    assert.is_false(peers[1].socket:is_closing())
-    client:close_reset()
-    cluster.eventually("its connection is closed", function() return peers[1].socket:is_closing() end)
-  end)
+  cluster.it(
+    "lets other handlers run, and ends a request whose handler is cancelled",
+    function()
+      local client, code = uv.new_tcp(), "http.request { url = url, timeout_ms = 1e9 }"
+      client:connect(
+        "127.0.0.1",
+        c.nodes.n1.http_port,
+        function()
+          client:write(
+            ("POST %s HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: %d\r\n\r\n%s"):format(
+              path(),
+              #code,
+              code
+            )
+          )
+        end
+      )
+      cluster.eventually("the request arrives", function() return peers[1] end)
+      assert.equal("1", run "return 1")
+      assert.is_false(peers[1].socket:is_closing())
+      client:close_reset()
+      cluster.eventually(
+        "its connection is closed",
+        function() return peers[1].socket:is_closing() end
+      )
+    end
+  )
 
   cluster.it("has limits of time and size", function()
     assert.matches("^http_timeout: ", run "return http.request { url = url, timeout_ms = 30 }")
     answer = response(200, "12345")
     assert.equal("12345", run "return http.request { url = url, bytes_max = 5 }.body")
-    assert.matches("^http_too_large: .* 4 bytes", run "return http.request { url = url, bytes_max = 4 }")
+    assert.matches(
+      "^http_too_large: .* 4 bytes",
+      run "return http.request { url = url, bytes_max = 4 }"
+    )
   end)
 
   cluster.it("says what is wrong with a request", function()
@@ -107,14 +154,37 @@ describe("moonclave.http", function()
   end)
 
   cluster.it("checks the certificate of an https server", function()
-    shell.must("cd '%s' && openssl req -x509 -newkey ed25519 -nodes -keyout key.pem -out server.pem -subj /CN=spec " ..
-      "-addext subjectAltName=IP:127.0.0.1", folder)
-    local tls = cluster.process("openssl", { "s_server", "-www", "-key", "key.pem", "-accept", "127.0.0.1:0" },
-      { cwd = folder, log = folder .. "/tls.log" })
-    local _ <close> = setmetatable({}, { __close = function() cluster.signal(tls, "sigkill") end })
-    local at = cluster.eventually("it listens", function() return cluster.read_file(tls.log):match "ACCEPT (%S+)\n" end)
-    assert.matches("^http_failed: .*certificate", run(("return http.request { url = 'https://%s' }"):format(at)))
-    assert.equal("200",
-      run(("return assert(http.request { url = 'https://%s', ca_file = '%s/server.pem' }).status"):format(at, folder)))
+    shell.must(
+      "cd '%s' && openssl req -x509 -newkey ed25519 -nodes -keyout key.pem -out "
+        .. "server.pem -subj /CN=spec "
+        .. "-addext subjectAltName=IP:127.0.0.1",
+      folder
+    )
+    local tls = cluster.process(
+      "openssl",
+      { "s_server", "-www", "-key", "key.pem", "-accept", "127.0.0.1:0" },
+      { cwd = folder, log = folder .. "/tls.log" }
+    )
+    local _ <close> = setmetatable(
+      {},
+      { __close = function() cluster.signal(tls, "sigkill") end }
+    )
+    local at = cluster.eventually(
+      "it listens",
+      function() return cluster.read_file(tls.log):match "ACCEPT (%S+)\n" end
+    )
+    assert.matches(
+      "^http_failed: .*certificate",
+      run(("return http.request { url = 'https://%s' }"):format(at))
+    )
+    assert.equal(
+      "200",
+      run(
+        (
+          "return assert(http.request { url = 'https://%s', "
+          .. "ca_file = '%s/server.pem' }).status"
+        ):format(at, folder)
+      )
+    )
   end)
 end)

@@ -1,5 +1,5 @@
--- What commands write into SQL tables, as SELECTs see it on a real node: values, deletes, retention, deploys of other
--- schemas, and export, import and replay.
+-- What commands write into SQL tables, as SELECTs see it on a real node: values, deletes,
+-- retention, deploys of other schemas, and export, import and replay.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
@@ -20,8 +20,7 @@ put("items", { owner = "1", order = math.maxinteger, data = "\255\0", rate = 0.1
 put("items", { owner = "1.0", order = 1.0, data = "text", rate = 2 })]]
 local ODD_LINES = [[
 {"table":"items","row":{"data":"","order":-9223372036854775808,"owner":"","rate":0.0,"seen":false,"text":""}}
-{"table":"items","row":{"data":{"$bytes":"/wA="},"order":9223372036854775807,"owner":"1","rate":0.30000000000000004,]]
-  .. [["seen":true,"text":"é\n"}}
+{"table":"items","row":{"data":{"$bytes":"/wA="},"order":9223372036854775807,"owner":"1","rate":0.30000000000000004,]] .. [["seen":true,"text":"é\n"}}
 {"table":"items","row":{"data":"text","order":1,"owner":"1.0","rate":2.0}}
 ]]
 
@@ -29,8 +28,12 @@ local folder, c
 
 local function moonclave(command, ...)
   local words = { shell.program, command, "--addr=" .. c:address "n1", ... }
-  for i, word in ipairs(words) do words[i] = shell.quote(word) end
-  return shell.run_apart(("TMPDIR=%s %s"):format(shell.quote(folder.path), table.concat(words, " ")))
+  for i, word in ipairs(words) do
+    words[i] = shell.quote(word)
+  end
+  return shell.run_apart(
+    ("TMPDIR=%s %s"):format(shell.quote(folder.path), table.concat(words, " "))
+  )
 end
 
 local function must(code, printed, complaint)
@@ -38,15 +41,30 @@ local function must(code, printed, complaint)
   return printed
 end
 
-local function run(code) must(shell.run_apart(("%s repl %s -e %s"):format(shell.quote(shell.program), c:address "n1",
-  shell.quote(("run { code = %q }"):format(code))))) end
-
-local function keys()
-  return must(moonclave("sql", "--json", [[SELECT group_concat(k, ' ') AS k
-    FROM (SELECT owner || "order" AS k FROM items ORDER BY owner, "order")]])):match '"k":"(.-)"'
+local function run(code)
+  must(
+    shell.run_apart(
+      ("%s repl %s -e %s"):format(
+        shell.quote(shell.program),
+        c:address "n1",
+        shell.quote(("run { code = %q }"):format(code))
+      )
+    )
+  )
 end
 
-local function export(...) return must(moonclave("export", ...)):match '^.-\n(.*){"end":true}\n$' end
+local function keys()
+  return must(moonclave(
+    "sql",
+    "--json",
+    [[SELECT group_concat(k, ' ') AS k
+    FROM (SELECT owner || "order" AS k FROM items ORDER BY owner, "order")]]
+  )):match '"k":"(.-)"'
+end
+
+local function export(...)
+  return must(moonclave("export", ...)):match '^.-\n(.*){"end":true}\n$'
+end
 
 local function deploy(source, ...)
   shell.write(folder.path .. "/app.lua", source)
@@ -57,7 +75,9 @@ describe("the rows of a node", function()
   lazy_setup(function()
     folder = shell.folder()
     shell.write(folder.path .. "/app.lua", APP)
-    cluster.run(function() c = cluster.started { nodes = 1, app = folder.path .. "/app.lua" } end)
+    cluster.run(
+      function() c = cluster.started { nodes = 1, app = folder.path .. "/app.lua" } end
+    )
   end)
   lazy_teardown(function()
     local _ <close> = folder
@@ -79,7 +99,9 @@ describe("the rows of a node", function()
 
   it("are not imported at all if one of them does not fit its table", function()
     local file = folder.path .. "/lines"
-    local function row(rest, name) return ('{"table":"%s","row":{"owner":"a"%s}}\n'):format(name or "items", rest) end
+    local function row(rest, name)
+      return ('{"table":"%s","row":{"owner":"a"%s}}\n'):format(name or "items", rest)
+    end
     local good = row ',"order":1.0,"rate":-9007199254740992,"text":null'
     for line, why in pairs {
       [row ""] = "items.order must be an integer, but it is missing",
@@ -96,7 +118,10 @@ describe("the rows of a node", function()
     } do
       shell.write(file, good .. line)
       local code, _, complaint = moonclave("import", file, "--yes")
-      assert.matches("line 2: " .. why .. ".*Nothing was imported", expect.exit(1, code, complaint))
+      assert.matches(
+        "line 2: " .. why .. ".*Nothing was imported",
+        expect.exit(1, code, complaint)
+      )
     end
     assert.is_nil(keys())
     shell.write(file, good)
@@ -115,26 +140,42 @@ describe("the rows of a node", function()
   end)
 
   it("are deleted by key, by the beginning of a key, and by a range", function()
-    run 'for owner in ("a ab b c"):gmatch "%S+" do for n = 1, 4 do put("items", { owner = owner, order = n }) end end'
+    run(
+      'for owner in ("a ab b c"):gmatch "%S+" do for n = 1, 4 do put("items", '
+        .. "{ owner = owner, order = n }) end end"
+    )
     run [[delete("items", { owner = "a" }, {}) delete("items", { owner = "ab", order = 2 })
       delete("items", { owner = "b" }, { from = 2, to = 3 }) delete("items", { owner = "c" }, { to = 3 })]]
     assert.equal("ab1 ab3 ab4 b1 b4 c4", keys())
   end)
 
   it("are shown by a replay, also if they are all that differs with the next app", function()
-    run 'put("items", { owner = "r", order = 1, seen = false }) delete("items", { owner = "s" }, { to = 5 })'
-    local lines = '    sql: put items { order = 1, owner = "r", seen = false }\n' ..
-      '    sql: delete items { owner = "s" } { to = 5 }\n'
-    local replay = ("%s inspect replay --addr %s"):format(shell.quote(shell.program), c:address "n1")
+    run(
+      'put("items", { owner = "r", order = 1, seen = false }) delete("items", '
+        .. '{ owner = "s" }, { to = 5 })'
+    )
+    local lines = '    sql: put items { order = 1, owner = "r", seen = false }\n'
+      .. '    sql: delete items { owner = "s" } { to = 5 }\n'
+    local replay = ("%s inspect replay --addr %s"):format(
+      shell.quote(shell.program),
+      c:address "n1"
+    )
     assert.matches(lines, must(shell.run_apart(replay)), 1, true)
     shell.write(folder.path .. "/app.lua", (APP:gsub("ctx.sql.put,", "type,")))
-    assert.matches(lines .. '    sql of the next app: delete items { owner = "s" } { to = 5 }\n',
-      must(shell.run_apart(("%s --app %s/app.lua"):format(replay, shell.quote(folder.path)))), 1, true)
+    assert.matches(
+      lines .. '    sql of the next app: delete items { owner = "s" } { to = 5 }\n',
+      must(shell.run_apart(("%s --app %s/app.lua"):format(replay, shell.quote(folder.path)))),
+      1,
+      true
+    )
   end)
 
   cluster.it("expire without another command", function()
     run 'put("recent", { id = 1 }) put("items", { owner = "kept", order = 1 })'
-    cluster.eventually("the row has expired", function() return export "--table=recent" == "" end)
+    cluster.eventually(
+      "the row has expired",
+      function() return export "--table=recent" == "" end
+    )
     assert.equal("kept1", keys())
   end)
 
@@ -143,14 +184,24 @@ describe("the rows of a node", function()
     local without = APP:gsub('text = "string%?"', 'note = "string?"')
     for _, flag in ipairs { "--dry-run", "--no-dry-run" } do
       local code, _, complaint = deploy(without, flag)
-      assert.matches("--drop-data`: it drops the column items.text", expect.exit(1, code, complaint), 1, true)
+      assert.matches(
+        "--drop-data`: it drops the column items.text",
+        expect.exit(1, code, complaint),
+        1,
+        true
+      )
     end
     assert.matches('"text":"x"', export())
-    assert.matches("\nsql +%+ the column items.note\n +%- the column items.text\n",
-      must(deploy(without, "--drop-data")))
+    assert.matches(
+      "\nsql +%+ the column items.note\n +%- the column items.text\n",
+      must(deploy(without, "--drop-data"))
+    )
     run 'put("items", { owner = "a", order = 2, note = "y" })'
-    assert.equal('{"table":"items","row":{"order":1,"owner":"a","rate":1.0}}\n' ..
-      '{"table":"items","row":{"note":"y","order":2,"owner":"a"}}\n', export())
+    assert.equal(
+      '{"table":"items","row":{"order":1,"owner":"a","rate":1.0}}\n'
+        .. '{"table":"items","row":{"note":"y","order":2,"owner":"a"}}\n',
+      export()
+    )
     must(deploy(APP, "--drop-data"))
   end)
 end)

@@ -1,4 +1,5 @@
--- Reading SQL tables (guide/sql.md). spec/support/notes is the app. The specs share one cluster, in their order.
+-- Reading SQL tables (guide/sql.md). spec/support/notes is the app. The specs share one cluster, in
+-- their order.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local fsm = require "native.machine"
@@ -27,12 +28,21 @@ local function refused(status, text, answer)
   assert.matches(text, answer.body, 1, true)
 end
 
-local function get(query, options) return c:http(follower, "GET", "/v1/query/" .. query, nil, options) end
+local function get(query, options)
+  return c:http(follower, "GET", "/v1/query/" .. query, nil, options)
+end
 local function note(row) must(leader, "POST", "/v1/command/note", encode(row)) end
-local function emit(arguments) return must(leader, "POST", "/v1/command/emit", encode(arguments)) end
+local function emit(arguments)
+  return must(leader, "POST", "/v1/command/emit", encode(arguments))
+end
 
 local function sql(statement, arguments, query)
-  return c:http(follower, "POST", "/v1/sql" .. (query or ""), encode { sql = statement, arguments = arguments })
+  return c:http(
+    follower,
+    "POST",
+    "/v1/sql" .. (query or ""),
+    encode { sql = statement, arguments = arguments }
+  )
 end
 
 local function metric(name)
@@ -74,9 +84,14 @@ describe("a named SELECT", function()
     note { owner = "ann", n = 1, text = "", done = true, share = 0.5, raw = "\255\0" }
     note { owner = "ann", n = 2, done = false }
     note { owner = "", n = 3 }
-    assert.equal('[{"done":true,"n":1,"raw":{"$bytes":"/wA="},"share":0.5,"text":""},{"done":false,"n":2}]',
-      get "notes?owner=ann&after=0".body)
-    assert.equal('[{"n":3}]', must(leader, "GET", "/v1/query/notes?owner=&after=0&consistency=stale"))
+    assert.equal(
+      '[{"done":true,"n":1,"raw":{"$bytes":"/wA="},"share":0.5,"text":""},{"done":false,"n":2}]',
+      get "notes?owner=ann&after=0".body
+    )
+    assert.equal(
+      '[{"n":3}]',
+      must(leader, "GET", "/v1/query/notes?owner=&after=0&consistency=stale")
+    )
     assert.equal("[]", get "notes?owner=x'%20OR%20''='&after=0".body)
   end)
 
@@ -84,18 +99,32 @@ describe("a named SELECT", function()
     for i = 1, 60 do
       local count = emit { count = 1 }
       local wanted, name = ('[{"count":%s}]'):format(count), c.names[i % 3 + 1]
-      assert.equal(wanted, i % 2 == 0 and must(name, "GET", "/v1/query/events") or
-        must(name, "POST", "/v1/sql", '{"sql":"SELECT count(*) AS count FROM events"}'))
+      assert.equal(
+        wanted,
+        i % 2 == 0 and must(name, "GET", "/v1/query/events")
+          or must(name, "POST", "/v1/sql", '{"sql":"SELECT count(*) AS count FROM events"}')
+      )
     end
   end)
 
   cluster.it("finds nothing of a command with a wrong row, on any node", function()
-    for row, text in pairs { ['{"owner":"eve","n":"1"}'] = "notes.n must be an integer, but it is a string",
-      ['{"owner":"eve","n":1,"txet":""}'] = "no column 'txet'", ['{"owner":"eve"}'] = "it is missing" } do
+    for row, text in pairs {
+      ['{"owner":"eve","n":"1"}'] = "notes.n must be an integer, but it is a string",
+      ['{"owner":"eve","n":1,"txet":""}'] = "no column 'txet'",
+      ['{"owner":"eve"}'] = "it is missing",
+    } do
       refused(500, text, c:http(leader, "POST", "/v1/command/note", row))
     end
     for _, name in ipairs(c.names) do
-      assert.equal("[]", must(name, "POST", "/v1/sql", encode { sql = "SELECT n FROM notes WHERE owner = 'eve'" }))
+      assert.equal(
+        "[]",
+        must(
+          name,
+          "POST",
+          "/v1/sql",
+          encode { sql = "SELECT n FROM notes WHERE owner = 'eve'" }
+        )
+      )
     end
   end)
 
@@ -107,7 +136,11 @@ describe("a named SELECT", function()
     refused(400, "first: the argument limit is missing", get "first?owner=ann")
     refused(400, "first: LIMIT and OFFSET take only integers", get "first?owner=ann&limit=abc")
     refused(400, "must be an integer", get "notes?owner=ann&after=abc")
-    refused(400, ":owner must be a number, a string", c:http(follower, "POST", "/v1/query/first", '{"owner":[1]}'))
+    refused(
+      400,
+      ":owner must be a number, a string",
+      c:http(follower, "POST", "/v1/query/first", '{"owner":[1]}')
+    )
     refused(500, "overflows: integer overflow", get "overflows")
     refused(404, "no command", c:http(follower, "POST", "/v1/command/notes", "{}"))
   end)
@@ -119,7 +152,12 @@ describe("a named SELECT", function()
     refused(400, "cannot be an argument", get("mine?user=ann", bearer "bob"))
     refused(403, "not open to users", get("notes?owner=ann&after=0", bearer "bob"))
     refused(403, "role admin", get("secret", bearer(token "operate")))
-    for _, path in ipairs { "/v1/sql", "/v1/query/$sql", "/v1/query/%24sql", "/v1/query/$sql?live" } do
+    for _, path in ipairs {
+      "/v1/sql",
+      "/v1/query/$sql",
+      "/v1/query/%24sql",
+      "/v1/query/$sql?live",
+    } do
       for _, as in ipairs { token "write", "ann" } do
         local status = c:http(follower, "POST", path, '{"sql":"SELECT 1"}', bearer(as)).status
         assert.is_true(status == 401 or status == 403, path)
@@ -127,121 +165,200 @@ describe("a named SELECT", function()
     end
     assert.equal("[]", must(follower, "GET", "/query/mine", nil, bearer "bob"))
     for _, route in ipairs { "/query", "/live" } do
-      assert.equal(500, c:http(follower, "GET", route .. "/$sql?sql=SELECT%201", nil, bearer "bob").status)
+      assert.equal(
+        500,
+        c:http(follower, "GET", route .. "/$sql?sql=SELECT%201", nil, bearer "bob").status
+      )
     end
-    assert.equal('[{"count":3,"user":"bob"}]', must(follower, "GET", "/count?owner=ann", nil, bearer "bob"))
+    assert.equal(
+      '[{"count":3,"user":"bob"}]',
+      must(follower, "GET", "/count?owner=ann", nil, bearer "bob")
+    )
   end)
 
   cluster.it("is described like any query", function()
     local app = json.decode(must(follower, "GET", "/v1/app"))
-    assert.same({ { "owner", "limit" }, {} }, { app.arguments.query.first, app.arguments.query.mine })
-    local described = json.decode(must(follower, "GET", "/v1/openapi.json")).paths["/v1/query/notes"].post
+    assert.same(
+      { { "owner", "limit" }, {} },
+      { app.arguments.query.first, app.arguments.query.mine }
+    )
+    local described =
+      json.decode(must(follower, "GET", "/v1/openapi.json")).paths["/v1/query/notes"].post
     assert.matches("^SELECT n, text", described.description)
     assert.equal("array", described.responses["200"].content["application/json"].schema.type)
   end)
 
-  cluster.it("is live for each user, and runs again only after a write to a table that it reads", function()
-    local ann <close>, events = open("/v1/query/mine?live", "ann"), open "/v1/query/events?live"
-    local bob <close> = open("/v1/query/mine?live", "bob")
-    ann:sees '{"n":3}%]\n'
-    bob:sees "data: %[%]\n"
-    events:sees '"count":60}'
-    local runs = metric "live_runs_total"
-    emit { count = 1 }
-    events:sees '"count":61}'
-    assert.equal(runs + 1, metric "live_runs_total")
-    events.socket:close()
-    note { owner = "bob", n = 9 }
-    bob:sees 'data: %[{"n":9}%]\n'
-    assert.not_matches('"n":9', ann.text)
-  end)
+  cluster.it(
+    "is live for each user, and runs again only after a write to a table that it reads",
+    function()
+      local ann <close>, events =
+        open("/v1/query/mine?live", "ann"), open "/v1/query/events?live"
+      local bob <close> = open("/v1/query/mine?live", "bob")
+      ann:sees '{"n":3}%]\n'
+      bob:sees "data: %[%]\n"
+      events:sees '"count":60}'
+      local runs = metric "live_runs_total"
+      emit { count = 1 }
+      events:sees '"count":61}'
+      assert.equal(runs + 1, metric "live_runs_total")
+      events.socket:close()
+      note { owner = "bob", n = 9 }
+      bob:sees 'data: %[{"n":9}%]\n'
+      assert.not_matches('"n":9', ann.text)
+    end
+  )
 
-  cluster.it("is live also if it reads a table only to join it, which SQLite's authorizer is not told", function()
-    local joined <close> = open "/v1/query/joined?live"
-    joined:sees '"count":5}'
-    note { owner = "dee", n = 10 }
-    joined:sees '"count":6}'
-  end)
+  cluster.it(
+    "is live also if it reads a table only to join it, which SQLite's authorizer is not told",
+    function()
+      local joined <close> = open "/v1/query/joined?live"
+      joined:sees '"count":5}'
+      note { owner = "dee", n = 10 }
+      joined:sees '"count":6}'
+    end
+  )
 
   cluster.it("has its time and its errors in the statistics of its query", function()
     local function figure(name, query)
       local pattern = ('app_%s{kind="query",name="%s"} (%%S+)'):format(name, query)
       return tonumber(must(leader, "GET", "/metrics"):match(pattern))
     end
-    assert.same({ 1, 1 }, { figure("calls_total", "overflows"), figure("errors_total", "overflows") })
+    assert.same(
+      { 1, 1 },
+      { figure("calls_total", "overflows"), figure("errors_total", "overflows") }
+    )
     assert.equal(200, get "slowly?timeout=30".status)
-    assert.is_true(figure("seconds_total", "slowly") > 0.005) -- No processor makes 300,000 rows faster.
+    -- No processor makes 300,000 rows faster.
+    assert.is_true(figure("seconds_total", "slowly") > 0.005)
     assert.is_true(figure("longest_seconds", "slowly") > 0.005)
   end)
 
-  cluster.it("ends on the leader when the client of a follower, or of a handler, has left", function()
-    local function sum(pattern)
-      local total = 0
-      for _, name in ipairs(c.names) do
-        local figure = must(name, "GET", "/metrics"):match(pattern .. '{kind="query",name="endless"} (%S+)')
-        total = total + tonumber(figure or 0)
+  cluster.it(
+    "ends on the leader when the client of a follower, or of a handler, has left",
+    function()
+      local function sum(pattern)
+        local total = 0
+        for _, name in ipairs(c.names) do
+          local figure = must(name, "GET", "/metrics"):match(
+            pattern .. '{kind="query",name="endless"} (%S+)'
+          )
+          total = total + tonumber(figure or 0)
+        end
+        return total
       end
-      return total
-    end
-    for _, path in ipairs { "/v1/query/endless?timeout=600", "/query/endless" } do
-      for _, leave in ipairs { "shutdown", "close_reset" } do
-        local calls, ended = sum "app_calls_total", sum "app_errors_total"
-        local report = open(path)
-        cluster.eventually("it runs", function() return sum "app_calls_total" > calls end)
-        report.socket[leave](report.socket)
-        cluster.eventually("it has ended", function() return sum "app_errors_total" > ended end)
-        if leave == "shutdown" then report.socket:close() end
+      for _, path in ipairs { "/v1/query/endless?timeout=600", "/query/endless" } do
+        for _, leave in ipairs { "shutdown", "close_reset" } do
+          local calls, ended = sum "app_calls_total", sum "app_errors_total"
+          local report = open(path)
+          cluster.eventually("it runs", function() return sum "app_calls_total" > calls end)
+          report.socket[leave](report.socket)
+          cluster.eventually(
+            "it has ended",
+            function() return sum "app_errors_total" > ended end
+          )
+          if leave == "shutdown" then report.socket:close() end
+        end
       end
     end
-  end)
+  )
 
-  cluster.it("gives a new live request what was acknowledged before, although an older SELECT is running", function()
-    for _ = 1, 3 do
-      emit { count = 1 }
-      local runs = metric "live_runs_total"
-      local _ <close> = open "/v1/query/slowly?wait=1s&timeout=30"
-      cluster.eventually("it runs", function() return metric "live_runs_total" > runs end)
-      local count = tonumber(emit { count = 1 })
-      assert.equal(count, json.decode(get "slowly?wait=1s&timeout=30".body).result[1].count)
+  cluster.it(
+    "gives a new live request what was acknowledged before, although an older SELECT is running",
+    function()
+      for _ = 1, 3 do
+        emit { count = 1 }
+        local runs = metric "live_runs_total"
+        local _ <close> = open "/v1/query/slowly?wait=1s&timeout=30"
+        cluster.eventually("it runs", function() return metric "live_runs_total" > runs end)
+        local count = tonumber(emit { count = 1 })
+        assert.equal(count, json.decode(get "slowly?wait=1s&timeout=30".body).result[1].count)
+      end
     end
-  end)
+  )
 
-  cluster.it("is refused by every deploy and by start if it is not valid, and follows a changed schema", function()
-    local source = cluster.read_file(APP .. "/fsm.lua")
-    cluster.write_file(folder .. "/bad.lua", (source:gsub("SELECT n, text,", "SELECT n, txet,")))
-    for _, flag in ipairs { "--force", "--no-dry-run" } do
-      local code, text = run("deploy", folder .. "/bad.lua", "-y", flag)
-      assert.equal(1, code)
-      assert.matches("nothing was sent: fsm.lua:%d+: sql.queries.notes: no such column: txet", text)
+  cluster.it(
+    "is refused by every deploy and by start if it is not valid, and follows a changed schema",
+    function()
+      local source = cluster.read_file(APP .. "/fsm.lua")
+      cluster.write_file(
+        folder .. "/bad.lua",
+        (source:gsub("SELECT n, text,", "SELECT n, txet,"))
+      )
+      for _, flag in ipairs { "--force", "--no-dry-run" } do
+        local code, text = run("deploy", folder .. "/bad.lua", "-y", flag)
+        assert.equal(1, code)
+        assert.matches(
+          "nothing was sent: fsm.lua:%d+: sql.queries.notes: no such column: txet",
+          text
+        )
+      end
+      cluster.write_file(folder .. "/bad.bundle", (assert(fsm.bundle(folder .. "/bad.lua"))))
+      local bytes = shell.must("base64 -w0 '%s/bad.bundle'", folder):match "%S+"
+      assert.matches(
+        "nothing has changed: fsm.lua: sql.queries.notes: no such column: txet",
+        c:http(
+          follower,
+          "POST",
+          "/v1/admin/deploy?timeout=30",
+          ('{"bundle":{"$bytes":"%s"}}'):format(bytes)
+        ).body
+      )
+      assert.matches(
+        "bad.lua: fsm.lua: sql.queries.notes: no such column: txet",
+        expect.exit(
+          1,
+          cluster.execute(cluster.program, {
+            "start",
+            folder .. "/bad.lua",
+            "--id=n1",
+            "--data=" .. folder .. "/data",
+            "--addr=" .. c:address(follower),
+          })
+        )
+      )
+      for _ = 1, 8 do
+        assert.not_matches("tag", sql "SELECT * FROM notes".body)
+      end
+      shell.must("cp -r '%s' '%s/next'", APP, folder)
+      cluster.write_file(
+        folder .. "/next/fsm.lua",
+        (source:gsub('raw = "bytes%?"', '%0, tag = "string?"'))
+      )
+      local code, text = run("deploy", folder .. "/next", "-y")
+      assert.equal(0, code, text)
+      assert.matches("sql.queries.events: it reads all of", text)
+      note { owner = "cy", n = 1, tag = "new" }
+      assert.matches('"tag":"new"', sql "SELECT * FROM notes".body)
     end
-    cluster.write_file(folder .. "/bad.bundle", (assert(fsm.bundle(folder .. "/bad.lua"))))
-    local bytes = shell.must("base64 -w0 '%s/bad.bundle'", folder):match "%S+"
-    assert.matches("nothing has changed: fsm.lua: sql.queries.notes: no such column: txet",
-      c:http(follower, "POST", "/v1/admin/deploy?timeout=30", ('{"bundle":{"$bytes":"%s"}}'):format(bytes)).body)
-    assert.matches("bad.lua: fsm.lua: sql.queries.notes: no such column: txet", expect.exit(1,
-      cluster.execute(cluster.program, { "start", folder .. "/bad.lua", "--id=n1", "--data=" .. folder .. "/data",
-        "--addr=" .. c:address(follower) })))
-    for _ = 1, 8 do assert.not_matches("tag", sql "SELECT * FROM notes".body) end
-    shell.must("cp -r '%s' '%s/next'", APP, folder)
-    cluster.write_file(folder .. "/next/fsm.lua", (source:gsub('raw = "bytes%?"', '%0, tag = "string?"')))
-    local code, text = run("deploy", folder .. "/next", "-y")
-    assert.equal(0, code, text)
-    assert.matches("sql.queries.events: it reads all of", text)
-    note { owner = "cy", n = 1, tag = "new" }
-    assert.matches('"tag":"new"', sql "SELECT * FROM notes".body)
-  end)
+  )
 end)
 
 describe("an ad hoc statement", function()
   cluster.it("binds its parameters, and may use JSON and recursion", function()
     assert.equal('[{"a":1,"b":"x"}]', sql("SELECT ? AS a, ? AS b", { true, "x" }).body)
-    assert.equal('[{"s":3}]', sql("SELECT sum(value) AS s FROM json_each(:list);", { list = "[1,2]" }).body)
+    assert.equal(
+      '[{"s":3}]',
+      sql("SELECT sum(value) AS s FROM json_each(:list);", { list = "[1,2]" }).body
+    )
     assert.equal('[{"x":1},{"x":2}]', sql(FOREVER .. "SELECT x FROM c LIMIT 2").body)
-    assert.equal('{"columns":["b","a","a"],"rows":[[1,null,2]]}',
-      must(follower, "POST", "/v1/sql", '{"sql":"SELECT 1 AS b, NULL AS a, 2 AS a","columns":true}'))
+    assert.equal(
+      '{"columns":["b","a","a"],"rows":[[1,null,2]]}',
+      must(
+        follower,
+        "POST",
+        "/v1/sql",
+        '{"sql":"SELECT 1 AS b, NULL AS a, 2 AS a","columns":true}'
+      )
+    )
     refused(400, "no value for ?2", sql("SELECT ?, ?", { 1 }))
     refused(400, "no such column", sql 'SELECT "nope" FROM notes')
-    for _, body in ipairs { "{}", "1", '{"sql":1}', '{"sql":"SELECT :user","user":"ann"}', '{"sql":""}' } do
+    for _, body in ipairs {
+      "{}",
+      "1",
+      '{"sql":1}',
+      '{"sql":"SELECT :user","user":"ann"}',
+      '{"sql":""}',
+    } do
       assert.equal(400, c:http(follower, "POST", "/v1/sql", body).status, body)
     end
   end)
@@ -249,11 +366,25 @@ describe("an ad hoc statement", function()
   cluster.it("cannot write, attach, change a setting, or look into SQLite", function()
     local before = sql "SELECT * FROM notes".body
     for _, statement in ipairs {
-      "DELETE FROM notes", "UPDATE notes SET n = 7 RETURNING n", "INSERT INTO events (n) VALUES (0)",
-      "WITH x AS (SELECT 1) DELETE FROM notes", "DROP TABLE notes", "CREATE TEMP TABLE t (x)", "BEGIN", "SAVEPOINT s",
-      "ATTACH '" .. folder .. "/other' AS other", "VACUUM INTO '" .. folder .. "/other'", "VACUUM", "REINDEX",
-      "PRAGMA query_only = 0", "PRAGMA hard_heap_limit = 1", "PRAGMA wal_checkpoint", "SELECT load_extension('x')",
-      "SELECT * FROM pragma_database_list", "ANALYZE", "-- nothing",
+      "DELETE FROM notes",
+      "UPDATE notes SET n = 7 RETURNING n",
+      "INSERT INTO events (n) VALUES (0)",
+      "WITH x AS (SELECT 1) DELETE FROM notes",
+      "DROP TABLE notes",
+      "CREATE TEMP TABLE t (x)",
+      "BEGIN",
+      "SAVEPOINT s",
+      "ATTACH '" .. folder .. "/other' AS other",
+      "VACUUM INTO '" .. folder .. "/other'",
+      "VACUUM",
+      "REINDEX",
+      "PRAGMA query_only = 0",
+      "PRAGMA hard_heap_limit = 1",
+      "PRAGMA wal_checkpoint",
+      "SELECT load_extension('x')",
+      "SELECT * FROM pragma_database_list",
+      "ANALYZE",
+      "-- nothing",
     } do
       refused(400, "only SELECT is allowed", sql(statement))
     end
@@ -266,32 +397,69 @@ describe("an ad hoc statement", function()
   end)
 
   cluster.it("may read the schema and the position of the file", function()
-    assert.equal('[{"name":"notes"}]', sql "SELECT name FROM sqlite_schema WHERE name = 'notes'".body)
+    assert.equal(
+      '[{"name":"notes"}]',
+      sql "SELECT name FROM sqlite_schema WHERE name = 'notes'".body
+    )
     assert.equal('[{"n":1}]', sql "SELECT count(*) AS n FROM _moonclave".body)
   end)
 
-  cluster.it("cannot call a function that would run for hours, because SQLite does not interrupt it", function()
-    local long, half = "hex(zeroblob(2000000))", "hex(zeroblob(1000000)) || 1"
-    for _, call in ipairs { "instr(%s, %s)", "REPLACE(%s, %s, '')", "trim(%s, %s)", "ltrim(%s, %s)",
-      "rtrim(%s, %s)" } do
-      refused(400, "too long a text", sql("SELECT length(" .. call:format(long, half) .. ")"))
+  cluster.it(
+    "cannot call a function that would run for hours, because SQLite does not interrupt it",
+    function()
+      local long, half = "hex(zeroblob(2000000))", "hex(zeroblob(1000000)) || 1"
+      for _, call in ipairs {
+        "instr(%s, %s)",
+        "REPLACE(%s, %s, '')",
+        "trim(%s, %s)",
+        "ltrim(%s, %s)",
+        "rtrim(%s, %s)",
+      } do
+        refused(400, "too long a text", sql("SELECT length(" .. call:format(long, half) .. ")"))
+      end
+      refused(
+        400,
+        "pattern too complex",
+        sql(("SELECT %s LIKE '%%' || hex(zeroblob(20000)) || 1"):format(long))
+      )
+      refused(400, "use json_set", sql "SELECT json_patch('{}', '{}')")
+      assert.equal(
+        '[{"a":2,"b":"1x3","c":"b","e":4000001}]',
+        sql(
+          (
+            "SELECT instr('äb', 'b') AS a, "
+            .. "replace(123, 2, 'x') AS b, trim(' aba', 'a ') AS c, instr(NULL, 1) AS d, "
+            .. "instr(%s || 1, 1) AS e"
+          ):format(long)
+        ).body
+      )
     end
-    refused(400, "pattern too complex", sql(("SELECT %s LIKE '%%' || hex(zeroblob(20000)) || 1"):format(long)))
-    refused(400, "use json_set", sql "SELECT json_patch('{}', '{}')")
-    assert.equal('[{"a":2,"b":"1x3","c":"b","e":4000001}]', sql(("SELECT instr('äb', 'b') AS a, " ..
-      "replace(123, 2, 'x') AS b, trim(' aba', 'a ') AS c, instr(NULL, 1) AS d, instr(%s || 1, 1) AS e")
-      :format(long)).body)
-  end)
+  )
 
-  cluster.it("cannot make printf count for long, and gets an error if its result is too long", function()
-    for _, call in ipairs { "printf('%.20000000c', 'x')", "FORMAT('%%%*d%-.*c', 1, 2, -20000000, 'x')",
-      "printf('%.9000000g%.9000000g')" } do
-      refused(400, "precisions", sql("SELECT " .. call))
+  cluster.it(
+    "cannot make printf count for long, and gets an error if its result is too long",
+    function()
+      for _, call in ipairs {
+        "printf('%.20000000c', 'x')",
+        "FORMAT('%%%*d%-.*c', 1, 2, -20000000, 'x')",
+        "printf('%.9000000g%.9000000g')",
+      } do
+        refused(400, "precisions", sql("SELECT " .. call))
+      end
+      refused(
+        413,
+        "larger than block_bytes_max",
+        sql "SELECT length(printf('%20000000d', 1)) AS n"
+      )
+      assert.equal(
+        '[{"a":"1798295405000 ###  1.50%","b":"0"}]',
+        sql(
+          "SELECT printf('%d %.*c %5.2f%%', 1798295405000, 3, '#', 1.5) AS a, "
+            .. "format('%d%s') AS b, printf() AS c"
+        ).body
+      )
     end
-    refused(413, "larger than block_bytes_max", sql "SELECT length(printf('%20000000d', 1)) AS n")
-    assert.equal('[{"a":"1798295405000 ###  1.50%","b":"0"}]',
-      sql "SELECT printf('%d %.*c %5.2f%%', 1798295405000, 3, '#', 1.5) AS a, format('%d%s') AS b, printf() AS c".body)
-  end)
+  )
 
   cluster.it("cannot return a gigabyte", function()
     refused(413, "larger than block_bytes_max", sql "SELECT zeroblob(1000000000)")
@@ -301,79 +469,137 @@ describe("an ad hoc statement", function()
 
   cluster.it("cannot hold many large values at once", function()
     local large = "length(zeroblob(16000000) || n)"
-    assert.equal('[{"n":1}]', sql(("SELECT %s IS NOT NULL AS n FROM notes LIMIT 1"):format(large)).body)
+    assert.equal(
+      '[{"n":1}]',
+      sql(("SELECT %s IS NOT NULL AS n FROM notes LIMIT 1"):format(large)).body
+    )
     local values = ("zeroblob(16000000) || n"):rep(20, ", ")
     refused(413, "too much memory", sql(("SELECT %s FROM notes"):format(values)))
     refused(413, "too much memory", sql(("SELECT length(max(%s)) FROM notes"):format(values)))
   end)
 
   cluster.it("is ended when its client closes the connection", function()
-    local report <close> = streams.open(c, follower, "/v1/sql?timeout=60", "authorization: Bearer " .. token "operate",
-      encode { sql = FOREVER .. "SELECT count(*) FROM c" })
-    report.socket:shutdown() -- The node cannot tell this from a close, and the spec can still read the answer.
+    local report <close> = streams.open(
+      c,
+      follower,
+      "/v1/sql?timeout=60",
+      "authorization: Bearer " .. token "operate",
+      encode { sql = FOREVER .. "SELECT count(*) FROM c" }
+    )
+    -- The node cannot tell this from a close, and the spec can still read the answer.
+    report.socket:shutdown()
     report:sees "had shut down its side"
   end)
 
-  cluster.it("ends at its timeout or when its connection breaks, and keeps no short one or write waiting", function()
-    local endless = FOREVER .. "SELECT count(*) FROM c"
-    refused(504, "did not end within the request's timeout", sql(endless, nil, "?timeout=0.2"))
-    local reports = {}
-    for i = 1, 6 do
-      reports[i] = streams.open(c, follower, "/v1/sql?timeout=60", "authorization: Bearer " .. token "operate",
-        encode { sql = endless })
+  cluster.it(
+    "ends at its timeout or when its connection breaks, and keeps no short one or write waiting",
+    function()
+      local endless = FOREVER .. "SELECT count(*) FROM c"
+      refused(
+        504,
+        "did not end within the request's timeout",
+        sql(endless, nil, "?timeout=0.2")
+      )
+      local reports = {}
+      for i = 1, 6 do
+        reports[i] = streams.open(
+          c,
+          follower,
+          "/v1/sql?timeout=60",
+          "authorization: Bearer " .. token "operate",
+          encode { sql = endless }
+        )
+      end
+      cluster.eventually("all wait", function() return metric "waiting_requests" >= 6 end)
+      local count = emit { count = 1 }
+      assert.equal(
+        ('[{"count":%s}]'):format(count),
+        sql("SELECT count(*) AS count FROM events", nil, "?timeout=30").body
+      )
+      for _, report in ipairs(reports) do
+        assert.equal("", report.text)
+        report.socket:close_reset()
+      end
+      assert.equal(
+        '[{"n":1000000}]',
+        sql(
+          FOREVER .. "SELECT count(*) AS n FROM (SELECT x FROM c LIMIT 1000000)",
+          nil,
+          "?timeout=30"
+        ).body
+      )
     end
-    cluster.eventually("all wait", function() return metric "waiting_requests" >= 6 end)
-    local count = emit { count = 1 }
-    assert.equal(('[{"count":%s}]'):format(count),
-      sql("SELECT count(*) AS count FROM events", nil, "?timeout=30").body)
-    for _, report in ipairs(reports) do
-      assert.equal("", report.text)
-      report.socket:close_reset()
-    end
-    assert.equal('[{"n":1000000}]',
-      sql(FOREVER .. "SELECT count(*) AS n FROM (SELECT x FROM c LIMIT 1000000)", nil, "?timeout=30").body)
-  end)
+  )
 
   cluster.it("runs in the shell and at the prompt", function()
     local statement = "SELECT owner, n, done FROM notes WHERE owner = ? AND n > 1 ORDER BY n"
-    assert.same({ 0, "owner  n  done\nann    2  false\nann    3  -\n2 rows\n" }, { run("sql", statement, "ann") })
-    assert.same({ 0, '[{"n":1,"n:2":2},{}]\n' },
-      { run("sql", "SELECT 1 AS n, 2 AS n UNION ALL SELECT NULL, NULL", "--json") })
-    assert.same({ 0, '[{"n":2}]\n' },
-      { run("sql", "SELECT n FROM notes WHERE n + 0 = ? AND done = ?", "2", "false", "--json") })
-    assert.same({ 0, '[{"a":0.5,"b":"007","c":"0x10","d":"1.2.3"}]\n' },
-      { run("sql", "SELECT ? AS a, ? AS b, ? AS c, ? AS d", "0.5", "'007'", "0x10", "1.2.3", "--json") })
+    assert.same(
+      { 0, "owner  n  done\nann    2  false\nann    3  -\n2 rows\n" },
+      { run("sql", statement, "ann") }
+    )
+    assert.same(
+      { 0, '[{"n":1,"n:2":2},{}]\n' },
+      { run("sql", "SELECT 1 AS n, 2 AS n UNION ALL SELECT NULL, NULL", "--json") }
+    )
+    assert.same(
+      { 0, '[{"n":2}]\n' },
+      { run("sql", "SELECT n FROM notes WHERE n + 0 = ? AND done = ?", "2", "false", "--json") }
+    )
+    assert.same({ 0, '[{"a":0.5,"b":"007","c":"0x10","d":"1.2.3"}]\n' }, {
+      run(
+        "sql",
+        "SELECT ? AS a, ? AS b, ? AS c, ? AS d",
+        "0.5",
+        "'007'",
+        "0x10",
+        "1.2.3",
+        "--json"
+      ),
+    })
     for _, word in ipairs { "007", "1.10", "1e3", "99999999999999999999" } do
       assert.matches("may be a number or text", expect.exit(2, run("sql", "SELECT ?", word)))
     end
     assert.matches("\nevents +n +n integer, padding string%?", (select(2, run "sql")))
     assert.matches("only SELECT is allowed", expect.exit(1, run("sql", "DELETE FROM notes")))
-    assert.same({ 0, "3\n" }, { run("repl", "-e", ('sql(%q, { "ann" })[2].n'):format(statement)) })
-    assert.matches("values in a table", (select(2, run("repl", "-e", ('sql(%q, "ann")'):format(statement)))))
+    assert.same(
+      { 0, "3\n" },
+      { run("repl", "-e", ('sql(%q, { "ann" })[2].n'):format(statement)) }
+    )
+    assert.matches(
+      "values in a table",
+      (select(2, run("repl", "-e", ('sql(%q, "ann")'):format(statement))))
+    )
   end)
 end)
 
 describe("a node whose file is deleted", function()
-  cluster.it("notices that at the next SELECT, and gives no wrong answer until it has a copy", function()
-    local statement = "SELECT count(*) AS count FROM events"
-    local before = sql(statement).body
-    for _, file in ipairs { "tables.db-wal", "tables.db" } do
-      local _, noticed = c:log(follower):gsub("was deleted or moved", "")
-      assert(os.remove(c.nodes[follower].data .. "/" .. file))
-      assert.equal(before, sql(statement, nil, "?timeout=30").body)
-      assert.equal(noticed + 1, select(2, c:log(follower):gsub("was deleted or moved", "")))
-      cluster.eventually("it has a copy", function()
-        local answer = sql(statement, nil, "?consistency=stale")
-        assert.equal(answer.status == 200 and before or 503, answer.status == 200 and answer.body or answer.status)
-        return answer.status == 200
-      end)
+  cluster.it(
+    "notices that at the next SELECT, and gives no wrong answer until it has a copy",
+    function()
+      local statement = "SELECT count(*) AS count FROM events"
+      local before = sql(statement).body
+      for _, file in ipairs { "tables.db-wal", "tables.db" } do
+        local _, noticed = c:log(follower):gsub("was deleted or moved", "")
+        assert(os.remove(c.nodes[follower].data .. "/" .. file))
+        assert.equal(before, sql(statement, nil, "?timeout=30").body)
+        assert.equal(noticed + 1, select(2, c:log(follower):gsub("was deleted or moved", "")))
+        cluster.eventually("it has a copy", function()
+          local answer = sql(statement, nil, "?consistency=stale")
+          assert.equal(
+            answer.status == 200 and before or 503,
+            answer.status == 200 and answer.body or answer.status
+          )
+          return answer.status == 200
+        end)
+      end
     end
-  end)
+  )
 end)
 
 describe("a consumer of a table", function()
   cluster.it("gets every row once, and in order, while leaders are killed", function()
-    local seen, written, cursor, tag = 0, tonumber(emit { count = 1 }), { _index = 0, _number = 0 }, ""
+    local seen, written, cursor, tag =
+      0, tonumber(emit { count = 1 }), { _index = 0, _number = 0 }, ""
     local function ask_any(attempt, method, path, body, headers)
       headers.authorization = c.headers.authorization
       local answer = c:http(c.names[attempt % 3 + 1], method, path, body, { headers = headers })
@@ -381,8 +607,17 @@ describe("a consumer of a table", function()
       cluster.sleep(10)
     end
     local function consume(attempt)
-      local answer = ask_any(attempt, "GET", ("/v1/query/feed?index=%d&number=%d&wait=200ms&after=%s"):format(
-        cursor._index, cursor._number, tag), nil, {})
+      local answer = ask_any(
+        attempt,
+        "GET",
+        ("/v1/query/feed?index=%d&number=%d&wait=200ms&after=%s"):format(
+          cursor._index,
+          cursor._number,
+          tag
+        ),
+        nil,
+        {}
+      )
       tag = answer and answer.tag or tag
       for _, row in ipairs(answer and answer.result or {}) do
         assert.equal(seen + 1, row.n)
@@ -422,30 +657,44 @@ describe("a consumer of a table", function()
 end)
 
 describe("the WAL #extra", function()
-  cluster.it("is used again although a client does not read its result, and long SELECTs always overlap", function()
-    local alone <close> = cluster.started { nodes = 1, app = APP }
-    local admin = bearer "mct1.admin.dev"
-    local function post(path, body) return assert(alone:http("n1", "POST", path, encode(body), admin)) end
-    local function wal() -- how often it has begun again, and its size
-      local file <close> = assert(io.open(alone.nodes.n1.data .. "/tables.db-wal", "rb"))
-      return (">I4"):unpack(file:read(16), 13), file:seek "end"
-    end
-    assert.equal(200, post("/v1/command/note", { owner = "ann", n = 1 }).status)
-    local stalled <close> = streams.open(alone, "n1", "/v1/sql", "authorization: " .. admin.headers.authorization,
-      encode { sql = FOREVER .. "SELECT zeroblob(100000) FROM c, notes LIMIT 100" })
-    stalled.socket:read_stop()
-    cluster.with_clients(3, function(number, going)
-      while going() do
-        post("/v1/sql?timeout=" .. 0.8 + number / 7, { sql = FOREVER .. "SELECT count(*) FROM notes, c" })
+  cluster.it(
+    "is used again although a client does not read its result, and long SELECTs always overlap",
+    function()
+      local alone <close> = cluster.started { nodes = 1, app = APP }
+      local admin = bearer "mct1.admin.dev"
+      local function post(path, body)
+        return assert(alone:http("n1", "POST", path, encode(body), admin))
       end
-    end, function()
-      local began = wal()
-      repeat
-        post("/v1/command/emit", { count = 20, padding = 100000 })
-        assert.equal(200, post("/v1/sql?timeout=30", { sql = "SELECT 1" }).status) -- waits for the file
-        local count, size = wal()
-        assert.is_true(size < 1 << 30, "the WAL grows without end")
-      until count > began and size > 32 << 20
-    end)
-  end)
+      local function wal() -- how often it has begun again, and its size
+        local file <close> = assert(io.open(alone.nodes.n1.data .. "/tables.db-wal", "rb"))
+        return (">I4"):unpack(file:read(16), 13), file:seek "end"
+      end
+      assert.equal(200, post("/v1/command/note", { owner = "ann", n = 1 }).status)
+      local stalled <close> = streams.open(
+        alone,
+        "n1",
+        "/v1/sql",
+        "authorization: " .. admin.headers.authorization,
+        encode { sql = FOREVER .. "SELECT zeroblob(100000) FROM c, notes LIMIT 100" }
+      )
+      stalled.socket:read_stop()
+      cluster.with_clients(3, function(number, going)
+        while going() do
+          post(
+            "/v1/sql?timeout=" .. 0.8 + number / 7,
+            { sql = FOREVER .. "SELECT count(*) FROM notes, c" }
+          )
+        end
+      end, function()
+        local began = wal()
+        repeat
+          post("/v1/command/emit", { count = 20, padding = 100000 })
+          -- waits for the file
+          assert.equal(200, post("/v1/sql?timeout=30", { sql = "SELECT 1" }).status)
+          local count, size = wal()
+          assert.is_true(size < 1 << 30, "the WAL grows without end")
+        until count > began and size > 32 << 20
+      end)
+    end
+  )
 end)

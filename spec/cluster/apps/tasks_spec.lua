@@ -1,7 +1,8 @@
 -- api.tasks on real nodes: where and when they run, and that a stale leader's task changes nothing.
 local cluster = require "support.cluster"
 
-local PAUSE_MS = tonumber(os.getenv "MOONCLAVE_PAUSE_MS") or 0 -- a paused leader stays paused for this much longer
+-- a paused leader stays paused for this much longer
+local PAUSE_MS = tonumber(os.getenv "MOONCLAVE_PAUSE_MS") or 0
 
 local FSM = [[return {
   init = function() return { notes = {} } end,
@@ -24,26 +25,40 @@ describe("a task", function()
 
   local function write(api)
     cluster.write_file(folder .. "/fsm.lua", FSM)
-    cluster.write_file(folder .. "/api.lua", ("local FOLDER = %q %s%s return api"):format(folder, HEAD, api))
+    cluster.write_file(
+      folder .. "/api.lua",
+      ("local FOLDER = %q %s%s return api"):format(folder, HEAD, api)
+    )
   end
   local function start(nodes, api, flags)
     write(api)
-    return cluster.started { nodes = nodes, app = folder, flags = flags or { "--api-stall-ms=120000" } }
+    return cluster.started {
+      nodes = nodes,
+      app = folder,
+      flags = flags or { "--api-stall-ms=120000" },
+    }
   end
   local function give(name) cluster.write_file(folder .. "/" .. name, "") end
   local function logs(c, name, pattern)
-    cluster.eventually(name .. " logs " .. pattern, function() return c:log(name):find(pattern), c:log(name) end)
+    cluster.eventually(
+      name .. " logs " .. pattern,
+      function() return c:log(name):find(pattern), c:log(name) end
+    )
   end
   local function logged(c, name)
     local words = {}
-    for word in c:log(name):gmatch "<<(.-)>>" do words[#words + 1] = word end
+    for word in c:log(name):gmatch "<<(.-)>>" do
+      words[#words + 1] = word
+    end
     return table.concat(words, ", ")
   end
   local function status(c, name) return c:http(name, "GET", "/v1/status").body end
   local function printed(...) return (select(2, cluster.moonclave(...))) end
 
   cluster.it("of a paused leader has its commands refused when the leader wakes up", function()
-    local c <close> = start(3, [[
+    local c <close> = start(
+      3,
+      [[
       local first
       function api.tasks.work(task)
         local _ <close> = closing(function() print "<<cancelled>>" end)
@@ -56,7 +71,8 @@ describe("a task", function()
       end
       api.routes["POST /late"] = function() return 200, { assert(first:propose("note", { text = "late" })) } end
       api.routes["POST /own"] = function() return cluster.relay("note", { text = "handler" }) end
-    ]])
+    ]]
+    )
     give "chosen"
     local old = cluster.eventually("a task blocks", function()
       for _, name in ipairs(c.names) do
@@ -71,75 +87,119 @@ describe("a task", function()
     end)
     cluster.sleep(PAUSE_MS)
     c:signal(old, "sigcont")
-    cluster.eventually("it follows", function() return status(c, old):find '"role":"follower"' and c:ready(old) end)
+    cluster.eventually(
+      "it follows",
+      function() return status(c, old):find '"role":"follower"' and c:ready(old) end
+    )
     give "go"
     logs(c, old, "<<blocks>>.*<<cancelled>>")
-    assert.matches("not_leader.*does not lead in the request's term", c:http(old, "POST", "/late").body)
+    assert.matches(
+      "not_leader.*does not lead in the request's term",
+      c:http(old, "POST", "/late").body
+    )
     assert.equal(200, c:http(old, "POST", "/own").status)
     assert.matches('"early handler"', c:http(old, "GET", "/v1/query/notes").body)
     assert.matches('"tasks":%[%]', status(c, old))
   end)
 
-  cluster.it("runs in one worker, and ends before its next version starts and before the node stops", function()
-    local API = [[function api.tasks.work()
+  cluster.it(
+    "runs in one worker, and ends before its next version starts and before the node stops",
+    function()
+      local API = [[function api.tasks.work()
       local _ <close> = closing(function() print "<<end V>>" end)
       print "<<start V>>"
       if V == 1 then block_until "go" end
       while true do coroutine.yield() sleep(1e9) end
     end
     api.routes["GET /version"] = function() return 200, "V" end]]
-    local c <close> = start(1, API:gsub("V", "1"), { "--api-workers=3", "--api-stall-ms=60000" })
-    logs(c, "n1", "<<start 1>>")
-    write((API:gsub("V", "2")))
-    assert.equal(0, (cluster.moonclave("deploy", folder, "--yes", "--addr", c:address "n1")))
-    assert.equal("2", c:http("n1", "GET", "/version").body)
-    give "go"
-    logs(c, "n1", "<<start 2>>")
-    c:stop "n1"
-    assert.equal("start 1, end 1, start 2, end 2", logged(c, "n1"))
-  end)
+      local c <close> =
+        start(1, API:gsub("V", "1"), { "--api-workers=3", "--api-stall-ms=60000" })
+      logs(c, "n1", "<<start 1>>")
+      write((API:gsub("V", "2")))
+      assert.equal(0, (cluster.moonclave("deploy", folder, "--yes", "--addr", c:address "n1")))
+      assert.equal("2", c:http("n1", "GET", "/version").body)
+      give "go"
+      logs(c, "n1", "<<start 2>>")
+      c:stop "n1"
+      assert.equal("start 1, end 1, start 2, end 2", logged(c, "n1"))
+    end
+  )
 
-  cluster.it("that raises starts again after growing pauses, and shows in status and health", function()
-    local c <close> = start(1, [[function api.tasks.bad() if not take "mended" then n = 1 end end
+  cluster.it(
+    "that raises starts again after growing pauses, and shows in status and health",
+    function()
+      local c <close> = start(
+        1,
+        [[function api.tasks.bad() if not take "mended" then n = 1 end end
       function api.tasks.good(task)
         local _ <close> = closing(function() task:propose "note" end)
         print "<<once>>"
         sleep(1e9)
-      end]])
-    logs(c, "n1", "task bad failed, and starts again in 100 ms: api.lua:6: n is a global.*in 200 ms.*in 400 ms")
-    assert.matches("had an error in task bad: api.lua:6", c:http("n1", "GET", "/v1/health").body)
-    give "mended"
-    cluster.eventually("it is done", function() return status(c, "n1"):find '"state":"done"' end)
-    assert.matches("task bad: done %(errors: %d+; the last: api.lua:6.*\ntask good: running\n",
-      printed("status", "--addr", c:address "n1"))
-    assert.equal("once", logged(c, "n1"))
-    c:stop "n1"
-    assert.matches("__close of a cancelled handler or task failed: [^\n]*cluster.propose waits", c:log "n1")
-  end)
+      end]]
+      )
+      logs(
+        c,
+        "n1",
+        "task bad failed, and starts again in 100 ms: api.lua:6: "
+          .. "n is a global.*in 200 ms.*in 400 ms"
+      )
+      assert.matches(
+        "had an error in task bad: api.lua:6",
+        c:http("n1", "GET", "/v1/health").body
+      )
+      give "mended"
+      cluster.eventually(
+        "it is done",
+        function() return status(c, "n1"):find '"state":"done"' end
+      )
+      assert.matches(
+        "task bad: done %(errors: %d+; the last: api.lua:6.*\ntask good: running\n",
+        printed("status", "--addr", c:address "n1")
+      )
+      assert.equal("once", logged(c, "n1"))
+      c:stop "n1"
+      assert.matches(
+        "__close of a cancelled handler or task failed: [^\n]*cluster.propose waits",
+        c:log "n1"
+      )
+    end
+  )
 
   cluster.it("that stalls or kills its worker starts again in the next one", function()
     give "stall"
     give "kill"
-    local c <close> = start(1, [[function api.tasks.work()
+    local c <close> = start(
+      1,
+      [[function api.tasks.work()
       if take "stall" then while true do end end
       if take "kill" then os.execute "kill -9 $PPID" end
       print "<<works>>"
-    end]], { "--api-stall-ms=1000" })
+    end]],
+      { "--api-stall-ms=1000" }
+    )
     logs(c, "n1", "stalled for api_stall_ms in task work.*crashed in task work.*<<works>>")
   end)
 
   cluster.it("follows a live query", function()
-    local c <close> = start(1, [[function api.tasks.work(task)
+    local c <close> = start(
+      1,
+      [[function api.tasks.work(task)
       for notes in task:live "notes" do
         if #notes == 5 then return print("<<" .. task:query "notes" .. ">>") end
         assert(task:propose("note", { text = "x" }))
       end
-    end]])
+    end]]
+    )
     logs(c, "n1", "<<x x x>>")
   end)
 
   cluster.it("must be a function", function()
     write "api.tasks.work = {}"
-    assert.matches("api.tasks[work] is not a task", printed("check", folder, "--entries=0"), 1, true)
+    assert.matches(
+      "api.tasks[work] is not a task",
+      printed("check", folder, "--entries=0"),
+      1,
+      true
+    )
   end)
 end)

@@ -25,12 +25,18 @@ describe("timers in a cluster", function()
     command(c, "set", '{"ms":1,"name":"raise"}')
     command(c, "set", '{"ms":1}')
     command(c, "lease", '{"ms":1,"expires":true}')
-    cluster.eventually("the key expires", function() return number(c:status "n1", "expired") == 1 end)
+    cluster.eventually(
+      "the key expires",
+      function() return number(c:status "n1", "expired") == 1 end
+    )
     has(at(c, "status"), "timers: 1 pending, 1 failed; keys that will expire: 0; next at 20")
     has(get(c, "/metrics"), "timers_pending 1\n")
     has(at(c, "events", "--once", "--type", "timer_failed"), "out of order")
     c:stop "n1"
-    assert.matches("timer 2 %(raise%) failed at index %d+: command_failed: fsm.lua:%d+: out of order", c:log "n1")
+    assert.matches(
+      "timer 2 %(raise%) failed at index %d+: command_failed: fsm.lua:%d+: out of order",
+      c:log "n1"
+    )
     local _, replay = cluster.moonclave("inspect", "replay", c.nodes.n1.data)
     assert.matches("timer 3, %d+ ms late: ring", replay)
     has(replay, "rung: 0 -> 1")
@@ -48,7 +54,11 @@ describe("timers in a cluster", function()
     local c <close> = cluster.started { nodes = 1, app = APP }
     local output = at(c, "restore", old.folder .. "/backup", "--yes")
     local state = get(c, "/v1/query/state")
-    assert.same({ 3, 23 }, { number(state, "rung"), (number(state, "late") or 0) // 3600000 }, output)
+    assert.same(
+      { 3, 23 },
+      { number(state, "rung"), (number(state, "late") or 0) // 3600000 },
+      output
+    )
     assert.same({ "false", 1 }, { get(c, "/v1/query/held"), number(c:status "n1", "pending") })
   end)
 
@@ -59,19 +69,29 @@ describe("timers in a cluster", function()
     local time = tonumber(get(c, "/v1/query/time", follower))
     local forwards = number(c:status(follower), "forwards")
     cluster.sleep(50)
-    assert.same({ "false", forwards }, { get(c, "/v1/query/held", follower), number(c:status(follower), "forwards") })
+    assert.same(
+      { "false", forwards },
+      { get(c, "/v1/query/held", follower), number(c:status(follower), "forwards") }
+    )
     assert.is_true(tonumber(get(c, "/v1/query/time", follower)) >= time + 30)
   end)
 
   cluster.it("can be skipped when one of them kills the node", function()
-    local c <close> = cluster.started { nodes = 1, app = APP, flags = { "--command-steps-max=100000000000" } }
+    local c <close> =
+      cluster.started { nodes = 1, app = APP, flags = { "--command-steps-max=100000000000" } }
     cluster.spawn(function() c:http("n1", "POST", "/v1/command/doom", "{}") end)
     for run = 1, 2 do
-      cluster.eventually("it burns", function() return select(2, c:log("n1"):gsub("burns", "")) == run end)
+      cluster.eventually(
+        "it burns",
+        function() return select(2, c:log("n1"):gsub("burns", "")) == run end
+      )
       c:kill "n1"
       c:launch "n1"
     end
-    local index = cluster.eventually("it halts", function() return (c:status "n1" or ""):match 'halted_at":([1-9])' end)
+    local index = cluster.eventually(
+      "it halts",
+      function() return (c:status "n1" or ""):match 'halted_at":([1-9])' end
+    )
     has(at(c, "repair", "skip", index, "--yes"), "is skipped")
     has(c:status "n1", '"failed":2,"pending":0')
   end)

@@ -1,5 +1,6 @@
--- What a web app needs around its handlers: public/, cookies, api.cors and api.secrets. The same app runs on a cluster
--- with a secret and on a node without one, because `dev` must refuse what production refuses.
+-- What a web app needs around its handlers: public/, cookies, api.cors and api.secrets. The same
+-- app runs on a cluster with a secret and on a node without one, because `dev` must refuse what
+-- production refuses.
 local cluster = require "support.cluster"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
@@ -31,11 +32,27 @@ return {
   },
 }]]
 
-local FILES = { ["fsm.lua"] = FSM, ["api.lua"] = API:format "", ["public/index.html"] = "<h1>home",
-  ["public/app.js"] = "let a = [", ["public/a b.png"] = "\137PNG\0\255", ["public/empty.css"] = "",
-  ["public/hidden.txt"] = "the file", ["public/help/page"] = "the file", ["public/help/index.html"] = "help",
-  ["public/.well-known/a.json"] = "{}", ["public/.env"] = "private", ["notes.txt"] = "private", ["README.md"] = "",
-  ["img/1"] = "", ["img/2"] = "", ["img/3"] = "", ["img/4"] = "", ["img/5"] = "", ["img/6"] = "" }
+local FILES = {
+  ["fsm.lua"] = FSM,
+  ["api.lua"] = API:format "",
+  ["public/index.html"] = "<h1>home",
+  ["public/app.js"] = "let a = [",
+  ["public/a b.png"] = "\137PNG\0\255",
+  ["public/empty.css"] = "",
+  ["public/hidden.txt"] = "the file",
+  ["public/help/page"] = "the file",
+  ["public/help/index.html"] = "help",
+  ["public/.well-known/a.json"] = "{}",
+  ["public/.env"] = "private",
+  ["notes.txt"] = "private",
+  ["README.md"] = "",
+  ["img/1"] = "",
+  ["img/2"] = "",
+  ["img/3"] = "",
+  ["img/4"] = "",
+  ["img/5"] = "",
+  ["img/6"] = "",
+}
 
 local OWN, APP, EVIL = "http://127.0.0.1", "https://app.example", "https://evil.example"
 
@@ -51,21 +68,34 @@ describe("a web app", function()
 
   -- Each node has a folder of its own for the app's secrets.
   local function start(name, nodes, flags)
-    return cluster.started { nodes = nodes, app = app, flags = flags, wrap = function(_, node, program, arguments)
-      local secrets = ("%s/%s-%s"):format(folder, name, node)
-      shell.must("mkdir '%s' && echo 'value of the file' > '%s/FROM_FILE'", secrets, secrets)
-      table.insert(arguments, "--app-secrets=" .. secrets)
-      return "env", { "FROM_ENVIRONMENT=value-of-the-variable", program, table.unpack(arguments) }
-    end }
+    return cluster.started {
+      nodes = nodes,
+      app = app,
+      flags = flags,
+      wrap = function(_, node, program, arguments)
+        local secrets = ("%s/%s-%s"):format(folder, name, node)
+        shell.must("mkdir '%s' && echo 'value of the file' > '%s/FROM_FILE'", secrets, secrets)
+        table.insert(arguments, "--app-secrets=" .. secrets)
+        return "env",
+          { "FROM_ENVIRONMENT=value-of-the-variable", program, table.unpack(arguments) }
+      end,
+    }
   end
 
   local function ask(c, line, headers)
     local method, path = line:match "(%S+) (.*)"
-    return assert(c:http("n1", method, path, method == "POST" and "" or nil, { headers = headers }))
+    return assert(
+      c:http("n1", method, path, method == "POST" and "" or nil, { headers = headers })
+    )
   end
 
   local function operate(command, ...)
-    return cluster.moonclave(command, "--addr=" .. closed:address "n1", "--secret-file=" .. folder .. "/secret", ...)
+    return cluster.moonclave(
+      command,
+      "--addr=" .. closed:address "n1",
+      "--secret-file=" .. folder .. "/secret",
+      ...
+    )
   end
 
   lazy_setup(function()
@@ -76,7 +106,8 @@ describe("a web app", function()
     shell.must("chmod 600 '%s/secret'", folder)
     token = "Bearer " .. secret.operator(folder .. "/secret")
     cluster.run(function()
-      closed = start("closed", 2, { "--secret-file=" .. folder .. "/secret", "--log-level=debug" })
+      closed =
+        start("closed", 2, { "--secret-file=" .. folder .. "/secret", "--log-level=debug" })
       open = start("open", 1)
     end)
   end)
@@ -95,10 +126,12 @@ describe("a web app", function()
 
   on_both("serves public/ to everybody", function(c)
     for path, wanted in pairs {
-      ["/"] = { "<h1>home", "text/html; charset=utf-8" }, ["/help/"] = { "help", "text/html; charset=utf-8" },
+      ["/"] = { "<h1>home", "text/html; charset=utf-8" },
+      ["/help/"] = { "help", "text/html; charset=utf-8" },
       ["/app.js?v=1"] = { "let a = [", "text/javascript; charset=utf-8" },
       ["/empty.css"] = { "", "text/css; charset=utf-8" },
-      ["/a%20b.png"] = { "\137PNG\0\255", "image/png" }, ["/.well-known/a.json"] = { "{}", "application/json" },
+      ["/a%20b.png"] = { "\137PNG\0\255", "image/png" },
+      ["/.well-known/a.json"] = { "{}", "application/json" },
       ["/help/page"] = { "the file", "text/plain; charset=utf-8" },
       ["/hidden.txt"] = { "the route", "text/plain; charset=utf-8" },
     } do
@@ -112,8 +145,10 @@ describe("a web app", function()
 
   cluster.it("answers HEAD, and 304 for the current ETag", function()
     local head = ask(closed, "HEAD /app.js").headers
-    assert.same({ "9", "no-cache", "nosniff" },
-      { head["content-length"], head["cache-control"], head["x-content-type-options"] })
+    assert.same(
+      { "9", "no-cache", "nosniff" },
+      { head["content-length"], head["cache-control"], head["x-content-type-options"] }
+    )
     for _, known in ipairs { head.etag, "W/" .. head.etag, '"x", ' .. head.etag, "*" } do
       local answer = ask(closed, "GET /app.js", { ["if-none-match"] = known })
       assert.same({ 304, "", head.etag }, { answer.status, answer.body, answer.headers.etag })
@@ -122,70 +157,124 @@ describe("a web app", function()
   end)
 
   cluster.it("serves nothing outside public/", function()
-    for path in ([[/../fsm.lua /%2e%2e/fsm.lua /..%2ffsm.lua /help/../../fsm.lua /help/../app.js /..\fsm.lua /./app.js
+    for path in
+      ([[/../fsm.lua /%2e%2e/fsm.lua /..%2ffsm.lua /help/../../fsm.lua /help/../app.js /..\fsm.lua /./app.js
       /%252e%252e/fsm.lua //app.js /app.js%00 /app.js% /app.js/ /fsm.lua /.env
-      /../notes.txt /../../secret]]):gmatch "%S+" do
+      /../notes.txt /../../secret]]):gmatch "%S+"
+    do
       assert.equal(404, ask(closed, "GET " .. path).status, path)
     end
   end)
 
   cluster.it("gives a handler its cookies", function()
     assert.equal("{}", ask(closed, "GET /cookies").body)
-    assert.equal('{"a":"1=2","b":"x; y","c":"","d":"4"}',
-      ask(closed, "GET /cookies", { cookie = 'a=1=2; b="x%3B%20y";a=3;junk; c=\r\ncookie: d=4' }).body)
+    assert.equal(
+      '{"a":"1=2","b":"x; y","c":"","d":"4"}',
+      ask(
+        closed,
+        "GET /cookies",
+        { cookie = 'a=1=2; b="x%3B%20y";a=3;junk; c=\r\ncookie: d=4' }
+      ).body
+    )
   end)
 
   on_both("refuses a cookie that comes from another site, and does nothing", function(c)
     local function count() return ask(c, "GET /v1/query/count", { authorization = token }).body end
     local before = count()
-    for _, headers in ipairs { { origin = EVIL }, { origin = "null" }, { origin = OWN .. ":1" },
-      { ["sec-fetch-site"] = "same-site" }, { ["sec-fetch-site"] = "cross-site", ["sec-fetch-mode"] = "navigate" } } do
+    for _, headers in ipairs {
+      { origin = EVIL },
+      { origin = "null" },
+      { origin = OWN .. ":1" },
+      { ["sec-fetch-site"] = "same-site" },
+      { ["sec-fetch-site"] = "cross-site", ["sec-fetch-mode"] = "navigate" },
+    } do
       headers.cookie = "session=1"
       local answer = ask(c, "POST /add", headers)
-      assert.same({ 403, nil }, { answer.status, answer.headers["access-control-allow-origin"] })
+      assert.same(
+        { 403, nil },
+        { answer.status, answer.headers["access-control-allow-origin"] }
+      )
       assert.matches("because it has a cookie", answer.body)
     end
-    assert.equal(403, ask(c, "GET /cookies", { cookie = "a=1", ["sec-fetch-site"] = "cross-site" }).status)
+    assert.equal(
+      403,
+      ask(c, "GET /cookies", { cookie = "a=1", ["sec-fetch-site"] = "cross-site" }).status
+    )
     assert.equal(before, count())
-    for _, headers in ipairs { {}, { origin = OWN }, { origin = APP, ["sec-fetch-site"] = "cross-site" },
-      { origin = "https://proxy.example", ["sec-fetch-site"] = "same-origin" } } do
+    for _, headers in ipairs {
+      {},
+      { origin = OWN },
+      { origin = APP, ["sec-fetch-site"] = "cross-site" },
+      { origin = "https://proxy.example", ["sec-fetch-site"] = "same-origin" },
+    } do
       headers.cookie = "session=1"
       assert.equal(200, ask(c, "POST /add", headers).status)
     end
-    assert.equal(200, ask(c, "GET /cookies",
-      { cookie = "a=1", ["sec-fetch-site"] = "cross-site", ["sec-fetch-mode"] = "navigate" }).status)
+    assert.equal(
+      200,
+      ask(
+        c,
+        "GET /cookies",
+        { cookie = "a=1", ["sec-fetch-site"] = "cross-site", ["sec-fetch-mode"] = "navigate" }
+      ).status
+    )
   end)
 
   on_both("answers preflights as api.cors says", function(c)
     local function preflight(path, origin)
-      return ask(c, "OPTIONS " .. path, { origin = origin, ["access-control-request-method"] = "POST" })
+      return ask(
+        c,
+        "OPTIONS " .. path,
+        { origin = origin, ["access-control-request-method"] = "POST" }
+      )
     end
     for _, path in ipairs { "/add", "/v1/command/add", "/v1/query/count", "/v1/client.js" } do
       local answer = preflight(path, APP)
-      assert.same({ 204, APP, "true", "origin" }, { answer.status, answer.headers["access-control-allow-origin"],
-        answer.headers["access-control-allow-credentials"], answer.headers.vary })
-      assert.matches("^authorization, .*, x%-own$", answer.headers["access-control-allow-headers"])
+      assert.same(
+        { 204, APP, "true", "origin" },
+        {
+          answer.status,
+          answer.headers["access-control-allow-origin"],
+          answer.headers["access-control-allow-credentials"],
+          answer.headers.vary,
+        }
+      )
+      assert.matches(
+        "^authorization, .*, x%-own$",
+        answer.headers["access-control-allow-headers"]
+      )
       assert.is_nil(preflight(path, EVIL).headers["access-control-allow-origin"])
     end
     assert.equal("the route", preflight("/own", APP).headers["x-from"])
     for _, line in ipairs { "GET /cookies", "GET /app.js", "GET /missing" } do
       local headers = ask(c, line, { origin = APP }).headers
-      assert.same({ APP, "x-total" },
-        { headers["access-control-allow-origin"], headers["access-control-expose-headers"] })
+      assert.same(
+        { APP, "x-total" },
+        { headers["access-control-allow-origin"], headers["access-control-expose-headers"] }
+      )
     end
   end)
 
   on_both("lets a page of api.cors read a refusal that comes before the body", function(c)
-    local cases = { [413] = "content-length: 999999999", [400] = "transfer-encoding: chunked\r\n\r\nx" }
+    local cases =
+      { [413] = "content-length: 999999999", [400] = "transfer-encoding: chunked\r\n\r\nx" }
     for status, header in pairs(cases) do
-      local stream <close> = streams.open(c, "n1", "/cookies", ("origin: %s\r\n%s"):format(APP, header))
-      stream:sees("^HTTP/1.1 " .. status .. ".*access%-control%-allow%-origin: " .. APP .. "\r\n.*<end>")
+      local stream <close> =
+        streams.open(c, "n1", "/cookies", ("origin: %s\r\n%s"):format(APP, header))
+      stream:sees(
+        "^HTTP/1.1 " .. status .. ".*access%-control%-allow%-origin: " .. APP .. "\r\n.*<end>"
+      )
     end
   end)
 
   on_both("gives a page of api.cors no role, and none of the operators' paths", function(c)
     assert.equal(401, ask(c, "POST /v1/command/add", { origin = APP }).status)
-    for _, line in ipairs { "GET /v1/status", "POST /v1/admin/deploy", "GET /v1/backup", "GET /metrics" } do
+    for _, line in ipairs {
+      "GET /v1/status",
+      "POST /v1/admin/deploy",
+      "GET /v1/backup",
+      "GET /metrics",
+    } do
       local answer = ask(c, line, { origin = APP })
       assert.matches("^40[13]$", tostring(answer.status))
       assert.is_nil(answer.headers["access-control-allow-origin"])
@@ -193,8 +282,14 @@ describe("a web app", function()
   end)
 
   cluster.it("has its secrets, which are in no log, data folder or backup", function()
-    assert.equal("value-of-the-variable value of the file", ask(closed, "GET /secret/FROM_FILE").body)
-    assert.matches('list the secret: api.secrets = { "HOME" }', ask(closed, "GET /secret/HOME").body)
+    assert.equal(
+      "value-of-the-variable value of the file",
+      ask(closed, "GET /secret/FROM_FILE").body
+    )
+    assert.matches(
+      'list the secret: api.secrets = { "HOME" }',
+      ask(closed, "GET /secret/HOME").body
+    )
     assert.equal(0, (operate("backup", folder .. "/backup")))
     local find = "grep -rlE '%s' '%s' '%s/backup' || true"
     assert.equal("", shell.must(find, "value.of.the", closed.folder, folder))
@@ -212,40 +307,49 @@ describe("a web app", function()
     assert.equal(1, code)
   end)
 
-  cluster.it("is not deployed while a node lacks a secret; deploy and check name what is left out", function()
-    local etag = ask(closed, "GET /app.js").headers.etag
-    write { ["api.lua"] = API:format '"NEW"', ["public/app.js"] = "new" }
-    cluster.write_file(folder .. "/closed-n1/NEW", "fresh")
-    local code, text = operate("deploy", app, "-y")
-    assert.matches("nothing was sent: api.lua: the secret NEW is missing on n2 ", text)
-    assert.same({ 1, "let a = [" }, { code, ask(closed, "GET /app.js").body })
-    cluster.write_file(folder .. "/closed-n2/NEW", "fresh")
-    code, text = operate("deploy", app, "-y")
-    assert.equal(0, code, text)
-    local left_out = "6 files in img/, notes.txt: only Lua files and public/ are deployed"
-    assert.matches("\nleft out  " .. left_out .. "\n", text)
-    assert.equal("new", ask(closed, "GET /app.js", { ["if-none-match"] = etag }).body)
-    assert.matches(" fresh$", ask(closed, "GET /secret/NEW").body)
-    code, text = cluster.moonclave("check", app, "--entries=0")
-    assert.equal(0, code, text)
-    assert.matches("note: " .. left_out, text)
-  end)
+  cluster.it(
+    "is not deployed while a node lacks a secret; deploy and check name what is left out",
+    function()
+      local etag = ask(closed, "GET /app.js").headers.etag
+      write { ["api.lua"] = API:format '"NEW"', ["public/app.js"] = "new" }
+      cluster.write_file(folder .. "/closed-n1/NEW", "fresh")
+      local code, text = operate("deploy", app, "-y")
+      assert.matches("nothing was sent: api.lua: the secret NEW is missing on n2 ", text)
+      assert.same({ 1, "let a = [" }, { code, ask(closed, "GET /app.js").body })
+      cluster.write_file(folder .. "/closed-n2/NEW", "fresh")
+      code, text = operate("deploy", app, "-y")
+      assert.equal(0, code, text)
+      local left_out = "6 files in img/, notes.txt: only Lua files and public/ are deployed"
+      assert.matches("\nleft out  " .. left_out .. "\n", text)
+      assert.equal("new", ask(closed, "GET /app.js", { ["if-none-match"] = etag }).body)
+      assert.matches(" fresh$", ask(closed, "GET /secret/NEW").body)
+      code, text = cluster.moonclave("check", app, "--entries=0")
+      assert.equal(0, code, text)
+      assert.matches("note: " .. left_out, text)
+    end
+  )
 
-  cluster.it("runs no handler on a node that has started without a secret, and health names the secret", function()
-    open:stop "n1"
-    open.options.wrap = nil
-    open:launch "n1"
-    cluster.eventually("health names it", function()
-      local health = open:http("n1", "GET", "/v1/health")
-      return health and health.body:find "cannot load api.lua: [^\"]*lacks the secret FROM_ENVIRONMENT"
-    end)
-    assert.is_false(open:ready "n1")
-    assert.is_true(ask(open, "GET /secret/FROM_FILE").status >= 400)
-  end)
+  cluster.it(
+    "runs no handler on a node that has started without a secret, and health names the secret",
+    function()
+      open:stop "n1"
+      open.options.wrap = nil
+      open:launch "n1"
+      cluster.eventually("health names it", function()
+        local health = open:http("n1", "GET", "/v1/health")
+        return health
+          and health.body:find 'cannot load api.lua: [^"]*lacks the secret FROM_ENVIRONMENT'
+      end)
+      assert.is_false(open:ready "n1")
+      assert.is_true(ask(open, "GET /secret/FROM_FILE").status >= 400)
+    end
+  )
 
   cluster.it("is checked with more than 64 modules", function()
     local modules = {}
-    for i = 1, 70 do modules[("many/m%d.lua"):format(i)] = "return {}" end
+    for i = 1, 70 do
+      modules[("many/m%d.lua"):format(i)] = "return {}"
+    end
     write(modules)
     local code, text = cluster.moonclave("check", app, "--entries=0")
     shell.must("rm -r '%s/many'", app)
@@ -257,22 +361,50 @@ describe("a web app", function()
     local code, text = operate("deploy", app, "-y")
     os.remove(app .. "/secrets.lua")
     assert.equal(1, code)
-    assert.matches("secrets.lua would go into the log and into every backup: name secrets in api.secrets", text)
+    assert.matches(
+      "secrets.lua would go into the log and into every backup: name secrets in api.secrets",
+      text
+    )
   end)
 
-  cluster.it('with the origin "*" refuses cookies, and calls an OPTIONS route without a token', function()
-    write { ["api.lua"] = [[return { cors = { origins = { "*" } },
-      routes = { ["OPTIONS /own"] = function() return 200, "the route" end } }]] }
-    assert.equal(0, (operate("deploy", app, "-y")))
-    local answer = ask(closed, "GET /v1/query/count", { origin = EVIL, authorization = token })
-    assert.same({ 200, EVIL, nil }, { answer.status, answer.headers["access-control-allow-origin"],
-      answer.headers["access-control-allow-credentials"] })
-    assert.equal(403,
-      ask(closed, "GET /v1/query/count", { origin = EVIL, authorization = token, cookie = "a=1" }).status)
-    assert.equal("the route",
-      ask(closed, "OPTIONS /own", { origin = EVIL, ["access-control-request-method"] = "PUT" }).body)
-    assert.equal(401, ask(closed, "OPTIONS /own").status)
-    local early <close> = streams.open(closed, "n1", "/v1/query/count", "content-length: 9\r\norigin: " .. EVIL)
-    early:sees("^HTTP/1.1 401.*access%-control%-allow%-origin: " .. EVIL)
-  end)
+  cluster.it(
+    'with the origin "*" refuses cookies, and calls an OPTIONS route without a token',
+    function()
+      write {
+        ["api.lua"] = [[return { cors = { origins = { "*" } },
+      routes = { ["OPTIONS /own"] = function() return 200, "the route" end } }]],
+      }
+      assert.equal(0, (operate("deploy", app, "-y")))
+      local answer =
+        ask(closed, "GET /v1/query/count", { origin = EVIL, authorization = token })
+      assert.same(
+        { 200, EVIL, nil },
+        {
+          answer.status,
+          answer.headers["access-control-allow-origin"],
+          answer.headers["access-control-allow-credentials"],
+        }
+      )
+      assert.equal(
+        403,
+        ask(
+          closed,
+          "GET /v1/query/count",
+          { origin = EVIL, authorization = token, cookie = "a=1" }
+        ).status
+      )
+      assert.equal(
+        "the route",
+        ask(
+          closed,
+          "OPTIONS /own",
+          { origin = EVIL, ["access-control-request-method"] = "PUT" }
+        ).body
+      )
+      assert.equal(401, ask(closed, "OPTIONS /own").status)
+      local early <close> =
+        streams.open(closed, "n1", "/v1/query/count", "content-length: 9\r\norigin: " .. EVIL)
+      early:sees("^HTTP/1.1 401.*access%-control%-allow%-origin: " .. EVIL)
+    end
+  )
 end)

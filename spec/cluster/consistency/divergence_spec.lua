@@ -1,4 +1,5 @@
--- States that differ, on real processes: a debugger changes a byte, or a C library computes another remainder.
+-- States that differ, on real processes: a debugger changes a byte, or a C library computes another
+-- remainder.
 local cluster = require "support.cluster"
 local reader = require "support.reader"
 local shim = require "support.shim"
@@ -19,27 +20,40 @@ local APP = [[
   }]]
 
 local function has(text, part) assert.is_truthy(text:find(part, 1, true), text) end
-local function post(c, name, command, body) return c:http(name, "POST", "/v1/command/" .. command, body or "{}") end
-local function stale(c, name, query) return c:http(name, "GET", "/v1/query/" .. query .. "?consistency=stale") end
+local function post(c, name, command, body)
+  return c:http(name, "POST", "/v1/command/" .. command, body or "{}")
+end
+local function stale(c, name, query)
+  return c:http(name, "GET", "/v1/query/" .. query .. "?consistency=stale")
+end
 
 local function logs(c, name, part)
-  cluster.eventually(name .. " logs " .. part, function() return c:log(name):find(part, 1, true), c:log(name) end)
+  cluster.eventually(
+    name .. " logs " .. part,
+    function() return c:log(name):find(part, 1, true), c:log(name) end
+  )
 end
 
 local function answers(c, name, query, body)
-  cluster.eventually(name .. " answers " .. body, function() return stale(c, name, query).body == body, c:log(name) end)
+  cluster.eventually(
+    name .. " answers " .. body,
+    function() return stale(c, name, query).body == body, c:log(name) end
+  )
 end
 
 -- `prices`: what the command `price` computes on some nodes.
 local function start(nodes, prices)
-  local c = cluster.new { nodes = nodes, app = false,
+  local c = cluster.new {
+    nodes = nodes,
+    app = false,
     flags = { "--heartbeat-ms=20", "--election-timeout-ms=400" },
     wrap = function(c, name, program, arguments)
       if not (prices and prices[name]) then return program, arguments end
       local words = shim.wrong_modulo(c.folder .. "/modulo-" .. name, prices[name])
       table.insert(words, program)
       return "env", table.move(arguments, 1, #arguments, #words + 1, words)
-    end }
+    end,
+  }
   c.app = c.folder .. "/app.lua"
   cluster.write_file(c.app, APP)
   return c
@@ -54,7 +68,8 @@ local function overwrite(c, name)
   c:signal(name, "sigstop")
   for from, to in cluster.read_file(folder .. "/maps"):gmatch "(%x+)%-(%x+) rw%-p" do
     from, to = tonumber(from, 16), tonumber(to, 16)
-    local bytes = to - from < 1 << 26 and memory:seek("set", from) and memory:read(to - from) or ""
+    local bytes = to - from < 1 << 26 and memory:seek("set", from) and memory:read(to - from)
+      or ""
     local _, at = bytes:find("NEEDLE-0", 1, true)
     while at do
       assert(memory:seek("set", from + at - 1) and memory:write "1")
@@ -73,7 +88,9 @@ describe("a byte that changes in memory", function()
     post(c, leader, "name")
     assert.are.equal("1", post(c, leader, "count").body)
     answers(c, leader, "owner", '"NEEDLE-0"')
-    if not overwrite(c, leader) then return pending "this system forbids writing to another process" end
+    if not overwrite(c, leader) then
+      return pending "this system forbids writing to another process"
+    end
     logs(c, leader, "the state diverged by damaged memory")
     assert.are_not.equal('"NEEDLE-1"', stale(c, leader, "owner").body)
     answers(c, leader, "owner", '"NEEDLE-0"')
@@ -87,18 +104,23 @@ describe("a byte that changes in memory", function()
     assert.are.equal(0, run("backup", "--verify", evidence .. ".backup"))
   end)
 
-  cluster.it("gets into no snapshot; the only node stops, and starts with the right state", function()
-    local c <close> = start(1)
-    table.insert(c.flags, "--compare-states=0")
-    c:start()
-    post(c, "n1", "name")
-    if not overwrite(c, "n1") then return pending "this system forbids writing to another process" end
-    c:http("n1", "POST", "/v1/snapshot")
-    logs(c, "n1", "the state in memory is damaged")
-    cluster.wait(c.nodes.n1.process)
-    c:start()
-    answers(c, "n1", "owner", '"NEEDLE-0"')
-  end)
+  cluster.it(
+    "gets into no snapshot; the only node stops, and starts with the right state",
+    function()
+      local c <close> = start(1)
+      table.insert(c.flags, "--compare-states=0")
+      c:start()
+      post(c, "n1", "name")
+      if not overwrite(c, "n1") then
+        return pending "this system forbids writing to another process"
+      end
+      c:http("n1", "POST", "/v1/snapshot")
+      logs(c, "n1", "the state in memory is damaged")
+      cluster.wait(c.nodes.n1.process)
+      c:start()
+      answers(c, "n1", "owner", '"NEEDLE-0"')
+    end
+  )
 end)
 
 describe("a node that computes differently", function()
@@ -109,22 +131,41 @@ describe("a node that computes differently", function()
     post(c, "n1", "price", '{"x":4}')
     post(c, "n1", "count")
     cluster.eventually("a live query has the repaired result", function()
-      live = c:http("n2", "GET", "/v1/query/cost?wait=1s&after=" .. (live:match '"tag":"(.-)"' or "")).body
+      live = c:http(
+        "n2",
+        "GET",
+        "/v1/query/cost?wait=1s&after=" .. (live:match '"tag":"(.-)"' or "")
+      ).body
       return live:find '"result":8%.0', live
     end)
     logs(c, "n2", "divergence-first.backup")
     answers(c, "n2", "cost", "8.0")
-    local index = cluster.read_file(c.nodes.n2.data .. "/divergence-first.json"):match "^%[%[(%d+),"
-    has(c:http("n2", "GET", "/v1/health").body, "at entry " .. index .. ", now repaired: prices.7 was 8.5, not 8.0")
+    local index =
+      cluster.read_file(c.nodes.n2.data .. "/divergence-first.json"):match "^%[%[(%d+),"
+    has(
+      c:http("n2", "GET", "/v1/health").body,
+      "at entry " .. index .. ", now repaired: prices.7 was 8.5, not 8.0"
+    )
     reader.quotes("operating", "the state diverged", c:log "n2")
     assert.is_nil(io.open(c.nodes.n2.data .. "/diverged"))
-    for _, name in ipairs(c:others "n2") do assert.is_nil(c:log(name):find "the state diverged") end
-    has(select(2, run("repair", "choose", "n2", "--yes", "--addr", c:address "n1")), "there is nothing to choose")
+    for _, name in ipairs(c:others "n2") do
+      assert.is_nil(c:log(name):find "the state diverged")
+    end
+    has(
+      select(2, run("repair", "choose", "n2", "--yes", "--addr", c:address "n1")),
+      "there is nothing to choose"
+    )
 
     c:kill "n2" -- as if in the middle of the repair
     cluster.write_file(c.nodes.n2.data .. "/diverged", "")
-    has(select(2, run("repair", "doctor", c.nodes.n2.data, "--alone")), "the state of n2 has diverged")
-    has(select(2, run("repair", "recover", c.nodes.n2.data, "--yes")), "/diverged to accept this state")
+    has(
+      select(2, run("repair", "doctor", c.nodes.n2.data, "--alone")),
+      "the state of n2 has diverged"
+    )
+    has(
+      select(2, run("repair", "recover", c.nodes.n2.data, "--yes")),
+      "/diverged to accept this state"
+    )
     c:start "n2"
     logs(c, "n2", "divergence-last.backup")
     answers(c, "n2", "cost", "8.0")
@@ -133,14 +174,21 @@ describe("a node that computes differently", function()
   cluster.it("says which answered command the repair undoes, if it was the leader", function()
     local c <close> = start(3, { n2 = "8.5" })
     c:start()
-    cluster.eventually("n2 leads", function()
-      return c:leader() == "n2" or run("member", "transfer", "n2", "--addr", c:address "n2") == 0
-    end)
+    cluster.eventually(
+      "n2 leads",
+      function()
+        return c:leader() == "n2"
+          or run("member", "transfer", "n2", "--addr", c:address "n2") == 0
+      end
+    )
     assert.are.equal(200, post(c, "n2", "price", '{"x":4}').status)
     logs(c, "n2", "divergence-first.backup")
     answers(c, "n2", "cost", "8.0")
-    local index = cluster.read_file(c.nodes.n2.data .. "/divergence-first.json"):match "^%[%[(%d+),"
-    local told = "answered 'price' at entry " .. index .. " with ok, and the repair undoes that outcome"
+    local index =
+      cluster.read_file(c.nodes.n2.data .. "/divergence-first.json"):match "^%[%[(%d+),"
+    local told = "answered 'price' at entry "
+      .. index
+      .. " with ok, and the repair undoes that outcome"
     has(c:log "n2", told)
     reader.quotes("operating", "this node answered", c:log "n2")
     cluster.eventually("health tells it, whichever node is asked", function()
@@ -175,28 +223,43 @@ describe("a node that computes differently", function()
     assert.are.equal("1", post(c, "n1", "count").body)
   end)
 
-  cluster.it("stops all requests where no majority agrees, until an operator chooses", function()
-    local c <close> = start(3, { n2 = "8.5", n3 = "9.5" })
-    c:start()
-    post(c, "n1", "price", '{"x":4}')
-    for _, name in ipairs(c.names) do
-      logs(c, name, "no majority agrees")
-      has(post(c, name, "count").body, "moonclave repair choose ID")
-      assert.are.equal(503, stale(c, name, "cost").status)
-      assert.are.equal(503, c:http(name, "GET", "/v1/query/cost?wait=0s&timeout=0.05&consistency=stale").status)
+  cluster.it(
+    "stops all requests where no majority agrees, until an operator chooses",
+    function()
+      local c <close> = start(3, { n2 = "8.5", n3 = "9.5" })
+      c:start()
+      post(c, "n1", "price", '{"x":4}')
+      for _, name in ipairs(c.names) do
+        logs(c, name, "no majority agrees")
+        has(post(c, name, "count").body, "moonclave repair choose ID")
+        assert.are.equal(503, stale(c, name, "cost").status)
+        assert.are.equal(
+          503,
+          c:http(name, "GET", "/v1/query/cost?wait=0s&timeout=0.05&consistency=stale").status
+        )
+      end
+      c:kill "n3"
+      c:launch "n3"
+      has(
+        cluster.eventually("n3 answers", function() return c:status "n3" end),
+        '"consistency":"disputed"'
+      )
+      has(select(2, run("health", "--addr", c:address "n1")), "unavailable")
+      has(
+        select(2, run("repair", "choose", "n9", "--yes", "--addr", c:address "n1")),
+        "no such voter"
+      )
+      has(select(2, run("repl", c:address "n1", "-e", 'choose "n3"')), "add -y to confirm")
+      has(select(2, run("repl", c:address "n1", "-y", "-e", 'choose "n9"')), "no such voter")
+      local function here(line) return line .. " --addr " .. c:address "n1" end
+      cluster.eventually(
+        "a choice",
+        function() return reader.command("operating", "moonclave repair choose", here) == 0 end
+      )
+      for _, name in ipairs(c.names) do
+        answers(c, name, "cost", "8.5")
+      end
+      assert.are.equal("1", post(c, "n1", "count").body)
     end
-    c:kill "n3"
-    c:launch "n3"
-    has(cluster.eventually("n3 answers", function() return c:status "n3" end), '"consistency":"disputed"')
-    has(select(2, run("health", "--addr", c:address "n1")), "unavailable")
-    has(select(2, run("repair", "choose", "n9", "--yes", "--addr", c:address "n1")), "no such voter")
-    has(select(2, run("repl", c:address "n1", "-e", 'choose "n3"')), "add -y to confirm")
-    has(select(2, run("repl", c:address "n1", "-y", "-e", 'choose "n9"')), "no such voter")
-    local function here(line) return line .. " --addr " .. c:address "n1" end
-    cluster.eventually("a choice", function()
-      return reader.command("operating", "moonclave repair choose", here) == 0
-    end)
-    for _, name in ipairs(c.names) do answers(c, name, "cost", "8.5") end
-    assert.are.equal("1", post(c, "n1", "count").body)
-  end)
+  )
 end)

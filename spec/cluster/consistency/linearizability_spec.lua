@@ -1,4 +1,5 @@
--- Clients at work on every node while nodes are killed and stopped: what they saw is checked for linearizability.
+-- Clients at work on every node while nodes are killed and stopped: what they saw is checked for
+-- linearizability.
 local cluster = require "support.cluster"
 local generator = require "support.generator"
 local linearizable = require "moonclave.linearizable"
@@ -7,7 +8,8 @@ local uv = require "luv"
 
 local KEYS = { "a", "b", "c" }
 
--- Asks until `going()` is false, one request after another, of a node drawn for each; notes each operation.
+-- Asks until `going()` is false, one request after another, of a node drawn for each; notes each
+-- operation.
 local function client(c, name, seed, history, going)
   local random, count = generator(seed), 0
   while going() do
@@ -26,11 +28,17 @@ local function client(c, name, seed, history, going)
       answer, why = c:http(node, "PUT", "/kv/" .. key, unique, { limit_ms = 1000 })
     elseif draw <= 9 then
       op.kind, op.value = "append", unique
-      answer, why = c:http(node, "POST", "/kv/" .. key .. "/append", unique, { limit_ms = 1000 })
+      answer, why =
+        c:http(node, "POST", "/kv/" .. key .. "/append", unique, { limit_ms = 1000 })
     else
       op.kind, op.value, op.expected = "cas", unique, nil
-      answer, why = c:http(node, "POST", "/kv/" .. key .. "/cas", '{"expected":null,"value":"' .. unique .. '"}',
-        { limit_ms = 1000 })
+      answer, why = c:http(
+        node,
+        "POST",
+        "/kv/" .. key .. "/cas",
+        '{"expected":null,"value":"' .. unique .. '"}',
+        { limit_ms = 1000 }
+      )
       op.result = answer and answer.status == 200
     end
     op.outcome = outcome_of(answer, why)
@@ -64,23 +72,40 @@ end
 describe("what clients saw while nodes were killed and stopped", function()
   for _, seed in ipairs { 1, 2 } do
     cluster.it("is linearizable (seed " .. seed .. ")", function()
-      local c <close> = cluster.started { flags = { "--election-timeout-ms=400", "--heartbeat-ms=60",
-        "--request-timeout-ms=2000", "--log-level=warn" } }
+      local c <close> = cluster.started {
+        flags = {
+          "--election-timeout-ms=400",
+          "--heartbeat-ms=60",
+          "--request-timeout-ms=2000",
+          "--log-level=warn",
+        },
+      }
       local history = {}
-      cluster.with_clients(5, function(i, going) client(c, "c" .. i, seed * 1000 + i, history, going) end, function()
-        local function acknowledged()
-          local n = 0
-          for _, op in ipairs(history) do if op.outcome == "ok" then n = n + 1 end end
-          return n
+      cluster.with_clients(
+        5,
+        function(i, going) client(c, "c" .. i, seed * 1000 + i, history, going) end,
+        function()
+          local function acknowledged()
+            local n = 0
+            for _, op in ipairs(history) do
+              if op.outcome == "ok" then n = n + 1 end
+            end
+            return n
+          end
+          faults(c, generator(seed * 7919), 5, function()
+            local from = acknowledged()
+            cluster.eventually(
+              "clients are answered",
+              function() return acknowledged() >= from + 40 end
+            )
+          end)
         end
-        faults(c, generator(seed * 7919), 5, function()
-          local from = acknowledged()
-          cluster.eventually("clients are answered", function() return acknowledged() >= from + 40 end)
-        end)
-      end)
+      )
 
       local counts = { ok = 0, failed = 0, unknown = 0 }
-      for _, op in ipairs(history) do counts[op.outcome] = counts[op.outcome] + 1 end
+      for _, op in ipairs(history) do
+        counts[op.outcome] = counts[op.outcome] + 1
+      end
       assert.is_true(counts.ok >= 400, "only " .. counts.ok .. " operations succeeded")
       local result, explanation = linearizable.check(history)
       assert.is_true(result, tostring(explanation))

@@ -12,7 +12,8 @@ return { commands = { price = price }, queries = { count = function(state) retur
 -- glibc then chooses the pow of a processor without fused multiply-add.
 local function without_fma(_, name, program, arguments)
   if name ~= "n1" then return program, arguments end
-  return "env", { "GLIBC_TUNABLES=glibc.cpu.hwcaps=-FMA,-FMA4,-AVX2", program, table.unpack(arguments) }
+  return "env",
+    { "GLIBC_TUNABLES=glibc.cpu.hwcaps=-FMA,-FMA4,-AVX2", program, table.unpack(arguments) }
 end
 
 cluster.it("powers are the same with and without fused multiply-add", function()
@@ -20,7 +21,10 @@ cluster.it("powers are the same with and without fused multiply-add", function()
     cluster.write_file(folder .. "/fsm.lua", APP)
     local c <close> = cluster.started { nodes = 3, app = folder, wrap = without_fma }
     for _, x in ipairs { 0.1, 0.2, 0.3 } do
-      assert.equal(200, c:http("n1", "POST", "/v1/command/price", ('{"x":%s}'):format(x)).status)
+      assert.equal(
+        200,
+        c:http("n1", "POST", "/v1/command/price", ('{"x":%s}'):format(x)).status
+      )
     end
     local hashes = {}
     for i, name in ipairs(c.names) do

@@ -1,5 +1,6 @@
--- What a retry gets from real nodes: refusals that mean "try again", handlers that run twice, and callers that must
--- not meet in each other's keys and sessions. Requests go to every node in turn, so most of them are forwarded.
+-- What a retry gets from real nodes: refusals that mean "try again", handlers that run twice, and
+-- callers that must not meet in each other's keys and sessions. Requests go to every node in turn,
+-- so most of them are forwarded.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
 local secret = require "moonclave.secret"
@@ -63,33 +64,50 @@ describe("with tokens and three nodes", function()
   local c, folder, file
   local turn = 0
 
-  local function token(name, until_s) return assert(secret.token(file, "write", name, until_s or FOREVER)) end
+  local function token(name, until_s)
+    return assert(secret.token(file, "write", name, until_s or FOREVER))
+  end
 
-  -- Asks the next node as `who`, a token's name or nil. Returns the body of a result, or "STATUS CODE" of an error.
+  -- Asks the next node as `who`, a token's name or nil. Returns the body of a result, or "STATUS
+  -- CODE" of an error.
   local function ask(who, line, body, headers)
     local method, path = line:match "(%S+) (%S+)"
     local all = { authorization = who and "Bearer " .. token(who) }
-    for name, value in pairs(headers or {}) do all[name] = value end
+    for name, value in pairs(headers or {}) do
+      all[name] = value
+    end
     turn = turn + 1
-    local answer = assert(c:http(c.names[turn % 3 + 1], method, path, body or "", { headers = all }))
+    local answer =
+      assert(c:http(c.names[turn % 3 + 1], method, path, body or "", { headers = all }))
     if answer.status == 200 then return (answer.body:gsub("%s+$", "")) end
     return answer.status .. " " .. answer.body:match '"code":"([^"]+)"'
   end
 
   local function key(text) return { ["idempotency-key"] = text } end
-  local function numbered(id, sequence) return { ["moonclave-session"] = id, ["moonclave-sequence"] = sequence } end
+  local function numbered(id, sequence)
+    return { ["moonclave-session"] = id, ["moonclave-sequence"] = sequence }
+  end
   local function named(name) return ('{"name":%q}'):format(name) end
-  local function add(who, name, headers) return ask(who, "POST /v1/command/add", named(name), headers) end
+  local function add(who, name, headers)
+    return ask(who, "POST /v1/command/add", named(name), headers)
+  end
   local function count(name) return ask("ann", "GET /v1/query/count?name=" .. name) end
   local function open(who) return assert(ask(who, "POST /v1/sessions"):match '"session":(%d+)') end
 
   local function refuse(name, refusal)
-    assert.equal("null", ask("ann", "POST /v1/command/refuse", ('{"name":%q,"refusal":%s}'):format(name, refusal)))
+    assert.equal(
+      "null",
+      ask("ann", "POST /v1/command/refuse", ('{"name":%q,"refusal":%s}'):format(name, refusal))
+    )
   end
-  local function allow(name) assert.equal("null", ask("ann", "POST /v1/command/refuse", named(name))) end
+  local function allow(name)
+    assert.equal("null", ask("ann", "POST /v1/command/refuse", named(name)))
+  end
 
   local function connect(who, node)
-    return assert(moonclave.connect { addresses = { "127.0.0.1:" .. c.nodes[node].port }, token = token(who) })
+    return assert(
+      moonclave.connect { addresses = { "127.0.0.1:" .. c.nodes[node].port }, token = token(who) }
+    )
   end
 
   setup(function()
@@ -101,18 +119,28 @@ describe("with tokens and three nodes", function()
       cluster.write_file(folder .. "/app/api.lua", API)
       cluster.write_file(file, secret.make() .. "\n")
       shell.must("chmod 600 '%s'", file)
-      c = cluster.new { app = folder .. "/app", flags = { "--secret-file=" .. file, "--election-timeout-ms=3000" } }
+      c = cluster.new {
+        app = folder .. "/app",
+        flags = { "--secret-file=" .. file, "--election-timeout-ms=3000" },
+      }
       c:start()
     end)
   end)
-  teardown(function() cluster.run(function() c:close() cluster.remove(folder) end) end)
+  teardown(function()
+    cluster.run(function()
+      c:close()
+      cluster.remove(folder)
+    end)
+  end)
 
   describe("a refusal by the app", function()
     cluster.it("that means 'try again' is not kept under a key or in a session", function()
       local session = open "ann"
       for i, case in ipairs {
-        { LIMITED, "429 rate_limited" }, { '{"code":"overloaded"}', "429 overloaded" },
-        { '{"code":"closed","status":503}', "503 closed" }, { '{"code":"late","status":504}', "504 late" },
+        { LIMITED, "429 rate_limited" },
+        { '{"code":"overloaded"}', "429 overloaded" },
+        { '{"code":"closed","status":503}', "503 closed" },
+        { '{"code":"late","status":504}', "504 late" },
       } do
         for way, headers in pairs { key = key("limited " .. i), session = numbered(session, i) } do
           local name = way .. i
@@ -134,7 +162,10 @@ describe("with tokens and three nodes", function()
     cluster.it("that means 'try again' is not kept over msgpack-RPC either", function()
       local client <close> = connect("ann", "n2")
       refuse("rpc", LIMITED)
-      assert.equal("rate_limited", select(2, client:propose("add", { name = "rpc" }, { key = "rpc" })).code)
+      assert.equal(
+        "rate_limited",
+        select(2, client:propose("add", { name = "rpc" }, { key = "rpc" })).code
+      )
       allow "rpc"
       assert.equal(1, client:propose("add", { name = "rpc" }, { key = "rpc" }))
     end)
@@ -146,28 +177,46 @@ describe("with tokens and three nodes", function()
       assert.matches('^{"token":"%x+"}$', first)
       for i = 1, 3 do
         local renewed = "Bearer " .. token("ann", FOREVER + i)
-        local headers = { ["idempotency-key"] = "login", ["x-request-id"] = i, authorization = renewed }
+        local headers =
+          { ["idempotency-key"] = "login", ["x-request-id"] = i, authorization = renewed }
         assert.equal(first, ask("ann", "POST /login", "ann", headers))
       end
       assert.equal(first, ask("ann", "GET /v1/query/token?user=ann"))
     end)
 
-    cluster.it("refuses another request under the same key, even if it makes the same command", function()
-      assert.matches("token", ask("ann", "POST /login", "cid", key "other"))
-      assert.equal("409 idempotency_conflict", ask("ann", "POST /login", "dan", key "other"))
-      local first = ask("ann", "POST /both", "a", key "same command")
-      assert.equal(first, ask("ann", "POST /both", "a", key "same command"))
-      assert.equal("409 idempotency_conflict", ask("ann", "POST /both", "b", key "same command"))
-      assert.equal("409 idempotency_conflict", ask("ann", "POST /both?b", "a", key "same command"))
-    end)
-
-    cluster.it("does not give one user's token to a user who differs only in a header", function()
-      local function login(user)
-        return ask("gateway", "POST /login", "", { ["idempotency-key"] = "1", ["x-user"] = user })
+    cluster.it(
+      "refuses another request under the same key, even if it makes the same command",
+      function()
+        assert.matches("token", ask("ann", "POST /login", "cid", key "other"))
+        assert.equal("409 idempotency_conflict", ask("ann", "POST /login", "dan", key "other"))
+        local first = ask("ann", "POST /both", "a", key "same command")
+        assert.equal(first, ask("ann", "POST /both", "a", key "same command"))
+        assert.equal(
+          "409 idempotency_conflict",
+          ask("ann", "POST /both", "b", key "same command")
+        )
+        assert.equal(
+          "409 idempotency_conflict",
+          ask("ann", "POST /both?b", "a", key "same command")
+        )
       end
-      local first = login "eve"
-      assert.same({ "409 idempotency_conflict", first }, { login "fay", login "eve" })
-    end)
+    )
+
+    cluster.it(
+      "does not give one user's token to a user who differs only in a header",
+      function()
+        local function login(user)
+          return ask(
+            "gateway",
+            "POST /login",
+            "",
+            { ["idempotency-key"] = "1", ["x-user"] = user }
+          )
+        end
+        local first = login "eve"
+        assert.same({ "409 idempotency_conflict", first }, { login "fay", login "eve" })
+      end
+    )
 
     cluster.it("goes on at the command that was refused with 429", function()
       local before = tonumber(count "first")
@@ -175,7 +224,9 @@ describe("with tokens and three nodes", function()
       assert.equal("429 rate_limited", ask("ann", "POST /both", "", key "both"))
       allow "second"
       local sums = ("[%d,%d]"):format(before + 1, before + 1)
-      for _ = 1, 2 do assert.equal(sums, ask("ann", "POST /both", "", key "both")) end
+      for _ = 1, 2 do
+        assert.equal(sums, ask("ann", "POST /both", "", key "both"))
+      end
     end)
 
     cluster.it("keeps to the command that it sent in place of a refused one", function()
@@ -188,7 +239,9 @@ describe("with tokens and three nodes", function()
 
     cluster.it("does a command once that it has sent again by itself", function()
       refuse("handler", LIMITED)
-      for _ = 1, 2 do assert.equal("1", ask("ann", "POST /insist", "", key "handler")) end
+      for _ = 1, 2 do
+        assert.equal("1", ask("ann", "POST /insist", "", key "handler"))
+      end
     end)
 
     cluster.it("is refused if a query has led it to another command", function()
@@ -199,34 +252,47 @@ describe("with tokens and three nodes", function()
   end)
 
   describe("a key", function()
-    cluster.it("belongs to its token's name, over HTTP, over msgpack-RPC and in handlers", function()
-      assert.equal("1", add("ann", "orders", key "order-1"))
-      assert.equal("2", add("bob", "orders", key "order-1"))
-      assert.equal("1", add("cid", "others", key "order-1"))
-      local renewed = { ["idempotency-key"] = "order-1", authorization = "Bearer " .. token("ann", FOREVER + 1) }
-      assert.equal("1", add("ann", "orders", renewed))
-      for who, sum in pairs { ann = 1, bob = 2, dan = 3 } do
-        local client <close> = connect(who, "n3")
-        assert.equal(sum, client:propose("add", { name = "orders" }, { key = "order-1" }))
+    cluster.it(
+      "belongs to its token's name, over HTTP, over msgpack-RPC and in handlers",
+      function()
+        assert.equal("1", add("ann", "orders", key "order-1"))
+        assert.equal("2", add("bob", "orders", key "order-1"))
+        assert.equal("1", add("cid", "others", key "order-1"))
+        local renewed = {
+          ["idempotency-key"] = "order-1",
+          authorization = "Bearer " .. token("ann", FOREVER + 1),
+        }
+        assert.equal("1", add("ann", "orders", renewed))
+        for who, sum in pairs { ann = 1, bob = 2, dan = 3 } do
+          local client <close> = connect(who, "n3")
+          assert.equal(sum, client:propose("add", { name = "orders" }, { key = "order-1" }))
+        end
+        local anns = ask("ann", "POST /login", "gil", key "order-2")
+        local bobs = ask("bob", "POST /login", "gil", key "order-2")
+        assert.matches("token", bobs)
+        assert.are_not.equal(anns, bobs)
       end
-      local anns = ask("ann", "POST /login", "gil", key "order-2")
-      local bobs = ask("bob", "POST /login", "gil", key "order-2")
-      assert.matches("token", bobs)
-      assert.are_not.equal(anns, bobs)
-    end)
+    )
 
     cluster.it("of a token named operator is not the key of the secret's holders", function()
-      local client <close> = assert(moonclave.connect { addresses = { "127.0.0.1:" .. c.nodes.n1.port },
-        secret_file = file })
+      local client <close> = assert(
+        moonclave.connect {
+          addresses = { "127.0.0.1:" .. c.nodes.n1.port },
+          secret_file = file,
+        }
+      )
       assert.equal(1, client:propose("add", { name = "operators" }, { key = "op" }))
       assert.equal("2", add("operator", "operators", key "op"))
     end)
 
-    cluster.it("that the app has chosen is the same in handlers and tasks, and no client's", function()
-      cluster.eventually("the task has run", function() return count "daily" == "1" end)
-      assert.same({ "1", "1" }, { ask("ann", "POST /daily"), ask("bob", "POST /daily") })
-      assert.equal("2", add("ann", "daily", key "daily"))
-    end)
+    cluster.it(
+      "that the app has chosen is the same in handlers and tasks, and no client's",
+      function()
+        cluster.eventually("the task has run", function() return count "daily" == "1" end)
+        assert.same({ "1", "1" }, { ask("ann", "POST /daily"), ask("bob", "POST /daily") })
+        assert.equal("2", add("ann", "daily", key "daily"))
+      end
+    )
 
     cluster.it("of a client without a token is long, and is no token's key", function()
       local long = "9b2e4c1e-7f3a-4d58"
@@ -245,8 +311,13 @@ describe("with tokens and three nodes", function()
       local id = open "ann"
       assert.equal("1", add("ann", "mine", numbered(id, 1)))
       local client <close> = connect("bob", "n2")
-      for sequence = 1, 2 do assert.equal("409 session_expired", add("bob", "mine", numbered(id, sequence))) end
-      assert.equal("409 session_expired", ask("bob", "POST /v1/sessions/" .. id, '{"acknowledged":1}'))
+      for sequence = 1, 2 do
+        assert.equal("409 session_expired", add("bob", "mine", numbered(id, sequence)))
+      end
+      assert.equal(
+        "409 session_expired",
+        ask("bob", "POST /v1/sessions/" .. id, '{"acknowledged":1}')
+      )
       assert.equal('{"closed":false}', ask("bob", "DELETE /v1/sessions/" .. id))
       assert.same({ closed = false }, client:call("session/close", { session = tonumber(id) }))
       local renewed = numbered(id, 1)
@@ -255,16 +326,24 @@ describe("with tokens and three nodes", function()
       assert.equal('{"closed":true}', ask("ann", "DELETE /v1/sessions/" .. id))
     end)
 
-    cluster.it("of api.lua serves all clients of its handlers, and none of them directly", function()
-      local id = ask("ann", "POST /shared"):match '"session":(%d+)'
-      for sum = 2, 4 do assert.matches('"sum":' .. sum, ask("bob", "POST /shared")) end
-      assert.equal('{"closed":false}', ask("ann", "DELETE /v1/sessions/" .. id))
-      assert.equal("409 session_expired", ask("ann", "POST /in/" .. id))
-    end)
+    cluster.it(
+      "of api.lua serves all clients of its handlers, and none of them directly",
+      function()
+        local id = ask("ann", "POST /shared"):match '"session":(%d+)'
+        for sum = 2, 4 do
+          assert.matches('"sum":' .. sum, ask("bob", "POST /shared"))
+        end
+        assert.equal('{"closed":false}', ask("ann", "DELETE /v1/sessions/" .. id))
+        assert.equal("409 session_expired", ask("ann", "POST /in/" .. id))
+      end
+    )
 
     cluster.it("that a handler passes on is its client's", function()
       local id = open "ann"
-      assert.same({ "1", "1" }, { ask("ann", "POST /in/" .. id), ask("ann", "POST /in/" .. id) })
+      assert.same(
+        { "1", "1" },
+        { ask("ann", "POST /in/" .. id), ask("ann", "POST /in/" .. id) }
+      )
       assert.equal("409 session_expired", ask("bob", "POST /in/" .. id))
     end)
   end)

@@ -16,27 +16,39 @@ local APP = [[
 
 describe("a command near command_memory_max", function()
   cluster.it("has one outcome, whichever nodes have run a query or restarted before", function()
-    local c <close> = cluster.new { nodes = 3, app = false,
-      flags = { "--command-memory-max=1MiB", "--block-bytes-max=1MiB", "--heartbeat-ms=20" } }
+    local c <close> = cluster.new {
+      nodes = 3,
+      app = false,
+      flags = { "--command-memory-max=1MiB", "--block-bytes-max=1MiB", "--heartbeat-ms=20" },
+    }
     c.app = c.folder .. "/app.lua"
     cluster.write_file(c.app, APP)
     c:start()
     local done = 0
 
-    local function stale(name, query) return c:http(name, "GET", "/v1/query/" .. query .. "consistency=stale") end
+    local function stale(name, query)
+      return c:http(name, "GET", "/v1/query/" .. query .. "consistency=stale")
+    end
 
     local function all_agree()
       for name in pairs(c.nodes) do
-        cluster.eventually(name .. " has every command that was answered with true, and no other", function()
-          return stale(name, "done?").body == tostring(done), c:log(name)
-        end)
+        cluster.eventually(
+          name .. " has every command that was answered with true, and no other",
+          function() return stale(name, "done?").body == tostring(done), c:log(name) end
+        )
       end
     end
 
     local function fill(n, queried)
-      for _, name in ipairs(queried) do stale(name, ("fill?n=%d&"):format(n)) end
+      for _, name in ipairs(queried) do
+        stale(name, ("fill?n=%d&"):format(n))
+      end
       local reply = c:http(c:leader(), "POST", "/v1/command/fill", ('{"n":%d}'):format(n))
-      if reply.body == "true" then done = done + 1 else assert.matches("command_memory_max", reply.body) end
+      if reply.body == "true" then
+        done = done + 1
+      else
+        assert.matches("command_memory_max", reply.body)
+      end
       all_agree()
       return reply.body == "true"
     end
@@ -57,10 +69,16 @@ describe("a command near command_memory_max", function()
         all_agree()
       end
       local n = (fits + fails) // 2
-      if fill(n, round % 2 == 0 and { leader } or followers) then fits = n else fails = n end
+      if fill(n, round % 2 == 0 and { leader } or followers) then
+        fits = n
+      else
+        fails = n
+      end
     end
     assert.is_true(fill(fits, followers))
     assert.is_false(fill(fails, { leader }))
-    for name in pairs(c.nodes) do assert.not_matches("diverged", c:log(name)) end
+    for name in pairs(c.nodes) do
+      assert.not_matches("diverged", c:log(name))
+    end
   end)
 end)

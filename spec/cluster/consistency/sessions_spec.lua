@@ -1,4 +1,5 @@
--- Exactly once, with real processes: clients that send again through kill -9 of leaders, and keys at every node.
+-- Exactly once, with real processes: clients that send again through kill -9 of leaders, and keys
+-- at every node.
 local base = require "native.base"
 local cluster = require "support.cluster"
 local uv = require "luv"
@@ -9,7 +10,9 @@ local KILLS = 5
 
 local function counter(flags)
   local all = { table.unpack(FLAGS) }
-  for _, flag in ipairs(flags or {}) do all[#all + 1] = flag end
+  for _, flag in ipairs(flags or {}) do
+    all[#all + 1] = flag
+  end
   return cluster.new { app = COUNTER, flags = all }
 end
 
@@ -18,14 +21,16 @@ local function is_outcome(answer)
   return answer and answer.status ~= 503 and answer.status ~= 504 and answer.status ~= 429
 end
 
--- Sends a request to one node after the other until there is an outcome. The answer, and how often it was sent.
+-- Sends a request to one node after the other until there is an outcome. The answer, and how often
+-- it was sent.
 local function until_done(c, connections, method, path, body, headers)
   local sent = 0
   local answer = cluster.eventually("an outcome of " .. path, function()
     local name = c.names[math.random(#c.names)]
     connections[name] = connections[name] or c:client(name)
     sent = sent + 1
-    local answer, why = connections[name]:request(method, path, body, { headers = headers, limit_ms = 4000 })
+    local answer, why =
+      connections[name]:request(method, path, body, { headers = headers, limit_ms = 4000 })
     if not answer then connections[name]:close() end
     return is_outcome(answer) and answer, answer and answer.body or why
   end)
@@ -33,7 +38,9 @@ local function until_done(c, connections, method, path, body, headers)
 end
 
 local function close_all(connections)
-  for _, connection in pairs(connections) do connection:close() end
+  for _, connection in pairs(connections) do
+    connection:close()
+  end
 end
 
 local function open(c, connections)
@@ -42,7 +49,8 @@ local function open(c, connections)
   return answer.body:match '"session":(%d+)'
 end
 
--- Runs the clients while leaders are killed and started again; each client(done) works until done() is true.
+-- Runs the clients while leaders are killed and started again; each client(done) works until done()
+-- is true.
 local function through_kills(c, clients)
   local kills, finished = 0, false
   local bodies = {
@@ -59,7 +67,9 @@ local function through_kills(c, clients)
     end,
   }
   for i, client in ipairs(clients) do
-    bodies[i + 1] = function() client(function() return finished end) end
+    bodies[i + 1] = function()
+      client(function() return finished end)
+    end
   end
   cluster.all(bodies)
   return kills
@@ -97,14 +107,26 @@ describe("clients that send again through kill -9 of leaders", function()
           local session = open(c, connections)
           while not done() or sequence < 20 do
             sequence = sequence + 1
-            local answer, sent = until_done(c, connections, "POST", "/v1/command/add", '{"name":"total"}',
-              headers_of(session, sequence))
+            local answer, sent = until_done(
+              c,
+              connections,
+              "POST",
+              "/v1/command/add",
+              '{"name":"total"}',
+              headers_of(session, sequence)
+            )
             assert.are.equal(200, answer.status, answer.body)
             replies[#replies + 1] = assert(math.tointeger(tonumber(answer.body)), answer.body)
             if sent > 1 then resent = resent + 1 end
             if sequence % 16 == 0 then -- a late retry: the first reply
-              local again = until_done(c, connections, "POST", "/v1/command/add", '{"name":"total"}',
-                headers_of(session, sequence))
+              local again = until_done(
+                c,
+                connections,
+                "POST",
+                "/v1/command/add",
+                '{"name":"total"}',
+                headers_of(session, sequence)
+              )
               assert.are.equal(answer.body, again.body)
             end
           end
@@ -112,7 +134,10 @@ describe("clients that send again through kill -9 of leaders", function()
         end
       end
       assert.are.equal(KILLS, through_kills(c, clients))
-      assert.is_true(#replies >= 120 and resent > 0, #replies .. " commands, sent again: " .. resent)
+      assert.is_true(
+        #replies >= 120 and resent > 0,
+        #replies .. " commands, sent again: " .. resent
+      )
       each_once(replies)
       assert.are.equal(#replies, total(c))
     end)
@@ -120,33 +145,60 @@ describe("clients that send again through kill -9 of leaders", function()
 end)
 
 describe("an Idempotency-Key", function()
-  cluster.it("is the same at every node, at once and one after the other, across restarts of all", function()
-    local c <close> = counter()
-    c:start()
-    local answers, bodies = {}, {}
-    for i = 1, 12 do
-      bodies[i] = function()
-        answers[i] = c:http(c.names[i % 3 + 1], "POST", "/v1/command/add", '{"name":"total"}',
-          { headers = { ["idempotency-key"] = "k-1" } })
+  cluster.it(
+    "is the same at every node, at once and one after the other, across restarts of all",
+    function()
+      local c <close> = counter()
+      c:start()
+      local answers, bodies = {}, {}
+      for i = 1, 12 do
+        bodies[i] = function()
+          answers[i] = c:http(
+            c.names[i % 3 + 1],
+            "POST",
+            "/v1/command/add",
+            '{"name":"total"}',
+            { headers = { ["idempotency-key"] = "k-1" } }
+          )
+        end
       end
+      cluster.all(bodies)
+      for i = 1, 12 do
+        assert.are.same({ 200, "1" }, { answers[i].status, answers[i].body })
+      end
+      c:kill("n1", "n2", "n3")
+      c:start()
+      local again = until_done(
+        c,
+        {},
+        "POST",
+        "/v1/command/add",
+        '{"name":"total"}',
+        { ["idempotency-key"] = '"k-1"' }
+      )
+      assert.are.same({ 200, "1" }, { again.status, again.body })
+      local other = until_done(
+        c,
+        {},
+        "POST",
+        "/v1/command/add",
+        '{"name":"total","by":2}',
+        { ["idempotency-key"] = "k-1" }
+      )
+      assert.are.equal(409, other.status)
+      assert.are.equal("idempotency_conflict", other.body:match '"code":"([^"]+)"')
+      assert.are.equal(1, total(c))
     end
-    cluster.all(bodies)
-    for i = 1, 12 do assert.are.same({ 200, "1" }, { answers[i].status, answers[i].body }) end
-    c:kill("n1", "n2", "n3")
-    c:start()
-    local again = until_done(c, {}, "POST", "/v1/command/add", '{"name":"total"}', { ["idempotency-key"] = '"k-1"' })
-    assert.are.same({ 200, "1" }, { again.status, again.body })
-    local other = until_done(c, {}, "POST", "/v1/command/add", '{"name":"total","by":2}',
-      { ["idempotency-key"] = "k-1" })
-    assert.are.equal(409, other.status)
-    assert.are.equal("idempotency_conflict", other.body:match '"code":"([^"]+)"')
-    assert.are.equal(1, total(c))
-  end)
+  )
 
-  cluster.it("covers the commands of a handler of api.lua, and cluster.session counts its own", function()
-    local folder = cluster.folder()
-    cluster.write_file(folder .. "/fsm.lua", cluster.read_file(COUNTER))
-    cluster.write_file(folder .. "/api.lua", [[
+  cluster.it(
+    "covers the commands of a handler of api.lua, and cluster.session counts its own",
+    function()
+      local folder = cluster.folder()
+      cluster.write_file(folder .. "/fsm.lua", cluster.read_file(COUNTER))
+      cluster.write_file(
+        folder .. "/api.lua",
+        [[
       local cluster = require "moonclave.cluster"
       local session
       local function told(...)
@@ -172,70 +224,96 @@ describe("an Idempotency-Key", function()
           return told(session:propose("add", { name = "total" }))
         end,
       } }
-    ]])
-    local c <close> = cluster.started { app = folder, flags = FLAGS }
-    for _ = 1, 4 do
-      local answer = until_done(c, {}, "POST", "/both", "", { ["idempotency-key"] = "k" })
-      assert.are.same({ 200, "[1,1]" }, { answer.status, answer.body })
+    ]]
+      )
+      local c <close> = cluster.started { app = folder, flags = FLAGS }
+      for _ = 1, 4 do
+        local answer = until_done(c, {}, "POST", "/both", "", { ["idempotency-key"] = "k" })
+        assert.are.same({ 200, "[1,1]" }, { answer.status, answer.body })
+      end
+      assert.are.equal("[2,2]", until_done(c, {}, "POST", "/both", "").body)
+      for i = 1, 5 do
+        local answer = c:http("n1", "POST", "/counted", "")
+        assert.are.same({ 200, tostring(i) }, { answer.status, answer.body })
+      end
+      local sessions = assert(c:status "n1"):match '"sessions":({"bytes".-})'
+      assert.are.equal("1", sessions:match '"open":(%d+)')
+      cluster.remove(folder)
     end
-    assert.are.equal("[2,2]", until_done(c, {}, "POST", "/both", "").body)
-    for i = 1, 5 do
-      local answer = c:http("n1", "POST", "/counted", "")
-      assert.are.same({ 200, tostring(i) }, { answer.status, answer.body })
-    end
-    local sessions = assert(c:status "n1"):match '"sessions":({"bytes".-})'
-    assert.are.equal("1", sessions:match '"open":(%d+)')
-    cluster.remove(folder)
-  end)
+  )
 end)
 
 describe("sessions over HTTP", function()
-  cluster.it("are opened, renewed and closed at any node, and refused where they are none", function()
-    local c <close> = counter { "--session-timeout-ms=60000", "--session-window=4" }
-    c:start()
-    local opened = c:http("n2", "POST", "/v1/sessions")
-    assert.are.equal(200, opened.status, opened.body)
-    local id = opened.body:match '^{"expires_ms":%d+,"session":(%d+),"timeout_ms":60000,"window":4}$'
-    assert.is_truthy(id, opened.body)
-    local function add(node, sequence, by)
-      local answer = c:http(node, "POST", "/v1/command/add", ('{"by":%d}'):format(by or 1),
-        { headers = { ["Moonclave-Session"] = id, ["Moonclave-Sequence"] = sequence } })
-      return answer.status == 200 and answer.body or answer.body:match '"code":"([^"]+)"'
+  cluster.it(
+    "are opened, renewed and closed at any node, and refused where they are none",
+    function()
+      local c <close> = counter { "--session-timeout-ms=60000", "--session-window=4" }
+      c:start()
+      local opened = c:http("n2", "POST", "/v1/sessions")
+      assert.are.equal(200, opened.status, opened.body)
+      local id =
+        opened.body:match '^{"expires_ms":%d+,"session":(%d+),"timeout_ms":60000,"window":4}$'
+      assert.is_truthy(id, opened.body)
+      local function add(node, sequence, by)
+        local answer = c:http(
+          node,
+          "POST",
+          "/v1/command/add",
+          ('{"by":%d}'):format(by or 1),
+          { headers = { ["Moonclave-Session"] = id, ["Moonclave-Sequence"] = sequence } }
+        )
+        return answer.status == 200 and answer.body or answer.body:match '"code":"([^"]+)"'
+      end
+      assert.are.equal("1", add("n1", 1))
+      assert.are.equal("1", add("n3", 1))
+      assert.are.equal("idempotency_conflict", add("n3", 1, 5))
+      assert.are.equal("2", add("n3", 9))
+      assert.are.equal("sequence_too_old", add("n2", 5))
+      local renewed = c:http("n3", "POST", "/v1/sessions/" .. id, '{"acknowledged":9}')
+      assert.are.equal(200, renewed.status, renewed.body)
+      assert.are.equal("sequence_too_old", add("n2", 9))
+      for _, name in ipairs(c.names) do
+        cluster.eventually("the figures of " .. name, function()
+          local status = assert(c:status(name))
+          return status:find(
+            '"sessions":{"bytes":256,"key_bytes":0,"key_reach_ms":0,"keys":0,"open":1}',
+            1,
+            true
+          ),
+            status
+        end)
+      end
+      for path, body in pairs {
+        ["/v1/sessions/0"] = "",
+        ["/v1/sessions/x"] = "",
+        ["/v1/sessions/-1"] = "",
+        ["/v1/sessions/" .. id] = '{"acknowledged":-1}',
+        ["/v1/sessions/99999999999999999999"] = "",
+      } do
+        assert.are.equal(400, c:http("n1", "POST", path, body).status, path)
+      end
+      assert.are.equal(405, c:http("n1", "GET", "/v1/sessions/" .. id).status)
+      local closed = c:http("n1", "DELETE", "/v1/sessions/" .. id)
+      assert.are.same({ 200, '{"closed":true}' }, { closed.status, closed.body })
+      assert.are.equal("session_expired", add("n2", 10))
+      assert.are.equal(409, c:http("n3", "POST", "/v1/sessions/" .. id).status)
+      for _, headers in ipairs {
+        { ["moonclave-session"] = id },
+        { ["moonclave-sequence"] = 1 },
+        { ["moonclave-session"] = "x", ["moonclave-sequence"] = 1 },
+        { ["moonclave-session"] = id, ["moonclave-sequence"] = 1, ["idempotency-key"] = "k" },
+        { ["idempotency-key"] = ("x"):rep(256) },
+        { ["idempotency-key"] = '""' },
+      } do
+        local answer = c:http("n1", "POST", "/v1/command/add", "{}", { headers = headers })
+        assert.are.same(
+          { 400, "bad_request" },
+          { answer.status, answer.body:match '"code":"([^"]+)"' }
+        )
+      end
+      assert.are.equal("2", c:http("n1", "GET", "/v1/query/get").body)
     end
-    assert.are.equal("1", add("n1", 1))
-    assert.are.equal("1", add("n3", 1))
-    assert.are.equal("idempotency_conflict", add("n3", 1, 5))
-    assert.are.equal("2", add("n3", 9))
-    assert.are.equal("sequence_too_old", add("n2", 5))
-    local renewed = c:http("n3", "POST", "/v1/sessions/" .. id, '{"acknowledged":9}')
-    assert.are.equal(200, renewed.status, renewed.body)
-    assert.are.equal("sequence_too_old", add("n2", 9))
-    for _, name in ipairs(c.names) do
-      cluster.eventually("the figures of " .. name, function()
-        local status = assert(c:status(name))
-        return status:find('"sessions":{"bytes":256,"key_bytes":0,"key_reach_ms":0,"keys":0,"open":1}', 1, true), status
-      end)
-    end
-    for path, body in pairs { ["/v1/sessions/0"] = "", ["/v1/sessions/x"] = "", ["/v1/sessions/-1"] = "",
-      ["/v1/sessions/" .. id] = '{"acknowledged":-1}', ["/v1/sessions/99999999999999999999"] = "" } do
-      assert.are.equal(400, c:http("n1", "POST", path, body).status, path)
-    end
-    assert.are.equal(405, c:http("n1", "GET", "/v1/sessions/" .. id).status)
-    local closed = c:http("n1", "DELETE", "/v1/sessions/" .. id)
-    assert.are.same({ 200, '{"closed":true}' }, { closed.status, closed.body })
-    assert.are.equal("session_expired", add("n2", 10))
-    assert.are.equal(409, c:http("n3", "POST", "/v1/sessions/" .. id).status)
-    for _, headers in ipairs {
-      { ["moonclave-session"] = id }, { ["moonclave-sequence"] = 1 },
-      { ["moonclave-session"] = "x", ["moonclave-sequence"] = 1 },
-      { ["moonclave-session"] = id, ["moonclave-sequence"] = 1, ["idempotency-key"] = "k" },
-      { ["idempotency-key"] = ("x"):rep(256) }, { ["idempotency-key"] = '""' },
-    } do
-      local answer = c:http("n1", "POST", "/v1/command/add", "{}", { headers = headers })
-      assert.are.same({ 400, "bad_request" }, { answer.status, answer.body:match '"code":"([^"]+)"' })
-    end
-    assert.are.equal("2", c:http("n1", "GET", "/v1/query/get").body)
-  end)
+  )
 end)
 
 -- ---- msgpack-RPC, as any stock client speaks it ----
@@ -256,7 +334,9 @@ local function rpc(port)
         self.buffer = ""
         resume(response and response[3], response and response[4])
       end)
-      self.socket:write("\x94\x00" .. base.pack(self.id) .. base.pack(method) .. base.pack(params))
+      self.socket:write(
+        "\x94\x00" .. base.pack(self.id) .. base.pack(method) .. base.pack(params)
+      )
     end)
   end
   return self
@@ -283,16 +363,24 @@ describe("sessions over msgpack-RPC", function()
     assert.are.equal(opened.session, renewed.session)
     assert.are.equal("sequence_too_old", code(one.call("add", { by = 5 }, once)))
     for _, bad in ipairs {
-      { "add", {}, { session = 3 } }, { "add", {}, { sequence = 3 } }, { "add", {}, { session = "x", sequence = 1 } },
-      { "add", {}, { key = 7 } }, { "add", {}, { key = "" } },
+      { "add", {}, { session = 3 } },
+      { "add", {}, { sequence = 3 } },
+      { "add", {}, { session = "x", sequence = 1 } },
+      { "add", {}, { key = 7 } },
+      { "add", {}, { key = "" } },
       { "add", {}, { key = "k", session = 3, sequence = 1 } },
-      { "session/renew" }, { "session/close", { session = -1 } }, { "session/close", {} },
+      { "session/renew" },
+      { "session/close", { session = -1 } },
+      { "session/close", {} },
     } do
       assert.are.equal("bad_request", code(one.call(table.unpack(bad))), bad[1])
     end
     local _, closed = two.call("session/close", { session = opened.session })
     assert.are.same({ closed = true }, closed)
-    assert.are.equal("session_expired", code(one.call("add", { by = 5 }, { session = opened.session, sequence = 2 })))
+    assert.are.equal(
+      "session_expired",
+      code(one.call("add", { by = 5 }, { session = opened.session, sequence = 2 }))
+    )
     one.socket:close()
     two.socket:close()
   end)

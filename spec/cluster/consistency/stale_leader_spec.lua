@@ -3,7 +3,8 @@ local cluster = require "support.cluster"
 
 describe("a read waiting in a stopped leader's socket", function()
   cluster.it("gets the newer value or an error when the process goes on", function()
-    local c <close> = cluster.started { flags = { "--election-timeout-ms=300", "--heartbeat-ms=50" } }
+    local c <close> =
+      cluster.started { flags = { "--election-timeout-ms=300", "--heartbeat-ms=50" } }
     local old = c:leader()
     assert.are.equal(200, assert(c:http(old, "PUT", "/kv/x", "old")).status)
 
@@ -34,8 +35,10 @@ describe("a read waiting in a stopped leader's socket", function()
     if answer and answer.status == 200 then
       assert.are.equal("new", answer.body)
     else
-      assert.is_true(why == "lost" or answer.status == 503 or answer.status == 504,
-        answer and answer.status .. " " .. answer.body or why)
+      assert.is_true(
+        why == "lost" or answer.status == 503 or answer.status == 504,
+        answer and answer.status .. " " .. answer.body or why
+      )
     end
     cluster.eventually("the old leader follows", function()
       local a = c:http(old, "GET", "/kv/x")
@@ -46,8 +49,13 @@ end)
 
 describe("a write waiting in a stopped leader's socket", function()
   cluster.it("is done, or said not to be done, or unknown: and what it says is true", function()
-    local c <close> = cluster.started { flags = { "--election-timeout-ms=300", "--heartbeat-ms=50",
-      "--request-timeout-ms=3000" } }
+    local c <close> = cluster.started {
+      flags = {
+        "--election-timeout-ms=300",
+        "--heartbeat-ms=50",
+        "--request-timeout-ms=3000",
+      },
+    }
     local old = c:leader()
     assert.are.equal(200, assert(c:http(old, "PUT", "/kv/x", "first")).status)
     local warm = c:client(old)

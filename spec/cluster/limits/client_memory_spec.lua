@@ -1,4 +1,5 @@
--- The budget client_memory_max: clients that stall hold a bounded amount of memory, and the others are still served.
+-- The budget client_memory_max: clients that stall hold a bounded amount of memory, and the others
+-- are still served.
 local base = require "native.base"
 local cluster = require "support.cluster"
 local resp = require "support.resp"
@@ -22,13 +23,18 @@ local node = {}
 node.__index = node
 
 function node:metric(name)
-  return tonumber(assert(self.c:http("n1", "GET", "/metrics")).body:match("\nmoonclave_" .. name .. " (%d+)"))
+  return tonumber(
+    assert(self.c:http("n1", "GET", "/metrics")).body:match("\nmoonclave_" .. name .. " (%d+)")
+  )
 end
 
 function node:used() return self:metric 'limit_used{limit="client_memory"}' end
 
 function node:peak_bytes()
-  return 1024 * cluster.read_file("/proc/" .. self.c.nodes.n1.process.pid .. "/status"):match "VmHWM:%s*(%d+)"
+  return 1024
+    * cluster
+      .read_file("/proc/" .. self.c.nodes.n1.process.pid .. "/status")
+      :match "VmHWM:%s*(%d+)"
 end
 
 function node:grew_less(bytes)
@@ -38,17 +44,25 @@ function node:grew_less(bytes)
 end
 
 function node:closes_some()
-  cluster.eventually("stalled clients are closed", function() return self:metric "clients_closed_total" > 0 end)
+  cluster.eventually(
+    "stalled clients are closed",
+    function() return self:metric "clients_closed_total" > 0 end
+  )
 end
 
 function node:write(size)
-  local answer, why = self.c:http("n1", "POST", "/v1/command/write", ('{"text":"%s"}'):format(("w"):rep(size)))
+  local answer, why =
+    self.c:http("n1", "POST", "/v1/command/write", ('{"text":"%s"}'):format(("w"):rep(size)))
   assert.equal(tostring(size), answer and answer.body or why)
 end
 
 function node:read(size, last)
-  local answer, why = self.c:http("n1", "GET", ("/v1/query/text?size=%d&last=%s"):format(size, last))
-  assert(answer and answer.body == '"' .. ("v"):rep(size) .. last .. '"', answer and answer.body:sub(1, 300) or why)
+  local answer, why =
+    self.c:http("n1", "GET", ("/v1/query/text?size=%d&last=%s"):format(size, last))
+  assert(
+    answer and answer.body == '"' .. ("v"):rep(size) .. last .. '"',
+    answer and answer.body:sub(1, 300) or why
+  )
 end
 
 function node:serves_others()
@@ -57,32 +71,51 @@ function node:serves_others()
   self:read(300000, "other")
 end
 
--- Runs `body` with n1 of a cluster, and with a crowd of raw connections. `options` may have `nodes` and `budget`.
+-- Runs `body` with n1 of a cluster, and with a crowd of raw connections. `options` may have `nodes`
+-- and `budget`.
 local function scenario(title, body, options)
   options = options or {}
   cluster.it(title, function()
     cluster.in_folder(function(folder)
       cluster.write_file(folder .. "/fsm.lua", APP)
-      local c <close> = cluster.started { nodes = options.nodes or 1, app = folder, redis = true, flags = {
-        "--client-memory-max=" .. (options.budget or "8MiB"), "--block-bytes-max=2MiB", "--request-timeout-ms=60s" } }
+      local c <close> = cluster.started {
+        nodes = options.nodes or 1,
+        app = folder,
+        redis = true,
+        flags = {
+          "--client-memory-max=" .. (options.budget or "8MiB"),
+          "--block-bytes-max=2MiB",
+          "--request-timeout-ms=60s",
+        },
+      }
       local crowd <close> = sockets.crowd()
-      local self = setmetatable({ c = c, http = c.nodes.n1.http_port, rpc = c.nodes.n1.port }, node)
+      local self =
+        setmetatable({ c = c, http = c.nodes.n1.http_port, rpc = c.nodes.n1.port }, node)
       self.began_bytes = self:peak_bytes()
       body(self, crowd)
       crowd:close()
-      cluster.eventually("all memory is free again", function() return self:used() < 65536, self:used() end)
+      cluster.eventually(
+        "all memory is free again",
+        function() return self:used() < 65536, self:used() end
+      )
     end)
   end)
 end
 
-local function get(query, headers) return ("GET /v1/query/%s HTTP/1.1\r\n%s\r\n"):format(query, headers or "") end
+local function get(query, headers)
+  return ("GET /v1/query/%s HTTP/1.1\r\n%s\r\n"):format(query, headers or "")
+end
 
 local function call(id, method, arguments) return base.pack { 0, id, method, { arguments } } end
 
 describe("readers that stall", function()
   scenario("share one copy of a live result, and then get the newest", function(self, crowd)
-    for _ = 1, 40 do crowd:open(self.http, get "newest?live"):read_until "data: " end
-    for _ = 1, 5 do self:write(1) end
+    for _ = 1, 40 do
+      crowd:open(self.http, get "newest?live"):read_until "data: "
+    end
+    for _ = 1, 5 do
+      self:write(1)
+    end
     assert.is_true(self:used() < 12 * MIB, self:used())
     self:grew_less(24 * MIB)
     local text = crowd[1]:read_until 'v5."\n\n'
@@ -97,7 +130,10 @@ describe("readers that stall", function()
       crowd:open(self.c.redis_port, "text size " .. MIB .. "\r\nPING\r\n"):read_until "vvv"
     end
     self:grew_less(20 * MIB)
-    assert.is_true(crowd[3]:read_until "PONG\r\n" == "$" .. MIB .. "\r\n" .. ("v"):rep(MIB) .. "\r\n+PONG\r\n")
+    assert.is_true(
+      crowd[3]:read_until "PONG\r\n"
+        == "$" .. MIB .. "\r\n" .. ("v"):rep(MIB) .. "\r\n+PONG\r\n"
+    )
   end, { budget = "64MiB" })
 
   local requests = {
@@ -107,7 +143,9 @@ describe("readers that stall", function()
     end,
     ["msgpack-RPC #extra"] = function(self, i)
       local calls = {}
-      for id = 1, 10 do calls[id] = call(id, "text", { size = MIB, last = i .. "." .. id }) end
+      for id = 1, 10 do
+        calls[id] = call(id, "text", { size = MIB, last = i .. "." .. id })
+      end
       return self.rpc, calls
     end,
     ["the Redis port #extra"] = function(self, i)
@@ -116,7 +154,9 @@ describe("readers that stall", function()
   }
   for protocol, request in pairs(requests) do
     scenario("are closed when others need their memory, on " .. protocol, function(self, crowd)
-      for i = 1, 50 do crowd:open(request(self, i)) end
+      for i = 1, 50 do
+        crowd:open(request(self, i))
+      end
       self:closes_some()
       self:serves_others()
       self:grew_less(36 * MIB)
@@ -128,12 +168,17 @@ describe("uploads that stall", function()
   local text = ("x"):rep(1500000)
   local uploads = {
     ["HTTP"] = { "http", "POST /v1/command/write HTTP/1.1\r\ncontent-length: 1500001\r\n\r\n" },
-    ["HTTP in chunks #extra"] = { "http", "POST /a HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n200000\r\n" },
+    ["HTTP in chunks #extra"] = {
+      "http",
+      "POST /a HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n200000\r\n",
+    },
     ["msgpack-RPC #extra"] = { "rpc", "\x94\0\1\xa5write\x91\xdb" .. (">I4"):pack(#text + 1) },
   }
   for protocol, upload in pairs(uploads) do
     scenario("do not keep out other uploads, on " .. protocol, function(self, crowd)
-      for _ = 1, 30 do crowd:open(self[upload[1]], { upload[2], text }) end
+      for _ = 1, 30 do
+        crowd:open(self[upload[1]], { upload[2], text })
+      end
       self:closes_some()
       self:serves_others()
       self:grew_less(20 * MIB)
@@ -151,16 +196,24 @@ describe("uploads that stall", function()
 
   scenario("do not get an idle subscriber closed #extra", function(self, crowd)
     local subscriber <close> = resp.connect(self.c.redis_port)
-    for i = 1, 50 do subscriber:call("SUBSCRIBE", ("c"):rep(200) .. i) end
-    for _ = 1, 4 do crowd:open(self.http, { "POST /a HTTP/1.1\r\ncontent-length: 900000\r\n\r\n", "x" }) end
+    for i = 1, 50 do
+      subscriber:call("SUBSCRIBE", ("c"):rep(200) .. i)
+    end
+    for _ = 1, 4 do
+      crowd:open(self.http, { "POST /a HTTP/1.1\r\ncontent-length: 900000\r\n\r\n", "x" })
+    end
     self:closes_some()
     assert.same({ "pong", "" }, subscriber:call "PING")
   end)
 
   scenario("are told the way out when too many wait #extra", function(self, crowd)
-    for _ = 1, 300 do crowd:open(self.http, { uploads.HTTP[2], text:sub(1, 100000) }) end
+    for _ = 1, 300 do
+      crowd:open(self.http, { uploads.HTTP[2], text:sub(1, 100000) })
+    end
     local at = 20 -- the few whose turn has come are closed without an answer
-    while crowd[at]:read_until "}}" == "" do at = at + 1 end
+    while crowd[at]:read_until "}}" == "" do
+      at = at + 1
+    end
     assert.matches("^HTTP/1.1 429.*client_memory_max", crowd[at].text)
     self:serves_others()
   end)
@@ -178,12 +231,15 @@ describe("clients that together need more than the budget", function()
         assert.is_true(client:call("text", "size", 800000, "last", i) == ("v"):rep(800000) .. i)
       end
     end
-    if self.c:leader() == "n1" then self.c:http("n1", "POST", "/v1/leader/transfer", '{"id":"n2"}') end
+    if self.c:leader() == "n1" then
+      self.c:http("n1", "POST", "/v1/leader/transfer", '{"id":"n2"}')
+    end
     cluster.all(clients)
   end, { nodes = 3 })
 
   scenario("cannot make the node decode JSON that would not fit", function(self)
-    local answer = assert(self.c:http("n1", "POST", "/v1/command/write", "[" .. ("1,"):rep(1000000) .. "1]"))
+    local answer =
+      assert(self.c:http("n1", "POST", "/v1/command/write", "[" .. ("1,"):rep(1000000) .. "1]"))
     assert.equal(413, answer.status)
     assert.matches("client_memory_max", answer.body)
     self:grew_less(16 * MIB)
@@ -200,7 +256,10 @@ describe("a body of JSON", function()
     assert.equal(413, answer.status)
     assert.matches("more than 262144 JSON values.*entry_bytes_max", answer.body)
     assert.equal(400, post('["' .. unfinished .. '"').status, "commas in a string do not count")
-    assert.equal(200, c:http("n1", "PATCH", "/v1/config", '{"entry_bytes_max":"4194304"}').status)
+    assert.equal(
+      200,
+      c:http("n1", "PATCH", "/v1/config", '{"entry_bytes_max":"4194304"}').status
+    )
     assert.equal(400, post(unfinished).status)
   end)
 end)
@@ -209,22 +268,34 @@ describe("a large answer", function()
   cluster.it("with too many floats for JSON is an error, also in a stream", function()
     local c <close> = cluster.new { nodes = 1 }
     c.app = c.folder .. "/app.lua"
-    cluster.write_file(c.app, [[return { commands = {}, queries = { halves = function(_, query)
+    cluster.write_file(
+      c.app,
+      [[return { commands = {}, queries = { halves = function(_, query)
       local list = {}
       for i = 1, tonumber(query.n) do list[i] = 0.5 end
       return list
-    end } }]])
+    end } }]]
+    )
     c:start()
     local path = "/v1/query/halves?timeout=60&n="
     assert.equal(4 * 262144 + 1, #c:http("n1", "GET", path .. 262144).body)
     local answer = c:http("n1", "GET", path .. 262145)
     assert.equal(500, answer.status)
     assert.matches("more than 262144 floats.*msgpack%-RPC", answer.body)
-    local curl = cluster.process("curl", { "-sN", "--noproxy", "*",
-      "http://127.0.0.1:" .. c.nodes.n1.http_port .. path .. "262145&live" })
-    cluster.eventually("the stream reports it", function()
-      return cluster.read_file(curl.log):find 'event: failed\ndata: {"code":"internal","message":"[^"]* floats'
-    end)
+    local curl = cluster.process("curl", {
+      "-sN",
+      "--noproxy",
+      "*",
+      "http://127.0.0.1:" .. c.nodes.n1.http_port .. path .. "262145&live",
+    })
+    cluster.eventually(
+      "the stream reports it",
+      function()
+        return cluster
+          .read_file(curl.log)
+          :find 'event: failed\ndata: {"code":"internal","message":"[^"]* floats'
+      end
+    )
     c:close()
     cluster.wait(curl)
     os.remove(curl.log)
@@ -232,16 +303,25 @@ describe("a large answer", function()
 
   cluster.it("arrives whole over TLS, also as the last one of its connection", function()
     local c <close> = cluster.new { nodes = 1 }
-    shell.must("cd '%s' && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=node " ..
-      "-keyout key -out certificate 2>&1 && chmod 600 key && seq 150000 >sent", c.folder)
-    c.flags = { "--tls-cert=" .. c.folder .. "/certificate", "--tls-key=" .. c.folder .. "/key" }
+    shell.must(
+      "cd '%s' && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 "
+        .. "-nodes -subj /CN=node "
+        .. "-keyout key -out certificate 2>&1 && chmod 600 key && seq 150000 >sent",
+      c.folder
+    )
+    c.flags =
+      { "--tls-cert=" .. c.folder .. "/certificate", "--tls-key=" .. c.folder .. "/key" }
     c:launch()
     local function curl(flags)
       local line = "cd '%s' && curl -sSfk --noproxy '*' https://127.0.0.1:%d/kv/a %s"
-      local code, text = cluster.execute("sh", { "-c", line:format(c.folder, c.nodes.n1.http_port, flags) })
+      local code, text =
+        cluster.execute("sh", { "-c", line:format(c.folder, c.nodes.n1.http_port, flags) })
       return code == 0, text
     end
-    cluster.eventually("the value is stored", function() return curl "-X PUT --data-binary @sent" end)
+    cluster.eventually(
+      "the value is stored",
+      function() return curl "-X PUT --data-binary @sent" end
+    )
     assert(curl "-o kept && cmp sent kept")
     assert(curl "-H 'connection: close' -o closed && cmp sent closed")
   end)
@@ -252,19 +332,29 @@ describe("the defaults of a node", function()
     if not os.execute "unshare -rm mount -t tmpfs none /sys/fs/cgroup 2>/dev/null" then
       return require "busted".pending "this machine has no mount namespaces for users"
     end
-    local limited = "mount -t tmpfs none /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir memory && " ..
-      'echo 536870912 | tee memory.max >memory/memory.limit_in_bytes && exec "$0" "$@"'
-    local c <close> = cluster.started { nodes = 1, flags = { "--log-cache-bytes-max=50MiB" },
+    local limited = "mount -t tmpfs none /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir memory && "
+      .. 'echo 536870912 | tee memory.max >memory/memory.limit_in_bytes && exec "$0" "$@"'
+    local c <close> = cluster.started {
+      nodes = 1,
+      flags = { "--log-cache-bytes-max=50MiB" },
       wrap = function(_, _, program, arguments)
         return "unshare", { "-rm", "sh", "-c", limited, program, table.unpack(arguments) }
-      end }
+      end,
+    }
     local function value(name)
-      return tonumber(c:http("n1", "GET", "/v1/config").body:match('"' .. name .. '":.-"value":(%d+)'))
+      return tonumber(
+        c:http("n1", "GET", "/v1/config").body:match('"' .. name .. '":.-"value":(%d+)')
+      )
     end
-    assert.same({ 64 * MIB, 32 * MIB, 50 * MIB },
-      { value "client_memory_max", value "uncommitted_bytes_max", value "log_cache_bytes_max" })
+    assert.same(
+      { 64 * MIB, 32 * MIB, 50 * MIB },
+      { value "client_memory_max", value "uncommitted_bytes_max", value "log_cache_bytes_max" }
+    )
     for _, change in ipairs { { "100MiB", 100 * MIB }, { "default", 64 * MIB } } do
-      assert.equal(200, c:http("n1", "PATCH", "/v1/config", '{"client_memory_max":"' .. change[1] .. '"}').status)
+      assert.equal(
+        200,
+        c:http("n1", "PATCH", "/v1/config", '{"client_memory_max":"' .. change[1] .. '"}').status
+      )
       assert.equal(change[2], value "client_memory_max")
     end
   end)

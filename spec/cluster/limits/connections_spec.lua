@@ -1,4 +1,5 @@
--- A node that has all the connections it may have still lets in operators, and every client with a higher role.
+-- A node that has all the connections it may have still lets in operators, and every client with a
+-- higher role.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local secret = require "moonclave.secret"
@@ -7,22 +8,34 @@ local sockets = require "support.sockets"
 
 local FOREVER = 4102444800
 
--- Fills a node with event streams of a `read` token and with silent connections, and checks who still gets in.
+-- Fills a node with event streams of a `read` token and with silent connections, and checks who
+-- still gets in.
 local function stays_open(options, streams)
   local c <close> = cluster.new(options)
   local file, node = c.folder .. "/secret", c.nodes.n1
   shell.must("umask 077; '%s' secret >'%s'", cluster.program, file)
   table.insert(c.flags, "--secret-file=" .. file)
   c:start()
-  local function bearer(role) return "Bearer " .. assert(secret.token(file, role, role, FOREVER)) end
+  local function bearer(role)
+    return "Bearer " .. assert(secret.token(file, role, role, FOREVER))
+  end
   local function run(...)
     local arguments = { ... }
-    table.move({ "--addr", c:address "n1", "--secret-file", file }, 1, 4, #arguments + 1, arguments)
+    table.move(
+      { "--addr", c:address "n1", "--secret-file", file },
+      1,
+      4,
+      #arguments + 1,
+      arguments
+    )
     return cluster.execute(cluster.program, arguments)
   end
   local crowd <close> = sockets.crowd()
-  local request, last = "GET /v1/events HTTP/1.1\r\nauthorization: " .. bearer "read" .. "\r\n\r\n", nil
-  for _ = 1, streams do last = crowd:open(node.http_port, request):read_until "\r\n\r\n" end
+  local request, last =
+    "GET /v1/events HTTP/1.1\r\nauthorization: " .. bearer "read" .. "\r\n\r\n", nil
+  for _ = 1, streams do
+    last = crowd:open(node.http_port, request):read_until "\r\n\r\n"
+  end
   for _ = 1, 60 do
     crowd:open(node.http_port)
     crowd:open(node.port)
@@ -31,21 +44,33 @@ local function stays_open(options, streams)
   assert.matches("^HTTP/1.1 503", last)
   assert.matches("connections", (select(2, run "health")))
   local status = "\x94\0\1\xa6status\x90"
-  assert.matches("applied_index", (crowd:open(node.data .. "/control.sock", status):read_until "applied_index"))
-  local written = assert(c:http("n1", "PUT", "/kv/a", "1", { headers = { authorization = bearer "write" } }))
+  assert.matches(
+    "applied_index",
+    (crowd:open(node.data .. "/control.sock", status):read_until "applied_index")
+  )
+  local written =
+    assert(c:http("n1", "PUT", "/kv/a", "1", { headers = { authorization = bearer "write" } }))
   assert.equal(200, written.status, written.body)
   expect.exit(0, run("token", "--revoke", "read"))
   expect.exit(0, run "snapshot")
 end
 
 describe("operators and higher roles get in", function()
-  cluster.it("when streams of a read token have taken clients_max", function()
-    stays_open({ nodes = 1, flags = { "--clients-max=8" } }, 24)
-  end)
+  cluster.it(
+    "when streams of a read token have taken clients_max",
+    function() stays_open({ nodes = 1, flags = { "--clients-max=8" } }, 24) end
+  )
 
   cluster.it("when those streams have taken the file descriptors", function()
-    stays_open({ nodes = 1, wrap = function(_, _, program, arguments)
-      return "/bin/sh", { "-c", 'ulimit -n 128; exec "$0" "$@"', program, table.unpack(arguments) }
-    end }, 150)
+    stays_open(
+      {
+        nodes = 1,
+        wrap = function(_, _, program, arguments)
+          return "/bin/sh",
+            { "-c", 'ulimit -n 128; exec "$0" "$@"', program, table.unpack(arguments) }
+        end,
+      },
+      150
+    )
   end)
 end)

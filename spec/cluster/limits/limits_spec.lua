@@ -1,5 +1,6 @@
--- One scenario for each row of the table of limits. A scenario comes near its limit and sees the warning, exceeds the
--- limit and sees the error with the way out, and then leaves the limit again while the node keeps running.
+-- One scenario for each row of the table of limits. A scenario comes near its limit and sees the
+-- warning, exceeds the limit and sees the error with the way out, and then leaves the limit again
+-- while the node keeps running.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shim = require "support.shim"
@@ -22,7 +23,8 @@ return fsm
 
 local RAISES = {
   OR_RAISE = ", or raise the limit with `moonclave config set %s=...`",
-  OR_RAISE_ON_NODE = ", or raise the limit on each node with `moonclave config set %s=... --addr NODE`",
+  OR_RAISE_ON_NODE = ", or raise the limit on each node with `moonclave config set "
+    .. "%s=... --addr NODE`",
 }
 
 -- The way out of each limit, by the limit's name.
@@ -43,26 +45,38 @@ function limit:command(name, json, headers)
   return self:http("POST", "/v1/command/" .. name, json, { headers = headers })
 end
 
-function limit:query(name, arguments) return self:http("GET", "/v1/query/" .. name .. "?" .. arguments) end
+function limit:query(name, arguments)
+  return self:http("GET", "/v1/query/" .. name .. "?" .. arguments)
+end
 
 function limit:set(assignment)
-  expect.exit(0, cluster.moonclave("config", "set", assignment, "--addr", self.c:address(self.node)))
+  expect.exit(
+    0,
+    cluster.moonclave("config", "set", assignment, "--addr", self.c:address(self.node))
+  )
 end
 
 -- Returns the use and the maximum, as the metrics have them.
 function limit:use()
   local metrics = self:http("GET", "/metrics").body
-  local function value(kind) return tonumber(metrics:match(('limit_%s{limit="%s"} (%%d+)'):format(kind, self.name))) end
+  local function value(kind)
+    return tonumber(metrics:match(('limit_%s{limit="%s"} (%%d+)'):format(kind, self.name)))
+  end
   return value "used", value "max"
 end
 
 -- Returns the text of the limit's problem in the health report, or nil.
 function limit:warning()
-  return self:http("GET", "/v1/health").body:match('"code":"' .. self.name .. '".-"text":"(.-)"}')
+  return self
+    :http("GET", "/v1/health").body
+    :match('"code":"' .. self.name .. '".-"text":"(.-)"}')
 end
 
 function limit:warns()
-  local warning = cluster.eventually("health warns of " .. self.name, function() return self:warning() end)
+  local warning = cluster.eventually(
+    "health warns of " .. self.name,
+    function() return self:warning() end
+  )
   assert.matches(WAYS_OUT[self.name], warning, 1, true)
   local used, max = self:use()
   assert.is_true(used >= 0.8 * max and max > 0, used .. " of " .. max)
@@ -70,7 +84,10 @@ function limit:warns()
 end
 
 function limit:is_quiet()
-  cluster.eventually("health is quiet about " .. self.name, function() return not self:warning(), self:warning() end)
+  cluster.eventually(
+    "health is quiet about " .. self.name,
+    function() return not self:warning(), self:warning() end
+  )
 end
 
 -- `text` is the body of a refusal, or a log.
@@ -88,38 +105,52 @@ local function succeeds(answer) assert.equal(200, answer.status, answer.body:sub
 
 local scenarios = {}
 
--- `options` are those of cluster.new. The cluster has one node and runs APP, unless they say otherwise.
+-- `options` are those of cluster.new. The cluster has one node and runs APP, unless they say
+-- otherwise.
 local function scenario(name, options, body)
   scenarios[name] = true
-  cluster.it(name .. " warns first, names the way out, and is left without a restart", function()
-    cluster.in_folder(function(folder)
-      cluster.write_file(folder .. "/fsm.lua", APP)
-      if options.api then cluster.write_file(folder .. "/api.lua", options.api) end
-      options.nodes, options.app = options.nodes or 1, options.app or folder
-      local c <close> = cluster.started(options)
-      local self = setmetatable({ name = name, c = c, node = c:leader() }, limit)
-      local process = c.nodes[self.node].process
-      assert.is_nil(self:warning())
-      body(self)
-      self:is_quiet()
-      assert.is_true(self.warned and self.refused and not process.exited)
-    end)
-  end)
+  cluster.it(
+    name .. " warns first, names the way out, and is left without a restart",
+    function()
+      cluster.in_folder(function(folder)
+        cluster.write_file(folder .. "/fsm.lua", APP)
+        if options.api then cluster.write_file(folder .. "/api.lua", options.api) end
+        options.nodes, options.app = options.nodes or 1, options.app or folder
+        local c <close> = cluster.started(options)
+        local self = setmetatable({ name = name, c = c, node = c:leader() }, limit)
+        local process = c.nodes[self.node].process
+        assert.is_nil(self:warning())
+        body(self)
+        self:is_quiet()
+        assert.is_true(self.warned and self.refused and not process.exited)
+      end)
+    end
+  )
 end
 
 describe("the limit", function()
-  -- Stalled readers are closed when memory is short, so it is filled with what cannot be closed: commands that wait for
-  -- a follower that is stopped.
-  local small = { "--client-memory-max=64KiB", "--entry-bytes-max=10000", "--election-timeout-ms=2000" }
+  -- Stalled readers are closed when memory is short, so it is filled with what cannot be closed:
+  -- commands that wait for a follower that is stopped.
+  local small =
+    { "--client-memory-max=64KiB", "--entry-bytes-max=10000", "--election-timeout-ms=2000" }
   scenario("client_memory", { nodes = 2, flags = small }, function(self)
     local follower = self.node == "n1" and "n2" or "n1"
     local body = ('{"padding":"%s"}'):format(("v"):rep(9000))
-    local request = ("POST /v1/command/text?timeout=60 HTTP/1.1\r\ncontent-length: %d\r\n\r\n%s"):format(#body, body)
+    local request = string.format(
+      "POST /v1/command/text?timeout=60 HTTP/1.1\r\ncontent-length: %d\r\n\r\n%s",
+      #body,
+      body
+    )
     local crowd <close> = sockets.crowd()
     self.c:signal(follower, "sigstop")
-    for _ = 1, 7 do crowd:open(self.c.nodes[self.node].http_port, request) end
+    for _ = 1, 7 do
+      crowd:open(self.c.nodes[self.node].http_port, request)
+    end
     self:warns()
-    cluster.eventually("all wait", function() return self.c:status(self.node):find '"waiting":7' end)
+    cluster.eventually(
+      "all wait",
+      function() return self.c:status(self.node):find '"waiting":7' end
+    )
     self:refuses(429, self:command("text", body))
     self:set "client_memory_max=1MiB"
     self:is_quiet()
@@ -129,27 +160,37 @@ describe("the limit", function()
 
   scenario("connections", { flags = { "--clients-max=5" } }, function(self)
     local crowd <close> = sockets.crowd()
-    for _ = 1, 5 do crowd:open(self.c.nodes.n1.http_port, "GET /v1/events HTTP/1.1\r\n\r\n"):read_until "retry:" end
+    for _ = 1, 5 do
+      crowd
+        :open(self.c.nodes.n1.http_port, "GET /v1/events HTTP/1.1\r\n\r\n")
+        :read_until "retry:"
+    end
     self:warns()
     self:refuses(503, self:command("text", "{}"))
     self:set "clients_max=100"
     succeeds(self:command("text", "{}"))
   end)
 
-  scenario("live_results", { flags = { "--client-memory-max=200000", "--entry-bytes-max=10000" } }, function(self)
-    local crowd <close> = sockets.crowd()
-    local request = "GET /v1/query/texts?count=85&returns=1&live HTTP/1.1\r\n\r\n"
-    crowd:open(self.c.nodes.n1.http_port, request):read_until 'v85"]'
-    self:warns()
-    self:refuses(429, self:query("texts", "count=20&returns=1&wait=1s"))
-    self:set "client_memory_max=16MiB"
-    succeeds(self:query("texts", "count=20&returns=1&wait=1s"))
-  end)
+  scenario(
+    "live_results",
+    { flags = { "--client-memory-max=200000", "--entry-bytes-max=10000" } },
+    function(self)
+      local crowd <close> = sockets.crowd()
+      local request = "GET /v1/query/texts?count=85&returns=1&live HTTP/1.1\r\n\r\n"
+      crowd:open(self.c.nodes.n1.http_port, request):read_until 'v85"]'
+      self:warns()
+      self:refuses(429, self:query("texts", "count=20&returns=1&wait=1s"))
+      self:set "client_memory_max=16MiB"
+      succeeds(self:query("texts", "count=20&returns=1&wait=1s"))
+    end
+  )
 
   scenario("waiting_requests", { flags = { "--waiting-requests-max=16" } }, function(self)
     local crowd <close> = sockets.crowd()
     local request = "GET /v1/query/spin?steps=1&live HTTP/1.1\r\n\r\n"
-    for _ = 1, 14 do crowd:open(self.c.nodes.n1.http_port, request):read_until "data: null" end
+    for _ = 1, 14 do
+      crowd:open(self.c.nodes.n1.http_port, request):read_until "data: null"
+    end
     self:warns()
     cluster.eventually("all wait", function() return self:use() == 14 end)
     self:refuses(429, self:query("spin", "steps=1&wait=1s"))
@@ -158,18 +199,24 @@ describe("the limit", function()
     succeeds(self:query("spin", "steps=1&wait=1s"))
   end)
 
-  scenario("command_memory", { flags = { "--command-memory-max=1MiB", "--block-bytes-max=64KiB" } }, function(self)
-    succeeds(self:query("texts", "count=500"))
-    assert.is_nil(self:warning())
-    succeeds(self:query("texts", "count=900"))
-    self:warns()
-    self:refuses(500, self:query("texts", "count=1100"))
-    self:set "command_memory_max=4MiB"
-    succeeds(self:query("texts", "count=1100"))
-  end)
+  scenario(
+    "command_memory",
+    { flags = { "--command-memory-max=1MiB", "--block-bytes-max=64KiB" } },
+    function(self)
+      succeeds(self:query("texts", "count=500"))
+      assert.is_nil(self:warning())
+      succeeds(self:query("texts", "count=900"))
+      self:warns()
+      self:refuses(500, self:query("texts", "count=1100"))
+      self:set "command_memory_max=4MiB"
+      succeeds(self:query("texts", "count=1100"))
+    end
+  )
 
   scenario("command_size", { flags = { "--entry-bytes-max=10000" } }, function(self)
-    local function send(size) return self:command("text", ('{"padding":"%s"}'):format(("v"):rep(size))) end
+    local function send(size)
+      return self:command("text", ('{"padding":"%s"}'):format(("v"):rep(size)))
+    end
     self:refuses(413, send(11000))
     assert.is_nil(self:warning())
     succeeds(send(9000))
@@ -226,11 +273,15 @@ describe("the limit", function()
   end)
 
   scenario("session_replies", { flags = { "--session-bytes-max=100000" } }, function(self)
-    local session, sequence = self:http("POST", "/v1/sessions", "").body:match '"session":(%d+)', 0
+    local session, sequence =
+      self:http("POST", "/v1/sessions", "").body:match '"session":(%d+)', 0
     local function send(size)
       sequence = sequence + 1
-      return self:command("text", '{"size":' .. size .. "}",
-        { ["moonclave-session"] = session, ["moonclave-sequence"] = sequence })
+      return self:command(
+        "text",
+        '{"size":' .. size .. "}",
+        { ["moonclave-session"] = session, ["moonclave-sequence"] = sequence }
+      )
     end
     succeeds(send(90000))
     self:warns()
@@ -242,13 +293,21 @@ describe("the limit", function()
 
   scenario("sessions", { flags = { "--sessions-max=5" } }, function(self)
     local function open() return self:http("POST", "/v1/sessions", "") end
-    for _ = 1, 4 do succeeds(open()) end
+    for _ = 1, 4 do
+      succeeds(open())
+    end
     self:warns()
-    self:refuses(429, cluster.eventually("a session is refused", function()
-      local answer = open()
-      return answer.status ~= 200 and answer
-    end))
-    cluster.eventually("a leaked session is evicted", function() return open().status == 200 end)
+    self:refuses(
+      429,
+      cluster.eventually("a session is refused", function()
+        local answer = open()
+        return answer.status ~= 200 and answer
+      end)
+    )
+    cluster.eventually(
+      "a leaked session is evicted",
+      function() return open().status == 200 end
+    )
     self:set "sessions_max=100"
   end)
 
@@ -260,15 +319,19 @@ describe("the limit", function()
     succeeds(self:command("put", '{"key":"b","size":20000}'))
   end)
 
-  -- The leader's only follower is stopped, so nothing is committed. The long election timeout keeps the leader.
-  local flags = { "--uncommitted-bytes-max=20000", "--entry-bytes-max=10000", "--election-timeout-ms=2000" }
+  -- The leader's only follower is stopped, so nothing is committed. The long election timeout keeps
+  -- the leader.
+  local flags =
+    { "--uncommitted-bytes-max=20000", "--entry-bytes-max=10000", "--election-timeout-ms=2000" }
   scenario("uncommitted", { nodes = 2, flags = flags }, function(self)
     local follower = self.node == "n1" and "n2" or "n1"
     local function send()
       return self:command("text?timeout=0.02", ('{"padding":"%s"}'):format(("v"):rep(8500)))
     end
     self.c:signal(follower, "sigstop")
-    for _ = 1, 2 do assert.equal(504, send().status) end
+    for _ = 1, 2 do
+      assert.equal(504, send().status)
+    end
     self:warns()
     self:refuses(429, send())
     self.c:signal(follower, "sigcont")
@@ -291,7 +354,10 @@ describe("the limit", function()
     self:names_way_out(self.c:log(self.node))
     succeeds(self:http("POST", "/keep/1"))
     self:set "api_memory_max=256MiB"
-    cluster.eventually("a new worker serves", function() return self:http("POST", "/keep/0").body:match "^0" end)
+    cluster.eventually(
+      "a new worker serves",
+      function() return self:http("POST", "/keep/0").body:match "^0" end
+    )
     succeeds(self:http("POST", "/keep/390"))
   end)
 
@@ -299,7 +365,9 @@ describe("the limit", function()
     local guide = cluster.read_file "lua/moonclave/guide/operating.md"
     local missing = {}
     for name in pairs(WAYS_OUT) do
-      if not scenarios[name] or not guide:find("\n| `" .. name .. "` |", 1, true) then missing[#missing + 1] = name end
+      if not scenarios[name] or not guide:find("\n| `" .. name .. "` |", 1, true) then
+        missing[#missing + 1] = name
+      end
     end
     assert.same({}, missing)
     assert.is_true(WAYS_OUT.state ~= nil)

@@ -1,5 +1,6 @@
--- Nodes that move to other addresses, and two that run under one name: real processes. What the rules are is told in
--- spec/host/members/addresses_spec.lua, and src/sim moves nodes about by the thousand.
+-- Nodes that move to other addresses, and two that run under one name: real processes. What the
+-- rules are is told in spec/host/members/addresses_spec.lua, and src/sim moves nodes about by the
+-- thousand.
 local cluster = require "support.cluster"
 local reader = require "support.reader"
 
@@ -7,62 +8,86 @@ local FLAGS = { "--election-timeout-ms=300", "--heartbeat-ms=50", "--request-tim
 
 local function wait_for_addresses(c, name)
   local list = {}
-  for i, id in ipairs(c.names) do list[i] = id .. " " .. c:address(id) end
+  for i, id in ipairs(c.names) do
+    list[i] = id .. " " .. c:address(id)
+  end
   c:wait_for_members(name, table.concat(list, ", "), "address")
 end
 
 describe("a cluster of real processes", function()
-  cluster.it("comes up by itself where all have other addresses, two of them each other's, and lets a new server in",
-      function()
-    local c <close> = cluster.started { nodes = 3, flags = FLAGS }
-    assert.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
-    c:stop("n1", "n2", "n3")
-    c:move "n3"
-    c.nodes.n1.port, c.nodes.n2.port = c.nodes.n2.port, c.nodes.n1.port
-    c:start()
-    wait_for_addresses(c, "n2")
-    assert.equal("1", c:http("n3", "GET", "/kv/a").body)
-    assert.is_truthy((c:log "n1" .. c:log "n2" .. c:log "n3"):find("n2 has moved", 1, true))
-    cluster.eventually("n2 leads", function() -- n4 will know where it was at first
-      c:http("n1", "POST", "/v1/leader/transfer", '{"id":"n2"}')
-      return (c:status "n2" or ""):find('"role":"leader"', 1, true)
-    end)
-    c:join("n4", "n2")
-    cluster.eventually("n4 votes", function()
-      local answer = c:http("n2", "GET", "/v1/members")
-      return answer and answer.body:find '"id":"n4"[^}]-"role":"voter"', answer and answer.body
-    end)
-  end)
-
-  cluster.it("keeps to the first of two processes with the data of one node, and says once who else is at an address",
-      function()
-    local c <close> = cluster.started { nodes = 3, flags = FLAGS }
-    c:stop("n3")
-    local other = cluster.process(cluster.program, { "start", c.app, "--id=x", "--addr=" .. c:address "n3",
-      "--peers=" .. c:address "n3", "--data=" .. c.folder .. "/x" }, { log = c.folder .. "/x.log" })
-    local copy = c.folder .. "/copy"
-    assert(cluster.execute("cp", { "-r", c.nodes.n2.data, copy }) == 0)
-    os.remove(copy .. "/lock")
-    local port = cluster.free_port(c.claims)
-    local second = { "start", "--id=n2", "--addr=127.0.0.1:" .. port, "--data=" .. copy }
-    local code, log = cluster.execute(cluster.program, second, { limit_ms = 20000 })
-    assert.are_not.equal(0, code)
-    assert.is_truthy(log:find("another process calls itself n2, at " .. c:address "n2", 1, true), log)
-    reader.quotes("operating", "another process calls itself", log)
-    assert.is_falsy(c.nodes.n2.process.exited)
-    assert.equal(200, c:http("n2", "PUT", "/kv/b", "2").status)
-    local health = c:http("n2", "GET", "/v1/health").body
-    assert.is_truthy(health:find("another process with this id, at 127.0.0.1:" .. port, 1, true), health)
-    wait_for_addresses(c, "n1")
-
-    -- Where n3 was there is a node of another cluster now, which is called every second.
-    local function refusals()
-      return select(2, c:log "n1":gsub("no connection to n3 at [^\n]* belongs to cluster", ""))
+  cluster.it(
+    "comes up by itself where all have other addresses, two of them each other's, "
+      .. "and lets a new server in",
+    function()
+      local c <close> = cluster.started { nodes = 3, flags = FLAGS }
+      assert.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
+      c:stop("n1", "n2", "n3")
+      c:move "n3"
+      c.nodes.n1.port, c.nodes.n2.port = c.nodes.n2.port, c.nodes.n1.port
+      c:start()
+      wait_for_addresses(c, "n2")
+      assert.equal("1", c:http("n3", "GET", "/kv/a").body)
+      assert.is_truthy((c:log "n1" .. c:log "n2" .. c:log "n3"):find("n2 has moved", 1, true))
+      cluster.eventually("n2 leads", function() -- n4 will know where it was at first
+        c:http("n1", "POST", "/v1/leader/transfer", '{"id":"n2"}')
+        return (c:status "n2" or ""):find('"role":"leader"', 1, true)
+      end)
+      c:join("n4", "n2")
+      cluster.eventually("n4 votes", function()
+        local answer = c:http("n2", "GET", "/v1/members")
+        return answer and answer.body:find '"id":"n4"[^}]-"role":"voter"',
+          answer and answer.body
+      end)
     end
-    cluster.eventually("n1 has met it", function() return refusals() > 0, c:log "n1" end)
-    cluster.sleep(1500)
-    assert.equal(1, refusals())
-    cluster.signal(other, "sigkill")
-    cluster.wait(other)
-  end)
+  )
+
+  cluster.it(
+    "keeps to the first of two processes with the data of one node, "
+      .. "and says once who else is at an address",
+    function()
+      local c <close> = cluster.started { nodes = 3, flags = FLAGS }
+      c:stop("n3")
+      local other = cluster.process(cluster.program, {
+        "start",
+        c.app,
+        "--id=x",
+        "--addr=" .. c:address "n3",
+        "--peers=" .. c:address "n3",
+        "--data=" .. c.folder .. "/x",
+      }, { log = c.folder .. "/x.log" })
+      local copy = c.folder .. "/copy"
+      assert(cluster.execute("cp", { "-r", c.nodes.n2.data, copy }) == 0)
+      os.remove(copy .. "/lock")
+      local port = cluster.free_port(c.claims)
+      local second = { "start", "--id=n2", "--addr=127.0.0.1:" .. port, "--data=" .. copy }
+      local code, log = cluster.execute(cluster.program, second, { limit_ms = 20000 })
+      assert.are_not.equal(0, code)
+      assert.is_truthy(
+        log:find("another process calls itself n2, at " .. c:address "n2", 1, true),
+        log
+      )
+      reader.quotes("operating", "another process calls itself", log)
+      assert.is_falsy(c.nodes.n2.process.exited)
+      assert.equal(200, c:http("n2", "PUT", "/kv/b", "2").status)
+      local health = c:http("n2", "GET", "/v1/health").body
+      assert.is_truthy(
+        health:find("another process with this id, at 127.0.0.1:" .. port, 1, true),
+        health
+      )
+      wait_for_addresses(c, "n1")
+
+      -- Where n3 was there is a node of another cluster now, which is called every second.
+      local function refusals()
+        return select(
+          2,
+          c:log "n1":gsub("no connection to n3 at [^\n]* belongs to cluster", "")
+        )
+      end
+      cluster.eventually("n1 has met it", function() return refusals() > 0, c:log "n1" end)
+      cluster.sleep(1500)
+      assert.equal(1, refusals())
+      cluster.signal(other, "sigkill")
+      cluster.wait(other)
+    end
+  )
 end)

@@ -2,33 +2,48 @@
 local cluster = require "support.cluster"
 
 describe("the seed's three command lines", function()
-  cluster.it("make a cluster, with nothing but addresses in --peers and no app named", function()
-    local c <close> = cluster.new { app = false }
-    local ids = { n1 = "node-aws-0", n2 = "node-aws-1", n3 = "node-aws-2" }
-    function c:arguments(name)
-      local node, peers = self.nodes[name], {}
-      for _, peer in ipairs(self.names) do peers[#peers + 1] = "127.0.0.1:" .. self.nodes[peer].port end
-      return { "start", "--addr=127.0.0.1:" .. node.port, "--peers=" .. table.concat(peers, ","),
-        "--id=" .. ids[name], "--http-port=" .. node.http_port }
+  cluster.it(
+    "make a cluster, with nothing but addresses in --peers and no app named",
+    function()
+      local c <close> = cluster.new { app = false }
+      local ids = { n1 = "node-aws-0", n2 = "node-aws-1", n3 = "node-aws-2" }
+      function c:arguments(name)
+        local node, peers = self.nodes[name], {}
+        for _, peer in ipairs(self.names) do
+          peers[#peers + 1] = "127.0.0.1:" .. self.nodes[peer].port
+        end
+        return {
+          "start",
+          "--addr=127.0.0.1:" .. node.port,
+          "--peers=" .. table.concat(peers, ","),
+          "--id=" .. ids[name],
+          "--http-port=" .. node.http_port,
+        }
+      end
+      local start = c.launch
+      function c:launch(...) -- in a folder of its own: the default data folder is ./data/ID
+        local here = require "luv".cwd()
+        require "luv".chdir(self.folder)
+        start(self, ...)
+        require "luv".chdir(here)
+      end
+      c:start()
+      assert.are.equal(200, assert(c:http("n2", "PUT", "/kv/a", "1")).status)
+      assert.are.equal("1", assert(c:http("n3", "GET", "/kv/a")).body)
+      assert.are.equal(
+        200,
+        assert(c:http("n1", "POST", "/store", '{"key":"b","value":"<2>"}')).status
+      )
+      local page = assert(c:http("n2", "GET", "/inspect"))
+      assert.are.equal(200, page.status)
+      assert.is_truthy(page.body:find("&lt;2&gt;", 1, true), page.body)
+      assert.is_truthy(page.headers["content-type"]:find("text/html", 1, true))
+      local members = assert(c:http("n1", "GET", "/v1/members")).body
+      for _, id in pairs(ids) do
+        assert.is_truthy(members:find('"' .. id .. '"', 1, true), members)
+      end
     end
-    local start = c.launch
-    function c:launch(...) -- in a folder of its own: the default data folder is ./data/ID
-      local here = require "luv".cwd()
-      require "luv".chdir(self.folder)
-      start(self, ...)
-      require "luv".chdir(here)
-    end
-    c:start()
-    assert.are.equal(200, assert(c:http("n2", "PUT", "/kv/a", "1")).status)
-    assert.are.equal("1", assert(c:http("n3", "GET", "/kv/a")).body)
-    assert.are.equal(200, assert(c:http("n1", "POST", "/store", '{"key":"b","value":"<2>"}')).status)
-    local page = assert(c:http("n2", "GET", "/inspect"))
-    assert.are.equal(200, page.status)
-    assert.is_truthy(page.body:find("&lt;2&gt;", 1, true), page.body)
-    assert.is_truthy(page.headers["content-type"]:find("text/html", 1, true))
-    local members = assert(c:http("n1", "GET", "/v1/members")).body
-    for _, id in pairs(ids) do assert.is_truthy(members:find('"' .. id .. '"', 1, true), members) end
-  end)
+  )
 end)
 
 describe("an uninitialized cluster", function()
@@ -59,16 +74,21 @@ describe("an uninitialized cluster", function()
       local list = arguments(self, name)
       if name == "n2" then
         for i, flag in ipairs(list) do
-          if flag:match "^%-%-peers=" then list[i] = flag .. ",n3=127.0.0.1:" .. cluster.free_port() end
+          if flag:match "^%-%-peers=" then
+            list[i] = flag .. ",n3=127.0.0.1:" .. cluster.free_port()
+          end
         end
       end
       return list
     end
     c:launch()
-    cluster.eventually("it is said", function()
-      return c:log("n1"):find("peers", 1, true) and c:log("n1"):find("differ", 1, true)
-        or c:log("n2"):find("differ", 1, true)
-    end)
+    cluster.eventually(
+      "it is said",
+      function()
+        return c:log("n1"):find("peers", 1, true) and c:log("n1"):find("differ", 1, true)
+          or c:log("n2"):find("differ", 1, true)
+      end
+    )
     assert.are.equal(503, assert(c:http("n1", "GET", "/readyz")).status)
   end)
 
@@ -79,23 +99,31 @@ describe("an uninitialized cluster", function()
 end)
 
 describe("the app", function()
-  cluster.it("is the one in the log: a node started later with another is warned and runs the replicated one",
-      function()
-    local c <close> = cluster.started { nodes = 1 }
-    assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/a", "1")).status)
-    c:kill("n1")
-    local other = c.folder .. "/other.lua"
-    cluster.write_file(other, "return { version = 1, commands = {}, queries = {}, init = function() return {} end }")
-    c.app = other
-    c:start("n1")
-    assert.are.equal("1", assert(c:http("n1", "GET", "/kv/a")).body)
-    assert.is_truthy(c:log("n1"):find("differs", 1, true), c:log("n1"))
-  end)
+  cluster.it(
+    "is the one in the log: a node started later with another is warned and runs "
+      .. "the replicated one",
+    function()
+      local c <close> = cluster.started { nodes = 1 }
+      assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/a", "1")).status)
+      c:kill("n1")
+      local other = c.folder .. "/other.lua"
+      cluster.write_file(
+        other,
+        "return { version = 1, commands = {}, queries = {}, init = function() return {} end }"
+      )
+      c.app = other
+      c:start("n1")
+      assert.are.equal("1", assert(c:http("n1", "GET", "/kv/a")).body)
+      assert.is_truthy(c:log("n1"):find("differs", 1, true), c:log("n1"))
+    end
+  )
 
   cluster.it("serves its commands and queries without an API of its own", function()
     local c <close> = cluster.started { app = require "luv".cwd() .. "/examples/counter.lua" }
     for i = 1, 6 do
-      local answer = assert(c:http("n" .. (i % 3 + 1), "POST", "/v1/command/add", '{"name":"apples","by":2}'))
+      local answer = assert(
+        c:http("n" .. (i % 3 + 1), "POST", "/v1/command/add", '{"name":"apples","by":2}')
+      )
       assert.are.same({ 200, tostring(2 * i) }, { answer.status, answer.body })
     end
     local read = assert(c:http("n2", "GET", "/v1/query/get?name=apples"))

@@ -1,10 +1,16 @@
--- Members come and go under load: real processes; what clients saw meanwhile is linearizable and nothing is lost.
+-- Members come and go under load: real processes; what clients saw meanwhile is linearizable and
+-- nothing is lost.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local linearizable = require "moonclave.linearizable"
 local uv = require "luv"
 
-local FLAGS = { "--election-timeout-ms=400", "--heartbeat-ms=60", "--request-timeout-ms=3000", "--log-level=warn" }
+local FLAGS = {
+  "--election-timeout-ms=400",
+  "--heartbeat-ms=60",
+  "--request-timeout-ms=3000",
+  "--log-level=warn",
+}
 
 local function remove(c, name, victim)
   cluster.eventually(victim .. " is removed", function()
@@ -21,7 +27,8 @@ local function stopped_by_itself(c, name)
   assert.is_truthy(c:log(name):find("was removed from the cluster", 1, true), c:log(name))
 end
 
--- A client that writes and reads keys of its own and shared ones, on whatever node is up; notes what it saw.
+-- A client that writes and reads keys of its own and shared ones, on whatever node is up; notes
+-- what it saw.
 local function client(c, number, history, going)
   local count = 0
   while going() do
@@ -41,7 +48,8 @@ local function client(c, number, history, going)
       if answer and answer.status == 200 then op.result = answer.body end
     else
       op.kind, op.value = "append", number .. "-" .. count .. ";"
-      answer, why = c:http(node, "POST", "/kv/" .. key .. "/append", op.value, { limit_ms = 4000 })
+      answer, why =
+        c:http(node, "POST", "/kv/" .. key .. "/append", op.value, { limit_ms = 4000 })
     end
     local ok = answer and (answer.status == 200 or (op.kind == "read" and answer.status == 404))
     if ok then
@@ -61,35 +69,42 @@ local function under_load(c, change)
   local history = {}
   cluster.with_clients(4, function(i, going) client(c, i, history, going) end, change)
   local done = 0
-  for _, op in ipairs(history) do if op.outcome == "ok" then done = done + 1 end end
+  for _, op in ipairs(history) do
+    if op.outcome == "ok" then done = done + 1 end
+  end
   assert.is_true(done > 100, "only " .. done .. " operations succeeded")
   local result, explanation = linearizable.check(history)
   assert.is_true(result, tostring(explanation))
 end
 
 describe("a cluster of real processes", function()
-  cluster.it("grows from one to three to five and shrinks to one, under load, with nothing lost", function()
-    local c <close> = cluster.started { nodes = 1, flags = FLAGS }
-    under_load(c, function()
-      for number = 2, 5 do
-        c:join("n" .. number, "n1")
-        local all = {}
-        for i = 1, number do all[i] = "n" .. i .. " voter" end
-        c:wait_for_members("n1", table.concat(all, ", "))
-      end
-      for number = 1, 4 do -- the leader among them
-        local victim = "n" .. number
-        remove(c, "n5", victim)
-        stopped_by_itself(c, victim)
-      end
-      c:wait_for_members("n5", "n5 voter")
-    end)
-    local answer = cluster.eventually("the last one answers", function()
-      local a = c:http("n5", "GET", "/kv/k0")
-      return a and a.status == 200 and a
-    end)
-    assert.is_true(#answer.body > 0)
-  end)
+  cluster.it(
+    "grows from one to three to five and shrinks to one, under load, with nothing lost",
+    function()
+      local c <close> = cluster.started { nodes = 1, flags = FLAGS }
+      under_load(c, function()
+        for number = 2, 5 do
+          c:join("n" .. number, "n1")
+          local all = {}
+          for i = 1, number do
+            all[i] = "n" .. i .. " voter"
+          end
+          c:wait_for_members("n1", table.concat(all, ", "))
+        end
+        for number = 1, 4 do -- the leader among them
+          local victim = "n" .. number
+          remove(c, "n5", victim)
+          stopped_by_itself(c, victim)
+        end
+        c:wait_for_members("n5", "n5 voter")
+      end)
+      local answer = cluster.eventually("the last one answers", function()
+        local a = c:http("n5", "GET", "/kv/k0")
+        return a and a.status == 200 and a
+      end)
+      assert.is_true(#answer.body > 0)
+    end
+  )
 
   cluster.it("has every server replaced, one after another, under load", function()
     local c <close> = cluster.started { nodes = 3, flags = FLAGS }
@@ -116,7 +131,10 @@ describe("a cluster of real processes", function()
     cluster.remove(c.nodes.n3.data)
     local survivor = c:leader "n3"
     c:join("n3", survivor)
-    cluster.eventually("n3 is told", function() return c:log("n3"):find("lost its data", 1, true) end)
+    cluster.eventually(
+      "n3 is told",
+      function() return c:log("n3"):find("lost its data", 1, true) end
+    )
     remove(c, survivor, "n3")
     c:kill "n3"
     c:join("n3", survivor)
@@ -128,20 +146,32 @@ describe("a cluster of real processes", function()
     assert.are.equal("1", answer.body)
   end)
 
-  cluster.it("hands leadership over on request and when its leader is told to stop, without an election's wait",
-      function()
-    local c <close> = cluster.started { nodes = 3, flags = { "--election-timeout-ms=5000", "--heartbeat-ms=100" } }
-    local first = c:leader()
-    local second = first == "n1" and "n2" or "n1"
-    local answer = c:http(first, "POST", "/v1/leader/transfer", '{"id":"' .. second .. '"}', { limit_ms = 8000 })
-    assert.are.equal(200, answer.status, answer.body)
-    assert.are.equal('{"leader":"' .. second .. '"}', answer.body)
-    local began = uv.hrtime()
-    c:signal(second, "sigterm")
-    local third = c:leader(second)
-    assert.is_true((uv.hrtime() - began) / 1e6 < 4900, "it took an election timeout")
-    assert.are.equal(200, c:http(third, "PUT", "/kv/b", "2").status)
-  end)
+  cluster.it(
+    "hands leadership over on request and when its leader is told to stop, "
+      .. "without an election's wait",
+    function()
+      local c <close> = cluster.started {
+        nodes = 3,
+        flags = { "--election-timeout-ms=5000", "--heartbeat-ms=100" },
+      }
+      local first = c:leader()
+      local second = first == "n1" and "n2" or "n1"
+      local answer = c:http(
+        first,
+        "POST",
+        "/v1/leader/transfer",
+        '{"id":"' .. second .. '"}',
+        { limit_ms = 8000 }
+      )
+      assert.are.equal(200, answer.status, answer.body)
+      assert.are.equal('{"leader":"' .. second .. '"}', answer.body)
+      local began = uv.hrtime()
+      c:signal(second, "sigterm")
+      local third = c:leader(second)
+      assert.is_true((uv.hrtime() - began) / 1e6 < 4900, "it took an election timeout")
+      assert.are.equal(200, c:http(third, "PUT", "/kv/b", "2").status)
+    end
+  )
 
   cluster.it("finds a server again under its new address", function()
     local c <close> = cluster.started { nodes = 3, flags = FLAGS }
@@ -150,7 +180,8 @@ describe("a cluster of real processes", function()
     c:stop(mover)
     local port = cluster.free_port(c.claims)
     local at = "127.0.0.1:" .. c.nodes[c:leader()].port
-    local code, text = cluster.moonclave("member", "address", mover, "127.0.0.1:" .. port, "--addr", at)
+    local code, text =
+      cluster.moonclave("member", "address", mover, "127.0.0.1:" .. port, "--addr", at)
     assert.are.same({ 0, mover .. " is reached at 127.0.0.1:" .. port .. "\n" }, { code, text })
     c.nodes[mover].port = port
     c:start(mover)
@@ -169,22 +200,35 @@ describe("a cluster of real processes", function()
     local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     local preferred = c:leader() == "n1" and "n2" or "n1"
     local at = "127.0.0.1:" .. c.nodes.n3.port
-    local code, text = cluster.execute(cluster.program, { "member", "priority", preferred, "10", "--addr", at })
+    local code, text =
+      cluster.execute(cluster.program, { "member", "priority", preferred, "10", "--addr", at })
     assert.are.same({ 0, preferred .. " has priority 10\n" }, { code, text })
     cluster.eventually(preferred .. " to lead", function() return c:leader() == preferred end)
-    cluster.eventually("its priority is told", function() -- a new leader's first entry may not be durable yet
+    cluster.eventually("its priority is told", function()
+      -- a new leader's first entry may not be durable yet
       local members = c:http(preferred, "GET", "/v1/members").body
-      return members:find('"id":"' .. preferred .. '","lag":0,"match":%d+,"priority":10,'), members
+      return members:find('"id":"' .. preferred .. '","lag":0,"match":%d+,"priority":10,'),
+        members
     end)
-    text = expect.exit(2, cluster.execute(cluster.program, { "member", "priority", preferred, "first", "--addr", at }))
-    assert.is_truthy(text:find('priority: "first" is not a number from 0 to 4294967295', 1, true), text)
+    text = expect.exit(
+      2,
+      cluster.execute(
+        cluster.program,
+        { "member", "priority", preferred, "first", "--addr", at }
+      )
+    )
+    assert.is_truthy(
+      text:find('priority: "first" is not a number from 0 to 4294967295', 1, true),
+      text
+    )
   end)
 
   cluster.it("takes the key-value example's POST /config", function()
     local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     local leader = c:leader()
     local victim = leader == "n3" and "n2" or "n3"
-    local answer = c:http(leader, "POST", "/config", '{"id":"' .. victim .. '","action":"REMOVE"}')
+    local answer =
+      c:http(leader, "POST", "/config", '{"id":"' .. victim .. '","action":"REMOVE"}')
     assert.are.equal(200, answer.status, answer.body)
     stopped_by_itself(c, victim)
     answer = c:http(leader, "POST", "/config", '{"id":"n9","action":"DANCE"}')

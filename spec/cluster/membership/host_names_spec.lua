@@ -1,5 +1,6 @@
--- Names that stand for several addresses, of which the first is dead: a stale line in the hosts file, an address family
--- that leads nowhere. Nodes find each other, and commands find nodes, by the one that lives.
+-- Names that stand for several addresses, of which the first is dead: a stale line in the hosts
+-- file, an address family that leads nowhere. Nodes find each other, and commands find nodes, by
+-- the one that lives.
 local cluster = require "support.cluster"
 local shim = require "support.shim"
 local uv = require "luv"
@@ -11,8 +12,8 @@ if not shim.library() then
   return
 end
 
--- Nobody listens at one port of the dead address; at another one somebody does, and takes no connection: who connects
--- there hears nothing, as behind a firewall.
+-- Nobody listens at one port of the dead address; at another one somebody does, and takes no
+-- connection: who connects there hears nothing, as behind a firewall.
 local function silent(port)
   local server, guests = uv.new_tcp(), {}
   assert(server:bind(DEAD, port))
@@ -24,10 +25,14 @@ local function silent(port)
     guest:connect(DEAD, port, function(problem) taken = not problem end)
     cluster.sleep(50)
   end
-  return setmetatable({}, { __close = function()
-    for _, guest in ipairs(guests) do guest:close() end
-    server:close()
-  end })
+  return setmetatable({}, {
+    __close = function()
+      for _, guest in ipairs(guests) do
+        guest:close()
+      end
+      server:close()
+    end,
+  })
 end
 
 -- Each node listens on 127.0.0.1, and is known by a name that has a dead address before that.
@@ -42,15 +47,21 @@ end
 
 describe("a name whose first address is dead", function()
   cluster.it("leads to the node at the second, for nodes and for commands", function()
-    local c <close> = cluster.new { nodes = 3, wrap = by_name, hosts = NAME .. "=" .. DEAD .. ",127.0.0.1",
-      flags = { "--election-timeout-ms=400" } }
+    local c <close> = cluster.new {
+      nodes = 3,
+      wrap = by_name,
+      hosts = NAME .. "=" .. DEAD .. ",127.0.0.1",
+      flags = { "--election-timeout-ms=400" },
+    }
     local n2 = c.nodes.n2
     local _ <close> = silent(n2.port)
     c:start()
     assert.equal(200, assert(c:http("n1", "PUT", "/kv/a", "1")).status)
     local at = "--addr=" .. NAME .. ":" .. n2.port
     for _, arguments in ipairs {
-      { "status", at }, { "health", at }, { "member", "list", at },
+      { "status", at },
+      { "health", at },
+      { "member", "list", at },
       { "repl", NAME .. ":" .. n2.port, "-e", "members()" },
       { "bench", at, "--clients=2", "--seconds=1" },
     } do
@@ -59,27 +70,45 @@ describe("a name whose first address is dead", function()
     end
   end)
 
-  cluster.it("is given up while that is silent and the others cannot be reached at all", function()
-    local c <close> = cluster.new { nodes = 2, wrap = by_name, hosts = NAME .. "=" .. DEAD .. ",255.255.255.255" }
-    local _ <close> = silent(c.nodes.n2.port)
-    c:launch "n1"
-    cluster.eventually("n1 gives it up", function()
-      return c:log "n1":find("no answer in time; still trying", 1, true)
-    end, 10000)
-  end)
+  cluster.it(
+    "is given up while that is silent and the others cannot be reached at all",
+    function()
+      local c <close> = cluster.new {
+        nodes = 2,
+        wrap = by_name,
+        hosts = NAME .. "=" .. DEAD .. ",255.255.255.255",
+      }
+      local _ <close> = silent(c.nodes.n2.port)
+      c:launch "n1"
+      cluster.eventually(
+        "n1 gives it up",
+        function() return c:log "n1":find("no answer in time; still trying", 1, true) end,
+        10000
+      )
+    end
+  )
 
   cluster.it("is listened on with all its addresses", function()
-    local c <close> = cluster.started { nodes = 1, hosts = NAME .. "=203.0.113.7,127.0.43.2,127.0.0.1,127.0.0.1",
+    local c <close> = cluster.started {
+      nodes = 1,
+      hosts = NAME .. "=203.0.113.7,127.0.43.2,127.0.0.1,127.0.0.1",
       wrap = function(c, name, program, arguments) -- the first is not this machine's
         for i, argument in ipairs(arguments) do
-          if argument:find "^%-%-addr=" then arguments[i] = argument:gsub("127%.0%.0%.1", NAME) end
+          if argument:find "^%-%-addr=" then
+            arguments[i] = argument:gsub("127%.0%.0%.1", NAME)
+          end
         end
         arguments[#arguments + 1] = "--advertise=127.0.0.1:" .. c.nodes[name].port
-        arguments[#arguments + 1] = "--insecure" -- for all that is known, others can reach the first
+        -- for all that is known, others can reach the first
+        arguments[#arguments + 1] = "--insecure"
         return shim.wrap(c, name, program, arguments)
-      end }
+      end,
+    }
     for _, host in ipairs { "127.0.0.1", "127.0.43.2" } do
-      local code, text = cluster.execute(cluster.program, { "status", "--addr=" .. host .. ":" .. c.nodes.n1.port })
+      local code, text = cluster.execute(
+        cluster.program,
+        { "status", "--addr=" .. host .. ":" .. c.nodes.n1.port }
+      )
       assert.equal(0, code, text)
       cluster.await(function(resume)
         local socket = uv.new_tcp()

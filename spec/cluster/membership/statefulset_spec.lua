@@ -1,4 +1,5 @@
--- Processes with the flags of the Kubernetes manifest: what spec/host/members/statefulset_spec.lua cannot show.
+-- Processes with the flags of the Kubernetes manifest: what spec/host/members/statefulset_spec.lua
+-- cannot show.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
 local shim = require "support.shim"
@@ -9,7 +10,10 @@ local function status(c, name, path)
 end
 
 local function votes(c, name)
-  cluster.eventually(name .. " votes", function() return status(c, name, "/readyz/voter") == 200, c:log(name) end)
+  cluster.eventually(
+    name .. " votes",
+    function() return status(c, name, "/readyz/voter") == 200, c:log(name) end
+  )
 end
 
 local function put(c, name, key)
@@ -39,16 +43,29 @@ describe("nodes with one command line", function()
   local c
   setup(function()
     cluster.run(function()
-      c = cluster.new { wrap = with_names, flags = { "--auto-join", "--policy=statefulset", "--policy-interval-ms=50",
-        "--election-timeout-ms=300", "--heartbeat-ms=30", "--stop-delay-ms=100" } }
+      c = cluster.new {
+        wrap = with_names,
+        flags = {
+          "--auto-join",
+          "--policy=statefulset",
+          "--policy-interval-ms=50",
+          "--election-timeout-ms=300",
+          "--heartbeat-ms=30",
+          "--stop-delay-ms=100",
+        },
+      }
       c.options.hosts = c.folder .. "/names"
       shell.must("mkdir '%s'", c.options.hosts)
-      for _, name in ipairs(c.names) do shell.write(c.options.hosts .. "/" .. name .. ".pods", "127.0.0.1") end
+      for _, name in ipairs(c.names) do
+        shell.write(c.options.hosts .. "/" .. name .. ".pods", "127.0.0.1")
+      end
       c:start()
       put(c, "n1", "first")
     end)
   end)
-  teardown(function() cluster.run(function() c:close() end) end)
+  teardown(function()
+    cluster.run(function() c:close() end)
+  end)
 
   cluster.it("are healthy for a user who reaches only one of them", function()
     local outside = { folder = c.folder, options = { hosts = c.folder .. "/no names" } }
@@ -56,7 +73,10 @@ describe("nodes with one command line", function()
       cluster.eventually("healthy through " .. name, function()
         local code, text = shim.execute(outside, { "health", "--addr", c:address(name) })
         local others = table.concat(c:others(name), ", ")
-        return code == 0 and text:find("^healthy: 3 of 3 voters.*" .. others .. " cannot be reached from here"), text
+        return code == 0 and text:find(
+          "^healthy: 3 of 3 voters.*" .. others .. " cannot be reached from here"
+        ),
+          text
       end)
     end
   end)
@@ -69,21 +89,27 @@ describe("nodes with one command line", function()
     has(c, "n3", "first")
   end)
 
-  cluster.it("set the data of a removed node aside, in place of earlier data, and only join from then on", function()
-    c:kill "n3"
-    cluster.eventually("n3 is removed", function()
-      c:http("n1", "DELETE", "/v1/members/n3")
-      return c:members "n1" == "n1 voter, n2 voter" and c:members "n2" == "n1 voter, n2 voter"
-    end)
-    local aside = c.nodes.n3.data .. ".removed"
-    shell.must("mkdir -p '%s/earlier' && touch '%s/earlier/file'", aside, aside)
-    c:launch "n3"
-    cluster.eventually("n3 sets its data aside", function() return c:log "n3":find "the old data is now in" end)
-    votes(c, "n3")
-    has(c, "n3", "first")
-    shell.must("test -s '%s/moonclave.db' && test ! -e '%s/earlier'", aside, aside)
-    assert.matches("the old data is now in.*uninitialized: asks to join", c:log "n3")
-  end)
+  cluster.it(
+    "set the data of a removed node aside, in place of earlier data, and only join from then on",
+    function()
+      c:kill "n3"
+      cluster.eventually("n3 is removed", function()
+        c:http("n1", "DELETE", "/v1/members/n3")
+        return c:members "n1" == "n1 voter, n2 voter" and c:members "n2" == "n1 voter, n2 voter"
+      end)
+      local aside = c.nodes.n3.data .. ".removed"
+      shell.must("mkdir -p '%s/earlier' && touch '%s/earlier/file'", aside, aside)
+      c:launch "n3"
+      cluster.eventually(
+        "n3 sets its data aside",
+        function() return c:log "n3":find "the old data is now in" end
+      )
+      votes(c, "n3")
+      has(c, "n3", "first")
+      shell.must("test -s '%s/moonclave.db' && test ! -e '%s/earlier'", aside, aside)
+      assert.matches("the old data is now in.*uninitialized: asks to join", c:log "n3")
+    end
+  )
 
   cluster.it("pass /readyz/voter only while they vote", function()
     cluster.eventually("n3 is a ready learner", function()
@@ -100,7 +126,11 @@ describe("nodes with one command line", function()
     for key, address in pairs { old = "127.0.44.1", none = false } do
       local file = c.options.hosts .. "/n3.pods"
       c:kill "n3"
-      if address then shell.write(file, address) else os.remove(file) end
+      if address then
+        shell.write(file, address)
+      else
+        os.remove(file)
+      end
       c:launch "n3"
       put(c, "n3", key)
     end
@@ -108,7 +138,9 @@ describe("nodes with one command line", function()
 
   cluster.it("find each other through a third node if neither can resolve the other", function()
     c:kill("n2", "n3")
-    for _, name in ipairs { "n2", "n3" } do os.remove(c.options.hosts .. "/" .. name .. ".pods") end
+    for _, name in ipairs { "n2", "n3" } do
+      os.remove(c.options.hosts .. "/" .. name .. ".pods")
+    end
     c:launch("n2", "n3")
     put(c, "n2", "with-n1")
     put(c, "n3", "with-n1")
@@ -117,20 +149,26 @@ describe("nodes with one command line", function()
     c:start "n1"
   end)
 
-  cluster.it("serve after SIGTERM for as long as the majority needs them, and send clients away", function()
-    c:kill "n3"
-    local signalled
-    cluster.eventually("n2 waits, and serves", function()
-      if c.nodes.n2.process.exited then c:start "n2" end -- after a long election it had no majority to protect
-      if signalled ~= c.nodes.n2.process then c:signal("n2", "sigterm") end
-      signalled = c.nodes.n2.process
-      if not c:log "n2":find "would lose its majority" then return false, c:log "n2" end
-      local answer = c:http("n2", "PUT", "/kv/meanwhile", "meanwhile")
-      return answer and answer.status == 200 and answer.headers.connection == "close" and
-        status(c, "n2", "/readyz") == 503
-    end)
-    c:launch "n3"
-    assert.equal(0, (cluster.wait(c.nodes.n2.process)))
-    has(c, "n3", "meanwhile")
-  end)
+  cluster.it(
+    "serve after SIGTERM for as long as the majority needs them, and send clients away",
+    function()
+      c:kill "n3"
+      local signalled
+      cluster.eventually("n2 waits, and serves", function()
+        -- after a long election it had no majority to protect
+        if c.nodes.n2.process.exited then c:start "n2" end
+        if signalled ~= c.nodes.n2.process then c:signal("n2", "sigterm") end
+        signalled = c.nodes.n2.process
+        if not c:log "n2":find "would lose its majority" then return false, c:log "n2" end
+        local answer = c:http("n2", "PUT", "/kv/meanwhile", "meanwhile")
+        return answer
+          and answer.status == 200
+          and answer.headers.connection == "close"
+          and status(c, "n2", "/readyz") == 503
+      end)
+      c:launch "n3"
+      assert.equal(0, (cluster.wait(c.nodes.n2.process)))
+      has(c, "n3", "meanwhile")
+    end
+  )
 end)

@@ -8,14 +8,19 @@ describe("a node whose data folder was wiped", function()
     c:kill("n3")
     cluster.remove(c.nodes.n3.data)
     c:launch("n3")
-    cluster.eventually("n3 says that it was wiped", function()
-      return c:log("n3"):lower():find("lost its data", 1, true)
-    end)
+    cluster.eventually(
+      "n3 says that it was wiped",
+      function() return c:log("n3"):lower():find("lost its data", 1, true) end
+    )
     -- It serves nobody as a member, and never becomes ready.
-    local ready = c.nodes.n3.process.exited or c:http("n3", "GET", "/readyz", nil, { limit_ms = 5000 })
+    local ready = c.nodes.n3.process.exited
+      or c:http("n3", "GET", "/readyz", nil, { limit_ms = 5000 })
     assert.is_true(ready == true or ready == nil or ready.status == 503)
     for i = 1, 5 do
-      assert.are.equal(200, assert(c:http(i % 2 == 0 and "n1" or "n2", "PUT", "/kv/b" .. i, "2")).status)
+      assert.are.equal(
+        200,
+        assert(c:http(i % 2 == 0 and "n1" or "n2", "PUT", "/kv/b" .. i, "2")).status
+      )
     end
     -- With n3's vote worth nothing, the loss of one more node stops writes: it must not be counted.
     local leader = c:leader()
@@ -36,8 +41,13 @@ describe("a node whose data folder was wiped", function()
     b:kill("n1")
     local node = b.nodes.n1
     local code, text = cluster.execute(cluster.program, {
-      "start", b.app, "--id=n9", "--addr=127.0.0.1:" .. node.port, "--http-port=" .. node.http_port,
-      "--peers=127.0.0.1:" .. node.port, "--data=" .. node.data,
+      "start",
+      b.app,
+      "--id=n9",
+      "--addr=127.0.0.1:" .. node.port,
+      "--http-port=" .. node.http_port,
+      "--peers=127.0.0.1:" .. node.port,
+      "--data=" .. node.data,
     })
     assert.are_not.equal(0, code)
     assert.is_truthy(text:find("n1", 1, true) and text:find("n9", 1, true), text)

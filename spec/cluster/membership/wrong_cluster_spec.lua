@@ -1,5 +1,6 @@
--- Two clusters whose members have the same name. A client that starts at cluster b learns that name, and finds a node
--- of cluster a under it, as with short names in two namespaces of Kubernetes.
+-- Two clusters whose members have the same name. A client that starts at cluster b learns that
+-- name, and finds a node of cluster a under it, as with short names in two namespaces of
+-- Kubernetes.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local follower = require "moonclave.cli.repl.follower"
@@ -28,10 +29,21 @@ describe("a client whose cluster advertises the address of another one", functio
   end)
 
   cluster.it("writes only to its own cluster, from the prompt", function()
-    local text = expect.exit(0, cluster.moonclave("repl", b:address "n1", "-e",
-      'for i = 1, 14 do put{ key = "k" .. i, value = "v" } end', "-e", "status().cluster, members()[1].cluster"))
+    local text = expect.exit(
+      0,
+      cluster.moonclave(
+        "repl",
+        b:address "n1",
+        "-e",
+        'for i = 1, 14 do put{ key = "k" .. i, value = "v" } end',
+        "-e",
+        "status().cluster, members()[1].cluster"
+      )
+    )
     assert.equal(ids.b .. "\n" .. ids.b .. "\n", text)
-    for i = 1, 14 do assert.same({ false, true }, { has(a, "k" .. i), has(b, "k" .. i) }) end
+    for i = 1, 14 do
+      assert.same({ false, true }, { has(a, "k" .. i), has(b, "k" .. i) })
+    end
   end)
 
   cluster.it("writes only to its own cluster, with and without a session", function()
@@ -71,15 +83,18 @@ describe("a client whose cluster advertises the address of another one", functio
     assert.equal("bad_request", select(2, client:call("cluster/expect", { "b" })).code)
   end)
 
-  cluster.it("leaves no request with an uninitialized node, which may yet join another cluster", function()
-    local uninitialized <close> = cluster.new { nodes = 2 }
-    uninitialized:launch "n1"
-    local client <close> = assert(moonclave.connect { addresses = { b:address "n1" } })
-    local there = { address = uninitialized:address "n1" }
-    cluster.eventually("it tells its status", function() return client:status(there) end)
-    local _, err = client:call("command/put", { { key = "early", value = "v" } }, there)
-    assert.matches("does not belong to a cluster yet", err.message)
-  end)
+  cluster.it(
+    "leaves no request with an uninitialized node, which may yet join another cluster",
+    function()
+      local uninitialized <close> = cluster.new { nodes = 2 }
+      uninitialized:launch "n1"
+      local client <close> = assert(moonclave.connect { addresses = { b:address "n1" } })
+      local there = { address = uninitialized:address "n1" }
+      cluster.eventually("it tells its status", function() return client:status(there) end)
+      local _, err = client:call("command/put", { { key = "early", value = "v" } }, there)
+      assert.matches("does not belong to a cluster yet", err.message)
+    end
+  )
 end)
 
 describe("a founder that has lost its data and started a second cluster", function()
@@ -90,7 +105,9 @@ describe("a founder that has lost its data and started a second cluster", functi
     c:kill("n1", "n2")
     cluster.remove(c.nodes.n1.data)
     c:start "n1"
-    local function health() return select(2, cluster.moonclave("health", "--addr", c:address "n1")) end
+    local function health()
+      return select(2, cluster.moonclave("health", "--addr", c:address "n1"))
+    end
     assert.not_matches("another cluster", health())
     c:launch "n2"
     cluster.eventually("n1 reports n2", function()

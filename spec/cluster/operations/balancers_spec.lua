@@ -1,5 +1,5 @@
--- Debian's HAProxy and nginx in front of three nodes, with the configurations of guide/balancers.md. Only the addresses
--- are replaced. The nodes have no secret.
+-- Debian's HAProxy and nginx in front of three nodes, with the configurations of
+-- guide/balancers.md. Only the addresses are replaced. The nodes have no secret.
 local cluster = require "support.cluster"
 local resp = require "support.resp"
 local shell = require "support.shell"
@@ -43,23 +43,37 @@ describe("#extra three nodes behind", function()
   local c, folder
   local fronts = {}
 
-  -- Returns the page's blocks of one language, with the addresses of the nodes and of this load balancer.
+  -- Returns the page's blocks of one language, with the addresses of the nodes and of this load
+  -- balancer.
   local function blocks(language, front)
     local list = {}
     for block in PAGE:gmatch("```" .. language .. "\n(.-)```") do
-      list[#list + 1] = block:gsub("10%.0%.0%.(%d):(%d+)", function(number, port)
-        return ("127.0.0.%d:%d"):format(number, port == "9091" and c.http_port or c.redis_port)
-      end):gsub("port 9091", "port " .. c.http_port)
-        :gsub("( :?)8080%f[%D]", " 127.0.0.1:" .. front.http):gsub("( :?)6379%f[%D]", " 127.0.0.1:" .. front.redis)
+      list[#list + 1] = block
+        :gsub(
+          "10%.0%.0%.(%d):(%d+)",
+          function(number, port)
+            return ("127.0.0.%d:%d"):format(
+              number,
+              port == "9091" and c.http_port or c.redis_port
+            )
+          end
+        )
+        :gsub("port 9091", "port " .. c.http_port)
+        :gsub("( :?)8080%f[%D]", " 127.0.0.1:" .. front.http)
+        :gsub("( :?)6379%f[%D]", " 127.0.0.1:" .. front.redis)
     end
     return table.unpack(list)
   end
 
   local function launch(name, configuration, ...)
-    local libraries = shell.must("printf %%s:%%s '%s'/usr/lib/*-linux-* '%s'/lib/*-linux-*", UNPACKED, UNPACKED)
+    local libraries =
+      shell.must("printf %%s:%%s '%s'/usr/lib/*-linux-* '%s'/lib/*-linux-*", UNPACKED, UNPACKED)
     cluster.write_file(("%s/%s.conf"):format(folder, name), configuration)
-    fronts[name].process = cluster.process("env", { "LD_LIBRARY_PATH=" .. libraries,
-      UNPACKED .. "/usr/sbin/" .. name, ... }, { cwd = folder, log = ("%s/%s.log"):format(folder, name) })
+    fronts[name].process = cluster.process(
+      "env",
+      { "LD_LIBRARY_PATH=" .. libraries, UNPACKED .. "/usr/sbin/" .. name, ... },
+      { cwd = folder, log = ("%s/%s.log"):format(folder, name) }
+    )
   end
 
   local function request(port, method, path, body, headers)
@@ -71,8 +85,18 @@ describe("#extra three nodes behind", function()
 
   -- Returns the status that curl gets, and the body. This sends the Host that a browser would.
   local function curl(port, path, ...)
-    local _, text = cluster.execute("curl", { "-s", "--noproxy", "*", "-w", " %{http_code}",
-      ("http://127.0.0.1:%d%s"):format(port, path), ... })
+    local _, text = cluster.execute(
+      "curl",
+      {
+        "-s",
+        "--noproxy",
+        "*",
+        "-w",
+        " %{http_code}",
+        ("http://127.0.0.1:%d%s"):format(port, path),
+        ...,
+      }
+    )
     return text:match "%d+$", text
   end
 
@@ -83,7 +107,8 @@ describe("#extra three nodes behind", function()
     end)
   end
 
-  -- The page gives all nodes one HTTP port. Each node opens it at its own host, and support.cluster finds n1 there.
+  -- The page gives all nodes one HTTP port. Each node opens it at its own host, and support.cluster
+  -- finds n1 there.
   local function start(...)
     c:launch(...)
     for _, name in ipairs { ... } do
@@ -102,21 +127,35 @@ describe("#extra three nodes behind", function()
       cluster.write_file(c.app .. "/fsm.lua", FSM)
       cluster.write_file(c.app .. "/api.lua", API)
       for _, name in ipairs { "haproxy", "nginx", "plain", "portless" } do
-        fronts[name] = { http = cluster.free_port(c.claims), redis = cluster.free_port(c.claims) }
+        fronts[name] =
+          { http = cluster.free_port(c.claims), redis = cluster.free_port(c.claims) }
       end
       table.insert(c.flags, "--http-origins=http://shop.test:" .. fronts.nginx.http)
       c.options.wrap = function(_, name, program, arguments)
         for i, word in ipairs(arguments) do
-          arguments[i] = word:gsub("^%-%-http%-port=.*", ("--http=%s:%d"):format(c.nodes[name].redis_host, c.http_port))
+          arguments[i] = word:gsub(
+            "^%-%-http%-port=.*",
+            ("--http=%s:%d"):format(c.nodes[name].redis_host, c.http_port)
+          )
         end
         return program, arguments
       end
       start("n1", "n2", "n3")
-      local debian = shell.read(UNPACKED .. "/etc/haproxy/haproxy.cfg"):match "\ndefaults.*":gsub("errorfile[^\n]*", "")
-      launch("haproxy", "global\n maxconn 200\n" .. debian .. "\n" .. blocks("haproxy", fronts.haproxy), "-db", "-f",
-        "haproxy.conf")
+      local debian = shell
+        .read(UNPACKED .. "/etc/haproxy/haproxy.cfg")
+        :match "\ndefaults.*"
+        :gsub("errorfile[^\n]*", "")
+      launch(
+        "haproxy",
+        "global\n maxconn 200\n" .. debian .. "\n" .. blocks("haproxy", fronts.haproxy),
+        "-db",
+        "-f",
+        "haproxy.conf"
+      )
       local http, stream = blocks("nginx", fronts.nginx)
-      launch("nginx", ([[
+      launch(
+        "nginx",
+        ([[
         load_module "%s/usr/lib/nginx/modules/ngx_stream_module.so";
         daemon off; master_process off; pid pid; error_log stderr;
         events {}
@@ -126,12 +165,27 @@ describe("#extra three nodes behind", function()
           %s
           %s
         }
-        %s]]):format(UNPACKED, http, MISTAKES:format(fronts.plain.http, fronts.portless.http), stream),
-        "-p", folder, "-c", "nginx.conf", "-e", "stderr")
+        %s]]):format(
+          UNPACKED,
+          http,
+          MISTAKES:format(fronts.plain.http, fronts.portless.http),
+          stream
+        ),
+        "-p",
+        folder,
+        "-c",
+        "nginx.conf",
+        "-e",
+        "stderr"
+      )
       for _, name in ipairs { "haproxy", "nginx" } do
-        cluster.eventually(name .. " serves", function()
-          return request(fronts[name].http, "GET", "/readyz").status == 200, cluster.read_file(fronts[name].process.log)
-        end)
+        cluster.eventually(
+          name .. " serves",
+          function()
+            return request(fronts[name].http, "GET", "/readyz").status == 200,
+              cluster.read_file(fronts[name].process.log)
+          end
+        )
       end
     end)
   end)
@@ -139,7 +193,10 @@ describe("#extra three nodes behind", function()
   teardown(function()
     cluster.run(function()
       for _, front in pairs(fronts) do
-        if front.process then cluster.signal(front.process, "sigkill") cluster.wait(front.process) end
+        if front.process then
+          cluster.signal(front.process, "sigkill")
+          cluster.wait(front.process)
+        end
       end
       c:close()
     end)
@@ -147,8 +204,13 @@ describe("#extra three nodes behind", function()
 
   local function add_over_http(front, id)
     cluster.eventually(id .. " is added", function()
-      local answer = request(front.http, "POST", "/v1/command/add", ('{"id":"%s"}'):format(id),
-        { ["idempotency-key"] = id })
+      local answer = request(
+        front.http,
+        "POST",
+        "/v1/command/add",
+        ('{"id":"%s"}'):format(id),
+        { ["idempotency-key"] = id }
+      )
       return answer.status == 200, answer.body
     end)
   end
@@ -161,95 +223,180 @@ describe("#extra three nodes behind", function()
   end
 
   for _, name in ipairs { "haproxy", "nginx" } do
-    cluster.it(name .. " pass on live queries at once, serve their own pages, and refuse others", function()
-      local port, id = fronts[name].http, name .. "-live"
-      local listener = cluster.process("curl", { "-sN", "--noproxy", "*", "--compressed",
-        ("http://127.0.0.1:%d/v1/query/count?live&id=%s"):format(port, id) }, { log = folder .. "/" .. id })
-      local _ <close> = setmetatable({}, { __close = function() cluster.signal(listener, "sigkill") end })
-      cluster.eventually("the first result", function() return cluster.read_file(listener.log):find "data: 0" end)
-      add_over_http(fronts[name], id)
-      cluster.eventually("the next result", function() return cluster.read_file(listener.log):find "data: 1" end)
-      local function order(origin)
-        return (curl(port, "/orders", "-d", "", "-HIdempotency-Key: k", "-HOrigin: " .. origin))
+    cluster.it(
+      name .. " pass on live queries at once, serve their own pages, and refuse others",
+      function()
+        local port, id = fronts[name].http, name .. "-live"
+        local listener = cluster.process(
+          "curl",
+          {
+            "-sN",
+            "--noproxy",
+            "*",
+            "--compressed",
+            ("http://127.0.0.1:%d/v1/query/count?live&id=%s"):format(port, id),
+          },
+          { log = folder .. "/" .. id }
+        )
+        local _ <close> = setmetatable(
+          {},
+          { __close = function() cluster.signal(listener, "sigkill") end }
+        )
+        cluster.eventually(
+          "the first result",
+          function() return cluster.read_file(listener.log):find "data: 0" end
+        )
+        add_over_http(fronts[name], id)
+        cluster.eventually(
+          "the next result",
+          function() return cluster.read_file(listener.log):find "data: 1" end
+        )
+        local function order(origin)
+          return (
+            curl(port, "/orders", "-d", "", "-HIdempotency-Key: k", "-HOrigin: " .. origin)
+          )
+        end
+        assert.equal("201", order("http://127.0.0.1:" .. port))
+        assert.equal("403", order("http://127.0.0.1:1"))
+        assert.equal("403", (curl(port, "/v1/status", "-HHost: evil.example")))
+        assert.matches(
+          "needs the header Idempotency%-Key.* 400$",
+          select(2, curl(port, "/v1/command/pay", "-d{}"))
+        )
       end
-      assert.equal("201", order("http://127.0.0.1:" .. port))
-      assert.equal("403", order("http://127.0.0.1:1"))
-      assert.equal("403", (curl(port, "/v1/status", "-HHost: evil.example")))
-      assert.matches("needs the header Idempotency%-Key.* 400$", select(2, curl(port, "/v1/command/pay", "-d{}")))
-    end)
+    )
 
-    cluster.it(name .. " do each command once, and keep those that were answered, while nodes are killed", function()
-      local front, sent, answered = fronts[name], {}, {}
-      local function wait_for_writes()
-        local http, redis = #sent, #answered
-        cluster.eventually("both ports take writes", function() return #sent > http + 5 and #answered > redis + 5 end)
-      end
-      cluster.with_clients(4, function(number, going)
-        for sequence = 1, 100000 do
-          local id = ("%s-%d-%d"):format(name, number, sequence)
-          if not going() then return end
-          if number <= 2 then
-            add_over_http(front, id)
-            sent[#sent + 1] = id
-          elseif over_redis(front, "add", "id", id) == 1 then
-            answered[#answered + 1] = id
+    cluster.it(
+      name .. " do each command once, and keep those that were answered, while nodes are killed",
+      function()
+        local front, sent, answered = fronts[name], {}, {}
+        local function wait_for_writes()
+          local http, redis = #sent, #answered
+          cluster.eventually(
+            "both ports take writes",
+            function() return #sent > http + 5 and #answered > redis + 5 end
+          )
+        end
+        cluster.with_clients(4, function(number, going)
+          for sequence = 1, 100000 do
+            local id = ("%s-%d-%d"):format(name, number, sequence)
+            if not going() then return end
+            if number <= 2 then
+              add_over_http(front, id)
+              sent[#sent + 1] = id
+            elseif over_redis(front, "add", "id", id) == 1 then
+              answered[#answered + 1] = id
+            end
+            cluster.sleep(5)
           end
-          cluster.sleep(5)
+        end, function()
+          for _, node in ipairs(c.names) do -- one of them leads when it is killed
+            wait_for_writes()
+            c:kill(node)
+            wait_for_writes()
+            start(node)
+          end
+        end)
+        local counts = {}
+        for id, count in query "counts":gmatch '"([^"]+)":(%d+)' do
+          counts[id] = count
         end
-      end, function()
-        for _, node in ipairs(c.names) do -- one of them leads when it is killed
-          wait_for_writes()
-          c:kill(node)
-          wait_for_writes()
-          start(node)
+        for _, id in ipairs(table.move(answered, 1, #answered, #sent + 1, sent)) do
+          assert.equal("1", counts[id], id)
         end
-      end)
-      local counts = {}
-      for id, count in query "counts":gmatch '"([^"]+)":(%d+)' do counts[id] = count end
-      for _, id in ipairs(table.move(answered, 1, #answered, #sent + 1, sent)) do assert.equal("1", counts[id], id) end
-    end)
+      end
+    )
   end
 
-  -- Kills the node that holds the request of `send`. Returns how often its command was done, once `send` has returned.
+  -- Kills the node that holds the request of `send`. Returns how often its command was done, once
+  -- `send` has returned.
   local function count_after_kill(front, id, send)
     local seen, node = {}, nil
     cluster.eventually("all nodes are in use again", function()
       seen[request(front.http, "GET", "/node").body] = true
       return seen.n1 and seen.n2 and seen.n3
     end)
-    cluster.all { send, function()
-      node = cluster.eventually("a node holds the request", function() return query("node?id=" .. id):match "n%d" end)
-      c:kill(node)
-    end }
+    cluster.all {
+      send,
+      function()
+        node = cluster.eventually(
+          "a node holds the request",
+          function() return query("node?id=" .. id):match "n%d" end
+        )
+        c:kill(node)
+      end,
+    }
     start(node)
     return query("count?id=" .. id)
   end
 
   cluster.it("nginx do a PUT once that nginx repeats on another node", function()
-    assert.equal("1", count_after_kill(fronts.nginx, "put", function()
-      local status, text = curl(fronts.nginx.http, "/held/put", "-XPUT")
-      assert.is_true(status == "200" or status == "503" or status == "504", text) -- a node answers, and not nginx
-    end))
+    assert.equal(
+      "1",
+      count_after_kill(fronts.nginx, "put", function()
+        local status, text = curl(fronts.nginx.http, "/held/put", "-XPUT")
+        -- a node answers, and not nginx
+        assert.is_true(status == "200" or status == "503" or status == "504", text)
+      end)
+    )
   end)
 
   cluster.it("haproxy do a POST with a key once that curl repeats", function()
     local url = ("http://127.0.0.1:%d"):format(fronts.haproxy.http)
-    assert.equal("1", count_after_kill(fronts.haproxy, "post", function()
-      cluster.eventually("the POST is answered", function() -- curl repeats it only on a connection that it has used
-        local _, text = cluster.execute("curl", { "-s", "--noproxy", "*", url .. "/healthz", "--next", "-s",
-          "--noproxy", "*", "-d", "", "-HIdempotency-Key: post", url .. "/held/post" })
-        return text:find "%[%d+%]", text
+    assert.equal(
+      "1",
+      count_after_kill(fronts.haproxy, "post", function()
+        cluster.eventually("the POST is answered", function()
+          -- curl repeats it only on a connection that it has used
+          local _, text = cluster.execute(
+            "curl",
+            {
+              "-s",
+              "--noproxy",
+              "*",
+              url .. "/healthz",
+              "--next",
+              "-s",
+              "--noproxy",
+              "*",
+              "-d",
+              "",
+              "-HIdempotency-Key: post",
+              url .. "/held/post",
+            }
+          )
+          return text:find "%[%d+%]", text
+        end)
       end)
-    end))
+    )
   end)
 
   cluster.it("a mistaken nginx answer probes, and name the cure for other requests", function()
     local cure = "proxy_set_header Host %$http_host.* 403$"
-    cluster.eventually("/readyz is answered", function() return curl(fronts.plain.http, "/readyz") == "200" end)
-    assert.matches('moonclave\\" is not a name of this node.*' .. cure,
-      select(2, curl(fronts.plain.http, "/v1/status")))
-    assert.matches("cross%-site request refused.*" .. cure, select(2, curl(fronts.portless.http, "/orders", "-d", "",
-      "-HOrigin: http://127.0.0.1:" .. fronts.portless.http)))
-    assert.equal("200", (curl(fronts.nginx.http, "/v1/status", "-HHost: shop.test:" .. fronts.nginx.http)))
+    cluster.eventually(
+      "/readyz is answered",
+      function() return curl(fronts.plain.http, "/readyz") == "200" end
+    )
+    assert.matches(
+      'moonclave\\" is not a name of this node.*' .. cure,
+      select(2, curl(fronts.plain.http, "/v1/status"))
+    )
+    assert.matches(
+      "cross%-site request refused.*" .. cure,
+      select(
+        2,
+        curl(
+          fronts.portless.http,
+          "/orders",
+          "-d",
+          "",
+          "-HOrigin: http://127.0.0.1:" .. fronts.portless.http
+        )
+      )
+    )
+    assert.equal(
+      "200",
+      (curl(fronts.nginx.http, "/v1/status", "-HHost: shop.test:" .. fronts.nginx.http))
+    )
   end)
 end)

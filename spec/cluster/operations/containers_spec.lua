@@ -1,23 +1,31 @@
--- The arguments of compose.yaml and kubernetes.yaml, on real nodes. No container runs: the spec gives each node a
--- folder as its volume, free ports, and a new address at every start, which its name then resolves to.
+-- The arguments of compose.yaml and kubernetes.yaml, on real nodes. No container runs: the spec
+-- gives each node a folder as its volume, free ports, and a new address at every start, which its
+-- name then resolves to.
 local cluster = require "support.cluster"
 local reader = require "support.reader"
 local shell = require "support.shell"
 local shim = require "support.shim"
 local yaml = require "lyaml"
 
-local function read(file) return table.unpack(yaml.load(shell.read("examples/deploy/" .. file), { all = true })) end
+local function read(file)
+  return table.unpack(yaml.load(shell.read("examples/deploy/" .. file), { all = true }))
+end
 
 -- nodes: { name (in DNS), image, line (its command), secret (a path), volume (a path) }
--- typed: how the guide's commands for this cluster begin. They run without `docker compose exec` and `kubectl exec`.
+-- typed: how the guide's commands for this cluster begin. They run without `docker compose exec`
+-- and `kubectl exec`.
 local function survives(nodes, make_secret, typed)
   local c <close> = cluster.new()
   local port, http_port, starts = c.nodes.n1.port, c.nodes.n1.http_port, 0
   c.options.hosts = c.folder .. "/names"
   shell.must("cd '%s' && mkdir names secret n1 n2 n3", c.folder)
   local function script(line)
-    return ("cd '%s'; PATH='%s':$PATH; export MOONCLAVE_SECRET_FILE=.%s; %s")
-      :format(c.folder, shell.build, nodes[1].secret, (line:gsub("/secret/", "secret/")))
+    return ("cd '%s'; PATH='%s':$PATH; export MOONCLAVE_SECRET_FILE=.%s; %s"):format(
+      c.folder,
+      shell.build,
+      nodes[1].secret,
+      (line:gsub("/secret/", "secret/"))
+    )
   end
   shell.must(script(make_secret))
   local token = shell.output(script "moonclave token --name=app --role=write"):match "%S+"
@@ -28,37 +36,61 @@ local function survives(nodes, make_secret, typed)
     starts = starts + 1
     node.ip = "127.0.44." .. starts
     shell.write(c.options.hosts .. "/" .. node.name, node.ip)
-    local line, on_volume = node.line:gsub("%d+", { ["5001"] = port, ["9091"] = http_port })
-      :gsub("0%.0%.0%.0", node.ip):gsub("%-%-data=" .. node.volume, "--data=" .. name)
+    local line, on_volume = node.line
+      :gsub("%d+", { ["5001"] = port, ["9091"] = http_port })
+      :gsub("0%.0%.0%.0", node.ip)
+      :gsub("%-%-data=" .. node.volume, "--data=" .. name)
     assert.equal(1, on_volume)
-    return shim.wrap(c, name, "sh", { "-c", script("exec " .. line .. " --election-timeout-ms=300") })
+    return shim.wrap(
+      c,
+      name,
+      "sh",
+      { "-c", script("exec " .. line .. " --election-timeout-ms=300") }
+    )
   end
   local function ask(i, path, flags)
     return cluster.eventually(path .. " at " .. nodes[i].name, function()
-      local line = ("curl -sSf -m 10 --noproxy '*' -H 'Authorization: Bearer %s' %s http://%s:%d%s")
-        :format(token, flags or "", nodes[i].ip, http_port, path)
+      local line = string.format(
+        "curl -sSf -m 10 --noproxy '*' -H 'Authorization: Bearer %s' %s http://%s:%d%s",
+        token,
+        flags or "",
+        nodes[i].ip,
+        http_port,
+        path
+      )
       local code, text = cluster.execute("sh", { "-c", line })
       return code == 0 and text, text .. c:log("n" .. i)
     end)
   end
   local function serves(round)
-    for i = 1, 3 do ask(i, "/readyz") end
+    for i = 1, 3 do
+      ask(i, "/readyz")
+    end
     ask(1, "/kv/" .. round, "-X PUT -d " .. round)
     for i = 1, 3 do
-      for key = 1, round do assert.equal(tostring(key), ask(i, "/kv/" .. key)) end
+      for key = 1, round do
+        assert.equal(tostring(key), ask(i, "/kv/" .. key))
+      end
     end
   end
 
   c:launch()
   serves(1)
   local function here(line)
-    line = line:gsub("^token=%$%(docker compose exec %-T n1 (.*)%)$", "%1 >token")
+    line = line
+      :gsub("^token=%$%(docker compose exec %-T n1 (.*)%)$", "%1 >token")
       :gsub("^curl", "token=$(cat token); curl -sSf --noproxy '*'")
-      :gsub("127%.0%.0%.1:909(%d)", function(i) return nodes[tonumber(i)].ip .. ":" .. http_port end)
+      :gsub(
+        "127%.0%.0%.1:909(%d)",
+        function(i) return nodes[tonumber(i)].ip .. ":" .. http_port end
+      )
       :gsub("^kubectl exec moonclave%-0 %-%- (.*)", "%1 --addr " .. nodes[1].ip .. ":" .. port)
     if line:find "curl" then return script(line) end
-    local program, words = shim.wrap(c, "command", "sh", { "-c", script(line) }) -- it must resolve the nodes' names
-    for i, word in ipairs(words) do words[i] = shell.quote(word) end
+    -- it must resolve the nodes' names
+    local program, words = shim.wrap(c, "command", "sh", { "-c", script(line) })
+    for i, word in ipairs(words) do
+      words[i] = shell.quote(word)
+    end
     return program .. " " .. table.concat(words, " ")
   end
   for _, start in ipairs(typed) do
@@ -71,7 +103,10 @@ local function survives(nodes, make_secret, typed)
   shell.must("rm '%s'/*", c.options.hosts)
   local logged = #c:log "n1"
   c:launch "n1"
-  cluster.eventually("n1 misses a name", function() return c:log "n1":find(nodes[2].name .. ":", logged, true) end)
+  cluster.eventually(
+    "n1 misses a name",
+    function() return c:log "n1":find(nodes[2].name .. ":", logged, true) end
+  )
   c:launch("n2", "n3")
   serves(2)
   c:kill("n2", "n3") -- n1 keeps running, and must look the names up again
@@ -82,29 +117,52 @@ end
 describe("the data survives new addresses of all nodes", function()
   cluster.it("with kubernetes.yaml", function()
     local set, names = read "kubernetes.yaml"
-    assert.same({ "Parallel", true }, { set.spec.podManagementPolicy, names.spec.publishNotReadyAddresses })
+    assert.same(
+      { "Parallel", true },
+      { set.spec.podManagementPolicy, names.spec.publishNotReadyAddresses }
+    )
     assert.equal(names.metadata.name, set.spec.serviceName)
     local container, nodes = set.spec.template.spec.containers[1], {}
     local domain = container.env[4].value:gsub("%$%(NAMESPACE%)", "shop")
     assert.equal(set.spec.serviceName .. ".shop.svc.cluster.local", domain)
     for i = 1, set.spec.replicas do
       local pod = set.metadata.name .. "-" .. i - 1
-      nodes[i] = { name = pod .. "." .. domain, image = container.image,
-        line = "moonclave " .. table.concat(container.args, " "):gsub("%$%((%u+)%)", { POD = pod, DOMAIN = domain }),
-        secret = container.env[2].value, volume = container.volumeMounts[1].mountPath }
+      nodes[i] = {
+        name = pod .. "." .. domain,
+        image = container.image,
+        line = "moonclave " .. table
+          .concat(container.args, " ")
+          :gsub("%$%((%u+)%)", { POD = pod, DOMAIN = domain }),
+        secret = container.env[2].value,
+        volume = container.volumeMounts[1].mountPath,
+      }
     end
-    survives(nodes, "moonclave secret >/secret/cluster.secret", { "moonclave secret", "kubectl exec" })
+    survives(
+      nodes,
+      "moonclave secret >/secret/cluster.secret",
+      { "moonclave secret", "kubectl exec" }
+    )
   end)
 
   cluster.it("with compose.yaml", function()
     local services, nodes = read "compose.yaml".services, {}
     for i = 1, 3 do
       local service = services["n" .. i]
-      nodes[i] = { name = "n" .. i, image = service.image, secret = service.environment.MOONCLAVE_SECRET_FILE,
-        line = table.concat(service.entrypoint, " ") .. " " .. table.concat(service.command, " "),
-        volume = service.volumes[1]:match("^n" .. i .. ":(.*)") }
+      nodes[i] = {
+        name = "n" .. i,
+        image = service.image,
+        secret = service.environment.MOONCLAVE_SECRET_FILE,
+        line = table.concat(service.entrypoint, " ")
+          .. " "
+          .. table.concat(service.command, " "),
+        volume = service.volumes[1]:match("^n" .. i .. ":(.*)"),
+      }
     end
     local curl = 'curl -H "Authorization: Bearer $token" '
-    survives(nodes, services.secret.entrypoint[3], { "token=", curl .. "-X PUT", curl .. "http" })
+    survives(
+      nodes,
+      services.secret.entrypoint[3],
+      { "token=", curl .. "-X PUT", curl .. "http" }
+    )
   end)
 end)

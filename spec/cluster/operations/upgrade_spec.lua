@@ -1,4 +1,5 @@
--- The steps of an upgrade, as the guide describes them: a restart node by node, while clients write.
+-- The steps of an upgrade, as the guide describes them: a restart node by node, while clients
+-- write.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
@@ -11,8 +12,10 @@ describe("a cluster", function()
     local c <close> = cluster.new()
     local secret = "--secret-file=" .. c.folder .. "/secret"
     shell.must("'%s' secret >'%s/secret'", cluster.program, c.folder)
-    local token = shell.must("'%s' token --name=app --role=write '%s'", cluster.program, secret):match "%S+"
-    c.flags, c.headers = { secret, "--election-timeout-ms=400" }, { authorization = "Bearer " .. token }
+    local token =
+      shell.must("'%s' token --name=app --role=write '%s'", cluster.program, secret):match "%S+"
+    c.flags, c.headers =
+      { secret, "--election-timeout-ms=400" }, { authorization = "Bearer " .. token }
     c:start()
 
     local function command(name, ...)
@@ -23,13 +26,17 @@ describe("a cluster", function()
     local function each_takes_writes(names)
       through = {}
       for _, name in ipairs(names) do
-        cluster.eventually("writes through " .. name, function() return (through[name] or 0) >= 10, c:log(name) end)
+        cluster.eventually(
+          "writes through " .. name,
+          function() return (through[name] or 0) >= 10, c:log(name) end
+        )
       end
     end
     local function lead(name)
-      cluster.eventually(name .. " leads", function()
-        return c:leader() == name or command(name, "member", "transfer", name) == 0
-      end)
+      cluster.eventually(
+        name .. " leads",
+        function() return c:leader() == name or command(name, "member", "transfer", name) == 0 end
+      )
       each_takes_writes(c.names)
     end
 
@@ -48,7 +55,8 @@ describe("a cluster", function()
       end
     end, function()
       for _, name in ipairs(c.names) do
-        expect.exit(0, command(name, "snapshot")) -- the restart must read a snapshot, and the log after it
+        -- the restart must read a snapshot, and the log after it
+        expect.exit(0, command(name, "snapshot"))
         lead(name)
         c:stop(name)
         each_takes_writes(c:others(name))
@@ -61,10 +69,17 @@ describe("a cluster", function()
     for _, name in ipairs(c.names) do
       local client = c:client(name)
       local function own(key)
-        return client:request("GET", "/kv/" .. key .. "?consistency=stale", nil, { headers = c.headers }).body
+        return client:request(
+          "GET",
+          "/kv/" .. key .. "?consistency=stale",
+          nil,
+          { headers = c.headers }
+        ).body
       end
       cluster.eventually(name .. " has caught up", function() return own "last" == "last" end)
-      for _, key in ipairs(acknowledged) do assert.equal(key, own(key)) end
+      for _, key in ipairs(acknowledged) do
+        assert.equal(key, own(key))
+      end
       client:close()
       assert.not_matches("divergence", c:log(name))
     end

@@ -1,4 +1,5 @@
--- The web page of a node in Chromium, used by keyboard alone, and the two operations that were made for it.
+-- The web page of a node in Chromium, used by keyboard alone, and the two operations that were made
+-- for it.
 local browser = require "support.browser"
 local cluster = require "support.cluster"
 local secret = require "moonclave.secret"
@@ -32,7 +33,11 @@ local function with_cluster(nodes, body, app)
     cluster.write_file(file, secret.make() .. "\n")
     shell.must("chmod 600 '%s'", file)
     local function token(role) return assert(secret.token(file, role, role, 4102444800)) end
-    local c <close> = cluster.new { nodes = nodes, app = folder .. "/app.lua", flags = { "--secret-file=" .. file } }
+    local c <close> = cluster.new {
+      nodes = nodes,
+      app = folder .. "/app.lua",
+      flags = { "--secret-file=" .. file },
+    }
     c.headers = { authorization = "Bearer " .. token "admin" }
     c:start()
     body(c, token)
@@ -43,22 +48,48 @@ describe("POST /v1/state", function()
   cluster.it("gives a table in pages of limited size", function()
     with_cluster(1, function(c)
       local function ask(body) return c:http("n1", "POST", "/v1/state", body) end
-      local function items(body) return ask(body).body:gsub(',"size":%d+', ""):match '"items":(.*)}$' end
+      local function items(body)
+        return ask(body).body:gsub(',"size":%d+', ""):match '"items":(.*)}$'
+      end
       local size = 224 + 48 + 120 * (56 + 16 + 4 + 8 + 10 + 1) -- src/state/internal.h
-      assert.matches(('{"count":120,"key":"items","size":%d}'):format(size), ask().body, 1, true)
-      assert.matches('[{"count":120,"key":"items"},{"count":120,"key":"long"},', items(), 1, true)
-      assert.equal('[{"count":1,"key":"k008","value":{"n":8}}],"more":true',
-        items '{"path":["items"],"after":"k007","limit":1}')
-      assert.equal('[{"count":1,"key":"k019","value":{"n":19}}],"more":false',
-        items '{"path":["items"],"prefix":"k01","after":"k018","limit":1}')
+      assert.matches(
+        ('{"count":120,"key":"items","size":%d}'):format(size),
+        ask().body,
+        1,
+        true
+      )
+      assert.matches(
+        '[{"count":120,"key":"items"},{"count":120,"key":"long"},',
+        items(),
+        1,
+        true
+      )
+      assert.equal(
+        '[{"count":1,"key":"k008","value":{"n":8}}],"more":true',
+        items '{"path":["items"],"after":"k007","limit":1}'
+      )
+      assert.equal(
+        '[{"count":1,"key":"k019","value":{"n":19}}],"more":false',
+        items '{"path":["items"],"prefix":"k01","after":"k018","limit":1}'
+      )
       assert.equal('[],"more":false', items '{"path":["items"],"prefix":"z","after":7}')
-      assert.equal('[{"key":1,"value":"raw"}],"more":false', items '{"path":["odd",{"$bytes":"/w=="}]}')
+      assert.equal(
+        '[{"key":1,"value":"raw"}],"more":false',
+        items '{"path":["odd",{"$bytes":"/w=="}]}'
+      )
       local long = items '{"path":["long"],"limit":500}'
       assert.equal(4096, #long:match '"bytes":5000,"key":64,"value":"(x*)"}],"more":true$')
       for _, body in ipairs { '{"path":["none","x"]}', '{"path":["long",1]}' } do
         assert.equal(404, ask(body).status, body)
       end
-      for _, body in ipairs { "1", '{"limit":0}', '{"limit":501}', '{"path":"a"}', '{"path":[1.5]}', '{"until":1}' } do
+      for _, body in ipairs {
+        "1",
+        '{"limit":0}',
+        '{"limit":501}',
+        '{"path":"a"}',
+        '{"path":[1.5]}',
+        '{"until":1}',
+      } do
         assert.equal(400, ask(body).status, body)
       end
     end)
@@ -66,15 +97,24 @@ describe("POST /v1/state", function()
 end)
 
 describe("GET /v1/overview", function()
-  cluster.it("has the leader's view at a follower, and does not wait for a silent leader", function()
-    with_cluster(2, function(c)
-      local leader = c:leader()
-      local function view() return c:http(c:others(leader)[1], "GET", "/v1/overview").body end
-      cluster.eventually("the leader's view", function() return view():find '"leads":true.*"node":.*"leads":false' end)
-      c:signal(leader, "sigstop")
-      cluster.eventually("only the own view", function() return view():find '^{"leader":null,"node":{"health"' end)
-    end)
-  end)
+  cluster.it(
+    "has the leader's view at a follower, and does not wait for a silent leader",
+    function()
+      with_cluster(2, function(c)
+        local leader = c:leader()
+        local function view() return c:http(c:others(leader)[1], "GET", "/v1/overview").body end
+        cluster.eventually(
+          "the leader's view",
+          function() return view():find '"leads":true.*"node":.*"leads":false' end
+        )
+        c:signal(leader, "sigstop")
+        cluster.eventually(
+          "only the own view",
+          function() return view():find '^{"leader":null,"node":{"health"' end
+        )
+      end)
+    end
+  )
 end)
 
 describe("the page #extra", function()
@@ -92,9 +132,14 @@ describe("the page #extra", function()
       end
       local function put(value)
         local body = ('{"key":"k001","value":%s}'):format(value)
-        cluster.eventually("a put", function() return c:http(own, "POST", "/v1/command/put", body).status == 200 end)
+        cluster.eventually(
+          "a put",
+          function() return c:http(own, "POST", "/v1/command/put", body).status == 200 end
+        )
       end
-      local function fits() assert.equal("true", page:eval "document.documentElement.scrollWidth <= innerWidth") end
+      local function fits()
+        assert.equal("true", page:eval "document.documentElement.scrollWidth <= innerWidth")
+      end
       page:resize(360, 640)
 
       page:sees("#login", "needs a token")
@@ -102,7 +147,8 @@ describe("the page #extra", function()
       page:sees("#refusal", "token")
       enter(token "read")
       page:sees("#health", "3 of 3 voters")
-      page:sees("#members", "^n1 %D* 0 Manage n2 %D* 0 Manage n3 %D* 0") -- only the leader knows all lags
+      -- only the leader knows all lags
+      page:sees("#members", "^n1 %D* 0 Manage n2 %D* 0 Manage n3 %D* 0")
       page:sees("#tables", "^long 120 6%d%d kB items 120 ")
       fits()
       page:choose "State"
@@ -169,7 +215,10 @@ describe("the page #extra", function()
       page:sees("#elections", c:leader(leader) .. " leads.*" .. leader .. " leads")
       cluster.eventually("both charts have values", function()
         put(1)
-        return page:eval "[commits, latency].every(card => parseFloat(card.querySelector('b').innerText))" == "true"
+        return page:eval(
+          "[commits, latency].every(card => "
+            .. "parseFloat(card.querySelector('b').innerText))"
+        ) == "true"
       end)
 
       local follower = c:leader(leader) == own and c:others(leader)[2] or own
@@ -178,7 +227,8 @@ describe("the page #extra", function()
       page:choose "Confirm"
       page:sees("#figures", "^Leader " .. follower)
       page:sees("#dialog", "^$")
-      assert.equal("Manage " .. follower, page:eval "document.activeElement.ariaLabel") -- after a refresh
+      -- after a refresh
+      assert.equal("Manage " .. follower, page:eval "document.activeElement.ariaLabel")
 
       local colour = page:eval "getComputedStyle(document.body).color"
       page:choose(page:eval "theme.innerText")
@@ -193,48 +243,73 @@ describe("the page #extra", function()
 
       assert.same({}, page.errors)
       assert.is_true(#page.requests > 20)
-      for _, url in ipairs(page.requests) do assert.equal(site, url:sub(1, #site)) end
+      for _, url in ipairs(page.requests) do
+        assert.equal(site, url:sub(1, #site))
+      end
     end)
   end)
 
-  cluster.it("lists workflows with the lines at which they wait, and shows why one is parked", function()
-    with_cluster(1, function(c, token)
-      local page <close> = browser.open(c.folder, ("http://127.0.0.1:%d/#/workflows"):format(c.nodes.n1.http_port))
-      local function send(name, body) assert.equal(200, c:http("n1", "POST", "/v1/command/" .. name, body).status) end
-      local function fits() assert.equal("true", page:eval "document.documentElement.scrollWidth <= innerWidth") end
-      c:leader()
-      assert.not_matches("upper", c:http("n1", "GET", "/v1/app").body) -- the other lines are not given away
-      page:resize(360, 640)
-      page:sees("#login", "needs a token")
-      page:type(token "read")
-      page:press "Enter"
-      page:sees("#runs", '^a01 running local answer = flow:wait%("answer"%) %-%- <img src=//evil.test/line> fsm.lua:9 ')
-      fits()
-      page:choose "Next"
-      page:sees("#runs", "^a51 ")
+  cluster.it(
+    "lists workflows with the lines at which they wait, and shows why one is parked",
+    function()
+      with_cluster(1, function(c, token)
+        local page <close> = browser.open(
+          c.folder,
+          ("http://127.0.0.1:%d/#/workflows"):format(c.nodes.n1.http_port)
+        )
+        local function send(name, body)
+          assert.equal(200, c:http("n1", "POST", "/v1/command/" .. name, body).status)
+        end
+        local function fits()
+          assert.equal("true", page:eval "document.documentElement.scrollWidth <= innerWidth")
+        end
+        c:leader()
+        -- the other lines are not given away
+        assert.not_matches("upper", c:http("n1", "GET", "/v1/app").body)
+        page:resize(360, 640)
+        page:sees("#login", "needs a token")
+        page:type(token "read")
+        page:press "Enter"
+        page:sees(
+          "#runs",
+          '^a01 running local answer = flow:wait%("answer"%) %-%- <img '
+            .. "src=//evil.test/line> fsm.lua:9 "
+        )
+        fits()
+        page:choose "Next"
+        page:sees("#runs", "^a51 ")
 
-      send("flows.start", ('{"id":"%s","name":"ask"}'):format(EVIL))
-      send("flows.signal", ('{"id":"%s","name":"answer","value":{}}'):format(EVIL))
-      page:sees("#statuses", "^all 61 running 60 undoing 0 parked 1 ")
-      page:choose "parked"
-      page:sees("#runs", ("^%s parked fsm.lua:10: attempt to index a nil value %%(field 'text'%%)$"):format(EVIL))
-      page:choose(EVIL)
-      page:sees("#run", "%(field 'text'%) fsm.lua:10 .* 1 now done 2 wait \"answer\" done$")
-      fits()
-      page:choose "Retry"
-      page:sees("#call", "needs a token with the role write.*\"id\":\"" .. EVIL)
+        send("flows.start", ('{"id":"%s","name":"ask"}'):format(EVIL))
+        send("flows.signal", ('{"id":"%s","name":"answer","value":{}}'):format(EVIL))
+        page:sees("#statuses", "^all 61 running 60 undoing 0 parked 1 ")
+        page:choose "parked"
+        page:sees(
+          "#runs",
+          ("^%s parked fsm.lua:10: attempt to index a nil value %%(field 'text'%%)$"):format(
+            EVIL
+          )
+        )
+        page:choose(EVIL)
+        page:sees("#run", "%(field 'text'%) fsm.lua:10 .* 1 now done 2 wait \"answer\" done$")
+        fits()
+        page:choose "Retry"
+        page:sees("#call", 'needs a token with the role write.*"id":"' .. EVIL)
 
-      assert.same({}, page.errors)
-      for _, url in ipairs(page.requests) do assert.not_matches("evil", url:match "^[^#]*") end
-    end, require "support.flows_app")
-  end)
+        assert.same({}, page.errors)
+        for _, url in ipairs(page.requests) do
+          assert.not_matches("evil", url:match "^[^#]*")
+        end
+      end, require "support.flows_app")
+    end
+  )
 
   cluster.it("adds, demotes and promotes a node", function()
     local c <close> = cluster.started { nodes = 1 }
     c.nodes.nobody = { port = cluster.free_port(c.claims) }
     c:join("n2", "nobody") -- so it cannot ask to be added
     c.nodes.nobody = nil
-    local page <close> = browser.open(c.folder, ("http://127.0.0.1:%d/"):format(c.nodes.n1.http_port))
+    local page <close> =
+      browser.open(c.folder, ("http://127.0.0.1:%d/"):format(c.nodes.n1.http_port))
     local function confirm(role)
       page:choose "Confirm"
       page:sees("#dialog", "^$")

@@ -1,8 +1,10 @@
--- Elections that wait for no timeout. The timeout here is ten minutes, so waiting for it fails on any machine.
+-- Elections that wait for no timeout. The timeout here is ten minutes, so waiting for it fails on
+-- any machine.
 local cluster = require "support.cluster"
 
 local function put(c, name, value)
-  local answer = c:http(name, "PUT", "/kv/a", value, { headers = { ["Idempotency-Key"] = value } })
+  local answer =
+    c:http(name, "PUT", "/kv/a", value, { headers = { ["Idempotency-Key"] = value } })
   assert.equal(200, answer and answer.status)
 end
 
@@ -16,16 +18,19 @@ local function restart_without_timeout(c)
 end
 
 describe("without an election timeout", function()
-  cluster.it("restarted nodes elect a leader, and replace each leader that is killed", function()
-    local c <close> = cluster.started { flags = { "--election-timeout-ms=400" } }
-    restart_without_timeout(c)
-    for round = 1, 3 do
-      local leader = c:leader()
-      put(c, leader, "before" .. round)
-      c:kill(leader)
-      put(c, c:others(leader)[1], "after" .. round)
-      c:start(leader)
-      assert.truthy(c:http(leader, "GET", "/kv/a").body:find("after" .. round))
+  cluster.it(
+    "restarted nodes elect a leader, and replace each leader that is killed",
+    function()
+      local c <close> = cluster.started { flags = { "--election-timeout-ms=400" } }
+      restart_without_timeout(c)
+      for round = 1, 3 do
+        local leader = c:leader()
+        put(c, leader, "before" .. round)
+        c:kill(leader)
+        put(c, c:others(leader)[1], "after" .. round)
+        c:start(leader)
+        assert.truthy(c:http(leader, "GET", "/kv/a").body:find("after" .. round))
+      end
     end
-  end)
+  )
 end)

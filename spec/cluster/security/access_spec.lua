@@ -1,5 +1,5 @@
--- What an app asks of its clients (api.access, api.generic, api.public), whom its handlers see, revoked tokens, and
--- how little a stranger can hold of a node.
+-- What an app asks of its clients (api.access, api.generic, api.public), whom its handlers see,
+-- revoked tokens, and how little a stranger can hold of a node.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
 local secret = require "moonclave.secret"
@@ -54,9 +54,14 @@ local function with_app(fields, body, nodes)
     cluster.write_file(folder .. "/app/api.lua", API:format(fields))
     cluster.write_file(file, secret.make() .. "\n")
     shell.must("chmod 600 '%s'", file)
-    local c <close> = cluster.new { nodes = nodes or 1, app = folder .. "/app",
-      flags = { "--secret-file=" .. file } }
-    local function token(role, name) return assert(secret.token(file, role, name or role, FOREVER)) end
+    local c <close> = cluster.new {
+      nodes = nodes or 1,
+      app = folder .. "/app",
+      flags = { "--secret-file=" .. file },
+    }
+    local function token(role, name)
+      return assert(secret.token(file, role, name or role, FOREVER))
+    end
     local function ask(role, method, path, text)
       local headers = { authorization = role and "Bearer " .. token(role) }
       local answer = assert(c:http("n1", method, path, text, { headers = headers }))
@@ -65,9 +70,14 @@ local function with_app(fields, body, nodes)
     c.headers = { authorization = "Bearer " .. token "read" }
     c:launch()
     for _, name in ipairs(c.names) do -- a node whose api.lua does not load never becomes ready
-      cluster.eventually(name .. " serves", function()
-        return c:ready(name) or c:log(name):find "routes are not served" and ask("admin", "GET", "/v1/query/get") == 200
-      end)
+      cluster.eventually(
+        name .. " serves",
+        function()
+          return c:ready(name)
+            or c:log(name):find "routes are not served"
+              and ask("admin", "GET", "/v1/query/get") == 200
+        end
+      )
     end
     body(c, ask, token, file)
     cluster.remove(folder)
@@ -81,12 +91,19 @@ describe("an app", function()
       for _, path in ipairs { "/v1/command/wipe", "/v1/command/%77ipe" } do
         local status, text = ask("write", "POST", path, "{}")
         assert.equal(403, status)
-        assert.matches("this needs the role admin, and the token of write has write", text, 1, true)
+        assert.matches(
+          "this needs the role admin, and the token of write has write",
+          text,
+          1,
+          true
+        )
       end
       assert.equal(403, (ask("read", "GET", "/v1/query/audit")))
       assert.equal(200, (ask("operate", "GET", "/v1/query/audit")))
-      local client <close> = assert(moonclave.connect { addresses = { "127.0.0.1:" .. c.nodes.n1.port },
-        token = token "write" })
+      local client <close> = assert(moonclave.connect {
+        addresses = { "127.0.0.1:" .. c.nodes.n1.port },
+        token = token "write",
+      })
       local _, err = client:propose("wipe", {})
       assert.equal("forbidden", err.code)
       _, err = client:call("wipe", nil, {})
@@ -106,11 +123,17 @@ describe("an app", function()
 
   it("stays closed where its api.lua does not load", function()
     with_app("start = function() error 'no module' end,", function(c, ask)
-      assert.matches("api.lua does not load", select(2, ask("write", "POST", "/v1/command/wipe", "{}")), 1, true)
+      assert.matches(
+        "api.lua does not load",
+        select(2, ask("write", "POST", "/v1/command/wipe", "{}")),
+        1,
+        true
+      )
       assert.equal(200, (ask("admin", "POST", "/v1/command/wipe", "{}")))
       assert.equal(503, (ask(nil, "GET", "/readyz")))
       -- A visitor and a user are sent to another node.
-      local user = c:http("n1", "POST", "/v1/command/wipe", "{}", { headers = { cookie = "session=ann" } })
+      local user =
+        c:http("n1", "POST", "/v1/command/wipe", "{}", { headers = { cookie = "session=ann" } })
       assert.same({ 503, 503 }, { user.status, (ask(nil, "GET", "/who")) })
       assert.matches("api.lua does not load", user.body, 1, true)
     end)
@@ -129,7 +152,12 @@ describe("an app", function()
       c:launch "n1"
       cluster.eventually("a token gets the status", function() return c:status "n1" end)
       for _, path in ipairs { "/v1/command/wipe", "/v1/query/audit", "/v1/snapshot" } do
-        assert.matches("has not caught up since its start", select(2, ask("operate", "POST", path, "{}")), 1, true)
+        assert.matches(
+          "has not caught up since its start",
+          select(2, ask("operate", "POST", path, "{}")),
+          1,
+          true
+        )
       end
       assert.equal(503, (ask(nil, "GET", "/who"))) -- the route may be public
       c:start "n2"
@@ -170,37 +198,68 @@ describe("a lower role", function()
   it("gets no text or traceback of a failed command from a route; the log does", function()
     with_app("public = true,", function(c, ask)
       ask("write", "POST", "/v1/command/put", '{"value":"private"}')
-      for path, wanted in pairs { ["/fail/relay"] = 500, ["/fail/raise"] = 500, ["/fail/return"] = 502 } do
+      for path, wanted in pairs {
+        ["/fail/relay"] = 500,
+        ["/fail/raise"] = 500,
+        ["/fail/return"] = 502,
+      } do
         for _, role in ipairs { false, "write" } do
           local status, text = ask(role or nil, "POST", path)
           assert.same({ wanted, "command_failed" }, { status, text:match '"code":"(.-)"' })
-          assert.is_nil(text:find "private" or text:find "fsm%.lua" or text:find "traceback", text)
+          assert.is_nil(
+            text:find "private" or text:find "fsm%.lua" or text:find "traceback",
+            text
+          )
           local line = ("id %s: [^\n]*the value is private"):format(text:match '"id":"(%x+)"')
-          cluster.eventually("the log has the error's id", function() return c:log "n1":find(line) end)
+          cluster.eventually(
+            "the log has the error's id",
+            function() return c:log "n1":find(line) end
+          )
         end
-        assert.matches("the value is private.*traceback", select(2, ask("operate", "POST", path)))
+        assert.matches(
+          "the value is private.*traceback",
+          select(2, ask("operate", "POST", path))
+        )
       end
-      assert.equal(6, select(2, c:log "n1":gsub("failed: fsm.lua:%d+: the value is private | ", "")))
+      assert.equal(
+        6,
+        select(2, c:log "n1":gsub("failed: fsm.lua:%d+: the value is private | ", ""))
+      )
     end)
   end)
 
   it("sees neither the state nor other clients in events", function()
     with_app("", function(c, ask, token)
       local function events(role)
-        return shell.must("MOONCLAVE_TOKEN=%s '%s' events --once --addr %s", token(role), cluster.program,
-          c:address "n1")
+        return shell.must(
+          "MOONCLAVE_TOKEN=%s '%s' events --once --addr %s",
+          token(role),
+          cluster.program,
+          c:address "n1"
+        )
       end
       ask("write", "POST", "/v1/command/put", '{"value":"private"}')
       ask("write", "POST", "/v1/command/fail_later", "{}")
       ask("write", "POST", "/v1/command/wipe", "{}")
       ask("admin", "POST", "/v1/snapshot")
-      cluster.eventually("the timer fails", function() return events "operate":find "message=[^\n]*private" end)
-      assert.matches("denied address=127.* identity=write.*audit address=127.* identity=admin", events "operate")
+      cluster.eventually(
+        "the timer fails",
+        function() return events "operate":find "message=[^\n]*private" end
+      )
+      assert.matches(
+        "denied address=127.* identity=write.*audit address=127.* identity=admin",
+        events "operate"
+      )
       local socket, stream = connect(c.nodes.n1.http_port), ""
-      local request = "GET /v1/events?after=0 HTTP/1.1\r\nauthorization: Bearer " .. token "read" .. "\r\n\r\n"
+      local request = "GET /v1/events?after=0 HTTP/1.1\r\nauthorization: Bearer "
+        .. token "read"
+        .. "\r\n\r\n"
       socket:write(request)
       socket:read_start(function(_, chunk) stream = stream .. (chunk or "") end)
-      cluster.eventually("the stream has them", function() return stream:find "audit" and stream:find "timer_f" end)
+      cluster.eventually(
+        "the stream has them",
+        function() return stream:find "audit" and stream:find "timer_f" end
+      )
       socket:close()
       for _, text in ipairs { events "write", stream } do
         assert.matches("needs the role operate", text)
@@ -210,15 +269,21 @@ describe("a lower role", function()
   end)
 
   it("sees that a task has failed, and only the log says why", function()
-    with_app("tasks = { mail = function() error 'the password is private' end },", function(c, ask)
-      cluster.eventually("the task fails", function() return c:status "n1":find '"failed_ms"' end)
-      for _, path in ipairs { "/v1/status", "/v1/health", "/v1/overview" } do
-        local _, text = ask("read", "GET", path)
-        assert.not_matches("private", text)
-        assert.matches("see the node's log", text)
+    with_app(
+      "tasks = { mail = function() error 'the password is private' end },",
+      function(c, ask)
+        cluster.eventually(
+          "the task fails",
+          function() return c:status "n1":find '"failed_ms"' end
+        )
+        for _, path in ipairs { "/v1/status", "/v1/health", "/v1/overview" } do
+          local _, text = ask("read", "GET", path)
+          assert.not_matches("private", text)
+          assert.matches("see the node's log", text)
+        end
+        assert.matches("the password is private", c:log "n1")
       end
-      assert.matches("the password is private", c:log "n1")
-    end)
+    )
   end)
 end)
 
@@ -228,8 +293,12 @@ describe("a token in the wrong place", function()
       local key = token "admin":match "%x+$"
       assert.equal(401, (ask(nil, "GET", "/" .. token "admin")))
       ask("admin", "POST", "/v1/admin/" .. token "admin", "{}")
-      local events = shell.must("'%s' events --once --secret-file '%s' --addr %s", cluster.program, file,
-        c:address "n1")
+      local events = shell.must(
+        "'%s' events --once --secret-file '%s' --addr %s",
+        cluster.program,
+        file,
+        c:address "n1"
+      )
       for _, text in ipairs { events, c:log "n1" } do
         assert.not_matches(key, text)
         assert.matches("/mct1.***", text, 1, true)
@@ -241,7 +310,10 @@ end)
 describe("a stranger", function()
   it("who reads no answers is not read either", function()
     with_app("", function(c)
-      for port, request in pairs { http_port = "GET /healthz HTTP/1.1\r\n\r\n", port = "\x94\0\1\xa1x\x90" } do
+      for port, request in pairs {
+        http_port = "GET /healthz HTTP/1.1\r\n\r\n",
+        port = "\x94\0\1\xa1x\x90",
+      } do
         local function now(name) return c:status "n1":match('"' .. name .. '":(%d+)') end
         local socket, before = connect(c.nodes.n1[port]), now "resident_bytes"
         socket:write(request:rep(80000000 // #request))
@@ -251,7 +323,10 @@ describe("a stranger", function()
           return now "net_read_bytes" - read < 1000
         end)
         assert.is_true(socket:get_write_queue_size() > 0, port)
-        assert.is_true(os.getenv "SANITIZE" == "1" or now "resident_bytes" - before < 20000000, port)
+        assert.is_true(
+          os.getenv "SANITIZE" == "1" or now "resident_bytes" - before < 20000000,
+          port
+        )
         socket:close()
       end
     end)
@@ -268,27 +343,47 @@ describe("a stranger", function()
       assert.is_true(#shell.lines(shell.must("ls /proc/%d/fd", node.process.pid)) < 200 + 128)
       assert.equal(200, (ask("admin", "POST", "/v1/snapshot")))
       assert.matches("admin at [%d.:]+ asks for /v1/snapshot", c:log "n1")
-      for _, socket in ipairs(sockets) do socket:close() end
+      for _, socket in ipairs(sockets) do
+        socket:close()
+      end
     end)
   end)
 
   it("learns no names, forges no events, and is told what is missing", function()
     with_app("", function(c, _, _, file)
       local socket = connect(c.nodes.n1.port)
-      assert.equal(exchange(socket, "\x94\0\1\xa3\27\nx\x90"), exchange(socket, "\x94\0\1\xa3put\x90"))
-      assert.matches("unauthorized", exchange(socket, "\x94\0\1\xa3put\x91\xda" .. (">s2"):pack(("x"):rep(5000))))
+      assert.equal(
+        exchange(socket, "\x94\0\1\xa3\27\nx\x90"),
+        exchange(socket, "\x94\0\1\xa3put\x90")
+      )
+      assert.matches(
+        "unauthorized",
+        exchange(socket, "\x94\0\1\xa3put\x91\xda" .. (">s2"):pack(("x"):rep(5000)))
+      )
       socket:close()
-      assert.matches("??x", shell.must("'%s' events --once --secret-file '%s' --addr 127.0.0.1:%d", cluster.program,
-        file, c.nodes.n1.port), 1, true)
+      assert.matches(
+        "??x",
+        shell.must(
+          "'%s' events --once --secret-file '%s' --addr 127.0.0.1:%d",
+          cluster.program,
+          file,
+          c.nodes.n1.port
+        ),
+        1,
+        true
+      )
     end)
   end)
 
   it("gains nothing by a handshake from before the secret was changed", function()
     with_app("", function(c, _, _, file)
-      for identity, case in pairs { operator = { "\x94\0\1\xa6status\x90", "this needs a token" },
-        node = { "MCN1" .. ("\0"):rep(16), "the cluster has a secret" } } do
+      for identity, case in pairs {
+        operator = { "\x94\0\1\xa6status\x90", "this needs a token" },
+        node = { "MCN1" .. ("\0"):rep(16), "the cluster has a secret" },
+      } do
         local function changes() return select(2, c:log "n1":gsub("secret has changed", "")) end
-        local tls, socket, before = secure.read(file):connect(identity), connect(c.nodes.n1.port), changes()
+        local tls, socket, before =
+          secure.read(file):connect(identity), connect(c.nodes.n1.port), changes()
         assert(tls:open(exchange(socket, tls:seal())))
         cluster.write_file(file, secret.make())
         cluster.eventually("n1 has another secret", function() return changes() > before end)
@@ -300,26 +395,52 @@ describe("a stranger", function()
 end)
 
 describe("OpenSSL's own client", function()
-  it("talks by a token: long and padded records, new keys, an orderly end; not by a wrong one", function()
-    with_app("", function(c, _, token)
-      local identity, key = token "write":match "^mct1%.(.*)%.(%x+)$"
-      local line = ("openssl s_client -connect 127.0.0.1:%d -maxfraglen 4096 -psk_identity %s")
-        :format(c.nodes.n1.port, identity)
-      assert.matches("alert", select(2, shell.run("%s -psk %s </dev/null", line, ("0"):rep(64))))
-      local log, value = c.folder .. "/client.log", ("x"):rep(40000)
-      local client <close> = assert(io.popen(("%s -psk %s -record_padding 512 -msg -msgfile '%s.tls' >'%s' 2>&1")
-        :format(line, key, log, log), "w"))
-      for _, step in ipairs {
-        { "\x94\0\1\xa3put\x91\x81\xa5value\xda" .. (">s2"):pack(value), "\x94\1\1\xc0\xc3" },
-        { "K\n", "KEYUPDATE" }, { "\x94\0\2\xa3get\x90", value }, { "not msgpack-RPC", "closed" },
-      } do
-        client:write(step[1]):flush()
-        cluster.eventually(step[2]:sub(1, 9), function() return cluster.read_file(log):find(step[2], 1, true) end)
-      end
-      client:close()
-      assert.matches("<<< [^\n]*KeyUpdate.*<<< [^\n]*close_notify", cluster.read_file(log .. ".tls"))
-    end)
-  end)
+  it(
+    "talks by a token: long and padded records, new keys, an orderly end; not by a wrong one",
+    function()
+      with_app("", function(c, _, token)
+        local identity, key = token "write":match "^mct1%.(.*)%.(%x+)$"
+        local line = string.format(
+          "openssl s_client -connect 127.0.0.1:%d -maxfraglen 4096 -psk_identity %s",
+          c.nodes.n1.port,
+          identity
+        )
+        assert.matches(
+          "alert",
+          select(2, shell.run("%s -psk %s </dev/null", line, ("0"):rep(64)))
+        )
+        local log, value = c.folder .. "/client.log", ("x"):rep(40000)
+        local client <close> = assert(
+          io.popen(
+            ("%s -psk %s -record_padding 512 -msg -msgfile '%s.tls' >'%s' 2>&1"):format(
+              line,
+              key,
+              log,
+              log
+            ),
+            "w"
+          )
+        )
+        for _, step in ipairs {
+          { "\x94\0\1\xa3put\x91\x81\xa5value\xda" .. (">s2"):pack(value), "\x94\1\1\xc0\xc3" },
+          { "K\n", "KEYUPDATE" },
+          { "\x94\0\2\xa3get\x90", value },
+          { "not msgpack-RPC", "closed" },
+        } do
+          client:write(step[1]):flush()
+          cluster.eventually(
+            step[2]:sub(1, 9),
+            function() return cluster.read_file(log):find(step[2], 1, true) end
+          )
+        end
+        client:close()
+        assert.matches(
+          "<<< [^\n]*KeyUpdate.*<<< [^\n]*close_notify",
+          cluster.read_file(log .. ".tls")
+        )
+      end)
+    end
+  )
 end)
 
 describe("a revoked name", function()
@@ -329,17 +450,28 @@ describe("a revoked name", function()
       for _, path in ipairs { "/v1/events", "/next" } do
         local socket = connect(c.nodes.n1.http_port)
         heard[path] = ""
-        socket:write(("GET %s HTTP/1.1\r\nauthorization: Bearer %s\r\n\r\n"):format(path, token("operate", "ann")))
+        socket:write(
+          ("GET %s HTTP/1.1\r\nauthorization: Bearer %s\r\n\r\n"):format(
+            path,
+            token("operate", "ann")
+          )
+        )
         socket:read_start(function(_, chunk)
           heard[path] = heard[path] .. (chunk or "<end>")
           if not chunk then socket:close() end
         end)
       end
-      cluster.eventually("both wait", function() return heard["/v1/events"] ~= "" and c:log "n1":find "r waits" end)
+      cluster.eventually(
+        "both wait",
+        function() return heard["/v1/events"] ~= "" and c:log "n1":find "r waits" end
+      )
       assert.equal(200, (ask("admin", "POST", "/v1/admin/revoke", '{"name":"ann"}')))
       ask("admin", "POST", "/v1/snapshot")
       ask("write", "POST", "/v1/command/put", '{"value":"private"}')
-      cluster.eventually("both end", function() return heard["/v1/events"]:find "<end>" and heard["/next"] ~= "" end)
+      cluster.eventually(
+        "both end",
+        function() return heard["/v1/events"]:find "<end>" and heard["/next"] ~= "" end
+      )
       assert.not_matches("snapshot", heard["/v1/events"])
       assert.equal("<end>", heard["/next"])
     end)
@@ -353,11 +485,21 @@ describe("a revoked name", function()
         local body = ('{"key":"k%d","value":"%s"}'):format(i, ("x"):rep(900000))
         assert.equal(200, (ask("write", "POST", "/v1/command/put", body)))
       end
-      local head = exchange(socket, ("GET /v1/backup HTTP/1.1\r\nconnection: close\r\nauthorization: Bearer %s\r\n\r\n")
-        :format(token("operate", "ann")))
+      local head = exchange(
+        socket,
+        ("GET /v1/backup HTTP/1.1\r\nconnection: close\r\nauthorization: Bearer %s\r\n\r\n"):format(
+          token("operate", "ann")
+        )
+      )
       assert.equal(200, (ask("admin", "POST", "/v1/admin/revoke", '{"name":"ann"}')))
       cluster.await(function(resume)
-        socket:read_start(function(_, chunk) if chunk then size = size + #chunk else resume() end end)
+        socket:read_start(function(_, chunk)
+          if chunk then
+            size = size + #chunk
+          else
+            resume()
+          end
+        end)
       end)
       socket:close()
       assert.is_true(size + #head < tonumber(head:match "content%-length: (%d+)"))
@@ -369,40 +511,65 @@ describe("a revoked name", function()
       local leader = c:leader()
       local stopped = c:others(leader)[1]
       local function revoke()
-        return cluster.moonclave("token", "--revoke=ann", "--secret-file=" .. file, "--addr=" .. c:address(leader))
+        return cluster.moonclave(
+          "token",
+          "--revoke=ann",
+          "--secret-file=" .. file,
+          "--addr=" .. c:address(leader)
+        )
       end
       c:signal(stopped, "sigstop")
       local code, text = revoke()
       c:signal(stopped, "sigcont")
       assert.equal(1, code, text)
-      assert.matches("tokens of ann are revoked, but " .. stopped .. " did not confirm it", text)
+      assert.matches(
+        "tokens of ann are revoked, but " .. stopped .. " did not confirm it",
+        text
+      )
       assert.same({ 0, "all nodes refuse tokens of ann\n" }, { revoke() })
-      assert.equal("all nodes refuse tokens of admin\n",
-        shell.must("MOONCLAVE_TOKEN=%s '%s' token --revoke admin --addr %s", token "admin", cluster.program,
-          c:address(leader)))
+      assert.equal(
+        "all nodes refuse tokens of admin\n",
+        shell.must(
+          "MOONCLAVE_TOKEN=%s '%s' token --revoke admin --addr %s",
+          token "admin",
+          cluster.program,
+          c:address(leader)
+        )
+      )
     end, 3)
   end)
 
-  it("is refused on a new connection too, so that a client can confirm its own revocation", function()
-    with_app("", function(c, ask, token)
-      local client <close> = assert(moonclave.connect { addresses = { c:address "n1" }, token = token("read", "ann") })
-      assert.equal(200, (ask("admin", "POST", "/v1/admin/revoke", '{"name":"ann"}')))
-      for _, address in ipairs { c:address "n1", "localhost:" .. c.nodes.n1.port } do -- The second is not connected.
-        assert.equal("unauthorized", client:ask_each({ address }, "status", 30)[1].err.code)
-      end
-    end)
-  end)
+  it(
+    "is refused on a new connection too, so that a client can confirm its own revocation",
+    function()
+      with_app("", function(c, ask, token)
+        local client <close> = assert(
+          moonclave.connect { addresses = { c:address "n1" }, token = token("read", "ann") }
+        )
+        assert.equal(200, (ask("admin", "POST", "/v1/admin/revoke", '{"name":"ann"}')))
+        for _, address in ipairs { c:address "n1", "localhost:" .. c.nodes.n1.port } do
+          -- The second is not connected.
+          assert.equal("unauthorized", client:ask_each({ address }, "status", 30)[1].err.code)
+        end
+      end)
+    end
+  )
 
   it("gets nothing from a follower that was stopped meanwhile, and is far behind", function()
     with_app("", function(c, ask, token)
       local admin = { headers = { authorization = "Bearer " .. token "admin" } }
       local function order(path, body)
-        cluster.eventually(path, function() return c:http("n2", "POST", path, body, admin).status == 200 end)
+        cluster.eventually(
+          path,
+          function() return c:http("n2", "POST", path, body, admin).status == 200 end
+        )
       end
       order("/v1/leader/transfer", '{"id":"n2"}')
       assert.equal(200, (ask("write", "POST", "/v1/command/put", "{}")))
       c:stop "n1"
-      for _ = 1, 30 do order("/v1/command/put", ('{"value":"%s"}'):format(("x"):rep(900000))) end
+      for _ = 1, 30 do
+        order("/v1/command/put", ('{"value":"%s"}'):format(("x"):rep(900000)))
+      end
       order("/v1/admin/revoke", '{"name":"write"}')
       c:launch "n1"
       cluster.eventually("n1 refuses the token", function()
@@ -413,30 +580,46 @@ describe("a revoked name", function()
     end, 3)
   end)
 
-  it("is refused on all connections, also after a restart, and where a backup is restored", function()
-    with_app("", function(c, ask, token, file)
-      local address = "127.0.0.1:" .. c.nodes.n1.port
-      local client <close> = assert(moonclave.connect { addresses = { address }, token = token "write" })
-      assert(client:propose("put", { value = 1 }))
-      local code, text = cluster.execute(cluster.program,
-        { "token", "--revoke=write", "--secret-file=" .. file, "--addr=" .. address })
-      assert.same({ 0, "all nodes refuse tokens of write\n" }, { code, text })
-      assert.same({ 401, '{"error":{"code":"unauthorized","message":"this token was revoked"}}' },
-        { ask("write", "GET", "/who") })
-      assert.equal("unauthorized", select(2, client:query "get").code, "an open connection is refused, too")
-      c:stop "n1"
-      c:start()
-      assert.equal(401, (ask("write", "GET", "/who")))
-      assert.equal(200, (ask("read", "GET", "/who")))
-      local order = ("'%s' %%s '%s/backup' --secret-file '%s' --addr %s"):format(cluster.program, c.folder, file,
-        address)
-      shell.must(order, "backup")
-      c:stop "n1"
-      cluster.remove(c.nodes.n1.data)
-      c:start()
-      assert.equal(200, (ask("write", "GET", "/who")))
-      shell.must(order, "restore --yes")
-      assert.equal(401, (ask("write", "GET", "/who")))
-    end)
-  end)
+  it(
+    "is refused on all connections, also after a restart, and where a backup is restored",
+    function()
+      with_app("", function(c, ask, token, file)
+        local address = "127.0.0.1:" .. c.nodes.n1.port
+        local client <close> =
+          assert(moonclave.connect { addresses = { address }, token = token "write" })
+        assert(client:propose("put", { value = 1 }))
+        local code, text = cluster.execute(
+          cluster.program,
+          { "token", "--revoke=write", "--secret-file=" .. file, "--addr=" .. address }
+        )
+        assert.same({ 0, "all nodes refuse tokens of write\n" }, { code, text })
+        assert.same(
+          { 401, '{"error":{"code":"unauthorized","message":"this token was revoked"}}' },
+          { ask("write", "GET", "/who") }
+        )
+        assert.equal(
+          "unauthorized",
+          select(2, client:query "get").code,
+          "an open connection is refused, too"
+        )
+        c:stop "n1"
+        c:start()
+        assert.equal(401, (ask("write", "GET", "/who")))
+        assert.equal(200, (ask("read", "GET", "/who")))
+        local order = ("'%s' %%s '%s/backup' --secret-file '%s' --addr %s"):format(
+          cluster.program,
+          c.folder,
+          file,
+          address
+        )
+        shell.must(order, "backup")
+        c:stop "n1"
+        cluster.remove(c.nodes.n1.data)
+        c:start()
+        assert.equal(200, (ask("write", "GET", "/who")))
+        shell.must(order, "restore --yes")
+        assert.equal(401, (ask("write", "GET", "/who")))
+      end)
+    end
+  )
 end)

@@ -1,13 +1,14 @@
--- Web pages in a real browser, headless Chromium, against a node without a secret. no_secret_spec.lua sends the headers
--- that browsers are known to send; this shows that a browser does send them.
+-- Web pages in a real browser, headless Chromium, against a node without a secret.
+-- no_secret_spec.lua sends the headers that browsers are known to send; this shows that a browser
+-- does send them.
 local chromium = require "support.browser"
 local cluster = require "support.cluster"
 local fsm = require "moonclave.fsm"
 local shell = require "support.shell"
 local uv = require "luv"
 
--- Five requests that need no preflight, one after another. Then the page reports what it could see of each answer.
--- The empty icon keeps the browser from making a sixth.
+-- Five requests that need no preflight, one after another. Then the page reports what it could see
+-- of each answer. The empty icon keeps the browser from making a sixth.
 local PAGE = [[<!doctype html><link rel="icon" href="data:,"><iframe name="sink"></iframe>
 <form method="post" enctype="text/plain" target="sink" action="@node@/v1/command/put">
 <input name='{"key":"form","value":"' value='"}'></form>
@@ -40,10 +41,16 @@ stream.onopen = stream.onmessage = event => {
 };
 </script>]]
 
--- Serves the page, and keeps its report in `seen`. Connections that ask for /v1/ are passed to the node byte for byte:
--- to the browser, the site's name now leads there.
+-- Serves the page, and keeps its report in `seen`. Connections that ask for /v1/ are passed to the
+-- node byte for byte: to the browser, the site's name now leads there.
 local function serve(port, page, node_port)
-  local site = setmetatable({}, { __close = function(self) for _, socket in ipairs(self) do socket:close() end end })
+  local site = setmetatable({}, {
+    __close = function(self)
+      for _, socket in ipairs(self) do
+        socket:close()
+      end
+    end,
+  })
   local function socket()
     site[#site + 1] = uv.new_tcp()
     return site[#site]
@@ -61,42 +68,69 @@ local function serve(port, page, node_port)
       if not path then return end
       if path:find "^/v1/" then
         node = socket()
-        node:connect("127.0.0.1", node_port, function(problem) return problem or node:read_start(answer) end)
+        node:connect(
+          "127.0.0.1",
+          node_port,
+          function(problem) return problem or node:read_start(answer) end
+        )
         return node:write(head)
       end
       site.seen = path:match "^/seen/(.*)" or site.seen
-      browser:write(("HTTP/1.1 200 OK\r\ncontent-type: text/html\r\nconnection: close\r\ncontent-length: %d\r\n\r\n%s")
-        :format(#page, page))
+      browser:write(
+        (
+          "HTTP/1.1 200 OK\r\ncontent-type: text/html\r\nconnection: close\r\n"
+          .. "content-length: %d\r\n\r\n%s"
+        ):format(#page, page)
+      )
     end)
   end))
   return site
 end
 
--- Opens the page at `host`, against a new node. Returns what the page saw, and what the node denied and did.
+-- Opens the page at `host`, against a new node. Returns what the page saw, and what the node denied
+-- and did.
 local function visit(host, rebound)
   local c <close> = cluster.new { nodes = 1 }
   local port, node_port = cluster.free_port(c.claims), c.nodes.n1.http_port
   c.flags = { "--http-origins=http://shop.test:" .. port }
   c:start()
-  shell.must("cp -R examples/kv '%s/app' && sed -i 's|GET /inspect|GET /taken|' '%s/app/api.lua'", c.folder, c.folder)
+  shell.must(
+    "cp -R examples/kv '%s/app' && sed -i 's|GET /inspect|GET /taken|' '%s/app/api.lua'",
+    c.folder,
+    c.folder
+  )
   cluster.write_file(c.folder .. "/bundle", assert(fsm.bundle(c.folder .. "/app")))
-  local page = PAGE:gsub("@(%l+)@", { node = rebound and "" or "http://127.0.0.1:" .. node_port,
-    site = "http://127.0.0.1:" .. port, bundle = shell.must("base64 -w0 '%s/bundle'", c.folder) })
+  local page = PAGE:gsub("@(%l+)@", {
+    node = rebound and "" or "http://127.0.0.1:" .. node_port,
+    site = "http://127.0.0.1:" .. port,
+    bundle = shell.must("base64 -w0 '%s/bundle'", c.folder),
+  })
   local site <close> = serve(port, page, node_port)
   local browser <close> = chromium.open(c.folder, ("http://%s:%d/"):format(host, port))
-  cluster.eventually("the page reports", function()
-    return site.seen or browser.exited, cluster.read_file(browser.log)
-  end, 180000)
+  cluster.eventually(
+    "the page reports",
+    function() return site.seen or browser.exited, cluster.read_file(browser.log) end,
+    180000
+  )
   assert(site.seen, cluster.read_file(browser.log))
   local function all(field, text)
     local list = {}
-    for value in text:gmatch('"' .. field .. '":"(.-)"') do list[#list + 1] = value end
+    for value in text:gmatch('"' .. field .. '":"(.-)"') do
+      list[#list + 1] = value
+    end
     return table.concat(list, " ")
   end
-  local events = shell.must("'%s' events --once --json --type=denied --addr=127.0.0.1:%d", cluster.program,
-    c.nodes.n1.port)
-  return { seen = site.seen, denied = all("asked", events), keys = all("key", c:http("n1", "GET", "/kv").body),
-    deployed = c:http("n1", "GET", "/taken").status == 200 }
+  local events = shell.must(
+    "'%s' events --once --json --type=denied --addr=127.0.0.1:%d",
+    cluster.program,
+    c.nodes.n1.port
+  )
+  return {
+    seen = site.seen,
+    denied = all("asked", events),
+    keys = all("key", c:http("n1", "GET", "/kv").body),
+    deployed = c:http("n1", "GET", "/taken").status == 200,
+  }
 end
 
 describe("a page in Chromium #extra", function()
@@ -106,7 +140,9 @@ describe("a page in Chromium #extra", function()
       cluster.run(function() assert.are.same(wanted, visit(host, rebound)) end)
     end)
   end
-  local function refused(seen) return { seen = seen, denied = ASKED, keys = "", deployed = false } end
+  local function refused(seen)
+    return { seen = seen, denied = ASKED, keys = "", deployed = false }
+  end
 
   it("follows a live query while its node stops, and comes back without a leader", function()
     if not chromium.exists() then return pending "there is no chromium, or only a snap" end
@@ -119,7 +155,11 @@ describe("a page in Chromium #extra", function()
       local site <close> = serve(port, LIVE_PAGE:format(c.nodes.n1.http_port))
       local _ <close> = chromium.open(c.folder, ("http://shop.test:%d/"):format(port))
       local function sees(text)
-        cluster.eventually("the page sees " .. text, function() return site.seen == text, site.seen end, 180000)
+        cluster.eventually(
+          "the page sees " .. text,
+          function() return site.seen == text, site.seen end,
+          180000
+        )
       end
       sees "open,1"
       c:stop("n1", "n2")
@@ -131,9 +171,26 @@ describe("a page in Chromium #extra", function()
     end)
   end)
 
-  case("is refused if it is from another site", refused "error,opaque,sent,error,error", "evil.test")
-  case("is refused if it is from another port of this machine", refused "error,opaque,sent,error,error", "127.0.0.1")
-  case("is refused if its own name now leads to the node", refused "403,403,sent,error,403", "evil.test", true)
-  case("writes, listens and deploys if its site is in --http-origins",
-    { seen = "200,opaque,sent,open,200", denied = "", keys = "form no-cors plain", deployed = true }, "shop.test")
+  case(
+    "is refused if it is from another site",
+    refused "error,opaque,sent,error,error",
+    "evil.test"
+  )
+  case(
+    "is refused if it is from another port of this machine",
+    refused "error,opaque,sent,error,error",
+    "127.0.0.1"
+  )
+  case(
+    "is refused if its own name now leads to the node",
+    refused "403,403,sent,error,403",
+    "evil.test",
+    true
+  )
+  case("writes, listens and deploys if its site is in --http-origins", {
+    seen = "200,opaque,sent,open,200",
+    denied = "",
+    keys = "form no-cors plain",
+    deployed = true,
+  }, "shop.test")
 end)

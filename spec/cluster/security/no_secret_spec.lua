@@ -1,13 +1,19 @@
--- A node without a secret: programs on this machine may do everything, web pages of other sites nothing. Its HTTP port
--- has a certificate here, which is renewed in place.
+-- A node without a secret: programs on this machine may do everything, web pages of other sites
+-- nothing. Its HTTP port has a certificate here, which is renewed in place.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
 
 -- A certificate for 127.0.0.1 and its key, as files of that name.
 local function certify(folder, name)
-  shell.must("cd '%s' && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 " ..
-    "-subj /CN=%s -addext subjectAltName=IP:127.0.0.1,DNS:localhost -keyout %s.key -out %s.pem", folder, name, name,
-    name)
+  shell.must(
+    "cd '%s' && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 "
+      .. "-subj /CN=%s -addext subjectAltName=IP:127.0.0.1,DNS:localhost -keyout "
+      .. "%s.key -out %s.pem",
+    folder,
+    name,
+    name,
+    name
+  )
 end
 
 describe("a node without a secret", function()
@@ -15,7 +21,8 @@ describe("a node without a secret", function()
 
   -- The status that curl gets, and all it printed.
   local function curl(path, ...)
-    local arguments = { "-sS", "--max-time", "10", "--cacert", c.folder .. "/all.pem", "-w", "\n%{http_code}" }
+    local arguments =
+      { "-sS", "--max-time", "10", "--cacert", c.folder .. "/all.pem", "-w", "\n%{http_code}" }
     for _, header in ipairs { ... } do
       arguments[#arguments + 1] = header:find "^%-" and header or "-H"
       if not header:find "^%-" then arguments[#arguments + 1] = header end
@@ -30,13 +37,24 @@ describe("a node without a secret", function()
       c = cluster.new { nodes = 1 }
       certify(c.folder, "first")
       certify(c.folder, "second")
-      shell.must("cd '%s' && cat first.pem second.pem > all.pem && cp first.pem now.pem && cp first.key now.key",
-        c.folder)
-      c.flags = { "--tls-cert=" .. c.folder .. "/now.pem", "--tls-key=" .. c.folder .. "/now.key",
-        "--http-origins=https://shop.example,http://localhost:3000", "--insecure", "--log-level=debug" }
+      shell.must(
+        "cd '%s' && cat first.pem second.pem > all.pem && cp first.pem now.pem && cp "
+          .. "first.key now.key",
+        c.folder
+      )
+      c.flags = {
+        "--tls-cert=" .. c.folder .. "/now.pem",
+        "--tls-key=" .. c.folder .. "/now.key",
+        "--http-origins=https://shop.example,http://localhost:3000",
+        "--insecure",
+        "--log-level=debug",
+      }
       base_url = "https://127.0.0.1:" .. c.nodes.n1.http_port
       c:launch()
-      cluster.eventually("n1 is ready", function() return curl "/readyz" == "200", c:log "n1" end)
+      cluster.eventually(
+        "n1 is ready",
+        function() return curl "/readyz" == "200", c:log "n1" end
+      )
     end)
   end)
   teardown(function()
@@ -46,20 +64,32 @@ describe("a node without a secret", function()
   cluster.it("serves curl, its own pages and links to it", function()
     local own = base_url:match "//(.*)"
     for _, headers in ipairs {
-      {}, { "Host: localhost:1234" }, { "Host: " .. own, "Origin: " .. base_url, "Sec-Fetch-Site: same-origin" },
+      {},
+      { "Host: localhost:1234" },
+      { "Host: " .. own, "Origin: " .. base_url, "Sec-Fetch-Site: same-origin" },
       { "Sec-Fetch-Site: none", "Sec-Fetch-Mode: navigate" },
       { "Sec-Fetch-Site: cross-site", "Sec-Fetch-Mode: navigate" },
     } do
-      assert.are.equal("200", (curl("/v1/status", table.unpack(headers))), table.concat(headers, ", "))
+      assert.are.equal(
+        "200",
+        (curl("/v1/status", table.unpack(headers))),
+        table.concat(headers, ", ")
+      )
     end
     assert.are.equal("200", (curl("/kv/a", "-XPUT", "-d1", "Origin: " .. base_url)))
   end)
 
   cluster.it("refuses web pages of other sites", function()
     for _, header in ipairs {
-      "Host: evil.example", "Host: 127.0.0.1.evil.example:80", "Host: localhost.evil.example",
-      "Origin: https://evil.example", "Origin: null", "Origin: http://127.0.0.1:1", "Origin: http://localhost",
-      "Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site",
+      "Host: evil.example",
+      "Host: 127.0.0.1.evil.example:80",
+      "Host: localhost.evil.example",
+      "Origin: https://evil.example",
+      "Origin: null",
+      "Origin: http://127.0.0.1:1",
+      "Origin: http://localhost",
+      "Sec-Fetch-Site: cross-site",
+      "Sec-Fetch-Site: same-site",
     } do
       for _, path in ipairs { "/v1/status", "/v1/events", "/kv/a", "/v1/backup", "/metrics" } do
         local status, text = curl(path, header)
@@ -68,47 +98,83 @@ describe("a node without a secret", function()
       assert.are.equal("403", (curl("/kv/a", "-XPUT", "-d2", header)), header)
       assert.are.equal("403", (curl("/v1/admin/deploy", "-XPOST", "-d{}", header)), header)
     end
-    assert.are.equal("403", (curl("/v1/command/put", "-XPOST", "-d{}", "Sec-Fetch-Site: cross-site",
-      "Sec-Fetch-Mode: navigate")))
+    assert.are.equal(
+      "403",
+      (
+        curl(
+          "/v1/command/put",
+          "-XPOST",
+          "-d{}",
+          "Sec-Fetch-Site: cross-site",
+          "Sec-Fetch-Mode: navigate"
+        )
+      )
+    )
     assert.are.equal("400", (curl("/v1/status", "Origin: " .. base_url, "Origin: null")))
-    assert.matches("is not a name of this node", select(2, curl("/v1/status", "Host: evil.example")))
+    assert.matches(
+      "is not a name of this node",
+      select(2, curl("/v1/status", "Host: evil.example"))
+    )
   end)
 
-  cluster.it("answers probes under any name, and other requests under the names of --http-origins", function()
-    for _, path in ipairs { "/healthz", "/readyz" } do
-      assert.are.equal("200", (curl(path, "Host: upstream")))
-      assert.are.equal("403", (curl(path, "Host: upstream", "-XPOST")))
+  cluster.it(
+    "answers probes under any name, and other requests under the names of --http-origins",
+    function()
+      for _, path in ipairs { "/healthz", "/readyz" } do
+        assert.are.equal("200", (curl(path, "Host: upstream")))
+        assert.are.equal("403", (curl(path, "Host: upstream", "-XPOST")))
+      end
+      assert.are.equal("200", (curl("/v1/status", "Host: shop.example")))
+      assert.are.equal("403", (curl("/v1/status", "Host: shop.example:9091")))
+      assert.are.equal(
+        "403",
+        (curl("/v1/status", "Host: shop.example", "Origin: https://evil.example"))
+      )
     end
-    assert.are.equal("200", (curl("/v1/status", "Host: shop.example")))
-    assert.are.equal("403", (curl("/v1/status", "Host: shop.example:9091")))
-    assert.are.equal("403", (curl("/v1/status", "Host: shop.example", "Origin: https://evil.example")))
-  end)
+  )
 
-  cluster.it("serves web pages of the sites that it is started with, and lets them read", function()
-    for _, origin in ipairs { "https://shop.example", "http://localhost:3000" } do
-      local status, text = curl("/v1/status", "-i", "Origin: " .. origin, "Sec-Fetch-Site: cross-site")
-      assert.are.equal("200", status)
-      assert.matches("access-control-allow-origin: " .. origin .. "\r\n", text, 1, true)
-      status, text = curl("/v1/command/put", "-i", "-XOPTIONS", "Origin: " .. origin,
-        "Access-Control-Request-Method: POST")
-      assert.are.equal("204", status)
-      assert.matches("access%-control%-allow%-methods: [%u, ]*POST", text)
+  cluster.it(
+    "serves web pages of the sites that it is started with, and lets them read",
+    function()
+      for _, origin in ipairs { "https://shop.example", "http://localhost:3000" } do
+        local status, text =
+          curl("/v1/status", "-i", "Origin: " .. origin, "Sec-Fetch-Site: cross-site")
+        assert.are.equal("200", status)
+        assert.matches("access-control-allow-origin: " .. origin .. "\r\n", text, 1, true)
+        status, text = curl(
+          "/v1/command/put",
+          "-i",
+          "-XOPTIONS",
+          "Origin: " .. origin,
+          "Access-Control-Request-Method: POST"
+        )
+        assert.are.equal("204", status)
+        assert.matches("access%-control%-allow%-methods: [%u, ]*POST", text)
+      end
+      local _, text = curl("/v1/status", "-i", "Origin: https://shop.example.evil.example")
+      assert.is_nil(text:find("access-control", 1, true))
+      assert.are.equal("403", (curl("/v1/status", "Origin: https://shop.example.evil.example")))
     end
-    local _, text = curl("/v1/status", "-i", "Origin: https://shop.example.evil.example")
-    assert.is_nil(text:find("access-control", 1, true))
-    assert.are.equal("403", (curl("/v1/status", "Origin: https://shop.example.evil.example")))
-  end)
+  )
 
   cluster.it("says in its log, its status and its health that it is open on purpose", function()
-    assert.matches("WARN  node   --insecure: any client that reaches this node has full control", c:log "n1", 1, true)
+    assert.matches(
+      "WARN  node   --insecure: any client that reaches this node has full control",
+      c:log "n1",
+      1,
+      true
+    )
     assert.matches("was started with --insecure", select(2, curl "/v1/health"), 1, true)
-    local _, text = cluster.execute(cluster.program, { "status", "--addr=127.0.0.1:" .. c.nodes.n1.port })
+    local _, text =
+      cluster.execute(cluster.program, { "status", "--addr=127.0.0.1:" .. c.nodes.n1.port })
     assert.matches("n1 was started with --insecure", text, 1, true)
   end)
 
   cluster.it("warns of a data folder that other users can read", function()
     local data = c.nodes.n1.data
-    local function warns(_, text) return text:find "other users .*can read.*: chmod 700 /" ~= nil end
+    local function warns(_, text)
+      return text:find "other users .*can read.*: chmod 700 /" ~= nil
+    end
     c:stop "n1"
     assert.is_false(warns(cluster.execute(cluster.program, { "repair", "doctor", data })))
     shell.must("chmod -R go+rX '%s'", data)
@@ -123,24 +189,33 @@ describe("a node without a secret", function()
   end)
 
   cluster.it("does not speak TLS at the other port", function()
-    local code, text = cluster.execute("/usr/bin/env", { "curl", "-sS", "--max-time", "10",
-      "https://127.0.0.1:" .. c.nodes.n1.port })
+    local code, text = cluster.execute(
+      "/usr/bin/env",
+      { "curl", "-sS", "--max-time", "10", "https://127.0.0.1:" .. c.nodes.n1.port }
+    )
     assert.are_not.equal(0, code, text)
-    cluster.eventually("the log says why", function()
-      return c:log "n1":find("this node has no --secret-file", 1, true)
-    end)
+    cluster.eventually(
+      "the log says why",
+      function() return c:log "n1":find("this node has no --secret-file", 1, true) end
+    )
   end)
 
   cluster.it("cannot pass for a node that has the secret by its certificate", function()
     shell.must("'%s' secret > '%s/secret'", cluster.program, c.folder)
-    local _, text = cluster.execute(cluster.program,
-      { "status", "--addr=127.0.0.1:" .. c.nodes.n1.http_port, "--secret-file=" .. c.folder .. "/secret" })
+    local _, text = cluster.execute(cluster.program, {
+      "status",
+      "--addr=127.0.0.1:" .. c.nodes.n1.http_port,
+      "--secret-file=" .. c.folder .. "/secret",
+    })
     assert.matches("shows a certificate instead of the cluster's secret", text, 1, true)
   end)
 
   cluster.it("does not start with a key of another kind than its certificate", function()
     shell.must("openssl genpkey -algorithm ed25519 -out '%s/other.key'", c.folder)
-    local other <close> = cluster.new { nodes = 1, flags = { c.flags[1], "--tls-key=" .. c.folder .. "/other.key" } }
+    local other <close> = cluster.new {
+      nodes = 1,
+      flags = { c.flags[1], "--tls-key=" .. c.folder .. "/other.key" },
+    }
     other:launch()
     assert.are.equal(2, (cluster.wait(other.nodes.n1.process)))
     assert.matches("other.key cannot be used for TLS", other:log "n1", 1, true)
@@ -148,21 +223,30 @@ describe("a node without a secret", function()
 
   cluster.it("ends a connection of TLS 1.2 that asks to renegotiate", function()
     shell.run("echo R | openssl s_client -tls1_2 -connect 127.0.0.1:%d", c.nodes.n1.http_port)
-    cluster.eventually("n1 ends it", function() return c:log "n1":find "a client left: TLS: no renegotiation" end)
+    cluster.eventually(
+      "n1 ends it",
+      function() return c:log "n1":find "a client left: TLS: no renegotiation" end
+    )
   end)
 
   cluster.it("takes a new certificate when its files change, whichever is the last", function()
     local function subject()
-      return shell.must("openssl s_client -connect 127.0.0.1:%d </dev/null 2>/dev/null | " ..
-        "openssl x509 -noout -subject", c.nodes.n1.http_port):match "CN ?= ?(%w+)"
+      return shell
+        .must(
+          "openssl s_client -connect 127.0.0.1:%d </dev/null 2>/dev/null | "
+            .. "openssl x509 -noout -subject",
+          c.nodes.n1.http_port
+        )
+        :match "CN ?= ?(%w+)"
     end
     assert.are.equal("first", subject())
     for _, step in ipairs { { "second", "pem", "key" }, { "first", "key", "pem" } } do
       local before = select(2, c:log "n1":gsub("cannot be used for TLS", ""))
       shell.must("cd '%s' && cp %s.%s now.%s", c.folder, step[1], step[2], step[2])
-      cluster.eventually("half of it is of no use", function()
-        return select(2, c:log "n1":gsub("cannot be used for TLS", "")) > before
-      end)
+      cluster.eventually(
+        "half of it is of no use",
+        function() return select(2, c:log "n1":gsub("cannot be used for TLS", "")) > before end
+      )
       assert.are.equal("200", (curl "/v1/status"))
       shell.must("cd '%s' && cp %s.%s now.%s", c.folder, step[1], step[3], step[3])
       cluster.eventually("the new one is served", function() return subject() == step[1] end)

@@ -1,4 +1,5 @@
--- A cluster with a secret: who is refused, what works with it, and how it is changed without a stop.
+-- A cluster with a secret: who is refused, what works with it, and how it is changed without a
+-- stop.
 local base = require "native.base"
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
@@ -8,12 +9,13 @@ local secure = require "native.secure"
 local shell = require "support.shell"
 local uv = require "luv"
 
+local FOREIGN = "from another cluster, or was modified"
 local FOREVER = 4102444800
 local ROLES = { "read", "write", "operate", "admin" }
 local RANK = { anybody = 0, read = 1, write = 2, operate = 3, admin = 4 }
 
--- Each row of src/server/operations.c: the role, the RPC method, HTTP's verbs and path. `name` follows where they
--- end in "/": none of them does any harm where the role is enough.
+-- Each row of src/server/operations.c: the role, the RPC method, HTTP's verbs and path. `name`
+-- follows where they end in "/": none of them does any harm where the role is enough.
 local OPERATIONS = {
   { "write", "command/", "POST", "/v1/command/", name = "none" },
   { "operate", "query/$sql", "POST", "/v1/sql" },
@@ -90,7 +92,8 @@ local function run(command, ...)
   return cluster.execute(cluster.program, words)
 end
 
--- Asks on one connection, all at once; the answers in their order: { code or nil, result or message }, or false.
+-- Asks on one connection, all at once; the answers in their order: { code or nil, result or message
+-- }, or false.
 local function ask(name, proof, requests)
   local set, open = channel.set(), assert(channel.open(address(name), proof))
   local answers, numbers, left = {}, {}, #requests
@@ -101,7 +104,8 @@ local function ask(name, proof, requests)
   while left > 0 and open:state() ~= "closed" do
     set:wait(10)
     for id, err, result in function() return open:next() end do
-      answers[numbers[id]], left = err and { err.code, err.message } or { nil, result }, left - 1
+      answers[numbers[id]], left =
+        err and { err.code, err.message } or { nil, result }, left - 1
     end
   end
   local _, why = open:state()
@@ -155,18 +159,34 @@ end
 
 setup(function()
   cluster.run(function()
-    c = cluster.new { nodes = 3, wrap = function(self, name, program, arguments)
-      if name == "n3" then return "/usr/bin/env", { "MOONCLAVE_SECRET_FILE=" .. self.folder .. "/n3.secret", program,
-        table.unpack(arguments) } end
-      local file = self.nodes[name].secret
-      if name == "n1" then table.insert(arguments, "--config=" .. self.folder .. "/n1.lua") end
-      if file then table.insert(arguments, "--secret-file=" .. file) end
-      return program, arguments
-    end }
+    c = cluster.new {
+      nodes = 3,
+      wrap = function(self, name, program, arguments)
+        if name == "n3" then
+          return "/usr/bin/env",
+            {
+              "MOONCLAVE_SECRET_FILE=" .. self.folder .. "/n3.secret",
+              program,
+              table.unpack(arguments),
+            }
+        end
+        local file = self.nodes[name].secret
+        if name == "n1" then
+          table.insert(arguments, "--config=" .. self.folder .. "/n1.lua")
+        end
+        if file then table.insert(arguments, "--secret-file=" .. file) end
+        return program, arguments
+      end,
+    }
     c.nodes.n2.secret = path "n2.secret"
     local first = secret.make()
-    for _, name in ipairs { "n1.secret", "n2.secret", "n3.secret", "secret" } do write_secret(name, first) end
-    cluster.write_file(path "n1.lua", ("return { secret_file = %q, addr = %q }"):format(path "n1.secret", address "n1"))
+    for _, name in ipairs { "n1.secret", "n2.secret", "n3.secret", "secret" } do
+      write_secret(name, first)
+    end
+    cluster.write_file(
+      path "n1.lua",
+      ("return { secret_file = %q, addr = %q }"):format(path "n1.secret", address "n1")
+    )
     secrets, stranger = path "secret", write_secret("stranger", secret.make())
     c.headers = bearer(token "read").headers
     c:start()
@@ -181,14 +201,23 @@ end)
 describe("a cluster with a secret", function()
   it("asks each operation for its role", function()
     local rows = {}
-    for role, rest in cluster.read_file "src/server/operations.c":gmatch "\n    {ROLE_(%u+), ([^\n]*)" do
+    for role, rest in
+      cluster.read_file "src/server/operations.c":gmatch "\n    {ROLE_(%u+), ([^\n]*)"
+    do
       local fields = { role:lower() }
-      for field in rest:match "^(.-) %.":gsub("NULL", '"NULL"'):gmatch '"(.-)"' do fields[#fields + 1] = field end
+      for field in rest:match "^(.-) %.":gsub("NULL", '"NULL"'):gmatch '"(.-)"' do
+        fields[#fields + 1] = field
+      end
       rows[#rows + 1] = table.concat(fields, " ")
     end
     local listed = {}
     for i, row in ipairs(OPERATIONS) do
-      listed[i] = ("%s %s %s %s"):format(row[1], row[2] or "NULL", row[3] or "NULL", row[4] or "NULL")
+      listed[i] = ("%s %s %s %s"):format(
+        row[1],
+        row[2] or "NULL",
+        row[3] or "NULL",
+        row[4] or "NULL"
+      )
     end
     assert.are.same(listed, rows)
   end)
@@ -196,7 +225,10 @@ describe("a cluster with a secret", function()
   cluster.it("holds them over msgpack-RPC, by TLS and by auth", function()
     local requests = {}
     for _, row in ipairs(OPERATIONS) do
-      if row[2] then requests[#requests + 1] = { row[2] .. (row[2]:find "/$" and row.name or ""), {}, row[1] } end
+      if row[2] then
+        requests[#requests + 1] =
+          { row[2] .. (row[2]:find "/$" and row.name or ""), {}, row[1] }
+      end
     end
     local function check(role, answers, first)
       for i, request in ipairs(requests) do
@@ -205,7 +237,9 @@ describe("a cluster with a secret", function()
         assert.is_truthy(answer, what)
         local refused = tostring(answer[2]):find "^this needs .*the role "
         assert.are.equal(not may, refused ~= nil, what .. ": " .. tostring(answer[2]))
-        if not may then assert.are.equal(role == "anybody" and "unauthorized" or "forbidden", answer[1], what) end
+        if not may then
+          assert.are.equal(role == "anybody" and "unauthorized" or "forbidden", answer[1], what)
+        end
       end
     end
     for _, role in ipairs(ROLES) do
@@ -220,8 +254,13 @@ describe("a cluster with a secret", function()
       local target, what = row[4] .. (row.name or ""), ("%s: %s %s"):format(role, verb, row[4])
       local may = RANK[role] >= RANK[row[1]]
       if may and row[4] == "/v1/events" then return end -- does not end
-      local answer = c:http("n1", verb, target, row.body,
-        role == "anybody" and { headers = {} } or bearer(token(role)))
+      local answer = c:http(
+        "n1",
+        verb,
+        target,
+        row.body,
+        role == "anybody" and { headers = {} } or bearer(token(role))
+      )
       assert.is_truthy(answer, what)
       local status = role == "anybody" and 401 or 403
       if may then
@@ -232,35 +271,60 @@ describe("a cluster with a secret", function()
     end
     for _, role in ipairs { "anybody", table.unpack(ROLES) } do
       for _, row in ipairs(OPERATIONS) do
-        for verb in (row[3] or ""):gmatch "%u+" do check(role, row, verb) end
+        for verb in (row[3] or ""):gmatch "%u+" do
+          check(role, row, verb)
+        end
       end
     end
   end)
 
-  cluster.it("gives users only the names that are open to them, and no client the internal ones", function()
-    local app <close> = cluster.new { nodes = 1, app = uv.cwd() .. "/spec/support/inboxes",
-      flags = { "--secret-file=" .. secrets } }
-    app.headers = c.headers
-    app:start()
-    local function status(role, verb, target, body)
-      local options = role == "anybody" and { headers = {} } or bearer(role == "user" and "ann" or token(role))
-      return assert(app:http("n1", verb, target, body, options)).status
-    end
-    for _, row in ipairs(OPERATIONS) do
-      for verb in (row[3] or ""):gmatch "%u+" do
-        local wanted = row[1] == "anybody" and 200 or row.name == "none" and RANK[row[1]] <= RANK.write and 403
-          or row[4] == "/v1/sql" and 403 or row[4] == "/v1/live" and 400 or 401
-        assert.equal(wanted, status("user", verb, row[4] .. (row.name or ""), row.body), verb .. " " .. row[4])
+  cluster.it(
+    "gives users only the names that are open to them, and no client the internal ones",
+    function()
+      local app <close> = cluster.new {
+        nodes = 1,
+        app = uv.cwd() .. "/spec/support/inboxes",
+        flags = { "--secret-file=" .. secrets },
+      }
+      app.headers = c.headers
+      app:start()
+      local function status(role, verb, target, body)
+        local options = role == "anybody" and { headers = {} }
+          or bearer(role == "user" and "ann" or token(role))
+        return assert(app:http("n1", verb, target, body, options)).status
+      end
+      for _, row in ipairs(OPERATIONS) do
+        for verb in (row[3] or ""):gmatch "%u+" do
+          local wanted = row[1] == "anybody" and 200
+            or row.name == "none" and RANK[row[1]] <= RANK.write and 403
+            or row[4] == "/v1/sql" and 403
+            or row[4] == "/v1/live" and 400
+            or 401
+          assert.equal(
+            wanted,
+            status("user", verb, row[4] .. (row.name or ""), row.body),
+            verb .. " " .. row[4]
+          )
+        end
+      end
+      -- a query and a command for users, an internal command, an ordinary query
+      for role, wanted in pairs {
+        anybody = { 401, 401, 401, 401 },
+        user = { 200, 200, 403, 403 },
+        read = { 200, 403, 403, 200 },
+        write = { 200, 200, 403, 200 },
+        operate = { 200, 200, 403, 200 },
+        admin = { 200, 200, 403, 200 },
+      } do
+        assert.same(wanted, {
+          status(role, "GET", "/v1/query/me"),
+          status(role, "POST", "/v1/command/caller"),
+          status(role, "POST", "/v1/command/sweep"),
+          status(role, "GET", "/v1/query/get?key=a"),
+        }, role)
       end
     end
-    for role, wanted in pairs { -- a query and a command for users, an internal command, an ordinary query
-      anybody = { 401, 401, 401, 401 }, user = { 200, 200, 403, 403 }, read = { 200, 403, 403, 200 },
-      write = { 200, 200, 403, 200 }, operate = { 200, 200, 403, 200 }, admin = { 200, 200, 403, 200 },
-    } do
-      assert.same(wanted, { status(role, "GET", "/v1/query/me"), status(role, "POST", "/v1/command/caller"),
-        status(role, "POST", "/v1/command/sweep"), status(role, "GET", "/v1/query/get?key=a") }, role)
-    end
-  end)
+  )
 end)
 
 -- What one end of a connection sends, as a small proxy in front of a node sees it.
@@ -292,7 +356,8 @@ local function record(name, act, port)
   return table.concat(sent)
 end
 
--- Like `talk`, but over TLS with a key of a secret. Returns the plain text. `enough` may also return more to send.
+-- Like `talk`, but over TLS with a key of a secret. Returns the plain text. `enough` may also
+-- return more to send.
 local function talk_tls(port, file, identity, plain, enough)
   local tls = assert(secure.read(file)):connect(identity)
   local socket, heard, why = uv.new_tcp(), "", nil
@@ -308,7 +373,9 @@ local function talk_tls(port, file, identity, plain, enough)
         local text, _, problem_text = tls:open(chunk)
         heard, why = heard .. (text or ""), problem_text
         local done, more
-        if enough then done, more = enough(heard) end
+        if enough then
+          done, more = enough(heard)
+        end
         socket:write(tls:seal(more))
         if why or done then finish() end
       end)
@@ -322,8 +389,12 @@ describe("somebody without the secret", function()
   cluster.it("is refused by commands with the reason, and the node notes it", function()
     local backup = path "refused.backup"
     assert.are.equal(0, (run("backup", backup, "--secret-file=" .. secrets)))
-    for _, words in ipairs { { "status" }, { "deploy", "examples/kv" }, { "backup", path "none" },
-      { "restore", backup, "--yes" } } do
+    for _, words in ipairs {
+      { "status" },
+      { "deploy", "examples/kv" },
+      { "backup", path "none" },
+      { "restore", backup, "--yes" },
+    } do
       is_denied("n1", function()
         local code, text = run(table.unpack(words))
         assert.are_not.equal(0, code, words[1])
@@ -342,11 +413,19 @@ describe("somebody without the secret", function()
   cluster.it("is told that the secret is the problem, and not that no node answers", function()
     local backup, at = path "told.backup", "--addr=" .. address "n1"
     assert.are.equal(0, (run("backup", backup, "--secret-file=" .. secrets)))
-    for flag, reason in pairs { ["--secret-file=" .. stranger] = "does not accept this secret",
-      ["--secret-file=" .. path "absent"] = "cannot read the secret file", ["--"] = "asks for the cluster's secret" } do
-      for _, words in ipairs { { "restore", backup, "--yes", at }, { "health", at }, { "top", at },
-        { "status", "--addr=127.0.0.1:1," .. address "n1" }, { "repl", address "n1", "-e", "1" },
-        { "bench", "--seconds=1", "--warmup=0", "--clients=1", at } } do
+    for flag, reason in pairs {
+      ["--secret-file=" .. stranger] = "does not accept this secret",
+      ["--secret-file=" .. path "absent"] = "cannot read the secret file",
+      ["--"] = "asks for the cluster's secret",
+    } do
+      for _, words in ipairs {
+        { "restore", backup, "--yes", at },
+        { "health", at },
+        { "top", at },
+        { "status", "--addr=127.0.0.1:1," .. address "n1" },
+        { "repl", address "n1", "-e", "1" },
+        { "bench", "--seconds=1", "--warmup=0", "--clients=1", at },
+      } do
         words[#words + 1] = flag
         local code, text = cluster.execute(cluster.program, words)
         assert.are_not.equal(0, code, text)
@@ -357,12 +436,17 @@ describe("somebody without the secret", function()
   end)
 
   cluster.it("does not join", function()
-    for _, why in ipairs { "the cluster has a secret: start the node with --secret-file",
-      "does not accept this secret" } do
+    for _, why in ipairs {
+      "the cluster has a secret: start the node with --secret-file",
+      "does not accept this secret",
+    } do
       is_denied("n1", function()
         os.remove(path "n4.log") -- of an attempt that was not noted
         c:join("n4", "n1")
-        cluster.eventually("n4 is told", function() return c:log "n4":find(why, 1, true), c:log "n4" end)
+        cluster.eventually(
+          "n4 is told",
+          function() return c:log "n4":find(why, 1, true), c:log "n4" end
+        )
         c:kill "n4"
       end)
       c.nodes.n4.secret = stranger
@@ -372,12 +456,20 @@ describe("somebody without the secret", function()
   cluster.it("cannot speak as a node, nor say again what others have said", function()
     local port = c.nodes.n1.port
     local sent = record("n1", function(proxy)
-      local code = cluster.execute(cluster.program, { "status", "--addr=" .. proxy, "--secret-file=" .. secrets })
+      local code = cluster.execute(
+        cluster.program,
+        { "status", "--addr=" .. proxy, "--secret-file=" .. secrets }
+      )
       assert.are.equal(0, code)
     end)
     assert.is_true(#sent > 300)
-    for _, bytes in ipairs { "MCN1" .. ("\0"):rep(200), sent, sent:sub(1, 200) .. "\0" .. sent:sub(202),
-      "\x16\x03\x01\x02\0" .. ("x"):rep(1 << 20), sent:sub(1, 300) .. ("x"):rep(1 << 20) } do
+    for _, bytes in ipairs {
+      "MCN1" .. ("\0"):rep(200),
+      sent,
+      sent:sub(1, 200) .. "\0" .. sent:sub(202),
+      "\x16\x03\x01\x02\0" .. ("x"):rep(1 << 20),
+      sent:sub(1, 300) .. ("x"):rep(1 << 20),
+    } do
       is_denied("n1", function()
         local heard, closed = talk(port, bytes)
         assert.is_true(closed)
@@ -390,100 +482,164 @@ describe("somebody without the secret", function()
     end)
   end)
 
-  cluster.it("gets nothing by a token that has expired, was changed or has another role", function()
-    local good = token "read"
-    local wrong = {
-      [token("admin", "old", os.time() - 10)] = "this token has expired",
-      [good:gsub("read", "admin", 1)] = "from another cluster, or was modified",
-      [good:sub(1, -2) .. (good:sub(-1) == "0" and "1" or "0")] = "from another cluster, or was modified",
-      [assert(secret.token(stranger, "admin", "x", FOREVER))] = "from another cluster, or was modified",
-      hello = "this is not a token",
-    }
-    for text, why in pairs(wrong) do
-      is_denied("n1", function()
-        local answer = c:http("n1", "GET", "/v1/status", nil, bearer(text))
-        assert.are.equal(401, answer.status)
-        assert.matches(why, answer.body)
-      end)
-      is_denied("n1", function()
-        local answers = ask("n1", nil, { { "auth", { text } }, { "status" } })
-        assert.are.same({ "unauthorized", "unauthorized" }, { answers[1][1], answers[2][1] })
-        assert.matches(why, answers[1][2])
-      end)
+  cluster.it(
+    "gets nothing by a token that has expired, was changed or has another role",
+    function()
+      local good = token "read"
+      local wrong = {
+        [token("admin", "old", os.time() - 10)] = "this token has expired",
+        [good:gsub("read", "admin", 1)] = "from another cluster, or was modified",
+        [good:sub(1, -2) .. (good:sub(-1) == "0" and "1" or "0")] = FOREIGN,
+        [assert(secret.token(stranger, "admin", "x", FOREVER))] = FOREIGN,
+        hello = "this is not a token",
+      }
+      for text, why in pairs(wrong) do
+        is_denied("n1", function()
+          local answer = c:http("n1", "GET", "/v1/status", nil, bearer(text))
+          assert.are.equal(401, answer.status)
+          assert.matches(why, answer.body)
+        end)
+        is_denied("n1", function()
+          local answers = ask("n1", nil, { { "auth", { text } }, { "status" } })
+          assert.are.same({ "unauthorized", "unauthorized" }, { answers[1][1], answers[2][1] })
+          assert.matches(why, answers[1][2])
+        end)
+      end
     end
-  end)
+  )
 
   cluster.it("is somebody with each request alone", function()
     local admin, line = bearer(token "admin"), c:client "n1"
     for _ = 1, 2 do
       assert.are.equal(200, line:request("GET", "/v1/status", nil, admin).status)
       assert.are.equal(401, line:request("GET", "/v1/status").status)
-      assert.are.equal(403, line:request("POST", "/v1/admin/deploy", "{}", bearer(token "operate")).status)
+      assert.are.equal(
+        403,
+        line:request("POST", "/v1/admin/deploy", "{}", bearer(token "operate")).status
+      )
     end
     line:close()
-    for _, target in ipairs { "/v1/admin/%64eploy", "/v1/admin//deploy", "/v1//admin/deploy", "//v1/admin/deploy",
-      "/v1/%61dmin/deploy", "/v1/admin/deploy/", "/v1/admin/./deploy", "/v1/admin/x/../deploy", "/v1/admin/DEPLOY",
-      "/v1/admin/deploy%00", "/v1/admin/deploy?x=1", "http://x/v1/admin/deploy" } do
+    for _, target in ipairs {
+      "/v1/admin/%64eploy",
+      "/v1/admin//deploy",
+      "/v1//admin/deploy",
+      "//v1/admin/deploy",
+      "/v1/%61dmin/deploy",
+      "/v1/admin/deploy/",
+      "/v1/admin/./deploy",
+      "/v1/admin/x/../deploy",
+      "/v1/admin/DEPLOY",
+      "/v1/admin/deploy%00",
+      "/v1/admin/deploy?x=1",
+      "http://x/v1/admin/deploy",
+    } do
       local answer = c:http("n1", "POST", target, "{}", bearer(token "operate"))
-      assert.is_true(answer.status >= 400 and answer.status < 500, target .. " " .. answer.status)
+      assert.is_true(
+        answer.status >= 400 and answer.status < 500,
+        target .. " " .. answer.status
+      )
       assert.is_falsy(answer.body:find "bundle", target .. answer.body)
     end
     -- Two of them in one request, or a request in another one's body.
-    local two = "GET /v1/status HTTP/1.1\r\nhost: x\r\nconnection: close\r\nauthorization: Bearer %s\r\n" ..
-      "authorization: Bearer %s\r\n\r\n"
-    assert.matches("^HTTP/1.1 40[01]", (talk(c.nodes.n1.http_port, two:format(token "read", token "admin"))))
+    local two = "GET /v1/status HTTP/1.1\r\nhost: x\r\nconnection: close\r\n"
+      .. "authorization: Bearer %s\r\n"
+      .. "authorization: Bearer %s\r\n\r\n"
+    assert.matches(
+      "^HTTP/1.1 40[01]",
+      (talk(c.nodes.n1.http_port, two:format(token "read", token "admin")))
+    )
     local inner = "POST /v1/admin/deploy HTTP/1.1\r\nhost: x\r\ncontent-length: 2\r\n\r\n{}"
-    local both = ("POST /v1/command/none HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\ncontent-length: %d\r\n" ..
-      "transfer-encoding: chunked\r\n\r\n0\r\n\r\n%s"):format(token "admin", #inner + 5, inner)
-    local heard = talk(c.nodes.n1.http_port, both, function(text)
-      return select(2, text:gsub("HTTP/1.1 ", "")) == 2
-    end)
+    local both = (
+      "POST /v1/command/none HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n"
+      .. "content-length: %d\r\n"
+      .. "transfer-encoding: chunked\r\n\r\n0\r\n\r\n%s"
+    ):format(token "admin", #inner + 5, inner)
+    local heard = talk(
+      c.nodes.n1.http_port,
+      both,
+      function(text) return select(2, text:gsub("HTTP/1.1 ", "")) == 2 end
+    )
     assert.matches("^HTTP/1.1 400", heard)
   end)
 end)
 
 describe("with the secret", function()
-  cluster.it("commands work, by a flag, by the environment and by a node's config file", function()
-    assert.are.same({ 0, "1\n" }, { cluster.execute(cluster.program, { "repl", c.nodes.n1.data, "-e", "1" }) })
-    assert.are.equal("drwx------", shell.must("stat -c %%A '%s'", c.nodes.n1.data):sub(1, 10))
-    local backup, at = path "good.backup", "--addr=" .. address "n1"
-    for _, words in ipairs { { "status", at }, { "member", "list", at }, { "health", at }, { "config", "list", at },
-      { "events", "--once", at }, { "repl", address "n1", "-e", "put{key='a', value='1'}" }, { "snapshot", at },
-      { "bench", "--seconds=1", "--warmup=0", "--clients=2", at }, { "backup", backup, at },
-      { "restore", backup, "--yes", at }, { "deploy", "examples/kv", at } } do
-      local function run_with(flag)
-        return cluster.execute(cluster.program, table.move(words, 1, #words, 1, { [#words + 1] = flag }))
+  cluster.it(
+    "commands work, by a flag, by the environment and by a node's config file",
+    function()
+      assert.are.same(
+        { 0, "1\n" },
+        { cluster.execute(cluster.program, { "repl", c.nodes.n1.data, "-e", "1" }) }
+      )
+      assert.are.equal("drwx------", shell.must("stat -c %%A '%s'", c.nodes.n1.data):sub(1, 10))
+      local backup, at = path "good.backup", "--addr=" .. address "n1"
+      for _, words in ipairs {
+        { "status", at },
+        { "member", "list", at },
+        { "health", at },
+        { "config", "list", at },
+        { "events", "--once", at },
+        { "repl", address "n1", "-e", "put{key='a', value='1'}" },
+        { "snapshot", at },
+        { "bench", "--seconds=1", "--warmup=0", "--clients=2", at },
+        { "backup", backup, at },
+        { "restore", backup, "--yes", at },
+        { "deploy", "examples/kv", at },
+      } do
+        local function run_with(flag)
+          return cluster.execute(
+            cluster.program,
+            table.move(words, 1, #words, 1, { [#words + 1] = flag })
+          )
+        end
+        local code, text = run_with("--secret-file=" .. secrets)
+        assert.are.equal(0, code, words[1] .. ": " .. text)
+        code, text = cluster.execute(
+          "/usr/bin/env",
+          { "MOONCLAVE_SECRET_FILE=" .. secrets, cluster.program, table.unpack(words) }
+        )
+        assert.are.equal(0, code, words[1] .. ": " .. text)
+        table.remove(words, words[1] == "repl" and 2 or #words) -- the address
+        code, text = run_with("--config=" .. path "n1.lua")
+        assert.are.equal(0, code, words[1] .. ": " .. text)
       end
-      local code, text = run_with("--secret-file=" .. secrets)
-      assert.are.equal(0, code, words[1] .. ": " .. text)
-      code, text = cluster.execute("/usr/bin/env",
-        { "MOONCLAVE_SECRET_FILE=" .. secrets, cluster.program, table.unpack(words) })
-      assert.are.equal(0, code, words[1] .. ": " .. text)
-      table.remove(words, words[1] == "repl" and 2 or #words) -- the address
-      code, text = run_with("--config=" .. path "n1.lua")
-      assert.are.equal(0, code, words[1] .. ": " .. text)
+      local by_token = { "MOONCLAVE_TOKEN=" .. token "read", cluster.program, "status", at }
+      assert.are.equal(0, (cluster.execute("/usr/bin/env", by_token)))
+      by_token[1] = "MOONCLAVE_TOKEN=" .. token("read", "old", 1)
+      assert.are.equal(1, (cluster.execute("/usr/bin/env", by_token)))
+      by_token[5] = "--secret-file=" .. secrets -- what is given counts, not the environment
+      assert.are.equal(0, (cluster.execute("/usr/bin/env", by_token)))
     end
-    local by_token = { "MOONCLAVE_TOKEN=" .. token "read", cluster.program, "status", at }
-    assert.are.equal(0, (cluster.execute("/usr/bin/env", by_token)))
-    by_token[1] = "MOONCLAVE_TOKEN=" .. token("read", "old", 1)
-    assert.are.equal(1, (cluster.execute("/usr/bin/env", by_token)))
-    by_token[5] = "--secret-file=" .. secrets -- what is given counts, not the environment
-    assert.are.equal(0, (cluster.execute("/usr/bin/env", by_token)))
-  end)
+  )
 
   cluster.it("bench sends a token of its own over HTTP", function()
-    local sent = record("n1", function(proxy)
-      assert.are.equal(0, (cluster.execute(cluster.program, { "bench", "--http", "--seconds=1", "--warmup=0",
-        "--clients=1", "--addr=" .. proxy, "--secret-file=" .. secrets })))
-    end, "http_port")
+    local sent = record(
+      "n1",
+      function(proxy)
+        assert.are.equal(0, (cluster.execute(cluster.program, {
+          "bench",
+          "--http",
+          "--seconds=1",
+          "--warmup=0",
+          "--clients=1",
+          "--addr=" .. proxy,
+          "--secret-file=" .. secrets,
+        })))
+      end,
+      "http_port"
+    )
     assert.matches("Bearer mct1.write.bench.", sent, 1, true)
   end)
 
   cluster.it("the Lua client works, by the secret and by a token, and in coroutines", function()
     for _, proof in ipairs { { secret_file = secrets }, { token = token "write" } } do
       for _, loop in ipairs { false, "luv" } do
-        local client <close> = assert(moonclave.connect { addresses = { address "n2" }, loop = loop or nil,
-          secret_file = proof.secret_file, token = proof.token })
+        local client <close> = assert(moonclave.connect {
+          addresses = { address "n2" },
+          loop = loop or nil,
+          secret_file = proof.secret_file,
+          token = proof.token,
+        })
         local done, err = client:propose("put", { key = "b", value = loop or "alone" })
         assert.is_truthy(done, tostring(err))
         assert.is_truthy((client:query("get", { key = "b" })))
@@ -491,31 +647,49 @@ describe("with the secret", function()
         assert.are.equal(proof.token and "forbidden" or "bad_request", refusal.code)
       end
     end
-    local _, err = moonclave.connect { addresses = { address "n2" }, secret_file = stranger, timeout = 1 }
+    local _, err =
+      moonclave.connect { addresses = { address "n2" }, secret_file = stranger, timeout = 1 }
     assert.matches("^unauthorized: .*does not accept this secret", tostring(err))
   end)
 
   cluster.it("a request is answered whose last bytes come in a record of their own", function()
     local request = "\x94\0\1\xa4auth\x91\xa1x"
     local pieces = { request:sub(-1) .. request:sub(1, -2), request:sub(-1) }
-    local heard = talk_tls(c.nodes.n1.port, secrets, "operator", request .. request:sub(1, -2), function(text)
-      local answers = select(2, text:gsub("is not a token", ""))
-      return answers == 3, pieces[answers]
-    end)
+    local heard = talk_tls(
+      c.nodes.n1.port,
+      secrets,
+      "operator",
+      request .. request:sub(1, -2),
+      function(text)
+        local answers = select(2, text:gsub("is not a token", ""))
+        return answers == 3, pieces[answers]
+      end
+    )
     assert.are.equal(3, select(2, heard:gsub("is not a token", "")))
   end)
 
   cluster.it("curl works with a token, and what watches the node", function()
     local function curl(target)
-      return cluster.execute("/usr/bin/env", { "curl", "-sS", "--fail-with-body", "--max-time", "10", "-H",
-        "authorization: bearer " .. token "read", ("http://127.0.0.1:%d%s"):format(c.nodes.n1.http_port, target) })
+      return cluster.execute("/usr/bin/env", {
+        "curl",
+        "-sS",
+        "--fail-with-body",
+        "--max-time",
+        "10",
+        "-H",
+        "authorization: bearer " .. token "read",
+        ("http://127.0.0.1:%d%s"):format(c.nodes.n1.http_port, target),
+      })
     end
     assert.are.equal(0, (curl "/v1/status"))
     assert.matches("moonclave_", select(2, curl "/metrics"))
-    local sent = "GET /v1/events?after=0 HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n\r\n"
-    local heard = talk(c.nodes.n1.http_port, sent:format(token "read"), function(text)
-      return text:find "event: ready"
-    end)
+    local sent =
+      "GET /v1/events?after=0 HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n\r\n"
+    local heard = talk(
+      c.nodes.n1.http_port,
+      sent:format(token "read"),
+      function(text) return text:find "event: ready" end
+    )
     assert.matches("^HTTP/1.1 200", heard)
   end)
 end)
@@ -524,11 +698,16 @@ describe("strangers", function()
   cluster.it("who try ten thousand tokens keep out nobody", function()
     local right, ended = token "read", false
     local wrong = right:sub(1, -2) .. (right:sub(-1) == "0" and "1" or "0")
-    local request = ("GET /v1/status HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n\r\n"):format(wrong)
+    local request = string.format(
+      "GET /v1/status HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n\r\n",
+      wrong
+    )
     cluster.spawn(function()
       local count, from = 0, 1
       talk(c.nodes.n1.http_port, request:rep(10000), function(text)
-        for at in text:gmatch("()HTTP/1.1 401 ", from) do count, from = count + 1, at + 1 end
+        for at in text:gmatch("()HTTP/1.1 401 ", from) do
+          count, from = count + 1, at + 1
+        end
         return count == 10000
       end)
       ended = true
@@ -542,8 +721,13 @@ describe("strangers", function()
 
   cluster.it("who use up clients_max keep out nobody", function()
     local function limit(value)
-      assert.are.equal(0, (cluster.execute(cluster.program, { "config", "set", "clients_max=" .. value,
-        "--addr=" .. address "n2", "--secret-file=" .. secrets })))
+      assert.are.equal(0, (cluster.execute(cluster.program, {
+        "config",
+        "set",
+        "clients_max=" .. value,
+        "--addr=" .. address "n2",
+        "--secret-file=" .. secrets,
+      })))
     end
     limit "4"
     local sockets, heard, count = {}, {}, 0
@@ -551,16 +735,21 @@ describe("strangers", function()
       sockets[i] = uv.new_tcp()
       sockets[i]:connect("127.0.0.1", c.nodes.n2.port, function()
         sockets[i]:read_start(function() -- an answer, or the end
-          if not heard[i] then heard[i], count = true, count + 1 end
+          if not heard[i] then
+            heard[i], count = true, count + 1
+          end
         end)
         sockets[i]:write("\x94\0\1\xa4auth\x91\xa1x")
       end)
     end
     cluster.eventually("all have been heard", function() return count == 60 end)
-    local client <close> = assert(moonclave.connect { addresses = { address "n2" }, secret_file = secrets })
+    local client <close> =
+      assert(moonclave.connect { addresses = { address "n2" }, secret_file = secrets })
     assert.is_truthy((client:propose("put", { key = "c", value = "1" })))
     assert.are.equal(200, c:http("n2", "PUT", "/kv/c", "2", bearer(token "write")).status)
-    for _, socket in ipairs(sockets) do socket:close() end
+    for _, socket in ipairs(sockets) do
+      socket:close()
+    end
     limit "default"
   end)
 
@@ -570,12 +759,20 @@ describe("strangers", function()
     assert.is_true(closed)
     assert.matches("before `auth`", heard)
     for _, more in ipairs { "", "expect: 100-continue\r\n", "authorization: Bearer x\r\n" } do
-      heard, closed = talk(c.nodes.n1.http_port, "POST /v1/command/put HTTP/1.1\r\nhost: x\r\n" .. more ..
-        "content-length: 8000000\r\n\r\n" .. (more:find "expect" and "" or much))
+      heard, closed = talk(
+        c.nodes.n1.http_port,
+        "POST /v1/command/put HTTP/1.1\r\nhost: x\r\n"
+          .. more
+          .. "content-length: 8000000\r\n\r\n"
+          .. (more:find "expect" and "" or much)
+      )
       assert.is_true(closed)
       assert.matches("^HTTP/1.1 401", heard)
     end
-    assert.are.equal(200, c:http("n1", "PUT", "/kv/big", much:sub(1, 500000), bearer(token "write")).status)
+    assert.are.equal(
+      200,
+      c:http("n1", "PUT", "/kv/big", much:sub(1, 500000), bearer(token "write")).status
+    )
   end)
 
   cluster.it("who begin to prove themselves and never do keep out nobody", function()
@@ -595,10 +792,13 @@ describe("strangers", function()
     c:kill "n2"
     c:start "n2"
     cluster.eventually("n2 is heard", function()
-      return select(2, run("member", "list", "--json", "--secret-file=" .. secrets)):find '"id":"n2"'
+      local _, output = run("member", "list", "--json", "--secret-file=" .. secrets)
+      return output:find '"id":"n2"'
     end)
     assert.is_truthy(before)
-    for _, socket in ipairs(sockets) do socket:close() end
+    for _, socket in ipairs(sockets) do
+      socket:close()
+    end
   end)
 end)
 
@@ -633,7 +833,9 @@ end)
 describe("changing the secret", function()
   local function terms()
     local list = {}
-    for i, name in ipairs { "n1", "n2", "n3" } do list[i] = c:status(name):match '"term":(%d+)' end
+    for i, name in ipairs { "n1", "n2", "n3" } do
+      list[i] = c:status(name):match '"term":(%d+)'
+    end
     return table.concat(list, " ")
   end
 
@@ -647,9 +849,12 @@ describe("changing the secret", function()
     end
     write_secret("secret", ...)
     for name, before in pairs(noticed) do
-      cluster.eventually(name .. " has " .. count .. " secrets", function()
-        return select(2, c:log(name):gsub("secret has changed", "")) > before, c:log(name)
-      end)
+      cluster.eventually(
+        name .. " has " .. count .. " secrets",
+        function()
+          return select(2, c:log(name):gsub("secret has changed", "")) > before, c:log(name)
+        end
+      )
     end
     c.headers = bearer(token "read").headers
   end
@@ -697,18 +902,28 @@ describe("changing the secret", function()
       end)
     end
     for _, name in ipairs { "n1", "n2", "n3" } do
-      local client = assert(moonclave.connect { addresses = { address(name) }, secret_file = secrets, loop = "luv",
-        session = false })
-      writer("client of " .. name, function(i) return client:propose("put", { key = name, value = tostring(i) }) end)
+      local client = assert(moonclave.connect {
+        addresses = { address(name) },
+        secret_file = secrets,
+        loop = "luv",
+        session = false,
+      })
+      writer(
+        "client of " .. name,
+        function(i) return client:propose("put", { key = name, value = tostring(i) }) end
+      )
       writer("HTTP of " .. name, function(i)
-        local answer, why = c:http(name, "PUT", "/kv/" .. name, tostring(i), bearer(token "write"))
+        local answer, why =
+          c:http(name, "PUT", "/kv/" .. name, tostring(i), bearer(token "write"))
         return answer and answer.status < 300, why or answer.body
       end)
     end
     for _, step in ipairs { { old, new }, { new, old }, { new } } do
       change(table.unpack(step))
       local now = {}
-      for what, count in pairs(counts) do now[what] = count end
+      for what, count in pairs(counts) do
+        now[what] = count
+      end
       cluster.eventually("all go on", function()
         for what, count in pairs(now) do
           if counts[what] < count + 10 then return false, what end
@@ -716,7 +931,10 @@ describe("changing the secret", function()
         return true
       end)
     end
-    cluster.eventually("connections from before end", function() return ended.stream and ended.node end)
+    cluster.eventually(
+      "connections from before end",
+      function() return ended.stream and ended.node end
+    )
     writing = false
     cluster.eventually("all writers end", function() return left == 0 end)
     assert.are.equal("", table.concat(problems, "\n", 1, math.min(#problems, 5)))
@@ -725,7 +943,10 @@ describe("changing the secret", function()
     assert.are.equal("unauthorized", status())
     set:close()
     assert.are.equal(401, c:http("n1", "GET", "/v1/status", nil, bearer(stale)).status)
-    assert.matches("does not accept this secret", select(2, run("status", "--secret-file=" .. path "old")))
+    assert.matches(
+      "does not accept this secret",
+      select(2, run("status", "--secret-file=" .. path "old"))
+    )
     assert.are.equal(0, (run("status", "--secret-file=" .. secrets)))
   end)
 end)

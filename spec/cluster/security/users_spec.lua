@@ -1,4 +1,5 @@
--- The users of an app (guide/users.md). spec/support/inboxes is the app; secret_spec.lua has the table of roles.
+-- The users of an app (guide/users.md). spec/support/inboxes is the app; secret_spec.lua has the
+-- table of roles.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
 local pack = require("native.base").pack
@@ -33,14 +34,21 @@ local function refused(status, text, ...)
 end
 
 local function open(token, path, body, header)
-  local line = token and "authorization: Bearer " .. token .. (header and "\r\n" .. header or "")
+  local line = token
+    and "authorization: Bearer " .. token .. (header and "\r\n" .. header or "")
   return streams.open(c, follower, path, line, body)
 end
 
 local function message(to, text) return ('{"to":"%s","text":"%s"}'):format(to, text) end
-local function say(from, to, text) return must(from, "POST", "/v1/command/say", message(to, text)) end
-local function set(key, json) must(admin, "POST", "/v1/command/set", ('{"key":"%s","value":%s}'):format(key, json)) end
-local function runs() return tonumber(must(admin, "GET", "/metrics"):match "\nmoonclave_live_runs_total (%d+)") end
+local function say(from, to, text)
+  return must(from, "POST", "/v1/command/say", message(to, text))
+end
+local function set(key, json)
+  must(admin, "POST", "/v1/command/set", ('{"key":"%s","value":%s}'):format(key, json))
+end
+local function runs()
+  return tonumber(must(admin, "GET", "/metrics"):match "\nmoonclave_live_runs_total (%d+)")
+end
 
 local function in_ms(ms)
   local seconds, us = uv.gettimeofday()
@@ -48,7 +56,10 @@ local function in_ms(ms)
 end
 
 local function logged(pattern)
-  cluster.eventually("the log has " .. pattern, function() return c:log(follower):find(pattern) end)
+  cluster.eventually(
+    "the log has " .. pattern,
+    function() return c:log(follower):find(pattern) end
+  )
 end
 
 local function with_cluster(make)
@@ -70,8 +81,13 @@ end
 local function closes_the_rest()
   refused(401, "signed-in user", nil, "POST", "/v1/command/caller")
   refused(401, "signed-in user", nil, "GET", "/v1/query/get?key=notice")
-  for _, path in ipairs { "/v1/command/set", "/v1/command/sweep", "/v1/command/none", "/v1/query/get",
-    "/v1/command/$redis" } do
+  for _, path in ipairs {
+    "/v1/command/set",
+    "/v1/command/sweep",
+    "/v1/command/none",
+    "/v1/query/get",
+    "/v1/command/$redis",
+  } do
     refused(403, "not open to users", "ann", "POST", path, "{}")
   end
   for _, path in ipairs { "/v1/status", "/metrics", "/v1/events", "/v1/app", "/v1/backup" } do
@@ -81,7 +97,15 @@ local function closes_the_rest()
   refused(403, "internal", admin, "POST", "/v1/command/sweep")
   assert.equal('"nobody"', must(admin, "POST", "/v1/command/caller"))
   -- Browsers leave the cookie out of another site's form, but would store one that the answer sets.
-  refused(403, "cross-site", nil, "POST", "/say", message("x", ""), { origin = "https://evil.example" })
+  refused(
+    403,
+    "cross-site",
+    nil,
+    "POST",
+    "/say",
+    message("x", ""),
+    { origin = "https://evil.example" }
+  )
 end
 
 describe("an app with users", function()
@@ -90,8 +114,12 @@ describe("an app with users", function()
     cluster.write_file(file, secret.make() .. "\n")
     shell.must("chmod 600 '%s'", file)
     admin = assert(secret.token(file, "admin", "ann", 4102444800))
-    local new = cluster.new { nodes = 3, app = APP, flags = { "--secret-file=" .. file, "--user-streams-max=60" },
-      redis = true }
+    local new = cluster.new {
+      nodes = 3,
+      app = APP,
+      flags = { "--secret-file=" .. file, "--user-streams-max=60" },
+      redis = true,
+    }
     new.headers = { authorization = "Bearer " .. admin }
     return new
   end)
@@ -101,22 +129,30 @@ describe("an app with users", function()
     for _, name in ipairs(c.names) do
       assert.equal(ann, must("ann", "POST", "/v1/command/caller", nil, nil, name))
       assert.equal(ann, must("ann", "GET", "/v1/query/me", nil, nil, name))
-      assert.equal(("[%s,\"user\",%s,%s]"):format(ann, ann, ann), must("ann", "GET", "/who", nil, nil, name))
+      assert.equal(
+        ('[%s,"user",%s,%s]'):format(ann, ann, ann),
+        must("ann", "GET", "/who", nil, nil, name)
+      )
     end
     assert.equal('["nobody","anybody","nobody","nobody"]', must(nil, "GET", "/who"))
     assert.equal('["nobody","admin","nobody","nobody"]', must(admin, "GET", "/who"))
     must("ann", "POST", "/say", message("bob", "hello"))
     for _, name in ipairs(c.names) do
-      cluster.eventually(name .. " has applied the user", function()
-        return must("bob", "GET", "/v1/query/inbox?consistency=stale", nil, nil, name) == '["ann: hello"]'
-      end)
+      cluster.eventually(
+        name .. " has applied the user",
+        function()
+          return must("bob", "GET", "/v1/query/inbox?consistency=stale", nil, nil, name)
+            == '["ann: hello"]'
+        end
+      )
     end
   end)
 
   cluster.it("tells caches that a user's answer is private", function()
     local client = c:client(follower)
     for _, path in ipairs { "/who", "/v1/query/me" } do
-      local answer = client:request("GET", path, nil, { headers = { authorization = "Bearer ann" } })
+      local answer =
+        client:request("GET", path, nil, { headers = { authorization = "Bearer ann" } })
       assert.equal("private, no-cache", answer.headers["cache-control"])
     end
     assert.is_nil(client:request("GET", "/who").headers["cache-control"])
@@ -128,36 +164,47 @@ describe("an app with users", function()
     for _, token in ipairs { "ann", false, "bob", admin, "ann" } do
       local headers = { authorization = token and "Bearer " .. token or nil }
       local wanted = token and token ~= admin and '[{"id":"' .. token or '["nobody'
-      assert.equal(wanted, client:request("GET", "/who", nil, { headers = headers }).body:sub(1, #wanted))
+      assert.equal(
+        wanted,
+        client:request("GET", "/who", nil, { headers = headers }).body:sub(1, #wanted)
+      )
     end
     client:close()
   end)
 
-  cluster.it("closes everything else to users, and an internal command to all clients", function()
-    closes_the_rest()
-    local client <close> = assert(moonclave.connect { addresses = { c:address(leader) }, token = admin })
-    assert.equal("forbidden", select(2, client:propose("sweep", {})).code)
-    local listed = client:call "app".about.command
-    assert.same({ true, false }, { listed.caller ~= nil, listed.sweep ~= nil })
-    local redis <close> = assert(resp.connect(c.redis_port))
-    assert.truthy(redis:call("AUTH", "ann").err)
-    assert.same({ ok = "OK" }, redis:call("AUTH", admin))
-    assert.matches("internal", redis:call("sweep").err)
-    assert.equal("nobody", redis:call("caller", "user", "bob"))
-    must("ann", "POST", "/sweep")
-    assert.equal("ann", client:query("get", { key = "swept_by" }))
-    must("ann", "POST", "/v1/command/sweep_soon")
-    cluster.eventually("the timer has no user", function()
-      return client:query("get", { key = "swept_by" }) == "nobody"
-    end)
-    local description = must(admin, "GET", "/v1/openapi.json")
-    assert.matches('"x-role":"user"', description, 1, true)
-    assert.not_matches('/v1/command/sweep"', description, 1, true)
-  end)
+  cluster.it(
+    "closes everything else to users, and an internal command to all clients",
+    function()
+      closes_the_rest()
+      local client <close> =
+        assert(moonclave.connect { addresses = { c:address(leader) }, token = admin })
+      assert.equal("forbidden", select(2, client:propose("sweep", {})).code)
+      local listed = client:call "app".about.command
+      assert.same({ true, false }, { listed.caller ~= nil, listed.sweep ~= nil })
+      local redis <close> = assert(resp.connect(c.redis_port))
+      assert.truthy(redis:call("AUTH", "ann").err)
+      assert.same({ ok = "OK" }, redis:call("AUTH", admin))
+      assert.matches("internal", redis:call("sweep").err)
+      assert.equal("nobody", redis:call("caller", "user", "bob"))
+      must("ann", "POST", "/sweep")
+      assert.equal("ann", client:query("get", { key = "swept_by" }))
+      must("ann", "POST", "/v1/command/sweep_soon")
+      cluster.eventually(
+        "the timer has no user",
+        function() return client:query("get", { key = "swept_by" }) == "nobody" end
+      )
+      local description = must(admin, "GET", "/v1/openapi.json")
+      assert.matches('"x-role":"user"', description, 1, true)
+      assert.not_matches('/v1/command/sweep"', description, 1, true)
+    end
+  )
 
   cluster.it("lets no client name its user", function()
     local forged = '{"user":{"id":"bob"}}'
-    assert.equal('{"id":"ann"}', must("ann", "POST", "/v1/command/caller", forged, { user = "bob" }))
+    assert.equal(
+      '{"id":"ann"}',
+      must("ann", "POST", "/v1/command/caller", forged, { user = "bob" })
+    )
     assert.equal('{"id":"ann"}', must("ann", "GET", "/v1/query/me?user=bob"))
     assert.equal('"nobody"', must(admin, "POST", "/v1/command/caller", '[{},{"id":"bob"}]'))
     refused(400, "no option", "ann", "POST", "/v1/command/caller?user=bob")
@@ -169,73 +216,100 @@ describe("an app with users", function()
     local codes = {}
     while #codes < 3 do
       waiting:wait(10)
-      for _, err in function() return channel:next() end do codes[#codes + 1] = err and err.code or "ok" end
+      for _, err in function() return channel:next() end do
+        codes[#codes + 1] = err and err.code or "ok"
+      end
     end
     channel:close()
     waiting:close()
     assert.same({ "ok", "bad_request", "bad_request" }, codes)
   end)
 
-  cluster.it("keeps the idempotency keys of users apart, and through a renewed token", function()
-    for _, path in ipairs { "/v1/command/say", "/say" } do
-      local to = path:gsub("/", "_")
-      local function send(token, text) return token, "POST", path, message(to, text), { ["idempotency-key"] = to } end
-      assert.equal("1", must(send("ann." .. in_ms(60000), "a")))
-      assert.equal("1", must(send("ann." .. in_ms(90000), "a")))
-      refused(409, "idempotency_conflict", send("ann", "b"))
-      assert.equal("2", must(send("bob", "a")))
-      assert.equal("3", must(send(admin, "a"))) -- the token's name is ann, too
+  cluster.it(
+    "keeps the idempotency keys of users apart, and through a renewed token",
+    function()
+      for _, path in ipairs { "/v1/command/say", "/say" } do
+        local to = path:gsub("/", "_")
+        local function send(token, text)
+          return token, "POST", path, message(to, text), { ["idempotency-key"] = to }
+        end
+        assert.equal("1", must(send("ann." .. in_ms(60000), "a")))
+        assert.equal("1", must(send("ann." .. in_ms(90000), "a")))
+        refused(409, "idempotency_conflict", send("ann", "b"))
+        assert.equal("2", must(send("bob", "a")))
+        assert.equal("3", must(send(admin, "a"))) -- the token's name is ann, too
+      end
     end
-  end)
+  )
 
-  cluster.it("lets no user, and no anonymous client, fill the room for idempotency keys", function()
-    local function send(token, number)
-      return token, "POST", "/say", message("keyed", ""), { ["idempotency-key"] = ("%016d"):format(number) }
+  cluster.it(
+    "lets no user, and no anonymous client, fill the room for idempotency keys",
+    function()
+      local function send(token, number)
+        return token,
+          "POST",
+          "/say",
+          message("keyed", ""),
+          { ["idempotency-key"] = ("%016d"):format(number) }
+      end
+      local room = must(admin, "GET", "/v1/status"):match '"key_bytes":(%d+)' + 4000
+      must(admin, "PATCH", "/v1/config", ('{"idempotency_bytes_max":%d}'):format(room))
+      for _, token in ipairs { "mallory", false } do
+        local sent = 1
+        while ask(send(token or nil, sent)) == 200 do
+          sent = sent + 1
+        end
+        refused(429, "its share of idempotency_bytes_max", send(token or nil, sent))
+        must(send(token or nil, sent - 1)) -- a retry still gets its reply
+        must(send("after_" .. tostring(token), 1))
+        must(send(admin, sent))
+      end
+      must(admin, "PATCH", "/v1/config", '{"idempotency_bytes_max":10000000}')
     end
-    local room = must(admin, "GET", "/v1/status"):match '"key_bytes":(%d+)' + 4000
-    must(admin, "PATCH", "/v1/config", ('{"idempotency_bytes_max":%d}'):format(room))
-    for _, token in ipairs { "mallory", false } do
-      local sent = 1
-      while ask(send(token or nil, sent)) == 200 do sent = sent + 1 end
-      refused(429, "its share of idempotency_bytes_max", send(token or nil, sent))
-      must(send(token or nil, sent - 1)) -- a retry still gets its reply
-      must(send("after_" .. tostring(token), 1))
-      must(send(admin, sent))
-    end
-    must(admin, "PATCH", "/v1/config", '{"idempotency_bytes_max":10000000}')
-  end)
+  )
 
   cluster.it("remembers the answers for many users at once", function()
     local function round()
       local before, requests = tonumber(must(admin, "GET", "/calls")), {}
       for i = 1, 700 do
-        requests[i] = ("GET /v1/query/echo?consistency=stale&n=%d HTTP/1.1\r\nauthorization: Bearer many%d\r\n\r\n")
-          :format(i, i)
+        requests[i] = (
+          "GET /v1/query/echo?consistency=stale&n=%d HTTP/1.1\r\n"
+          .. "authorization: Bearer many%d\r\n\r\n"
+        ):format(i, i)
       end
       local stream <close> = open(nil, "/healthz")
       stream.socket:write(table.concat(requests))
       stream:sees '"n":"700"'
       return tonumber(must(admin, "GET", "/calls")) - before
     end
-    cluster.eventually("a round needs no call", function() return round() == 0 end) -- a slow one outlasts the answers
+    -- a slow one outlasts the answers
+    cluster.eventually("a round needs no call", function() return round() == 0 end)
   end)
 
-  cluster.it("remembers an answer only for requests that are equal in all that authenticate has read", function()
-    local function calls(count, token)
-      local before = tonumber(must(admin, "GET", "/calls"))
-      for _ = 1, count do ask(token, "GET", "/v1/query/me") end
-      return tonumber(must(admin, "GET", "/calls")) - before
+  cluster.it(
+    "remembers an answer only for requests that are equal in all that authenticate has read",
+    function()
+      local function calls(count, token)
+        local before = tonumber(must(admin, "GET", "/calls"))
+        for _ = 1, count do
+          ask(token, "GET", "/v1/query/me")
+        end
+        return tonumber(must(admin, "GET", "/calls")) - before
+      end
+      assert.is_true(calls(20, "cleo") <= 2)
+      assert.equal(3, calls(3, "refused"))
+      for _, id in ipairs { "a", "b", "a" } do
+        assert.equal('{"id":"' .. id .. '"}', must("by_url", "GET", "/v1/query/me?as=" .. id))
+        assert.equal(
+          '{"id":"' .. id .. '"}',
+          must("by_header", "GET", "/v1/query/me", nil, { ["x-name"] = id })
+        )
+      end
+      refused(401, "signed-in user", "session", "GET", "/v1/query/me")
+      must(admin, "POST", "/v1/command/sign_in", '{"token":"session","id":"dan"}')
+      assert.equal('{"id":"dan"}', must("session", "GET", "/v1/query/me"))
     end
-    assert.is_true(calls(20, "cleo") <= 2)
-    assert.equal(3, calls(3, "refused"))
-    for _, id in ipairs { "a", "b", "a" } do
-      assert.equal('{"id":"' .. id .. '"}', must("by_url", "GET", "/v1/query/me?as=" .. id))
-      assert.equal('{"id":"' .. id .. '"}', must("by_header", "GET", "/v1/query/me", nil, { ["x-name"] = id }))
-    end
-    refused(401, "signed-in user", "session", "GET", "/v1/query/me")
-    must(admin, "POST", "/v1/command/sign_in", '{"token":"session","id":"dan"}')
-    assert.equal('{"id":"dan"}', must("session", "GET", "/v1/query/me"))
-  end)
+  )
 
   cluster.it("hides the text of a failure from users", function()
     refused(500, "command_failed", "ann", "POST", "/v1/command/crash")
@@ -243,7 +317,10 @@ describe("an app with users", function()
     refused(200, "command_failed", "ann", "GET", "/v1/query/broken?wait=1s")
     for _, path in ipairs { "/v1/query/broken?live", "/live/broken" } do
       local stream <close> = open("ann", path)
-      assert.not_matches("private words", stream:sees 'event: failed\ndata: {"code":"command_failed".-\n\n')
+      assert.not_matches(
+        "private words",
+        stream:sees 'event: failed\ndata: {"code":"command_failed".-\n\n'
+      )
     end
     logged "failed: fsm.lua:%d+: private words"
   end)
@@ -271,35 +348,57 @@ describe("an app with users", function()
     assert.not_matches("for ann", bob.text)
   end)
 
-  cluster.it("reruns only the live query that a write touches, and takes no other user's tag", function()
-    local eve <close> = open("eve", "/v1/query/inbox?live")
-    local tag = eve:sees "id: (%S+)\ndata: %[%]"
-    local fay <close> = open("fay", "/v1/query/inbox?live", nil, "last-event-id: " .. tag)
-    fay:sees "data: %[%]"
-    assert.matches('"changed":false', must("eve." .. in_ms(60000), "GET", "/v1/query/inbox?wait=1ms&after=" .. tag))
-    local before = runs()
-    say("ann", "fay", "for fay")
-    fay:sees 'data: %["ann: for fay"%]'
-    assert.equal(1, runs() - before)
-    assert.not_matches("for fay", eve.text)
-  end)
+  cluster.it(
+    "reruns only the live query that a write touches, and takes no other user's tag",
+    function()
+      local eve <close> = open("eve", "/v1/query/inbox?live")
+      local tag = eve:sees "id: (%S+)\ndata: %[%]"
+      local fay <close> = open("fay", "/v1/query/inbox?live", nil, "last-event-id: " .. tag)
+      fay:sees "data: %[%]"
+      assert.matches(
+        '"changed":false',
+        must("eve." .. in_ms(60000), "GET", "/v1/query/inbox?wait=1ms&after=" .. tag)
+      )
+      local before = runs()
+      say("ann", "fay", "for fay")
+      fay:sees 'data: %["ann: for fay"%]'
+      assert.equal(1, runs() - before)
+      assert.not_matches("for fay", eve.text)
+    end
+  )
 
   cluster.it("carries many live queries over one connection", function()
     local list = { '{"query":"get"}', '{"query":"inbox"}' }
-    for i = 2, 49 do list[i + 1] = ('{"query":"inbox_of","arguments":{"id":"m%d"}}'):format(i) end
+    for i = 2, 49 do
+      list[i + 1] = ('{"query":"inbox_of","arguments":{"id":"m%d"}}'):format(i)
+    end
     local stream <close> = open("gus", "/v1/live", "[" .. table.concat(list, ",") .. "]")
     stream:sees 'id: 0/\nevent: failed\ndata: {"code":"forbidden"'
-    for i = 1, 49 do stream:sees("id: " .. i .. "/%S+\ndata: %[%]") end
+    for i = 1, 49 do
+      stream:sees("id: " .. i .. "/%S+\ndata: %[%]")
+    end
     say("ann", "m37", "x")
     say("ann", "gus", "y")
     local tag = stream:sees 'id: 37/(%S+)\ndata: %["ann: x"%]'
     stream:sees 'id: 1/%S+\ndata: %["ann: y"%]'
-    local again <close> = open("gus", "/v1/live",
-      ('[{"query":"inbox_of","arguments":{"id":"m37"},"after":"%s"},{"query":"me"}]'):format(tag))
+    local again <close> = open(
+      "gus",
+      "/v1/live",
+      ('[{"query":"inbox_of","arguments":{"id":"m37"},"after":"%s"},{"query":"me"}]'):format(
+        tag
+      )
+    )
     again:sees "id: 1/"
     say("ann", "m37", "z")
     assert.equal('["ann: x","ann: z"]', again:sees "id: 0/%S+\ndata: (.-)\n")
-    for _, body in ipairs { "{}", "[]", "[1]", '[{"query":"me","user":{}}]', '[{"query":"me","after":"x"}]', "[" } do
+    for _, body in ipairs {
+      "{}",
+      "[]",
+      "[1]",
+      '[{"query":"me","user":{}}]',
+      '[{"query":"me","after":"x"}]',
+      "[",
+    } do
       refused(400, "bad_request", "gus", "POST", "/v1/live", body)
     end
   end)
@@ -312,24 +411,37 @@ describe("an app with users", function()
       local one <close> = open("hal", "/events?name=hal")
       many:sees "id: 58/"
       one:sees "greeting"
-      for _, path in ipairs { "/v1/query/me?live", "/v1/query/me?wait=1s", "/live/me", "/events" } do
+      for _, path in ipairs {
+        "/v1/query/me?live",
+        "/v1/query/me?wait=1s",
+        "/live/me",
+        "/events",
+      } do
         refused(429, "user_streams_max", "hal." .. in_ms(60000), "GET", path)
       end
       must("ida", "GET", "/v1/query/me?wait=1s")
       local large = ('{"text":"%s"}'):format(("x"):rep(1000000))
       refused(429, "large arguments", "ida", "POST", "/v1/query/me?wait=1s", large)
-      local stream <close> = open("ida", "/v1/live", ('[{"query":"me","arguments":%s}]'):format(large))
+      local stream <close> =
+        open("ida", "/v1/live", ('[{"query":"me","arguments":%s}]'):format(large))
       stream:sees "^HTTP/1.1 429"
     end
-    cluster.eventually("hal has room again", function() return ask("hal", "GET", "/v1/query/me?wait=1s") == 200 end)
+    cluster.eventually(
+      "hal has room again",
+      function() return ask("hal", "GET", "/v1/query/me?wait=1s") == 200 end
+    )
   end)
 
   cluster.it("lets no user keep others out with the connections of refused streams", function()
     local held = { open("hog", "/v1/live", "[" .. ('{"query":"me"}'):rep(60, ",") .. "]") }
-    local _ <close> = setmetatable({}, { __close = function()
-      for _, stream in ipairs(held) do stream.socket:close() end
-      must(admin, "PATCH", "/v1/config", '{"clients_max":20000}')
-    end })
+    local _ <close> = setmetatable({}, {
+      __close = function()
+        for _, stream in ipairs(held) do
+          stream.socket:close()
+        end
+        must(admin, "PATCH", "/v1/config", '{"clients_max":20000}')
+      end,
+    })
     held[1]:sees "id: 59/"
     must(admin, "PATCH", "/v1/config", '{"clients_max":20}')
     for i = 2, 30 do
@@ -346,11 +458,20 @@ describe("an app with users", function()
     local all = cluster.eventually("all streams begin within the user's time", function()
       ms = ms * 2
       token = "jon." .. in_ms(ms)
-      local opened, in_time = { open(token, "/v1/query/me?live"), open(token, "/live/me"),
-        open(token, "/events?name=jon"), open(token, "/v1/live", '[{"query":"me"},{"query":"notice"}]') }, true
-      for _, stream in ipairs(opened) do in_time = stream:sees ".*sign in again":find '"jon"' and in_time end
+      local opened, in_time =
+        {
+          open(token, "/v1/query/me?live"),
+          open(token, "/live/me"),
+          open(token, "/events?name=jon"),
+          open(token, "/v1/live", '[{"query":"me"},{"query":"notice"}]'),
+        }, true
+      for _, stream in ipairs(opened) do
+        in_time = stream:sees ".*sign in again":find '"jon"' and in_time
+      end
       if in_time then return opened end
-      for _, stream in ipairs(opened) do stream.socket:close() end
+      for _, stream in ipairs(opened) do
+        stream.socket:close()
+      end
     end)
     for _, stream in ipairs(all) do
       local _ <close> = stream
@@ -365,8 +486,12 @@ describe("an app with users", function()
     local lasting = "lee." .. in_ms(600000)
     local kept <close> = open(lasting, "/events?name=lasts")
     local service <close> = open(admin, "/v1/query/me?live")
-    local all = { open("lee", "/v1/query/me?live"), open("lee", "/events?name=lee"), open(lasting, "/live/me"),
-      open(lasting, "/v1/live", '[{"query":"me"}]') }
+    local all = {
+      open("lee", "/v1/query/me?live"),
+      open("lee", "/events?name=lee"),
+      open(lasting, "/live/me"),
+      open(lasting, "/v1/live", '[{"query":"me"}]'),
+    }
     for _, stream in ipairs(all) do
       local _ <close> = stream
       stream:sees "^HTTP/1.1 200.*\nretry: 100\n\n<end>$"
@@ -395,9 +520,15 @@ describe("an app with users", function()
     refused(404, "no_such_command", "kim", "GET", "/live/none")
     assert.equal("", must("kim", "HEAD", "/events"))
     local whole <close> = open("kim", "/events?name=returns")
-    whole:sees '\n\nid: 1\nevent: greeting\ndata: two\ndata: lines\n\ndata: {"user":"kim"}\n\n<end>$'
+    whole:sees(
+      "\n\nid: 1\nevent: greeting\ndata: two\ndata: lines\n\n"
+        .. 'data: {"user":"kim"}\n\n<end>$'
+    )
     local broken <close> = open("kim", "/events?name=raises")
-    assert.not_matches("private", broken:sees '"kim"}\n\nevent: failed\ndata: {"code":"internal".*<end>$')
+    assert.not_matches(
+      "private",
+      broken:sees '"kim"}\n\nevent: failed\ndata: {"code":"internal".*<end>$'
+    )
     do
       local left <close> = open("kim", "/events?name=left")
       left:sees "kim"
@@ -405,32 +536,41 @@ describe("an app with users", function()
     logged "ended left"
   end)
 
-  cluster.it("says what is wrong with an authenticate that refuses, raises, stalls or returns nonsense", function()
-    local function try(status, text, token)
-      refused(status, text, token, "POST", "/v1/command/say", message("x", ""))
+  cluster.it(
+    "says what is wrong with an authenticate that refuses, raises, stalls or returns nonsense",
+    function()
+      local function try(status, text, token)
+        refused(status, text, token, "POST", "/v1/command/say", message("x", ""))
+      end
+      try(401, "this token is forged", "refused")
+      try(503, "the key server is down", "down")
+      try(503, "this node is stopping", "stopping")
+      try(503, "cannot reach a service", "unreachable")
+      try(401, "expired", "ann.1")
+      for token, why in pairs {
+        raises = "api.lua:%d+: private words",
+        text = "it returned a string",
+        no_id = "id is not a string",
+        not_plain = "greet: a function",
+        huge = "a user of %d+ bytes",
+        no_time = "`expires` is not a number",
+        sends_headers = "copy this table with pairs",
+      } do
+        try(500, "api.authenticate failed", token)
+        logged("api.authenticate failed: [^\n]*" .. why)
+      end
+      local source <close> = open("down", "/v1/query/me?live") -- EventSource would give up at a 503
+      source:sees "^HTTP/1.1 200.*: {[^\n]*the key server is down.*<end>"
+      local stream <close> = open("ann", "/events?name=stalled")
+      stream:sees "greeting"
+      must(admin, "PATCH", "/v1/config", '{"api_stall_ms":400}')
+      try(503, "api.authenticate did not", "waits")
+      try(503, "api.authenticate did not finish", "spins")
+      must(admin, "PATCH", "/v1/config", '{"api_stall_ms":5000}')
+      stream:sees "<end>"
+      assert.equal("[]", must("x", "GET", "/v1/query/inbox"))
     end
-    try(401, "this token is forged", "refused")
-    try(503, "the key server is down", "down")
-    try(503, "this node is stopping", "stopping")
-    try(503, "cannot reach a service", "unreachable")
-    try(401, "expired", "ann.1")
-    for token, why in pairs { raises = "api.lua:%d+: private words", text = "it returned a string",
-      no_id = "id is not a string", not_plain = "greet: a function", huge = "a user of %d+ bytes",
-      no_time = "`expires` is not a number", sends_headers = "copy this table with pairs" } do
-      try(500, "api.authenticate failed", token)
-      logged("api.authenticate failed: [^\n]*" .. why)
-    end
-    local source <close> = open("down", "/v1/query/me?live") -- EventSource would give up at a 503
-    source:sees "^HTTP/1.1 200.*: {[^\n]*the key server is down.*<end>"
-    local stream <close> = open("ann", "/events?name=stalled")
-    stream:sees "greeting"
-    must(admin, "PATCH", "/v1/config", '{"api_stall_ms":400}')
-    try(503, "api.authenticate did not", "waits")
-    try(503, "api.authenticate did not finish", "spins")
-    must(admin, "PATCH", "/v1/config", '{"api_stall_ms":5000}')
-    stream:sees "<end>"
-    assert.equal("[]", must("x", "GET", "/v1/query/inbox"))
-  end)
+  )
 
   cluster.it("shows the user in the log, and replays it", function()
     say("zoe", "replayed", "hello")
@@ -444,7 +584,9 @@ end)
 
 describe("the users of a module", function()
   with_cluster(function()
-    cluster.write_file(folder .. "/fsm.lua", [[
+    cluster.write_file(
+      folder .. "/fsm.lua",
+      [[
       local fsm = require "moonclave.app" { version = 1 }
       fsm.use("notes", { access = { add = "user", mine = "user" },
         commands = { add = function(_, _, ctx) ctx.sql.put("rows", { owner = ctx.user.id }) end },
@@ -452,26 +594,35 @@ describe("the users of a module", function()
         sql = { tables = { rows = { columns = { owner = "string" }, key = { "owner" } } },
           queries = { mine = "SELECT owner FROM {rows} WHERE owner = :user", all = "SELECT owner FROM {rows}" } } })
       function fsm.queries.nested() return fsm.query "notes.me" end
-      return fsm]])
-    cluster.write_file(folder .. "/api.lua", [[return { access = { nested = "user" },
-      authenticate = function(request) return { id = request.headers.authorization:sub(8) } end }]])
+      return fsm]]
+    )
+    cluster.write_file(
+      folder .. "/api.lua",
+      [[return { access = { nested = "user" },
+      authenticate = function(request) return { id = request.headers.authorization:sub(8) } end }]]
+    )
     return cluster.new { nodes = 1, app = folder }
   end)
 
-  cluster.it("get only their own live results, from its SELECT and from a query that the app calls", function()
-    local list = '[{"query":"notes.mine"},{"query":"nested"},{"query":"notes.all"},' ..
-      '{"query":"$sql","arguments":{"sql":"SELECT * FROM notes_rows"}}]'
-    local ann <close> = open("ann", "/v1/live", list)
-    local bob <close> = open("bob", "/v1/live", list)
-    for name, stream in pairs { ann = ann, bob = bob } do
-      must(name, "POST", "/v1/command/notes.add")
-      stream:sees('id: 0/%S+\ndata: %[{"owner":"' .. name .. '"}%]')
-      stream:sees('id: 1/%S+\ndata: "' .. name .. '"')
-      for closed = 2, 3 do stream:sees("id: " .. closed .. '/\nevent: failed\ndata: {"code":"forbidden"') end
+  cluster.it(
+    "get only their own live results, from its SELECT and from a query that the app calls",
+    function()
+      local list = '[{"query":"notes.mine"},{"query":"nested"},{"query":"notes.all"},'
+        .. '{"query":"$sql","arguments":{"sql":"SELECT * FROM notes_rows"}}]'
+      local ann <close> = open("ann", "/v1/live", list)
+      local bob <close> = open("bob", "/v1/live", list)
+      for name, stream in pairs { ann = ann, bob = bob } do
+        must(name, "POST", "/v1/command/notes.add")
+        stream:sees('id: 0/%S+\ndata: %[{"owner":"' .. name .. '"}%]')
+        stream:sees('id: 1/%S+\ndata: "' .. name .. '"')
+        for closed = 2, 3 do
+          stream:sees("id: " .. closed .. '/\nevent: failed\ndata: {"code":"forbidden"')
+        end
+      end
+      assert.not_matches('"bob"', ann.text)
+      assert.not_matches('"ann"', bob.text)
     end
-    assert.not_matches('"bob"', ann.text)
-    assert.not_matches('"ann"', bob.text)
-  end)
+  )
 end)
 
 describe("an app with users, on a node without a secret", function()
@@ -487,20 +638,29 @@ describe("an app with users, on a node without a secret", function()
     must(nil, "GET", "/v1/status", nil, { cookie = "session=1" })
   end)
 
-  cluster.it("forgets its answers, and ends the streams of users and handlers, at a deploy", function()
-    local stream <close> = open("ann", "/events?name=deployed")
-    local relayed <close> = open(nil, "/live/get?key=notice")
-    local direct <close> = open("ann", "/v1/query/me?live")
-    stream:sees "greeting"
-    relayed:sees "data:"
-    direct:sees "data:"
-    shell.must("cp -r '%s' '%s/app' && sed -i 's/{ id = id, expires/{ id = id:upper(), expires/' '%s/app/api.lua'",
-      APP, folder, folder)
-    local code, text = cluster.moonclave("deploy", folder .. "/app", "--yes", "--addr=" .. c:address "n1")
-    assert.equal(0, code, text)
-    assert.equal('{"id":"ANN"}', must("ann", "GET", "/v1/query/me"))
-    stream:sees "connect again.*<end>"
-    relayed:sees "<end>"
-    direct:sees "<end>"
-  end)
+  cluster.it(
+    "forgets its answers, and ends the streams of users and handlers, at a deploy",
+    function()
+      local stream <close> = open("ann", "/events?name=deployed")
+      local relayed <close> = open(nil, "/live/get?key=notice")
+      local direct <close> = open("ann", "/v1/query/me?live")
+      stream:sees "greeting"
+      relayed:sees "data:"
+      direct:sees "data:"
+      shell.must(
+        "cp -r '%s' '%s/app' && sed -i 's/{ id = id, expires/{ id = id:upper(), "
+          .. "expires/' '%s/app/api.lua'",
+        APP,
+        folder,
+        folder
+      )
+      local code, text =
+        cluster.moonclave("deploy", folder .. "/app", "--yes", "--addr=" .. c:address "n1")
+      assert.equal(0, code, text)
+      assert.equal('{"id":"ANN"}', must("ann", "GET", "/v1/query/me"))
+      stream:sees "connect again.*<end>"
+      relayed:sees "<end>"
+      direct:sees "<end>"
+    end
+  )
 end)

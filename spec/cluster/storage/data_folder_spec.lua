@@ -1,19 +1,25 @@
--- Data folders under the hands of people: cut, put back from a copy, deleted while the node runs. Nothing is lost
--- without a word: the node refuses and says what to do, or all is there.
+-- Data folders under the hands of people: cut, put back from a copy, deleted while the node runs.
+-- Nothing is lost without a word: the node refuses and says what to do, or all is there.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local reader = require "support.reader"
 local run = cluster.moonclave
 
 local function put(c, name, from, to)
-  for i = from, to do assert.are.equal(200, assert(c:http(name, "PUT", "/kv/k" .. i, "v" .. i)).status) end
+  for i = from, to do
+    assert.are.equal(200, assert(c:http(name, "PUT", "/kv/k" .. i, "v" .. i)).status)
+  end
 end
 
 local function has(c, name, from, to)
-  for i = from, to do assert.are.equal("v" .. i, assert(c:http(name, "GET", "/kv/k" .. i)).body) end
+  for i = from, to do
+    assert.are.equal("v" .. i, assert(c:http(name, "GET", "/kv/k" .. i)).body)
+  end
 end
 
-local function copy(from, to) assert(os.execute(("rm -rf '%s' && cp -a '%s' '%s'"):format(to, from, to))) end
+local function copy(from, to)
+  assert(os.execute(("rm -rf '%s' && cp -a '%s' '%s'"):format(to, from, to)))
+end
 
 describe("a data folder", function()
   cluster.it("whose WAL is cut after a graceful stop has everything", function()
@@ -37,8 +43,12 @@ describe("a data folder", function()
     assert.matches('"v1".*"v59".*"v60"', expect.exit(0, run("inspect", "log", data)))
     expect.exit(0, run("repair", "doctor", data, "--alone"))
 
-    cluster.write_file(data .. "/journal-0", bytes:sub(1, at) .. "7" .. bytes:sub(at + 2)) -- in the last batch
-    assert.matches("journal%-0: .*offset %d+", expect.exit(70, run("repair", "doctor", data, "--alone")))
+    -- in the last batch
+    cluster.write_file(data .. "/journal-0", bytes:sub(1, at) .. "7" .. bytes:sub(at + 2))
+    assert.matches(
+      "journal%-0: .*offset %d+",
+      expect.exit(70, run("repair", "doctor", data, "--alone"))
+    )
     c:launch "n1"
     assert.are.equal(70, (cluster.wait(c.nodes.n1.process)))
 
@@ -58,55 +68,81 @@ describe("a data folder", function()
     cluster.write_file(data .. "/acknowledged", watermark)
     local bytes = cluster.read_file(data .. "/journal-0")
     local padding = assert(bytes:find("v" .. write, 1, true)) + 1000
-    cluster.write_file(data .. "/journal-0", bytes:sub(1, padding - 1) .. "\1" .. bytes:sub(padding + 1))
+    cluster.write_file(
+      data .. "/journal-0",
+      bytes:sub(1, padding - 1) .. "\1" .. bytes:sub(padding + 1)
+    )
   end
 
-  cluster.it("whose last batch rots after a power loss elects no leader without that write", function()
-    local c <close> = cluster.started { flags = { "--election-timeout-ms=500" } }
-    put(c, "n1", 1, 46)
-    has(c, "n3", 46, 46) -- so its log is as good as what n2 will have left
-    c:stop "n3"
-    c:leader()
-    lose_power_and_rot(c, "n2", 47, "n1", "n2")
-    local text = expect.exit(0, run("repair", "doctor", c.nodes.n2.data, "--alone"))
-    assert.matches("journal%-0: offset %d+: the last batch, entries %d+ to %d+, is torn or damaged", text)
+  cluster.it(
+    "whose last batch rots after a power loss elects no leader without that write",
+    function()
+      local c <close> = cluster.started { flags = { "--election-timeout-ms=500" } }
+      put(c, "n1", 1, 46)
+      has(c, "n3", 46, 46) -- so its log is as good as what n2 will have left
+      c:stop "n3"
+      c:leader()
+      lose_power_and_rot(c, "n2", 47, "n1", "n2")
+      local text = expect.exit(0, run("repair", "doctor", c.nodes.n2.data, "--alone"))
+      assert.matches(
+        "journal%-0: offset %d+: the last batch, entries %d+ to %d+, is torn or damaged",
+        text
+      )
 
-    c:launch "n3"
-    for start = 1, 2 do
-      c:launch "n2"
-      cluster.eventually("n2 logs the batch", function()
-        return select(2, c:log("n2"):gsub("dropped the journal's last batch", "")) == start, c:log "n2"
-      end)
-      cluster.sleep(2000) -- time for an election, which must fail
-      for _, name in ipairs { "n2", "n3" } do assert.is_false(c:ready(name) or false) end
-      if start == 1 then c:kill "n2" end
+      c:launch "n3"
+      for start = 1, 2 do
+        c:launch "n2"
+        cluster.eventually(
+          "n2 logs the batch",
+          function()
+            return select(2, c:log("n2"):gsub("dropped the journal's last batch", "")) == start,
+              c:log "n2"
+          end
+        )
+        cluster.sleep(2000) -- time for an election, which must fail
+        for _, name in ipairs { "n2", "n3" } do
+          assert.is_false(c:ready(name) or false)
+        end
+        if start == 1 then c:kill "n2" end
+      end
+      reader.quotes("operating", "dropped the journal's last batch", c:log "n2")
+      assert.matches(
+        "n2 may have lost the end of its log",
+        (select(2, run("health", "--addr", c:address "n2")))
+      )
+      c:start "n1"
+      has(c, "n2", 1, 47)
     end
-    reader.quotes("operating", "dropped the journal's last batch", c:log "n2")
-    assert.matches("n2 may have lost the end of its log", (select(2, run("health", "--addr", c:address "n2"))))
-    c:start "n1"
-    has(c, "n2", 1, 47)
-  end)
+  )
 
-  cluster.it("of a single node goes on without a last batch that may be torn, and says so", function()
-    local c <close> = cluster.started { nodes = 1 }
-    put(c, "n1", 1, 45)
-    lose_power_and_rot(c, "n1", 46, "n1")
-    c:start()
-    has(c, "n1", 1, 45)
-    assert.matches("dropped the journal's last batch", c:log "n1")
-  end)
+  cluster.it(
+    "of a single node goes on without a last batch that may be torn, and says so",
+    function()
+      local c <close> = cluster.started { nodes = 1 }
+      put(c, "n1", 1, 45)
+      lose_power_and_rot(c, "n1", 46, "n1")
+      c:start()
+      has(c, "n1", 1, 45)
+      assert.matches("dropped the journal's last batch", c:log "n1")
+    end
+  )
 
-  cluster.it("whose watermark is deleted says so, and the node follows a leader again", function()
-    local c <close> = cluster.started()
-    put(c, "n1", 1, 5)
-    c:kill "n2"
-    assert(os.remove(c.nodes.n2.data .. "/acknowledged"))
-    assert.matches("acknowledged: the file is missing",
-      expect.exit(0, run("repair", "doctor", c.nodes.n2.data, "--alone")))
-    c:start "n2"
-    assert.matches("the file `acknowledged` was missing or damaged", c:log "n2")
-    has(c, "n2", 1, 5)
-  end)
+  cluster.it(
+    "whose watermark is deleted says so, and the node follows a leader again",
+    function()
+      local c <close> = cluster.started()
+      put(c, "n1", 1, 5)
+      c:kill "n2"
+      assert(os.remove(c.nodes.n2.data .. "/acknowledged"))
+      assert.matches(
+        "acknowledged: the file is missing",
+        expect.exit(0, run("repair", "doctor", c.nodes.n2.data, "--alone"))
+      )
+      c:start "n2"
+      assert.matches("the file `acknowledged` was missing or damaged", c:log "n2")
+      has(c, "n2", 1, 5)
+    end
+  )
 
   cluster.it("whose journal is deleted under a running node stops it", function()
     local c <close> = cluster.started { nodes = 1 }
@@ -116,48 +152,72 @@ describe("a data folder", function()
     assert.matches("journal-0: the file was deleted", c:log "n1", 1, true)
   end)
 
-  cluster.it("that has what a majority lost with older copies is not cut: the node stops, and it is brought back",
-      function()
-    local c <close> = cluster.started()
-    put(c, "n1", 1, 5)
-    c:stop("n2", "n3")
-    for _, name in ipairs { "n2", "n3" } do copy(c.nodes[name].data, c.nodes[name].data .. ".old") end
-    c:start("n2", "n3")
-    put(c, "n2", 6, 30)
-    cluster.eventually("n1 has all of it", function()
-      return assert(c:http("n1", "GET", "/kv/k30?consistency=stale")).body == "v30"
-    end)
-    c:kill("n1", "n2", "n3")
-    for _, name in ipairs { "n2", "n3" } do copy(c.nodes[name].data .. ".old", c.nodes[name].data) end
-    c:start("n2", "n3")
-    local leader = c:leader()
-    assert.are.equal(404, assert(c:http(leader, "GET", "/kv/k30")).status)
+  cluster.it(
+    "that has what a majority lost with older copies is not cut: the node stops, "
+      .. "and it is brought back",
+    function()
+      local c <close> = cluster.started()
+      put(c, "n1", 1, 5)
+      c:stop("n2", "n3")
+      for _, name in ipairs { "n2", "n3" } do
+        copy(c.nodes[name].data, c.nodes[name].data .. ".old")
+      end
+      c:start("n2", "n3")
+      put(c, "n2", 6, 30)
+      cluster.eventually(
+        "n1 has all of it",
+        function() return assert(c:http("n1", "GET", "/kv/k30?consistency=stale")).body == "v30" end
+      )
+      c:kill("n1", "n2", "n3")
+      for _, name in ipairs { "n2", "n3" } do
+        copy(c.nodes[name].data .. ".old", c.nodes[name].data)
+      end
+      c:start("n2", "n3")
+      local leader = c:leader()
+      assert.are.equal(404, assert(c:http(leader, "GET", "/kv/k30")).status)
 
-    -- The one that has them will not give them up, however often it is started, and says where to go on.
-    c:launch "n1"
-    assert.are.equal(70, (cluster.wait(c.nodes.n1.process)))
-    local data = c.nodes.n1.data
-    reader.quotes("operating", "has lost committed entries", c:log "n1")
-    assert.is_truthy(c:log("n1"):find("`moonclave repair doctor " .. data .. "`", 1, true), c:log "n1")
-    -- Who leads without them says so, too.
-    local log = c:log(leader)
-    assert.is_truthy(log:find("acknowledged entries are lost on this leader: n1 holds", 1, true), log)
-    local _, health = run("health", "--addr", c:address(leader))
-    assert.is_truthy(health:find("leads without acknowledged entries that n1 holds", 1, true), health)
-    reader.quotes("operating", "leads without acknowledged", health)
+      -- The one that has them will not give them up, however often it is started, and says where to
+      -- go on.
+      c:launch "n1"
+      assert.are.equal(70, (cluster.wait(c.nodes.n1.process)))
+      local data = c.nodes.n1.data
+      reader.quotes("operating", "has lost committed entries", c:log "n1")
+      assert.is_truthy(
+        c:log("n1"):find("`moonclave repair doctor " .. data .. "`", 1, true),
+        c:log "n1"
+      )
+      -- Who leads without them says so, too.
+      local log = c:log(leader)
+      assert.is_truthy(
+        log:find("acknowledged entries are lost on this leader: n1 holds", 1, true),
+        log
+      )
+      local _, health = run("health", "--addr", c:address(leader))
+      assert.is_truthy(
+        health:find("leads without acknowledged entries that n1 holds", 1, true),
+        health
+      )
+      reader.quotes("operating", "leads without acknowledged", health)
 
-    local function here(line) return line:gsub("data/n1", data) end
-    local text = expect.exit(70, reader.command("operating", "moonclave repair doctor", here, 70))
-    assert.is_truthy(text:find("are committed here, and " .. leader .. " leads without them", 1, true), text)
-    local recover = assert(text:match "stop the other nodes, then `([^`]+)`", text)
-    c:kill("n2", "n3")
-    local words = {}
-    for word in (recover .. " --yes"):gmatch "%S+" do words[#words + 1] = word end
-    assert.are.equal(cluster.program, table.remove(words, 1))
-    expect.exit(0, run(table.unpack(words)))
-    c:start "n1"
-    has(c, "n1", 1, 30)
-  end)
+      local function here(line) return line:gsub("data/n1", data) end
+      local text =
+        expect.exit(70, reader.command("operating", "moonclave repair doctor", here, 70))
+      assert.is_truthy(
+        text:find("are committed here, and " .. leader .. " leads without them", 1, true),
+        text
+      )
+      local recover = assert(text:match "stop the other nodes, then `([^`]+)`", text)
+      c:kill("n2", "n3")
+      local words = {}
+      for word in (recover .. " --yes"):gmatch "%S+" do
+        words[#words + 1] = word
+      end
+      assert.are.equal(cluster.program, table.remove(words, 1))
+      expect.exit(0, run(table.unpack(words)))
+      c:start "n1"
+      has(c, "n1", 1, 30)
+    end
+  )
 
   cluster.it("that is deleted, renamed or replaced under a running node stops it", function()
     local c <close> = cluster.started()
@@ -167,8 +227,11 @@ describe("a data folder", function()
     assert(os.execute("rm -rf '" .. data[1] .. "'"))
     assert(os.rename(data[2], data[2] .. ".moved"))
     assert(os.rename(data[3], data[3] .. ".moved") and os.rename(data[3] .. ".copy", data[3]))
-    for i, why in ipairs { "the file was deleted", "the file was deleted, or its folder was moved",
-      "another file has taken its place" } do
+    for i, why in ipairs {
+      "the file was deleted",
+      "the file was deleted, or its folder was moved",
+      "another file has taken its place",
+    } do
       local name = "n" .. i
       assert.are.equal(74, (cluster.wait(c.nodes[name].process)), c:log(name))
       assert.is_truthy(c:log(name):find("moonclave.db: " .. why, 1, true), c:log(name))
@@ -179,26 +242,38 @@ describe("a data folder", function()
     assert.are.equal(0, (run("repair", "doctor", data[2], "--alone")))
   end)
 
-  cluster.it("on tmpfs draws a warning in the log, in health and from doctor, unless it is meant to be lost", function()
-    if not cluster.read_file "/proc/mounts":find " /dev/shm tmpfs " then return pending "/dev/shm is not a tmpfs" end
-    local uv = require "luv"
-    local set = os.getenv "MOONCLAVE_TEMPORARY_DATA"
-    local data = assert(uv.fs_mkdtemp "/dev/shm/moonclave-spec-XXXXXX")
-    local _ <close> = setmetatable({}, { __close = function()
-      if set then uv.os_setenv("MOONCLAVE_TEMPORARY_DATA", set) end
-      cluster.remove(data)
-    end })
-    uv.os_unsetenv "MOONCLAVE_TEMPORARY_DATA"
-    local c <close> = cluster.new { nodes = 1 }
-    local warning = "on tmpfs, which loses it at a reboot: put the data folder on a disk"
-    c.nodes.n1.data = data
-    c:start()
-    assert.matches(warning, c:log "n1", 1, true)
-    assert.matches(warning, expect.exit(1, run("health", "--addr=" .. c:address "n1")), 1, true)
-    c:stop "n1"
-    assert.matches(warning, expect.exit(0, run("repair", "doctor", data, "--alone")), 1, true)
-    c.flags = { "--temporary-data" }
-    c:start()
-    assert.not_matches("tmpfs", c:http("n1", "GET", "/v1/health").body)
-  end)
+  cluster.it(
+    "on tmpfs draws a warning in the log, in health and from doctor, unless it is meant to be lost",
+    function()
+      if not cluster.read_file "/proc/mounts":find " /dev/shm tmpfs " then
+        return pending "/dev/shm is not a tmpfs"
+      end
+      local uv = require "luv"
+      local set = os.getenv "MOONCLAVE_TEMPORARY_DATA"
+      local data = assert(uv.fs_mkdtemp "/dev/shm/moonclave-spec-XXXXXX")
+      local _ <close> = setmetatable({}, {
+        __close = function()
+          if set then uv.os_setenv("MOONCLAVE_TEMPORARY_DATA", set) end
+          cluster.remove(data)
+        end,
+      })
+      uv.os_unsetenv "MOONCLAVE_TEMPORARY_DATA"
+      local c <close> = cluster.new { nodes = 1 }
+      local warning = "on tmpfs, which loses it at a reboot: put the data folder on a disk"
+      c.nodes.n1.data = data
+      c:start()
+      assert.matches(warning, c:log "n1", 1, true)
+      assert.matches(
+        warning,
+        expect.exit(1, run("health", "--addr=" .. c:address "n1")),
+        1,
+        true
+      )
+      c:stop "n1"
+      assert.matches(warning, expect.exit(0, run("repair", "doctor", data, "--alone")), 1, true)
+      c.flags = { "--temporary-data" }
+      c:start()
+      assert.not_matches("tmpfs", c:http("n1", "GET", "/v1/health").body)
+    end
+  )
 end)

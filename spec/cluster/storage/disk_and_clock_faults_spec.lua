@@ -1,5 +1,6 @@
--- Worst days, rehearsed with real processes under load: the leader's disk is full, or does not answer; clocks jump. The
--- cluster goes on, comes back by itself, and what clients saw is linearizable: nothing acknowledged is lost.
+-- Worst days, rehearsed with real processes under load: the leader's disk is full, or does not
+-- answer; clocks jump. The cluster goes on, comes back by itself, and what clients saw is
+-- linearizable: nothing acknowledged is lost.
 local base = require "native.base"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
@@ -9,15 +10,21 @@ local shim = require "support.shim"
 
 local ELECTION_MS = 1000
 
-local function number(status, key) return status and tonumber(status:match('"' .. key .. '":(%d+)')) end
+local function number(status, key)
+  return status and tonumber(status:match('"' .. key .. '":(%d+)'))
+end
 
 -- What a node tells of itself, by type.
 local function events(c, name, types)
-  local code, text = cluster.execute(cluster.program, { "events", "--once", "--json", "--type", types,
-    "--addr", c:address(name) })
+  local code, text = cluster.execute(
+    cluster.program,
+    { "events", "--once", "--json", "--type", types, "--addr", c:address(name) }
+  )
   assert.equal(0, code, text)
   local list = {}
-  for line in text:gmatch "[^\n]+" do list[#list + 1] = base.unpack(assert(http.json_to_value(line))) end
+  for line in text:gmatch "[^\n]+" do
+    list[#list + 1] = base.unpack(assert(http.json_to_value(line)))
+  end
   return list
 end
 
@@ -38,8 +45,14 @@ local function warm(c)
 end
 
 local function started()
-  local c = cluster.new { wrap = shim.wrap, flags = { "--election-timeout-ms=" .. ELECTION_MS,
-    "--request-timeout-ms=2500", "--log-level=info" } }
+  local c = cluster.new {
+    wrap = shim.wrap,
+    flags = {
+      "--election-timeout-ms=" .. ELECTION_MS,
+      "--request-timeout-ms=2500",
+      "--log-level=info",
+    },
+  }
   c:start()
   warm(c)
   return c
@@ -61,56 +74,76 @@ if not shim.library() then
 end
 
 describe("on a worst day", function()
-  cluster.it("a full disk makes the leader step down, and it comes back by itself when there is space", function()
-    local c <close> = started()
-    local load <close> = history.start(c, { clients = 4, seed = 1 })
-    load:enough(40)
-    local full = c:leader()
-    shim.set(c, full, { full = true })
-    local leader = c:leader(full)
-    load:enough(40)
-    assert.is_truthy(c:status(full):find('"disk_full":true', 1, true))
-    local text = expect.exit(1, health(c, leader))
-    assert.matches("^degraded: 2 of 3 voters, no further failure can be survived: " .. full .. " ", text)
-    assert.matches(full .. " has a full disk", text)
-    shim.set(c, full, {})
-    catches_up(c, full, c:leader())
-    local told = {}
-    for _, event in ipairs(events(c, full, "disk_full,disk_recovered,leader")) do told[#told + 1] = event.type end
-    assert.matches("disk_full .*disk_recovered", table.concat(told, " "))
-    cluster.eventually("it is healthy again", function()
-      local now, output = health(c, leader)
-      return now == 0, output
-    end)
-    load:enough(40)
-    load:finish()
-  end)
-
-  cluster.it("a disk that does not answer makes the leader hand over within two election timeouts", function()
-    local c <close> = started()
-    local load <close> = history.start(c, { clients = 4, seed = 2 })
-    load:enough(40)
-    local slow = c:leader()
-    shim.set(c, slow, { sync_ms = 600000 })
-    local leader = c:leader(slow)
-    load:enough(40) -- while it stands
-    local stalled_ms, over_ms
-    for _, event in ipairs(events(c, slow, "slow_disk,transfer,role")) do
-      if event.type == "slow_disk" and not stalled_ms then stalled_ms = event.time_ms - event.data.longest_ms end
-      if event.type == "role" and stalled_ms and not over_ms and event.data.role == "follower" then
-        over_ms = event.time_ms
+  cluster.it(
+    "a full disk makes the leader step down, and it comes back by itself when there is space",
+    function()
+      local c <close> = started()
+      local load <close> = history.start(c, { clients = 4, seed = 1 })
+      load:enough(40)
+      local full = c:leader()
+      shim.set(c, full, { full = true })
+      local leader = c:leader(full)
+      load:enough(40)
+      assert.is_truthy(c:status(full):find('"disk_full":true', 1, true))
+      local text = expect.exit(1, health(c, leader))
+      assert.matches(
+        "^degraded: 2 of 3 voters, no further failure can be survived: " .. full .. " ",
+        text
+      )
+      assert.matches(full .. " has a full disk", text)
+      shim.set(c, full, {})
+      catches_up(c, full, c:leader())
+      local told = {}
+      for _, event in ipairs(events(c, full, "disk_full,disk_recovered,leader")) do
+        told[#told + 1] = event.type
       end
+      assert.matches("disk_full .*disk_recovered", table.concat(told, " "))
+      cluster.eventually("it is healthy again", function()
+        local now, output = health(c, leader)
+        return now == 0, output
+      end)
+      load:enough(40)
+      load:finish()
     end
-    assert.is_true(stalled_ms and over_ms and over_ms - stalled_ms <= 2 * ELECTION_MS,
-      ("%s ms"):format(over_ms and over_ms - (stalled_ms or 0)))
-    assert.matches("transferring leadership", c:log(slow))
-    assert.is_true(number(c:status(slow), "transfers") >= 1)
-    expect.exit(1, health(c, leader))
-    shim.set(c, slow, {})
-    catches_up(c, slow, c:leader())
-    load:enough(40)
-    load:finish()
-  end)
+  )
+
+  cluster.it(
+    "a disk that does not answer makes the leader hand over within two election timeouts",
+    function()
+      local c <close> = started()
+      local load <close> = history.start(c, { clients = 4, seed = 2 })
+      load:enough(40)
+      local slow = c:leader()
+      shim.set(c, slow, { sync_ms = 600000 })
+      local leader = c:leader(slow)
+      load:enough(40) -- while it stands
+      local stalled_ms, over_ms
+      for _, event in ipairs(events(c, slow, "slow_disk,transfer,role")) do
+        if event.type == "slow_disk" and not stalled_ms then
+          stalled_ms = event.time_ms - event.data.longest_ms
+        end
+        if
+          event.type == "role"
+          and stalled_ms
+          and not over_ms
+          and event.data.role == "follower"
+        then
+          over_ms = event.time_ms
+        end
+      end
+      assert.is_true(
+        stalled_ms and over_ms and over_ms - stalled_ms <= 2 * ELECTION_MS,
+        ("%s ms"):format(over_ms and over_ms - (stalled_ms or 0))
+      )
+      assert.matches("transferring leadership", c:log(slow))
+      assert.is_true(number(c:status(slow), "transfers") >= 1)
+      expect.exit(1, health(c, leader))
+      shim.set(c, slow, {})
+      catches_up(c, slow, c:leader())
+      load:enough(40)
+      load:finish()
+    end
+  )
 
   cluster.it("a slow disk makes the leader hand over to one whose disk is quick", function()
     local c <close> = started()
@@ -120,40 +153,57 @@ describe("on a worst day", function()
     c:leader(slow)
     assert.matches("transferring leadership", c:log(slow))
     local writes = number(c:status(slow), "slow_writes")
-    assert.is_true(writes <= 40, writes) -- four in a row, but the others may be slow for a moment, too
+    -- four in a row, but the others may be slow for a moment, too
+    assert.is_true(writes <= 40, writes)
     load:enough(40)
     load:finish()
   end)
 
   cluster.it("full disks everywhere are told at once, with 507", function()
-    local c <close> = cluster.started { wrap = shim.wrap, flags = { "--request-timeout-ms=600000" } }
+    local c <close> =
+      cluster.started { wrap = shim.wrap, flags = { "--request-timeout-ms=600000" } }
     warm(c)
     local leader = c:leader()
     local function put(name)
       local answer = assert(c:http(name, "PUT", "/kv/a", "1"))
       return answer.status, answer.body:match '"code":"([%w_]+)"'
     end
-    for _, name in ipairs(c.names) do shim.set(c, name, { full = true }) end
+    for _, name in ipairs(c.names) do
+      shim.set(c, name, { full = true })
+    end
     local follower = c.names[1] == leader and c.names[2] or c.names[1]
-    assert.same({ 507, "commit_unknown" }, { put(follower) }) -- the others had it, and may store it once there is space
-    for _, name in ipairs(c.names) do assert.same({ 507, "disk_full" }, { put(name) }) end
-    for _, name in ipairs(c.names) do shim.set(c, name, {}) end
+    -- the others had it, and may store it once there is space
+    assert.same({ 507, "commit_unknown" }, { put(follower) })
+    for _, name in ipairs(c.names) do
+      assert.same({ 507, "disk_full" }, { put(name) })
+    end
+    for _, name in ipairs(c.names) do
+      shim.set(c, name, {})
+    end
     cluster.eventually("there is space again", function() return put(leader) == 200 end)
   end)
 
   -- The shim holds a write back only if its file has O_DSYNC.
   cluster.it("a write to the journal is not acknowledged before it is synced", function()
-    local c <close> = cluster.started { nodes = 1, wrap = shim.wrap, flags = { "--election-timeout-ms=60000" } }
+    local c <close> =
+      cluster.started { nodes = 1, wrap = shim.wrap, flags = { "--election-timeout-ms=60000" } }
     warm(c)
     local before = c:status "n1"
     shim.set(c, "n1", { sync_ms = 600000 })
-    assert.same({ nil, "timeout" }, { c:http("n1", "PUT", "/kv/a", "late", { limit_ms = 500 }) })
-    cluster.eventually("the entry is in the log", function()
-      return number(c:status "n1", "last_index") > number(before, "last_index")
-    end)
+    assert.same(
+      { nil, "timeout" },
+      { c:http("n1", "PUT", "/kv/a", "late", { limit_ms = 500 }) }
+    )
+    cluster.eventually(
+      "the entry is in the log",
+      function() return number(c:status "n1", "last_index") > number(before, "last_index") end
+    )
     assert.equal(number(before, "commit_index"), number(c:status "n1", "commit_index"))
     shim.set(c, "n1", {})
-    cluster.eventually("it is committed", function() return assert(c:http("n1", "GET", "/kv/a")).body == "late" end)
+    cluster.eventually(
+      "it is committed",
+      function() return assert(c:http("n1", "GET", "/kv/a")).body == "late" end
+    )
   end)
 
   for fault, what in pairs { no_space = "finds no space", short_write = "is written short" } do
@@ -170,7 +220,10 @@ describe("on a worst day", function()
     end)
   end
 
-  for fault, what in pairs { io_error = "an I/O error", sync_without_space = "a sync that finds no space" } do
+  for fault, what in pairs {
+    io_error = "an I/O error",
+    sync_without_space = "a sync that finds no space",
+  } do
     cluster.it("a batch that meets " .. what .. " stops the node", function()
       local c <close> = cluster.started { nodes = 1, wrap = shim.wrap }
       warm(c)
@@ -183,19 +236,24 @@ describe("on a worst day", function()
     end)
   end
 
-  cluster.it("the journal leaves the last of a disk to the database and the snapshots", function()
-    local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
-    local function has(file) return cluster.read_file(c.nodes.n1.data .. "/" .. file) ~= "" end
-    shim.set(c, "n1", { free_mib = 255 })
-    c:start()
-    for _ = 1, 80 do assert.equal(200, assert(c:http("n1", "PUT", "/kv/a", "1")).status) end
-    assert.is_false(has "journal-0")
-    shim.set(c, "n1", { free_mib = 256 })
-    warm(c)
-    cluster.eventually("there is a spare file", function() return has "journal-1" end)
-    shim.set(c, "n1", { free_mib = 255 })
-    cluster.eventually("the spare file is deleted", function() return not has "journal-1" end)
-  end)
+  cluster.it(
+    "the journal leaves the last of a disk to the database and the snapshots",
+    function()
+      local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
+      local function has(file) return cluster.read_file(c.nodes.n1.data .. "/" .. file) ~= "" end
+      shim.set(c, "n1", { free_mib = 255 })
+      c:start()
+      for _ = 1, 80 do
+        assert.equal(200, assert(c:http("n1", "PUT", "/kv/a", "1")).status)
+      end
+      assert.is_false(has "journal-0")
+      shim.set(c, "n1", { free_mib = 256 })
+      warm(c)
+      cluster.eventually("there is a spare file", function() return has "journal-1" end)
+      shim.set(c, "n1", { free_mib = 255 })
+      cluster.eventually("the spare file is deleted", function() return not has "journal-1" end)
+    end
+  )
 
   cluster.it("a file system that refuses O_DIRECT has a journal all the same", function()
     local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
@@ -208,47 +266,59 @@ describe("on a worst day", function()
     assert.are.equal("kept", assert(c:http("n1", "GET", "/kv/a")).body)
   end)
 
-  cluster.it("clocks that jump by hours, days and years disturb nobody, and health names them", function()
-    local c <close> = started()
-    local load <close> = history.start(c, { clients = 4, seed = 3 })
-    load:enough(40)
-    local leader = c:leader()
-    local term, clock = number(c:status(leader), "term"), 0
-    local function goes_on() -- at real time
+  cluster.it(
+    "clocks that jump by hours, days and years disturb nobody, and health names them",
+    function()
+      local c <close> = started()
+      local load <close> = history.start(c, { clients = 4, seed = 3 })
       load:enough(40)
-      local status = c:status(leader)
-      assert.equal(term, number(status, "term"))
-      assert.is_truthy(status:find('"role":"leader"', 1, true))
-      local now = number(status, "time_ms")
-      assert.is_true(now >= clock, "the replicated clock goes back")
-      assert.is_true(math.abs(now - os.time() * 1000) < 60000, "the replicated clock is off")
-      clock = now
-    end
-    goes_on()
-    local other = c.names[1] == leader and c.names[2] or c.names[1]
-    for _, jump in ipairs {
-      { leader, 20 * 31557600000, "20.0 years ahead" }, { other, -3 * 86400000, "3.0 days behind" },
-    } do
-      local name, jump_ms, says = table.unpack(jump)
-      shim.set(c, name, { clock_ms = jump_ms })
+      local leader = c:leader()
+      local term, clock = number(c:status(leader), "term"), 0
+      local function goes_on() -- at real time
+        load:enough(40)
+        local status = c:status(leader)
+        assert.equal(term, number(status, "term"))
+        assert.is_truthy(status:find('"role":"leader"', 1, true))
+        local now = number(status, "time_ms")
+        assert.is_true(now >= clock, "the replicated clock goes back")
+        assert.is_true(math.abs(now - os.time() * 1000) < 60000, "the replicated clock is off")
+        clock = now
+      end
       goes_on()
-      cluster.eventually("health names it", function()
-        local code, text = health(c, other)
-        return code == 1 and text:find(name .. " has a clock that is " .. says, 1, true), text
+      local other = c.names[1] == leader and c.names[2] or c.names[1]
+      for _, jump in ipairs {
+        { leader, 20 * 31557600000, "20.0 years ahead" },
+        { other, -3 * 86400000, "3.0 days behind" },
+      } do
+        local name, jump_ms, says = table.unpack(jump)
+        shim.set(c, name, { clock_ms = jump_ms })
+        goes_on()
+        cluster.eventually("health names it", function()
+          local code, text = health(c, other)
+          return code == 1 and text:find(name .. " has a clock that is " .. says, 1, true), text
+        end)
+        shim.set(c, name, { clock_ms = 0 })
+        goes_on()
+      end
+      cluster.eventually("it is healthy again", function()
+        local code, text = health(c, leader)
+        return code == 0, text
       end)
-      shim.set(c, name, { clock_ms = 0 })
-      goes_on()
+      load:finish()
     end
-    cluster.eventually("it is healthy again", function()
-      local code, text = health(c, leader)
-      return code == 0, text
-    end)
-    load:finish()
-  end)
+  )
 
   cluster.it("sessions and keys expire though the clock was once 20 years ahead", function()
-    local c <close> = cluster.new { nodes = 1, wrap = shim.wrap, flags = { "--request-timeout-ms=1000",
-      "--session-timeout-ms=1000", "--idempotency-min-ms=2000", "--idempotency-max-ms=2000" } }
+    local c <close> = cluster.new {
+      nodes = 1,
+      wrap = shim.wrap,
+      flags = {
+        "--request-timeout-ms=1000",
+        "--session-timeout-ms=1000",
+        "--idempotency-min-ms=2000",
+        "--idempotency-max-ms=2000",
+      },
+    }
     shim.set(c, "n1", { clock_ms = 20 * 31557600000 })
     c:start()
     c:leader()
@@ -256,13 +326,17 @@ describe("on a worst day", function()
     assert.equal(200, client:request("PUT", "/kv/a", "1").status)
     shim.set(c, "n1", {})
     assert.equal(200, client:request("POST", "/v1/sessions", "").status)
-    assert.equal(200, client:request("PUT", "/kv/a", "2", { headers = { ["idempotency-key"] = "k" } }).status)
+    assert.equal(
+      200,
+      client:request("PUT", "/kv/a", "2", { headers = { ["idempotency-key"] = "k" } }).status
+    )
     cluster.eventually("they expire", function()
       client:request("PUT", "/kv/b", "1")
       local status = c:status "n1"
       return status:find('"keys":0,"open":0', 1, true), status
     end)
-    assert.is_true(number(c:status "n1", "time_ms") > os.time() * 1000 + 19 * 31557600000) -- it does not go back
+    -- it does not go back
+    assert.is_true(number(c:status "n1", "time_ms") > os.time() * 1000 + 19 * 31557600000)
     client:close()
   end)
 end)
@@ -285,77 +359,110 @@ end
 return fsm
 ]]
 
-  cluster.it("has the right time after `repair time`; timers and expiries go on, also in a restored backup", function()
-    local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
-    c.app = c.folder .. "/fsm.lua"
-    cluster.write_file(c.app, APP)
-    local function run(...)
-      local words = { ... }
-      words[#words + 1] = "--addr=" .. c:address "n1"
-      return select(2, cluster.moonclave(table.unpack(words)))
-    end
-    shim.set(c, "n1", { clock_ms = DAY_MS })
-    c:start()
-    local function connect() return assert(require "moonclave".connect { addresses = { c:address "n1" } }) end
-    local function goes_on()
-      local client <close> = connect()
-      local before = assert(client:query("get", ""))
-      assert.near(os.time() * 1000, before.time, DAY_MS / 100)
-      assert.near(DAY_MS / 2, client:query("get", "before").left, DAY_MS / 100)
-      local exported = tonumber(run "export":match '"before"%],"expires":(%d+)}')
-      assert.near(os.time() * 1000 + DAY_MS / 2, exported, DAY_MS / 100)
-      cluster.eventually("the timer fires", function() return client:query("get", "").ticks > before.ticks + 1 end)
-      assert.near(0, client:query("get", "").late, DAY_MS / 100)
-      client:propose("keep", { key = "after", at = os.time() * 1000 + DAY_MS // 4 })
-      assert.near(DAY_MS / 4, client:query("get", "after").left, DAY_MS / 100)
-      client:propose("keep", { key = "brief", ms = 50 })
-      cluster.eventually("a key expires", function() return not client:query("get", "brief").left end)
-    end
-    local first = connect()
-    first:propose "start"
-    first:propose("keep", { key = "before", ms = DAY_MS // 2 })
-    first:close()
-    shim.set(c, "n1", {})
-    cluster.eventually("health names the command", function()
-      return run "health":find "24%.0 hours ahead: .*`moonclave repair time`"
-    end)
-    assert.matches("is set back by 86%d%d%d%.%d s", run("repair", "time", "--yes"))
-    assert.matches("not ahead", run("repair", "time", "--yes"))
-    goes_on()
+  cluster.it(
+    "has the right time after `repair time`; timers and expiries go on, also in a restored backup",
+    function()
+      local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
+      c.app = c.folder .. "/fsm.lua"
+      cluster.write_file(c.app, APP)
+      local function run(...)
+        local words = { ... }
+        words[#words + 1] = "--addr=" .. c:address "n1"
+        return select(2, cluster.moonclave(table.unpack(words)))
+      end
+      shim.set(c, "n1", { clock_ms = DAY_MS })
+      c:start()
+      local function connect()
+        return assert(require "moonclave".connect { addresses = { c:address "n1" } })
+      end
+      local function goes_on()
+        local client <close> = connect()
+        local before = assert(client:query("get", ""))
+        assert.near(os.time() * 1000, before.time, DAY_MS / 100)
+        assert.near(DAY_MS / 2, client:query("get", "before").left, DAY_MS / 100)
+        local exported = tonumber(run "export":match '"before"%],"expires":(%d+)}')
+        assert.near(os.time() * 1000 + DAY_MS / 2, exported, DAY_MS / 100)
+        cluster.eventually(
+          "the timer fires",
+          function() return client:query("get", "").ticks > before.ticks + 1 end
+        )
+        assert.near(0, client:query("get", "").late, DAY_MS / 100)
+        client:propose("keep", { key = "after", at = os.time() * 1000 + DAY_MS // 4 })
+        assert.near(DAY_MS / 4, client:query("get", "after").left, DAY_MS / 100)
+        client:propose("keep", { key = "brief", ms = 50 })
+        cluster.eventually(
+          "a key expires",
+          function() return not client:query("get", "brief").left end
+        )
+      end
+      local first = connect()
+      first:propose "start"
+      first:propose("keep", { key = "before", ms = DAY_MS // 2 })
+      first:close()
+      shim.set(c, "n1", {})
+      cluster.eventually(
+        "health names the command",
+        function() return run "health":find "24%.0 hours ahead: .*`moonclave repair time`" end
+      )
+      assert.matches("is set back by 86%d%d%d%.%d s", run("repair", "time", "--yes"))
+      assert.matches("not ahead", run("repair", "time", "--yes"))
+      goes_on()
 
-    run("backup", c.folder .. "/backup")
-    c:stop "n1"
-    local replayed = select(2, cluster.moonclave("inspect", "replay", c.nodes.n1.data))
-    assert.near(0, tonumber(replayed:match ".*, (%d+) ms late"), DAY_MS / 100)
-    cluster.remove(c.nodes.n1.data)
-    c:start()
-    assert.matches("restored", run("restore", c.folder .. "/backup", "--yes"))
-    goes_on()
-  end)
+      run("backup", c.folder .. "/backup")
+      c:stop "n1"
+      local replayed = select(2, cluster.moonclave("inspect", "replay", c.nodes.n1.data))
+      assert.near(0, tonumber(replayed:match ".*, (%d+) ms late"), DAY_MS / 100)
+      cluster.remove(c.nodes.n1.data)
+      c:start()
+      assert.matches("restored", run("restore", c.folder .. "/backup", "--yes"))
+      goes_on()
+    end
+  )
 end)
 
 describe("a node whose clock is 100 days off", function()
-  cluster.it("takes the tokens that are valid, and no others, as a follower and as the leader", function()
-    local secret = require "moonclave.secret"
-    local c <close> = cluster.new { wrap = shim.wrap }
-    local file = c.folder .. "/secret"
-    cluster.write_file(file, secret.make())
-    assert(require "luv".fs_chmod(file, tonumber("600", 8)))
-    c.flags = { "--secret-file=" .. file }
-    shim.set(c, "n1", { clock_ms = 100 * 86400000 })
-    shim.set(c, "n2", { clock_ms = -100 * 86400000 })
-    c:start()
-    local function status(name, seconds)
-      local token = secret.token(file, "read", "reader", os.time() + seconds)
-      return c:http(name, "GET", "/v1/status", nil, { headers = { authorization = "Bearer " .. token } }).status
-    end
-    for _, leader in ipairs { "n1", "n2" } do
-      assert.equal(0, (cluster.moonclave("member", "transfer", leader, "--addr=" .. c:address "n3", c.flags[1])))
-      for _, name in ipairs(c.names) do
-        cluster.eventually(name .. " knows the time", function()
-          return status(name, 3600) == 200 and status(name, -3600) == 401
-        end)
+  cluster.it(
+    "takes the tokens that are valid, and no others, as a follower and as the leader",
+    function()
+      local secret = require "moonclave.secret"
+      local c <close> = cluster.new { wrap = shim.wrap }
+      local file = c.folder .. "/secret"
+      cluster.write_file(file, secret.make())
+      assert(require "luv".fs_chmod(file, tonumber("600", 8)))
+      c.flags = { "--secret-file=" .. file }
+      shim.set(c, "n1", { clock_ms = 100 * 86400000 })
+      shim.set(c, "n2", { clock_ms = -100 * 86400000 })
+      c:start()
+      local function status(name, seconds)
+        local token = secret.token(file, "read", "reader", os.time() + seconds)
+        return c:http(
+          name,
+          "GET",
+          "/v1/status",
+          nil,
+          { headers = { authorization = "Bearer " .. token } }
+        ).status
+      end
+      for _, leader in ipairs { "n1", "n2" } do
+        assert.equal(
+          0,
+          (
+            cluster.moonclave(
+              "member",
+              "transfer",
+              leader,
+              "--addr=" .. c:address "n3",
+              c.flags[1]
+            )
+          )
+        )
+        for _, name in ipairs(c.names) do
+          cluster.eventually(
+            name .. " knows the time",
+            function() return status(name, 3600) == 200 and status(name, -3600) == 401 end
+          )
+        end
       end
     end
-  end)
+  )
 end)

@@ -1,4 +1,5 @@
--- The disk plan on real processes. Each node gets a small file system of its own: a tmpfs in a mount namespace.
+-- The disk plan on real processes. Each node gets a small file system of its own: a tmpfs in a
+-- mount namespace.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shim = require "support.shim"
@@ -7,21 +8,37 @@ local uv = require "luv"
 local MIB = 1 << 20
 local VALUE_BYTES = 256 * 1024
 local VALUE = ("v"):rep(VALUE_BYTES)
-local FLAGS = { "--election-timeout-ms=500", "--heartbeat-ms=20", "--request-timeout-ms=30000", "--log-level=info" }
-local MOUNT = 'mkdir -p "$0" && mount -t tmpfs -o "size=$1m,mode=700" none "$0" && shift && exec "$@"'
+local FLAGS = {
+  "--election-timeout-ms=500",
+  "--heartbeat-ms=20",
+  "--request-timeout-ms=30000",
+  "--log-level=info",
+}
+local MOUNT =
+  'mkdir -p "$0" && mount -t tmpfs -o "size=$1m,mode=700" none "$0" && shift && exec "$@"'
 
-local function number(c, name, key) return tonumber(c:status(name):match('"' .. key .. '":(%d+)')) end
+local function number(c, name, key)
+  return tonumber(c:status(name):match('"' .. key .. '":(%d+)'))
+end
 
 -- Starts one node for each size, which is in MiB.
 local function on_disks(sizes, app)
-  return cluster.started { nodes = #sizes, app = app, flags = FLAGS, wrap = function(c, name, program, arguments)
-    local size = tostring(sizes[tonumber(name:sub(2))])
-    return "unshare", { "-rm", "sh", "-c", MOUNT, c.nodes[name].data, size, program, table.unpack(arguments) }
-  end }
+  return cluster.started {
+    nodes = #sizes,
+    app = app,
+    flags = FLAGS,
+    wrap = function(c, name, program, arguments)
+      local size = tostring(sizes[tonumber(name:sub(2))])
+      return "unshare",
+        { "-rm", "sh", "-c", MOUNT, c.nodes[name].data, size, program, table.unpack(arguments) }
+    end,
+  }
 end
 
 -- Returns the path at which this process sees a node's data folder.
-local function folder(c, name) return ("/proc/%d/root%s"):format(c.nodes[name].process.pid, c.nodes[name].data) end
+local function folder(c, name)
+  return ("/proc/%d/root%s"):format(c.nodes[name].process.pid, c.nodes[name].data)
+end
 
 local function used_bytes(path)
   local sum = 0
@@ -42,7 +59,9 @@ local function write(c, name, keys, mib)
 end
 
 local function delete(c, name, first, last)
-  for key = first, last do assert.equal(200, c:http(name, "DELETE", "/kv/" .. key).status) end
+  for key = first, last do
+    assert.equal(200, c:http(name, "DELETE", "/kv/" .. key).status)
+  end
 end
 
 -- Adds keys until one is refused. Returns how many were added, and the refusal.
@@ -54,29 +73,40 @@ local function grow(c, name)
   error "no write was refused"
 end
 
-local function warns(c, name) return c:http(name, "GET", "/v1/health").body:find('"code":"disk"', 1, true) ~= nil end
+local function warns(c, name)
+  return c:http(name, "GET", "/v1/health").body:find('"code":"disk"', 1, true) ~= nil
+end
 
 local function backs_up(c, name)
-  expect.exit(0, cluster.moonclave("backup", c.folder .. "/" .. name .. ".backup", "--addr", c:address(name)))
+  expect.exit(
+    0,
+    cluster.moonclave("backup", c.folder .. "/" .. name .. ".backup", "--addr", c:address(name))
+  )
   assert(os.remove(c.folder .. "/" .. name .. ".backup"))
 end
 
 local function all_apply(c)
   local goal = number(c, c:leader(), "commit_index")
   for _, name in ipairs(c.names) do
-    cluster.eventually(name .. " has caught up", function()
-      return number(c, name, "applied_index") >= goal, c:log(name)
-    end)
+    cluster.eventually(
+      name .. " has caught up",
+      function() return number(c, name, "applied_index") >= goal, c:log(name) end
+    )
   end
 end
 
 local function never_full(c)
-  for _, name in ipairs(c.names) do assert.is_nil(c:log(name):find("the disk is full", 1, true), c:log(name)) end
+  for _, name in ipairs(c.names) do
+    assert.is_nil(c:log(name):find("the disk is full", 1, true), c:log(name))
+  end
 end
 
 describe("an idle node #extra", function()
   cluster.it("takes at most three snapshots and 64 MiB, also after a large delete", function()
-    local c <close> = cluster.started { nodes = 1, flags = { "--election-timeout-ms=100", "--heartbeat-ms=20" } }
+    local c <close> = cluster.started {
+      nodes = 1,
+      flags = { "--election-timeout-ms=100", "--heartbeat-ms=20" },
+    }
     write(c, "n1", 200, 80)
     delete(c, "n1", 1, 200)
     cluster.eventually("the node has given back its space", function()
@@ -91,10 +121,15 @@ describe("doctor", function()
     if not shim.library() then return pending "there is no C compiler" end
     local c <close> = cluster.started { nodes = 1 }
     c:stop "n1"
-    local function doctor() return expect.exit(0, shim.execute(c, { "repair", "doctor", c.nodes.n1.data })) end
+    local function doctor()
+      return expect.exit(0, shim.execute(c, { "repair", "doctor", c.nodes.n1.data }))
+    end
     assert.not_matches("too small", doctor())
     shim.set(c, "command", { free_mib = 3 })
-    assert.matches("the disk is too small: 3 MiB are free, .* at least 21 MiB more disk space", doctor())
+    assert.matches(
+      "the disk is too small: 3 MiB are free, .* at least 21 MiB more disk space",
+      doctor()
+    )
   end)
 end)
 
@@ -114,44 +149,59 @@ describe("on small disks", function()
     assert.equal(leader, c:leader())
   end)
 
-  cluster.it("the smallest disk limits the state, and deletes make room again #extra", function()
-    local c <close> = on_disks { 200, 200, 40 }
-    expect.exit(0, cluster.moonclave("member", "transfer", "n1", "--addr", c:address "n1"))
-    local count, refusal = grow(c, "n1")
-    assert.equal(507, refusal.status)
-    assert.matches('"state_full".*Delete what is not needed, or give the node more disk space', refusal.body)
-    assert.is_true(count >= 24 and count <= 30, count) -- The plan allows 7.5 MiB.
-    write(c, "n1", count, 30)
-    all_apply(c)
-    assert.same({ false, true }, { warns(c, "n1"), warns(c, "n3") })
-    assert.equal(VALUE, c:http("n3", "GET", "/kv/1").body)
-    backs_up(c, "n3")
-    delete(c, "n1", 2, count)
-    assert.equal(200, put(c, "n1", "new").status)
-    cluster.eventually("the warning ends", function() return not warns(c, "n3") end)
-    never_full(c)
-  end)
+  cluster.it(
+    "the smallest disk limits the state, and deletes make room again #extra",
+    function()
+      local c <close> = on_disks { 200, 200, 40 }
+      expect.exit(0, cluster.moonclave("member", "transfer", "n1", "--addr", c:address "n1"))
+      local count, refusal = grow(c, "n1")
+      assert.equal(507, refusal.status)
+      assert.matches(
+        '"state_full".*Delete what is not needed, or give the node more disk space',
+        refusal.body
+      )
+      assert.is_true(count >= 24 and count <= 30, count) -- The plan allows 7.5 MiB.
+      write(c, "n1", count, 30)
+      all_apply(c)
+      assert.same({ false, true }, { warns(c, "n1"), warns(c, "n3") })
+      assert.equal(VALUE, c:http("n3", "GET", "/kv/1").body)
+      backs_up(c, "n3")
+      delete(c, "n1", 2, count)
+      assert.equal(200, put(c, "n1", "new").status)
+      cluster.eventually("the warning ends", function() return not warns(c, "n3") end)
+      never_full(c)
+    end
+  )
 
-  cluster.it("commands that overdraw are refused later than others, but while a snapshot still fits", function()
-    local app = cluster.folder()
-    finally(function() os.remove(app .. "/fsm.lua") os.remove(app) end)
-    cluster.write_file(app .. "/fsm.lua", [[return { commands = { add = function(state, command, ctx)
+  cluster.it(
+    "commands that overdraw are refused later than others, but while a snapshot still fits",
+    function()
+      local app = cluster.folder()
+      finally(function()
+        os.remove(app .. "/fsm.lua")
+        os.remove(app)
+      end)
+      cluster.write_file(
+        app .. "/fsm.lua",
+        [[return { commands = { add = function(state, command, ctx)
       if command.overdraw then ctx.overdraw(100) end
       state[#state + 1] = command.value
-    end } }]])
-    local c <close> = on_disks({ 40 }, app)
-    for _, overdraw in ipairs { false, true } do
-      local body, added = ('{"overdraw":%s,"value":"%s"}'):format(overdraw, VALUE), -1
-      local answer
-      repeat
-        added, answer = added + 1, c:http("n1", "POST", "/v1/command/add", body)
-      until answer.status ~= 200
-      assert.matches('"state_full"', answer.body)
-      assert.is_true(added > 0)
+    end } }]]
+      )
+      local c <close> = on_disks({ 40 }, app)
+      for _, overdraw in ipairs { false, true } do
+        local body, added = ('{"overdraw":%s,"value":"%s"}'):format(overdraw, VALUE), -1
+        local answer
+        repeat
+          added, answer = added + 1, c:http("n1", "POST", "/v1/command/add", body)
+        until answer.status ~= 200
+        assert.matches('"state_full"', answer.body)
+        assert.is_true(added > 0)
+      end
+      backs_up(c, "n1")
+      never_full(c)
     end
-    backs_up(c, "n1")
-    never_full(c)
-  end)
+  )
 
   cluster.it("a follower that was away receives a snapshot #extra", function()
     local c <close> = on_disks { 50, 50, 50 }
@@ -166,20 +216,28 @@ describe("on small disks", function()
     never_full(c)
   end)
 
-  cluster.it("a backup that nobody reads loses its snapshot, and writes go on #extra", function()
-    local c <close> = on_disks { 50 }
-    write(c, "n1", 44, 11)
-    local socket = uv.new_tcp()
-    cluster.await(function(resume) socket:connect("127.0.0.1", c.nodes.n1.http_port, resume) end)
-    socket:recv_buffer_size(4096)
-    local taken = number(c, "n1", "snapshots_taken")
-    socket:write "GET /v1/backup HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
-    cluster.eventually("the backup has begun", function() return number(c, "n1", "snapshots_taken") > taken end)
-    write(c, "n1", 44, 40)
-    socket:close()
-    never_full(c)
-    backs_up(c, "n1")
-  end)
+  cluster.it(
+    "a backup that nobody reads loses its snapshot, and writes go on #extra",
+    function()
+      local c <close> = on_disks { 50 }
+      write(c, "n1", 44, 11)
+      local socket = uv.new_tcp()
+      cluster.await(
+        function(resume) socket:connect("127.0.0.1", c.nodes.n1.http_port, resume) end
+      )
+      socket:recv_buffer_size(4096)
+      local taken = number(c, "n1", "snapshots_taken")
+      socket:write "GET /v1/backup HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
+      cluster.eventually(
+        "the backup has begun",
+        function() return number(c, "n1", "snapshots_taken") > taken end
+      )
+      write(c, "n1", 44, 40)
+      socket:close()
+      never_full(c)
+      backs_up(c, "n1")
+    end
+  )
 
   cluster.it("reads and deletes go on when another program takes the reserve #extra", function()
     local c <close> = on_disks { 60 }
@@ -190,20 +248,28 @@ describe("on small disks", function()
       local other <close> = assert(io.open(path .. "/other", "a"))
       other:write(("o"):rep(math.max(0, 52 * MIB - used_bytes(path)))):flush()
       local answer = c:http("n1", "PUT", "/kv/1", VALUE:sub(1, 2000))
-      return answer.status == 507 and answer.body:find "commands of more than 1 KiB are refused", answer.body
+      return answer.status == 507 and answer.body:find "commands of more than 1 KiB are refused",
+        answer.body
     end)
     assert.is_true(warns(c, "n1"))
     assert.equal(VALUE, c:http("n1", "GET", "/kv/2").body)
     delete(c, "n1", 2, 60)
-    cluster.eventually("the node takes new keys", function() return put(c, "n1", "new").status == 200 end)
+    cluster.eventually(
+      "the node takes new keys",
+      function() return put(c, "n1", "new").status == 200 end
+    )
     backs_up(c, "n1")
     never_full(c)
   end)
 
-  cluster.it("rows are refused before the disk is full, and none is lost when it is #extra", function()
-    local app = cluster.folder()
-    finally(function() cluster.remove(app) end)
-    cluster.write_file(app .. "/fsm.lua", [[
+  cluster.it(
+    "rows are refused before the disk is full, and none is lost when it is #extra",
+    function()
+      local app = cluster.folder()
+      finally(function() cluster.remove(app) end)
+      cluster.write_file(
+        app .. "/fsm.lua",
+        [[
       local fsm = { commands = {}, queries = {}, init = function() return { n = 0 } end }
       fsm.sql = { tables = { t = { columns = { n = "integer", text = "string" }, key = { "n" } } },
         queries = { rows = "SELECT count(*) AS n FROM t" } }
@@ -213,59 +279,92 @@ describe("on small disks", function()
         return state.n
       end
       function fsm.commands.clear(state, _, ctx) state.n = 0 ctx.sql.delete("t", {}, { from = 1 }) end
-      return fsm]])
-    local c <close> = on_disks({ 150 }, app)
-    local count
-    local function post(name) return assert(c:http("n1", "POST", "/v1/command/" .. name, "{}")) end
-    local function add_until_refused()
-      local answer = post "add"
-      while answer.status == 200 do count, answer = answer.body:match "%d+", post "add" end
-      return answer.body
+      return fsm]]
+      )
+      local c <close> = on_disks({ 150 }, app)
+      local count
+      local function post(name)
+        return assert(c:http("n1", "POST", "/v1/command/" .. name, "{}"))
+      end
+      local function add_until_refused()
+        local answer = post "add"
+        while answer.status == 200 do
+          count, answer = answer.body:match "%d+", post "add"
+        end
+        return answer.body
+      end
+      local function has_all_rows()
+        assert.matches('"n":' .. count .. "}", c:http("n1", "GET", "/v1/query/rows").body)
+      end
+      assert.matches('"state_full"', add_until_refused())
+      has_all_rows()
+      assert.equal(200, post "clear".status)
+      cluster.eventually("rows are taken again", function() return post "add".status == 200 end)
+
+      local other = folder(c, "n1") .. "/other"
+      os.execute("cat /dev/zero 2>/dev/null >" .. other)
+      assert.matches("disk", add_until_refused())
+      os.remove(other)
+      count = cluster.eventually(
+        "the node goes on",
+        function() return post "add".body:match "^%d+" end
+      )
+      has_all_rows()
     end
-    local function has_all_rows() assert.matches('"n":' .. count .. "}", c:http("n1", "GET", "/v1/query/rows").body) end
-    assert.matches('"state_full"', add_until_refused())
-    has_all_rows()
-    assert.equal(200, post "clear".status)
-    cluster.eventually("rows are taken again", function() return post "add".status == 200 end)
+  )
 
-    local other = folder(c, "n1") .. "/other"
-    os.execute("cat /dev/zero 2>/dev/null >" .. other)
-    assert.matches("disk", add_until_refused())
-    os.remove(other)
-    count = cluster.eventually("the node goes on", function() return post "add".body:match "^%d+" end)
-    has_all_rows()
-  end)
-
-  cluster.it("a slow backup is given up while the rows in the WAL still fit into the file #extra", function()
-    local app = cluster.folder()
-    finally(function() cluster.remove(app) end)
-    cluster.write_file(app .. "/fsm.lua", [[
+  cluster.it(
+    "a slow backup is given up while the rows in the WAL still fit into the file #extra",
+    function()
+      local app = cluster.folder()
+      finally(function() cluster.remove(app) end)
+      cluster.write_file(
+        app .. "/fsm.lua",
+        [[
       local fsm = { commands = {} }
       fsm.sql = { tables = { t = { columns = { n = "integer", text = "string" }, key = { "n" } } } }
       function fsm.commands.add(_, _, ctx) ctx.sql.put("t", { n = ctx.index, text = ("x"):rep(200000) }) end
-      return fsm]])
-    local c <close> = on_disks({ 280 }, app)
-    local function add() return c:http("n1", "POST", "/v1/command/add", "{}").status == 200 end
-    for _ = 1, 50 do assert.is_true(add()) end
-    local held = c.folder .. "/held"
-    local backup = cluster.process("sh", { "-c",
-      '"$0" backup - --addr "$1" | { head -c 1; touch "$2"; while test -e "$2"; do sleep 0.1; done; cat; } >/dev/null',
-      cluster.program, c:address "n1", held }, { log = held .. ".log" })
-    cluster.eventually("the backup begins", function() return uv.fs_stat(held) end)
-    for _ = 1, 800 do cluster.eventually("a row is taken", add) end
-    os.remove(held)
-    cluster.wait(backup)
-    assert.is_true(add())
-    backs_up(c, "n1")
-    assert.equal('[{"n":851}]', c:http("n1", "POST", "/v1/sql", '{"sql":"SELECT count(*) AS n FROM t"}').body)
-    assert.matches("no longer keeps this copy", cluster.read_file(backup.log))
-    never_full(c)
-  end)
+      return fsm]]
+      )
+      local c <close> = on_disks({ 280 }, app)
+      local function add() return c:http("n1", "POST", "/v1/command/add", "{}").status == 200 end
+      for _ = 1, 50 do
+        assert.is_true(add())
+      end
+      local held = c.folder .. "/held"
+      local backup = cluster.process("sh", {
+        "-c",
+        '"$0" backup - --addr "$1" | { head -c 1; touch "$2"; while test -e "$2"; '
+          .. "do sleep 0.1; done; cat; } >/dev/null",
+        cluster.program,
+        c:address "n1",
+        held,
+      }, { log = held .. ".log" })
+      cluster.eventually("the backup begins", function() return uv.fs_stat(held) end)
+      for _ = 1, 800 do
+        cluster.eventually("a row is taken", add)
+      end
+      os.remove(held)
+      cluster.wait(backup)
+      assert.is_true(add())
+      backs_up(c, "n1")
+      assert.equal(
+        '[{"n":851}]',
+        c:http("n1", "POST", "/v1/sql", '{"sql":"SELECT count(*) AS n FROM t"}').body
+      )
+      assert.matches("no longer keeps this copy", cluster.read_file(backup.log))
+      never_full(c)
+    end
+  )
 
-  cluster.it("a change of more rows than the WAL has space for is done whole, also after a crash #extra", function()
-    local app = cluster.folder()
-    finally(function() cluster.remove(app) end)
-    cluster.write_file(app .. "/fsm.lua", [[
+  cluster.it(
+    "a change of more rows than the WAL has space for is done whole, also after a crash #extra",
+    function()
+      local app = cluster.folder()
+      finally(function() cluster.remove(app) end)
+      cluster.write_file(
+        app .. "/fsm.lua",
+        [[
       local fsm = { commands = {} }
       fsm.sql = { tables = {
         t = { columns = { part = "integer", n = "integer", text = "string" }, key = { "part", "n" } } } }
@@ -281,39 +380,67 @@ describe("on small disks", function()
         ctx.sql.delete("t", { part = part }, {})
         put(ctx, part, -2)
       end
-      return fsm]])
-    local c <close> = on_disks({ 280 }, app)
-    local function post(path, body) return assert(c:http("n1", "POST", "/v1/" .. path, body or "{}")) end
-    local function count() return post("sql?timeout=55", '{"sql":"SELECT count(*) AS n FROM t"}').body end
-    local rows = 0
-    while post "command/add".status == 200 do rows = rows + 900 end
-    assert.equal(('[{"n":%d}]'):format(rows), count())
-    assert.equal(200, post("command/clear", "0").status)
-    assert.equal(('[{"n":%d}]'):format(rows // 3 * 2), count())
-    local added = cluster.eventually("rows are taken", function() return tonumber(post "command/scatter".body) end)
-    assert.equal(('[{"n":%d}]'):format(rows // 3 * 2 + added), count())
-    assert.not_matches("cannot be written", c:log "n1")
+      return fsm]]
+      )
+      local c <close> = on_disks({ 280 }, app)
+      local function post(path, body)
+        return assert(c:http("n1", "POST", "/v1/" .. path, body or "{}"))
+      end
+      local function count()
+        return post("sql?timeout=55", '{"sql":"SELECT count(*) AS n FROM t"}').body
+      end
+      local rows = 0
+      while post "command/add".status == 200 do
+        rows = rows + 900
+      end
+      assert.equal(('[{"n":%d}]'):format(rows), count())
+      assert.equal(200, post("command/clear", "0").status)
+      assert.equal(('[{"n":%d}]'):format(rows // 3 * 2), count())
+      local added = cluster.eventually(
+        "rows are taken",
+        function() return tonumber(post "command/scatter".body) end
+      )
+      assert.equal(('[{"n":%d}]'):format(rows // 3 * 2 + added), count())
+      assert.not_matches("cannot be written", c:log "n1")
 
-    -- Another program's read keeps the WAL from being used again, so the second delete stops halfway.
-    local held, file = c.folder .. "/held", c.nodes.n1.data .. "/tables.db"
-    local reader = cluster.process("nsenter", { "-U", "-m", "--preserve-credentials", "-t", c.nodes.n1.process.pid,
-      "sqlite3", "-readonly", file, "BEGIN", "SELECT count(*) FROM t",
-      (".shell touch %s; while test -e %s; do sleep 0.1; done"):format(held, held) }, { log = held .. ".log" })
-    cluster.eventually("the read", function() return uv.fs_stat(held), cluster.read_file(reader.log) end)
-    assert.equal(200, post("command/renew", "1").status)
-    cluster.eventually("a full disk", function() return c:log "n1":find "the SQL tables cannot be written" end)
-    local disk = ("/proc/%d/root%s"):format(reader.pid, c.nodes.n1.data)
-    c:kill "n1"
-    expect.exit(0, cluster.execute("cp", { "-a", disk .. "/.", c.nodes.n1.data }))
-    os.remove(held)
-    cluster.wait(reader)
-    local function unfinished()
-      return cluster.execute("sqlite3", { "-readonly", file, "SELECT done FROM _unfinished" })
+      -- Another program's read keeps the WAL from being used again, so the second delete stops
+      -- halfway.
+      local held, file = c.folder .. "/held", c.nodes.n1.data .. "/tables.db"
+      local reader = cluster.process("nsenter", {
+        "-U",
+        "-m",
+        "--preserve-credentials",
+        "-t",
+        c.nodes.n1.process.pid,
+        "sqlite3",
+        "-readonly",
+        file,
+        "BEGIN",
+        "SELECT count(*) FROM t",
+        (".shell touch %s; while test -e %s; do sleep 0.1; done"):format(held, held),
+      }, { log = held .. ".log" })
+      cluster.eventually(
+        "the read",
+        function() return uv.fs_stat(held), cluster.read_file(reader.log) end
+      )
+      assert.equal(200, post("command/renew", "1").status)
+      cluster.eventually(
+        "a full disk",
+        function() return c:log "n1":find "the SQL tables cannot be written" end
+      )
+      local disk = ("/proc/%d/root%s"):format(reader.pid, c.nodes.n1.data)
+      c:kill "n1"
+      expect.exit(0, cluster.execute("cp", { "-a", disk .. "/.", c.nodes.n1.data }))
+      os.remove(held)
+      cluster.wait(reader)
+      local function unfinished()
+        return cluster.execute("sqlite3", { "-readonly", file, "SELECT done FROM _unfinished" })
+      end
+      expect.exit(0, unfinished())
+      c.options.wrap = nil
+      c:start()
+      assert.equal('[{"n":1}]', count())
+      assert.matches("no such table", expect.exit(1, unfinished()))
     end
-    expect.exit(0, unfinished())
-    c.options.wrap = nil
-    c:start()
-    assert.equal('[{"n":1}]', count())
-    assert.matches("no such table", expect.exit(1, unfinished()))
-  end)
+  )
 end)

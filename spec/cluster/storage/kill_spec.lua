@@ -6,7 +6,10 @@ local function write_all(c, names, from, to)
   for i = from, to do
     local name = names[i % #names + 1]
     local answer, why = c:http(name, "PUT", "/kv/key-" .. i, "value " .. i)
-    assert(answer and answer.status == 200, ("%s: key-%d: %s"):format(name, i, answer and answer.body or why))
+    assert(
+      answer and answer.status == 200,
+      ("%s: key-%d: %s"):format(name, i, answer and answer.body or why)
+    )
   end
 end
 
@@ -23,27 +26,30 @@ local function read_all(c, names, from, to)
 end
 
 describe("a cluster of three real processes", function()
-  cluster.it("keeps every acknowledged write when its leader is killed, and the killed one catches up", function()
-    local c <close> = cluster.started()
-    local leader = c:leader()
-    write_all(c, c.names, 1, 30)
-    c:kill(leader)
-    local survivors = c:others(leader)
-    local new = c:leader(leader)
-    assert.are_not.equal(leader, new)
-    read_all(c, survivors, 1, 30)
-    cluster.eventually("writes are taken again", function()
-      local answer = c:http(new, "PUT", "/kv/key-31", "value 31")
-      return answer and answer.status == 200
-    end)
-    c:start(leader)
-    read_all(c, { leader }, 1, 31)
-    local stale = cluster.eventually("the restarted node has it itself", function()
-      local answer = c:http(leader, "GET", "/kv/key-31?consistency=stale")
-      return answer and answer.status == 200 and answer
-    end)
-    assert.are.equal("value 31", stale.body)
-  end)
+  cluster.it(
+    "keeps every acknowledged write when its leader is killed, and the killed one catches up",
+    function()
+      local c <close> = cluster.started()
+      local leader = c:leader()
+      write_all(c, c.names, 1, 30)
+      c:kill(leader)
+      local survivors = c:others(leader)
+      local new = c:leader(leader)
+      assert.are_not.equal(leader, new)
+      read_all(c, survivors, 1, 30)
+      cluster.eventually("writes are taken again", function()
+        local answer = c:http(new, "PUT", "/kv/key-31", "value 31")
+        return answer and answer.status == 200
+      end)
+      c:start(leader)
+      read_all(c, { leader }, 1, 31)
+      local stale = cluster.eventually("the restarted node has it itself", function()
+        local answer = c:http(leader, "GET", "/kv/key-31?consistency=stale")
+        return answer and answer.status == 200 and answer
+      end)
+      assert.are.equal("value 31", stale.body)
+    end
+  )
 
   cluster.it("goes on without a killed follower, which catches up from the log", function()
     local c <close> = cluster.started()
@@ -71,25 +77,31 @@ describe("a cluster of three real processes", function()
     read_all(c, c.names, 1, 50)
   end)
 
-  cluster.it("answers 503 or 504 without a majority, never 200, and goes on when one is back", function()
-    local c <close> = cluster.started { flags = { "--request-timeout-ms=1500" } }
-    write_all(c, c.names, 1, 3)
-    local leader = c:leader()
-    local rest = c:others(leader)
-    c:kill(rest[1], rest[2])
-    for i = 1, 3 do
-      local answer = assert(c:http(leader, "PUT", "/kv/lonely-" .. i, "x"))
-      assert.is_true(answer.status == 503 or answer.status == 504, "status " .. answer.status)
-      local read = assert(c:http(leader, "GET", "/kv/key-1"))
-      assert.is_true(read.status == 503 or read.status == 504, "a read without a majority: " .. read.status)
+  cluster.it(
+    "answers 503 or 504 without a majority, never 200, and goes on when one is back",
+    function()
+      local c <close> = cluster.started { flags = { "--request-timeout-ms=1500" } }
+      write_all(c, c.names, 1, 3)
+      local leader = c:leader()
+      local rest = c:others(leader)
+      c:kill(rest[1], rest[2])
+      for i = 1, 3 do
+        local answer = assert(c:http(leader, "PUT", "/kv/lonely-" .. i, "x"))
+        assert.is_true(answer.status == 503 or answer.status == 504, "status " .. answer.status)
+        local read = assert(c:http(leader, "GET", "/kv/key-1"))
+        assert.is_true(
+          read.status == 503 or read.status == 504,
+          "a read without a majority: " .. read.status
+        )
+      end
+      local health = assert(c:http(leader, "GET", "/healthz"))
+      assert.are.equal(200, health.status)
+      local stale = assert(c:http(leader, "GET", "/kv/key-1?consistency=stale"))
+      assert.are.equal("value 1", stale.body)
+      c:start(rest[1])
+      read_all(c, { leader, rest[1] }, 1, 3)
     end
-    local health = assert(c:http(leader, "GET", "/healthz"))
-    assert.are.equal(200, health.status)
-    local stale = assert(c:http(leader, "GET", "/kv/key-1?consistency=stale"))
-    assert.are.equal("value 1", stale.body)
-    c:start(rest[1])
-    read_all(c, { leader, rest[1] }, 1, 3)
-  end)
+  )
 
   cluster.it("serves alone as a single node, across a kill", function()
     local c <close> = cluster.started { nodes = 1 }

@@ -7,14 +7,18 @@ local run = cluster.moonclave
 -- The commands of a numbered list, without what stands in brackets after them.
 local function steps_of(text)
   local steps = {}
-  for line in text:gmatch "\n  %d+%. ([^\n]+)" do steps[#steps + 1] = (line:gsub("   %(.*%)$", "")) end
+  for line in text:gmatch "\n  %d+%. ([^\n]+)" do
+    steps[#steps + 1] = (line:gsub("   %(.*%)$", ""))
+  end
   return steps
 end
 
 -- Types a command that ends by itself.
 local function type_in(line)
   local words = {}
-  for word in line:gmatch "%S+" do words[#words + 1] = word end
+  for word in line:gmatch "%S+" do
+    words[#words + 1] = word
+  end
   if words[1] == "mv" then
     assert(os.rename(words[2], words[3]))
     return
@@ -56,9 +60,15 @@ describe("a follower whose data was damaged while it was down", function()
 
     c:launch(name)
     assert.are.equal(70, (cluster.wait(node.process)))
-    assert.is_truthy(c:log(name):find("`moonclave repair doctor " .. node.data .. "`", 1, true), c:log(name))
+    assert.is_truthy(
+      c:log(name):find("`moonclave repair doctor " .. node.data .. "`", 1, true),
+      c:log(name)
+    )
     local text = expect.exit(70, run("repair", "doctor", node.data))
-    assert.is_truthy(text:find("moonclave.db-wal: offset 4152: the file is damaged there", 1, true), text)
+    assert.is_truthy(
+      text:find("moonclave.db-wal: offset 4152: the file is damaged there", 1, true),
+      text
+    )
     assert.is_truthy(text:find("none of that is lost", 1, true), text)
 
     local steps = steps_of(text)
@@ -66,10 +76,19 @@ describe("a follower whose data was damaged while it was down", function()
     type_in(steps[1])
     type_in(steps[2])
     local join = steps[3]:match "moonclave start %-%-join 127%.0%.0%.1:(%d+) %-%-id "
-    assert.is_truthy(join and steps[3]:find("--id " .. name .. " ", 1, true) and
-      steps[3]:find("--data " .. node.data, 1, true), steps[3])
-    for other, its in pairs(c.nodes) do if its.port == tonumber(join) then c:join(name, other) end end
-    cluster.eventually("it votes again", function() return voters(c, leader) == 3, c:log(name) end)
+    assert.is_truthy(
+      join
+        and steps[3]:find("--id " .. name .. " ", 1, true)
+        and steps[3]:find("--data " .. node.data, 1, true),
+      steps[3]
+    )
+    for other, its in pairs(c.nodes) do
+      if its.port == tonumber(join) then c:join(name, other) end
+    end
+    cluster.eventually(
+      "it votes again",
+      function() return voters(c, leader) == 3, c:log(name) end
+    )
     type_in(steps[4])
     cluster.eventually(name .. " is ready", function() return c:ready(name) end)
     has(c, name, 1, 25)
@@ -77,63 +96,80 @@ describe("a follower whose data was damaged while it was down", function()
 end)
 
 describe("a majority that is lost for good", function()
-  cluster.it("is replaced around the survivor; everything that it had is there; the lost ones cannot come back",
-      function()
-    local c <close> = cluster.started { flags = { "--trailing-entries=0" } }
-    put(c, "n1", 1, 30)
-    cluster.eventually("n1 has all of it", function()
-      local status = c:status("n1")
-      return tonumber(status:match '"applied_index":(%d+)') >= 32
-    end)
-    -- Its log is empty after the snapshot: all that it has is there.
-    assert.are.equal(0, (run("snapshot", "--addr", "127.0.0.1:" .. c.nodes.n1.port)))
-    c:kill("n1", "n2", "n3")
-    cluster.remove(c.nodes.n2.data)
-    assert(os.rename(c.nodes.n3.data, c.nodes.n3.data .. ".lost"))
-
-    local data = c.nodes.n1.data
-    local code, text = run("repair", "doctor", data)
-    assert.are.equal(0, code, text) -- with its snapshot, down to the trees' hashes
-    text = expect.exit(0, run("repair", "recover", data, "--yes", "--id", "n1"))
-    local steps = steps_of(text)
-    assert.are.equal(4, #steps, text)
-    assert.is_truthy(steps[1]:find("moonclave start --id n1 --addr 127.0.0.1:" .. c.nodes.n1.port, 1, true), text)
-    c:start("n1")
-    has(c, "n1", 1, 30)
-    put(c, "n1", 31, 35)
-    type_in(steps[2])
-    for i, name in ipairs { "n2", "n3" } do
-      local typed = ("moonclave start --join 127.0.0.1:%d --id %s "):format(c.nodes.n1.port, name)
-      assert.is_truthy(steps[2 + i]:find(typed, 1, true), text)
-      c:join(name, "n1")
-    end
-    cluster.eventually("both vote", function() return voters(c, "n1") == 3 end)
-    for _, name in ipairs { "n2", "n3" } do
-      cluster.eventually(name .. " is ready", function() return c:ready(name) end)
-      has(c, name, 1, 35)
-    end
-
-    -- One of those that were lost comes back with its old folder, beside the new n3.
-    c:kill("n3")
-    local lost = c.nodes.n3
-    local new_data = lost.data
-    lost.data, lost.join = lost.data .. ".lost", nil
-    c:launch("n3")
-    for _, name in ipairs { "n1", "n3" } do
-      cluster.eventually(name .. " says what happened", function()
-        return c:log(name):find("the cluster was recovered without n3", 1, true), c:log(name)
+  cluster.it(
+    "is replaced around the survivor; everything that it had is there; "
+      .. "the lost ones cannot come back",
+    function()
+      local c <close> = cluster.started { flags = { "--trailing-entries=0" } }
+      put(c, "n1", 1, 30)
+      cluster.eventually("n1 has all of it", function()
+        local status = c:status("n1")
+        return tonumber(status:match '"applied_index":(%d+)') >= 32
       end)
+      -- Its log is empty after the snapshot: all that it has is there.
+      assert.are.equal(0, (run("snapshot", "--addr", "127.0.0.1:" .. c.nodes.n1.port)))
+      c:kill("n1", "n2", "n3")
+      cluster.remove(c.nodes.n2.data)
+      assert(os.rename(c.nodes.n3.data, c.nodes.n3.data .. ".lost"))
+
+      local data = c.nodes.n1.data
+      local code, text = run("repair", "doctor", data)
+      assert.are.equal(0, code, text) -- with its snapshot, down to the trees' hashes
+      text = expect.exit(0, run("repair", "recover", data, "--yes", "--id", "n1"))
+      local steps = steps_of(text)
+      assert.are.equal(4, #steps, text)
+      assert.is_truthy(
+        steps[1]:find("moonclave start --id n1 --addr 127.0.0.1:" .. c.nodes.n1.port, 1, true),
+        text
+      )
+      c:start("n1")
+      has(c, "n1", 1, 30)
+      put(c, "n1", 31, 35)
+      type_in(steps[2])
+      for i, name in ipairs { "n2", "n3" } do
+        local typed = ("moonclave start --join 127.0.0.1:%d --id %s "):format(
+          c.nodes.n1.port,
+          name
+        )
+        assert.is_truthy(steps[2 + i]:find(typed, 1, true), text)
+        c:join(name, "n1")
+      end
+      cluster.eventually("both vote", function() return voters(c, "n1") == 3 end)
+      for _, name in ipairs { "n2", "n3" } do
+        cluster.eventually(name .. " is ready", function() return c:ready(name) end)
+        has(c, name, 1, 35)
+      end
+
+      -- One of those that were lost comes back with its old folder, beside the new n3.
+      c:kill("n3")
+      local lost = c.nodes.n3
+      local new_data = lost.data
+      lost.data, lost.join = lost.data .. ".lost", nil
+      c:launch("n3")
+      for _, name in ipairs { "n1", "n3" } do
+        cluster.eventually(
+          name .. " says what happened",
+          function()
+            return c:log(name):find("the cluster was recovered without n3", 1, true),
+              c:log(name)
+          end
+        )
+      end
+      cluster.eventually(
+        "n1 refuses it",
+        function() return pcall(reader.quotes, "operating", "was recovered without", c:log "n1") end
+      )
+      put(c, "n1", 36, 40)
+      assert.are_not.equal(
+        200,
+        assert(c:http("n3", "GET", "/readyz", nil, { limit_ms = 5000 })).status
+      )
+      c:kill("n3")
+      lost.data = new_data
+      c:start("n3")
+      has(c, "n3", 1, 40)
     end
-    cluster.eventually("n1 refuses it", function()
-      return pcall(reader.quotes, "operating", "was recovered without", c:log "n1")
-    end)
-    put(c, "n1", 36, 40)
-    assert.are_not.equal(200, assert(c:http("n3", "GET", "/readyz", nil, { limit_ms = 5000 })).status)
-    c:kill("n3")
-    lost.data = new_data
-    c:start("n3")
-    has(c, "n3", 1, 40)
-  end)
+  )
 end)
 
 describe("an entry that crashes every process", function()
@@ -148,20 +184,29 @@ describe("an entry that crashes every process", function()
     }]]
 
   cluster.it("is halted before, and skipped on request", function()
-    local c <close> = cluster.new { nodes = 1, app = false, flags = { "--command-steps-max=100000000000" } }
+    local c <close> =
+      cluster.new { nodes = 1, app = false, flags = { "--command-steps-max=100000000000" } }
     c.app = c.folder .. "/burn.lua"
     cluster.write_file(c.app, APP)
     c:start()
     local function count() return assert(c:http("n1", "POST", "/v1/command/count", "{}")).body end
     assert.are.equal("1", count())
     local archive = c.folder .. "/archive"
-    local archiver = cluster.process(cluster.program, { "backup", "--follow", archive, "--addr", c:address "n1" },
-      { log = archive .. ".log" })
-    local _ <close> = setmetatable({}, { __close = function()
-      cluster.signal(archiver, "sigkill")
-      cluster.wait(archiver)
-    end })
-    cluster.eventually("an archive begins", function() return cluster.read_file(archiver.log):find "snapshot at" end)
+    local archiver = cluster.process(
+      cluster.program,
+      { "backup", "--follow", archive, "--addr", c:address "n1" },
+      { log = archive .. ".log" }
+    )
+    local _ <close> = setmetatable({}, {
+      __close = function()
+        cluster.signal(archiver, "sigkill")
+        cluster.wait(archiver)
+      end,
+    })
+    cluster.eventually(
+      "an archive begins",
+      function() return cluster.read_file(archiver.log):find "snapshot at" end
+    )
     cluster.spawn(function() c:http("n1", "POST", "/v1/command/burn", "{}") end)
     -- It answers nobody while it burns; the page says which entry it is at.
     local page = c.nodes.n1.data .. "/applying"
@@ -171,7 +216,8 @@ describe("an entry that crashes every process", function()
     end
     for start = 1, 2 do
       cluster.eventually("it applies the entry", function()
-        local _, runs = c:log("n1"):gsub("leads in term", "") -- the page may still be the previous run's
+        -- the page may still be the previous run's
+        local _, runs = c:log("n1"):gsub("leads in term", "")
         return runs == start and burning()
       end)
       c:kill "n1"
@@ -187,10 +233,16 @@ describe("an entry that crashes every process", function()
     assert.are.equal(503, assert(c:http("n1", "POST", "/v1/command/count", "{}")).status)
     local health_code, health = cluster.moonclave("health", "--addr", c:address "n1")
     assert.are.equal(3, health_code, health)
-    assert.matches("^unavailable: the leader cannot serve commands: n1 has stopped applying", health)
+    assert.matches(
+      "^unavailable: the leader cannot serve commands: n1 has stopped applying",
+      health
+    )
     local address = "127.0.0.1:" .. c.nodes.n1.port
     local _, text = run("status", "--addr", address)
-    assert.is_truthy(text:find("n1 has stopped applying entries: it crashed twice on entry 4", 1, true), text)
+    assert.is_truthy(
+      text:find("n1 has stopped applying entries: it crashed twice on entry 4", 1, true),
+      text
+    )
 
     local code
     code, text = run("repair", "skip", "3", "--addr", address)
@@ -198,20 +250,29 @@ describe("an entry that crashes every process", function()
     assert.is_truthy(text:find("n1 has applied entry 3", 1, true), text)
     code, text = run("repair", "skip", "9", "--yes", "--addr", address)
     assert.are.equal(1, code)
-    assert.is_truthy(text:find("only a leader that has halted before that entry", 1, true), text)
+    assert.is_truthy(
+      text:find("only a leader that has halted before that entry", 1, true),
+      text
+    )
     assert.are.equal(2, (run("repair", "skip", "many", "--addr", address)))
-    code, text = reader.command("operating", "moonclave repair skip", function(line)
-      return line:gsub("%d+", { ["4711"] = 4, ["5001"] = c.nodes.n1.port })
-    end)
+    code, text = reader.command(
+      "operating",
+      "moonclave repair skip",
+      function(line) return line:gsub("%d+", { ["4711"] = 4, ["5001"] = c.nodes.n1.port }) end
+    )
     assert.are.same({ 0, "entry 4 is skipped\n" }, { code, text })
     cluster.eventually("it is ready", function() return c:ready "n1" end)
     assert.are.equal("2", count())
     c:kill "n1"
     c:start "n1"
     assert.are.equal("3", count())
-    cluster.eventually("the archive has the skip, without which a replay would never end", function()
-      return select(2, cluster.execute("ls", { archive })):find "%.skip", cluster.read_file(archiver.log)
-    end)
+    cluster.eventually(
+      "the archive has the skip, without which a replay would never end",
+      function()
+        return select(2, cluster.execute("ls", { archive })):find "%.skip",
+          cluster.read_file(archiver.log)
+      end
+    )
     cluster.eventually("a restore from the archive skips it, too", function()
       local _, restored = run("restore", archive, "--to=latest", "--verify")
       return restored:find("hash " .. c:status("n1"):match '"state_hash":"(%x+)"'), restored

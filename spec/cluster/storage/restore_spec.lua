@@ -1,5 +1,6 @@
--- A cluster that is restored from a backup, or recovered from one node, continues a history whose end it does not know.
--- It must not give out numbers again that clients already hold, and it must not lose the backup's settings unnoticed.
+-- A cluster that is restored from a backup, or recovered from one node, continues a history whose
+-- end it does not know. It must not give out numbers again that clients already hold, and it must
+-- not lose the backup's settings unnoticed.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local moonclave = cluster.moonclave
@@ -35,7 +36,9 @@ setup(function()
 end)
 teardown(function() cluster.remove(app) end)
 
-local function started(nodes, flags) return cluster.started { nodes = nodes, app = app, flags = flags or FAST } end
+local function started(nodes, flags)
+  return cluster.started { nodes = nodes, app = app, flags = flags or FAST }
+end
 
 local function number(text, key) return tonumber(text:match('"' .. key .. '":(%d+)')) end
 
@@ -44,22 +47,35 @@ local function post(c, path, body, headers)
   return answer.body, answer.status
 end
 
--- Every kind of number that an app can use as a fence or a revision. Waits for a task whose term exceeds `after`.
+-- Every kind of number that an app can use as a fence or a revision. Waits for a task whose term
+-- exceeds `after`.
 local function fences(c, after)
   post(c, "/v1/command/forget", "{}")
   local given = post(c, "/v1/command/fences", "{}")
   local state = cluster.eventually("the timer and the task have run", function()
     local text = post(c, "/v1/query/all?wait=1s", "{}")
-    return number(text, "fired") and (number(text, "told") or 0) > (after and after.task or 0) and text, text
+    return number(text, "fired")
+      and (number(text, "told") or 0) > (after and after.task or 0)
+      and text,
+      text
   end)
   assert.equal(number(state, "term"), number(state, "told"))
-  return { index = number(given, "index"), term = number(given, "term"), timer = number(given, "timer"),
-    fired = number(state, "fired"), task = number(state, "told"), live = number(state, "index") }
+  return {
+    index = number(given, "index"),
+    term = number(given, "term"),
+    timer = number(given, "timer"),
+    fired = number(state, "fired"),
+    task = number(state, "told"),
+    live = number(state, "index"),
+  }
 end
 
 local function assert_far_above(before, after)
   for name, value in pairs(before) do
-    assert.is_true(after[name] > value + 1000, ("%s was %d, and is now %d"):format(name, value, after[name]))
+    assert.is_true(
+      after[name] > value + 1000,
+      ("%s was %d, and is now %d"):format(name, value, after[name])
+    )
     assert.is_true(after[name] < 2 ^ 52, name)
   end
   assert.is_true(after.live >= after.index)
@@ -78,95 +94,138 @@ end
 local function open_session(c) return number(post(c, "/v1/sessions"), "session") end
 
 local function append(c, session, text)
-  return post(c, "/v1/command/append", ('{"text":"%s"}'):format(text),
-    { ["moonclave-session"] = session, ["moonclave-sequence"] = 1 })
+  return post(
+    c,
+    "/v1/command/append",
+    ('{"text":"%s"}'):format(text),
+    { ["moonclave-session"] = session, ["moonclave-sequence"] = 1 }
+  )
 end
 
 describe("fences and revisions", function()
-  cluster.it("go on above all that the previous cluster and an earlier restore have given out", function()
-    local old <close> = started(1)
-    for _ = 1, 2 do -- so that its term is above that of a new cluster
-      old:stop "n1"
-      old:start()
+  cluster.it(
+    "go on above all that the previous cluster and an earlier restore have given out",
+    function()
+      local old <close> = started(1)
+      for _ = 1, 2 do -- so that its term is above that of a new cluster
+        old:stop "n1"
+        old:start()
+      end
+      local path = backup_of(old)
+      for _ = 1, 100 do
+        post(old, "/v1/command/forget", "{}")
+      end
+      local before = fences(old)
+      for _ = 1, 2 do
+        local new <close> = started(1)
+        restore(new, path)
+        local after = fences(new, before)
+        assert_far_above(before, after)
+        new:stop "n1"
+        new:start()
+        before = fences(new, after)
+        assert.is_true(
+          before.index > after.index and before.term > after.term and before.timer > after.timer
+        )
+      end
     end
-    local path = backup_of(old)
-    for _ = 1, 100 do post(old, "/v1/command/forget", "{}") end
-    local before = fences(old)
-    for _ = 1, 2 do
-      local new <close> = started(1)
-      restore(new, path)
-      local after = fences(new, before)
-      assert_far_above(before, after)
-      new:stop "n1"
-      new:start()
-      before = fences(new, after)
-      assert.is_true(before.index > after.index and before.term > after.term and before.timer > after.timer)
-    end
-  end)
+  )
 
-  cluster.it("go on above those of the entries that a recovery has lost, on nodes that join later too", function()
-    local c <close> = started(3)
-    local session = open_session(c)
-    fences(c)
-    c:stop "n3"
-    for _ = 1, 20 do post(c, "/v1/command/forget", "{}") end
-    local before, lost = fences(c), {}
-    for _ = 1, 20 do lost[open_session(c)] = true end
-    c:kill("n1", "n2")
-    expect.exit(0, moonclave("repair", "recover", c.nodes.n3.data, "--yes"))
-    c:start "n3"
-    cluster.remove(c.nodes.n1.data)
-    c:join("n1", "n3")
-    cluster.eventually("n1 is ready", function() return c:ready "n1" end)
-    assert_far_above(before, fences(c, before))
-    for _ = 1, 60 do assert.is_nil(lost[open_session(c)]) end
-    assert.same({ '"kept"', 200 }, { append(c, session, "kept") })
-    cluster.eventually("both nodes have the same chain", function()
-      return c:status "n1":match '"chain":"(%x+)"' == c:status "n3":match '"chain":"(%x+)"'
-    end)
-  end)
+  cluster.it(
+    "go on above those of the entries that a recovery has lost, on nodes that join later too",
+    function()
+      local c <close> = started(3)
+      local session = open_session(c)
+      fences(c)
+      c:stop "n3"
+      for _ = 1, 20 do
+        post(c, "/v1/command/forget", "{}")
+      end
+      local before, lost = fences(c), {}
+      for _ = 1, 20 do
+        lost[open_session(c)] = true
+      end
+      c:kill("n1", "n2")
+      expect.exit(0, moonclave("repair", "recover", c.nodes.n3.data, "--yes"))
+      c:start "n3"
+      cluster.remove(c.nodes.n1.data)
+      c:join("n1", "n3")
+      cluster.eventually("n1 is ready", function() return c:ready "n1" end)
+      assert_far_above(before, fences(c, before))
+      for _ = 1, 60 do
+        assert.is_nil(lost[open_session(c)])
+      end
+      assert.same({ '"kept"', 200 }, { append(c, session, "kept") })
+      cluster.eventually(
+        "both nodes have the same chain",
+        function()
+          return c:status "n1":match '"chain":"(%x+)"' == c:status "n3":match '"chain":"(%x+)"'
+        end
+      )
+    end
+  )
 end)
 
 describe("a session id", function()
-  cluster.it("is given once, by the previous cluster, a new one, and two that are restored from one backup", function()
-    local given = {}
-    local function open_some(c)
-      for _ = 1, 12 do
-        local id = open_session(c)
-        assert.is_nil(given[id])
-        assert.is_true(id < 2 ^ 52)
-        given[id] = c
+  cluster.it(
+    "is given once, by the previous cluster, a new one, and two that are restored from one backup",
+    function()
+      local given = {}
+      local function open_some(c)
+        for _ = 1, 12 do
+          local id = open_session(c)
+          assert.is_nil(given[id])
+          assert.is_true(id < 2 ^ 52)
+          given[id] = c
+        end
+      end
+      local old <close> = started(1)
+      local path = backup_of(old)
+      open_some(old)
+      local one <close>, two = started(1), started(1)
+      local _ <close> = two
+      open_some(one)
+      for _, c in ipairs { one, two } do
+        restore(c, path)
+      end
+      for _, c in ipairs { one, two } do
+        open_some(c)
+      end
+      for id, c in pairs(given) do
+        if c ~= two then assert.matches("session_expired", (append(two, id, "x"))) end
       end
     end
-    local old <close> = started(1)
-    local path = backup_of(old)
-    open_some(old)
-    local one <close>, two = started(1), started(1)
-    local _ <close> = two
-    open_some(one)
-    for _, c in ipairs { one, two } do restore(c, path) end
-    for _, c in ipairs { one, two } do open_some(c) end
-    for id, c in pairs(given) do
-      if c ~= two then assert.matches("session_expired", (append(two, id, "x"))) end
-    end
-  end)
+  )
 end)
 
 describe("the settings of a backup", function()
-  local OWN = { "--command-steps-max=70000000", "--idempotency-min-ms=10min", "--state-bytes-max=64MiB" }
+  local OWN =
+    { "--command-steps-max=70000000", "--idempotency-min-ms=10min", "--state-bytes-max=64MiB" }
 
   local function setting(c, name)
-    return number(c:http("n1", "GET", "/v1/config").body:match('"' .. name .. '":(%b{})'), "value")
+    return number(
+      c:http("n1", "GET", "/v1/config").body:match('"' .. name .. '":(%b{})'),
+      "value"
+    )
   end
 
   cluster.it("come into another cluster, which says so, and outlive its restart", function()
     local old <close> = started(1, OWN)
     local new <close> = started(1)
     local text = restore(new, backup_of(old))
-    assert.matches("setting:  command_steps_max becomes 70000000 as in the backup; it is 200000000", text)
+    assert.matches(
+      "setting:  command_steps_max becomes 70000000 as in the backup; it is 200000000",
+      text
+    )
     for _ = 1, 2 do
-      assert.same({ 70000000, 600000, 64 << 20 },
-        { setting(new, "command_steps_max"), setting(new, "idempotency_min_ms"), setting(new, "state_bytes_max") })
+      assert.same(
+        { 70000000, 600000, 64 << 20 },
+        {
+          setting(new, "command_steps_max"),
+          setting(new, "idempotency_min_ms"),
+          setting(new, "state_bytes_max"),
+        }
+      )
       post(new, "/v1/snapshot")
       new:stop "n1"
       new:start()
@@ -177,11 +236,17 @@ describe("the settings of a backup", function()
     local old <close> = started(1, OWN)
     local path = backup_of(old)
     local new <close> = started(1, { "--state-bytes-max=32MiB" })
-    assert.matches("setting:  command_steps_max stays 200000000; the backup has 70000000",
-      restore(new, path, "--settings=cluster"))
+    assert.matches(
+      "setting:  command_steps_max stays 200000000; the backup has 70000000",
+      restore(new, path, "--settings=cluster")
+    )
     assert.equal(200000000, setting(new, "command_steps_max"))
-    assert.matches('"settings":{"dropped":{"state_bytes_max":67108864},"taken":{"command_steps_max":70000000,',
-      restore(new, path, "--json"), 1, true)
+    assert.matches(
+      '"settings":{"dropped":{"state_bytes_max":67108864},"taken":{"command_steps_max":70000000,',
+      restore(new, path, "--json"),
+      1,
+      true
+    )
     assert.equal(32 << 20, setting(new, "state_bytes_max"))
 
     assert.equal(200, old:http("n1", "PATCH", "/v1/config", '{"session_window":7}').status)

@@ -1,10 +1,18 @@
--- An ack leaves a node only after its sync. The system calls of three real nodes are recorded; each acknowledged
--- value is then followed through them: written into the WAL or the journal, synced, and only then vouched for.
+-- An ack leaves a node only after its sync. The system calls of three real nodes are recorded; each
+-- acknowledged value is then followed through them: written into the WAL or the journal, synced,
+-- and only then vouched for.
 local cluster = require "support.cluster"
 local strace = require "support.strace"
 local wire = require "native.wire"
 
-local WRITES = { write = true, writev = true, sendto = true, sendmsg = true, pwrite64 = true, pwritev = true }
+local WRITES = {
+  write = true,
+  writev = true,
+  sendto = true,
+  sendmsg = true,
+  pwrite64 = true,
+  pwritev = true,
+}
 
 -- Every frame a node sent, with the time at which its last byte was handed to the kernel.
 local function frames_of(calls)
@@ -37,8 +45,9 @@ local function frames_of(calls)
   return frames
 end
 
--- When was `text` certainly on the disk, and where? At the end of its write if the file was opened with O_DSYNC;
--- otherwise at the end of the first fdatasync of its file that began after it was written.
+-- When was `text` certainly on the disk, and where? At the end of its write if the file was opened
+-- with O_DSYNC; otherwise at the end of the first fdatasync of its file that began after it was
+-- written.
 local function synced_at(calls, text)
   local written
   local dsync = {} -- by descriptor
@@ -51,8 +60,12 @@ local function synced_at(calls, text)
         written = call
         if dsync[call.fd] and call.result == #call.data then return call.ended, "journal" end
       end
-    elseif (call.name == "fdatasync" or call.name == "fsync") and call.path == written.path
-      and call.began >= written.ended and call.result == 0 then
+    elseif
+      (call.name == "fdatasync" or call.name == "fsync")
+      and call.path == written.path
+      and call.began >= written.ended
+      and call.result == 0
+    then
       return call.ended, "wal"
     end
   end
@@ -60,21 +73,40 @@ local function synced_at(calls, text)
 end
 
 local function traced(c, name, program, arguments)
-  return "/usr/bin/strace", { "-D", "-f", "-ttt", "-xx", "-s", "1000000", "-y", "-e", "signal=none", "-e",
-    "trace=openat,write,writev,sendto,sendmsg,pwrite64,pwritev,fdatasync,fsync",
-    "-o", c.folder .. "/" .. name .. ".strace", program, table.unpack(arguments) }
+  return "/usr/bin/strace",
+    {
+      "-D",
+      "-f",
+      "-ttt",
+      "-xx",
+      "-s",
+      "1000000",
+      "-y",
+      "-e",
+      "signal=none",
+      "-e",
+      "trace=openat,write,writev,sendto,sendmsg,pwrite64,pwritev,fdatasync,fsync",
+      "-o",
+      c.folder .. "/" .. name .. ".strace",
+      program,
+      table.unpack(arguments),
+    }
 end
 
 describe("an idle node", function()
   cluster.it("syncs its watermark after the journal's last batch", function()
     local c <close> = cluster.started { nodes = 1, wrap = traced }
-    for i = 1, 40 do assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/k", "value-" .. i)).status) end
+    for i = 1, 40 do
+      assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/k", "value-" .. i)).status)
+    end
     cluster.eventually("the watermark is synced", function()
       local calls = strace.read(c.folder .. "/n1.strace")
       local written, file_kind = synced_at(calls, "value-40")
       for _, call in ipairs(file_kind == "journal" and calls or {}) do
         local of_watermark = call.path and call.path:find "/acknowledged$"
-        if of_watermark and call.name:find "sync$" and call.began >= written then return true end
+        if of_watermark and call.name:find "sync$" and call.began >= written then
+          return true
+        end
       end
     end)
   end)
@@ -87,20 +119,23 @@ describe("a node's ack", function()
     local leader = c:leader()
     local acknowledged = {}
     for i = 1, 30 do
-      if i == 16 then assert(c:http(leader, "PUT", "/kv/load", ("l"):rep(100000))) end -- enough for a journal
+      -- enough for a journal
+      if i == 16 then assert(c:http(leader, "PUT", "/kv/load", ("l"):rep(100000))) end
       local text = ("durable-value-%04d-%s"):format(i, ("x"):rep(i))
       local answer = assert(c:http(leader, "PUT", "/kv/d" .. i, text))
       assert.are.equal(200, answer.status, answer.body)
-      acknowledged[#acknowledged + 1] = { text = text, index = tonumber(answer.body:match '"revision":(%d+)') }
+      acknowledged[#acknowledged + 1] =
+        { text = text, index = tonumber(answer.body:match '"revision":(%d+)') }
     end
     c:stop(table.unpack(c.names))
 
     local acks, durable, file_kinds = 0, {}, { wal = 0, journal = 0 }
     for _, name in ipairs(c.names) do
       local path = c.folder .. "/" .. name .. ".strace"
-      cluster.eventually("the record is complete", function()
-        return cluster.read_file(path):find("+++ exited with", 1, true)
-      end)
+      cluster.eventually(
+        "the record is complete",
+        function() return cluster.read_file(path):find("+++ exited with", 1, true) end
+      )
       local calls = strace.read(path)
       local frames = frames_of(calls)
       for _, value in ipairs(acknowledged) do
@@ -111,18 +146,33 @@ describe("a node's ack", function()
         for _, frame in ipairs(frames) do
           if frame.type == "append_result" and frame.success and frame.match >= value.index then
             acks = acks + 1
-            assert.is_truthy(synced, name .. " vouched for " .. value.index .. " without syncing it")
-            assert.is_true(synced <= frame.time, ("%s vouched for %d %.6f s before it was durable")
-              :format(name, value.index, synced - frame.time))
+            assert.is_truthy(
+              synced,
+              name .. " vouched for " .. value.index .. " without syncing it"
+            )
+            assert.is_true(
+              synced <= frame.time,
+              ("%s vouched for %d %.6f s before it was durable"):format(
+                name,
+                value.index,
+                synced - frame.time
+              )
+            )
             break
           end
         end
       end
     end
-    assert.is_true(file_kinds.wal >= 15 and file_kinds.journal >= 15, file_kinds.wal .. " and " .. file_kinds.journal)
+    assert.is_true(
+      file_kinds.wal >= 15 and file_kinds.journal >= 15,
+      file_kinds.wal .. " and " .. file_kinds.journal
+    )
     assert.is_true(acks >= 30, "only " .. acks .. " acks were seen")
     for _, value in ipairs(acknowledged) do
-      assert.is_true(durable[value] >= 2, value.index .. " was acknowledged with too few copies synced")
+      assert.is_true(
+        durable[value] >= 2,
+        value.index .. " was acknowledged with too few copies synced"
+      )
     end
   end)
 end)

@@ -1,4 +1,5 @@
--- The file of the SQL tables on real nodes. The specs read it as users do, with the sqlite3 program.
+-- The file of the SQL tables on real nodes. The specs read it as users do, with the sqlite3
+-- program.
 local cluster = require "support.cluster"
 local shim = require "support.shim"
 local strace = require "support.strace"
@@ -19,13 +20,18 @@ end
 function fsm.queries.count(state) return state.count end
 return fsm
 ]]
-local FLAGS = { "--election-timeout-ms=500", "--heartbeat-ms=60", "--trailing-entries=2",
-  "--snapshot-chunk-bytes=16384" }
+local FLAGS = {
+  "--election-timeout-ms=500",
+  "--heartbeat-ms=60",
+  "--trailing-entries=2",
+  "--snapshot-chunk-bytes=16384",
+}
 -- An empty string must not become NULL, so every 300th row counts too.
 local SUMMARY = "SELECT count(*), max(n) FROM entries WHERE length(text) = n % 300"
 
 local function sqlite(path, statement, writes)
-  local _, text = cluster.execute("sqlite3", { writes and "-batch" or "-readonly", path, statement })
+  local _, text =
+    cluster.execute("sqlite3", { writes and "-batch" or "-readonly", path, statement })
   return (text:gsub("\n$", ""))
 end
 
@@ -39,7 +45,9 @@ describe("the SQL tables of a cluster", function()
       return answer and answer.status == 200 and answer.body, answer and answer.body
     end)
   end
-  local function add(name, rows) return post(name, "/v1/command/add", ('{"rows":%d}'):format(rows)) end
+  local function add(name, rows)
+    return post(name, "/v1/command/add", ('{"rows":%d}'):format(rows))
+  end
   local function run(...)
     local code, text = moonclave(...)
     assert.equal(0, code, text)
@@ -64,7 +72,9 @@ describe("the SQL tables of a cluster", function()
       end
     end, body)
   end
-  local function copies(name) return select(2, c:log(name):gsub("has a copy of the SQL tables", "")) end
+  local function copies(name)
+    return select(2, c:log(name):gsub("has a copy of the SQL tables", ""))
+  end
 
   lazy_setup(function()
     cluster.run(function()
@@ -75,18 +85,25 @@ describe("the SQL tables of a cluster", function()
       add("n1", 2000)
     end)
   end)
-  lazy_teardown(function() cluster.run(function() c:close() end) end)
+  lazy_teardown(function()
+    cluster.run(function() c:close() end)
+  end)
 
   cluster.it("have each row once after all nodes are killed, without a copy", function()
-    for _, name in ipairs(c.names) do post(name, "/v1/snapshot") end
+    for _, name in ipairs(c.names) do
+      post(name, "/v1/snapshot")
+    end
     expect_all_rows()
     local acknowledged
     under_load(function()
       acknowledged = tonumber(add("n1", 500))
       c:kill("n1", "n2", "n3")
     end)
-    local leftovers = { c.nodes.n1.data .. "/tables.incoming", c.nodes.n1.data .. "/tables.queue" }
-    for _, path in ipairs(leftovers) do cluster.write_file(path, "of the last process") end
+    local leftovers =
+      { c.nodes.n1.data .. "/tables.incoming", c.nodes.n1.data .. "/tables.queue" }
+    for _, path in ipairs(leftovers) do
+      cluster.write_file(path, "of the last process")
+    end
     c:start()
     assert.is_true(expect_all_rows() >= acknowledged)
     for _, path in ipairs(leftovers) do
@@ -96,11 +113,19 @@ describe("the SQL tables of a cluster", function()
   end)
 
   cluster.it("have their temporary files in the data folder", function()
-    local select = cluster.process(cluster.program, { "sql", "--addr", c:address "n1", "--timeout", "60", [[
+    local select = cluster.process(cluster.program, {
+      "sql",
+      "--addr",
+      c:address "n1",
+      "--timeout",
+      "60",
+      [[
       WITH wide AS MATERIALIZED (SELECT n, zeroblob(8000) AS filler FROM entries)
-      SELECT max(length(a.filler) + b.n + c.n) FROM wide a, wide b, wide c]] }, { log = c.folder .. "/select.log" })
+      SELECT max(length(a.filler) + b.n + c.n) FROM wide a, wide b, wide c]],
+    }, { log = c.folder .. "/select.log" })
     local folder = cluster.eventually("a temporary file", function()
-      local _, files = cluster.execute("ls", { "-l", ("/proc/%d/fd"):format(c.nodes.n1.process.pid) })
+      local _, files =
+        cluster.execute("ls", { "-l", ("/proc/%d/fd"):format(c.nodes.n1.process.pid) })
       return files:match "%-> (%S+)/etilqs_", cluster.read_file(c.folder .. "/select.log")
     end)
     uv.kill(select.pid, "sigkill")
@@ -109,8 +134,12 @@ describe("the SQL tables of a cluster", function()
   end)
 
   cluster.it("reach a member that joins under load", function()
-    for _ = 1, 5 do add("n1", 1) end
-    for _, name in ipairs(c.names) do post(name, "/v1/snapshot") end
+    for _ = 1, 5 do
+      add("n1", 1)
+    end
+    for _, name in ipairs(c.names) do
+      post(name, "/v1/snapshot")
+    end
     under_load(function()
       c:join("n4", "n1")
       cluster.eventually("n4 is ready", function() return c:ready "n4", c:log "n4" end)
@@ -132,7 +161,10 @@ describe("the SQL tables of a cluster", function()
   cluster.it("are checked by doctor, and come back to a node whose file is damaged", function()
     local count, data = expect_all_rows(), c.nodes.n2.data
     c:stop "n2"
-    assert.matches(("SQL tables: %d rows at index"):format(count), run("repair", "doctor", data, "--alone"))
+    assert.matches(
+      ("SQL tables: %d rows at index"):format(count),
+      run("repair", "doctor", data, "--alone")
+    )
     local bytes = cluster.read_file(file "n2")
     cluster.write_file(file "n2", bytes:sub(1, 8192) .. ("\255"):rep(#bytes - 8192))
     local code, text = moonclave("repair", "doctor", data, "--alone")
@@ -145,17 +177,34 @@ describe("the SQL tables of a cluster", function()
     assert.is_true(copies "n2" > before)
   end)
 
-  cluster.it("are compared between the members, which finds a value that SQLite cannot know to be wrong", function()
-    local function compare() return moonclave("repair", "doctor", "--rows", "--addr", c:address "n1") end
-    under_load(function() assert.matches("entries: %d+ rows, the same on 4 members", select(2, compare())) end)
-    sqlite(file "n3", "PRAGMA busy_timeout = 10000; UPDATE entries SET text = 'y' WHERE n = 301", true)
-    local code, text = compare()
-    assert.equal(70, code, text)
-    assert.matches('on n2: {[^\n]*"n":301,"text":"x"}\n  on n3: {[^\n]*"n":301,"text":"y"}', text)
-  end)
+  cluster.it(
+    "are compared between the members, which finds a value that SQLite cannot know to be wrong",
+    function()
+      local function compare()
+        return moonclave("repair", "doctor", "--rows", "--addr", c:address "n1")
+      end
+      under_load(
+        function()
+          assert.matches("entries: %d+ rows, the same on 4 members", select(2, compare()))
+        end
+      )
+      sqlite(
+        file "n3",
+        "PRAGMA busy_timeout = 10000; UPDATE entries SET text = 'y' WHERE n = 301",
+        true
+      )
+      local code, text = compare()
+      assert.equal(70, code, text)
+      assert.matches(
+        'on n2: {[^\n]*"n":301,"text":"x"}\n  on n3: {[^\n]*"n":301,"text":"y"}',
+        text
+      )
+    end
+  )
 
   cluster.it("are in a backup as of its index, and are restored with it", function()
-    local path, database, address = c.folder .. "/backup", c.folder .. "/backup.db", c:address "n1"
+    local path, database, address =
+      c.folder .. "/backup", c.folder .. "/backup.db", c:address "n1"
     under_load(function() run("backup", path, "--addr", address) end)
     run("backup", "--verify", path, "--tables", database)
     local rows, last = sqlite(database, SUMMARY), "SELECT max(_index) FROM entries"
@@ -173,61 +222,101 @@ describe("the SQL tables of a cluster", function()
     local whole = cluster.read_file(path)
     assert.equal(0, (moonclave("backup", "--verify", path)))
     cluster.write_file(path, whole:sub(1, whole:find("mcB1", 2, true) - 1))
-    assert.matches("it ends before the rows of its SQL tables", select(2, moonclave("restore", path, "--yes")))
+    assert.matches(
+      "it ends before the rows of its SQL tables",
+      select(2, moonclave("restore", path, "--yes"))
+    )
     cluster.write_file(path, assert(c:http("n2", "GET", "/v1/backup")).body)
     assert.matches("and SQL tables of", run("backup", "--verify", path))
   end)
 
-  cluster.it("are restored into a cluster of another app, and leave it with a backup that has none", function()
-    local other <close> = cluster.started { nodes = 1, flags = FLAGS }
-    local with, without, address = c.folder .. "/with", c.folder .. "/without", other:address "n1"
-    local count, path = expect_all_rows(), other.nodes.n1.data .. "/tables.db"
-    local function expect_file(wanted, statement)
-      cluster.eventually(wanted, function() return sqlite(path, statement) == wanted, other:log "n1" end)
+  cluster.it(
+    "are restored into a cluster of another app, and leave it with a backup that has none",
+    function()
+      local other <close> = cluster.started { nodes = 1, flags = FLAGS }
+      local with, without, address =
+        c.folder .. "/with", c.folder .. "/without", other:address "n1"
+      local count, path = expect_all_rows(), other.nodes.n1.data .. "/tables.db"
+      local function expect_file(wanted, statement)
+        cluster.eventually(
+          wanted,
+          function() return sqlite(path, statement) == wanted, other:log "n1" end
+        )
+      end
+      run("backup", with, "--addr", c:address "n1")
+      run("backup", without, "--addr", address)
+      run("restore", with, "--yes", "--addr", address)
+      expect_file(count .. "|" .. count, SUMMARY)
+      local whole = cluster.read_file(with) -- The dump of a diverged state ends there too.
+      cluster.write_file(with, whole:sub(1, whole:find("mcB1", 2, true) - 1))
+      run("restore", with, "--without-rows", "--yes", "--addr", address)
+      assert.equal(
+        tostring(count + 1),
+        other:http("n1", "POST", "/v1/command/add", '{"rows":1}').body:match "%d+"
+      )
+      expect_file("1|" .. count + 1, SUMMARY)
+      run("restore", without, "--yes", "--addr", address)
+      expect_file("_moonclave", "SELECT name FROM sqlite_master")
+      other:kill "n1"
+      other:start "n1"
+      cluster.eventually(
+        "the first app",
+        function() return other:http("n1", "PUT", "/kv/a", "1").status == 200 end
+      )
+      run("backup", without, "--addr", address)
     end
-    run("backup", with, "--addr", c:address "n1")
-    run("backup", without, "--addr", address)
-    run("restore", with, "--yes", "--addr", address)
-    expect_file(count .. "|" .. count, SUMMARY)
-    local whole = cluster.read_file(with) -- The dump of a diverged state ends there too.
-    cluster.write_file(with, whole:sub(1, whole:find("mcB1", 2, true) - 1))
-    run("restore", with, "--without-rows", "--yes", "--addr", address)
-    assert.equal(tostring(count + 1), other:http("n1", "POST", "/v1/command/add", '{"rows":1}').body:match "%d+")
-    expect_file("1|" .. count + 1, SUMMARY)
-    run("restore", without, "--yes", "--addr", address)
-    expect_file("_moonclave", "SELECT name FROM sqlite_master")
-    other:kill "n1"
-    other:start "n1"
-    cluster.eventually("the first app", function() return other:http("n1", "PUT", "/kv/a", "1").status == 200 end)
-    run("backup", without, "--addr", address)
-  end)
+  )
 
   cluster.it("are not changed by a deploy for which a disk is too small", function()
     local alone <close> = cluster.started { nodes = 1, app = c.app, wrap = shim.wrap }
     local function deploy(old, new, ...)
       cluster.write_file(alone.folder .. "/next.lua", (FSM:gsub(old, new)))
-      return select(2, moonclave("deploy", alone.folder .. "/next.lua", "-y", "--addr", alone:address "n1", ...))
+      return select(
+        2,
+        moonclave(
+          "deploy",
+          alone.folder .. "/next.lua",
+          "-y",
+          "--addr",
+          alone:address "n1",
+          ...
+        )
+      )
     end
     assert.equal("9000", alone:http("n1", "POST", "/v1/command/add", '{"rows":9000}').body)
     local indexed = 'indexes = { { "text" } }, key ='
     assert.matches("dry run: nothing was sent", deploy("key =", indexed, "--dry-run"))
     shim.set(alone, "n1", { free_mib = 1 })
-    cluster.eventually("the node has measured its disk", function()
-      return tonumber(alone:status "n1":match '"disk_free_bytes":(%d+)') <= 1 << 20
-    end)
-    assert.matches("nothing was sent: .* about 4.%d MB of free disk space, but n1 has", deploy("key =", indexed))
-    assert.matches("nothing was sent: .* about 1.%d MB", deploy(', text = "string"', "", "--drop-data", "--no-dry-run"))
-    assert.matches("dry run: nothing was sent", deploy("key =", indexed, "--dry-run", "--force"))
+    cluster.eventually(
+      "the node has measured its disk",
+      function() return tonumber(alone:status "n1":match '"disk_free_bytes":(%d+)') <= 1 << 20 end
+    )
+    assert.matches(
+      "nothing was sent: .* about 4.%d MB of free disk space, but n1 has",
+      deploy("key =", indexed)
+    )
+    assert.matches(
+      "nothing was sent: .* about 1.%d MB",
+      deploy(', text = "string"', "", "--drop-data", "--no-dry-run")
+    )
+    assert.matches(
+      "dry run: nothing was sent",
+      deploy("key =", indexed, "--dry-run", "--force")
+    )
   end)
 
   cluster.it("are found damaged in a backup, which still restores the state", function()
     local alone <close> = cluster.started { nodes = 1, app = c.app, flags = FLAGS }
-    local path, backup, address = alone.nodes.n1.data .. "/tables.db", alone.folder .. "/backup", alone:address "n1"
+    local path, backup, address =
+      alone.nodes.n1.data .. "/tables.db", alone.folder .. "/backup", alone:address "n1"
     assert.equal("2000", alone:http("n1", "POST", "/v1/command/add", '{"rows":2000}').body)
     run("snapshot", "--addr", address)
     alone:stop "n1"
     local bytes = cluster.read_file(path)
-    cluster.write_file(path, bytes:sub(1, 20 * 4096) .. ("\255"):rep(4096) .. bytes:sub(21 * 4096 + 1))
+    cluster.write_file(
+      path,
+      bytes:sub(1, 20 * 4096) .. ("\255"):rep(4096) .. bytes:sub(21 * 4096 + 1)
+    )
     alone:start()
     run("backup", backup, "--addr", address)
     local code, text = moonclave("backup", "--verify", backup, "--tables", backup .. ".db")
@@ -235,17 +324,29 @@ describe("the SQL tables of a cluster", function()
     assert.matches("already damaged on the node", text)
     assert.equal(#bytes, uv.fs_stat(backup .. ".db").size)
     local place = alone.folder .. "/archive"
-    local archiver = cluster.process(cluster.program, { "backup", "--follow", place, "--addr", address },
-      { log = place .. ".log" })
-    local _ <close> = setmetatable({}, { __close = function() cluster.signal(archiver, "sigkill") end })
+    local archiver = cluster.process(
+      cluster.program,
+      { "backup", "--follow", place, "--addr", address },
+      { log = place .. ".log" }
+    )
+    local _ <close> = setmetatable(
+      {},
+      { __close = function() cluster.signal(archiver, "sigkill") end }
+    )
     cluster.eventually("the archive is found damaged", function()
       code, text = moonclave("restore", "--verify", place)
       return code == 70 and text:find "already damaged on the node", text
     end)
     cluster.signal(archiver, "sigterm")
     cluster.wait(archiver)
-    assert.matches("already damaged on the node", select(2, moonclave("restore", "--verify", place, "--to=latest")))
-    assert.matches("tables of the backup are damaged", select(2, moonclave("restore", backup, "-y", "--addr", address)))
+    assert.matches(
+      "already damaged on the node",
+      select(2, moonclave("restore", "--verify", place, "--to=latest"))
+    )
+    assert.matches(
+      "tables of the backup are damaged",
+      select(2, moonclave("restore", backup, "-y", "--addr", address))
+    )
     run("restore", backup, "--without-rows", "--yes", "--addr", address)
     assert.equal("2000", alone:http("n1", "GET", "/v1/query/count").body)
   end)
@@ -254,7 +355,9 @@ describe("the SQL tables of a cluster", function()
     local pair <close> = cluster.started { nodes = 2, app = c.app, flags = FLAGS }
     local data, count = pair.nodes.n1.data, "SELECT count(*) AS n FROM entries"
     run("repl", pair:address "n1", "-e", "command.add { rows = 7 }")
-    for _, name in ipairs(pair.names) do run("backup", pair.folder .. "/backup", "--addr", pair:address(name)) end
+    for _, name in ipairs(pair.names) do
+      run("backup", pair.folder .. "/backup", "--addr", pair:address(name))
+    end
     pair:kill("n1", "n2")
     assert(os.remove(data .. "/tables.db"))
     local code, text = moonclave("repair", "recover", data, "--yes")
@@ -277,7 +380,10 @@ describe("the SQL tables of a cluster", function()
     alone:stop "n1"
     assert(os.remove(alone.nodes.n1.data .. "/tables.db"))
     alone:launch "n1"
-    for command, wanted in pairs { status = "lacks rows of the SQL tables", health = "and restore a backup" } do
+    for command, wanted in pairs {
+      status = "lacks rows of the SQL tables",
+      health = "and restore a backup",
+    } do
       cluster.eventually(command, function()
         local _, text = moonclave(command, "--addr", alone:address "n1")
         return text:find(wanted), text
@@ -290,63 +396,99 @@ describe("the SQL tables of a cluster", function()
     c:stop "n4"
     local folder = cluster.folder()
     assert(os.rename(file "n4", folder .. "/tables.db"))
-    local code, text = moonclave("start", c.app, "--id=n4", "--data", folder, "--addr", c:address "n4")
+    local code, text =
+      moonclave("start", c.app, "--id=n4", "--data", folder, "--addr", c:address "n4")
     cluster.remove(folder)
     assert.same({ 2, true }, { code, text:find "has SQL tables, but no log" ~= nil }, text)
   end)
 end)
 
 describe("the file of the SQL tables #extra", function()
-  cluster.it("is written while another program reads, and its WAL is used again afterwards", function()
-    local c <close> = cluster.new { nodes = 1, flags = FLAGS }
-    local held, file = c.folder .. "/held", c.nodes.n1.data .. "/tables.db"
-    local function post(path, body) return c:http("n1", "POST", path .. "?timeout=60", body).body end
-    local function write(megabytes) -- returns when the file has the rows
-      local count
-      for _ = 1, megabytes do count = post("/v1/command/add", '{"rows":10}') end
-      assert.equal(('[{"n":%s}]'):format(count), post("/v1/sql", '{"sql":"SELECT count(*) AS n FROM entries"}'))
-      assert.equal(count, sqlite(file, "SELECT count(*) FROM entries"))
+  cluster.it(
+    "is written while another program reads, and its WAL is used again afterwards",
+    function()
+      local c <close> = cluster.new { nodes = 1, flags = FLAGS }
+      local held, file = c.folder .. "/held", c.nodes.n1.data .. "/tables.db"
+      local function post(path, body)
+        return c:http("n1", "POST", path .. "?timeout=60", body).body
+      end
+      local function write(megabytes) -- returns when the file has the rows
+        local count
+        for _ = 1, megabytes do
+          count = post("/v1/command/add", '{"rows":10}')
+        end
+        assert.equal(
+          ('[{"n":%s}]'):format(count),
+          post("/v1/sql", '{"sql":"SELECT count(*) AS n FROM entries"}')
+        )
+        assert.equal(count, sqlite(file, "SELECT count(*) FROM entries"))
+      end
+      local function backup(...)
+        return moonclave("backup", held .. ".backup", "--addr", c:address "n1", ...)
+      end
+      c.app = c.folder .. "/fsm.lua"
+      cluster.write_file(c.app, (FSM:gsub("state.count %% 300", "100000")))
+      c:start()
+      write(1) -- A node is ready before its file has the table.
+      local reader = cluster.process("sqlite3", {
+        "-readonly",
+        file,
+        "BEGIN",
+        "SELECT count(*) FROM entries",
+        (".shell touch %s; while test -e %s; do sleep 0.1; done"):format(held, held),
+      }, { log = held .. ".log" })
+      cluster.eventually(
+        "the read",
+        function() return uv.fs_stat(held), cluster.read_file(reader.log) end
+      )
+      write(45)
+      assert.matches("the SQL tables are in use", select(2, backup("--timeout", "5")))
+      local size = uv.fs_stat(file .. "-wal").size
+      os.remove(held)
+      cluster.wait(reader)
+      assert.equal(0, backup())
+      write(9)
+      assert.is_true(size > 32 << 20 and uv.fs_stat(file .. "-wal").size <= size, size)
     end
-    local function backup(...) return moonclave("backup", held .. ".backup", "--addr", c:address "n1", ...) end
-    c.app = c.folder .. "/fsm.lua"
-    cluster.write_file(c.app, (FSM:gsub("state.count %% 300", "100000")))
-    c:start()
-    write(1) -- A node is ready before its file has the table.
-    local reader = cluster.process("sqlite3", { "-readonly", file, "BEGIN", "SELECT count(*) FROM entries",
-      (".shell touch %s; while test -e %s; do sleep 0.1; done"):format(held, held) }, { log = held .. ".log" })
-    cluster.eventually("the read", function() return uv.fs_stat(held), cluster.read_file(reader.log) end)
-    write(45)
-    assert.matches("the SQL tables are in use", select(2, backup("--timeout", "5")))
-    local size = uv.fs_stat(file .. "-wal").size
-    os.remove(held)
-    cluster.wait(reader)
-    assert.equal(0, backup())
-    write(9)
-    assert.is_true(size > 32 << 20 and uv.fs_stat(file .. "-wal").size <= size, size)
-  end)
+  )
 
   -- SQLite 3.40.1 reports an empty file as missing (findings/sqlite-empty-file-is-missing.sh).
   cluster.it("stays in use after its WAL has grown during a backup, and was emptied", function()
     local c <close> = cluster.new { nodes = 1, flags = FLAGS }
-    local function post(path, body) return c:http("n1", "POST", path .. "?timeout=20", body).body end
+    local function post(path, body)
+      return c:http("n1", "POST", path .. "?timeout=20", body).body
+    end
     local function write(megabytes)
       local count
-      for _ = 1, megabytes do count = post("/v1/command/add", '{"rows":10}') end
-      assert.equal(('[{"n":%s}]'):format(count), post("/v1/sql", '{"sql":"SELECT count(*) AS n FROM entries"}'))
+      for _ = 1, megabytes do
+        count = post("/v1/command/add", '{"rows":10}')
+      end
+      assert.equal(
+        ('[{"n":%s}]'):format(count),
+        post("/v1/sql", '{"sql":"SELECT count(*) AS n FROM entries"}')
+      )
     end
     c.app = c.folder .. "/fsm.lua"
     cluster.write_file(c.app, (FSM:gsub("state.count %% 300", "100000")))
     c:start()
     write(10)
     local held = c.folder .. "/held"
-    local backup = cluster.process("sh", { "-c",
-      '"$0" backup - --addr "$1" | { head -c 1; touch "$2"; while test -e "$2"; do sleep 0.1; done; cat; } >"$2.out"',
-      cluster.program, c:address "n1", held }, { log = held .. ".log" })
+    local backup = cluster.process("sh", {
+      "-c",
+      '"$0" backup - --addr "$1" | { head -c 1; touch "$2"; while test -e "$2"; '
+        .. 'do sleep 0.1; done; cat; } >"$2.out"',
+      cluster.program,
+      c:address "n1",
+      held,
+    }, { log = held .. ".log" })
     cluster.eventually("the backup begins", function() return uv.fs_stat(held) end)
     write(40)
     os.remove(held)
     cluster.wait(backup)
-    cluster.eventually("an empty WAL", function() return uv.fs_stat(c.nodes.n1.data .. "/tables.db-wal").size == 0 end)
+    cluster.eventually(
+      "an empty WAL",
+      function() return uv.fs_stat(c.nodes.n1.data .. "/tables.db-wal").size == 0 end
+    )
     write(1)
     assert.equal(0, moonclave("backup", "--verify", held .. ".out"))
   end)
@@ -355,15 +497,25 @@ describe("the file of the SQL tables #extra", function()
     local c <close> = cluster.new { nodes = 1 }
     local held, file = c.folder .. "/held", c.nodes.n1.data .. "/tables.db"
     local function add(rows)
-      assert.equal(200, c:http("n1", "POST", "/v1/command/add?timeout=60", ('{"rows":%d}'):format(rows)).status)
+      assert.equal(
+        200,
+        c:http("n1", "POST", "/v1/command/add?timeout=60", ('{"rows":%d}'):format(rows)).status
+      )
     end
     c.app = c.folder .. "/fsm.lua"
     cluster.write_file(c.app, (FSM:gsub("state.count %% 300", "100000")))
     c:start()
     assert.equal(200, c:http("n1", "GET", "/v1/backup").status)
-    local locker = cluster.process("sqlite3", { file, ".timeout 10000", "BEGIN IMMEDIATE",
-      (".shell touch %s; while test -e %s; do sleep 0.1; done"):format(held, held) }, { log = held .. ".log" })
-    cluster.eventually("the lock", function() return uv.fs_stat(held), cluster.read_file(locker.log) end)
+    local locker = cluster.process("sqlite3", {
+      file,
+      ".timeout 10000",
+      "BEGIN IMMEDIATE",
+      (".shell touch %s; while test -e %s; do sleep 0.1; done"):format(held, held),
+    }, { log = held .. ".log" })
+    cluster.eventually(
+      "the lock",
+      function() return uv.fs_stat(held), cluster.read_file(locker.log) end
+    )
     add(0)
     cluster.eventually("a failed write", function()
       moonclave("backup", held .. ".backup", "--addr", c:address "n1", "--timeout", "1")
@@ -371,26 +523,56 @@ describe("the file of the SQL tables #extra", function()
     end)
     os.remove(held)
     cluster.wait(locker)
-    for _ = 1, 40 do add(10) end
+    for _ = 1, 40 do
+      add(10)
+    end
     cluster.eventually("a checkpoint", function() return uv.fs_stat(file).size > 16 << 20 end)
   end)
 
   cluster.it("is synced in steps, so that no sync holds up the log", function()
-    local c <close> = cluster.new { nodes = 1, wrap = function(c, _, program, arguments)
-      return "/usr/bin/strace", { "-D", "-f", "-ttt", "-xx", "-s", "0", "-y", "-e", "signal=none", "-e",
-        "trace=pwrite64,fdatasync,fsync", "-o", c.folder .. "/strace", program, table.unpack(arguments) }
-    end }
+    local c <close> = cluster.new {
+      nodes = 1,
+      wrap = function(c, _, program, arguments)
+        return "/usr/bin/strace",
+          {
+            "-D",
+            "-f",
+            "-ttt",
+            "-xx",
+            "-s",
+            "0",
+            "-y",
+            "-e",
+            "signal=none",
+            "-e",
+            "trace=pwrite64,fdatasync,fsync",
+            "-o",
+            c.folder .. "/strace",
+            program,
+            table.unpack(arguments),
+          }
+      end,
+    }
     c.app = c.folder .. "/fsm.lua"
     cluster.write_file(c.app, (FSM:gsub("state.count %% 300", "100000")))
     c:start()
-    for _ = 1, 30 do assert.equal(200, c:http("n1", "POST", "/v1/command/add?timeout=60", '{"rows":20}').status) end
-    assert.equal(200, c:http("n1", "POST", "/v1/sql?timeout=60", '{"sql":"SELECT max(n) FROM entries"}').status)
+    for _ = 1, 30 do
+      assert.equal(
+        200,
+        c:http("n1", "POST", "/v1/command/add?timeout=60", '{"rows":20}').status
+      )
+    end
+    assert.equal(
+      200,
+      c:http("n1", "POST", "/v1/sql?timeout=60", '{"sql":"SELECT max(n) FROM entries"}').status
+    )
     c:stop "n1"
     local unsynced, written = {}, 0
     for _, call in ipairs(strace.read(c.folder .. "/strace")) do
       if (call.path or ""):find "/tables%.db" then
         local bytes = call.name == "pwrite64" and call.result or 0
-        written, unsynced[call.path] = written + bytes, bytes > 0 and (unsynced[call.path] or 0) + bytes or 0
+        written, unsynced[call.path] =
+          written + bytes, bytes > 0 and (unsynced[call.path] or 0) + bytes or 0
         assert.is_true(unsynced[call.path] < 17 << 20, call.path)
       end
     end
@@ -405,52 +587,62 @@ local fsm = { version = %d, commands = {} }
 fsm.sql = %s
 function fsm.commands.put(_, row, ctx) ctx.sql.put("t", row) end
 return fsm
-]]):format(version, columns and ('{ tables = { t = { columns = { %s }, key = { "n" } } } }'):format(columns))
+]]):format(
+      version,
+      columns and ('{ tables = { t = { columns = { %s }, key = { "n" } } } }'):format(columns)
+    )
   end
 
-  cluster.it("has only its new rows, on a node that was away, and after restores with a crash", function()
-    local c <close> = cluster.new { flags = FLAGS }
-    local function run(...)
-      local words = { ... }
-      words[#words + 1] = "--addr=" .. c:address "n1"
-      local code, text = moonclave(table.unpack(words))
-      assert.equal(0, code, text)
-    end
-    local function post(name, path, body)
-      return cluster.eventually(path, function()
-        local answer = c:http(name, "POST", path, body)
-        return answer and answer.status == 200 and answer.body, answer and answer.body
-      end)
-    end
-    local function deploy(version, columns, row)
-      cluster.write_file(c.folder .. "/next.lua", app(version, columns))
-      run("deploy", c.folder .. "/next.lua", "--yes", "--force", "--drop-data")
-      if row then post("n1", "/v1/command/put", row) end
-    end
-    local function restore_and_crash(name)
-      run("restore", c.folder .. name, "--yes")
-      c:kill(table.unpack(c.names))
+  cluster.it(
+    "has only its new rows, on a node that was away, and after restores with a crash",
+    function()
+      local c <close> = cluster.new { flags = FLAGS }
+      local function run(...)
+        local words = { ... }
+        words[#words + 1] = "--addr=" .. c:address "n1"
+        local code, text = moonclave(table.unpack(words))
+        assert.equal(0, code, text)
+      end
+      local function post(name, path, body)
+        return cluster.eventually(path, function()
+          local answer = c:http(name, "POST", path, body)
+          return answer and answer.status == 200 and answer.body, answer and answer.body
+        end)
+      end
+      local function deploy(version, columns, row)
+        cluster.write_file(c.folder .. "/next.lua", app(version, columns))
+        run("deploy", c.folder .. "/next.lua", "--yes", "--force", "--drop-data")
+        if row then post("n1", "/v1/command/put", row) end
+      end
+      local function restore_and_crash(name)
+        run("restore", c.folder .. name, "--yes")
+        c:kill(table.unpack(c.names))
+        c:start()
+      end
+      local function expect(rows)
+        for _, name in ipairs(c.names) do
+          assert.equal(rows, post(name, "/v1/sql", '{"sql":"SELECT n, a FROM t"}'))
+        end
+      end
+      c.app = c.folder .. "/fsm.lua"
+      cluster.write_file(c.app, app(1))
       c:start()
+      run("backup", c.folder .. "/without")
+      deploy(2, 'n = "integer", a = "string"', '{"n":1,"a":"x"}')
+      run("backup", c.folder .. "/with")
+      c:kill "n3"
+      deploy(3)
+      for _, name in ipairs { "n1", "n2" } do
+        post(name, "/v1/snapshot", "{}")
+      end
+      deploy(4, 'n = "string", a = "integer"', '{"n":"k","a":2}')
+      c:start "n3"
+      expect '[{"a":2,"n":"k"}]'
+      restore_and_crash "/without"
+      deploy(5, 'n = "integer", a = "boolean"', '{"n":3,"a":true}')
+      expect '[{"a":true,"n":3}]'
+      restore_and_crash "/with"
+      expect '[{"a":"x","n":1}]'
     end
-    local function expect(rows)
-      for _, name in ipairs(c.names) do assert.equal(rows, post(name, "/v1/sql", '{"sql":"SELECT n, a FROM t"}')) end
-    end
-    c.app = c.folder .. "/fsm.lua"
-    cluster.write_file(c.app, app(1))
-    c:start()
-    run("backup", c.folder .. "/without")
-    deploy(2, 'n = "integer", a = "string"', '{"n":1,"a":"x"}')
-    run("backup", c.folder .. "/with")
-    c:kill "n3"
-    deploy(3)
-    for _, name in ipairs { "n1", "n2" } do post(name, "/v1/snapshot", "{}") end
-    deploy(4, 'n = "string", a = "integer"', '{"n":"k","a":2}')
-    c:start "n3"
-    expect '[{"a":2,"n":"k"}]'
-    restore_and_crash "/without"
-    deploy(5, 'n = "integer", a = "boolean"', '{"n":3,"a":true}')
-    expect '[{"a":true,"n":3}]'
-    restore_and_crash "/with"
-    expect '[{"a":"x","n":1}]'
-  end)
+  )
 end)

@@ -1,5 +1,5 @@
--- What a node reports and measures: silent servers, roles, members, snapshots, commit latency and the time without a
--- leader.
+-- What a node reports and measures: silent servers, roles, members, snapshots, commit latency and
+-- the time without a leader.
 local world = require "host.world"
 
 local ELECTION_US = 1000000
@@ -25,7 +25,10 @@ describe("a silent server", function()
     w:isolate "n1" -- and n1's timer does not fire, or it would lead no more
     assert.equal(0, turn_at(w, heard + ELECTION_US))
     assert.equal(2, turn_at(w, heard + 2 * ELECTION_US))
-    assert.same({ { id = "n2", silent_ms = 2000 }, { id = "n3", silent_ms = 2000 } }, w.n1:events_of "peer_lost")
+    assert.same(
+      { { id = "n2", silent_ms = 2000 }, { id = "n3", silent_ms = 2000 } },
+      w.n1:events_of "peer_lost"
+    )
     assert.equal(2, turn_at(w, heard + 3 * ELECTION_US))
     assert.equal(1, w.n1:logged "warn has lost n2 after 2000 ms of silence")
   end)
@@ -47,11 +50,17 @@ describe("a silent server", function()
     for round = 1, 2 do
       w:isolate "n3"
       w:advance(2500)
-      assert.same({ round, round - 1 }, { #w.n1:events_of "peer_lost", #w.n1:events_of "peer_regained" })
+      assert.same(
+        { round, round - 1 },
+        { #w.n1:events_of "peer_lost", #w.n1:events_of "peer_regained" }
+      )
       w:heal "n3"
       w:advance(1000)
-      assert.same({ round, round }, { #w.n1:events_of "peer_lost", #w.n1:events_of "peer_regained" })
-      local again = w.n1:events_of "peer_regained" [round]
+      assert.same(
+        { round, round },
+        { #w.n1:events_of "peer_lost", #w.n1:events_of "peer_regained" }
+      )
+      local again = w.n1:events_of "peer_regained"[round]
       assert.equal("n3", again.id)
       assert.is_true(again.silent_ms >= 2500 and again.silent_ms <= 2700, again.silent_ms)
       w:advance(1000)
@@ -98,7 +107,9 @@ describe("how long nobody leads", function()
     w.n1:crash()
     w:lose("n1", "n2")
     w:isolate "n3"
-    while w.n2.leader ~= "" do w:advance(1) end
+    while w.n2.leader ~= "" do
+      w:advance(1)
+    end
     local since = w.now - w.n2.host:load().leaderless_us
     assert.is_true(w.now - since <= 1000)
     w:advance(7000)
@@ -177,7 +188,10 @@ describe("how long a commit takes", function()
     w.now = w.now + 3000
     w.n1:flush(1)
     w.n1:turn()
-    assert.same({ 1, 3000 }, { commits(w.n1).count - before.count, commits(w.n1).sum_us - before.sum_us })
+    assert.same(
+      { 1, 3000 },
+      { commits(w.n1).count - before.count, commits(w.n1).sum_us - before.sum_us }
+    )
     w.n1:flush()
     w.n1:turn()
     local count = commits(w.n1).count - before.count
@@ -185,31 +199,40 @@ describe("how long a commit takes", function()
     assert.equal(count * 3000, commits(w.n1).sum_us - before.sum_us)
   end)
 
-  it("is the measure of a reign: what another leader committed was nobody's proposal here", function()
-    local w <close> = world.cluster()
-    local before = commits(w.n1)
-    w:isolate "n1"
-    w.n1:submit("lost", { timeout_ms = 60000 })
-    w.n1:turn()
-    w:elect "n2"
-    for i = 1, 3 do w.n2:submit("c" .. i) end
-    w:settle()
-    w:heal "n1"
-    while w.n1.host:applied() < w.n2.host:applied() do -- n1's own timer does not fire: it learns all at once
-      w.now = w.n2.timer
-      w.n2.timer = 0
-      w.n2.host:timer()
+  it(
+    "is the measure of a reign: what another leader committed was nobody's proposal here",
+    function()
+      local w <close> = world.cluster()
+      local before = commits(w.n1)
+      w:isolate "n1"
+      w.n1:submit("lost", { timeout_ms = 60000 })
+      w.n1:turn()
+      w:elect "n2"
+      for i = 1, 3 do
+        w.n2:submit("c" .. i)
+      end
       w:settle()
+      w:heal "n1"
+      while w.n1.host:applied() < w.n2.host:applied() do
+        -- n1's own timer does not fire: it learns all at once
+        w.now = w.n2.timer
+        w.n2.timer = 0
+        w.n2.host:timer()
+        w:settle()
+      end
+      assert.is_false(w.n1.host:is_leader())
+      assert.same(before, commits(w.n1))
+      w:elect "n1"
+      w.n1:submit "x"
+      w.n1:turn()
+      w.now = w.now + 7000
+      w:settle()
+      assert.same(
+        { 1, 7000 },
+        { commits(w.n1).count - before.count, commits(w.n1).sum_us - before.sum_us }
+      )
     end
-    assert.is_false(w.n1.host:is_leader())
-    assert.same(before, commits(w.n1))
-    w:elect "n1"
-    w.n1:submit "x"
-    w.n1:turn()
-    w.now = w.now + 7000
-    w:settle()
-    assert.same({ 1, 7000 }, { commits(w.n1).count - before.count, commits(w.n1).sum_us - before.sum_us })
-  end)
+  )
 end)
 
 describe("events", function()
@@ -237,7 +260,9 @@ describe("events", function()
   it("of snapshots have the size only where it is known", function()
     local w <close> = world.cluster { settings = { trailing_entries = 0 } }
     w:isolate "n3"
-    for i = 1, 20 do w.n1:submit("c" .. i) end
+    for i = 1, 20 do
+      w.n1:submit("c" .. i)
+    end
     w:settle()
     assert.is_false(w.n1.host:load().snapshot_taking)
     w.n1:admin "snapshot"
@@ -251,21 +276,33 @@ describe("events", function()
     local status = w.n1.host:status().snapshot
     local whole = { index = status.index, size = status.size }
     assert.is_true(status.size > 0)
-    assert.same({ { whole }, { whole }, { { index = status.index } } }, { w.n1:events_of "snapshot_taken",
-      w.n3:events_of "snapshot_installing", w.n3:events_of "snapshot_installed" })
+    assert.same(
+      { { whole }, { whole }, { { index = status.index } } },
+      {
+        w.n1:events_of "snapshot_taken",
+        w.n3:events_of "snapshot_installing",
+        w.n3:events_of "snapshot_installed",
+      }
+    )
   end)
 
   it("of a role, a term and a leader come with each of them, and not without", function()
     local w <close> = world.cluster()
-    for _, node in ipairs(w.nodes) do node.events = {} end
+    for _, node in ipairs(w.nodes) do
+      node.events = {}
+    end
     w:advance(2000)
-    for _, node in ipairs(w.nodes) do assert.same({}, node.events) end
+    for _, node in ipairs(w.nodes) do
+      assert.same({}, node.events)
+    end
     w:kill "n1"
     w:elect "n2"
     w:advance(150)
     assert.equal("n2", w.n3.leader)
-    assert.same({ { leader = "n2", role = "follower", term = w.n2.term } },
-      { table.unpack(w.n3:events_of "leader", #w.n3:events_of "leader") })
+    assert.same(
+      { { leader = "n2", role = "follower", term = w.n2.term } },
+      { table.unpack(w.n3:events_of "leader", #w.n3:events_of "leader") }
+    )
     assert.equal(1, #w.n3:events_of "term")
     assert.same({}, w.n3:events_of "role")
   end)

@@ -1,5 +1,5 @@
--- What a node observes: its disk and the time that applying takes. A leader with a stalled or slow disk transfers
--- leadership.
+-- What a node observes: its disk and the time that applying takes. A leader with a stalled or slow
+-- disk transfers leadership.
 local members = require "host.members_support"
 local world = require "host.world"
 
@@ -8,7 +8,9 @@ local done = members.done
 
 local function names(events)
   local list = {}
-  for i, event in ipairs(events) do list[i] = event.type end
+  for i, event in ipairs(events) do
+    list[i] = event.type
+  end
   return table.concat(list, " ")
 end
 
@@ -24,12 +26,20 @@ end
 
 -- A node alone whose core has next to nothing to do: what it wakes for is what it watches.
 local function quiet()
-  local w = world.new { nodes = 1, settings = { election_timeout_ms = 600000, heartbeat_ms = 60000,
-    slow_disk_ms = 250, slow_apply_ms = 100 } }
+  local w = world.new {
+    nodes = 1,
+    settings = {
+      election_timeout_ms = 600000,
+      heartbeat_ms = 60000,
+      slow_disk_ms = 250,
+      slow_apply_ms = 100,
+    },
+  }
   w.n1:start { apply_slice_us = 1000 }
   w:settle()
   w.n1.events = {}
-  w.n1.on_apply = function(_, body) w.now = w.now + (tonumber(body:match "%d+") or 0) end -- microseconds
+  -- microseconds
+  w.n1.on_apply = function(_, body) w.now = w.now + (tonumber(body:match "%d+") or 0) end
   return w
 end
 
@@ -48,7 +58,8 @@ local function apply(w, us)
   return (w.n1.host:applied())
 end
 
--- n1's disk is stalled from now on, with a write; nobody has what is in it but n1, unless the others say so.
+-- n1's disk is stalled from now on, with a write; nobody has what is in it but n1, unless the
+-- others say so.
 local function stand(w)
   w.n1.events = {}
   w.n1.held = true
@@ -69,85 +80,111 @@ end
 local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
 describe("a leader whose disk does not answer", function()
-  it("hands leadership over after an election timeout, and what it had proposed is done", function()
-    local w <close>, request_id = stalled()
-    w:advance(ELECTION_MS - 10)
-    assert.is_true(w.n1.host:is_leader())
-    assert.equal(0, w.n1:counters().transfers)
-    w:advance(100)
-    assert.is_false(w.n1.host:is_leader())
-    local leader = w.n2.host:is_leader() and w.n2 or w.n3
-    assert.is_true(leader.host:is_leader())
-    assert.same({ { reason = "slow_disk" } }, w.n1:events_of "transfer")
-    assert.equal(1, w.n1:counters().transfers)
-    assert.equal(1, w.n1:logged "warn the disk has not responded for 1%d%d%d ms: transferring leadership")
-    assert.equal(1, #leader.machine.commands) -- the entry was sent beside the stalled write
-    local other = w.n1:submit("y", { timeout_ms = 60000 }) -- goes to the node that leads
-    w:advance(200)
-    assert.equal("ok done 2 y", w.n1:answer(other))
-    assert.equal("timeout", w.n1:answer(request_id)) -- it cannot see here what became of it, and says so at once
-    w.n1.held = nil
-    w:advance(200)
-    assert.equal(leader.host:applied(), w.n1.host:applied())
-  end)
+  it(
+    "hands leadership over after an election timeout, and what it had proposed is done",
+    function()
+      local w <close>, request_id = stalled()
+      w:advance(ELECTION_MS - 10)
+      assert.is_true(w.n1.host:is_leader())
+      assert.equal(0, w.n1:counters().transfers)
+      w:advance(100)
+      assert.is_false(w.n1.host:is_leader())
+      local leader = w.n2.host:is_leader() and w.n2 or w.n3
+      assert.is_true(leader.host:is_leader())
+      assert.same({ { reason = "slow_disk" } }, w.n1:events_of "transfer")
+      assert.equal(1, w.n1:counters().transfers)
+      assert.equal(
+        1,
+        w.n1:logged "warn the disk has not responded for 1%d%d%d ms: transferring leadership"
+      )
+      assert.equal(1, #leader.machine.commands) -- the entry was sent beside the stalled write
+      local other = w.n1:submit("y", { timeout_ms = 60000 }) -- goes to the node that leads
+      w:advance(200)
+      assert.equal("ok done 2 y", w.n1:answer(other))
+      -- it cannot see here what became of it, and says so at once
+      assert.equal("timeout", w.n1:answer(request_id))
+      w.n1.held = nil
+      w:advance(200)
+      assert.equal(leader.host:applied(), w.n1.host:applied())
+    end
+  )
 
-  it("has the next leader do what may be sent again, also what a follower has sent here", function()
-    local w <close> = world.cluster()
-    w.n1.held = true
-    local own = w.n1:submit("x", { kind = "keyed", session = 7, sequence = 1, timeout_ms = 60000 })
-    local passed_on = w.n2:submit("y", { kind = "keyed", session = 8, sequence = 1, timeout_ms = 60000 })
-    local plain = w.n2:submit("z", { timeout_ms = 60000 })
-    w:advance(ELECTION_MS + 500)
-    assert.is_false(w.n1.host:is_leader())
-    assert.matches("^ok done %d x$", w.n1:answer(own))
-    assert.matches("^ok done %d y$", w.n2:answer(passed_on))
-    assert.equal("timeout", w.n2:answer(plain))
-  end)
+  it(
+    "has the next leader do what may be sent again, also what a follower has sent here",
+    function()
+      local w <close> = world.cluster()
+      w.n1.held = true
+      local own =
+        w.n1:submit("x", { kind = "keyed", session = 7, sequence = 1, timeout_ms = 60000 })
+      local passed_on =
+        w.n2:submit("y", { kind = "keyed", session = 8, sequence = 1, timeout_ms = 60000 })
+      local plain = w.n2:submit("z", { timeout_ms = 60000 })
+      w:advance(ELECTION_MS + 500)
+      assert.is_false(w.n1.host:is_leader())
+      assert.matches("^ok done %d x$", w.n1:answer(own))
+      assert.matches("^ok done %d y$", w.n2:answer(passed_on))
+      assert.equal("timeout", w.n2:answer(plain))
+    end
+  )
 
   it("leads on while nobody can take it, and tries again", function()
     local w <close> = stalled()
-    for _, name in ipairs { "n2", "n3" } do w[name].held = true end
+    for _, name in ipairs { "n2", "n3" } do
+      w[name].held = true
+    end
     w:advance(2 * ELECTION_MS) -- who takes over would have to write its vote
     assert.equal(1, w.n1:counters().transfers)
     local leaders = 0
-    for _, node in ipairs(w.nodes) do if node.host:is_leader() then leaders = leaders + 1 end end
+    for _, node in ipairs(w.nodes) do
+      if node.host:is_leader() then leaders = leaders + 1 end
+    end
     assert.is_true(leaders <= 1)
-    for _, node in ipairs(w.nodes) do node.held = nil end
+    for _, node in ipairs(w.nodes) do
+      node.held = nil
+    end
     w:advance(5 * ELECTION_MS)
     local request_id = w.n1:submit("z", { timeout_ms = 60000 })
     w:advance(500)
     assert.is_truthy(w.n1:answer(request_id):match "^ok")
   end)
 
-  it("says within slow_disk_ms that the disk is slow, and later that it is quick again: two events", function()
-    local w <close> = stalled()
-    w:advance(200)
-    assert.same({}, w.n1:events_of "slow_disk")
-    w:advance(100)
-    local slow = w.n1:events_of "slow_disk"
-    assert.equal(1, #slow)
-    assert.is_true(slow[1].slow)
-    assert.equal(1, slow[1].count)
-    w:advance(100)
-    w.n1.held = nil
-    w:advance(9000)
-    assert.equal(1, #w.n1:events_of "slow_disk")
-    w:advance(3000)
-    slow = w.n1:events_of "slow_disk"
-    assert.equal(2, #slow)
-    assert.is_false(slow[2].slow)
-    assert.equal(1, slow[2].count) -- what is told while it waits is not counted twice
-    assert.is_true(slow[2].longest_ms >= 400 and slow[2].longest_ms < 600, slow[2].longest_ms)
-    assert.equal(1, w.n1:counters().slow_writes)
-  end)
+  it(
+    "says within slow_disk_ms that the disk is slow, and later that it is quick again: two events",
+    function()
+      local w <close> = stalled()
+      w:advance(200)
+      assert.same({}, w.n1:events_of "slow_disk")
+      w:advance(100)
+      local slow = w.n1:events_of "slow_disk"
+      assert.equal(1, #slow)
+      assert.is_true(slow[1].slow)
+      assert.equal(1, slow[1].count)
+      w:advance(100)
+      w.n1.held = nil
+      w:advance(9000)
+      assert.equal(1, #w.n1:events_of "slow_disk")
+      w:advance(3000)
+      slow = w.n1:events_of "slow_disk"
+      assert.equal(2, #slow)
+      assert.is_false(slow[2].slow)
+      assert.equal(1, slow[2].count) -- what is told while it waits is not counted twice
+      assert.is_true(slow[2].longest_ms >= 400 and slow[2].longest_ms < 600, slow[2].longest_ms)
+      assert.equal(1, w.n1:counters().slow_writes)
+    end
+  )
 
   it("does not transfer leadership for a disk with a long queue that moves", function()
     local w <close> = world.cluster()
-    for _, node in ipairs(w.nodes) do node.held = true end -- one that is slower than the others is another story
+    -- one that is slower than the others is another story
+    for _, node in ipairs(w.nodes) do
+      node.held = true
+    end
     for i = 1, 30 do
       w.n1:submit("c" .. i, { timeout_ms = 600000 })
       w:settle()
-      for _, node in ipairs(i % 3 == 0 and w.nodes or {}) do node:flush(1) end
+      for _, node in ipairs(i % 3 == 0 and w.nodes or {}) do
+        node:flush(1)
+      end
       w:advance(200)
     end
     assert.is_true(#w.n1.writes > 10, #w.n1.writes) -- the oldest has waited for seconds
@@ -169,35 +206,46 @@ describe("a leader whose writes take long", function()
   -- So many writes of 400 ms each on the nodes named, beside others that take none.
   local function writes(w, count, slow)
     for i = 1, count do
-      for _, name in ipairs(slow) do w[name].held = true end
+      for _, name in ipairs(slow) do
+        w[name].held = true
+      end
       w.n1:submit("c" .. i, { timeout_ms = 60000 })
       w:advance(400)
-      for _, name in ipairs(slow) do w[name].held = nil end
+      for _, name in ipairs(slow) do
+        w[name].held = nil
+      end
       w:settle()
     end
   end
 
-  it("transfers leadership to a voter that is much quicker, and has it back by no preference", function()
-    local w <close> = world.cluster()
-    w.n1:admin("priority", { id = "n1", priority = 5 })
-    w:advance(500)
-    writes(w, 3, { "n1" })
-    assert.is_true(w.n1.host:is_leader())
-    writes(w, 1, { "n1" })
-    w:advance(100)
-    assert.is_false(w.n1.host:is_leader())
-    assert.same({ { reason = "slow_disk" } }, w.n1:events_of "transfer")
-    assert.equal(1, w.n1:logged "warn the disk is much slower than that of n[23]: transferring leadership to it")
-    local quick = w.n2.host:is_leader() and w.n2 or w.n3
-    assert.is_true(quick.host:is_leader())
-    local term = quick.host:status().term
-    writes(w, 30, { "n1" })
-    assert.same({ true, term }, { quick.host:is_leader(), quick.host:status().term }) -- n1 has not led in between
-    w:advance(20 * ELECTION_MS)
-    writes(w, 1, {}) -- it has become quick
-    w:advance(20 * ELECTION_MS)
-    assert.is_true(w.n1.host:is_leader())
-  end)
+  it(
+    "transfers leadership to a voter that is much quicker, and has it back by no preference",
+    function()
+      local w <close> = world.cluster()
+      w.n1:admin("priority", { id = "n1", priority = 5 })
+      w:advance(500)
+      writes(w, 3, { "n1" })
+      assert.is_true(w.n1.host:is_leader())
+      writes(w, 1, { "n1" })
+      w:advance(100)
+      assert.is_false(w.n1.host:is_leader())
+      assert.same({ { reason = "slow_disk" } }, w.n1:events_of "transfer")
+      assert.equal(
+        1,
+        w.n1:logged "warn the disk is much slower than that of n[23]: transferring leadership to it"
+      )
+      local quick = w.n2.host:is_leader() and w.n2 or w.n3
+      assert.is_true(quick.host:is_leader())
+      local term = quick.host:status().term
+      writes(w, 30, { "n1" })
+      -- n1 has not led in between
+      assert.same({ true, term }, { quick.host:is_leader(), quick.host:status().term })
+      w:advance(20 * ELECTION_MS)
+      writes(w, 1, {}) -- it has become quick
+      w:advance(20 * ELECTION_MS)
+      assert.is_true(w.n1.host:is_leader())
+    end
+  )
 
   it("leads on where all are as slow, or where it is only now and then", function()
     local w <close> = world.cluster()
@@ -212,34 +260,44 @@ describe("a leader whose writes take long", function()
 end)
 
 describe("a server whose disk does not answer", function()
-  it("has the leader answer queries that it would answer itself, also those that wait", function()
-    local w <close> = world.cluster { settings = { follower_reads = 1 } }
-    w.n2.held = true
-    w.n1:submit "x"
-    w:settle()
-    local waits = w.n2:query("q", { timeout_ms = 60000 })
-    w:advance(ELECTION_MS - 100)
-    assert.is_nil(w.n2:answer(waits))
-    w:advance(200)
-    local later = w.n2:query("q", { timeout_ms = 60000 })
-    w:settle()
-    assert.same({ "ok answer 1 q", "ok answer 1 q" }, { w.n2:answer(waits), w.n2:answer(later) })
-  end)
+  it(
+    "has the leader answer queries that it would answer itself, also those that wait",
+    function()
+      local w <close> = world.cluster { settings = { follower_reads = 1 } }
+      w.n2.held = true
+      w.n1:submit "x"
+      w:settle()
+      local waits = w.n2:query("q", { timeout_ms = 60000 })
+      w:advance(ELECTION_MS - 100)
+      assert.is_nil(w.n2:answer(waits))
+      w:advance(200)
+      local later = w.n2:query("q", { timeout_ms = 60000 })
+      w:settle()
+      assert.same(
+        { "ok answer 1 q", "ok answer 1 q" },
+        { w.n2:answer(waits), w.n2:answer(later) }
+      )
+    end
+  )
 
-  it("does not follow a request to campaign, which would depose the node that leads by the time it does", function()
-    local w <close> = world.cluster()
-    w.n2.held = true
-    w.n1:submit "x"
-    w:advance(ELECTION_MS + 200) -- n2 has had a write for so long
-    local term = w.n1.term
-    local request_id = w.n1:admin("transfer", { id = "n2" })
-    w:settle()
-    w.n2.held = nil
-    w:advance(3 * ELECTION_MS)
-    assert.equal("unavailable", w.n1:answer(request_id))
-    assert.is_true(w.n1.host:is_leader())
-    assert.equal(term, w.n1.term)
-  end)
+  it(
+    "does not follow a request to campaign, which would depose the node that leads by "
+      .. "the time it does",
+    function()
+      local w <close> = world.cluster()
+      w.n2.held = true
+      w.n1:submit "x"
+      w:advance(ELECTION_MS + 200) -- n2 has had a write for so long
+      local term = w.n1.term
+      local request_id = w.n1:admin("transfer", { id = "n2" })
+      w:settle()
+      w.n2.held = nil
+      w:advance(3 * ELECTION_MS)
+      assert.equal("unavailable", w.n1:answer(request_id))
+      assert.is_true(w.n1.host:is_leader())
+      assert.equal(term, w.n1.term)
+    end
+  )
 end)
 
 describe("a full disk", function()
@@ -283,36 +341,55 @@ describe("applying", function()
     assert.equal(w.n1.machine.commands[2].entry.index, told[1].index)
     assert.equal(1, w.n1:counters().slow_applies)
     w:advance(11000)
-    assert.is_false(w.n1:events_of "slow_apply" [2].slow)
+    assert.is_false(w.n1:events_of "slow_apply"[2].slow)
   end)
 
-  it("is slow at slow_apply_ms, with the entry that took longest, the last one of them", function()
-    local w <close> = quiet()
-    apply(w, 99999)
-    assert.same({}, w.n1:events_of "slow_apply")
-    local index = apply(w, 100000)
-    local first = { count = 1, index = index, longest_ms = 100, slow = true }
-    assert.same({ first }, w.n1:events_of "slow_apply")
-    assert.is_true(w.n1.host:load().apply_slow)
-    apply(w, 150000)
-    index = apply(w, 150000)
-    apply(w, 120000)
-    assert.equal(w.now + 10000000, w.n1.timer)
-    w:advance(9999)
-    assert.same({ first }, w.n1:events_of "slow_apply")
-    w:advance(1)
-    assert.same({ first, { count = 4, index = index, longest_ms = 150, slow = false } }, w.n1:events_of "slow_apply")
-    assert.same({ false, 4, 0 },
-      { w.n1.host:load().apply_slow, w.n1:counters().slow_applies, w.n1:counters().slow_writes })
-    assert.equal(1, w.n1:logged "warn applying is slow: 100 ms %(the limit is slow_apply_ms%)")
-    assert.equal(1, w.n1:logged "info applying is fast again: it was slow 4 times, 150 ms at most")
-  end)
+  it(
+    "is slow at slow_apply_ms, with the entry that took longest, the last one of them",
+    function()
+      local w <close> = quiet()
+      apply(w, 99999)
+      assert.same({}, w.n1:events_of "slow_apply")
+      local index = apply(w, 100000)
+      local first = { count = 1, index = index, longest_ms = 100, slow = true }
+      assert.same({ first }, w.n1:events_of "slow_apply")
+      assert.is_true(w.n1.host:load().apply_slow)
+      apply(w, 150000)
+      index = apply(w, 150000)
+      apply(w, 120000)
+      assert.equal(w.now + 10000000, w.n1.timer)
+      w:advance(9999)
+      assert.same({ first }, w.n1:events_of "slow_apply")
+      w:advance(1)
+      assert.same(
+        { first, { count = 4, index = index, longest_ms = 150, slow = false } },
+        w.n1:events_of "slow_apply"
+      )
+      assert.same({ false, 4, 0 }, {
+        w.n1.host:load().apply_slow,
+        w.n1:counters().slow_applies,
+        w.n1:counters().slow_writes,
+      })
+      assert.equal(
+        1,
+        w.n1:logged "warn applying is slow: 100 ms %(the limit is slow_apply_ms%)"
+      )
+      assert.equal(
+        1,
+        w.n1:logged "info applying is fast again: it was slow 4 times, 150 ms at most"
+      )
+    end
+  )
 
   it("and a disk are watched apart: it wakes for whichever is quick again first", function()
     for _, applied_first in ipairs { true, false } do
       local w <close> = quiet()
       local function slow(applies)
-        if applies then apply(w, 100000) else write(w, 250000) end
+        if applies then
+          apply(w, 100000)
+        else
+          write(w, 250000)
+        end
         return w.now + 10000000
       end
       local first = slow(applied_first)
@@ -321,7 +398,9 @@ describe("applying", function()
       assert.equal(first, w.n1.timer)
       w:advance((first - w.now) // 1000)
       local one, other = "slow_apply", "slow_disk"
-      if not applied_first then one, other = other, one end
+      if not applied_first then
+        one, other = other, one
+      end
       assert.same({ 2, 1 }, { #w.n1:events_of(one), #w.n1:events_of(other) })
       assert.equal(second, w.n1.timer)
       w:advance((second - w.now) // 1000)
@@ -341,23 +420,28 @@ describe("applying", function()
 end)
 
 describe("a leader", function()
-  it("tells of a server that is silent for two election timeouts, and when it is heard again", function()
-    local w <close> = world.cluster()
-    w.n1.events = {}
-    w:isolate "n3"
-    w:advance(2 * ELECTION_MS - 100)
-    assert.same({}, w.n1:events_of "peer_lost")
-    w:advance(500)
-    local lost = w.n1:events_of "peer_lost"
-    assert.equal(1, #lost)
-    assert.equal("n3", lost[1].id)
-    assert.is_true(lost[1].silent_ms >= 2 * ELECTION_MS and lost[1].silent_ms < 3 * ELECTION_MS)
-    w:heal "n3"
-    w:advance(1000)
-    local leader = w.n1.host:is_leader() and w.n1
-    if leader then assert.equal("n3", w.n1:events_of "peer_regained" [1].id) end
-    assert.equal(1, #w.n1:events_of "peer_lost")
-  end)
+  it(
+    "tells of a server that is silent for two election timeouts, and when it is heard again",
+    function()
+      local w <close> = world.cluster()
+      w.n1.events = {}
+      w:isolate "n3"
+      w:advance(2 * ELECTION_MS - 100)
+      assert.same({}, w.n1:events_of "peer_lost")
+      w:advance(500)
+      local lost = w.n1:events_of "peer_lost"
+      assert.equal(1, #lost)
+      assert.equal("n3", lost[1].id)
+      assert.is_true(
+        lost[1].silent_ms >= 2 * ELECTION_MS and lost[1].silent_ms < 3 * ELECTION_MS
+      )
+      w:heal "n3"
+      w:advance(1000)
+      local leader = w.n1.host:is_leader() and w.n1
+      if leader then assert.equal("n3", w.n1:events_of "peer_regained"[1].id) end
+      assert.equal(1, #w.n1:events_of "peer_lost")
+    end
+  )
 
   it("watches again in each term: what it knew of an earlier one is not silence", function()
     local w <close> = world.cluster()
@@ -376,8 +460,11 @@ describe("events", function()
   it("tell of roles, terms, leaders, members and readiness, in this order", function()
     local w <close> = world.cluster { nodes = 3 }
     assert.equal("configuration role role term role leader ready", names(w.n1.events))
-    assert.same({ leader = "n1", role = "leader", term = 1 }, w.n1:events_of "leader" [1])
-    assert.same({ index = 0, learners = {}, voters = { "n1", "n2", "n3" } }, w.n1:events_of "configuration" [1])
+    assert.same({ leader = "n1", role = "leader", term = 1 }, w.n1:events_of "leader"[1])
+    assert.same(
+      { index = 0, learners = {}, voters = { "n1", "n2", "n3" } },
+      w.n1:events_of "configuration"[1]
+    )
     assert.same({ { ready = true } }, w.n1:events_of "ready")
     assert.equal("configuration term leader ready", names(w.n2.events))
     w.n2.host:stop()
@@ -389,7 +476,9 @@ describe("events", function()
   it("tell of snapshots: taken, and installed at one that was away", function()
     local w <close> = world.cluster { settings = { trailing_entries = 0 } }
     w:isolate "n3"
-    for i = 1, 20 do w.n1:submit("c" .. i) end
+    for i = 1, 20 do
+      w.n1:submit("c" .. i)
+    end
     w:settle()
     w.n1:admin "snapshot"
     w:advance(500)
@@ -399,41 +488,53 @@ describe("events", function()
     w.n3.events = {}
     w:heal "n3"
     w:advance(3000)
-    assert.equal(taken[1].index, w.n3:events_of "snapshot_installing" [1].index)
-    assert.equal(taken[1].index, w.n3:events_of "snapshot_installed" [1].index)
+    assert.equal(taken[1].index, w.n3:events_of "snapshot_installing"[1].index)
+    assert.equal(taken[1].index, w.n3:events_of "snapshot_installed"[1].index)
   end)
 end)
 
 describe("a disk", function()
-  it("is slow when slow_disk_ms are over, and quick when it has been for ten seconds", function()
-    local w <close> = quiet()
-    w.n1.held = true
-    w.n1:submit("x", { timeout_ms = 600000 })
-    w:settle()
-    assert.equal(w.now + 250000, w.n1.timer)
-    w:advance(249)
-    assert.same({}, w.n1:events_of "slow_disk")
-    assert.same({ 249000, false }, { w.n1.host:load().disk_waits_us, w.n1.host:load().disk_slow })
-    w:advance(1)
-    local first = { count = 1, longest_ms = 250, slow = true }
-    assert.same({ first }, w.n1:events_of "slow_disk")
-    assert.same({ 250000, true }, { w.n1.host:load().disk_waits_us, w.n1.host:load().disk_slow })
-    w:advance(12000) -- it is not quick while it is stalled
-    assert.same({ first }, w.n1:events_of "slow_disk")
-    w.n1.held = nil
-    w:settle()
-    assert.same({ 0, true }, { w.n1.host:load().disk_waits_us, w.n1.host:load().disk_slow })
-    assert.equal(w.now + 10000000, w.n1.timer)
-    w:advance(5000)
-    write(w, 1000) -- a quick one makes no difference
-    assert.equal(0, w.n1.host:load().disk_waits_us)
-    w:advance(4998)
-    assert.same({ first }, w.n1:events_of "slow_disk")
-    w:advance(1)
-    assert.same({ first, { count = 1, longest_ms = 12250, slow = false } }, w.n1:events_of "slow_disk")
-    assert.is_false(w.n1.host:load().disk_slow)
-    assert.equal(1, w.n1:counters().slow_writes)
-  end)
+  it(
+    "is slow when slow_disk_ms are over, and quick when it has been for ten seconds",
+    function()
+      local w <close> = quiet()
+      w.n1.held = true
+      w.n1:submit("x", { timeout_ms = 600000 })
+      w:settle()
+      assert.equal(w.now + 250000, w.n1.timer)
+      w:advance(249)
+      assert.same({}, w.n1:events_of "slow_disk")
+      assert.same(
+        { 249000, false },
+        { w.n1.host:load().disk_waits_us, w.n1.host:load().disk_slow }
+      )
+      w:advance(1)
+      local first = { count = 1, longest_ms = 250, slow = true }
+      assert.same({ first }, w.n1:events_of "slow_disk")
+      assert.same(
+        { 250000, true },
+        { w.n1.host:load().disk_waits_us, w.n1.host:load().disk_slow }
+      )
+      w:advance(12000) -- it is not quick while it is stalled
+      assert.same({ first }, w.n1:events_of "slow_disk")
+      w.n1.held = nil
+      w:settle()
+      assert.same({ 0, true }, { w.n1.host:load().disk_waits_us, w.n1.host:load().disk_slow })
+      assert.equal(w.now + 10000000, w.n1.timer)
+      w:advance(5000)
+      write(w, 1000) -- a quick one makes no difference
+      assert.equal(0, w.n1.host:load().disk_waits_us)
+      w:advance(4998)
+      assert.same({ first }, w.n1:events_of "slow_disk")
+      w:advance(1)
+      assert.same(
+        { first, { count = 1, longest_ms = 12250, slow = false } },
+        w.n1:events_of "slow_disk"
+      )
+      assert.is_false(w.n1.host:load().disk_slow)
+      assert.equal(1, w.n1:counters().slow_writes)
+    end
+  )
 
   it("is slow also where nobody could look before it had completed", function()
     local w <close> = quiet()
@@ -446,7 +547,9 @@ describe("a disk", function()
 
   it("is told of twice, however often it is slow, with the longest", function()
     local w <close> = quiet()
-    for _, us in ipairs { 300000, 400000, 260000 } do write(w, us) end
+    for _, us in ipairs { 300000, 400000, 260000 } do
+      write(w, us)
+    end
     w.n1.held = true
     w.n1:submit("x", { timeout_ms = 600000 })
     w:advance(350) -- one that is seen to be slow while it is under way, and is not the longest
@@ -458,11 +561,17 @@ describe("a disk", function()
     local events = w.n1:events_of "slow_disk"
     assert.same({ { count = 1, longest_ms = 300, slow = true }, told(4, 400) }, events)
     assert.equal(4, w.n1:counters().slow_writes)
-    assert.equal(1, w.n1:logged "info the disk is fast again: it was slow 4 times, 400 ms at most")
+    assert.equal(
+      1,
+      w.n1:logged "info the disk is fast again: it was slow 4 times, 400 ms at most"
+    )
     write(w, 250000) -- and again
     w:advance(10000)
     events = w.n1:events_of "slow_disk"
-    assert.same({ { count = 1, longest_ms = 250, slow = true }, told(1, 250) }, { events[3], events[4] })
+    assert.same(
+      { { count = 1, longest_ms = 250, slow = true }, told(1, 250) },
+      { events[3], events[4] }
+    )
     assert.equal(4, #events)
   end)
 
@@ -474,7 +583,10 @@ describe("a disk", function()
       w:settle()
       w:advance(100)
     end
-    assert.same({ 3, true, 1 }, { #w.n1.writes, w.n1.host:load().disk_slow, #w.n1:events_of "slow_disk" })
+    assert.same(
+      { 3, true, 1 },
+      { #w.n1.writes, w.n1.host:load().disk_slow, #w.n1:events_of "slow_disk" }
+    )
     w.n1:flush(1)
     assert.equal(0, w.n1.host:load().disk_waits_us)
     w:advance(249)
@@ -498,7 +610,10 @@ describe("a leader whose disk is stalled", function()
     assert.same({ 0, {} }, { w.n1:counters().transfers, w.n1:events_of "transfer" })
     w.now = since + 1000000
     w.n1:turn()
-    assert.same({ 1, { { reason = "slow_disk" } } }, { w.n1:counters().transfers, w.n1:events_of "transfer" })
+    assert.same(
+      { 1, { { reason = "slow_disk" } } },
+      { w.n1:counters().transfers, w.n1:events_of "transfer" }
+    )
   end)
 
   it("asks for a successor once a heartbeat", function()
@@ -511,10 +626,20 @@ describe("a leader whose disk is stalled", function()
       w.n1:turn()
       return w.n1:counters().steps - steps
     end
-    assert.same({ 0, 1, 1, 1, 2, 2, 3 }, { turn_at(999999), turn_at(1000000), turn_at(1000000), turn_at(1099999),
-      turn_at(1100000), turn_at(1100001), turn_at(1200000) })
-    assert.same({ 0, {}, 0 },
-      { w.n1:counters().transfers, w.n1:events_of "transfer", w.n1:logged "transferring leadership" })
+    assert.same({ 0, 1, 1, 1, 2, 2, 3 }, {
+      turn_at(999999),
+      turn_at(1000000),
+      turn_at(1000000),
+      turn_at(1099999),
+      turn_at(1100000),
+      turn_at(1100001),
+      turn_at(1200000),
+    })
+    assert.same({ 0, {}, 0 }, {
+      w.n1:counters().transfers,
+      w.n1:events_of "transfer",
+      w.n1:logged "transferring leadership",
+    })
   end)
 
   it("tries again every election timeout while no follower takes over", function()
@@ -567,7 +692,9 @@ describe("disks of different speeds", function()
 
   -- The pending request takes ms[i] on the disk of node i; false: that disk does not answer.
   local function timed_write(w, ms)
-    for _, node in ipairs(w.nodes) do node.held = true end
+    for _, node in ipairs(w.nodes) do
+      node.held = true
+    end
     w:settle()
     for now = 1, math.max(ms[1], ms[2] or 0) do
       w:pass(1)
@@ -580,20 +707,28 @@ describe("disks of different speeds", function()
     end
   end
 
-  it("move leadership to the quickest voter that has caught up, if it is four times as quick", function()
-    for i, row in ipairs {
-      { 249, 10, 20, "n1" }, { 250, 10, 20, "n2" }, { 400, 20, 10, "n3" }, { 400, 100, 100, "n2" },
-      { 400, 101, 101, "n1" }, { 400, false, 20, "n3" }, { 400, 10, 20, "n3", learner = "n2" },
-    } do
-      local w <close> = cluster()
-      if row.learner then admin(w, "demote", { id = row.learner }) end
-      for _ = 1, 4 do
-        w.n1:submit "x"
-        timed_write(w, row)
+  it(
+    "move leadership to the quickest voter that has caught up, if it is four times as quick",
+    function()
+      for i, row in ipairs {
+        { 249, 10, 20, "n1" },
+        { 250, 10, 20, "n2" },
+        { 400, 20, 10, "n3" },
+        { 400, 100, 100, "n2" },
+        { 400, 101, 101, "n1" },
+        { 400, false, 20, "n3" },
+        { 400, 10, 20, "n3", learner = "n2" },
+      } do
+        local w <close> = cluster()
+        if row.learner then admin(w, "demote", { id = row.learner }) end
+        for _ = 1, 4 do
+          w.n1:submit "x"
+          timed_write(w, row)
+        end
+        assert.equal(row[4], w.n3.leader, i)
       end
-      assert.equal(row[4], w.n3.leader, i)
     end
-  end)
+  )
 
   it("keep leadership from a preferred voter for a while after a slow write", function()
     for ms, leader in pairs { [249] = "n2", [250] = "n1" } do

@@ -36,11 +36,15 @@ describe("memory", function()
     do
       local w <close> = world.elected()
       for _ = 1, 20 do
-        for i = 1, 50 do w.n1:submit(("x"):rep(i * 37)) end
+        for i = 1, 50 do
+          w.n1:submit(("x"):rep(i * 37))
+        end
         w:settle()
       end
       w:isolate "n1"
-      for i = 1, 50 do w.n1:submit(("x"):rep(i * 370)) end -- these wait when the host is freed
+      for i = 1, 50 do
+        w.n1:submit(("x"):rep(i * 370))
+      end -- these wait when the host is freed
       w.n1:turn()
     end
     assert.are.equal(before, world.host.blobs())
@@ -68,7 +72,9 @@ describe("requests with one deadline", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     local request_ids = {}
-    for i = 1, 9 do request_ids[i] = w.n1:submit("x", { timeout_ms = 10 }) end
+    for i = 1, 9 do
+      request_ids[i] = w.n1:submit("x", { timeout_ms = 10 })
+    end
     w.n1:turn()
     w.now = w.now + 10000
     w.n1:turn()

@@ -1,4 +1,5 @@
--- The addresses of the members: what their hellos say, how the configuration follows, and two processes with one id.
+-- The addresses of the members: what their hellos say, how the configuration follows, and two
+-- processes with one id.
 local members = require "host.members_support"
 local merged = require "support.merged"
 local world = require "host.world"
@@ -7,13 +8,16 @@ local ELECTION_MS = 1000
 
 local function address_of(node) return node.host:hello().address end
 
--- Connects those of whom one calls the other where it is, as the transport would, until nobody learns anything new.
+-- Connects those of whom one calls the other where it is, as the transport would, until nobody
+-- learns anything new.
 local function dial(w)
   for _ = 1, 5 do
     for _, node in ipairs(w.nodes) do
       for _, peer in ipairs(node.host and node.peers or {}) do
         for _, other in ipairs(w.nodes) do
-          if other.host and other ~= node and address_of(other) == peer.address then w:connect(node.id, other.id) end
+          if other.host and other ~= node and address_of(other) == peer.address then
+            w:connect(node.id, other.id)
+          end
         end
       end
     end
@@ -24,14 +28,18 @@ end
 -- Whom a node calls: "n2 5002, n3 5003".
 local function calls(node)
   local list = {}
-  for _, peer in ipairs(node.peers) do list[#list + 1] = peer.id .. " " .. peer.address:match "%d*$" end
+  for _, peer in ipairs(node.peers) do
+    list[#list + 1] = peer.id .. " " .. peer.address:match "%d*$"
+  end
   return table.concat(list, ", ")
 end
 
 -- The configuration as a node has it.
 local function configured(node)
   local list = {}
-  for _, member in ipairs(node.host:members()) do list[#list + 1] = member.id .. " " .. member.address:match "%d*$" end
+  for _, member in ipairs(node.host:members()) do
+    list[#list + 1] = member.id .. " " .. member.address:match "%d*$"
+  end
   return table.concat(list, ", ")
 end
 
@@ -40,7 +48,9 @@ local function address(port) return "127.0.0.1:" .. port end
 local function crash(w, ...)
   for _, id in ipairs { ... } do
     w[id]:crash()
-    for _, other in ipairs(w.nodes) do if other.host then w:lose(id, other.id) end end
+    for _, other in ipairs(w.nodes) do
+      if other.host then w:lose(id, other.id) end
+    end
   end
 end
 
@@ -58,14 +68,18 @@ local COPY = { boot_id = 77, address = at(6002) }
 -- The ports that a node connects to.
 local function called_ports(node)
   local list = {}
-  for i, peer in ipairs(node.peers) do list[i] = peer.address:match "%d*$" end
+  for i, peer in ipairs(node.peers) do
+    list[i] = peer.address:match "%d*$"
+  end
   return table.concat(list, " ")
 end
 
 -- The answer of n1 to a hello with these changes, and how often it tells its transport.
 local function n1_hears(w, id, changes)
   local sent, told = w[id].host:hello(), w.n1.peers_updates
-  for k, v in pairs(changes or {}) do sent[k] = v end
+  for k, v in pairs(changes or {}) do
+    sent[k] = v
+  end
   local _, code, text = w.n1.host:receive_hello(sent)
   return (code or "ok") .. " " .. w.n1.peers_updates - told, text
 end
@@ -82,24 +96,32 @@ local function foretell(w, id)
 end
 
 describe("members that move", function()
-  it("find each other by --peers where all have, and the configuration follows, one after the other", function()
-    local w <close> = world.cluster()
-    crash(w, "n1", "n2", "n3")
-    local peers = { address(6001), address(6002), address(6003) }
-    for i, node in ipairs(w.nodes) do node:start { address = peers[i], peers = peers } end
-    assert.equal("n2 5002, n3 5003,  6002,  6003,  5001", calls(w.n1)) -- it looks where it was itself, too
-    dial(w)
-    assert.equal("n2 6002, n3 6003,  5001", calls(w.n1))
-    assert.equal("n1 6001, n2 6002,  5003", calls(w.n3))
-    local before = w.n1.host:status().configuration_index
-    w:elect "n1"
-    w:advance(ELECTION_MS)
-    for _, node in ipairs(w.nodes) do assert.equal("n1 6001, n2 6002, n3 6003", configured(node)) end
-    assert.equal(3, w.n1:logged "has moved: in the configuration it is at")
-    assert.is_true(w.n1.host:status().configuration_index >= before + 3)
-    w:advance(10000)
-    assert.equal("n2 6002, n3 6003", calls(w.n1))
-  end)
+  it(
+    "find each other by --peers where all have, and the configuration follows, one after the other",
+    function()
+      local w <close> = world.cluster()
+      crash(w, "n1", "n2", "n3")
+      local peers = { address(6001), address(6002), address(6003) }
+      for i, node in ipairs(w.nodes) do
+        node:start { address = peers[i], peers = peers }
+      end
+      -- it looks where it was itself, too
+      assert.equal("n2 5002, n3 5003,  6002,  6003,  5001", calls(w.n1))
+      dial(w)
+      assert.equal("n2 6002, n3 6003,  5001", calls(w.n1))
+      assert.equal("n1 6001, n2 6002,  5003", calls(w.n3))
+      local before = w.n1.host:status().configuration_index
+      w:elect "n1"
+      w:advance(ELECTION_MS)
+      for _, node in ipairs(w.nodes) do
+        assert.equal("n1 6001, n2 6002, n3 6003", configured(node))
+      end
+      assert.equal(3, w.n1:logged "has moved: in the configuration it is at")
+      assert.is_true(w.n1.host:status().configuration_index >= before + 3)
+      w:advance(10000)
+      assert.equal("n2 6002, n3 6003", calls(w.n1))
+    end
+  )
 
   it("need no list where the others are still there: one moves, and then the leader", function()
     local w <close> = world.cluster()
@@ -110,32 +132,48 @@ describe("members that move", function()
       w:elect(id == "n2" and "n1" or "n3")
       w:advance(ELECTION_MS)
     end
-    for _, node in ipairs(w.nodes) do assert.equal("n1 6001, n2 6002, n3 5003", configured(node)) end
+    for _, node in ipairs(w.nodes) do
+      assert.equal("n1 6001, n2 6002, n3 5003", configured(node))
+    end
   end)
 
-  it("learn where the leader is from one that knows both, where both have moved and only one was told", function()
-    local w <close> = world.cluster()
-    crash(w, "n1", "n2", "n3")
-    w.n2:start { address = address(6002) }
-    w.n3:start { address = address(6003) }
-    w.n1:start { address = address(6001), peers = { address(6001), address(6002), address(6003) } }
-    dial(w)
-    w:elect "n2"
-    w:advance(ELECTION_MS)
-    assert.equal("n1 6001, n2 6002, n3 5003", configured(w.n1))
-    w:advance(10 * ELECTION_MS)
-    dial(w)
-    w:advance(ELECTION_MS)
-    for _, node in ipairs(w.nodes) do assert.equal("n1 6001, n2 6002, n3 6003", configured(node)) end
-  end)
+  it(
+    "learn where the leader is from one that knows both, where both have moved and "
+      .. "only one was told",
+    function()
+      local w <close> = world.cluster()
+      crash(w, "n1", "n2", "n3")
+      w.n2:start { address = address(6002) }
+      w.n3:start { address = address(6003) }
+      w.n1:start {
+        address = address(6001),
+        peers = { address(6001), address(6002), address(6003) },
+      }
+      dial(w)
+      w:elect "n2"
+      w:advance(ELECTION_MS)
+      assert.equal("n1 6001, n2 6002, n3 5003", configured(w.n1))
+      w:advance(10 * ELECTION_MS)
+      dial(w)
+      w:advance(ELECTION_MS)
+      for _, node in ipairs(w.nodes) do
+        assert.equal("n1 6001, n2 6002, n3 6003", configured(node))
+      end
+    end
+  )
 
-  it("are where they are, also for themselves, until they move to where an operator has said", function()
-    local w <close> = world.cluster()
-    w.n1:admin("address", { id = "n1", address = address(6001) })
-    w:advance(ELECTION_MS)
-    assert.equal("n1 6001, n2 5002, n3 5003", configured(w.n1))
-    for _, node in ipairs(w.nodes) do assert.equal(address(5001), node.host:status().leader_address) end
-  end)
+  it(
+    "are where they are, also for themselves, until they move to where an operator has said",
+    function()
+      local w <close> = world.cluster()
+      w.n1:admin("address", { id = "n1", address = address(6001) })
+      w:advance(ELECTION_MS)
+      assert.equal("n1 6001, n2 5002, n3 5003", configured(w.n1))
+      for _, node in ipairs(w.nodes) do
+        assert.equal(address(5001), node.host:status().leader_address)
+      end
+    end
+  )
 
   it("may swap their addresses: nobody is called where another is", function()
     local w <close> = world.cluster()
@@ -149,91 +187,108 @@ describe("members that move", function()
     assert.equal("n2 5003, n3 5002", calls(w.n1))
     w:elect "n1"
     w:advance(ELECTION_MS)
-    for _, node in ipairs(w.nodes) do assert.equal("n1 5001, n2 5003, n3 5002", configured(node)) end
+    for _, node in ipairs(w.nodes) do
+      assert.equal("n1 5001, n2 5003, n3 5002", configured(node))
+    end
   end)
 
-  it("are called where they are until they do, though an operator has told the cluster before", function()
-    local w <close> = world.cluster()
-    local t = w.n1:admin("address", { id = "n2", address = address(6002) })
-    w:advance(ELECTION_MS)
-    assert.equal("ok", (w.n1:reply_to(t)))
-    assert.equal("n1 5001, n2 6002, n3 5003", configured(w.n1))
-    assert.equal("n2 5002, n3 5003", calls(w.n1))
-    crash(w, "n2")
-    assert.equal("n2 6002, n3 5003", calls(w.n1))
-    w.n2:start { address = address(6002) }
-    dial(w)
-    w:advance(ELECTION_MS)
-    assert.equal("n2 6002, n3 5003", calls(w.n1))
-    assert.equal(0, w.n1:logged "has moved")
-  end)
-
-  it("stay where they are if they do not go where the cluster was told, the leader, too", function()
-    local w <close> = world.cluster()
-    for _, id in ipairs { "n2", "n1" } do
-      local t = w.n1:admin("address", { id = id, address = address(6001) })
+  it(
+    "are called where they are until they do, though an operator has told the cluster before",
+    function()
+      local w <close> = world.cluster()
+      local t = w.n1:admin("address", { id = "n2", address = address(6002) })
       w:advance(ELECTION_MS)
       assert.equal("ok", (w.n1:reply_to(t)))
-      assert.truthy(configured(w.n1):find(id .. " 6001", 1, true))
-      w:advance(28 * ELECTION_MS)
-      assert.truthy(configured(w.n1):find(id .. " 6001", 1, true))
-      w:advance(2 * ELECTION_MS)
-      assert.equal("n1 5001, n2 5002, n3 5003", configured(w.n1))
-      assert.equal(1, w.n1:logged(id .. " did not move to its new address"))
-    end
-  end)
-
-  it("are heard by one that has just joined, which knows only the first members' first addresses", function()
-    local w <close> = world.cluster()
-    crash(w, "n2")
-    w.n2:start { address = address(6002) }
-    dial(w)
-    w:advance(ELECTION_MS)
-    w.n1:admin("transfer", { id = "n2" })
-    w:advance(ELECTION_MS)
-    assert.is_true(w.n2.host:is_leader())
-    w:add("n4", { address = address(5004), join = { address(6002) } }):start()
-    dial(w)
-    w:advance(ELECTION_MS)
-    dial(w)
-    assert.equal("n1 5001, n2 6002, n3 5003", calls(w.n4))
-    assert.equal("n1 5001, n2 6002, n3 5003, n4 5004", configured(w.n4))
-  end)
-
-  it("are called there by one that still reads where they were: the leader needs its answers", function()
-    local w <close> = world.cluster { settings = { append_bytes_max = 1024 } }
-    for _, port in ipairs { 6001, 7001 } do
-      crash(w, "n1")
-      w.n1:start { address = address(port), peers = {} }
+      assert.equal("n1 5001, n2 6002, n3 5003", configured(w.n1))
+      assert.equal("n2 5002, n3 5003", calls(w.n1))
+      crash(w, "n2")
+      assert.equal("n2 6002, n3 5003", calls(w.n1))
+      w.n2:start { address = address(6002) }
       dial(w)
-      w:elect "n1"
       w:advance(ELECTION_MS)
-      w.n1:submit(("x"):rep(900)) -- the addresses come one by one
-      w:settle()
+      assert.equal("n2 6002, n3 5003", calls(w.n1))
+      assert.equal(0, w.n1:logged "has moved")
     end
-    local hello = w.hello
-    function w:hello(a, b) -- to n4 while it is uninitialized, and not again
-      return b == "n4" and self.n4.disk.cluster ~= 0 or hello(self, a, b)
-    end
-    local elsewhere, deliver, broken = {}, w.deliver, false
-    function w:deliver(p)
-      if self.n4 and self.n4.leader == "n1" and not broken then -- a connection breaks while it reads
-        broken = true
-        self.n4.host:peer_lost "n1"
+  )
+
+  it(
+    "stay where they are if they do not go where the cluster was told, the leader, too",
+    function()
+      local w <close> = world.cluster()
+      for _, id in ipairs { "n2", "n1" } do
+        local t = w.n1:admin("address", { id = id, address = address(6001) })
+        w:advance(ELECTION_MS)
+        assert.equal("ok", (w.n1:reply_to(t)))
+        assert.truthy(configured(w.n1):find(id .. " 6001", 1, true))
+        w:advance(28 * ELECTION_MS)
+        assert.truthy(configured(w.n1):find(id .. " 6001", 1, true))
+        w:advance(2 * ELECTION_MS)
+        assert.equal("n1 5001, n2 5002, n3 5003", configured(w.n1))
+        assert.equal(1, w.n1:logged(id .. " did not move to its new address"))
       end
-      local calls_n1 = p.from == "n4" and p.to == "n1" and p.kind == "message" and calls(w.n4)
-      if calls_n1 and not calls_n1:find("n1 7001", 1, true) then elsewhere[#elsewhere + 1] = calls_n1 end
-      return deliver(self, p)
     end
-    w:add("n4", { address = address(5004), join = { address(7001) } }):start()
-    dial(w)
-    w:advance(ELECTION_MS)
-    assert.same({}, elsewhere)
-    dial(w)
-    w:advance(ELECTION_MS)
-    assert.same({ true, {} }, { broken, elsewhere })
-    assert.equal("n1 7001, n2 5002, n3 5003, n4 5004", configured(w.n4))
-  end)
+  )
+
+  it(
+    "are heard by one that has just joined, which knows only the first members' first addresses",
+    function()
+      local w <close> = world.cluster()
+      crash(w, "n2")
+      w.n2:start { address = address(6002) }
+      dial(w)
+      w:advance(ELECTION_MS)
+      w.n1:admin("transfer", { id = "n2" })
+      w:advance(ELECTION_MS)
+      assert.is_true(w.n2.host:is_leader())
+      w:add("n4", { address = address(5004), join = { address(6002) } }):start()
+      dial(w)
+      w:advance(ELECTION_MS)
+      dial(w)
+      assert.equal("n1 5001, n2 6002, n3 5003", calls(w.n4))
+      assert.equal("n1 5001, n2 6002, n3 5003, n4 5004", configured(w.n4))
+    end
+  )
+
+  it(
+    "are called there by one that still reads where they were: the leader needs its answers",
+    function()
+      local w <close> = world.cluster { settings = { append_bytes_max = 1024 } }
+      for _, port in ipairs { 6001, 7001 } do
+        crash(w, "n1")
+        w.n1:start { address = address(port), peers = {} }
+        dial(w)
+        w:elect "n1"
+        w:advance(ELECTION_MS)
+        w.n1:submit(("x"):rep(900)) -- the addresses come one by one
+        w:settle()
+      end
+      local hello = w.hello
+      function w:hello(a, b) -- to n4 while it is uninitialized, and not again
+        return b == "n4" and self.n4.disk.cluster ~= 0 or hello(self, a, b)
+      end
+      local elsewhere, deliver, broken = {}, w.deliver, false
+      function w:deliver(p)
+        if self.n4 and self.n4.leader == "n1" and not broken then
+          -- a connection breaks while it reads
+          broken = true
+          self.n4.host:peer_lost "n1"
+        end
+        local calls_n1 = p.from == "n4" and p.to == "n1" and p.kind == "message" and calls(w.n4)
+        if calls_n1 and not calls_n1:find("n1 7001", 1, true) then
+          elsewhere[#elsewhere + 1] = calls_n1
+        end
+        return deliver(self, p)
+      end
+      w:add("n4", { address = address(5004), join = { address(7001) } }):start()
+      dial(w)
+      w:advance(ELECTION_MS)
+      assert.same({}, elsewhere)
+      dial(w)
+      w:advance(ELECTION_MS)
+      assert.same({ true, {} }, { broken, elsewhere })
+      assert.equal("n1 7001, n2 5002, n3 5003, n4 5004", configured(w.n4))
+    end
+  )
 
   it("are all called by one that has just joined, however many there are", function()
     local w <close> = world.cluster()
@@ -242,7 +297,8 @@ describe("members that move", function()
     w:settle()
     local sent = w.n1.host:hello()
     for number = 10, 60 do
-      sent.id, sent.incarnation, sent.address, sent.member_until = "m" .. number, number, address(6000 + number), 99
+      sent.id, sent.incarnation, sent.address, sent.member_until =
+        "m" .. number, number, address(6000 + number), 99
       assert.is_true(w.n4.host:receive_hello(sent))
     end
     assert.equal(3 + 51, #w.n4.peers)
@@ -250,7 +306,6 @@ describe("members that move", function()
 end)
 
 describe("a second process with the data of a member", function()
-
   it("is refused while the first one answers, and told where that is", function()
     local w <close> = world.cluster()
     local first = w.n2.host:hello()
@@ -259,7 +314,10 @@ describe("a second process with the data of a member", function()
       assert.is_true(w.n3.says_hello_again)
       assert.equal("ok", (hears(w.n3, first)))
       local code, text = hears(w.n3, first, COPY)
-      assert.same({ "conflict", "another process calls itself n2, at 127.0.0.1:5002" }, { code, text })
+      assert.same(
+        { "conflict", "another process calls itself n2, at 127.0.0.1:5002" },
+        { code, text }
+      )
       assert.equal("ok", (hears(w.n3, first)))
       assert.equal("conflict", (hears(w.n3, first, COPY)))
       w:advance(5 * ELECTION_MS)
@@ -273,37 +331,45 @@ describe("a second process with the data of a member", function()
     end
   end)
 
-  it("is heard once the first one does not answer any more, and at once at the same address", function()
-    local w <close> = world.cluster()
-    local first = w.n2.host:hello()
-    assert.equal("ok", (hears(w.n3, first, { boot_id = 76 })))
-    w:isolate "n2" -- its machine has no power: nobody is told
-    assert.equal("unavailable", (hears(w.n3, first, COPY)))
-    w.now = w.now + 2 * ELECTION_MS * 1000 - 1
-    assert.equal("unavailable", (hears(w.n3, first, COPY)))
-    w.now = w.now + 1
-    assert.equal("ok", (hears(w.n3, first, COPY)))
-  end)
+  it(
+    "is heard once the first one does not answer any more, and at once at the same address",
+    function()
+      local w <close> = world.cluster()
+      local first = w.n2.host:hello()
+      assert.equal("ok", (hears(w.n3, first, { boot_id = 76 })))
+      w:isolate "n2" -- its machine has no power: nobody is told
+      assert.equal("unavailable", (hears(w.n3, first, COPY)))
+      w.now = w.now + 2 * ELECTION_MS * 1000 - 1
+      assert.equal("unavailable", (hears(w.n3, first, COPY)))
+      w.now = w.now + 1
+      assert.equal("ok", (hears(w.n3, first, COPY)))
+    end
+  )
 
-  it("is found out at the same address, too, as both go on speaking; a restart is not taken for that", function()
-    local w <close> = world.cluster()
-    local first = w.n2.host:hello()
-    for boot_id = 70, 90 do -- the last words of one that died may arrive after the first ones of the next
-      assert.equal("ok", (hears(w.n3, first, { boot_id = boot_id })))
-      assert.equal("ok", (hears(w.n3, first, { boot_id = boot_id - 1 })))
-      assert.equal("ok", (hears(w.n3, first, { boot_id = boot_id })))
-    end
-    assert.equal("ok", (hears(w.n3, first)))
-    for _ = 1, 4 do
-      assert.equal("ok", (hears(w.n3, first, { boot_id = 77 })))
+  it(
+    "is found out at the same address, too, as both go on speaking; "
+      .. "a restart is not taken for that",
+    function()
+      local w <close> = world.cluster()
+      local first = w.n2.host:hello()
+      for boot_id = 70, 90 do
+        -- the last words of one that died may arrive after the first ones of the next
+        assert.equal("ok", (hears(w.n3, first, { boot_id = boot_id })))
+        assert.equal("ok", (hears(w.n3, first, { boot_id = boot_id - 1 })))
+        assert.equal("ok", (hears(w.n3, first, { boot_id = boot_id })))
+      end
       assert.equal("ok", (hears(w.n3, first)))
+      for _ = 1, 4 do
+        assert.equal("ok", (hears(w.n3, first, { boot_id = 77 })))
+        assert.equal("ok", (hears(w.n3, first)))
+      end
+      assert.equal("ok", (hears(w.n3, first, { boot_id = 77 })))
+      assert.equal("conflict", (hears(w.n3, first, { boot_id = 77 })))
+      assert.equal("ok", (hears(w.n3, first)))
+      assert.equal("conflict", (hears(w.n3, first, { boot_id = 77 })))
+      assert.equal("ok", (hears(w.n3, first, { boot_id = 78 })))
     end
-    assert.equal("ok", (hears(w.n3, first, { boot_id = 77 })))
-    assert.equal("conflict", (hears(w.n3, first, { boot_id = 77 })))
-    assert.equal("ok", (hears(w.n3, first)))
-    assert.equal("conflict", (hears(w.n3, first, { boot_id = 77 })))
-    assert.equal("ok", (hears(w.n3, first, { boot_id = 78 })))
-  end)
+  )
 
   it("stops when it is told; one that the others listen to does not", function()
     local w <close> = world.cluster()
@@ -317,17 +383,23 @@ describe("a second process with the data of a member", function()
     assert.truthy(w.n2.fatal.text:find(text, 1, true))
   end)
 
-  it("looks for the first one where it was, and is told by that one: there may be nobody else", function()
-    local w <close> = world.elected { nodes = 1 }
-    local copy <close> = world.new { nodes = 1 }
-    copy.n1.disk = w.n1.disk
-    copy.n1:start { address = address(6001), seed = 5 }
-    assert.equal(" 5001", calls(copy.n1))
-    local code, text = hears(w.n1, copy.n1.host:hello())
-    assert.same({ "conflict", "another process calls itself n1, at 127.0.0.1:5001" }, { code, text })
-    copy.n1.host:refused("", code, text)
-    assert.equal("conflict", copy.n1.fatal.code)
-  end)
+  it(
+    "looks for the first one where it was, and is told by that one: there may be nobody else",
+    function()
+      local w <close> = world.elected { nodes = 1 }
+      local copy <close> = world.new { nodes = 1 }
+      copy.n1.disk = w.n1.disk
+      copy.n1:start { address = address(6001), seed = 5 }
+      assert.equal(" 5001", calls(copy.n1))
+      local code, text = hears(w.n1, copy.n1.host:hello())
+      assert.same(
+        { "conflict", "another process calls itself n1, at 127.0.0.1:5001" },
+        { code, text }
+      )
+      copy.n1.host:refused("", code, text)
+      assert.equal("conflict", copy.n1.fatal.code)
+    end
+  )
 
   it("is another matter where it has data of its own, or is this very node", function()
     local w <close> = world.cluster()
@@ -361,12 +433,16 @@ describe("an address in a hello", function()
 end)
 
 describe("a restarted node", function()
-  it("tries the addresses of --peers until their nodes, or all members, have said hello", function()
-    local w <close> = restarted { peers = { at(5001), at(5002), "n3=" .. at(6003), at(7000) } }
-    assert.equal("5002 5003 6003 7000", called_ports(w.n1))
-    assert.same({ "ok 1", "5002 5003 7000" }, { n1_hears(w, "n3"), called_ports(w.n1) })
-    assert.same({ "ok 1", "5002 5003" }, { n1_hears(w, "n2"), called_ports(w.n1) })
-  end)
+  it(
+    "tries the addresses of --peers until their nodes, or all members, have said hello",
+    function()
+      local w <close> =
+        restarted { peers = { at(5001), at(5002), "n3=" .. at(6003), at(7000) } }
+      assert.equal("5002 5003 6003 7000", called_ports(w.n1))
+      assert.same({ "ok 1", "5002 5003 7000" }, { n1_hears(w, "n3"), called_ports(w.n1) })
+      assert.same({ "ok 1", "5002 5003" }, { n1_hears(w, "n2"), called_ports(w.n1) })
+    end
+  )
 
   it("has nothing to tell its transport if members are at their addresses", function()
     local w <close> = restarted()
@@ -435,11 +511,17 @@ describe("a hello", function()
     assert.same({ at(6001), "" }, { w.n1.host:address_of "n1", (w.n1.host:address_of "n9") })
   end)
 
-  it("from a member's configured address is told to the transport if another member was there", function()
-    local w <close> = world.cluster()
-    n1_hears(w, "n3", { address = at(5002) })
-    assert.same({ "5002", "ok 1", "5002 5003" }, { called_ports(w.n1), n1_hears(w, "n2"), called_ports(w.n1) })
-  end)
+  it(
+    "from a member's configured address is told to the transport if another member was there",
+    function()
+      local w <close> = world.cluster()
+      n1_hears(w, "n3", { address = at(5002) })
+      assert.same(
+        { "5002", "ok 1", "5002 5003" },
+        { called_ports(w.n1), n1_hears(w, "n2"), called_ports(w.n1) }
+      )
+    end
+  )
 
   it("from a new address does not make a stopping leader change the configuration", function()
     local w <close> = world.cluster()
@@ -452,7 +534,10 @@ describe("a hello", function()
   it("of a member ends the calls to another server with its id", function()
     local w <close> = world.cluster()
     n1_hears(w, "n2", { incarnation = 7, member_until = 99, address = at(6002) })
-    assert.same({ "5003 6002", "ok 1", "5002 5003" }, { called_ports(w.n1), n1_hears(w, "n2"), called_ports(w.n1) })
+    assert.same(
+      { "5003 6002", "ok 1", "5002 5003" },
+      { called_ports(w.n1), n1_hears(w, "n2"), called_ports(w.n1) }
+    )
   end)
 
   it("with this node's id and another data folder is not taken for a copy's", function()
@@ -465,11 +550,16 @@ describe("a copy of a member", function()
   it("is refused once for each answer of the original, and is reported for a minute", function()
     local w <close> = world.cluster()
     local function rival(id) return (select(2, w.n1.host:address_of(id))) end
-    assert.same({ "ok 0", "unavailable 1", "ok 0" },
-      { n1_hears(w, "n2"), n1_hears(w, "n2", COPY), (n1_hears(w, "n2")) })
+    assert.same(
+      { "ok 0", "unavailable 1", "ok 0" },
+      { n1_hears(w, "n2"), n1_hears(w, "n2", COPY), (n1_hears(w, "n2")) }
+    )
     assert.is_nil(rival "n2")
     w:pass(2000)
-    assert.same({ "conflict 1", "unavailable 0" }, { n1_hears(w, "n2", COPY), (n1_hears(w, "n2", COPY)) })
+    assert.same(
+      { "conflict 1", "unavailable 0" },
+      { n1_hears(w, "n2", COPY), (n1_hears(w, "n2", COPY)) }
+    )
     n1_hears(w, "n1", COPY)
     w:pass(59999)
     assert.same({ at(6002), at(6002) }, { rival "n1", rival "n2" })
@@ -479,15 +569,18 @@ describe("a copy of a member", function()
     assert.equal("unavailable 1", (n1_hears(w, "n2", COPY)))
   end)
 
-  it("stops if it has heard no leader for two election timeouts, or leads only itself", function()
-    local w <close>, lone = world.cluster(), world.cluster { nodes = 1 }
-    w.n1:submit "x"
-    w:settle()
-    for _, step in ipairs { { w.n2, 1999, false }, { w.n2, 1, true }, { lone.n1, 0, true } } do
-      w:pass(step[2])
-      step[1].host:refused("n3", "conflict", "a copy")
-      assert.equal(step[3], step[1].fatal ~= nil)
+  it(
+    "stops if it has heard no leader for two election timeouts, or leads only itself",
+    function()
+      local w <close>, lone = world.cluster(), world.cluster { nodes = 1 }
+      w.n1:submit "x"
+      w:settle()
+      for _, step in ipairs { { w.n2, 1999, false }, { w.n2, 1, true }, { lone.n1, 0, true } } do
+        w:pass(step[2])
+        step[1].host:refused("n3", "conflict", "a copy")
+        assert.equal(step[3], step[1].fatal ~= nil)
+      end
+      lone.n1:crash()
     end
-    lone.n1:crash()
-  end)
+  )
 end)

@@ -9,15 +9,15 @@ local newcomer, roles, done = members.newcomer, members.roles, members.done
 local cluster = world.cluster
 local CONFIGURATION = 1 -- a type of entries
 
-local function admin(w, action, arguments)
-  return done(w, w.n1, w.n1:admin(action, arguments))
-end
+local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
 -- The configuration that a node's disk ends with, its servers by id, and its index.
 local function configuration(node)
   for i = #node.disk.entries, 1, -1 do
     local entry = formats.entry_decode(node.disk.entries[i])
-    if entry.type == CONFIGURATION then return formats.configuration_decode(entry.payload), i end
+    if entry.type == CONFIGURATION then
+      return formats.configuration_decode(entry.payload), i
+    end
   end
   return formats.configuration_decode(node.disk.configuration), 0
 end
@@ -29,7 +29,9 @@ local function server(node, id)
 end
 
 local function role(node, id)
-  for _, member in ipairs(node.host:members()) do if member.id == id then return member.role end end
+  for _, member in ipairs(node.host:members()) do
+    if member.id == id then return member.role end
+  end
 end
 
 local function address(id) return "127.0.0.1:" .. 5000 + tonumber(id:match "%d+") end
@@ -37,7 +39,10 @@ local function address(id) return "127.0.0.1:" .. 5000 + tonumber(id:match "%d+"
 describe("an operator", function()
   it("adds a server that waits to join, as a learner that stays one", function()
     local w <close> = cluster()
-    local t = w.n2:admin("add", { id = "n5", address = "127.0.0.1:5005", learner = true, labels = { zone = "a" } })
+    local t = w.n2:admin(
+      "add",
+      { id = "n5", address = "127.0.0.1:5005", learner = true, labels = { zone = "a" } }
+    )
     w:advance(200)
     assert.is_nil(w.n2:reply_to(t)) -- nobody knows who n5 is yet
     w:add("n5", { address = "127.0.0.1:5005", join = { w.peers[1] } })
@@ -56,16 +61,23 @@ describe("an operator", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter, n5 learner", roles(w.n1))
   end)
 
-  it("who adds a server that is not there is told so in the end, by whichever node is asked", function()
-    local w <close> = cluster()
-    for _, node in ipairs { w.n1, w.n2 } do
-      local t = node:admin("add", { id = "n5", address = "127.0.0.1:5005" }, { timeout_ms = 1000 })
-      w:advance(1200)
-      local code, body = node:reply_to(t)
-      assert.are.equal("unavailable", code)
-      assert.matches("start it with %-%-join", body.message)
+  it(
+    "who adds a server that is not there is told so in the end, by whichever node is asked",
+    function()
+      local w <close> = cluster()
+      for _, node in ipairs { w.n1, w.n2 } do
+        local t = node:admin(
+          "add",
+          { id = "n5", address = "127.0.0.1:5005" },
+          { timeout_ms = 1000 }
+        )
+        w:advance(1200)
+        local code, body = node:reply_to(t)
+        assert.are.equal("unavailable", code)
+        assert.matches("start it with %-%-join", body.message)
+      end
     end
-  end)
+  )
 
   it("removes a follower, which is told, stops and is refused when it comes back", function()
     local w <close> = cluster()
@@ -92,16 +104,19 @@ describe("an operator", function()
     assert.are.equal(1, w.n3.stopped)
   end)
 
-  it("tells a removed server that was cut off, over a connection that lived through it", function()
-    local w <close> = cluster()
-    w:isolate "n3"
-    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n3" }))))
-    w:advance(70000)
-    w:heal "n3"
-    w:advance(20000)
-    assert.are.equal(1, w.n3.stopped)
-    assert.are.equal(1, w.n3:logged "was removed from the cluster")
-  end)
+  it(
+    "tells a removed server that was cut off, over a connection that lived through it",
+    function()
+      local w <close> = cluster()
+      w:isolate "n3"
+      assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n3" }))))
+      w:advance(70000)
+      w:heal "n3"
+      w:advance(20000)
+      assert.are.equal(1, w.n3.stopped)
+      assert.are.equal(1, w.n3:logged "was removed from the cluster")
+    end
+  )
 
   it("removes the leader, and another one takes over", function()
     local w <close> = cluster()
@@ -114,17 +129,20 @@ describe("an operator", function()
     assert.are.equal("n2 voter, n3 voter", roles(leader))
   end)
 
-  it("removes a leader that was restarted once, which need not ask the others about it", function()
-    local w <close> = cluster()
-    w:kill "n2"
-    w.n2:start()
-    w:connect_all()
-    w:advance(500)
-    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("transfer", { id = "n2" }))))
-    assert.are.equal("ok", (done(w, w.n2, w.n2:admin("remove", { id = "n2" }))))
-    w:advance(4000)
-    assert.are.equal(1, w.n2.stopped)
-  end)
+  it(
+    "removes a leader that was restarted once, which need not ask the others about it",
+    function()
+      local w <close> = cluster()
+      w:kill "n2"
+      w.n2:start()
+      w:connect_all()
+      w:advance(500)
+      assert.are.equal("ok", (done(w, w.n1, w.n1:admin("transfer", { id = "n2" }))))
+      assert.are.equal("ok", (done(w, w.n2, w.n2:admin("remove", { id = "n2" }))))
+      w:advance(4000)
+      assert.are.equal(1, w.n2.stopped)
+    end
+  )
 
   it("replaces several at once, through a joint configuration", function()
     local w <close> = cluster()
@@ -147,37 +165,52 @@ describe("an operator", function()
     assert.are.equal("ok done 1 z", w.n5:answer(t))
   end)
 
-  it("takes no vote away where the voters that are left could decide nothing, unless it is forced", function()
-    local w <close> = cluster { nodes = 5 }
-    w:advance(1000)
-    for _, id in ipairs { "n4", "n5" } do
-      w[id]:crash()
-      w:lose("n1", id)
+  it(
+    "takes no vote away where the voters that are left could decide nothing, unless it is forced",
+    function()
+      local w <close> = cluster { nodes = 5 }
+      w:advance(1000)
+      for _, id in ipairs { "n4", "n5" } do
+        w[id]:crash()
+        w:lose("n1", id)
+      end
+      for _, request in ipairs {
+        { "remove", { id = "n3" } },
+        { "demote", { id = "n2" } },
+        { "set", { voters = { "n1", "n5" } } },
+      } do
+        local code, body = done(w, w.n1, w.n1:admin(table.unpack(request)))
+        assert.are.equal("membership_denied", code)
+        assert.matches(
+          "of them answers?: the cluster could decide nothing any more",
+          body.message
+        )
+      end
+      -- three of four answer
+      assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n4" }))))
+      assert.are.equal("n1 voter, n2 voter, n3 voter, n5 voter", roles(w.n1))
+      w.n1:admin("set", { voters = { "n1", "n5" }, force = true })
+      w:advance(100) -- what is not forced waits for n5 now
+      assert.are.equal("n1 voter, n2 learner, n3 learner, n5 voter", roles(w.n1))
     end
-    for _, request in ipairs { { "remove", { id = "n3" } }, { "demote", { id = "n2" } },
-      { "set", { voters = { "n1", "n5" } } } } do
-      local code, body = done(w, w.n1, w.n1:admin(table.unpack(request)))
-      assert.are.equal("membership_denied", code)
-      assert.matches("of them answers?: the cluster could decide nothing any more", body.message)
-    end
-    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n4" })))) -- three of four answer
-    assert.are.equal("n1 voter, n2 voter, n3 voter, n5 voter", roles(w.n1))
-    w.n1:admin("set", { voters = { "n1", "n5" }, force = true })
-    w:advance(100) -- what is not forced waits for n5 now
-    assert.are.equal("n1 voter, n2 learner, n3 learner, n5 voter", roles(w.n1))
-  end)
+  )
 
-  it("gives the voters time to answer a leader that began while the change waited for one", function()
-    local w <close> = cluster()
-    w:advance(1000)
-    w.n1:crash()
-    for _, id in ipairs { "n2", "n3" } do w:lose("n1", id) end
-    local t = w.n2:admin("remove", { id = "n1" })
-    w:pass(5000)
-    w:elect "n2"
-    assert.are.equal("ok", (done(w, w.n2, t)))
-    assert.are.equal("n2 voter, n3 voter", roles(w.n2))
-  end)
+  it(
+    "gives the voters time to answer a leader that began while the change waited for one",
+    function()
+      local w <close> = cluster()
+      w:advance(1000)
+      w.n1:crash()
+      for _, id in ipairs { "n2", "n3" } do
+        w:lose("n1", id)
+      end
+      local t = w.n2:admin("remove", { id = "n1" })
+      w:pass(5000)
+      w:elect "n2"
+      assert.are.equal("ok", (done(w, w.n2, t)))
+      assert.are.equal("n2 voter, n3 voter", roles(w.n2))
+    end
+  )
 
   it("is refused with a reason what cannot be", function()
     local w <close> = cluster()
@@ -214,18 +247,21 @@ describe("an operator", function()
 end)
 
 describe("leadership", function()
-  it("is handed to whom the operator names, and commands meanwhile go to the next leader", function()
-    local w <close> = cluster()
-    local t = w.n2:admin("transfer", { id = "n3" })
-    w.n2:turn()
-    w:deliver_all()
-    w.n1:turn()
-    local c = w.n1:submit "x"
-    w:advance(500)
-    assert.are.equal("ok", (w.n2:reply_to(t)))
-    assert.is_true(w.n3.host:is_leader())
-    assert.are.equal("ok done 1 x", w.n1:answer(c))
-  end)
+  it(
+    "is handed to whom the operator names, and commands meanwhile go to the next leader",
+    function()
+      local w <close> = cluster()
+      local t = w.n2:admin("transfer", { id = "n3" })
+      w.n2:turn()
+      w:deliver_all()
+      w.n1:turn()
+      local c = w.n1:submit "x"
+      w:advance(500)
+      assert.are.equal("ok", (w.n2:reply_to(t)))
+      assert.is_true(w.n3.host:is_leader())
+      assert.are.equal("ok done 1 x", w.n1:answer(c))
+    end
+  )
 
   it("stays where the target does not answer, and the operator is told", function()
     local w <close> = cluster()
@@ -288,58 +324,78 @@ describe("leadership", function()
 end)
 
 describe("an admin request", function()
-  it("is [action, arguments] and nothing else: what is not is refused, and nothing is done", function()
-    local w <close> = cluster()
-    local transfer = base.pack { "transfer", base.object {} }
-    for _, body in ipairs {
-      base.pack "transfer", base.pack { "transfer" }, base.pack { "transfer", base.object {}, base.object {} },
-      base.pack { 5, base.object {} }, transfer:sub(1, -2), "",
-    } do
-      local t = w.n1:submit(body, { kind = "admin", timeout_ms = 60000 })
-      local code, answer = done(w, w.n1, t)
-      assert.equal("bad_request", code)
-      assert.matches("an action is %[name, arguments%]", answer.message)
-    end
-    w:advance(500)
-    assert.is_true(w.n1.host:is_leader())
-    local code, answer = admin(w, "transfers")
-    assert.equal("no_such_command", code)
-    assert.matches("no such action", answer.message)
-  end)
-
-  it("that names what cannot be a server is refused, also where it need not name one", function()
-    local w <close> = cluster()
-    for _, id in ipairs { 5, true, "", "a b", "n3\0", ("i"):rep(65), ("i"):rep(9000) } do
-      for _, action in ipairs { "remove", "promote", "transfer" } do
-        local code, answer = admin(w, action, { id = id })
+  it(
+    "is [action, arguments] and nothing else: what is not is refused, and nothing is done",
+    function()
+      local w <close> = cluster()
+      local transfer = base.pack { "transfer", base.object {} }
+      for _, body in ipairs {
+        base.pack "transfer",
+        base.pack { "transfer" },
+        base.pack { "transfer", base.object {}, base.object {} },
+        base.pack { 5, base.object {} },
+        transfer:sub(1, -2),
+        "",
+      } do
+        local t = w.n1:submit(body, { kind = "admin", timeout_ms = 60000 })
+        local code, answer = done(w, w.n1, t)
         assert.equal("bad_request", code)
-        assert.matches("`id` must name a server", answer.message)
+        assert.matches("an action is %[name, arguments%]", answer.message)
       end
+      w:advance(500)
+      assert.is_true(w.n1.host:is_leader())
+      local code, answer = admin(w, "transfers")
+      assert.equal("no_such_command", code)
+      assert.matches("no such action", answer.message)
     end
-    assert.equal("bad_request", (admin(w, "remove", { id = base.null })))
-    w:advance(500)
-    assert.is_true(w.n1.host:is_leader())
-    assert.equal(0, w.n1.host:status().configuration_index)
-    assert.equal("not_found", (admin(w, "remove", { id = ("i"):rep(64) })))
-    assert.equal("ok", (admin(w, "transfer", { id = base.null }))) -- not given: any node that is fit
-    assert.is_false(w.n1.host:is_leader())
-  end)
+  )
 
-  it("with an argument of the wrong kind is refused, and not carried out as if it had none", function()
-    local w <close> = cluster()
-    for key, values in pairs {
-      expected = { "3", -1, 1.5, true }, incarnation = { "abc", -1 }, force = { "yes", 1 }, learner = { "no", 0 },
-    } do
-      for _, value in ipairs(values) do
-        local code, answer = admin(w, "demote", { id = "n3", [key] = value })
-        assert.equal("bad_request", code)
-        assert.matches("`" .. key .. "` is", answer.message)
+  it(
+    "that names what cannot be a server is refused, also where it need not name one",
+    function()
+      local w <close> = cluster()
+      for _, id in ipairs { 5, true, "", "a b", "n3\0", ("i"):rep(65), ("i"):rep(9000) } do
+        for _, action in ipairs { "remove", "promote", "transfer" } do
+          local code, answer = admin(w, action, { id = id })
+          assert.equal("bad_request", code)
+          assert.matches("`id` must name a server", answer.message)
+        end
       end
+      assert.equal("bad_request", (admin(w, "remove", { id = base.null })))
+      w:advance(500)
+      assert.is_true(w.n1.host:is_leader())
+      assert.equal(0, w.n1.host:status().configuration_index)
+      assert.equal("not_found", (admin(w, "remove", { id = ("i"):rep(64) })))
+      -- not given: any node that is fit
+      assert.equal("ok", (admin(w, "transfer", { id = base.null })))
+      assert.is_false(w.n1.host:is_leader())
     end
-    assert.equal("voter", role(w.n1, "n3"))
-    assert.equal("ok", (admin(w, "demote", { id = "n3", expected = base.null, force = base.null })))
-    assert.equal("learner", role(w.n1, "n3"))
-  end)
+  )
+
+  it(
+    "with an argument of the wrong kind is refused, and not carried out as if it had none",
+    function()
+      local w <close> = cluster()
+      for key, values in pairs {
+        expected = { "3", -1, 1.5, true },
+        incarnation = { "abc", -1 },
+        force = { "yes", 1 },
+        learner = { "no", 0 },
+      } do
+        for _, value in ipairs(values) do
+          local code, answer = admin(w, "demote", { id = "n3", [key] = value })
+          assert.equal("bad_request", code)
+          assert.matches("`" .. key .. "` is", answer.message)
+        end
+      end
+      assert.equal("voter", role(w.n1, "n3"))
+      assert.equal(
+        "ok",
+        (admin(w, "demote", { id = "n3", expected = base.null, force = base.null }))
+      )
+      assert.equal("learner", role(w.n1, "n3"))
+    end
+  )
 
   it("with an argument that there is not is refused, and not carried out without it", function()
     local w <close> = cluster()
@@ -361,27 +417,41 @@ describe("an admin request", function()
     assert.equal(answer.index, select(2, configuration(w.n1)))
     code = admin(w, "priority", { id = "n2", priority = 8, expected = 0 })
     assert.equal("conflict", code)
-    assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 9, expected = answer.index })))
+    assert.equal(
+      "ok",
+      (admin(w, "priority", { id = "n2", priority = 9, expected = answer.index }))
+    )
     assert.equal(9, server(w.n1, "n2").priority)
   end)
 
-  it("that changes nothing is done already: it is told the configuration there is, at once", function()
-    local w <close> = cluster()
-    assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 7 })))
-    local index = w.n1.host:status().configuration_index
-    local t = w.n1:admin("priority", { id = "n2", priority = 7 })
-    w.n1:turn()
-    local code, answer = w.n1:reply_to(t)
-    assert.same({ "ok", index }, { code, answer and answer.index })
-    assert.equal(index, w.n1.host:status().configuration_index)
-  end)
+  it(
+    "that changes nothing is done already: it is told the configuration there is, at once",
+    function()
+      local w <close> = cluster()
+      assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 7 })))
+      local index = w.n1.host:status().configuration_index
+      local t = w.n1:admin("priority", { id = "n2", priority = 7 })
+      w.n1:turn()
+      local code, answer = w.n1:reply_to(t)
+      assert.same({ "ok", index }, { code, answer and answer.index })
+      assert.equal(index, w.n1.host:status().configuration_index)
+    end
+  )
 
   it("takes an address that others can reach, and no other", function()
     local w <close> = cluster()
-    for _, bad in ipairs { 5, "", "nowhere", "127.0.0.1:0", "127.0.0.1:5009\0x", ("h"):rep(400) .. ":5009" } do
+    for _, bad in ipairs {
+      5,
+      "",
+      "nowhere",
+      "127.0.0.1:0",
+      "127.0.0.1:5009\0x",
+      ("h"):rep(400) .. ":5009",
+    } do
       for _, action in ipairs { "add", "join", "address" } do
         local incarnation = action ~= "address" and 5 or nil
-        local code, answer = admin(w, action, { id = "n3", address = bad, incarnation = incarnation })
+        local code, answer =
+          admin(w, action, { id = "n3", address = bad, incarnation = incarnation })
         assert.equal("bad_request", code)
         assert.matches("`address` is where", answer.message)
       end
@@ -400,8 +470,10 @@ describe("an admin request", function()
     for action, id in pairs { add = "n9", address = "n3" } do
       for _, taken in ipairs { "127.0.0.1:5002", "127.0.0.1:05002" } do
         local code, answer = admin(w, action, { id = id, address = taken })
-        assert.same({ "conflict", "127.0.0.1:5002 is the address of n2: move or remove that member first" },
-          { code, answer.message })
+        assert.same(
+          { "conflict", "127.0.0.1:5002 is the address of n2: move or remove that member first" },
+          { code, answer.message }
+        )
       end
     end
     assert.equal("ok", (admin(w, "address", { id = "n2", address = "127.0.0.1:5002" })))
@@ -457,7 +529,9 @@ describe("an admin request", function()
     local w <close> = cluster()
     local t = w.n1:admin("add", { id = "n5", address = address "n5" })
     w:advance(100)
-    for _, id in ipairs { "n2", "n3" } do w:isolate(id) end
+    for _, id in ipairs { "n2", "n3" } do
+      w:isolate(id)
+    end
     w.n1.host:stop()
     w:advance(20000)
     assert.equal(1, w.n1.stopped)

@@ -7,29 +7,37 @@ local world = require "host.world"
 local cluster, lone = world.cluster, world.lone
 
 describe("an uninitialized cluster", function()
-  it("begins once every listed node has said hello, with one configuration and one name", function()
-    local w <close> = world.new { nodes = 3 }
-    for _, node in ipairs(w.nodes) do node:start() end
-    assert.are.same({ { id = "", address = w.peers[2] }, { id = "", address = w.peers[3] } }, w.n1.peers)
-    assert(w:connect("n1", "n2"))
-    w:settle()
-    assert.are.equal(0, w.n1.disk.cluster)
-    assert.are.equal(0, w.n2.disk.cluster)
-    assert(w:connect("n2", "n3"))
-    w:settle()
-    assert.are_not.equal(0, w.n2.disk.cluster) -- it has heard both
-    assert(w:connect("n1", "n3"))
-    w:settle()
-    for _, node in ipairs(w.nodes) do
-      assert.are_not.equal(0, node.disk.cluster)
-      assert.are.equal(w.n1.disk.cluster, node.disk.cluster)
-      assert.are.equal(w.n1.disk.configuration, node.disk.configuration)
+  it(
+    "begins once every listed node has said hello, with one configuration and one name",
+    function()
+      local w <close> = world.new { nodes = 3 }
+      for _, node in ipairs(w.nodes) do
+        node:start()
+      end
+      assert.are.same(
+        { { id = "", address = w.peers[2] }, { id = "", address = w.peers[3] } },
+        w.n1.peers
+      )
+      assert(w:connect("n1", "n2"))
+      w:settle()
+      assert.are.equal(0, w.n1.disk.cluster)
+      assert.are.equal(0, w.n2.disk.cluster)
+      assert(w:connect("n2", "n3"))
+      w:settle()
+      assert.are_not.equal(0, w.n2.disk.cluster) -- it has heard both
+      assert(w:connect("n1", "n3"))
+      w:settle()
+      for _, node in ipairs(w.nodes) do
+        assert.are_not.equal(0, node.disk.cluster)
+        assert.are.equal(w.n1.disk.cluster, node.disk.cluster)
+        assert.are.equal(w.n1.disk.configuration, node.disk.configuration)
+      end
+      assert.are.same({ "n2", "n3" }, { w.n1.peers[1].id, w.n1.peers[2].id })
+      w:elect "n2"
+      assert.are.equal("n2", w.n1.leader)
+      assert.are.equal("n2", w.n3.leader)
     end
-    assert.are.same({ "n2", "n3" }, { w.n1.peers[1].id, w.n1.peers[2].id })
-    w:elect "n2"
-    assert.are.equal("n2", w.n1.leader)
-    assert.are.equal("n2", w.n3.leader)
-  end)
+  )
 
   it("does not begin while one is missing, however long it takes", function()
     local w <close> = world.new { nodes = 3 }
@@ -69,7 +77,8 @@ describe("an uninitialized cluster", function()
     end
     assert.are.equal(0, w.n1.disk.cluster)
     assert.are.equal(0, w.n2.disk.cluster)
-    assert.are.equal(1, w.n2:logged "n1 at 127.0.0.1:5001 and n2 at 127.0.0.1:5002 .* differ") -- once
+    -- once
+    assert.are.equal(1, w.n2:logged "n1 at 127.0.0.1:5001 and n2 at 127.0.0.1:5002 .* differ")
     w.n2:restart()
     assert(w:connect("n1", "n2"))
     w:settle()
@@ -77,25 +86,32 @@ describe("an uninitialized cluster", function()
     assert.are.equal(w.n1.disk.cluster, w.n2.disk.cluster)
   end)
 
-  it("counts the newest hello of a peer that was wiped before anybody had stored anything", function()
-    local w <close> = world.new { nodes = 3 }
-    for _, node in ipairs(w.nodes) do node:start() end
-    w:connect("n1", "n2")
-    w.n2:crash()
-    w.n2:wipe()
-    w.n2:start()
-    w:connect_all()
-    w:settle()
-    for _, node in ipairs(w.nodes) do
-      assert.are_not.equal(0, node.disk.cluster)
-      assert.are.equal(w.n1.disk.cluster, node.disk.cluster)
+  it(
+    "counts the newest hello of a peer that was wiped before anybody had stored anything",
+    function()
+      local w <close> = world.new { nodes = 3 }
+      for _, node in ipairs(w.nodes) do
+        node:start()
+      end
+      w:connect("n1", "n2")
+      w.n2:crash()
+      w.n2:wipe()
+      w.n2:start()
+      w:connect_all()
+      w:settle()
+      for _, node in ipairs(w.nodes) do
+        assert.are_not.equal(0, node.disk.cluster)
+        assert.are.equal(w.n1.disk.cluster, node.disk.cluster)
+      end
+      w:elect "n2"
     end
-    w:elect "n2"
-  end)
+  )
 
   it("survives a crash between one node's storing and the next's", function()
     local w <close> = world.new { nodes = 3 }
-    for _, node in ipairs(w.nodes) do node:start() end
+    for _, node in ipairs(w.nodes) do
+      node:start()
+    end
     w:connect_all()
     w.n1:flush() -- n1 has stored; n2 and n3 have not
     assert.are_not.equal(0, w.n1.disk.cluster)
@@ -169,9 +185,7 @@ describe("a list of peers", function()
     assert.is_truthy(fatal.text:find("127.0.0.1:5001", 1, true))
   end)
 
-  it("has to be there", function()
-    assert.are.equal("usage", start({ peers = {} }).code)
-  end)
+  it("has to be there", function() assert.are.equal("usage", start({ peers = {} }).code) end)
 
   it("names nobody twice", function()
     local fatal = start { peers = { "127.0.0.1:5001", "127.0.0.1:5002", "n3=127.0.0.1:5002" } }
@@ -180,7 +194,14 @@ describe("a list of peers", function()
   end)
 
   it("consists of addresses, with valid ids or none", function()
-    for _, bad in ipairs { "127.0.0.1", "127.0.0.1:0", "a b=127.0.0.1:5002", "=127.0.0.1:5002", "n2=", "" } do
+    for _, bad in ipairs {
+      "127.0.0.1",
+      "127.0.0.1:0",
+      "a b=127.0.0.1:5002",
+      "=127.0.0.1:5002",
+      "n2=",
+      "",
+    } do
       assert.are.equal("usage", start({ peers = { "127.0.0.1:5001", bad } }).code, bad)
     end
   end)
@@ -203,17 +224,20 @@ describe("a list of peers", function()
     assert.are.equal(0, w.n1.disk.cluster)
   end)
 
-  it("says to a node that is a member already where to look, until it has heard the others", function()
-    local w <close> = world.new { nodes = 2 }
-    w:bootstrap()
-    w.n1:restart { peers = { "127.0.0.1:7777" } }
-    assert.is_nil(w.n1.fatal)
-    local known = { id = "n2", address = w.peers[2] }
-    assert.are.same({ known, { id = "", address = "127.0.0.1:7777" } }, w.n1.peers)
-    w:connect_all()
-    assert.are.same({ known }, w.n1.peers)
-    w:elect "n1"
-  end)
+  it(
+    "says to a node that is a member already where to look, until it has heard the others",
+    function()
+      local w <close> = world.new { nodes = 2 }
+      w:bootstrap()
+      w.n1:restart { peers = { "127.0.0.1:7777" } }
+      assert.is_nil(w.n1.fatal)
+      local known = { id = "n2", address = w.peers[2] }
+      assert.are.same({ known, { id = "", address = "127.0.0.1:7777" } }, w.n1.peers)
+      w:connect_all()
+      assert.are.same({ known }, w.n1.peers)
+      w:elect "n1"
+    end
+  )
 end)
 
 describe("two nodes with one id", function()
@@ -225,7 +249,9 @@ describe("two nodes with one id", function()
     assert(w:hello("n2", "n1"))
     local _, code, text = w:hello("n3", "n1", { id = "n2" })
     assert.are.equal("id_mismatch", code)
-    assert.is_truthy(text:find("n2", 1, true) and text:find("5002", 1, true) and text:find("5003", 1, true))
+    assert.is_truthy(
+      text:find("n2", 1, true) and text:find("5002", 1, true) and text:find("5003", 1, true)
+    )
     local _, own = w:hello("n3", "n1", { id = "n1" })
     assert.are.equal("id_mismatch", own)
     w:settle()
@@ -261,30 +287,33 @@ describe("a wiped node", function()
     assert.is_true(w.n3.host:status().wiped)
   end)
 
-  it("that learns of it while it stores, or waits for space to store, still takes no part", function()
-    for _, full in ipairs { true, false } do
-      local w <close> = world.new { nodes = 2 }
-      w.n1:start()
-      w.n2:start()
-      local uninitialized = w.n2.host:hello()
-      w:connect_all()
-      w:settle()
-      w.n1:crash()
-      w.n1:wipe()
-      w.n1:start()
-      assert(w.n1.host:receive_hello(uninitialized)) -- late: it is from before n2 became a member
-      assert.are.equal(1, #w.n1.writes)
-      local t = w.n1:submit("x", { timeout_ms = 2000 })
-      if full then w.n1:refuse() end
-      assert.is_nil(w.n1.host:receive_hello(w.n2.host:hello()))
-      assert.are.equal(1, w.n1:logged "lost its data")
-      w:advance(10000)
-      assert.is_nil(w.n1.fatal)
-      assert.are.equal("unavailable", w.n1:answer(t))
-      assert.are.equal("uninitialized", w.n1.host:status().role)
-      assert.are.equal(full, w.n1.disk.cluster == 0)
+  it(
+    "that learns of it while it stores, or waits for space to store, still takes no part",
+    function()
+      for _, full in ipairs { true, false } do
+        local w <close> = world.new { nodes = 2 }
+        w.n1:start()
+        w.n2:start()
+        local uninitialized = w.n2.host:hello()
+        w:connect_all()
+        w:settle()
+        w.n1:crash()
+        w.n1:wipe()
+        w.n1:start()
+        assert(w.n1.host:receive_hello(uninitialized)) -- late: it is from before n2 became a member
+        assert.are.equal(1, #w.n1.writes)
+        local t = w.n1:submit("x", { timeout_ms = 2000 })
+        if full then w.n1:refuse() end
+        assert.is_nil(w.n1.host:receive_hello(w.n2.host:hello()))
+        assert.are.equal(1, w.n1:logged "lost its data")
+        w:advance(10000)
+        assert.is_nil(w.n1.fatal)
+        assert.are.equal("unavailable", w.n1:answer(t))
+        assert.are.equal("uninitialized", w.n1.host:status().role)
+        assert.are.equal(full, w.n1.disk.cluster == 0)
+      end
     end
-  end)
+  )
 
   it("takes nobody with it: a member that is called wiped goes on", function()
     local w <close> = wiped()
@@ -312,7 +341,8 @@ describe("a wiped node", function()
     local w <close> = wiped()
     w.n2:crash()
     w:lose("n1", "n2")
-    -- n3 speaks Raft all the same, as a faulty one might, and n1 hears it: with the incarnation of its new disk.
+    -- n3 speaks Raft all the same, as a faulty one might, and n1 hears it: with the incarnation of
+    -- its new disk.
     w.n3:crash()
     w.n3.disk.cluster, w.n3.disk.configuration = w.n1.disk.cluster, w.n1.disk.configuration
     w.n3:start()
@@ -340,7 +370,9 @@ describe("a stranger", function()
     local text = expect.failure("id_mismatch", w.n1.host:receive_hello(sent))
     assert.is_truthy(text:find("cluster", 1, true))
     local uninitialized <close> = world.new { nodes = 2 }
-    uninitialized:add("n7", { address = "127.0.0.1:5007", peers = { "127.0.0.1:5007", w.peers[1] } }):start()
+    uninitialized
+      :add("n7", { address = "127.0.0.1:5007", peers = { "127.0.0.1:5007", w.peers[1] } })
+      :start()
     expect.failure("id_mismatch", uninitialized.n7.host:receive_hello(w.n1.host:hello()))
     assert.are.equal(0, #uninitialized.n7.writes)
   end)
@@ -348,7 +380,8 @@ describe("a stranger", function()
   it("that is uninitialized and not a member is refused by a member", function()
     local w <close> = world.new { nodes = 2 }
     w:bootstrap()
-    w:add("n9", { address = "127.0.0.1:5009", peers = { "127.0.0.1:5009", w.peers[1] } }):start()
+    w:add("n9", { address = "127.0.0.1:5009", peers = { "127.0.0.1:5009", w.peers[1] } })
+      :start()
     expect.failure("id_mismatch", w:connect("n9", "n1"))
   end)
 
@@ -358,7 +391,10 @@ describe("a stranger", function()
     w.n2:crash()
     w.n2.disk.cluster, w.n2.disk.configuration = 0, ""
     w.n2:start()
-    expect.failure("bad_request", w:hello("n1", "n2", { configuration = w.n1.host:hello().configuration .. "x" }))
+    expect.failure(
+      "bad_request",
+      w:hello("n1", "n2", { configuration = w.n1.host:hello().configuration .. "x" })
+    )
     assert.are.equal(0, #w.n2.writes)
     assert(w:hello("n1", "n2"))
     assert.are.equal(1, #w.n2.writes)
@@ -393,15 +429,28 @@ describe("a list of peers", function()
 
   it("that is wrong is said to be wrong where it is", function()
     assert.truthy(fatal { peers = {} }.text:find("data folder is empty", 1, true))
-    assert.truthy(fatal { peers = { "x", "y", "127.0.0.1:5001" } }.text:find("'x' is not host:port", 1, true))
-    assert.truthy(fatal { peers = { "a b=127.0.0.1:5002" } }.text:find("'a b' is not an id", 1, true))
+    assert.truthy(
+      fatal { peers = { "x", "y", "127.0.0.1:5001" } }.text:find(
+        "'x' is not host:port",
+        1,
+        true
+      )
+    )
+    assert.truthy(
+      fatal { peers = { "a b=127.0.0.1:5002" } }.text:find("'a b' is not an id", 1, true)
+    )
   end)
 
   it("takes ids and addresses as long as they may be", function()
     local id, host = ("i"):rep(64), ("h"):rep(200)
-    while #id > 1 and fatal { peers = { "127.0.0.1:5001", id .. "=127.0.0.1:5002" } } do id = id:sub(2) end
+    while #id > 1 and fatal { peers = { "127.0.0.1:5001", id .. "=127.0.0.1:5002" } } do
+      id = id:sub(2)
+    end
     local long = fatal { peers = { "127.0.0.1:5001", id .. "i=127.0.0.1:5002" } }
-    assert.truthy(long and long.text:find("1 to " .. #id .. " of", 1, true), "an id of the greatest length is refused")
+    assert.truthy(
+      long and long.text:find("1 to " .. #id .. " of", 1, true),
+      "an id of the greatest length is refused"
+    )
     assert.is_nil(fatal { peers = { "127.0.0.1:5001", host .. ":5002" } })
     assert.truthy(fatal { peers = { "127.0.0.1:5001", ("h"):rep(2000) .. ":5002" } })
   end)
@@ -415,24 +464,32 @@ describe("an uninitialized node", function()
     return w
   end
 
-  it("names both lists where they differ, with commas, and says it once for each who has another", function()
-    local w <close> = two()
-    local sent = w.n2.host:hello()
-    sent.peers_hash = sent.peers_hash + 1
-    for _ = 1, 2 do
-      local _, code, text = w.n1.host:receive_hello(sent)
-      assert.equal("id_mismatch", code)
-      assert.truthy(text:find("n1 has 127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003)", 1, true), text)
+  it(
+    "names both lists where they differ, with commas, and says it once for each who has another",
+    function()
+      local w <close> = two()
+      local sent = w.n2.host:hello()
+      sent.peers_hash = sent.peers_hash + 1
+      for _ = 1, 2 do
+        local _, code, text = w.n1.host:receive_hello(sent)
+        assert.equal("id_mismatch", code)
+        assert.truthy(
+          text:find("n1 has 127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003)", 1, true),
+          text
+        )
+      end
+      assert.equal(1, w.n1:logged "differ")
+      sent.address = "127.0.0.1:5999"
+      for _ = 1, 2 do
+        assert.is_nil(w.n1.host:receive_hello(sent))
+      end
+      assert.equal(2, w.n1:logged "differ")
+      sent.id = "n1x"
+      sent.address = "127.0.0.1:5002"
+      assert.is_nil(w.n1.host:receive_hello(sent))
+      assert.equal(3, w.n1:logged "differ")
     end
-    assert.equal(1, w.n1:logged "differ")
-    sent.address = "127.0.0.1:5999"
-    for _ = 1, 2 do assert.is_nil(w.n1.host:receive_hello(sent)) end
-    assert.equal(2, w.n1:logged "differ")
-    sent.id = "n1x"
-    sent.address = "127.0.0.1:5002"
-    assert.is_nil(w.n1.host:receive_hello(sent))
-    assert.equal(3, w.n1:logged "differ")
-  end)
+  )
 
   it("does not take in an address that is not on the list, whatever list that has", function()
     local w <close> = two()
@@ -454,7 +511,9 @@ describe("an uninitialized node", function()
 
   it("says once that another is there", function()
     local w <close> = two()
-    for _ = 1, 3 do assert(w:hello("n2", "n1")) end
+    for _ = 1, 3 do
+      assert(w:hello("n2", "n1"))
+    end
     assert.equal(1, w.n1:logged "found n2 at 127.0.0.1:5002, uninitialized too")
     assert.equal(1, w.n1:logged "uninitialized: waits for the 2 other nodes")
     local alone <close> = lone()
@@ -528,7 +587,8 @@ describe("an uninitialized node", function()
   it("that is a stranger to a cluster has not lost anything", function()
     local w <close> = world.new { nodes = 2 }
     w:bootstrap()
-    w:add("n9", { address = "127.0.0.1:5009", peers = { "127.0.0.1:5009", w.peers[1] } }):start()
+    w:add("n9", { address = "127.0.0.1:5009", peers = { "127.0.0.1:5009", w.peers[1] } })
+      :start()
     local ok, code = w:hello("n1", "n9")
     assert.same({ nil, "id_mismatch" }, { ok, code })
     assert.is_false(w.n9.host:status().wiped)
@@ -561,7 +621,11 @@ describe("a server that the configuration does not name yet", function()
     assert.equal("removed", was) -- it says that it was a member once
     sent.member_until, sent.term = 0, sent.term + 1 -- a later leader has let it in
     assert(w.n1.host:receive_hello(sent))
-    w.n1.host:forwarded({ id = "n9", incarnation = 99, cluster = sent.cluster }, 7, { kind = "command", body = "x" })
+    w.n1.host:forwarded(
+      { id = "n9", incarnation = 99, cluster = sent.cluster },
+      7,
+      { kind = "command", body = "x" }
+    )
     assert.equal(1, w.n1.host:status().waiting)
     sent.cluster, sent.lua_release = 0, "5.4.6"
     local _, code = w.n1.host:receive_hello(sent)

@@ -1,4 +1,5 @@
--- How a node compares its state with the others', and what it does with requests while it has doubts.
+-- How a node compares its state with the others', and what it does with requests while it has
+-- doubts.
 local support = require "host.divergence_support"
 
 local cluster, say, answer, last = support.cluster, support.say, support.answer, support.last
@@ -15,35 +16,53 @@ describe("a node that is asked for its hash", function()
     return { note.answers, note.answer, note.history }
   end
 
-  it("answers once it has reached the index, until the other is silent for five heartbeats", function()
-    local w <close>, node = cluster "n2"
-    assert.same({ {}, {}, { 5, 6 }, { 4, 5 } }, { reply(node, 0), reply(node, 6), reply(node, 5), reply(node, 4) })
-    w:advance(300)
-    assert.equal(5, question(node).answer)
-    w:advance(100)
-    assert.same({}, { question(node).answers, question(node).answer })
-  end)
+  it(
+    "answers once it has reached the index, until the other is silent for five heartbeats",
+    function()
+      local w <close>, node = cluster "n2"
+      assert.same(
+        { {}, {}, { 5, 6 }, { 4, 5 } },
+        { reply(node, 0), reply(node, 6), reply(node, 5), reply(node, 4) }
+      )
+      w:advance(300)
+      assert.equal(5, question(node).answer)
+      w:advance(100)
+      assert.same({}, { question(node).answers, question(node).answer })
+    end
+  )
 
   it("tells of a difference at once and only once, with the hashes before it", function()
     local _ <close>, node = cluster "n2"
     node.notes = {}
-    for _, asked in ipairs { { 1, 5, RIGHT }, { 0, 5, WRONG }, { 2, 9, WRONG }, { 3, 5, WRONG }, { 3, 5, WRONG } } do
+    for _, asked in ipairs {
+      { 1, 5, RIGHT },
+      { 0, 5, WRONG },
+      { 2, 9, WRONG },
+      { 3, 5, WRONG },
+      { 3, 5, WRONG },
+    } do
       say(node, "n3", { round = asked[1], index = asked[2], hash = asked[3] })
     end
-    assert.same({ 1, 3, { 5, 4, 0, 0 } }, { #node.notes, node.notes[1].answers, node.notes[1].history })
+    assert.same(
+      { 1, 3, { 5, 4, 0, 0 } },
+      { #node.notes, node.notes[1].answers, node.notes[1].history }
+    )
   end)
 
-  it("asks about that index itself, unless it has just done so or a majority has agreed since", function()
-    local w <close>, node = cluster "n2"
-    answer(node, "n1", RIGHT)
-    write(w, 2)
-    for round, case in ipairs { { 4, 7 }, { 5, 7 }, { 6, 6 }, { 6, 7 } } do
-      answer(node, "n1")
-      answer(node, "n3", nil, { round = round, index = case[1], hash = WRONG })
-      w:advance(100)
-      assert.equal(case[2], question(node).index)
+  it(
+    "asks about that index itself, unless it has just done so or a majority has agreed since",
+    function()
+      local w <close>, node = cluster "n2"
+      answer(node, "n1", RIGHT)
+      write(w, 2)
+      for round, case in ipairs { { 4, 7 }, { 5, 7 }, { 6, 6 }, { 6, 7 } } do
+        answer(node, "n1")
+        answer(node, "n3", nil, { round = round, index = case[1], hash = WRONG })
+        w:advance(100)
+        assert.equal(case[2], question(node).index)
+      end
     end
-  end)
+  )
 
   it("gives no hash of a wrong state, and asks nothing", function()
     local _ <close>, node = cluster "n2"
@@ -51,7 +70,10 @@ describe("a node that is asked for its hash", function()
     support.outvote(node)
     node.notes = {}
     assert.same({ 5 }, reply(node, 5, WRONG))
-    assert.same({ 1, 0, 1 }, { question(node).diverged, question(node).round, #support.notes(node, "round", "n3") })
+    assert.same(
+      { 1, 0, 1 },
+      { question(node).diverged, question(node).round, #support.notes(node, "round", "n3") }
+    )
   end)
 
   it("does not answer while it restores a state", function()
@@ -82,8 +104,10 @@ describe("a node that is asked for its hash", function()
     write(w, 5125)
     local asked = support.notes(node, "round", "n3")
     assert.same({ 5120, 5130 }, { asked[1].index, asked[2].index })
-    assert.same({ { 1035, 1036 }, { 1034 }, { 1024, 1025 } },
-      { reply(node, 1035), reply(node, 1034), reply(node, 1024) })
+    assert.same(
+      { { 1035, 1036 }, { 1034 }, { 1024, 1025 } },
+      { reply(node, 1035), reply(node, 1034), reply(node, 1024) }
+    )
   end)
 end)
 
@@ -100,17 +124,22 @@ describe("a question", function()
     assert.same({}, w.n1.notes) -- compare_states is 0 there
   end)
 
-  it("waits for a voter that is heard, for an election timeout or until a majority agrees", function()
-    local w <close>, node = cluster "n2"
-    for beat = 1, 11 do
-      local round = question(node).round
-      if beat == 11 then answer(node, "n1", RIGHT) end
-      say(node, "n3", { round = 0 })
-      w:advance(100)
-      assert.same({ beat < 10, beat == 11 and 5 or 0 },
-        { question(node).round == round, node.host:divergence().agreed })
+  it(
+    "waits for a voter that is heard, for an election timeout or until a majority agrees",
+    function()
+      local w <close>, node = cluster "n2"
+      for beat = 1, 11 do
+        local round = question(node).round
+        if beat == 11 then answer(node, "n1", RIGHT) end
+        say(node, "n3", { round = 0 })
+        w:advance(100)
+        assert.same(
+          { beat < 10, beat == 11 and 5 or 0 },
+          { question(node).round == round, node.host:divergence().agreed }
+        )
+      end
     end
-  end)
+  )
 
   it("is asked anew each heartbeat, without waiting for a voter that has diverged", function()
     local w <close>, node = cluster "n2"
@@ -155,40 +184,60 @@ describe("a node with another hash than a voter", function()
   end)
 
   for cause, trail in pairs {
-    ["at entry 5"] = { 5, 77 }, ["at entry 4"] = { 77, 4, 0 }, ["at or before entry 4"] = { 77 },
-    ["at or before entry 1"] = { 77, 77, 77, 77, 77 }, ["at or before entry 5"] = 5,
+    ["at entry 5"] = { 5, 77 },
+    ["at entry 4"] = { 77, 4, 0 },
+    ["at or before entry 4"] = { 77 },
+    ["at or before entry 1"] = { 77, 77, 77, 77, 77 },
+    ["at or before entry 5"] = 5,
   } do
     it("is outvoted, and has diverged " .. cause, function()
       local _ <close>, node = cluster "n2"
       node.muted = true
       support.outvote(node, { history = trail })
-      assert.same({ { consistency = "diverged", cause = cause, index = tonumber(cause:match "%d+") } },
-        node:events_of "divergence")
-      assert.same({ "diverged", 1 }, { node.disk.consistency, node:logged "^error the state diverged" })
+      assert.same(
+        { { consistency = "diverged", cause = cause, index = tonumber(cause:match "%d+") } },
+        node:events_of "divergence"
+      )
+      assert.same(
+        { "diverged", 1 },
+        { node.disk.consistency, node:logged "^error the state diverged" }
+      )
     end)
   end
 
-  it("is disputed without a majority, until that voter agrees or knows that it is wrong", function()
-    for _, ending in ipairs { { answer = RIGHT }, { diverged = 1 } } do
-      local w <close>, node = cluster("n2", { nodes = 4 })
-      answer(node, "n3", WRONG, { history = { 77, 4 } })
-      answer(node, "n3")
-      w:advance(700)
-      assert.same({ "disputed", false }, { node.disk.consistency, node.host:ready() })
-      answer(node, "n3", nil, ending)
-      answer(node, "n3")
-      w:advance(100)
-      assert.same({ { consistency = "disputed", index = 4 }, { consistency = "consistent", index = 4 } },
-        node:events_of "divergence")
-      assert.same({ "consistent", 1 }, { node.disk.consistency, node:logged "^info no majority disputes" })
+  it(
+    "is disputed without a majority, until that voter agrees or knows that it is wrong",
+    function()
+      for _, ending in ipairs { { answer = RIGHT }, { diverged = 1 } } do
+        local w <close>, node = cluster("n2", { nodes = 4 })
+        answer(node, "n3", WRONG, { history = { 77, 4 } })
+        answer(node, "n3")
+        w:advance(700)
+        assert.same({ "disputed", false }, { node.disk.consistency, node.host:ready() })
+        answer(node, "n3", nil, ending)
+        answer(node, "n3")
+        w:advance(100)
+        assert.same(
+          { { consistency = "disputed", index = 4 }, { consistency = "consistent", index = 4 } },
+          node:events_of "divergence"
+        )
+        assert.same(
+          { "consistent", 1 },
+          { node.disk.consistency, node:logged "^info no majority disputes" }
+        )
+      end
     end
-  end)
+  )
 
   it("does not answer a forwarded command as a leader that has diverged", function()
     local w <close>, node = cluster "n1"
     w:isolate "n1"
     support.outvote(node)
-    node.host:forwarded(w.n3:identity(), 77, { kind = "command", body = "x", timeout_ms = 1000 })
+    node.host:forwarded(
+      w.n3:identity(),
+      77,
+      { kind = "command", body = "x", timeout_ms = 1000 }
+    )
     node:turn()
     assert.same({}, w:take(function(p) return p.request_id == 77 end))
   end)
@@ -209,43 +258,58 @@ describe("a node with another hash than a voter", function()
     assert.equal("disputed", consistency(node))
   end)
 
-  it("counts voters that agree and voters that have diverged to end a dispute from before its start", function()
-    local w <close>, node = cluster("n2", { nodes = 5 })
-    answer(node, "n3", WRONG)
-    node:restart()
-    w:connect_all()
-    w:advance(500)
-    answer(node, "n3", WRONG, { history = { 77, 4 } })
-    w:advance(100)
-    say(node, "n3", { diverged = 1 })
-    answer(node, "n4", RIGHT)
-    w:advance(100)
-    assert.same({ { consistency = "consistent", index = 4 } }, node:events_of "divergence")
-  end)
-
-  it("stays disputed over a restart, until a majority has spoken or it compares no more", function()
-    for _, ending in ipairs { { answer = RIGHT }, { diverged = 1 }, false } do
-      local w <close>, node = cluster "n2"
+  it(
+    "counts voters that agree and voters that have diverged to end a dispute from before its start",
+    function()
+      local w <close>, node = cluster("n2", { nodes = 5 })
       answer(node, "n3", WRONG)
       node:restart()
       w:connect_all()
       w:advance(500)
-      assert.equal("disputed", consistency(node))
-      if ending then answer(node, "n3", nil, ending) else node:restart { settings = { compare_states = 0 } } end
+      answer(node, "n3", WRONG, { history = { 77, 4 } })
       w:advance(100)
-      assert.equal("consistent", consistency(node))
+      say(node, "n3", { diverged = 1 })
+      answer(node, "n4", RIGHT)
+      w:advance(100)
+      assert.same({ { consistency = "consistent", index = 4 } }, node:events_of "divergence")
     end
-  end)
+  )
+
+  it(
+    "stays disputed over a restart, until a majority has spoken or it compares no more",
+    function()
+      for _, ending in ipairs { { answer = RIGHT }, { diverged = 1 }, false } do
+        local w <close>, node = cluster "n2"
+        answer(node, "n3", WRONG)
+        node:restart()
+        w:connect_all()
+        w:advance(500)
+        assert.equal("disputed", consistency(node))
+        if ending then
+          answer(node, "n3", nil, ending)
+        else
+          node:restart { settings = { compare_states = 0 } }
+        end
+        w:advance(100)
+        assert.equal("consistent", consistency(node))
+      end
+    end
+  )
 end)
 
 describe("what a member says of itself", function()
   it("is known while it is heard", function()
     local w <close>, node = cluster "n2"
     say(node, "n1", { diverged = 0 })
-    for _, id in ipairs { "n2", "n3" } do say(node, id, { diverged = 1 }) end
+    for _, id in ipairs { "n2", "n3" } do
+      say(node, id, { diverged = 1 })
+    end
     assert.same({ diverged = true, lua_release = "5.4.4" }, node.host:peer_info "n3")
     assert.is_false(node.host:peer_info "n1".diverged)
-    assert.same({ { diverged = false }, { diverged = false } }, { node.host:peer_info "n2", node.host:peer_info "n9" })
+    assert.same(
+      { { diverged = false }, { diverged = false } },
+      { node.host:peer_info "n2", node.host:peer_info "n9" }
+    )
     w:advance(500)
     assert.is_false(node.host:peer_info "n3".diverged)
   end)
@@ -264,14 +328,20 @@ describe("an operator's choice", function()
     answer(node, "n3", WRONG)
     assert.equal("conflict", choose(node, "n2"))
     say(node, "n2", { diverged = 1 })
-    assert.same({ "conflict", "ok", "diverged" }, { choose(node, "n2"), choose(node, "n3"), node.disk.consistency })
+    assert.same(
+      { "conflict", "ok", "diverged" },
+      { choose(node, "n2"), choose(node, "n3"), node.disk.consistency }
+    )
   end)
 
   it("is passed on, and cannot be changed, for two election timeouts", function()
     local w <close>, node = cluster "n1"
     answer(node, "n3", WRONG)
     say(node, "n2", { round = 0 })
-    assert.same({ "ok", "ok", "conflict" }, { choose(node, "n2"), choose(node, "n2"), choose(node, "n1") })
+    assert.same(
+      { "ok", "ok", "conflict" },
+      { choose(node, "n2"), choose(node, "n2"), choose(node, "n1") }
+    )
     w:advance(1900)
     assert.same({ "n2", "disputed" }, { question(node).chosen, consistency(node) })
     w:advance(100)
@@ -294,36 +364,52 @@ describe("an operator's choice", function()
 end)
 
 describe("a node that does not trust its state", function()
-  it("refuses what depends on it while it is disputed, and tells no outcome of what was under way", function()
-    local w <close>, node = cluster "n1"
-    local command, query, change = node:submit "x", node:query "q", node:admin("config", { state_bytes_max = 0 })
-    node:turn()
-    answer(node, "n3", WRONG)
-    w:advance(100)
-    assert.same({ "timeout", "unavailable", "ok" }, { node:answer(command), node:answer(query),
-      (node:reply_to(change)) })
-    assert.equal("unavailable", node:request "x")
-    assert.equal("unavailable", node:run_admin("deploy", { bundle = "version 2" }))
-    assert.equal("ok", node:run_admin("config", { state_bytes_max = 1 << 30 }))
-  end)
+  it(
+    "refuses what depends on it while it is disputed, and tells no outcome of what was under way",
+    function()
+      local w <close>, node = cluster "n1"
+      local command, query, change =
+        node:submit "x", node:query "q", node:admin("config", { state_bytes_max = 0 })
+      node:turn()
+      answer(node, "n3", WRONG)
+      w:advance(100)
+      assert.same(
+        { "timeout", "unavailable", "ok" },
+        { node:answer(command), node:answer(query), (node:reply_to(change)) }
+      )
+      assert.equal("unavailable", node:request "x")
+      assert.equal("unavailable", node:run_admin("deploy", { bundle = "version 2" }))
+      assert.equal("ok", node:run_admin("config", { state_bytes_max = 1 << 30 }))
+    end
+  )
 
-  it("forwards its clients' requests once it has diverged, except stale queries and snapshots", function()
-    local w <close>, node = cluster "n2"
-    node.muted, node.held = true, true
-    local snapshot = node:admin "snapshot"
-    w:settle()
-    support.outvote(node)
-    assert.same({ "unavailable", "unavailable" }, { node:answer(snapshot), (node:run_admin "snapshot") })
-    assert.equal("unavailable", node:request("q", { kind = "query", stale = true }))
-    assert.equal("ok done 4 x", node:request("x", { stale = true }))
-    assert.equal("ok answer 4 q", node:request("q", { kind = "query" }))
-    node.host:forwarded(w.n3:identity(), 77, { kind = "command", body = "x", timeout_ms = 1000 })
-    node:turn()
-    assert.equal("not_leader", w:take(function(p) return p.request_id == 77 end)[1].code)
-    node.held = false
-    w.n1:run_admin("transfer", { id = "n2" })
-    assert.same({ "leader", 1 }, { w.n1.role, w.n1.term })
-  end)
+  it(
+    "forwards its clients' requests once it has diverged, except stale queries and snapshots",
+    function()
+      local w <close>, node = cluster "n2"
+      node.muted, node.held = true, true
+      local snapshot = node:admin "snapshot"
+      w:settle()
+      support.outvote(node)
+      assert.same(
+        { "unavailable", "unavailable" },
+        { node:answer(snapshot), (node:run_admin "snapshot") }
+      )
+      assert.equal("unavailable", node:request("q", { kind = "query", stale = true }))
+      assert.equal("ok done 4 x", node:request("x", { stale = true }))
+      assert.equal("ok answer 4 q", node:request("q", { kind = "query" }))
+      node.host:forwarded(
+        w.n3:identity(),
+        77,
+        { kind = "command", body = "x", timeout_ms = 1000 }
+      )
+      node:turn()
+      assert.equal("not_leader", w:take(function(p) return p.request_id == 77 end)[1].code)
+      node.held = false
+      w.n1:run_admin("transfer", { id = "n2" })
+      assert.same({ "leader", 1 }, { w.n1.role, w.n1.term })
+    end
+  )
 
   it("sends a follower no snapshot, not even what it has begun to read", function()
     local w <close>, node = cluster("n1", { settings = { trailing_entries = 0 } })

@@ -1,4 +1,5 @@
--- Contacts outside the configuration: nodes that ask to join, servers that an operator expects, and removed servers.
+-- Contacts outside the configuration: nodes that ask to join, servers that an operator expects, and
+-- removed servers.
 local base = require "native.base"
 local formats = require "native.formats"
 local merged = require "support.merged"
@@ -21,12 +22,15 @@ local function calls(node)
   return table.concat(list, ", ")
 end
 
--- An uninitialized node that is to join says hello to `node`: nothing of it is there but what it says.
+-- An uninitialized node that is to join says hello to `node`: nothing of it is there but what it
+-- says.
 local function greets(node, id, fields)
   local sent = node.host:hello()
   sent.id, sent.incarnation, sent.cluster, sent.joining = id, 7, 0, true
   sent.address, sent.member_until, sent.configuration = "127.0.0.1:6001", 0, ""
-  for k, v in pairs(fields or {}) do sent[k] = v end
+  for k, v in pairs(fields or {}) do
+    sent[k] = v
+  end
   return node.host:receive_hello(sent)
 end
 
@@ -35,11 +39,19 @@ local function asks(node, identity, kind)
   local w = node.world
   w.request_id = w.request_id + 1
   local request_id = w.request_id
-  local body = base.pack { "join", base.object { id = identity.id, address = "127.0.0.1:6001", incarnation = 7 } }
-  node.host:forwarded({ id = identity.id, incarnation = identity.incarnation or 7, cluster = identity.cluster or 0 },
-    request_id, { kind = kind or "admin", timeout_ms = 1000, body = body })
+  local body = base.pack {
+    "join",
+    base.object { id = identity.id, address = "127.0.0.1:6001", incarnation = 7 },
+  }
+  node.host:forwarded({
+    id = identity.id,
+    incarnation = identity.incarnation or 7,
+    cluster = identity.cluster or 0,
+  }, request_id, { kind = kind or "admin", timeout_ms = 1000, body = body })
   node:turn()
-  local answers = w:take(function(p) return p.kind == "forward_reply" and p.request_id == request_id end)
+  local answers = w:take(
+    function(p) return p.kind == "forward_reply" and p.request_id == request_id end
+  )
   return answers[1] and answers[1].code
 end
 
@@ -49,9 +61,7 @@ local function change(w)
   assert.equal("ok", (w.n1:run_admin("priority", { id = "n1", priority = w.changes })))
 end
 
-local function remove(w, id)
-  assert.equal("ok", (w.n1:run_admin("remove", { id = id })))
-end
+local function remove(w, id) assert.equal("ok", (w.n1:run_admin("remove", { id = id }))) end
 
 describe("a node that was let in and removed before it heard of either", function()
   it("asks on over the same connection, is told that it was removed, and stops", function()
@@ -72,7 +82,10 @@ describe("a node that was let in and removed before it heard of either", functio
     assert.are.equal("ok", (w.n1:run_admin("remove", { id = "n4" })))
     assert.are.equal(3, #w.n1.host:members())
     w:advance(5000) -- at the latest after four election timeouts it asks again
-    assert.are.same({ 0, 1, 1 }, { n4.disk.cluster, n4.stopped, n4:logged "was removed from the cluster" })
+    assert.are.same(
+      { 0, 1, 1 },
+      { n4.disk.cluster, n4.stopped, n4:logged "was removed from the cluster" }
+    )
     assert.are.equal(3, #w.n1.host:members())
   end)
 end)
@@ -94,7 +107,10 @@ describe("a node that was let in, and removed before it stored a term", function
     local w <close> = cluster()
     hello(w)
     w:isolate "n1"
-    assert.same({ true, true }, { hello(w, { incarnation = 8 }), hello(w, { incarnation = 8 }) })
+    assert.same(
+      { true, true },
+      { hello(w, { incarnation = 8 }), hello(w, { incarnation = 8 }) }
+    )
   end)
 
   it("is the only one whose hello costs an entry", function()
@@ -117,19 +133,23 @@ describe("a node that was let in, and removed before it stored a term", function
 end)
 
 describe("a guest", function()
-  it("is called at the address it says: told to the transport once, and again when that or its data change", function()
-    local w <close> = cluster()
-    local told = w.n2.peers_updates
-    local function after(fields, count, expected)
-      assert.is_true(greets(w.n2, "n4", fields))
-      assert.same({ count, expected }, { w.n2.peers_updates - told, calls(w.n2) })
+  it(
+    "is called at the address it says: told to the transport once, "
+      .. "and again when that or its data change",
+    function()
+      local w <close> = cluster()
+      local told = w.n2.peers_updates
+      local function after(fields, count, expected)
+        assert.is_true(greets(w.n2, "n4", fields))
+        assert.same({ count, expected }, { w.n2.peers_updates - told, calls(w.n2) })
+      end
+      after({}, 1, "n1 5001, n3 5003, n4 6001")
+      after({}, 1, "n1 5001, n3 5003, n4 6001")
+      after({ address = "127.0.0.1:6002" }, 2, "n1 5001, n3 5003, n4 6002")
+      after({ address = "127.0.0.1:6002", incarnation = 8 }, 3, "n1 5001, n3 5003, n4 6002")
+      after({ address = "127.0.0.1:6002", incarnation = 8 }, 3, "n1 5001, n3 5003, n4 6002")
     end
-    after({}, 1, "n1 5001, n3 5003, n4 6001")
-    after({}, 1, "n1 5001, n3 5003, n4 6001")
-    after({ address = "127.0.0.1:6002" }, 2, "n1 5001, n3 5003, n4 6002")
-    after({ address = "127.0.0.1:6002", incarnation = 8 }, 3, "n1 5001, n3 5003, n4 6002")
-    after({ address = "127.0.0.1:6002", incarnation = 8 }, 3, "n1 5001, n3 5003, n4 6002")
-  end)
+  )
 
   it("may ask to be let in, and nothing else, and nobody may in its name", function()
     local w <close> = cluster()
@@ -144,39 +164,63 @@ describe("a guest", function()
     assert.is_nil(asks(w.n2, { id = "n5" }))
   end)
 
-  it("that was let in and has not heard of it may ask again; one with other data under its id may not", function()
-    local w <close> = cluster()
-    assert.equal("ok",
-      (w.n1:run_admin("add", { id = "n4", address = "127.0.0.1:6001", incarnation = 7, learner = true })))
-    assert.equal("not_leader", asks(w.n2, { id = "n4" }))
-    assert.is_nil(asks(w.n2, { id = "n4", incarnation = 8 }))
-  end)
-
-  it("that was lost is called where it was let in from, for that is newer than what it said", function()
-    for lost, expected in pairs { [false] = "n1 5001, n3 5003, n4 6001", [true] = "n1 5001, n3 5003, n4 6004" } do
+  it(
+    "that was let in and has not heard of it may ask again; "
+      .. "one with other data under its id may not",
+    function()
       local w <close> = cluster()
-      assert.is_true(greets(w.n2, "n4"))
-      if lost then w.n2.host:peer_lost "n4" end
-      local t = w.n1:admin("add", { id = "n4", address = "127.0.0.1:6004", incarnation = 7, learner = true })
-      w:settle()
-      assert.equal("ok", (w.n1:reply_to(t)))
-      assert.equal(expected, calls(w.n2))
+      assert.equal(
+        "ok",
+        (
+          w.n1:run_admin(
+            "add",
+            { id = "n4", address = "127.0.0.1:6001", incarnation = 7, learner = true }
+          )
+        )
+      )
+      assert.equal("not_leader", asks(w.n2, { id = "n4" }))
+      assert.is_nil(asks(w.n2, { id = "n4", incarnation = 8 }))
     end
-  end)
+  )
 
-  it("that is silent for a minute is forgotten at the next change of membership; one that asks on is not", function()
-    local w <close> = cluster()
-    greets(w.n2, "n5", { address = "127.0.0.1:6005" })
-    greets(w.n2, "n4")
-    for _ = 1, 6 do
-      w:advance(MINUTE // 6)
+  it(
+    "that was lost is called where it was let in from, for that is newer than what it said",
+    function()
+      for lost, expected in pairs {
+        [false] = "n1 5001, n3 5003, n4 6001",
+        [true] = "n1 5001, n3 5003, n4 6004",
+      } do
+        local w <close> = cluster()
+        assert.is_true(greets(w.n2, "n4"))
+        if lost then w.n2.host:peer_lost "n4" end
+        local t = w.n1:admin(
+          "add",
+          { id = "n4", address = "127.0.0.1:6004", incarnation = 7, learner = true }
+        )
+        w:settle()
+        assert.equal("ok", (w.n1:reply_to(t)))
+        assert.equal(expected, calls(w.n2))
+      end
+    end
+  )
+
+  it(
+    "that is silent for a minute is forgotten at the next change of membership; "
+      .. "one that asks on is not",
+    function()
+      local w <close> = cluster()
+      greets(w.n2, "n5", { address = "127.0.0.1:6005" })
+      greets(w.n2, "n4")
+      for _ = 1, 6 do
+        w:advance(MINUTE // 6)
+        assert.equal("not_leader", asks(w.n2, { id = "n5" }))
+      end
+      change(w)
+      assert.equal("n1 5001, n3 5003, n5 6005", calls(w.n2))
+      assert.is_nil(asks(w.n2, { id = "n4" }))
       assert.equal("not_leader", asks(w.n2, { id = "n5" }))
     end
-    change(w)
-    assert.equal("n1 5001, n3 5003, n5 6005", calls(w.n2))
-    assert.is_nil(asks(w.n2, { id = "n4" }))
-    assert.equal("not_leader", asks(w.n2, { id = "n5" }))
-  end)
+  )
 
   it("is kept to the last microsecond of that minute", function()
     local w <close> = cluster()
@@ -192,7 +236,9 @@ describe("a guest", function()
     local function name(i) return ("g%02d"):format(i) end
     local function there(gone)
       local list = {}
-      for i = 1, 18 do if not gone[i] then list[#list + 1] = name(i) .. " 6001" end end
+      for i = 1, 18 do
+        if not gone[i] then list[#list + 1] = name(i) .. " 6001" end
+      end
       return table.concat(list, ", ") .. ", n1 5001, n3 5003"
     end
     for i = 1, 16 do
@@ -208,23 +254,26 @@ describe("a guest", function()
     assert.equal(there { [2] = true, [3] = true }, calls(w.n2)) -- of two, the one that came first
   end)
 
-  it("that has become a member is called as one, and as nothing else when it is removed again", function()
-    local w <close> = cluster()
-    for _, id in ipairs { "n4", "n5" } do
-      w:add(id, { address = "127.0.0.1:500" .. id:sub(2), join = { w.peers[1] } }):start()
-      assert(w:connect(id, "n1"))
+  it(
+    "that has become a member is called as one, and as nothing else when it is removed again",
+    function()
+      local w <close> = cluster()
+      for _, id in ipairs { "n4", "n5" } do
+        w:add(id, { address = "127.0.0.1:500" .. id:sub(2), join = { w.peers[1] } }):start()
+        assert(w:connect(id, "n1"))
+      end
+      w:advance(1000)
+      w:connect_all()
+      w:advance(5000)
+      assert.equal("n2 5002, n3 5003, n4 5004, n5 5005", calls(w.n1))
+      remove(w, "n5")
+      assert.equal("n2 5002, n3 5003, n4 5004, n5 5005", calls(w.n1)) -- to be told so
+      w.n4:crash()
+      w:lose("n1", "n4")
+      assert.equal("ok", (w.n1:run_admin("address", { id = "n4", address = "127.0.0.1:6004" })))
+      assert.equal("n2 5002, n3 5003, n4 6004, n5 5005", calls(w.n1))
     end
-    w:advance(1000)
-    w:connect_all()
-    w:advance(5000)
-    assert.equal("n2 5002, n3 5003, n4 5004, n5 5005", calls(w.n1))
-    remove(w, "n5")
-    assert.equal("n2 5002, n3 5003, n4 5004, n5 5005", calls(w.n1)) -- to be told so
-    w.n4:crash()
-    w:lose("n1", "n4")
-    assert.equal("ok", (w.n1:run_admin("address", { id = "n4", address = "127.0.0.1:6004" })))
-    assert.equal("n2 5002, n3 5003, n4 6004, n5 5005", calls(w.n1))
-  end)
+  )
 end)
 
 describe("an uninitialized node that is to join", function()
@@ -240,33 +289,53 @@ describe("an uninitialized node that is to join", function()
 end)
 
 describe("a server that an operator wants to add", function()
-  it("is called at the address he says, told to the transport once, and at another when he says another", function()
-    local w <close> = cluster()
-    local told = w.n1.peers_updates
-    w.n1:admin("add", { id = "n5", address = "127.0.0.1:6005" }, { timeout_ms = 1000 })
-    w:advance(1500)
-    assert.same({ 1, "n2 5002, n3 5003, n5 6005" }, { w.n1.peers_updates - told, calls(w.n1) })
-    w.n1:admin("add", { id = "n5", address = "127.0.0.1:6006" }, { timeout_ms = 1000 })
-    w:advance(1500)
-    assert.same({ 2, "n2 5002, n3 5003, n5 6006" }, { w.n1.peers_updates - told, calls(w.n1) })
-  end)
+  it(
+    "is called at the address he says, told to the transport once, "
+      .. "and at another when he says another",
+    function()
+      local w <close> = cluster()
+      local told = w.n1.peers_updates
+      w.n1:admin("add", { id = "n5", address = "127.0.0.1:6005" }, { timeout_ms = 1000 })
+      w:advance(1500)
+      assert.same(
+        { 1, "n2 5002, n3 5003, n5 6005" },
+        { w.n1.peers_updates - told, calls(w.n1) }
+      )
+      w.n1:admin("add", { id = "n5", address = "127.0.0.1:6006" }, { timeout_ms = 1000 })
+      w:advance(1500)
+      assert.same(
+        { 2, "n2 5002, n3 5003, n5 6006" },
+        { w.n1.peers_updates - told, calls(w.n1) }
+      )
+    end
+  )
 
-  it("and who is called already, being one that was removed, is not told to the transport again", function()
-    local w <close> = cluster()
-    w:isolate "n3"
-    remove(w, "n3")
-    local told = w.n1.peers_updates
-    w.n1:admin("add", { id = "n3", address = "127.0.0.1:5003" }, { timeout_ms = 1000 })
-    w:advance(1500)
-    assert.same({ 0, "n2 5002, n3 5003" }, { w.n1.peers_updates - told, calls(w.n1) })
-  end)
+  it(
+    "and who is called already, being one that was removed, is not told to the transport again",
+    function()
+      local w <close> = cluster()
+      w:isolate "n3"
+      remove(w, "n3")
+      local told = w.n1.peers_updates
+      w.n1:admin("add", { id = "n3", address = "127.0.0.1:5003" }, { timeout_ms = 1000 })
+      w:advance(1500)
+      assert.same({ 0, "n2 5002, n3 5003" }, { w.n1.peers_updates - told, calls(w.n1) })
+    end
+  )
 
   it("and who has become a member otherwise is called where the configuration says", function()
     local w <close> = cluster()
     w.n1:admin("add", { id = "n5", address = "127.0.0.1:6005" }, { timeout_ms = 1000 })
     w:advance(1500)
-    assert.equal("ok",
-      (w.n1:run_admin("add", { id = "n5", address = "127.0.0.1:5005", incarnation = 7, learner = true })))
+    assert.equal(
+      "ok",
+      (
+        w.n1:run_admin(
+          "add",
+          { id = "n5", address = "127.0.0.1:5005", incarnation = 7, learner = true }
+        )
+      )
+    )
     assert.equal("n2 5002, n3 5003, n5 5005", calls(w.n1))
   end)
 end)
@@ -306,8 +375,13 @@ describe("a server that was removed", function()
   it("and has a successor that was met before: that one is called, where it is", function()
     local w <close> = cluster()
     w:isolate "n3"
-    local successor = { cluster = w.n2.host:hello().cluster, joining = false, member_until = 1000,
-      address = "127.0.0.1:6003", incarnation = 7 }
+    local successor = {
+      cluster = w.n2.host:hello().cluster,
+      joining = false,
+      member_until = 1000,
+      address = "127.0.0.1:6003",
+      incarnation = 7,
+    }
     assert.is_true(greets(w.n2, "n3", successor))
     assert.equal("n1 5001, n3 6003", calls(w.n2))
     change(w)
@@ -317,29 +391,53 @@ describe("a server that was removed", function()
     assert.equal("n2 5002, n3 5003", calls(w.n1))
   end)
 
-  it("and has come back with other data is called where that says it is, not where its old incarnation was", function()
-    for asked, expected in pairs { [false] = "n3 6003", [true] = "n3 6009" } do
-      local w <close> = cluster()
-      w:isolate "n3"
-      remove(w, "n3")
-      if asked then assert.is_true(greets(w.n2, "n3", { incarnation = 6, address = "127.0.0.1:6009" })) end
-      local t = w.n1:admin("add", { id = "n3", address = "127.0.0.1:6003", incarnation = 7, learner = true })
-      w:settle()
-      assert.equal("ok", (w.n1:reply_to(t)))
-      assert.equal(expected, calls(w.n2):match "n3 %d+") -- one that has asked since may be who comes after
-      assert.is_true(greets(w.n2, "n3", { cluster = w.n2.disk.cluster, joining = false, address = "127.0.0.1:6003" }))
-      assert.equal("n1 5001, n3 6003", calls(w.n2))
+  it(
+    "and has come back with other data is called where that says it is, "
+      .. "not where its old incarnation was",
+    function()
+      for asked, expected in pairs { [false] = "n3 6003", [true] = "n3 6009" } do
+        local w <close> = cluster()
+        w:isolate "n3"
+        remove(w, "n3")
+        if asked then
+          assert.is_true(greets(w.n2, "n3", { incarnation = 6, address = "127.0.0.1:6009" }))
+        end
+        local t = w.n1:admin(
+          "add",
+          { id = "n3", address = "127.0.0.1:6003", incarnation = 7, learner = true }
+        )
+        w:settle()
+        assert.equal("ok", (w.n1:reply_to(t)))
+        -- one that has asked since may be who comes after
+        assert.equal(expected, calls(w.n2):match "n3 %d+")
+        assert.is_true(
+          greets(
+            w.n2,
+            "n3",
+            { cluster = w.n2.disk.cluster, joining = false, address = "127.0.0.1:6003" }
+          )
+        )
+        assert.equal("n1 5001, n3 6003", calls(w.n2))
+      end
     end
-  end)
+  )
 
   it("and had no address that is one, is not called: nobody was", function()
-    for _, third in ipairs { { kind = "other", host = "127.0.0.1" }, { kind = "node", host = ("h"):rep(300) } } do
+    for _, third in ipairs {
+      { kind = "other", host = "127.0.0.1" },
+      { kind = "node", host = ("h"):rep(300) },
+    } do
       local w <close> = world.new { nodes = 3 }
       local servers = {}
       for i, node in ipairs(w.nodes) do
         local address = i < 3 and { kind = "node", host = "127.0.0.1" } or third
         address.port = 5000 + i
-        servers[i] = { id = node.id, incarnation = node.disk.incarnation, role = 0, addresses = { address } }
+        servers[i] = {
+          id = node.id,
+          incarnation = node.disk.incarnation,
+          role = 0,
+          addresses = { address },
+        }
       end
       local bytes = formats.configuration_encode { servers = servers }
       for _, node in ipairs(w.nodes) do

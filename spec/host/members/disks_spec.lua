@@ -1,14 +1,21 @@
--- The disk plan: what becomes of a snapshot that was received in part, and of commands that wait for space.
+-- The disk plan: what becomes of a snapshot that was received in part, and of commands that wait
+-- for space.
 local support = require "host.snapshot_support"
 local world = require "host.world"
 
 describe("a snapshot that was received in part", function()
   -- n3 has received a part that is larger than an idle node may keep, and is then cut off.
   local function interrupted()
-    local w = world.cluster { disk_bytes = 1 << 30, settings = {
-      snapshot_log_bytes = 1 << 40, trailing_entries = 0, snapshot_chunk_bytes = 1000, snapshot_window = 1,
-      history_bytes = 0,
-    } }
+    local w = world.cluster {
+      disk_bytes = 1 << 30,
+      settings = {
+        snapshot_log_bytes = 1 << 40,
+        trailing_entries = 0,
+        snapshot_chunk_bytes = 1000,
+        snapshot_window = 1,
+        history_bytes = 0,
+      },
+    }
     w:isolate "n3"
     support.write(w, 5, 10000)
     assert.equal("ok", (w.n1:run_admin "snapshot"))
@@ -99,7 +106,8 @@ end)
 
 describe("a node with a large disk", function()
   it("takes a snapshot before its log outgrows the smallest disk of a voter", function()
-    local w <close> = world.cluster { disk_bytes = 1 << 30, settings = { snapshot_log_bytes = 1 << 40 } }
+    local w <close> =
+      world.cluster { disk_bytes = 1 << 30, settings = { snapshot_log_bytes = 1 << 40 } }
     w.n3.disk_bytes = 100000
     w:advance(1500)
     support.write(w, 4, 10000)
@@ -112,25 +120,32 @@ describe("a node with a large disk", function()
 end)
 
 describe("a node whose next snapshot does not fit beside its log", function()
-  it("reports that it needs a larger disk, and takes the snapshot when it has got what it asks for", function()
-    local w <close> = world.cluster { disk_bytes = 1 << 30 }
-    support.write(w, 5, 10000)
-    w.n3.disk_bytes = 60000
-    for _ = 1, 5 do
-      w:advance(3000)
-      if next(w.n3.disk.snapshots) then break end
-      local needed, size = w.n3.host:disk_limit()
-      assert.is_true(needed > size, ("the node asks for %d bytes, and has %d"):format(needed, size))
-      w.n3.disk_bytes = needed
+  it(
+    "reports that it needs a larger disk, and takes the snapshot when it has got what it asks for",
+    function()
+      local w <close> = world.cluster { disk_bytes = 1 << 30 }
+      support.write(w, 5, 10000)
+      w.n3.disk_bytes = 60000
+      for _ = 1, 5 do
+        w:advance(3000)
+        if next(w.n3.disk.snapshots) then break end
+        local needed, size = w.n3.host:disk_limit()
+        assert.is_true(
+          needed > size,
+          ("the node asks for %d bytes, and has %d"):format(needed, size)
+        )
+        w.n3.disk_bytes = needed
+      end
+      assert.is_true(w.n3.disk_bytes > 60000)
+      assert.is_not_nil(next(w.n3.disk.snapshots))
     end
-    assert.is_true(w.n3.disk_bytes > 60000)
-    assert.is_not_nil(next(w.n3.disk.snapshots))
-  end)
+  )
 end)
 
 describe("a requested snapshot on a disk that holds only two", function()
   it("waits until the older one is deleted, however long the disk takes", function()
-    local w <close> = world.elected { nodes = 1, disk_bytes = 1 << 30, settings = support.NEVER }
+    local w <close> =
+      world.elected { nodes = 1, disk_bytes = 1 << 30, settings = support.NEVER }
     support.write(w, 10, 10000)
     assert.equal("ok", (w.n1:run_admin "snapshot"))
     w.n1.disk_bytes = 260000
@@ -139,7 +154,9 @@ describe("a requested snapshot on a disk that holds only two", function()
     local work, slow, withheld = w.n1.work, "finish", {}
     function w.n1.work(node)
       for i = #node.jobs, 1, -1 do
-        if slow == "all" or node.jobs[i].kind == slow then table.insert(withheld, 1, table.remove(node.jobs, i)) end
+        if slow == "all" or node.jobs[i].kind == slow then
+          table.insert(withheld, 1, table.remove(node.jobs, i))
+        end
       end
       return work(node)
     end

@@ -8,12 +8,15 @@ local cluster = world.cluster
 local done = members.done
 
 local function started_to_join(w, id, join)
-  return w:add(id, { address = "127.0.0.1:500" .. id:sub(2), join = join or { w.peers[1] } }):start()
+  return w:add(id, { address = "127.0.0.1:500" .. id:sub(2), join = join or { w.peers[1] } })
+    :start()
 end
 
 local function calls(node)
   local list = {}
-  for i, peer in ipairs(node.peers) do list[i] = peer.id .. " " .. peer.address:match "%d*$" end
+  for i, peer in ipairs(node.peers) do
+    list[i] = peer.id .. " " .. peer.address:match "%d*$"
+  end
   table.sort(list)
   return table.concat(list, ", ")
 end
@@ -30,7 +33,10 @@ local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(actio
 describe("a node's hello", function()
   it("asks to join while it is uninitialized and was started with --join, only", function()
     local w <close> = world.new { nodes = 1 }
-    local other = w:add("n2", { address = "127.0.0.1:5002", peers = { "127.0.0.1:5001", "127.0.0.1:5002" } })
+    local other = w:add(
+      "n2",
+      { address = "127.0.0.1:5002", peers = { "127.0.0.1:5001", "127.0.0.1:5002" } }
+    )
     other:start() -- uninitialized: the other one of its list is not there
     assert.is_false(other.host:hello().joining)
     w.n1:start()
@@ -45,21 +51,26 @@ describe("a node's hello", function()
 end)
 
 describe("an uninitialized node", function()
-  it("that hears from members while its first configuration is being stored will call them", function()
-    local w <close> = cluster()
-    started_to_join(w, "n4").held = true
-    assert(w:connect("n4", "n1"))
-    w:settle()
-    assert.equal(1, #w.n4.writes)
-    assert.is_true(w.n4.host:receive_hello(later_member(w.n1, "n9")))
-    w.n4.held = false
-    w.n4:flush()
-    assert.matches("n9 6001", calls(w.n4))
-  end)
+  it(
+    "that hears from members while its first configuration is being stored will call them",
+    function()
+      local w <close> = cluster()
+      started_to_join(w, "n4").held = true
+      assert(w:connect("n4", "n1"))
+      w:settle()
+      assert.equal(1, #w.n4.writes)
+      assert.is_true(w.n4.host:receive_hello(later_member(w.n1, "n9")))
+      w.n4.held = false
+      w.n4:flush()
+      assert.matches("n9 6001", calls(w.n4))
+    end
+  )
 
   it("of the first members does so, too, though whom it hears from came later", function()
     local w <close> = world.new { nodes = 3 }
-    for _, node in ipairs(w.nodes) do node:start() end
+    for _, node in ipairs(w.nodes) do
+      node:start()
+    end
     w.n3.held = true -- it has said hello, and stores nothing
     w:connect_all()
     w:settle()
@@ -105,37 +116,44 @@ describe("an uninitialized node", function()
 end)
 
 describe("a follower", function()
-  it("that hears its leader has no need to say hello again; one that hears none has, and a leader never", function()
-    local w <close> = cluster()
-    local told = { w.n1.peers_updates, w.n2.peers_updates, w.n3.peers_updates }
-    w:advance(40000)
-    assert.same(told, { w.n1.peers_updates, w.n2.peers_updates, w.n3.peers_updates })
-    w:isolate "n3" -- it asks for votes, and hears nothing
-    w:advance(20000)
-    assert.same({ told[1], told[2] }, { w.n1.peers_updates, w.n2.peers_updates })
-    assert.is_true(w.n3.peers_updates > told[3])
-  end)
+  it(
+    "that hears its leader has no need to say hello again; one that hears none has, "
+      .. "and a leader never",
+    function()
+      local w <close> = cluster()
+      local told = { w.n1.peers_updates, w.n2.peers_updates, w.n3.peers_updates }
+      w:advance(40000)
+      assert.same(told, { w.n1.peers_updates, w.n2.peers_updates, w.n3.peers_updates })
+      w:isolate "n3" -- it asks for votes, and hears nothing
+      w:advance(20000)
+      assert.same({ told[1], told[2] }, { w.n1.peers_updates, w.n2.peers_updates })
+      assert.is_true(w.n3.peers_updates > told[3])
+    end
+  )
 end)
 
 describe("a learner", function()
-  it("that hears no leader wakes by itself to say hello again: it has no vote to ask for", function()
-    local w <close> = cluster()
-    started_to_join(w, "n4")
-    assert(w:connect("n1", "n4"))
-    local t = w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", learner = true })
-    w:advance(1000)
-    assert.equal("ok", (w.n1:reply_to(t)))
-    w:isolate "n4"
-    local told, now = w.n4.peers_updates, w.now
-    while w.n4.peers_updates == told do
-      assert.is_true(w.n4.timer > 0 and w.n4.timer <= now + 16000000)
-      w.now = math.max(w.now, w.n4.timer)
-      w.n4.timer = 0
-      w.n4.host:timer()
-      w.n4:turn()
+  it(
+    "that hears no leader wakes by itself to say hello again: it has no vote to ask for",
+    function()
+      local w <close> = cluster()
+      started_to_join(w, "n4")
+      assert(w:connect("n1", "n4"))
+      local t = w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", learner = true })
+      w:advance(1000)
+      assert.equal("ok", (w.n1:reply_to(t)))
+      w:isolate "n4"
+      local told, now = w.n4.peers_updates, w.now
+      while w.n4.peers_updates == told do
+        assert.is_true(w.n4.timer > 0 and w.n4.timer <= now + 16000000)
+        w.now = math.max(w.now, w.n4.timer)
+        w.n4.timer = 0
+        w.n4.host:timer()
+        w.n4:turn()
+      end
+      assert.is_true(w.now - now >= 7000000) -- eight election timeouts after what it heard last
     end
-    assert.is_true(w.now - now >= 7000000) -- eight election timeouts after what it heard last
-  end)
+  )
 end)
 
 describe("a leader that leads no more", function()
@@ -178,7 +196,10 @@ describe("a node with the id of an earlier server", function()
     w.n5:crash()
     w:isolate "n2"
     assert.equal("ok", (admin(w, "remove", { id = "n5" })))
-    assert.equal("ok", (admin(w, "add", { id = "n5", address = w.peers[5], incarnation = 7, learner = true })))
+    assert.equal(
+      "ok",
+      (admin(w, "add", { id = "n5", address = w.peers[5], incarnation = 7, learner = true }))
+    )
     w:heal "n2"
     w:advance(300)
     assert.equal(0, w:elect("n2").host:status().lost_index)
@@ -188,28 +209,37 @@ end)
 describe("a refused hello", function()
   it("reports no lost entries", function()
     local w <close> = world.cluster()
-    assert.equal("bad_request", (select(2, w:hello("n2", "n1", { address = "127.0.0.1:0", committed = 900 }))))
+    assert.equal(
+      "bad_request",
+      (select(2, w:hello("n2", "n1", { address = "127.0.0.1:0", committed = 900 })))
+    )
     assert.equal(0, w.n1.host:status().lost_index)
   end)
 
-  it("names the node that a recovery has left out, on both sides, and only after a recovery", function()
-    local w <close> = world.cluster()
-    local function restart(node, recovered_from)
-      local first = formats.configuration_decode(node.disk.configuration)
-      first.servers[1].labels = { { "moonclave.recovered_from", ("%016x"):format(recovered_from) } }
-      node:crash()
-      node:wipe()
-      node.disk.configuration = formats.configuration_encode(first)
-      node.disk.cluster = base.hash(node.disk.configuration)
-      node:start()
+  it(
+    "names the node that a recovery has left out, on both sides, and only after a recovery",
+    function()
+      local w <close> = world.cluster()
+      local function restart(node, recovered_from)
+        local first = formats.configuration_decode(node.disk.configuration)
+        first.servers[1].labels =
+          { { "moonclave.recovered_from", ("%016x"):format(recovered_from) } }
+        node:crash()
+        node:wipe()
+        node.disk.configuration = formats.configuration_encode(first)
+        node.disk.cluster = base.hash(node.disk.configuration)
+        node:start()
+      end
+      restart(w.n2, w.n1.disk.cluster)
+      restart(w.n3, 5)
+      for _, row in ipairs {
+        { "recovered without n1", "n1", "n2" },
+        { "recovered without n1", "n2", "n1" },
+        { "^n3 belongs to", "n3", "n1" },
+        { "^n2 belongs to", "n2", "n1", { cluster = 5 } },
+      } do
+        assert.matches(row[1], (select(3, w:hello(table.unpack(row, 2)))))
+      end
     end
-    restart(w.n2, w.n1.disk.cluster)
-    restart(w.n3, 5)
-    for _, row in ipairs {
-      { "recovered without n1", "n1", "n2" }, { "recovered without n1", "n2", "n1" },
-      { "^n3 belongs to", "n3", "n1" }, { "^n2 belongs to", "n2", "n1", { cluster = 5 } },
-    } do
-      assert.matches(row[1], (select(3, w:hello(table.unpack(row, 2)))))
-    end
-  end)
+  )
 end)

@@ -1,4 +1,5 @@
--- Joining: which member an uninitialized node asks, what it does with the answers, and when it gives up.
+-- Joining: which member an uninitialized node asks, what it does with the answers, and when it
+-- gives up.
 local base = require "native.base"
 local expect = require "support.expect"
 local formats = require "native.formats"
@@ -8,9 +9,10 @@ local world = require "host.world"
 local newcomer, roles, done = members.newcomer, members.roles, members.done
 local cluster = world.cluster
 local ELECTION_MS, HEARTBEAT_MS = 1000, 100 -- as world.lua sets them
-local PATIENCE_MS = 4 * ELECTION_MS         -- with one that does not answer
+local PATIENCE_MS = 4 * ELECTION_MS -- with one that does not answer
 
--- A cluster, and n4, which is uninitialized and is to ask those of `join`. Nothing moves but what the spec moves.
+-- A cluster, and n4, which is uninitialized and is to ask those of `join`. Nothing moves but what
+-- the spec moves.
 local function joiner(join, options)
   local w = cluster(options)
   w:add("n4", { address = "127.0.0.1:5004", join = join or { w.peers[2], w.peers[3] } })
@@ -21,7 +23,9 @@ end
 
 local function says_hello(w, id, change)
   local hello = w[id].host:hello()
-  for k, v in pairs(change or {}) do hello[k] = v end
+  for k, v in pairs(change or {}) do
+    hello[k] = v
+  end
   return w.n4.host:receive_hello(hello)
 end
 
@@ -33,8 +37,10 @@ local function asks(w)
   local p = packets[1]
   if not p then return nil end
   assert.same({ "forward", "admin" }, { p.kind, p.request.kind })
-  assert.same({ "join", { address = "127.0.0.1:5004", id = "n4", incarnation = w.n4.disk.incarnation } },
-    (base.unpack(p.request.body)))
+  assert.same(
+    { "join", { address = "127.0.0.1:5004", id = "n4", incarnation = w.n4.disk.incarnation } },
+    (base.unpack(p.request.body))
+  )
   return p.to, p.request_id
 end
 
@@ -44,18 +50,26 @@ local function asks_after(w, ms)
 end
 
 local function answers(w, id, request_id, code, body)
-  w.n4.host:forward_reply(w[id]:identity(), request_id, code, base.pack(base.object(body or {})))
+  w.n4.host:forward_reply(
+    w[id]:identity(),
+    request_id,
+    code,
+    base.pack(base.object(body or {}))
+  )
 end
 
 local function addresses(node)
   local list = {}
-  for i, peer in ipairs(node.peers) do list[i] = peer.address end
+  for i, peer in ipairs(node.peers) do
+    list[i] = peer.address
+  end
   table.sort(list)
   return list
 end
 
 local function started_to_join(w, id, join)
-  return w:add(id, { address = "127.0.0.1:500" .. id:sub(2), join = join or { w.peers[1] } }):start()
+  return w:add(id, { address = "127.0.0.1:500" .. id:sub(2), join = join or { w.peers[1] } })
+    :start()
 end
 
 describe("a node started with --join", function()
@@ -71,7 +85,10 @@ describe("a node started with --join", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n1))
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n4))
     assert.are.equal(1, w.n1:logged "n4 has caught up")
-    assert.are.equal("done 1 x", w.n4.machine.commands[1] and ("done 1 " .. w.n4.machine.commands[1].body))
+    assert.are.equal(
+      "done 1 x",
+      w.n4.machine.commands[1] and ("done 1 " .. w.n4.machine.commands[1].body)
+    )
     local t = w.n4:submit "y"
     w:advance(150)
     assert.are.equal("ok done 2 y", w.n4:answer(t))
@@ -84,7 +101,9 @@ describe("a node started with --join", function()
     w:settle()
     assert.are.equal(0, w.n4.disk.cluster)
     local seen = {}
-    for _, peer in ipairs(w.n4.peers) do seen[peer.address] = true end
+    for _, peer in ipairs(w.n4.peers) do
+      seen[peer.address] = true
+    end
     assert.is_true(seen[w.peers[1]]) -- it calls n1 now
     assert(w:connect("n4", "n1"))
     w:advance(150)
@@ -105,7 +124,9 @@ describe("a node started with --join", function()
     w:connect_all()
     w:advance(200)
     local seen = {}
-    for _, peer in ipairs(w.n3.peers) do seen[peer.id] = peer.address end
+    for _, peer in ipairs(w.n3.peers) do
+      seen[peer.id] = peer.address
+    end
     assert.are.equal("127.0.0.1:5002", seen.n2)
     w:connect_all()
     w:advance(3000)
@@ -158,35 +179,41 @@ describe("a node started with --join", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n3))
   end)
 
-  it("under an old id is heard as the leader by one that was away and knows its previous incarnation only", function()
-    local w <close> = cluster()
-    w.n2:crash()
-    w.n3:crash()
-    w.n3:wipe()
-    w.n2:start()
-    w:connect_all()
-    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n3" }))))
-    w.n3:start { join = { w.peers[1] } }
-    newcomer(w, "n4")
-    w:connect_all()
-    w:advance(3000)
-    w:connect_all()
-    assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n1))
-    w.n2:crash() -- and its disk is taken back to the time before the first change
-    local entries = w.n2.disk.entries
-    local first = 1
-    while formats.entry_decode(entries[first]).type ~= 1 do first = first + 1 end
-    w.n2.disk.entries = table.move(entries, 1, first - 1, 1, {})
-    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("transfer", { id = "n3" }))))
-    assert.is_true(w.n3.host:is_leader())
-    w.n1:crash()
-    w.n2:start()
-    assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n2))
-    assert(w:connect("n3", "n2"))
-    w:connect_all()
-    w:advance(1000)
-    assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n2))
-  end)
+  it(
+    "under an old id is heard as the leader by one that was away and knows its previous "
+      .. "incarnation only",
+    function()
+      local w <close> = cluster()
+      w.n2:crash()
+      w.n3:crash()
+      w.n3:wipe()
+      w.n2:start()
+      w:connect_all()
+      assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n3" }))))
+      w.n3:start { join = { w.peers[1] } }
+      newcomer(w, "n4")
+      w:connect_all()
+      w:advance(3000)
+      w:connect_all()
+      assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n1))
+      w.n2:crash() -- and its disk is taken back to the time before the first change
+      local entries = w.n2.disk.entries
+      local first = 1
+      while formats.entry_decode(entries[first]).type ~= 1 do
+        first = first + 1
+      end
+      w.n2.disk.entries = table.move(entries, 1, first - 1, 1, {})
+      assert.are.equal("ok", (done(w, w.n1, w.n1:admin("transfer", { id = "n3" }))))
+      assert.is_true(w.n3.host:is_leader())
+      w.n1:crash()
+      w.n2:start()
+      assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n2))
+      assert(w:connect("n3", "n2"))
+      w:connect_all()
+      w:advance(1000)
+      assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n2))
+    end
+  )
 
   it("goes on to another member where the one it asks has lost touch", function()
     local w <close> = cluster()
@@ -224,7 +251,8 @@ describe("a list of --join", function()
   it("that is wrong is said to be wrong where it is", function()
     local w <close> = world.new { nodes = 1 }
     for bad, text in pairs {
-      x = "--join: 'x' is not host:port", ["a b=127.0.0.1:5002"] = "--join: 'a b' is not an id",
+      x = "--join: 'x' is not host:port",
+      ["a b=127.0.0.1:5002"] = "--join: 'a b' is not an id",
       ["127.0.0.1:0"] = "--join: '127.0.0.1:0' is not host:port",
     } do
       w.n1:start { join = { bad } }
@@ -254,17 +282,21 @@ describe("a node that joins", function()
     assert.is_nil(asks_after(w, PATIENCE_MS - 1))
   end)
 
-  it("asks the same one again soon where that says hello again: before, there was no way for its answer", function()
-    local w <close> = joiner()
-    assert(says_hello(w, "n2"))
-    assert(says_hello(w, "n3"))
-    assert.equal("n2", (asks(w)))
-    assert(says_hello(w, "n2"))
-    assert.is_nil(asks_after(w, HEARTBEAT_MS - 1))
-    assert.equal("n2", (asks_after(w, 1)))
-    assert.is_nil(asks_after(w, PATIENCE_MS - 1))
-    assert.equal("n3", (asks_after(w, 1)))
-  end)
+  it(
+    "asks the same one again soon where that says hello again: before, "
+      .. "there was no way for its answer",
+    function()
+      local w <close> = joiner()
+      assert(says_hello(w, "n2"))
+      assert(says_hello(w, "n3"))
+      assert.equal("n2", (asks(w)))
+      assert(says_hello(w, "n2"))
+      assert.is_nil(asks_after(w, HEARTBEAT_MS - 1))
+      assert.equal("n2", (asks_after(w, 1)))
+      assert.is_nil(asks_after(w, PATIENCE_MS - 1))
+      assert.equal("n3", (asks_after(w, 1)))
+    end
+  )
 
   it("asks others, too, where one that never answers says hello again and again", function()
     local w <close> = joiner()
@@ -329,22 +361,27 @@ describe("a node that joins", function()
     assert.equal("n1", (asks(w)))
   end)
 
-  it("asks a leader that it is to call anyway when that says hello, and others until then", function()
-    local w <close> = joiner { "127.0.0.1:5001", "127.0.0.1:5002", "127.0.0.1:5003" }
-    assert(says_hello(w, "n2"))
-    assert(says_hello(w, "n3"))
-    local _, request_id = asks(w)
-    answers(w, "n2", request_id, "not_leader", { leader_address = w.peers[1] })
-    assert.equal(1, w.n4.peers_updates)
-    assert.is_nil(asks(w))
-    assert.equal("n3", (asks_after(w, HEARTBEAT_MS)))
-    assert(says_hello(w, "n1"))
-    assert.equal("n1", (asks(w)))
-  end)
+  it(
+    "asks a leader that it is to call anyway when that says hello, and others until then",
+    function()
+      local w <close> = joiner { "127.0.0.1:5001", "127.0.0.1:5002", "127.0.0.1:5003" }
+      assert(says_hello(w, "n2"))
+      assert(says_hello(w, "n3"))
+      local _, request_id = asks(w)
+      answers(w, "n2", request_id, "not_leader", { leader_address = w.peers[1] })
+      assert.equal(1, w.n4.peers_updates)
+      assert.is_nil(asks(w))
+      assert.equal("n3", (asks_after(w, HEARTBEAT_MS)))
+      assert(says_hello(w, "n1"))
+      assert.equal("n1", (asks(w)))
+    end
+  )
 
   it("asks a leader that has said hello already as soon as it is told who leads", function()
     local w <close> = joiner { "127.0.0.1:5001", "127.0.0.1:5002", "127.0.0.1:5003" }
-    for _, id in ipairs { "n2", "n1", "n3" } do assert(says_hello(w, id)) end
+    for _, id in ipairs { "n2", "n1", "n3" } do
+      assert(says_hello(w, id))
+    end
     local to, request_id = asks(w)
     assert.equal("n2", to)
     answers(w, "n2", request_id, "not_leader", { leader_address = w.peers[3] })
@@ -354,30 +391,45 @@ describe("a node that joins", function()
     assert.equal(0, w.n4:logged "does not accept n4")
   end)
 
-  it("asks another where it is not told who leads, or what is said is not an address", function()
-    for _, address in ipairs {
-      false, 5, "", "nowhere", "127.0.0.1:0", ("h"):rep(267) .. ":5001", ("h"):rep(266) .. ":50012345",
-      ("h"):rep(9000) .. ":5001",
-    } do
+  it(
+    "asks another where it is not told who leads, or what is said is not an address",
+    function()
+      for _, address in ipairs {
+        false,
+        5,
+        "",
+        "nowhere",
+        "127.0.0.1:0",
+        ("h"):rep(267) .. ":5001",
+        ("h"):rep(266) .. ":50012345",
+        ("h"):rep(9000) .. ":5001",
+      } do
+        local w <close> = joiner()
+        assert(says_hello(w, "n2"))
+        assert(says_hello(w, "n3"))
+        local _, request_id = asks(w)
+        answers(w, "n2", request_id, "not_leader", { leader_address = address or nil })
+        assert.equal(1, w.n4.peers_updates, tostring(address))
+        assert.is_nil(asks_after(w, HEARTBEAT_MS - 1))
+        assert.equal("n3", (asks_after(w, 1)), tostring(address))
+      end
+      local longest = ("h"):rep(266) .. ":5001"
       local w <close> = joiner()
       assert(says_hello(w, "n2"))
-      assert(says_hello(w, "n3"))
       local _, request_id = asks(w)
-      answers(w, "n2", request_id, "not_leader", { leader_address = address or nil })
-      assert.equal(1, w.n4.peers_updates, tostring(address))
-      assert.is_nil(asks_after(w, HEARTBEAT_MS - 1))
-      assert.equal("n3", (asks_after(w, 1)), tostring(address))
+      answers(w, "n2", request_id, "not_leader", { leader_address = longest })
+      assert.same({ w.peers[2], w.peers[3], longest }, addresses(w.n4))
     end
-    local longest = ("h"):rep(266) .. ":5001"
-    local w <close> = joiner()
-    assert(says_hello(w, "n2"))
-    local _, request_id = asks(w)
-    answers(w, "n2", request_id, "not_leader", { leader_address = longest })
-    assert.same({ w.peers[2], w.peers[3], longest }, addresses(w.n4))
-  end)
+  )
 
   it("asks another after a refusal that time may mend, and says why, once", function()
-    for _, code in ipairs { "unavailable", "timeout", "shutting_down", "not_leader", "commit_unknown" } do
+    for _, code in ipairs {
+      "unavailable",
+      "timeout",
+      "shutting_down",
+      "not_leader",
+      "commit_unknown",
+    } do
       local w <close> = joiner()
       assert(says_hello(w, "n2"))
       assert(says_hello(w, "n3"))
@@ -388,7 +440,11 @@ describe("a node that joins", function()
       assert.equal("n3", to, code)
       answers(w, "n3", second, code, { message = "not today" })
       assert.equal("n2", (asks_after(w, HEARTBEAT_MS)), code)
-      assert.equal(1, w.n4:logged "the cluster does not accept n4: not today; asking again", code)
+      assert.equal(
+        1,
+        w.n4:logged "the cluster does not accept n4: not today; asking again",
+        code
+      )
       assert.is_nil(w.n4.fatal, code)
     end
   end)
@@ -432,7 +488,7 @@ describe("a node that joins", function()
     assert.same({ 0, nil }, { #w.n4.writes, w.n4.fatal })
     answers(w, "n2", request_id, "unavailable")
     answers(w, "n2", request_id, "ok") -- it was answered
-    answers(w, "n2", 0, "ok")      -- nothing is out
+    answers(w, "n2", 0, "ok") -- nothing is out
     assert.equal(0, #w.n4.writes)
     local _, second = asks_after(w, HEARTBEAT_MS)
     answers(w, "n2", second, "ok")
@@ -440,25 +496,31 @@ describe("a node that joins", function()
     assert.equal(w.n2.host:hello().configuration, w.n4.writes[1].configuration)
   end)
 
-  it("belongs to the cluster of the first node it meets: others are refused, also while it stores", function()
-    local w <close> = joiner()
-    local other <close> = cluster()
-    assert(says_hello(w, "n2"))
-    local function meets_other()
-      local hello = other.n1.host:hello()
-      local _, code, text = w.n4.host:receive_hello(hello)
-      assert.equal("id_mismatch", code)
-      assert.truthy(text:find("another one of --join to " .. w.n1.host:status().cluster, 1, true), text)
+  it(
+    "belongs to the cluster of the first node it meets: others are refused, also while it stores",
+    function()
+      local w <close> = joiner()
+      local other <close> = cluster()
+      assert(says_hello(w, "n2"))
+      local function meets_other()
+        local hello = other.n1.host:hello()
+        local _, code, text = w.n4.host:receive_hello(hello)
+        assert.equal("id_mismatch", code)
+        assert.truthy(
+          text:find("another one of --join to " .. w.n1.host:status().cluster, 1, true),
+          text
+        )
+      end
+      meets_other()
+      local to, request_id = asks(w)
+      assert.equal("n2", to)
+      answers(w, "n2", request_id, "ok")
+      meets_other()
+      w.n4:flush()
+      assert.equal(w.n1.disk.cluster, w.n4.disk.cluster)
+      assert.equal(w.n1.disk.configuration, w.n4.disk.configuration)
     end
-    meets_other()
-    local to, request_id = asks(w)
-    assert.equal("n2", to)
-    answers(w, "n2", request_id, "ok")
-    meets_other()
-    w.n4:flush()
-    assert.equal(w.n1.disk.cluster, w.n4.disk.cluster)
-    assert.equal(w.n1.disk.configuration, w.n4.disk.configuration)
-  end)
+  )
 
   it("is a first member all the same where it had not stored that: it need not ask", function()
     local w <close> = cluster()
@@ -489,27 +551,33 @@ describe("a node that joins", function()
     assert.equal(v.n1.disk.configuration, v.n3.writes[1].configuration)
   end)
 
-  it("asks nobody any more while it stores what it was let in with, however long that takes", function()
-    local w <close> = joiner()
-    assert(says_hello(w, "n2"))
-    local _, request_id = asks(w)
-    answers(w, "n2", request_id, "ok")
-    assert.is_nil(asks_after(w, 2 * PATIENCE_MS))
-    w.n4:refuse() -- its disk is full
-    assert.is_nil(asks_after(w, 2 * PATIENCE_MS))
-    w.n4.host:timer()
-    assert.equal(1, #w.n4.writes)
-  end)
+  it(
+    "asks nobody any more while it stores what it was let in with, however long that takes",
+    function()
+      local w <close> = joiner()
+      assert(says_hello(w, "n2"))
+      local _, request_id = asks(w)
+      answers(w, "n2", request_id, "ok")
+      assert.is_nil(asks_after(w, 2 * PATIENCE_MS))
+      w.n4:refuse() -- its disk is full
+      assert.is_nil(asks_after(w, 2 * PATIENCE_MS))
+      w.n4.host:timer()
+      assert.equal(1, #w.n4.writes)
+    end
+  )
 
-  it("begins nothing with others that are uninitialized: it is not asked, and does not ask them", function()
-    local w <close> = world.new { nodes = 0 }
-    w:add("n4", { address = "127.0.0.1:5004", join = { "127.0.0.1:5005" } }):start()
-    w:add("n5", { address = "127.0.0.1:5005", join = { "127.0.0.1:5004" } }):start()
-    assert(w:connect("n4", "n5"))
-    w:advance(10000)
-    assert.same({ 0, 0 }, { w.n4.disk.cluster, w.n5.disk.cluster })
-    assert.same({ 0, 0, 0 }, { #w.n4.writes, #w.n5.writes, #w.wire })
-  end)
+  it(
+    "begins nothing with others that are uninitialized: it is not asked, and does not ask them",
+    function()
+      local w <close> = world.new { nodes = 0 }
+      w:add("n4", { address = "127.0.0.1:5004", join = { "127.0.0.1:5005" } }):start()
+      w:add("n5", { address = "127.0.0.1:5005", join = { "127.0.0.1:5004" } }):start()
+      assert(w:connect("n4", "n5"))
+      w:advance(10000)
+      assert.same({ 0, 0 }, { w.n4.disk.cluster, w.n5.disk.cluster })
+      assert.same({ 0, 0, 0 }, { #w.n4.writes, #w.n5.writes, #w.wire })
+    end
+  )
 
   it("asks nobody any more once it stops", function()
     local w <close> = joiner()
@@ -519,34 +587,45 @@ describe("a node that joins", function()
     assert.equal(1, w.n4.stopped)
   end)
 
-  it("keeps 64 addresses in mind, its own list among them, and meets others all the same", function()
-    local w <close> = joiner { "127.0.0.1:5002" }
-    local function meets(number)
-      assert(says_hello(w, "n2", { id = "m" .. number, address = "10.0.0.1:" .. number }))
+  it(
+    "keeps 64 addresses in mind, its own list among them, and meets others all the same",
+    function()
+      local w <close> = joiner { "127.0.0.1:5002" }
+      local function meets(number)
+        assert(says_hello(w, "n2", { id = "m" .. number, address = "10.0.0.1:" .. number }))
+      end
+      assert(says_hello(w, "n2"))
+      for number = 1, 62 do
+        meets(number)
+      end
+      local _, request_id = asks(w)
+      answers(w, "n2", request_id, "not_leader", { leader_address = "10.0.0.2:1" })
+      assert.equal(64, #w.n4.peers)
+      _, request_id = asks_after(w, HEARTBEAT_MS)
+      answers(w, "n2", request_id, "not_leader", { leader_address = "10.0.0.2:2" })
+      assert.equal(64, w.n4.peers_updates) -- not that one too
+      assert.equal("m1", (asks_after(w, HEARTBEAT_MS)))
+      meets(63) -- whose address is not kept
+      assert.equal(64, #w.n4.peers)
+      assert.equal("m2", (asks_after(w, PATIENCE_MS)))
     end
-    assert(says_hello(w, "n2"))
-    for number = 1, 62 do meets(number) end
-    local _, request_id = asks(w)
-    answers(w, "n2", request_id, "not_leader", { leader_address = "10.0.0.2:1" })
-    assert.equal(64, #w.n4.peers)
-    _, request_id = asks_after(w, HEARTBEAT_MS)
-    answers(w, "n2", request_id, "not_leader", { leader_address = "10.0.0.2:2" })
-    assert.equal(64, w.n4.peers_updates) -- not that one too
-    assert.equal("m1", (asks_after(w, HEARTBEAT_MS)))
-    meets(63) -- whose address is not kept
-    assert.equal(64, #w.n4.peers)
-    assert.equal("m2", (asks_after(w, PATIENCE_MS)))
-  end)
+  )
 
-  it("asks one whose address is not kept, if that is the first it meets, and others when that is silent", function()
-    local list = {}
-    for number = 1, 64 do list[number] = "10.0.0.1:" .. number end
-    local w <close> = joiner(list)
-    assert(says_hello(w, "n2"))
-    assert.equal("n2", (asks(w)))
-    assert(says_hello(w, "n3", { address = "10.0.0.1:1" }))
-    assert.equal("n3", (asks_after(w, PATIENCE_MS)))
-  end)
+  it(
+    "asks one whose address is not kept, if that is the first it meets, "
+      .. "and others when that is silent",
+    function()
+      local list = {}
+      for number = 1, 64 do
+        list[number] = "10.0.0.1:" .. number
+      end
+      local w <close> = joiner(list)
+      assert(says_hello(w, "n2"))
+      assert.equal("n2", (asks(w)))
+      assert(says_hello(w, "n3", { address = "10.0.0.1:1" }))
+      assert.equal("n3", (asks_after(w, PATIENCE_MS)))
+    end
+  )
 end)
 
 describe("a node that was let in, and removed before it heard of either", function()
@@ -565,33 +644,38 @@ describe("a node that was let in, and removed before it heard of either", functi
   end)
 end)
 
-describe("a node that was let in, removed before it heard of either, and added by an operator", function()
-  it("does not take the removal in the log that it reads for its own", function()
-    local w <close> = joiner()
-    local function order(action, arguments)
-      local code, body = done(w, w.n1, w.n1:admin(action, arguments))
-      assert.equal("ok", code)
-      return body.index
-    end
-    local who = { id = "n4", address = "127.0.0.1:5004", incarnation = w.n4.disk.incarnation }
-    w.n4.frozen = true -- it hears nothing of all that
-    order("join", who)
-    order("remove", { id = "n4" })
-    local index = order("add", who)
-    w.n4.frozen = nil
-    says_hello(w, "n2")
-    local to, request_id = asks(w)
-    answers(w, to, request_id, "ok", { index = index })
-    w:connect_all()
-    w:settle()
-    w:connect_all()
-    w:advance(5000)
-    assert.equal(0, w.n4.stopped)
-    assert.equal(w.n1.host:status().applied_index, w.n4.host:status().applied_index)
-    assert.equal("follower", w.n4.role)
-    for _, member in ipairs(w.n1.host:members()) do assert.equal("voter", member.role, member.id) end
-  end)
-end)
+describe(
+  "a node that was let in, removed before it heard of either, and added by an operator",
+  function()
+    it("does not take the removal in the log that it reads for its own", function()
+      local w <close> = joiner()
+      local function order(action, arguments)
+        local code, body = done(w, w.n1, w.n1:admin(action, arguments))
+        assert.equal("ok", code)
+        return body.index
+      end
+      local who = { id = "n4", address = "127.0.0.1:5004", incarnation = w.n4.disk.incarnation }
+      w.n4.frozen = true -- it hears nothing of all that
+      order("join", who)
+      order("remove", { id = "n4" })
+      local index = order("add", who)
+      w.n4.frozen = nil
+      says_hello(w, "n2")
+      local to, request_id = asks(w)
+      answers(w, to, request_id, "ok", { index = index })
+      w:connect_all()
+      w:settle()
+      w:connect_all()
+      w:advance(5000)
+      assert.equal(0, w.n4.stopped)
+      assert.equal(w.n1.host:status().applied_index, w.n4.host:status().applied_index)
+      assert.equal("follower", w.n4.role)
+      for _, member in ipairs(w.n1.host:members()) do
+        assert.equal("voter", member.role, member.id)
+      end
+    end)
+  end
+)
 
 describe("a node that is to join", function()
   it("asks again by its own timer, no matter who is silent", function()

@@ -1,4 +1,5 @@
--- A leader whose data folder was replaced by an older copy, as the servers that kept their data see it.
+-- A leader whose data folder was replaced by an older copy, as the servers that kept their data see
+-- it.
 local world = require "host.world"
 
 describe("committed entries that a leader lacks", function()
@@ -9,7 +10,13 @@ describe("committed entries that a leader lacks", function()
     assert(w:hello("n2", "n1", hello))
     assert(w:hello("n2", "n1", hello))
     assert.equal(900, w.n1.host:status().lost_index)
-    assert.equal(1, w.n1:logged "error acknowledged entries are lost on this leader: n2 holds committed ones up to 900")
+    assert.equal(
+      1,
+      w.n1:logged(
+        "error acknowledged entries are lost on this leader: "
+          .. "n2 holds committed ones up to 900"
+      )
+    )
   end)
 
   it("are also those of which it has others", function()
@@ -20,7 +27,8 @@ describe("committed entries that a leader lacks", function()
 
   it("are not what a later term has committed, nor what a follower has yet to get", function()
     local w <close> = world.cluster()
-    assert(w:hello("n2", "n1", { committed = 900, committed_term = 2, term = 2 })) -- n1 leads no more, and will hear
+    -- n1 leads no more, and will hear
+    assert(w:hello("n2", "n1", { committed = 900, committed_term = 2, term = 2 }))
     assert(w:hello("n2", "n3", { committed = 900, committed_term = 1, term = 1 }))
     assert.same({ 0, 0 }, { w.n1.host:status().lost_index, w.n3.host:status().lost_index })
   end)
@@ -28,9 +36,14 @@ describe("committed entries that a leader lacks", function()
   it("are not its last entry, nor entries that a snapshot has replaced", function()
     local w <close> = world.cluster { settings = { trailing_entries = 0 } }
     w.n1:run_admin "snapshot"
-    assert.same({ 2, 2, 0 }, { w.n1.host:hello().leads_until, w.n2.host:hello().committed,
-      w.n2.host:hello().leads_until })
-    for index = 1, 2 do assert(w:hello("n2", "n1", { committed = index })) end
+    assert.same({ 2, 2, 0 }, {
+      w.n1.host:hello().leads_until,
+      w.n2.host:hello().committed,
+      w.n2.host:hello().leads_until,
+    })
+    for index = 1, 2 do
+      assert(w:hello("n2", "n1", { committed = index }))
+    end
     assert.equal(0, w.n1.host:status().lost_index)
   end)
 
@@ -50,7 +63,11 @@ describe("committed entries that a leader lacks", function()
     assert.is_nil(w.n3.fatal)
     w:hello("n1", "n3", { leads_until = last - 1 })
     assert.equal("corrupt", w.n3.fatal.code)
-    assert.matches("n1, the leader of term 1, has lost committed entries: its log ends at " .. last - 1,
-      w.n3.fatal.text, 1, true)
+    assert.matches(
+      "n1, the leader of term 1, has lost committed entries: its log ends at " .. last - 1,
+      w.n3.fatal.text,
+      1,
+      true
+    )
   end)
 end)

@@ -14,21 +14,38 @@ local VOTER, LEARNER = 0, 1
 local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
 local function server(node, role, more)
-  return merged({ id = node.id, incarnation = node.disk.incarnation, role = role, priority = 0, labels = {},
-    addresses = { { kind = "node", host = "127.0.0.1", port = 5000 + tonumber(node.id:match "%d+") } } }, more)
+  return merged({
+    id = node.id,
+    incarnation = node.disk.incarnation,
+    role = role,
+    priority = 0,
+    labels = {},
+    addresses = {
+      { kind = "node", host = "127.0.0.1", port = 5000 + tonumber(node.id:match "%d+") },
+    },
+  }, more)
 end
 
 -- The nodes have stored that these are the first servers.
 local function store(w, servers)
   local bytes = formats.configuration_encode { previous = 0, outgoing = {}, servers = servers }
-  for _, node in ipairs(w.nodes) do node.disk.configuration, node.disk.cluster = bytes, base.hash(bytes) end
+  for _, node in ipairs(w.nodes) do
+    node.disk.configuration, node.disk.cluster = bytes, base.hash(bytes)
+  end
 end
 
 -- Entries as they follow each other in a log.
 local function chained(list)
   local chain = 0
   for i, entry in ipairs(list) do
-    for key, value in pairs { flags = 0, time_ms = 1, seed = 0, session = 0, sequence = 0, payload = "" } do
+    for key, value in pairs {
+      flags = 0,
+      time_ms = 1,
+      seed = 0,
+      session = 0,
+      sequence = 0,
+      payload = "",
+    } do
       entry[key] = entry[key] or value
     end
     entry.index = i
@@ -39,8 +56,18 @@ local function chained(list)
 end
 
 local function append(from, to, fields)
-  local frame = merged({ type = "append", from = from, to = to, prev_index = 0, prev_term = 0, commit = 0, round = 0,
-    state_index = 0, state_chain = 0, entries = {} }, fields)
+  local frame = merged({
+    type = "append",
+    from = from,
+    to = to,
+    prev_index = 0,
+    prev_term = 0,
+    commit = 0,
+    round = 0,
+    state_index = 0,
+    state_chain = 0,
+    entries = {},
+  }, fields)
   return wire.encode(frame)
 end
 
@@ -50,7 +77,9 @@ local function change(w)
   assert.equal("ok", (w.n1:run_admin("priority", { id = "n1", priority = w.changes })))
 end
 
-local function forwards(w) return w:take(function(p) return p.kind == "forward" end) end
+local function forwards(w)
+  return w:take(function(p) return p.kind == "forward" end)
+end
 
 describe("the transport", function()
   it("is told when somebody comes, moves or goes, and of nothing else", function()
@@ -62,7 +91,10 @@ describe("the transport", function()
     assert.equal(told, w.n1.peers_updates)
     assert.equal("ok", (admin(w, "address", { id = "n3", address = "127.0.0.1:5333" })))
     assert.equal(told + 1, w.n1.peers_updates)
-    assert.same({ { id = "n2", address = w.peers[2] }, { id = "n3", address = "127.0.0.1:5333" } }, w.n1.peers)
+    assert.same(
+      { { id = "n2", address = w.peers[2] }, { id = "n3", address = "127.0.0.1:5333" } },
+      w.n1.peers
+    )
     assert.equal("ok", (admin(w, "remove", { id = "n3" })))
     assert.equal(told + 2, w.n1.peers_updates)
     assert.same({ id = "n3", address = "127.0.0.1:5333" }, w.n1.peers[2]) -- who has to hear of it
@@ -71,7 +103,8 @@ describe("the transport", function()
     w:advance(6000)
     assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 7 })))
     assert.equal(told + 3, w.n1.peers_updates)
-    assert.same({ { id = "n2", address = w.peers[2] } }, w.n1.peers) -- the address is not kept for ever
+    -- the address is not kept for ever
+    assert.same({ { id = "n2", address = w.peers[2] } }, w.n1.peers)
   end)
 
   it("is to call whom an operator wants to add", function()
@@ -83,10 +116,15 @@ describe("the transport", function()
 
   it("calls nobody whose address is not known, or is longer than an address can be", function()
     for _, addresses in ipairs {
-      { { kind = "http", host = "127.0.0.1", port = 80 } }, { { kind = "node", host = ("h"):rep(300), port = 5002 } },
+      { { kind = "http", host = "127.0.0.1", port = 80 } },
+      { { kind = "node", host = ("h"):rep(300), port = 5002 } },
     } do
       local w <close> = world.new { nodes = 3 }
-      store(w, { server(w.n1, VOTER), server(w.n2, VOTER, { addresses = addresses }), server(w.n3, VOTER) })
+      store(w, {
+        server(w.n1, VOTER),
+        server(w.n2, VOTER, { addresses = addresses }),
+        server(w.n3, VOTER),
+      })
       w.n1:start { peers = {} }
       assert.same({ { id = "n3", address = w.peers[3] } }, w.n1.peers)
     end
@@ -95,9 +133,13 @@ describe("the transport", function()
   it("calls the successor where a previous incarnation is still known as the member", function()
     local w <close> = cluster()
     local hello = w.n3.host:hello()
-    hello.incarnation, hello.address, hello.member_until = hello.incarnation + 1000, "127.0.0.1:5333", 1000
+    hello.incarnation, hello.address, hello.member_until =
+      hello.incarnation + 1000, "127.0.0.1:5333", 1000
     assert(w.n1.host:receive_hello(hello))
-    assert.same({ { id = "n2", address = w.peers[2] }, { id = "n3", address = "127.0.0.1:5333" } }, w.n1.peers)
+    assert.same(
+      { { id = "n2", address = w.peers[2] }, { id = "n3", address = "127.0.0.1:5333" } },
+      w.n1.peers
+    )
   end)
 end)
 
@@ -146,7 +188,9 @@ describe("a member that hears no leader", function()
   it("counts from its start, if it never heard one", function()
     local w <close> = cluster()
     w:advance(20000)
-    for _, node in ipairs(w.nodes) do node:crash() end
+    for _, node in ipairs(w.nodes) do
+      node:crash()
+    end
     w.n2:start()
     w:advance(7900)
     assert.equal(1, w.n2.peers_updates)
@@ -181,24 +225,34 @@ describe("a member that hears no leader", function()
     end
     w.n1:turn()
     assert.equal(1, w.n1.peers_updates)
-    assert.same({ { id = "", address = w.peers[2] }, { id = "", address = w.peers[3] } }, w.n1.peers)
+    assert.same(
+      { { id = "", address = w.peers[2] }, { id = "", address = w.peers[3] } },
+      w.n1.peers
+    )
   end)
 
-  it("asks the members it has met, and connects once to a valid address that they name", function()
-    local w <close> = world.cluster()
-    w.n2:crash()
-    w.n2:start():turn()
-    assert(w:hello("n3", "n2"))
-    w:pass(8000)
-    w.n2:turn()
-    local asked, told = forwards(w), w.n2.peers_updates
-    assert.same({ 1, "n3" }, { #asked, asked[1].to })
-    for _, address in ipairs { "nonsense", "127.0.0.1:6001", "127.0.0.1:6001" } do
-      w.n2.host:forward_reply(w.n3:identity(), asked[1].request_id, "not_leader",
-        base.pack { leader_address = address })
+  it(
+    "asks the members it has met, and connects once to a valid address that they name",
+    function()
+      local w <close> = world.cluster()
+      w.n2:crash()
+      w.n2:start():turn()
+      assert(w:hello("n3", "n2"))
+      w:pass(8000)
+      w.n2:turn()
+      local asked, told = forwards(w), w.n2.peers_updates
+      assert.same({ 1, "n3" }, { #asked, asked[1].to })
+      for _, address in ipairs { "nonsense", "127.0.0.1:6001", "127.0.0.1:6001" } do
+        w.n2.host:forward_reply(
+          w.n3:identity(),
+          asked[1].request_id,
+          "not_leader",
+          base.pack { leader_address = address }
+        )
+      end
+      assert.same({ told + 1, "127.0.0.1:6001" }, { w.n2.peers_updates, w.n2.peers[3].address })
     end
-    assert.same({ told + 1, "127.0.0.1:6001" }, { w.n2.peers_updates, w.n2.peers[3].address })
-  end)
+  )
 end)
 
 describe("a server that was let in again under an old id", function()
@@ -214,7 +268,8 @@ describe("a server that was let in again under an old id", function()
   end
 
   local function meets(w)
-    assert(w:hello("n3", "n1", { member_until = 1000 })) -- as in a configuration that has not arrived here
+    -- as in a configuration that has not arrived here
+    assert(w:hello("n3", "n1", { member_until = 1000 }))
     w.n3.heard.n1 = w.n1:identity()
     w.links["n1-n3"] = true
   end
@@ -237,20 +292,27 @@ describe("a server that was let in again under an old id", function()
     assert.equal("n1", w.n1.leader) -- nobody has said that it is n3
     meets(w)
     w.n1.host:receive({ id = "n3", incarnation = it.incarnation, cluster = 0 }, frame)
-    w.n1.host:receive({ id = "n3", incarnation = it.incarnation + 1, cluster = it.cluster }, frame)
+    w.n1.host:receive(
+      { id = "n3", incarnation = it.incarnation + 1, cluster = it.cluster },
+      frame
+    )
     assert.equal("n1", w.n1.leader)
     w.n1.host:receive(it, frame)
     assert.same({ "n3", 77 }, { w.n1.leader, w.n1.term })
   end)
 
-  it("finds itself in a configuration that is not known to be committed here, or has lost its data", function()
-    local w <close> = anew()
-    local commit = w.n1.host:status().commit_index
-    local function says(fields) return select(2, w:hello("n3", "n1", fields)) end
-    assert.equal("wiped", says { member_until = commit + 1 })
-    assert.equal("wiped", says { member_until = commit + 100, cluster = 0, joining = true }) -- it is uninitialized
-    assert.is_nil(says { member_until = commit + 2 })
-  end)
+  it(
+    "finds itself in a configuration that is not known to be committed here, or has lost its data",
+    function()
+      local w <close> = anew()
+      local commit = w.n1.host:status().commit_index
+      local function says(fields) return select(2, w:hello("n3", "n1", fields)) end
+      assert.equal("wiped", says { member_until = commit + 1 })
+      -- it is uninitialized
+      assert.equal("wiped", says { member_until = commit + 100, cluster = 0, joining = true })
+      assert.is_nil(says { member_until = commit + 2 })
+    end
+  )
 end)
 
 describe("a node that is removed", function()
@@ -270,59 +332,92 @@ describe("a node that is removed", function()
     store(w, first)
     w.n3:start()
     local n1 = { id = "n1", incarnation = w.n1.disk.incarnation, cluster = w.n1.disk.cluster }
-    local bytes = formats.configuration_encode { previous = 0, outgoing = {}, servers = { first[1], first[2] } }
-    local log = chained { { type = NOOP, term = 1 }, { type = CONFIGURATION, term = 1, payload = bytes } }
+    local bytes = formats.configuration_encode {
+      previous = 0,
+      outgoing = {},
+      servers = { first[1], first[2] },
+    }
+    local log =
+      chained { { type = NOOP, term = 1 }, { type = CONFIGURATION, term = 1, payload = bytes } }
     w.n3.host:receive(n1, append("n1", "n3", { term = 1, commit = 1, entries = log }))
     w:settle()
-    assert.same({ 1, 2, 0 },
-      { w.n3.host:status().applied_index, w.n3.host:status().configuration_index, w.n3.stopped })
-    w.n3.host:receive(n1, append("n1", "n3", { term = 1, prev_index = 2, prev_term = 1, commit = 2 }))
+    assert.same(
+      { 1, 2, 0 },
+      { w.n3.host:status().applied_index, w.n3.host:status().configuration_index, w.n3.stopped }
+    )
+    w.n3.host:receive(
+      n1,
+      append("n1", "n3", { term = 1, prev_index = 2, prev_term = 1, commit = 2 })
+    )
     w:settle()
     assert.equal(1, w.n3.stopped)
   end)
 
-  it("says until when it was one, also after a restart, and not what its previous incarnation was", function()
-    local w <close> = world.new { nodes = 3 }
-    local first = { server(w.n1, VOTER), server(w.n2, VOTER), server(w.n3, VOTER) }
-    store(w, first)
-    local function bytes(previous, servers)
-      return formats.configuration_encode { previous = previous, outgoing = {}, servers = servers }
+  it(
+    "says until when it was one, also after a restart, and not what its previous incarnation was",
+    function()
+      local w <close> = world.new { nodes = 3 }
+      local first = { server(w.n1, VOTER), server(w.n2, VOTER), server(w.n3, VOTER) }
+      store(w, first)
+      local function bytes(previous, servers)
+        return formats.configuration_encode {
+          previous = previous,
+          outgoing = {},
+          servers = servers,
+        }
+      end
+      for i, entry in
+        ipairs(chained {
+          { type = NOOP, term = 1 },
+          { type = CONFIGURATION, term = 1, payload = bytes(0, first) },
+          { type = NOOP, term = 1 },
+          { type = CONFIGURATION, term = 1, payload = bytes(2, { first[1], first[2] }) },
+        })
+      do
+        w.n3.disk.entries[i] = formats.entry_encode(entry)
+      end
+      w.n3.disk.term = 1
+      assert.equal(3, w.n3:start().host:hello().member_until)
+      w.n3:crash()
+      w.n3.disk.incarnation = w.n3.disk.incarnation + 1000
+      assert.equal(0, w.n3:start().host:hello().member_until)
+      w.n3:crash()
+      w.n3.disk.entries[4] = nil
+      assert.equal(0, w.n3:start().host:hello().member_until) -- that names an n3, but not this one
     end
-    for i, entry in ipairs(chained {
-      { type = NOOP, term = 1 }, { type = CONFIGURATION, term = 1, payload = bytes(0, first) },
-      { type = NOOP, term = 1 }, { type = CONFIGURATION, term = 1, payload = bytes(2, { first[1], first[2] }) },
-    }) do w.n3.disk.entries[i] = formats.entry_encode(entry) end
-    w.n3.disk.term = 1
-    assert.equal(3, w.n3:start().host:hello().member_until)
-    w.n3:crash()
-    w.n3.disk.incarnation = w.n3.disk.incarnation + 1000
-    assert.equal(0, w.n3:start().host:hello().member_until)
-    w.n3:crash()
-    w.n3.disk.entries[4] = nil
-    assert.equal(0, w.n3:start().host:hello().member_until) -- that names an n3, but not this one
-  end)
+  )
 
-  it("is told so by any node that knows a later configuration than it does, and by nobody else", function()
-    local w <close> = cluster()
-    local _, answer = admin(w, "remove", { id = "n3" })
-    local function says(until_index)
-      return select(2, w:hello("n3", "n1", { member_until = until_index + 1 }))
+  it(
+    "is told so by any node that knows a later configuration than it does, and by nobody else",
+    function()
+      local w <close> = cluster()
+      local _, answer = admin(w, "remove", { id = "n3" })
+      local function says(until_index)
+        return select(2, w:hello("n3", "n1", { member_until = until_index + 1 }))
+      end
+      assert.equal("removed", says(0))
+      assert.equal("removed", says(answer.index))
+      assert.is_nil(says(answer.index + 1))
     end
-    assert.equal("removed", says(0))
-    assert.equal("removed", says(answer.index))
-    assert.is_nil(says(answer.index + 1))
-  end)
+  )
 
-  it("is told so by a leader of its term where it has not read yet that it was let in, and by nobody else", function()
-    local w <close> = cluster()
-    admin(w, "remove", { id = "n3" })
-    local term = w.n1.host:status().term
-    local function says(name, hello) return select(2, w:hello("n3", name, { member_until = 0, term = hello })) end
-    assert.equal("removed", says("n1", term))
-    assert.is_nil(says("n1", term + 1)) -- a leader that this one has not heard of may have let it in
-    assert.is_nil(says("n1", 0))
-    assert.is_nil(says("n2", term))
-  end)
+  it(
+    "is told so by a leader of its term where it has not read yet that it was let in, "
+      .. "and by nobody else",
+    function()
+      local w <close> = cluster()
+      admin(w, "remove", { id = "n3" })
+      local term = w.n1.host:status().term
+      local function says(name, hello)
+        return select(2, w:hello("n3", name, { member_until = 0, term = hello }))
+      end
+      assert.equal("removed", says("n1", term))
+      -- a leader that this one has not heard of may have let it in
+      assert.is_nil(says("n1", term + 1))
+      assert.is_nil(says("n1", 0))
+      assert.is_nil(says("n2", term))
+    end
+  )
 
   it("is not one that was let in by an entry which was taken back", function()
     local w <close> = world.new { nodes = 3 }
@@ -331,52 +426,74 @@ describe("a node that is removed", function()
     store(w, first)
     local function with_n4(previous)
       local servers = { first[1], first[2], first[3], server(n4, LEARNER) }
-      return formats.configuration_encode { previous = previous, outgoing = {}, servers = servers }
+      return formats.configuration_encode {
+        previous = previous,
+        outgoing = {},
+        servers = servers,
+      }
     end
     local had = chained {
-      { type = NOOP, term = 1 }, { type = NOOP, term = 1 }, { type = CONFIGURATION, term = 1, payload = with_n4(0) },
+      { type = NOOP, term = 1 },
+      { type = NOOP, term = 1 },
+      { type = CONFIGURATION, term = 1, payload = with_n4(0) },
     }
-    for i, entry in ipairs(had) do n4.disk.entries[i] = formats.entry_encode(entry) end
+    for i, entry in ipairs(had) do
+      n4.disk.entries[i] = formats.entry_encode(entry)
+    end
     n4.disk.term = 2
     n4:start()
     assert.equal(3, n4.host:status().configuration_index)
     -- The next leader had not got that, and lets it in once more; its entries come one by one.
     local has = chained {
-      { type = NOOP, term = 1 }, { type = NOOP, term = 1 }, { type = NOOP, term = 2 },
+      { type = NOOP, term = 1 },
+      { type = NOOP, term = 1 },
+      { type = NOOP, term = 2 },
       { type = CONFIGURATION, term = 2, payload = with_n4(0) },
     }
     local n2 = { id = "n2", incarnation = w.n2.disk.incarnation, cluster = w.n2.disk.cluster }
     for i = 3, 4 do
-      n4.host:receive(n2, append("n2", "n4", {
-        term = 2, prev_index = i - 1, prev_term = has[i - 1].term, commit = i - 1, entries = { has[i] },
-      }))
+      n4.host:receive(
+        n2,
+        append("n2", "n4", {
+          term = 2,
+          prev_index = i - 1,
+          prev_term = has[i - 1].term,
+          commit = i - 1,
+          entries = { has[i] },
+        })
+      )
       w:settle()
-      assert.same({ 0, i == 3 and 0 or 4, i - 1 },
-        { n4.stopped, n4.host:status().configuration_index, n4.host:status().applied_index })
+      assert.same(
+        { 0, i == 3 and 0 or 4, i - 1 },
+        { n4.stopped, n4.host:status().configuration_index, n4.host:status().applied_index }
+      )
     end
     assert.equal(0, n4:logged "removed")
     assert.is_false(n4.host:status().stopping)
   end)
 
-  it("is none that has stored its first configuration and does not begin: it knows of no other yet", function()
-    local w <close> = world.new { nodes = 2 }
-    w.n1:start()
-    w.n2:start()
-    local uninitialized = w.n2.host:hello()
-    w:connect_all()
-    w:settle()
-    w.n1:crash()
-    w.n1:wipe()
-    w.n1:start()
-    assert(w.n1.host:receive_hello(uninitialized)) -- late: it is from before n2 became a member
-    assert.is_nil(w.n1.host:receive_hello(w.n2.host:hello()))
-    w.n1:flush() -- it stores what it began with, and takes no part: it is wiped
-    assert.equal("uninitialized", w.n1.host:status().role)
-    local hello = w.n2.host:hello()
-    hello.cluster = w.n1:identity().cluster
-    assert.is_true(hello.member_until > 0)
-    assert(w.n1.host:receive_hello(hello))
-  end)
+  it(
+    "is none that has stored its first configuration and does not begin: it knows of no other yet",
+    function()
+      local w <close> = world.new { nodes = 2 }
+      w.n1:start()
+      w.n2:start()
+      local uninitialized = w.n2.host:hello()
+      w:connect_all()
+      w:settle()
+      w.n1:crash()
+      w.n1:wipe()
+      w.n1:start()
+      assert(w.n1.host:receive_hello(uninitialized)) -- late: it is from before n2 became a member
+      assert.is_nil(w.n1.host:receive_hello(w.n2.host:hello()))
+      w.n1:flush() -- it stores what it began with, and takes no part: it is wiped
+      assert.equal("uninitialized", w.n1.host:status().role)
+      local hello = w.n2.host:hello()
+      hello.cluster = w.n1:identity().cluster
+      assert.is_true(hello.member_until > 0)
+      assert(w.n1.host:receive_hello(hello))
+    end
+  )
 end)
 
 describe("members", function()
@@ -432,8 +549,13 @@ describe("across a change of membership", function()
     local told = w.n2.peers_updates
     assert.equal("ok", (w.n1:run_admin("address", { id = "n3", address = "127.0.0.1:6003" })))
     local found = {}
-    for _, peer in ipairs(w.n2.peers) do found[peer.id] = peer.address end
-    assert.same({ 1, { n1 = "127.0.0.1:5001", n3 = "127.0.0.1:6003" } }, { w.n2.peers_updates - told, found })
+    for _, peer in ipairs(w.n2.peers) do
+      found[peer.id] = peer.address
+    end
+    assert.same(
+      { 1, { n1 = "127.0.0.1:5001", n3 = "127.0.0.1:6003" } },
+      { w.n2.peers_updates - told, found }
+    )
   end)
 end)
 
@@ -447,7 +569,8 @@ describe("a restarted node that reads of its removal", function()
     local told = w.n3.peers_updates
     admin(w, "remove", { id = "n3" })
     w:advance(400)
-    assert.same({ told + 2, 0 }, { w.n3.peers_updates, w.n3.stopped }) -- once for the new configuration
+    -- once for the new configuration
+    assert.same({ told + 2, 0 }, { w.n3.peers_updates, w.n3.stopped })
     w.hello = nil
     w:hello("n3", "n1")
     w:settle()

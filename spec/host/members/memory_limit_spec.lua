@@ -1,4 +1,5 @@
--- state_bytes_max and idempotency_bytes_max: how a new cluster chooses them, and how the first changes.
+-- state_bytes_max and idempotency_bytes_max: how a new cluster chooses them, and how the first
+-- changes.
 local world = require "host.world"
 
 local MIB, GIB = 1 << 20, 1 << 30
@@ -6,7 +7,9 @@ local MIB, GIB = 1 << 20, 1 << 30
 -- Three nodes with so much memory each.
 local function cluster(memory, settings)
   local w = world.new { nodes = 3, settings = settings }
-  for i, node in ipairs(w.nodes) do node.options.memory_bytes = memory[i] end
+  for i, node in ipairs(w.nodes) do
+    node.options.memory_bytes = memory[i]
+  end
   w:bootstrap()
   w:elect "n1"
   w:advance(150)
@@ -26,8 +29,10 @@ describe("state_bytes_max of a new cluster", function()
   it("is two fifths of what the smallest node has beside kept replies", function()
     local w <close> = cluster { 8 * GIB, 2 * GIB, 4 * GIB }
     for _, node in ipairs(w.nodes) do
-      assert.same({ (2 * GIB - 384 * MIB) // 5 * 2 // MIB * MIB, "cluster" },
-        { setting(node).value, setting(node).source })
+      assert.same(
+        { (2 * GIB - 384 * MIB) // 5 * 2 // MIB * MIB, "cluster" },
+        { setting(node).value, setting(node).source }
+      )
       assert.equal(setting(node).value, node.machine.settings.state_bytes_max)
       assert.equal(setting(node).value, node.host:status().state_bytes_max)
     end
@@ -38,15 +43,21 @@ describe("state_bytes_max of a new cluster", function()
     assert.equal(102 * MIB, setting(w.n3).value)
   end)
 
-  it("goes by the nodes that know their memory, even if one has said hello only while it was uninitialized", function()
-    local w <close> = world.new { nodes = 4 }
-    w.n3.options.memory_bytes = 512 * MIB
-    for _, node in ipairs(w.nodes) do node:start() end
-    w:connect_all()
-    w.n3:crash()
-    w:settle()
-    assert.equal(102 * MIB, setting(w:elect "n1").value)
-  end)
+  it(
+    "goes by the nodes that know their memory, even if one has said hello only while it "
+      .. "was uninitialized",
+    function()
+      local w <close> = world.new { nodes = 4 }
+      w.n3.options.memory_bytes = 512 * MIB
+      for _, node in ipairs(w.nodes) do
+        node:start()
+      end
+      w:connect_all()
+      w.n3:crash()
+      w:settle()
+      assert.equal(102 * MIB, setting(w:elect "n1").value)
+    end
+  )
 
   it("is what was asked for, where something was", function()
     local w <close> = cluster({ GIB, GIB, GIB }, { state_bytes_max = 5 * MIB })
@@ -55,12 +66,22 @@ describe("state_bytes_max of a new cluster", function()
 end)
 
 describe("idempotency_bytes_max of a new cluster", function()
-  it("is a sixteenth of the smallest node's memory, at most 160 MiB, or what was asked for", function()
-    for _, case in ipairs { { GIB, 64 * MIB }, { 24 * GIB, 160 * MIB }, { GIB, 300 * MIB, 300 * MIB } } do
-      local w <close> = cluster({ 64 * GIB, case[1], 64 * GIB }, { idempotency_bytes_max = case[3] })
-      assert.equal(case[2], w.n3.host:config().settings.idempotency_bytes_max.value)
+  it(
+    "is a sixteenth of the smallest node's memory, at most 160 MiB, or what was asked for",
+    function()
+      for _, case in ipairs {
+        { GIB, 64 * MIB },
+        { 24 * GIB, 160 * MIB },
+        { GIB, 300 * MIB, 300 * MIB },
+      } do
+        local w <close> = cluster(
+          { 64 * GIB, case[1], 64 * GIB },
+          { idempotency_bytes_max = case[3] }
+        )
+        assert.equal(case[2], w.n3.host:config().settings.idempotency_bytes_max.value)
+      end
     end
-  end)
+  )
 end)
 
 describe("state_bytes_max", function()
@@ -76,13 +97,17 @@ describe("state_bytes_max", function()
     local w <close> = cluster { GIB, GIB, GIB }
     for _, value in ipairs { 7 * MIB, 0 } do
       assert.equal("ok", (set(w, value)))
-      for _, node in ipairs(w.nodes) do assert.equal(value, setting(node).value) end
+      for _, node in ipairs(w.nodes) do
+        assert.equal(value, setting(node).value)
+      end
     end
   end)
 
   it("refuses, and keeps no refusal: the same key is done once there is space", function()
     local w <close> = cluster({ GIB, GIB, GIB }, { state_bytes_max = MIB })
-    local function keyed() return w.n1:submit("grow", { kind = "keyed", session = 5, sequence = 6 }) end
+    local function keyed()
+      return w.n1:submit("grow", { kind = "keyed", session = 5, sequence = 6 })
+    end
     local refused = keyed()
     w:settle()
     assert.equal("state_full", w.n1:answer(refused))

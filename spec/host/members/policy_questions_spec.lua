@@ -10,7 +10,8 @@ local EVICT = base.pack { { "evict", "n3" } }
 local function cluster(policy, options)
   options = options or {}
   options.nodes, options.policy = options.nodes or 3, policy
-  options.settings = merged({ policy_interval_ms = 500, policy_voters_min = 1 }, options.settings)
+  options.settings =
+    merged({ policy_interval_ms = 500, policy_voters_min = 1 }, options.settings)
   return world.cluster(options)
 end
 
@@ -20,55 +21,72 @@ end
 
 local function ids(node)
   local list = {}
-  for _, member in ipairs(node.host:members()) do list[#list + 1] = member.id end
+  for _, member in ipairs(node.host:members()) do
+    list[#list + 1] = member.id
+  end
   return table.concat(list, " ")
 end
 
--- A policy that answers nothing by itself: the spec answers the last question, as asked.review or asked.case.
+-- A policy that answers nothing by itself: the spec answers the last question, as asked.review or
+-- asked.case.
 local function silent()
   local asked = { reviews = 0, cases = 0 }
-  return asked, function(view, node)
-    local kind = view.server and "case" or "review"
-    asked[kind] = status(node).asked -- request ids count from 1 on, as the questions do
-    asked[kind .. "s"] = asked[kind .. "s"] + 1
-    return false
-  end
+  return asked,
+    function(view, node)
+      local kind = view.server and "case" or "review"
+      asked[kind] = status(node).asked -- request ids count from 1 on, as the questions do
+      asked[kind .. "s"] = asked[kind .. "s"] + 1
+      return false
+    end
 end
 
 -- The review that the leader asks for next.
 local function next_review(w, asked)
   local before = asked.reviews
-  while asked.reviews == before do w:advance(100) end
+  while asked.reviews == before do
+    w:advance(100)
+  end
   return asked.review
 end
 
 describe("a policy", function()
-  it("is not asked before the app it comes with is there: about all, and about one who wants to be let in", function()
-    local asked, policy = silent()
-    local w <close> = cluster(policy)
-    for _, id in ipairs { "n1", "n2", "n3" } do w[id]:crash() end
-    for _, id in ipairs { "n1", "n2", "n3" } do w[id]:start() end
-    w:connect_all()
-    asked.reviews, asked.cases = 0, 0
-    elect_at_once(w, "n1")
-    w.n2.held, w.n3.held = true, true -- nothing is committed, and so nothing applied
-    local t = add(w, "n4")
-    w:advance(900)
-    assert.is_true(w.n1.host:is_leader())
-    assert.is_false(w.n1.host:status().app.loaded)
-    assert.same({ 0, 0 }, { asked.reviews, asked.cases })
-    w.n2.held, w.n3.held = false, false
-    w:advance(1000)
-    assert.is_true(w.n1.host:status().app.loaded)
-    assert.is_true(asked.reviews >= 1)
-    assert.equal(1, asked.cases)
-    assert.is_nil((w.n1:reply_to(t)))
-  end)
+  it(
+    "is not asked before the app it comes with is there: about all, "
+      .. "and about one who wants to be let in",
+    function()
+      local asked, policy = silent()
+      local w <close> = cluster(policy)
+      for _, id in ipairs { "n1", "n2", "n3" } do
+        w[id]:crash()
+      end
+      for _, id in ipairs { "n1", "n2", "n3" } do
+        w[id]:start()
+      end
+      w:connect_all()
+      asked.reviews, asked.cases = 0, 0
+      elect_at_once(w, "n1")
+      w.n2.held, w.n3.held = true, true -- nothing is committed, and so nothing applied
+      local t = add(w, "n4")
+      w:advance(900)
+      assert.is_true(w.n1.host:is_leader())
+      assert.is_false(w.n1.host:status().app.loaded)
+      assert.same({ 0, 0 }, { asked.reviews, asked.cases })
+      w.n2.held, w.n3.held = false, false
+      w:advance(1000)
+      assert.is_true(w.n1.host:status().app.loaded)
+      assert.is_true(asked.reviews >= 1)
+      assert.equal(1, asked.cases)
+      assert.is_nil((w.n1:reply_to(t)))
+    end
+  )
 
   it("is asked where the app does not load: the default one decides", function()
     local asked, policy = silent()
-    local w <close> = world.new { nodes = 3, policy = policy, settings = { policy_interval_ms = 500 } }
-    for _, id in ipairs { "n1", "n2", "n3" } do w[id]:start { bundle = "BROKEN" } end
+    local w <close> =
+      world.new { nodes = 3, policy = policy, settings = { policy_interval_ms = 500 } }
+    for _, id in ipairs { "n1", "n2", "n3" } do
+      w[id]:start { bundle = "BROKEN" }
+    end
     w:bootstrap()
     w:elect "n1"
     add(w, "n4")
@@ -150,24 +168,30 @@ describe("an answer about all servers", function()
   it("says each action once", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
-    w.n1.host:policy_decided(next_review(w, asked), base.pack { { "evict", "n8" }, { "evict", "n9" } })
+    w.n1.host:policy_decided(
+      next_review(w, asked),
+      base.pack { { "evict", "n8" }, { "evict", "n9" } }
+    )
     assert.equal(2, status(w.n1).refused)
     assert.equal("evict n9: there is no such server", status(w.n1).refusal)
   end)
 
-  it("counts for nothing where another leads since, also before the node has come to think of it", function()
-    local asked, policy = silent()
-    local w <close> = cluster(policy)
-    local request_id = next_review(w, asked)
-    w.now = w.now + 1500000 -- nobody has heard n1 for so long
-    elect_at_once(w, "n2")
-    w.n2:turn()
-    w:deliver_all(function(p) return p.to == "n1" end)
-    assert.is_false(w.n1.host:is_leader())
-    w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
-    w.n1.host:policy_decided(request_id, "no list")
-    assert.same({ 0, 0 }, { status(w.n1).refused, status(w.n1).failed })
-  end)
+  it(
+    "counts for nothing where another leads since, also before the node has come to think of it",
+    function()
+      local asked, policy = silent()
+      local w <close> = cluster(policy)
+      local request_id = next_review(w, asked)
+      w.now = w.now + 1500000 -- nobody has heard n1 for so long
+      elect_at_once(w, "n2")
+      w.n2:turn()
+      w:deliver_all(function(p) return p.to == "n1" end)
+      assert.is_false(w.n1.host:is_leader())
+      w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
+      w.n1.host:policy_decided(request_id, "no list")
+      assert.same({ 0, 0 }, { status(w.n1).refused, status(w.n1).failed })
+    end
+  )
 
   it("counts for nothing where it is about an earlier reign of the same leader", function()
     local asked, policy = silent()
@@ -184,42 +208,51 @@ describe("an answer about all servers", function()
     assert.equal(0, status(w.n1).refused)
   end)
 
-  it("counts for nothing while a change or a transfer is under way that it does not know of", function()
-    local asked, policy = silent()
-    local w <close> = cluster(policy)
-    local nobody = base.pack { { "evict", "n9" } }
-    local request_id = next_review(w, asked)
-    w.n2.held, w.n3.held = true, true
-    add(w, "n4", { timeout_ms = 500 })
-    w.n1:admin("priority", { id = "n1", priority = 3 })
-    w.n1:turn()
-    w.n1.host:policy_decided(request_id, nobody)
-    assert.equal(0, status(w.n1).refused)
-    w.n2.held, w.n3.held = false, false
-    w:advance(1000)
-    request_id = next_review(w, asked)
-    w.n2.held = true
-    w.n1:submit "x"
-    w:settle()
-    w.n1:admin("transfer", { id = "n2" })
-    w.n1:turn()
-    w.n1.host:policy_decided(request_id, nobody)
-    assert.is_true(w.n1.host:is_leader())
-    assert.equal(0, status(w.n1).refused)
-  end)
+  it(
+    "counts for nothing while a change or a transfer is under way that it does not know of",
+    function()
+      local asked, policy = silent()
+      local w <close> = cluster(policy)
+      local nobody = base.pack { { "evict", "n9" } }
+      local request_id = next_review(w, asked)
+      w.n2.held, w.n3.held = true, true
+      add(w, "n4", { timeout_ms = 500 })
+      w.n1:admin("priority", { id = "n1", priority = 3 })
+      w.n1:turn()
+      w.n1.host:policy_decided(request_id, nobody)
+      assert.equal(0, status(w.n1).refused)
+      w.n2.held, w.n3.held = false, false
+      w:advance(1000)
+      request_id = next_review(w, asked)
+      w.n2.held = true
+      w.n1:submit "x"
+      w:settle()
+      w.n1:admin("transfer", { id = "n2" })
+      w.n1:turn()
+      w.n1.host:policy_decided(request_id, nobody)
+      assert.is_true(w.n1.host:is_leader())
+      assert.equal(0, status(w.n1).refused)
+    end
+  )
 
   it("is not an answer where the policy has failed, whatever it has said by then", function()
     for _, case in ipairs { { "admit", "voter" }, { "refuse", "never" } } do
-      local w <close> = cluster(function(view)
-        return view.server and { case } or { { "evict", "n3" } }, "policy.lua:9: it broke then"
-      end)
+      local w <close> = cluster(
+        function(view)
+          return view.server and { case } or { { "evict", "n3" } },
+            "policy.lua:9: it broke then"
+        end
+      )
       local t = add(w, "n4")
       w:advance(1500)
       assert.equal("n1 n2 n3", ids(w.n1))
       local code, body = w.n1:reply_to(t)
       assert.equal("unavailable", code)
       assert.is_truthy(body.message:find("policy.lua:9: it broke then", 1, true), body.message)
-      assert.same({ 0, "policy.lua:9: it broke then" }, { status(w.n1).done, status(w.n1).problem })
+      assert.same(
+        { 0, "policy.lua:9: it broke then" },
+        { status(w.n1).done, status(w.n1).problem }
+      )
     end
   end)
 
@@ -230,7 +263,9 @@ describe("an answer about all servers", function()
     ["a list that is cut off"] = EVICT:sub(1, -2),
     ["more than a thousand words"] = base.pack((function()
       local words = { { "evict", "n3" } }
-      for i = 2, 1025 do words[i] = { "evict", "n3" } end
+      for i = 2, 1025 do
+        words[i] = { "evict", "n3" }
+      end
       return words
     end)()),
   } do
@@ -240,7 +275,10 @@ describe("an answer about all servers", function()
       w.n1.host:policy_decided(next_review(w, asked), bytes)
       w:settle()
       assert.equal("n1 n2 n3", ids(w.n1))
-      assert.same({ 1, "its answer is not a list of actions" }, { status(w.n1).failed, status(w.n1).problem })
+      assert.same(
+        { 1, "its answer is not a list of actions" },
+        { status(w.n1).failed, status(w.n1).problem }
+      )
     end)
   end
 
@@ -248,12 +286,17 @@ describe("an answer about all servers", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
     local words = {}
-    for i = 1, 1023 do words[i] = { "evict", "n9" } end
+    for i = 1, 1023 do
+      words[i] = { "evict", "n9" }
+    end
     words[1024] = { "evict", "n3" }
     w.n1.host:policy_decided(next_review(w, asked), base.pack(words))
     w:settle()
     assert.equal("n1 n2", ids(w.n1))
-    assert.same({ 0, 1, 1023 }, { status(w.n1).failed, status(w.n1).done, status(w.n1).refused })
+    assert.same(
+      { 0, 1, 1023 },
+      { status(w.n1).failed, status(w.n1).done, status(w.n1).refused }
+    )
   end)
 end)
 
@@ -285,7 +328,10 @@ describe("an answer about who wants to be let in", function()
       local t = add(w, "n4")
       w:advance(300)
       local code, body = w.n1:reply_to(t)
-      assert.same({ "membership_denied", "the membership policy refuses n4: no " .. i }, { code, body.message })
+      assert.same(
+        { "membership_denied", "the membership policy refuses n4: no " .. i },
+        { code, body.message }
+      )
     end
   end)
 
@@ -321,7 +367,9 @@ describe("an answer about who wants to be let in", function()
     w:advance(4500)
     add(w, "n6")
     w:settle()
-    for _, request_id in ipairs(late) do w.n1.host:policy_decided(request_id, base.pack { { "admit", "voter" } }) end
+    for _, request_id in ipairs(late) do
+      w.n1.host:policy_decided(request_id, base.pack { { "admit", "voter" } })
+    end
     assert.equal(0, status(w.n1).done)
     w:advance(500)
     assert.equal("n1 n2 n3", ids(w.n1))
@@ -334,18 +382,25 @@ describe("an answer about who wants to be let in", function()
     w:advance(500)
     local code, body = w.n1:reply_to(t)
     assert.equal("unavailable", code)
-    assert.is_truthy(body.message:find("it is to admit or to refuse one server, and does neither", 1, true))
+    assert.is_truthy(
+      body.message:find("it is to admit or to refuse one server, and does neither", 1, true)
+    )
     assert.equal("n1 n2 n3", ids(w.n1))
   end
 
   it("lets nobody in by an action that is about members", function()
-    for _, verb in ipairs { "promote", "evict", "leader" } do lets_nobody_in { { verb, "voter" } } end
+    for _, verb in ipairs { "promote", "evict", "leader" } do
+      lets_nobody_in { { verb, "voter" } }
+    end
   end)
 
   it("is none where it is not a well-formed list, though it begins like one", function()
     for _, bytes in ipairs {
-      base.pack { { "admit", "learner" } } .. "\xC0", base.pack { { "refuse", "no" } } .. "\xC0",
-      base.pack { { "refuse", 5 } }, base.pack { { "admit", "learner", "x" } }, base.pack { { "refuse" } },
+      base.pack { { "admit", "learner" } } .. "\xC0",
+      base.pack { { "refuse", "no" } } .. "\xC0",
+      base.pack { { "refuse", 5 } },
+      base.pack { { "admit", "learner", "x" } },
+      base.pack { { "refuse" } },
     } do
       lets_nobody_in(bytes)
     end

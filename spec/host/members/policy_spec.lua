@@ -18,18 +18,19 @@ end
 -- A policy whose answers the spec changes as it goes: says.admit, says.review.
 local function fake_policy()
   local says = { admit = { { "admit", "learner" } }, review = {} }
-  return says, function(view)
-    if view.server then
-      says.server = view.server
-      if type(says.admit) == "string" then return nil, says.admit end
-      return says.admit
+  return says,
+    function(view)
+      if view.server then
+        says.server = view.server
+        if type(says.admit) == "string" then return nil, says.admit end
+        return says.admit
+      end
+      says.view = view
+      local review = says.review
+      if says.once then says.review = {} end
+      if type(review) == "string" then return nil, review end
+      return review
     end
-    says.view = view
-    local review = says.review
-    if says.once then says.review = {} end
-    if type(review) == "string" then return nil, review end
-    return review
-  end
 end
 
 local function policy_status(node) return node.host:status().policy end
@@ -51,18 +52,36 @@ local function status(node) return node.host:status().policy end
 describe("what a policy is shown", function()
   it("is every server as the leader sees it, and the settings of the default one", function()
     local says, policy = fake_policy()
-    local w <close> = cluster(policy, { settings = { policy_stable_ms = 7000, policy_dead_ms = 60000 } })
+    local w <close> =
+      cluster(policy, { settings = { policy_stable_ms = 7000, policy_dead_ms = 60000 } })
     w:advance(3000)
     local view = says.view
-    assert.are.same({ "n1", 2, 1, w.n1.term }, { view.leader, view.quorum, view.tolerance, view.term })
-    assert.are.same({ dead_after = 60.0, stable_for = 7.0, lag_max = 1000, voters_min = 2 }, view.settings)
+    assert.are.same(
+      { "n1", 2, 1, w.n1.term },
+      { view.leader, view.quorum, view.tolerance, view.term }
+    )
+    assert.are.same(
+      { dead_after = 60.0, stable_for = 7.0, lag_max = 1000, voters_min = 2 },
+      view.settings
+    )
     assert.is_true(math.abs(w:time() / 1000 - view.time) < 0.3) -- the replicated time
     assert.is_nil(view.server)
     assert.are.equal(3, #view.servers)
     local own, other = view.servers[1], view.servers[2]
-    assert.are.same({ "n1", "voter", true, true, 0.0 }, { own.id, own.role, own.leader, own.healthy, own.silent_for })
-    assert.are.same({ "n2", w.peers[2], "voter", false, true, 0, false, 0 },
-      { other.id, other.address, other.role, other.leader, other.healthy, other.lag, other.promotable, other.priority })
+    assert.are.same(
+      { "n1", "voter", true, true, 0.0 },
+      { own.id, own.role, own.leader, own.healthy, own.silent_for }
+    )
+    assert.are.same({ "n2", w.peers[2], "voter", false, true, 0, false, 0 }, {
+      other.id,
+      other.address,
+      other.role,
+      other.leader,
+      other.healthy,
+      other.lag,
+      other.promotable,
+      other.priority,
+    })
     assert.is_true(other.stable_for >= 1 and other.silent_for < 0.3)
   end)
 
@@ -98,39 +117,55 @@ describe("what a policy is shown", function()
     assert.is_true(silent.silent_for > 0.5 and silent.silent_for < 3, silent.silent_for)
   end)
 
-  it("of a joining node is what it says of itself, with its labels except the program's own", function()
-    local says, policy = fake_policy()
-    local w <close> = cluster(policy)
-    newcomer(w, "n4")
-    w:connect_all()
-    local request_id = w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", labels = { zone = "b", rack = "7" } })
-    w:connect_all()
-    assert.are.equal("ok", (done(w, w.n1, request_id)))
-    assert.are.same({ zone = "b", rack = "7" }, says.server.labels)
-    assert.are.same({ "n4", "127.0.0.1:5004", "learner", false },
-      { says.server.id, says.server.address, says.server.role, says.server.promotable })
-    w:advance(1000)
-    assert.are.same({ zone = "b", rack = "7" }, says.view.servers[4].labels)
-  end)
+  it(
+    "of a joining node is what it says of itself, with its labels except the program's own",
+    function()
+      local says, policy = fake_policy()
+      local w <close> = cluster(policy)
+      newcomer(w, "n4")
+      w:connect_all()
+      local request_id = w.n1:admin(
+        "add",
+        { id = "n4", address = "127.0.0.1:5004", labels = { zone = "b", rack = "7" } }
+      )
+      w:connect_all()
+      assert.are.equal("ok", (done(w, w.n1, request_id)))
+      assert.are.same({ zone = "b", rack = "7" }, says.server.labels)
+      assert.are.same(
+        { "n4", "127.0.0.1:5004", "learner", false },
+        { says.server.id, says.server.address, says.server.role, says.server.promotable }
+      )
+      w:advance(1000)
+      assert.are.same({ zone = "b", rack = "7" }, says.view.servers[4].labels)
+    end
+  )
 end)
 
 describe("labels", function()
-
-  it("come with one that joins, are set and taken away by operators, and are shown to the policy", function()
-    local says, policy = fake_policy()
-    local w <close> = cluster(policy)
-    join(w, "n4", { labels = base.pack { zone = "b" } })
-    assert.are.same({ zone = "b" }, says.server.labels)
-    w:advance(600)
-    assert.are.same({ zone = "b" }, says.view.servers[4].labels)
-    local labels = base.object { zone = "c", rack = "7" }
-    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("labels", { id = "n1", labels = labels }))))
-    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("labels", { id = "n4", labels = { zone = base.null } }))))
-    w:advance(600)
-    assert.are.same({ zone = "c", rack = "7" }, says.view.servers[1].labels)
-    assert.are.same({}, says.view.servers[4].labels)
-    assert.is_true(says.view.servers[4].promotable) -- the program's own are not touched
-  end)
+  it(
+    "come with one that joins, are set and taken away by operators, and are shown to the policy",
+    function()
+      local says, policy = fake_policy()
+      local w <close> = cluster(policy)
+      join(w, "n4", { labels = base.pack { zone = "b" } })
+      assert.are.same({ zone = "b" }, says.server.labels)
+      w:advance(600)
+      assert.are.same({ zone = "b" }, says.view.servers[4].labels)
+      local labels = base.object { zone = "c", rack = "7" }
+      assert.are.equal(
+        "ok",
+        (done(w, w.n1, w.n1:admin("labels", { id = "n1", labels = labels })))
+      )
+      assert.are.equal(
+        "ok",
+        (done(w, w.n1, w.n1:admin("labels", { id = "n4", labels = { zone = base.null } })))
+      )
+      w:advance(600)
+      assert.are.same({ zone = "c", rack = "7" }, says.view.servers[1].labels)
+      assert.are.same({}, says.view.servers[4].labels)
+      assert.is_true(says.view.servers[4].promotable) -- the program's own are not touched
+    end
+  )
 
   it("are refused where they are none, or nobody's", function()
     local _, policy = fake_policy()
@@ -138,9 +173,17 @@ describe("labels", function()
     for _, row in ipairs {
       { { id = "n1" }, "bad_request", "`labels` is a map of names to texts, or to null" },
       { { id = "n1", labels = 5 }, "bad_request", "`labels` is a map of names to texts" },
-      { { id = "n1", labels = { zone = 5 } }, "bad_request", "`labels` is a map of names to texts" },
+      {
+        { id = "n1", labels = { zone = 5 } },
+        "bad_request",
+        "`labels` is a map of names to texts",
+      },
       { { id = "n1", labels = { ["moonclave.wants"] = "voter" } }, "bad_request", "reserved" },
-      { { id = "n1", labels = { ["moonclave.wants"] = base.null } }, "bad_request", "reserved" },
+      {
+        { id = "n1", labels = { ["moonclave.wants"] = base.null } },
+        "bad_request",
+        "reserved",
+      },
       { { id = "n9", labels = { zone = "a" } }, "not_found", "there is no server n9" },
     } do
       local code, body = done(w, w.n1, w.n1:admin("labels", row[1]))
@@ -175,23 +218,46 @@ describe("a server that joins", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n1))
   end)
 
-  it("is told why it is refused, and so is the operator who adds it, unless by force", function()
-    local says, policy = fake_policy()
-    says.admit = { { "refuse", "not on a Friday" } }
-    local w <close> = cluster(policy)
-    local node = join(w, "n4")
-    assert.are.equal("membership_denied", node.fatal.code)
-    assert.is_truthy(node.fatal.text:find("the cluster does not accept n4: the membership policy refuses n4: " ..
-      "not on a Friday", 1, true), node.fatal.text)
-    node:restart()
-    w:connect_all()
-    local code, body = done(w, w.n1, w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", incarnation = 7 }))
-    assert.are.same({ "membership_denied", "the membership policy refuses n4: not on a Friday" },
-      { code, body.message })
-    code = done(w, w.n1, w.n1:admin("add", { id = "n5", address = "127.0.0.1:5005", incarnation = 7, force = true }))
-    assert.are.equal("ok", code)
-    assert.are.equal("n1 voter, n2 voter, n3 voter, n5 learner", roles(w.n1))
-  end)
+  it(
+    "is told why it is refused, and so is the operator who adds it, unless by force",
+    function()
+      local says, policy = fake_policy()
+      says.admit = { { "refuse", "not on a Friday" } }
+      local w <close> = cluster(policy)
+      local node = join(w, "n4")
+      assert.are.equal("membership_denied", node.fatal.code)
+      assert.is_truthy(
+        node.fatal.text:find(
+          "the cluster does not accept n4: the membership policy refuses n4: "
+            .. "not on a Friday",
+          1,
+          true
+        ),
+        node.fatal.text
+      )
+      node:restart()
+      w:connect_all()
+      local code, body = done(
+        w,
+        w.n1,
+        w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", incarnation = 7 })
+      )
+      assert.are.same(
+        { "membership_denied", "the membership policy refuses n4: not on a Friday" },
+        { code, body.message }
+      )
+      code = done(
+        w,
+        w.n1,
+        w.n1:admin(
+          "add",
+          { id = "n5", address = "127.0.0.1:5005", incarnation = 7, force = true }
+        )
+      )
+      assert.are.equal("ok", code)
+      assert.are.equal("n1 voter, n2 voter, n3 voter, n5 learner", roles(w.n1))
+    end
+  )
 
   it("asks on while the policy fails, and is let in once it does not", function()
     local says, policy = fake_policy()
@@ -201,8 +267,15 @@ describe("a server that joins", function()
     assert.is_nil(node.fatal)
     assert.is_true(node:logged "policy.lua:3: it is broken; asking again" > 0)
     assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
-    assert.are.equal(1, w.n1:logged "the membership policy has failed, and nothing is changed: policy.lua:3")
-    local code, body = done(w, w.n1, w.n1:admin("add", { id = "n5", address = "127.0.0.1:5005", incarnation = 7 }))
+    assert.are.equal(
+      1,
+      w.n1:logged "the membership policy has failed, and nothing is changed: policy.lua:3"
+    )
+    local code, body = done(
+      w,
+      w.n1,
+      w.n1:admin("add", { id = "n5", address = "127.0.0.1:5005", incarnation = 7 })
+    )
     assert.are.equal("unavailable", code)
     assert.is_truthy(body.message:find("policy.lua:3: it is broken", 1, true))
     says.admit = { { "admit", "learner" } }
@@ -231,7 +304,9 @@ describe("a server that joins", function()
     local w <close> = cluster(policy)
     join(w, "n4")
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
-    w.n1:restart { settings = { policy_interval_ms = 0, election_timeout_ms = 1000, heartbeat_ms = 100 } }
+    w.n1:restart {
+      settings = { policy_interval_ms = 0, election_timeout_ms = 1000, heartbeat_ms = 100 },
+    }
     w:connect_all()
     w:advance(200)
     w:elect "n1"
@@ -242,30 +317,37 @@ describe("a server that joins", function()
 end)
 
 describe("operators' commands", function()
-  it("are what they were: who is added votes, who is added as a learner or demoted does not", function()
-    local says, policy = fake_policy()
-    local w <close> = cluster(policy)
-    newcomer(w, "n4")
-    newcomer(w, "n5")
-    w:connect_all()
-    local learner = w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", learner = true })
-    w:connect_all()
-    assert.are.equal("ok", (done(w, w.n1, learner)))
-    local voter = w.n1:admin("add", { id = "n5", address = "127.0.0.1:5005" })
-    w:connect_all()
-    assert.are.equal("ok", (done(w, w.n1, voter)))
-    says.review = { { "promote", "n4" } }
-    w:advance(3000)
-    assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner, n5 voter", roles(w.n1))
-    assert.are.equal(1, w.n1:logged "policy: promote n4: an operator wants it to be a learner")
-    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("demote", { id = "n5" }))))
-    says.review = { { "promote", "n5" } }
-    w:advance(2000)
-    assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner, n5 learner", roles(w.n1))
-    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("promote", { id = "n5" }))))
-    w:advance(1000)
-    assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner, n5 voter", roles(w.n1))
-  end)
+  it(
+    "are what they were: who is added votes, who is added as a learner or demoted does not",
+    function()
+      local says, policy = fake_policy()
+      local w <close> = cluster(policy)
+      newcomer(w, "n4")
+      newcomer(w, "n5")
+      w:connect_all()
+      local learner =
+        w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", learner = true })
+      w:connect_all()
+      assert.are.equal("ok", (done(w, w.n1, learner)))
+      local voter = w.n1:admin("add", { id = "n5", address = "127.0.0.1:5005" })
+      w:connect_all()
+      assert.are.equal("ok", (done(w, w.n1, voter)))
+      says.review = { { "promote", "n4" } }
+      w:advance(3000)
+      assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner, n5 voter", roles(w.n1))
+      assert.are.equal(
+        1,
+        w.n1:logged "policy: promote n4: an operator wants it to be a learner"
+      )
+      assert.are.equal("ok", (done(w, w.n1, w.n1:admin("demote", { id = "n5" }))))
+      says.review = { { "promote", "n5" } }
+      w:advance(2000)
+      assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner, n5 learner", roles(w.n1))
+      assert.are.equal("ok", (done(w, w.n1, w.n1:admin("promote", { id = "n5" }))))
+      w:advance(1000)
+      assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner, n5 voter", roles(w.n1))
+    end
+  )
 end)
 
 describe("a request that had to wait", function()
@@ -311,22 +393,25 @@ describe("a server", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
   end)
 
-  it("that the policy prefers leads, once its leader has led for a while, and not again soon", function()
-    local says, policy = fake_policy()
-    local w <close> = cluster(policy)
-    says.review = { { "leader", "n2" } }
-    w:advance(1500)
-    assert.is_true(w.n1.host:is_leader())
-    w:advance(5000)
-    assert.is_true(w.n2.host:is_leader())
-    says.review = { { "leader", "n1" } }
-    w:advance(6000)
-    assert.is_true(w.n1.host:is_leader())
-    local term = w.n1.term
-    says.review = { { "leader", "n1" } }
-    w:advance(3000)
-    assert.are.equal(term, w.n1.term)
-  end)
+  it(
+    "that the policy prefers leads, once its leader has led for a while, and not again soon",
+    function()
+      local says, policy = fake_policy()
+      local w <close> = cluster(policy)
+      says.review = { { "leader", "n2" } }
+      w:advance(1500)
+      assert.is_true(w.n1.host:is_leader())
+      w:advance(5000)
+      assert.is_true(w.n2.host:is_leader())
+      says.review = { { "leader", "n1" } }
+      w:advance(6000)
+      assert.is_true(w.n1.host:is_leader())
+      local term = w.n1.term
+      says.review = { { "leader", "n1" } }
+      w:advance(3000)
+      assert.are.equal(term, w.n1.term)
+    end
+  )
 end)
 
 describe("the host refuses, and says why:", function()
@@ -334,34 +419,86 @@ describe("the host refuses, and says why:", function()
   local rows = {
     { "to remove the leader", 3, {}, { { "evict", "n1" } }, "evict n1: it leads" },
     { "to demote the leader", 3, {}, { { "demote", "n1" } }, "demote n1: it leads" },
-    { "a server that is not there", 3, {}, { { "evict", "n9" } }, "evict n9: there is no such server" },
+    {
+      "a server that is not there",
+      3,
+      {},
+      { { "evict", "n9" } },
+      "evict n9: there is no such server",
+    },
     { "an id that is none", 3, {}, { { "evict", "" } }, "there is no such server" },
-    { "fewer voters than policy_voters_min", 3, {}, { { "evict", "n3" } },
-      "evict n3: 2 voters would be left, and policy_voters_min is 3", { policy_voters_min = 3 } },
-    { "to demote below it", 3, {}, { { "demote", "n3" } },
-      "demote n3: 2 voters would be left, and policy_voters_min is 3", { policy_voters_min = 3 } },
-    { "what leaves no majority that is heard", 5, { "n4", "n5" }, { { "evict", "n3" } },
-      "evict n3: of the 4 voters that would be left 2 are heard: no majority" },
-    { "more than a minority at once", 3, {}, { { "evict", "n2" }, { "evict", "n3" } },
-      "evict n3: it would take more than a minority of the votes at once" },
-    { "the same in two words", 3, {}, { { "evict", "n2" }, { "demote", "n3" } },
-      "demote n3: it would take more than a minority of the votes at once" },
+    {
+      "fewer voters than policy_voters_min",
+      3,
+      {},
+      { { "evict", "n3" } },
+      "evict n3: 2 voters would be left, and policy_voters_min is 3",
+      { policy_voters_min = 3 },
+    },
+    {
+      "to demote below it",
+      3,
+      {},
+      { { "demote", "n3" } },
+      "demote n3: 2 voters would be left, and policy_voters_min is 3",
+      { policy_voters_min = 3 },
+    },
+    {
+      "what leaves no majority that is heard",
+      5,
+      { "n4", "n5" },
+      { { "evict", "n3" } },
+      "evict n3: of the 4 voters that would be left 2 are heard: no majority",
+    },
+    {
+      "more than a minority at once",
+      3,
+      {},
+      { { "evict", "n2" }, { "evict", "n3" } },
+      "evict n3: it would take more than a minority of the votes at once",
+    },
+    {
+      "the same in two words",
+      3,
+      {},
+      { { "evict", "n2" }, { "demote", "n3" } },
+      "demote n3: it would take more than a minority of the votes at once",
+    },
     { "to promote a voter", 3, {}, { { "promote", "n2" } }, "promote n2: it is a voter" },
-    { "to let somebody in unasked", 3, {}, { { "admit", "learner" } }, "it was not asked to admit a server" },
-    { "a leader that is not heard", 3, { "n3" }, { { "leader", "n3" } }, "leader n3: it does not keep up" },
+    {
+      "to let somebody in unasked",
+      3,
+      {},
+      { { "admit", "learner" } },
+      "it was not asked to admit a server",
+    },
+    {
+      "a leader that is not heard",
+      3,
+      { "n3" },
+      { { "leader", "n3" } },
+      "leader n3: it does not keep up",
+    },
   }
   for _, row in ipairs(rows) do
     it(row[1], function()
       local says, policy = fake_policy()
       local w <close> = cluster(policy, { nodes = row[2], settings = row[6] })
-      for _, id in ipairs(row[3]) do w:isolate(id) end
+      for _, id in ipairs(row[3]) do
+        w:isolate(id)
+      end
       w:advance(3000)
       local before, term = roles(w.n1), w.n1.term
       says.review = row[4]
       w:advance(3000)
       assert.are.equal(before, roles(w.n1))
       assert.are.equal(term, w.n1.term)
-      assert.are.equal(1, w.n1:logged("refused an action of the membership policy: .*" .. row[5]:gsub("%p", "%%%0")))
+      assert.are.equal(
+        1,
+        w.n1:logged(
+          "refused an action of the membership policy: .*" .. row[5]:gsub("%p", "%%%0")
+        )
+      )
       assert.is_truthy(policy_status(w.n1).refusal:find(row[5], 1, true))
       assert.is_true(policy_status(w.n1).refused >= #row[4])
       assert.are.equal(0, policy_status(w.n1).done)
@@ -394,11 +531,27 @@ end)
 
 describe("a policy that", function()
   local answers = {
-    { "raises", "policy.lua:7: attempt to index a nil value", "policy.lua:7: attempt to index a nil value" },
+    {
+      "raises",
+      "policy.lua:7: attempt to index a nil value",
+      "policy.lua:7: attempt to index a nil value",
+    },
     { "answers no list", "\x81", "its answer is not a list of actions" },
-    { "answers a number", require("native.base").pack(7), "its answer is not a list of actions" },
-    { "says what is no action", { { "promote", "n2" }, { "explode", "n3" } }, "its answer is not a list of actions" },
-    { "says too much of it", { { "evict", "n3", "n2" } }, "its answer is not a list of actions" },
+    {
+      "answers a number",
+      require("native.base").pack(7),
+      "its answer is not a list of actions",
+    },
+    {
+      "says what is no action",
+      { { "promote", "n2" }, { "explode", "n3" } },
+      "its answer is not a list of actions",
+    },
+    {
+      "says too much of it",
+      { { "evict", "n3", "n2" } },
+      "its answer is not a list of actions",
+    },
     { "names a number", { { "evict", 3 } }, "its answer is not a list of actions" },
   }
   for _, row in ipairs(answers) do
@@ -410,7 +563,10 @@ describe("a policy that", function()
       end)
       w:advance(5000)
       assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
-      assert.are.equal(1, w.n1:logged "the membership policy has failed, and nothing is changed")
+      assert.are.equal(
+        1,
+        w.n1:logged "the membership policy has failed, and nothing is changed"
+      )
       local policy = policy_status(w.n1)
       assert.are.same({ true, row[3], 0 }, { policy.active, policy.problem, policy.done })
       assert.is_true(policy.failed > 3 and policy.failed == policy.asked)
@@ -479,7 +635,8 @@ describe("views", function()
       return false
     end)
     w:advance(9000)
-    assert.are.equal(4000000, times[2] - times[1]) -- reviews come every half second, and four is one of them
+    -- reviews come every half second, and four is one of them
+    assert.are.equal(4000000, times[2] - times[1])
   end)
 
   it("are not asked for while a change is under way", function()
@@ -522,46 +679,57 @@ describe("views", function()
 end)
 
 describe("who wants to be let in", function()
-  it("is asked about once, however often the request is looked at; and again when anything of it differs", function()
-    local asked = {}
-    local w <close> = lenient_cluster(function(view)
-      if not view.server then return {} end
-      asked[#asked + 1] = view.server
-      return false
-    end)
-    add(w, "n4")
-    w:advance(1000)
-    assert.are.equal(1, #asked)
-    add(w, "n4")
-    w:advance(1000)
-    assert.are.equal(1, #asked)
-    add(w, "n4", { incarnation = 8 })
-    add(w, "n4", { address = "127.0.0.1:6002" })
-    add(w, "n4", { labels = { zone = "a" } })
-    add(w, "n4", { labels = { zone = "b" } })
-    add(w, "n5")
-    w:advance(100)
-    assert.are.equal(6, #asked)
-  end)
-
-  it("is one of sixteen at most that are asked about at a time: the next one waits for a slot", function()
-    local asked = {}
-    local w <close> = lenient_cluster(function(view)
-      if view.server then asked[view.server.id] = (asked[view.server.id] or 0) + 1 end
-      return not view.server and {}
-    end)
-    local function sum()
-      local count = 0
-      for _, times in pairs(asked) do count = count + times end
-      return count
+  it(
+    "is asked about once, however often the request is looked at; "
+      .. "and again when anything of it differs",
+    function()
+      local asked = {}
+      local w <close> = lenient_cluster(function(view)
+        if not view.server then return {} end
+        asked[#asked + 1] = view.server
+        return false
+      end)
+      add(w, "n4")
+      w:advance(1000)
+      assert.are.equal(1, #asked)
+      add(w, "n4")
+      w:advance(1000)
+      assert.are.equal(1, #asked)
+      add(w, "n4", { incarnation = 8 })
+      add(w, "n4", { address = "127.0.0.1:6002" })
+      add(w, "n4", { labels = { zone = "a" } })
+      add(w, "n4", { labels = { zone = "b" } })
+      add(w, "n5")
+      w:advance(100)
+      assert.are.equal(6, #asked)
     end
-    for i = 1, 17 do add(w, "s" .. i) end
-    w:advance(3800)
-    assert.are.same({ 16, 1 }, { sum(), asked.s16 })
-    w:advance(400)
-    assert.are.equal(32, sum())
-    assert.are.equal(w.n1.host:status().waiting, 17)
-  end)
+  )
+
+  it(
+    "is one of sixteen at most that are asked about at a time: the next one waits for a slot",
+    function()
+      local asked = {}
+      local w <close> = lenient_cluster(function(view)
+        if view.server then asked[view.server.id] = (asked[view.server.id] or 0) + 1 end
+        return not view.server and {}
+      end)
+      local function sum()
+        local count = 0
+        for _, times in pairs(asked) do
+          count = count + times
+        end
+        return count
+      end
+      for i = 1, 17 do
+        add(w, "s" .. i)
+      end
+      w:advance(3800)
+      assert.are.same({ 16, 1 }, { sum(), asked.s16 })
+      w:advance(400)
+      assert.are.equal(32, sum())
+      assert.are.equal(w.n1.host:status().waiting, 17)
+    end
+  )
 
   it("uses no decision that was given to another question, or long ago", function()
     local answer, views = nil, {}
@@ -569,7 +737,11 @@ describe("who wants to be let in", function()
       if view.server then views[#views + 1] = view end
       return not view.server and {} or answer or false
     end)
-    local first = w.n1:admin("add", { id = "n4", address = "127.0.0.1:6001", incarnation = 7 }, { timeout_ms = 500 })
+    local first = w.n1:admin(
+      "add",
+      { id = "n4", address = "127.0.0.1:6001", incarnation = 7 },
+      { timeout_ms = 500 }
+    )
     w:settle()
     local before = #views
     w:advance(600)
@@ -584,7 +756,9 @@ describe("who wants to be let in", function()
   end)
 
   it("is told a long reason as far as it goes", function()
-    local w <close> = lenient_cluster(function(view) return view.server and { { "refuse", ("r"):rep(2000) } } or {} end)
+    local w <close> = lenient_cluster(
+      function(view) return view.server and { { "refuse", ("r"):rep(2000) } } or {} end
+    )
     local request_id = add(w, "n4")
     w:advance(500)
     local code, body = w.n1:reply_to(request_id)
@@ -594,14 +768,18 @@ describe("who wants to be let in", function()
 
   it("is let in by one answer of one action only", function()
     for _, answer in ipairs {
-      {}, { { "admit", "learner" }, { "admit", "learner" } }, { { "admit", "leader" } }, { { "promote", "n2" } },
+      {},
+      { { "admit", "learner" }, { "admit", "learner" } },
+      { { "admit", "leader" } },
+      { { "promote", "n2" } },
     } do
       local w <close> = lenient_cluster(function(view) return view.server and answer or {} end)
       local request_id = add(w, "n4")
       w:advance(500)
       local code, body = w.n1:reply_to(request_id)
       assert.are.equal("unavailable", code)
-      local text = "the membership policy has failed, so no server can join: it is to admit or to refuse"
+      local text =
+        "the membership policy has failed, so no server can join: it is to admit or to refuse"
       assert.is_truthy(body.message:find(text, 1, true), body.message)
       assert.are.equal(3, #w.n1.host:members())
     end
@@ -609,34 +787,43 @@ describe("who wants to be let in", function()
 end)
 
 describe("leadership", function()
-  it("is moved by a policy after four election timeouts of a reign, and sixteen after the last time", function()
-    local wants, asked = "n2", false
-    local w <close> = lenient_cluster(function(view) return not view.server and asked and { { "leader", wants } } or
-      {} end,
-      { settings = { policy_interval_ms = 100, policy_voters_min = 1 } })
-    w:elect "n3"
-    w:elect "n1"
-    local began = w.now
-    asked = true
-    w:advance(3800)
-    assert.is_true(w.n1.host:is_leader())
-    w:isolate "n2"
-    wants = "n3"
-    w:advance(1200)
-    assert.is_true(w.n3.host:is_leader(), (w.now - began) // 1000)
-  end)
-
-  it("is not moved again and again where the node that is preferred does not take it", function()
-    local w <close> = lenient_cluster(function(view) return not view.server and { { "leader", "n2" } } or {} end)
-    local tries = 0
-    for _ = 1, 300 do
-      w:advance(50)
-      local refused = w:take(function(p) return p.to == "n2" and p.name == "timeout_now" end)
-      if #refused > 0 then tries = tries + 1 end
-      if not w.n1.host:is_leader() then break end
+  it(
+    "is moved by a policy after four election timeouts of a reign, and sixteen after the last time",
+    function()
+      local wants, asked = "n2", false
+      local w <close> = lenient_cluster(
+        function(view) return not view.server and asked and { { "leader", wants } } or {} end,
+        { settings = { policy_interval_ms = 100, policy_voters_min = 1 } }
+      )
+      w:elect "n3"
+      w:elect "n1"
+      local began = w.now
+      asked = true
+      w:advance(3800)
+      assert.is_true(w.n1.host:is_leader())
+      w:isolate "n2"
+      wants = "n3"
+      w:advance(1200)
+      assert.is_true(w.n3.host:is_leader(), (w.now - began) // 1000)
     end
-    assert.is_true(w.n1.host:is_leader() or tries <= 2)
-  end)
+  )
+
+  it(
+    "is not moved again and again where the node that is preferred does not take it",
+    function()
+      local w <close> = lenient_cluster(
+        function(view) return not view.server and { { "leader", "n2" } } or {} end
+      )
+      local tries = 0
+      for _ = 1, 300 do
+        w:advance(50)
+        local refused = w:take(function(p) return p.to == "n2" and p.name == "timeout_now" end)
+        if #refused > 0 then tries = tries + 1 end
+        if not w.n1.host:is_leader() then break end
+      end
+      assert.is_true(w.n1.host:is_leader() or tries <= 2)
+    end
+  )
 end)
 
 describe("what is said of a policy", function()
@@ -654,8 +841,13 @@ describe("what is said of a policy", function()
 
   it("names what it wanted as far as that goes", function()
     local long = ("x"):rep(300)
-    local w <close> = lenient_cluster(function(view) return not view.server and { { "evict", long } } or {} end)
+    local w <close> = lenient_cluster(
+      function(view) return not view.server and { { "evict", long } } or {} end
+    )
     w:advance(1000)
-    assert.are.equal("evict " .. ("x"):rep(80) .. ": there is no such server", status(w.n1).refusal)
+    assert.are.equal(
+      "evict " .. ("x"):rep(80) .. ": there is no such server",
+      status(w.n1).refusal
+    )
   end)
 end)

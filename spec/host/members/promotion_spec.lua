@@ -9,15 +9,15 @@ local newcomer, done = members.newcomer, members.done
 local cluster = world.cluster
 local CONFIGURATION = 1 -- a type of entries
 
-local function admin(w, action, arguments)
-  return done(w, w.n1, w.n1:admin(action, arguments))
-end
+local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
 -- The configuration that a node's disk ends with, its servers by id, and its index.
 local function configuration(node)
   for i = #node.disk.entries, 1, -1 do
     local entry = formats.entry_decode(node.disk.entries[i])
-    if entry.type == CONFIGURATION then return formats.configuration_decode(entry.payload), i end
+    if entry.type == CONFIGURATION then
+      return formats.configuration_decode(entry.payload), i
+    end
   end
   return formats.configuration_decode(node.disk.configuration), 0
 end
@@ -30,12 +30,16 @@ end
 
 local function labels(node, id)
   local found = {}
-  for _, label in ipairs(server(node, id).labels) do found[label[1]] = label[2] end
+  for _, label in ipairs(server(node, id).labels) do
+    found[label[1]] = label[2]
+  end
   return found
 end
 
 local function role(node, id)
-  for _, member in ipairs(node.host:members()) do if member.id == id then return member.role end end
+  for _, member in ipairs(node.host:members()) do
+    if member.id == id then return member.role end
+  end
 end
 
 local function address(id) return "127.0.0.1:" .. 5000 + tonumber(id:match "%d+") end
@@ -60,7 +64,10 @@ describe("a server that is added", function()
     guest.id, guest.incarnation, guest.address = "n9", 99, address "n9"
     guest.cluster, guest.member_until, guest.term, guest.joining = 0, 0, 0, true
     assert(w.n1.host:receive_hello(guest))
-    assert.equal("ok", (admin(w, "add", { id = "n9", address = address "n9", incarnation = 77, learner = true })))
+    assert.equal(
+      "ok",
+      (admin(w, "add", { id = "n9", address = address "n9", incarnation = 77, learner = true }))
+    )
     assert.equal(77, server(w.n1, "n9").incarnation)
   end)
 
@@ -86,7 +93,11 @@ describe("a server that is added", function()
     assert.equal("learner", role(w.n1, "n5"))
     assert.same({ zone = "voter", ["a.name"] = "x" }, labels(w.n1, "n5"))
     local code, answer = admin(w, "add", {
-      id = "n6", address = address "n6", incarnation = 6, learner = true, labels = { ["moonclave.wants"] = "voter" },
+      id = "n6",
+      address = address "n6",
+      incarnation = 6,
+      learner = true,
+      labels = { ["moonclave.wants"] = "voter" },
     })
     assert.equal("bad_request", code)
     assert.matches("moonclave%.", answer.message)
@@ -101,27 +112,47 @@ describe("a server that is added", function()
     assert.equal(1, w.n1:logged "n5 has caught up")
   end)
 
-  it("has labels that are names and texts, each shorter than 128 bytes, or is not added", function()
-    local w <close> = cluster()
-    local function add(wanted)
-      return admin(w, "add", { id = "n5", address = address "n5", incarnation = 5, labels = wanted })
-    end
-    local long, longest, far = ("l"):rep(127), ("l"):rep(128), ("l"):rep(9000)
-    for _, bad in ipairs {
-      5, "zone", { "x" }, { a = 5, b = "x" }, { a = base.object {} }, { ["a\0b"] = "x" }, { a = "x\0" },
-      base.object { [1] = "x" }, { [longest] = "x" }, { a = longest }, { [far] = "x" }, { a = far },
-    } do
-      local code, answer = add(bad)
+  it(
+    "has labels that are names and texts, each shorter than 128 bytes, or is not added",
+    function()
+      local w <close> = cluster()
+      local function add(wanted)
+        return admin(
+          w,
+          "add",
+          { id = "n5", address = address "n5", incarnation = 5, labels = wanted }
+        )
+      end
+      local long, longest, far = ("l"):rep(127), ("l"):rep(128), ("l"):rep(9000)
+      for _, bad in ipairs {
+        5,
+        "zone",
+        { "x" },
+        { a = 5, b = "x" },
+        { a = base.object {} },
+        { ["a\0b"] = "x" },
+        { a = "x\0" },
+        base.object { [1] = "x" },
+        { [longest] = "x" },
+        { a = longest },
+        { [far] = "x" },
+        { a = far },
+      } do
+        local code, answer = add(bad)
+        assert.equal("bad_request", code)
+        assert.matches("`labels` is a map", answer.message)
+      end
+      local code, answer = add { [""] = "x" }
       assert.equal("bad_request", code)
-      assert.matches("`labels` is a map", answer.message)
+      assert.matches("a label has a name", answer.message)
+      assert.is_nil(role(w.n1, "n5"))
+      assert.equal("ok", (add { [long] = long, empty = "" }))
+      assert.same(
+        { [long] = long, empty = "", ["moonclave.wants"] = "voter" },
+        labels(w.n1, "n5")
+      )
     end
-    local code, answer = add { [""] = "x" }
-    assert.equal("bad_request", code)
-    assert.matches("a label has a name", answer.message)
-    assert.is_nil(role(w.n1, "n5"))
-    assert.equal("ok", (add { [long] = long, empty = "" }))
-    assert.same({ [long] = long, empty = "", ["moonclave.wants"] = "voter" }, labels(w.n1, "n5"))
-  end)
+  )
 
   it("is added once: a second time is a conflict", function()
     local w <close> = cluster()
@@ -135,22 +166,32 @@ describe("a node that asks to join", function()
   it("says who it is", function()
     local w <close> = cluster()
     for _, wrong in ipairs { 0, base.null } do
-      local code, answer = admin(w, "join", { id = "n5", address = address "n5", incarnation = wrong })
+      local code, answer =
+        admin(w, "join", { id = "n5", address = address "n5", incarnation = wrong })
       assert.equal("bad_request", code)
       assert.matches("it has no incarnation", answer.message)
     end
   end)
 
-  it("under the id of a member is that one, perhaps at another address, or is told to wait for its removal", function()
-    local w <close> = cluster()
-    local code, answer = admin(w, "join", { id = "n3", address = address "n3", incarnation = 5 })
-    assert.equal("wiped", code)
-    assert.matches("another n3: remove it first", answer.message)
-    code = admin(w, "join", { id = "n3", address = "127.0.0.1:5333", incarnation = w.n3.disk.incarnation })
-    assert.equal("ok", code)
-    assert.equal(5333, server(w.n1, "n3").addresses[1].port)
-    assert.equal("voter", role(w.n1, "n3"))
-  end)
+  it(
+    "under the id of a member is that one, perhaps at another address, "
+      .. "or is told to wait for its removal",
+    function()
+      local w <close> = cluster()
+      local code, answer =
+        admin(w, "join", { id = "n3", address = address "n3", incarnation = 5 })
+      assert.equal("wiped", code)
+      assert.matches("another n3: remove it first", answer.message)
+      code = admin(
+        w,
+        "join",
+        { id = "n3", address = "127.0.0.1:5333", incarnation = w.n3.disk.incarnation }
+      )
+      assert.equal("ok", code)
+      assert.equal(5333, server(w.n1, "n3").addresses[1].port)
+      assert.equal("voter", role(w.n1, "n3"))
+    end
+  )
 end)
 
 describe("a learner", function()
@@ -170,7 +211,9 @@ describe("a learner", function()
     local w <close> = cluster()
     learner(w, "n5")
     w:isolate "n5"
-    for i = 1, 5 do w.n1:submit("x" .. i) end
+    for i = 1, 5 do
+      w.n1:submit("x" .. i)
+    end
     w:advance(2000)
     assert.equal("ok", (admin(w, "promote", { id = "n5" })))
     w:advance(3000)
@@ -233,13 +276,18 @@ describe("a learner", function()
     local made = { previous = 0, outgoing = {}, servers = {} }
     for i, node in ipairs(w.nodes) do
       made.servers[i] = {
-        id = node.id, incarnation = node.disk.incarnation, role = i == 1 and 0 or 1, priority = 0,
+        id = node.id,
+        incarnation = node.disk.incarnation,
+        role = i == 1 and 0 or 1,
+        priority = 0,
         labels = i == 2 and { { "moonclave.wants", "later" } } or {},
         addresses = { { kind = "node", host = "127.0.0.1", port = 5000 + i } },
       }
     end
     local bytes = formats.configuration_encode(made)
-    for _, node in ipairs(w.nodes) do node.disk.configuration, node.disk.cluster = bytes, base.hash(bytes) end
+    for _, node in ipairs(w.nodes) do
+      node.disk.configuration, node.disk.cluster = bytes, base.hash(bytes)
+    end
     w:bootstrap()
     w:elect "n1"
     w:advance(5000)
@@ -334,7 +382,16 @@ end)
 describe("the voters that are set", function()
   it("are a list of ids of servers that are there", function()
     local w <close> = cluster()
-    for _, bad in ipairs { 5, "n1", {}, { 5 }, { "n1", true }, { "n1\0" }, { ("i"):rep(65) }, { ("i"):rep(9000) } } do
+    for _, bad in ipairs {
+      5,
+      "n1",
+      {},
+      { 5 },
+      { "n1", true },
+      { "n1\0" },
+      { ("i"):rep(65) },
+      { ("i"):rep(9000) },
+    } do
       local code, answer = admin(w, "set", { voters = bad })
       assert.equal("bad_request", code)
       assert.matches("`voters` is a list of ids", answer.message)
@@ -354,8 +411,10 @@ describe("the voters that are set", function()
     learner(w, "n6")
     assert.equal("ok", (admin(w, "set", { voters = { "n1", "n2", "n6" } })))
     w:advance(1000)
-    assert.same({ "voter", "voter", "learner", "voter" },
-      { role(w.n1, "n1"), role(w.n1, "n2"), role(w.n1, "n5"), role(w.n1, "n6") })
+    assert.same(
+      { "voter", "voter", "learner", "voter" },
+      { role(w.n1, "n1"), role(w.n1, "n2"), role(w.n1, "n5"), role(w.n1, "n6") }
+    )
     assert.is_nil(role(w.n1, "n3"))
     assert.equal(1, w.n3.stopped)
   end)

@@ -1,5 +1,5 @@
--- Nodes as the pods of a StatefulSet: one command line for all, the policy that follows the replicas, and stops that
--- wait for the majority.
+-- Nodes as the pods of a StatefulSet: one command line for all, the policy that follows the
+-- replicas, and stops that wait for the majority.
 local base = require "native.base"
 local formats = require "native.formats"
 local members = require "host.members_support"
@@ -7,16 +7,28 @@ local policyvm = require "native.policyvm"
 local world = require "host.world"
 
 local vm = policyvm.new()
-assert(vm:load(base.pack { version = 1, hash = 0, files = base.object {
-  ["fsm.lua"] = "", ["policy.lua"] = 'return require "moonclave.policy.statefulset"' } }))
+assert(vm:load(base.pack {
+  version = 1,
+  hash = 0,
+  files = base.object {
+    ["fsm.lua"] = "",
+    ["policy.lua"] = 'return require "moonclave.policy.statefulset"',
+  },
+}))
 
-local SETTINGS = { policy_interval_ms = 250, policy_stable_ms = 3000, policy_dead_ms = 30000, stop_delay_ms = 5000 }
+local SETTINGS = {
+  policy_interval_ms = 250,
+  policy_stable_ms = 3000,
+  policy_dead_ms = 30000,
+  stop_delay_ms = 5000,
+}
 
 local function pod(i) return "db-" .. i end
 
 local function start(w, ...)
   for _, i in ipairs { ... } do
-    local node = w[pod(i)] or w:add(pod(i), { address = "127.0.0.1:" .. 5001 + i, auto_join = true })
+    local node = w[pod(i)]
+      or w:add(pod(i), { address = "127.0.0.1:" .. 5001 + i, auto_join = true })
     node:start()
   end
 end
@@ -37,7 +49,9 @@ local function run(w, seconds, check)
     for _, a in ipairs(w.nodes) do
       for _, b in ipairs(w.nodes) do
         local linked = w.links[a.id .. "-" .. b.id] or w.links[b.id .. "-" .. a.id]
-        if a ~= b and a.host and b.host and not (linked or w.cut[a.id] or w.cut[b.id]) then w:connect(a.id, b.id) end
+        if a ~= b and a.host and b.host and not (linked or w.cut[a.id] or w.cut[b.id]) then
+          w:connect(a.id, b.id)
+        end
       end
     end
     w:advance(100)
@@ -47,7 +61,11 @@ end
 
 local function empty(policy)
   local decider = policy or vm
-  local w = world.new { nodes = 0, settings = SETTINGS, policy = function(_, _, view) return decider:decide(view) end }
+  local w = world.new {
+    nodes = 0,
+    settings = SETTINGS,
+    policy = function(_, _, view) return decider:decide(view) end,
+  }
   w.peers = { "127.0.0.1:5001", "127.0.0.1:5002", "127.0.0.1:5003" }
   return w
 end
@@ -58,25 +76,36 @@ local function leader(w)
   end
 end
 
-local function roles(w) return (members.roles(leader(w)):gsub("db%-", ""):gsub(" voter", ""):gsub(" learner", "?")) end
+local function roles(w)
+  return (members.roles(leader(w)):gsub("db%-", ""):gsub(" voter", ""):gsub(" learner", "?"))
+end
 
 local function running(w)
   local list = {}
-  for _, node in ipairs(w.nodes) do list[#list + 1] = node.host and node.id:match "%d+" or nil end
+  for _, node in ipairs(w.nodes) do
+    list[#list + 1] = node.host and node.id:match "%d+" or nil
+  end
   return table.concat(list, " ")
 end
 
 local function replicas(count, leading, policy)
   local w = empty(policy)
-  for i = 0, count - 1 do start(w, i) end
+  for i = 0, count - 1 do
+    start(w, i)
+  end
   run(w, count > 3 and 15 or 5)
-  assert.equal("ok", (members.done(w, leader(w), leader(w):admin("transfer", { id = pod(leading) }))))
+  assert.equal(
+    "ok",
+    (members.done(w, leader(w), leader(w):admin("transfer", { id = pod(leading) })))
+  )
   run(w, 1)
   return w
 end
 
 local function leave(w, ...)
-  for _, i in ipairs { ... } do w[pod(i)].host:leave() end
+  for _, i in ipairs { ... } do
+    w[pod(i)].host:leave()
+  end
 end
 
 -- Fails unless a majority of the voters that pod 0 knows is running.
@@ -84,7 +113,9 @@ local function has_majority(w)
   return function()
     local voters, up = 0, 0
     for _, member in ipairs(w[pod(0)].host:members()) do
-      if member.role == "voter" then voters, up = voters + 1, up + (w[member.id].host and 1 or 0) end
+      if member.role == "voter" then
+        voters, up = voters + 1, up + (w[member.id].host and 1 or 0)
+      end
     end
     assert(2 * up > voters, members.roles(w[pod(0)]) .. "; running: " .. running(w))
   end
@@ -94,7 +125,9 @@ describe("nodes with --auto-join", function()
   it("found one cluster from the list, which the others join", function()
     local w <close> = replicas(5, 0)
     assert.equal("0, 1, 2, 3, 4", roles(w))
-    for _, node in ipairs(w.nodes) do assert.same({ node.id, 0 }, { node.id, node:logged "differ" }) end
+    for _, node in ipairs(w.nodes) do
+      assert.same({ node.id, 0 }, { node.id, node:logged "differ" })
+    end
   end)
 
   it("replace their former selves, as learners first, and lose no command", function()
@@ -103,7 +136,9 @@ describe("nodes with --auto-join", function()
     wipe(w, 2)
     start(w, 2)
     local seen = { roles(w) }
-    run(w, 10, function() if roles(w) ~= seen[#seen] then seen[#seen + 1] = roles(w) end end)
+    run(w, 10, function()
+      if roles(w) ~= seen[#seen] then seen[#seen + 1] = roles(w) end
+    end)
     assert.same({ "0, 1, 2", "0, 1", "0, 1, 2?", "0, 1, 2" }, seen)
     assert.equal("x", w[pod(2)].machine.commands[1].body)
   end)
@@ -129,24 +164,28 @@ describe("nodes with --auto-join", function()
   end)
 
   it("are not replaced at a policy's word alone", function()
-    local w <close> = replicas(3, 0, { decide = function() return { { "replace", pod(2) } } end })
+    local w <close> =
+      replicas(3, 0, { decide = function() return { { "replace", pod(2) } } end })
     w:kill(pod(2))
     run(w, 5)
     assert.equal("0, 1, 2", roles(w))
     assert.matches("no node without data", leader(w).host:status().policy.refusal)
   end)
 
-  it("neither found a cluster nor vote if two of three are blank, whether the third answers or not", function()
-    local w <close> = replicas(3, 0)
-    wipe(w, 1, 2)
-    w:isolate(pod(0))
-    start(w, 1, 2)
-    run(w, 10)
-    w:heal(pod(0))
-    run(w, 10)
-    assert.same({ 0, 0 }, { w[pod(1)].disk.cluster, w[pod(2)].disk.cluster })
-    assert.is_nil(leader(w))
-  end)
+  it(
+    "neither found a cluster nor vote if two of three are blank, whether the third answers or not",
+    function()
+      local w <close> = replicas(3, 0)
+      wipe(w, 1, 2)
+      w:isolate(pod(0))
+      start(w, 1, 2)
+      run(w, 10)
+      w:heal(pod(0))
+      run(w, 10)
+      assert.same({ 0, 0 }, { w[pod(1)].disk.cluster, w[pod(2)].disk.cluster })
+      assert.is_nil(leader(w))
+    end
+  )
 
   it("join the cluster that is recovered from the one that they have waited for", function()
     local w <close> = replicas(3, 0)
@@ -175,30 +214,43 @@ describe("nodes with --auto-join", function()
     w:kill(pod(4))
     start(w, 1, 2)
     run(w, 10)
-    for i = 0, 2 do assert.equal(0, w[pod(i)].disk.cluster) end
+    for i = 0, 2 do
+      assert.equal(0, w[pod(i)].disk.cluster)
+    end
   end)
 
-  -- The pods of the list start blank. They meet each other at once, and the other pods a second later.
+  -- The pods of the list start blank. They meet each other at once, and the other pods a second
+  -- later.
   local function start_blank(w, options)
     wipe(w, 0, 1, 2)
-    for i = 3, #w.nodes - 1 do w:isolate(pod(i)) end
-    for i = 0, 2 do w[pod(i)]:start(options) end
+    for i = 3, #w.nodes - 1 do
+      w:isolate(pod(i))
+    end
+    for i = 0, 2 do
+      w[pod(i)]:start(options)
+    end
     run(w, 1)
-    for i = 3, #w.nodes - 1 do w:heal(pod(i)) end
+    for i = 3, #w.nodes - 1 do
+      w:heal(pod(i))
+    end
     run(w, 20)
   end
 
   it("ask the nodes of --join before they found a cluster", function()
     local w <close> = replicas(7, 6)
     start_blank(w, { join = { "127.0.0.1:5004" } })
-    for i = 0, 2 do assert.equal(w[pod(6)].disk.cluster, w[pod(i)].disk.cluster) end
+    for i = 0, 2 do
+      assert.equal(w[pod(6)].disk.cluster, w[pod(i)].disk.cluster)
+    end
     assert.equal("0, 1, 2, 3, 4, 5, 6", roles(w))
   end)
 
   it("found a cluster of the list alone if no node of --join answers", function()
     local w <close> = replicas(3, 0)
     wipe(w, 0, 1, 2)
-    for i = 0, 2 do w[pod(i)]:start { join = { "127.0.0.1:5004" } } end
+    for i = 0, 2 do
+      w[pod(i)]:start { join = { "127.0.0.1:5004" } }
+    end
     assert.equal("127.0.0.1:5004", w[pod(0)].peers[3].address)
     run(w, 8)
     assert.equal("0, 1, 2", roles(w))
@@ -220,7 +272,9 @@ describe("nodes with --auto-join", function()
   it("found no cluster after they were removed", function()
     local w <close> = replicas(3, 0)
     start_blank(w, { was_removed = true })
-    for i = 0, 2 do assert.equal(0, w[pod(i)].disk.cluster) end
+    for i = 0, 2 do
+      assert.equal(0, w[pod(i)].disk.cluster)
+    end
   end)
 end)
 
@@ -296,8 +350,12 @@ describe("a node with a stop delay", function()
 
   it("stops as the only voter", function()
     local w <close> = replicas(3, 0)
-    for i = 2, 1, -1 do members.done(w, leader(w), leader(w):admin("remove", { id = pod(i) })) end
-    for i = 2, 1, -1 do w:kill(pod(i)) end
+    for i = 2, 1, -1 do
+      members.done(w, leader(w), leader(w):admin("remove", { id = pod(i) }))
+    end
+    for i = 2, 1, -1 do
+      w:kill(pod(i))
+    end
     leave(w, 0)
     run(w, 6)
     assert.equal("", running(w))
@@ -311,16 +369,19 @@ describe("a node with a stop delay", function()
   end)
 
   for leading = 0, 2 do
-    it("does not count on a node that may stop and still answers, if pod " .. leading .. " leads", function()
-      local w <close> = replicas(3, 0)
-      leave(w, 1)
-      w:advance(6000)
-      leave(w, 2)
-      w:advance(4950)
-      members.done(w, leader(w), leader(w):admin("transfer", { id = pod(leading) }))
-      w:advance(6000)
-      assert.same({ true, false }, { w[pod(1)].host:may_stop(), w[pod(2)].host:may_stop() })
-    end)
+    it(
+      "does not count on a node that may stop and still answers, if pod " .. leading .. " leads",
+      function()
+        local w <close> = replicas(3, 0)
+        leave(w, 1)
+        w:advance(6000)
+        leave(w, 2)
+        w:advance(4950)
+        members.done(w, leader(w), leader(w):admin("transfer", { id = pod(leading) }))
+        w:advance(6000)
+        assert.same({ true, false }, { w[pod(1)].host:may_stop(), w[pod(2)].host:may_stop() })
+      end
+    )
   end
 
   it("serves at two replicas and at one, and has everything after zero", function()
@@ -330,7 +391,10 @@ describe("a node with a stop delay", function()
     assert.same({ "0 1", "ok done 1 x" }, { running(w), leader(w):request "x" })
     leave(w, 1)
     run(w, 40)
-    assert.same({ "0 1", "0, 1, 2", "ok done 2 y" }, { running(w), roles(w), leader(w):request "y" })
+    assert.same(
+      { "0 1", "0, 1, 2", "ok done 2 y" },
+      { running(w), roles(w), leader(w):request "y" }
+    )
     leave(w, 0)
     run(w, 30)
     assert.equal("", running(w))
@@ -348,7 +412,9 @@ describe("a node with a stop delay", function()
 
   it("stops if the majority is lost anyway", function()
     local w <close> = replicas(5, 0)
-    for i = 2, 4 do w:kill(pod(i)) end
+    for i = 2, 4 do
+      w:kill(pod(i))
+    end
     leave(w, 1)
     run(w, 30)
     assert.equal("0", running(w))

@@ -1,4 +1,5 @@
--- The app enters the cluster, and committed entries reach it: in slices, from memory or disk, alike on every node.
+-- The app enters the cluster, and committed entries reach it: in slices, from memory or disk, alike
+-- on every node.
 local base = require "native.base"
 local formats = require "native.formats"
 local world = require "host.world"
@@ -6,7 +7,9 @@ local world = require "host.world"
 local cluster, lone, restarted = world.cluster, world.lone, world.restarted
 
 local function commands(w, count)
-  for i = 1, count do w.n1:submit("c" .. i) end
+  for i = 1, count do
+    w.n1:submit("c" .. i)
+  end
   w:settle()
   w:advance(150)
 end
@@ -23,16 +26,22 @@ end
 
 local function same_everywhere(w)
   local index, chain, hash = w.n1.host:applied()
-  for _, node in ipairs(w.nodes) do assert.are.same({ index, chain, hash }, { node.host:applied() }) end
+  for _, node in ipairs(w.nodes) do
+    assert.are.same({ index, chain, hash }, { node.host:applied() })
+  end
 end
 
 describe("the app", function()
   it("comes with the first leader's INIT, to everybody at the same index", function()
     local w <close> = world.new { nodes = 3 }
-    for i, node in ipairs(w.nodes) do node.options.bundle = "BUNDLE of n" .. i end
+    for i, node in ipairs(w.nodes) do
+      node.options.bundle = "BUNDLE of n" .. i
+    end
     w.n2.options.config = "\x81\xA1a\x01"
     w:bootstrap()
-    for _, node in ipairs(w.nodes) do assert.are.same({}, node.loaded) end
+    for _, node in ipairs(w.nodes) do
+      assert.are.same({}, node.loaded)
+    end
     w:elect "n2"
     w:advance(150)
     for _, node in ipairs(w.nodes) do
@@ -44,7 +53,10 @@ describe("the app", function()
     end
     assert.are.equal(0, w.n2:logged "differs")
     for _, name in ipairs { "n1", "n3" } do
-      assert.are.equal(1, w[name]:logged "warn the local app %(%x+%) differs from the cluster's %(%x+%)")
+      assert.are.equal(
+        1,
+        w[name]:logged "warn the local app %(%x+%) differs from the cluster's %(%x+%)"
+      )
     end
     same_everywhere(w)
   end)
@@ -95,7 +107,9 @@ describe("the app", function()
 
   it("that does not load leaves the nodes up: they say why, all alike", function()
     local w <close> = world.new { nodes = 3 }
-    for _, node in ipairs(w.nodes) do node.options.bundle = "BROKEN" end
+    for _, node in ipairs(w.nodes) do
+      node.options.bundle = "BROKEN"
+    end
     w:bootstrap()
     local early = w.n2:submit("early", { timeout_ms = 60000 })
     w:elect "n1"
@@ -118,7 +132,9 @@ describe("the app", function()
 
   it("is waited for: commands before it are parked, and done when it is there", function()
     local w <close> = world.new { nodes = 3 }
-    for i, node in ipairs(w.nodes) do node.options.bundle = i == 2 and "BUNDLE" or "" end
+    for i, node in ipairs(w.nodes) do
+      node.options.bundle = i == 2 and "BUNDLE" or ""
+    end
     w:bootstrap()
     w:elect "n1" -- which has no app to give
     w:advance(150)
@@ -151,20 +167,24 @@ describe("committed entries", function()
     assert.are_not.equal(chain, select(2, w.n1.host:applied()))
   end)
 
-  it("are chained with their results: another answer gives another chain, though the state is the same", function()
-    local w <close> = world.elected()
-    w.n3.on_apply = function(_, body)
-      if body == "c3" then return "another answer" end
+  it(
+    "are chained with their results: another answer gives another chain, "
+      .. "though the state is the same",
+    function()
+      local w <close> = world.elected()
+      w.n3.on_apply = function(_, body)
+        if body == "c3" then return "another answer" end
+      end
+      commands(w, 2)
+      same_everywhere(w)
+      commands(w, 3)
+      local _, chain, hash = w.n1.host:applied()
+      assert.are.same({ chain, hash }, { select(2, w.n2.host:applied()) })
+      local _, other_chain, other_hash = w.n3.host:applied()
+      assert.are.equal(hash, other_hash)
+      assert.are_not.equal(chain, other_chain)
     end
-    commands(w, 2)
-    same_everywhere(w)
-    commands(w, 3)
-    local _, chain, hash = w.n1.host:applied()
-    assert.are.same({ chain, hash }, { select(2, w.n2.host:applied()) })
-    local _, other_chain, other_hash = w.n3.host:applied()
-    assert.are.equal(hash, other_hash)
-    assert.are_not.equal(chain, other_chain)
-  end)
+  )
 
   it("see a clock that does not go back, whatever their stamps", function()
     local w <close> = world.lone()
@@ -175,7 +195,9 @@ describe("committed entries", function()
     w.n1:start()
     w:settle()
     local seen = {}
-    for i, command in ipairs(w.n1.machine.commands) do seen[i] = command.entry.time_ms - w.wall end
+    for i, command in ipairs(w.n1.machine.commands) do
+      seen[i] = command.entry.time_ms - w.wall
+    end
     assert.are.same({ 5000, 5000, 6000 }, seen)
   end)
 
@@ -183,7 +205,9 @@ describe("committed entries", function()
     local w <close> = world.lone { apply_slice_us = 100 }
     w.n1.on_apply = function() w.now = w.now + 30 end
     local request_ids = {}
-    for i = 1, 10 do request_ids[i] = w.n1:submit("c" .. i) end
+    for i = 1, 10 do
+      request_ids[i] = w.n1:submit("c" .. i)
+    end
     w.n1.host:turn()
     w.n1:flush()
     assert.is_true(w.n1.host:turn())
@@ -232,7 +256,9 @@ describe("committed entries", function()
     assert.is_true(reads >= 10, "reads: " .. reads)
     assert.is_true(w.n1.host:ready())
     assert.are.equal(30, #w.n1.machine.commands)
-    for i = 1, 30 do assert.are.equal("c" .. i, w.n1.machine.commands[i].body) end
+    for i = 1, 30 do
+      assert.are.equal("c" .. i, w.n1.machine.commands[i].body)
+    end
     assert.are.equal(before[3], select(3, w.n1.host:applied()))
   end)
 
@@ -278,7 +304,9 @@ describe("a machine that gets no memory", function()
       w:advance(10)
     end
     assert.are.equal("internal", w.n1.fatal.code)
-    assert.is_truthy(w.n1.fatal.text:find "no memory for the state machine at index %d+: this node stops")
+    assert.is_truthy(
+      w.n1.fatal.text:find "no memory for the state machine at index %d+: this node stops"
+    )
     assert.is_nil(w.n1:answer(request_id))
     assert.is_nil(w.n1:answer(later))
     assert.are.equal(index, (w.n1.host:applied()))
@@ -312,15 +340,17 @@ describe("after an entry that took long", function()
     return deferred
   end
 
-  it("the next one is applied while the disk works", function()
-    assert.same({ false, true }, { writes_first(10), writes_first(500) })
-  end)
+  it(
+    "the next one is applied while the disk works",
+    function() assert.same({ false, true }, { writes_first(10), writes_first(500) }) end
+  )
 end)
 
 describe("small entries that are slow to apply", function()
   -- Returns the number of snapshots after each of ten commands that take a second.
   local function snapshots(log_bytes)
-    local w <close> = world.lone { apply_slice_us = 1000, settings = { snapshot_log_bytes = log_bytes } }
+    local w <close> =
+      world.lone { apply_slice_us = 1000, settings = { snapshot_log_bytes = log_bytes } }
     local taken = {}
     w.n1.on_apply = function() w.now = w.now + 1000000 end
     for i = 1, 10 do
@@ -331,10 +361,15 @@ describe("small entries that are slow to apply", function()
     return table.concat(taken)
   end
 
-  it("make a snapshot due, so that a start does not repeat them", function()
-    assert.same({ "0001111222", "0000011111", "0000000000" }, { snapshots(1000000), snapshots(96000000),
-      snapshots(1 << 40) })
-  end)
+  it(
+    "make a snapshot due, so that a start does not repeat them",
+    function()
+      assert.same(
+        { "0001111222", "0000011111", "0000000000" },
+        { snapshots(1000000), snapshots(96000000), snapshots(1 << 40) }
+      )
+    end
+  )
 end)
 
 describe("an entry that this program cannot apply", function()
@@ -343,7 +378,9 @@ describe("an entry that this program cannot apply", function()
     local w <close> = world.lone()
     w.n1:crash()
     local entries = w.n1.disk.entries
-    while #entries >= index do entries[#entries] = nil end
+    while #entries >= index do
+      entries[#entries] = nil
+    end
     w.n1:plant({ type = type, payload = payload })
     w.n1:start()
     w:settle()
@@ -361,8 +398,17 @@ describe("an entry that this program cannot apply", function()
     for _, tail in ipairs { "\xC0", "\x01", "\xD3\xF1\x23\x45\x67\x89\xAB\xCD\xEF" } do
       assert.is_nil(start_with(3, 3, sound .. tail).code)
     end
-    for _, bad in ipairs { "", "\xC0", "\x80", sound, sound .. "\xA1a", sound .. "\xC0\xC0",
-      "\x82\xA6bundle\x01\xA8replaces\xC0", "\x81\xA6bundle\xA1B", "\x81\xA8replaces\xC0" } do
+    for _, bad in ipairs {
+      "",
+      "\xC0",
+      "\x80",
+      sound,
+      sound .. "\xA1a",
+      sound .. "\xC0\xC0",
+      "\x82\xA6bundle\x01\xA8replaces\xC0",
+      "\x81\xA6bundle\xA1B",
+      "\x81\xA8replaces\xC0",
+    } do
       assert.are.equal("version", start_with(3, 3, bad).code)
     end
   end)
@@ -376,12 +422,25 @@ describe("an entry that this program cannot apply", function()
   end)
 
   it("stops the node: an INIT with a setting not known here, or of another scope", function()
-    assert.are.equal("version", start_with(2, 2, "\x84" .. tail .. "\x01\xA8settings\x81\xA3odd\x01").code)
-    assert.are.equal("version", start_with(2, 2, "\x84" .. tail .. "\x01\xA8settings\x81\xACheartbeat_ms\x05").code)
+    assert.are.equal(
+      "version",
+      start_with(2, 2, "\x84" .. tail .. "\x01\xA8settings\x81\xA3odd\x01").code
+    )
+    assert.are.equal(
+      "version",
+      start_with(2, 2, "\x84" .. tail .. "\x01\xA8settings\x81\xACheartbeat_ms\x05").code
+    )
   end)
 
   it("stops the node: an INIT that is none", function()
-    for _, bad in ipairs { "", "\xC0", "\x80", "\x84" .. tail .. "\x01", "\x81" .. settings, "\xDD\xFF\xFF\xFF\xFF" } do
+    for _, bad in ipairs {
+      "",
+      "\xC0",
+      "\x80",
+      "\x84" .. tail .. "\x01",
+      "\x81" .. settings,
+      "\xDD\xFF\xFF\xFF\xFF",
+    } do
       assert.are.equal("corrupt", start_with(2, 2, bad).code)
     end
   end)
@@ -397,14 +456,21 @@ describe("INIT", function()
     assert.are.equal(2, init.type)
     assert.are.equal(
       "\x84\xA6bundle\xA6BUNDLE\xA6config\x81\xA1a\x01\xACformat_level\x01\xA8settings\x8D"
-        .. "\xAFblock_bytes_max\xCE\x01\x00\x00\x00" .. "\xB2command_memory_max\xCE\x10\x00\x00\x00"
+        .. "\xAFblock_bytes_max\xCE\x01\x00\x00\x00"
+        .. "\xB2command_memory_max\xCE\x10\x00\x00\x00"
         .. "\xB1command_steps_max\xCE\x0B\xEB\xC2\x00"
-        .. "\xB5idempotency_bytes_max\xCE\x0A\x00\x00\x00" .. "\xB2idempotency_max_ms\xCE\x05\x26\x5C\x00"
-        .. "\xB2idempotency_min_ms\xCE\x00\x04\x93\xE0" .. "\xB2migrate_memory_max\xCE\x40\x00\x00\x00"
+        .. "\xB5idempotency_bytes_max\xCE\x0A\x00\x00\x00"
+        .. "\xB2idempotency_max_ms\xCE\x05\x26\x5C\x00"
+        .. "\xB2idempotency_min_ms\xCE\x00\x04\x93\xE0"
+        .. "\xB2migrate_memory_max\xCE\x40\x00\x00\x00"
         .. "\xB1migrate_steps_max\xCE\x77\x35\x94\x00"
         .. "\xB1session_bytes_max\xCE\x10\x00\x00\x00"
-        .. "\xB2session_timeout_ms\xCE\x00\x36\xEE\x80" .. "\xAEsession_window\xCC\x80"
-        .. "\xACsessions_max\xCD\x27\x10" .. "\xAFstate_bytes_max\x00", init.payload)
+        .. "\xB2session_timeout_ms\xCE\x00\x36\xEE\x80"
+        .. "\xAEsession_window\xCC\x80"
+        .. "\xACsessions_max\xCD\x27\x10"
+        .. "\xAFstate_bytes_max\x00",
+      init.payload
+    )
   end)
 
   it("of an app without a config says nil", function()
@@ -434,14 +500,22 @@ describe("INIT", function()
       return w.n1.fatal and w.n1.fatal.code
     end
     assert.is_nil(fatal {})
-    for name in pairs(parts) do assert.equal("corrupt", fatal { [name] = false }, name) end
+    for name in pairs(parts) do
+      assert.equal("corrupt", fatal { [name] = false }, name)
+    end
     assert.equal("corrupt", fatal { bundle = "\5" })
     assert.equal("corrupt", fatal { format_level = base.pack "1" })
     assert.equal("version", fatal { format_level = base.pack(0) })
     assert.equal("corrupt", fatal { settings = "\5" })
     assert.equal("corrupt", fatal { settings = "\x81\5\5" })
-    assert.equal("corrupt", fatal { settings = "\x81" .. base.pack "command_steps_max" .. base.pack "5" })
-    assert.equal("version", fatal { settings = "\x81" .. base.pack "command_steps_max" .. "\0" })
+    assert.equal(
+      "corrupt",
+      fatal { settings = "\x81" .. base.pack "command_steps_max" .. base.pack "5" }
+    )
+    assert.equal(
+      "version",
+      fatal { settings = "\x81" .. base.pack "command_steps_max" .. "\0" }
+    )
     assert.equal("corrupt", fatal({}, "and more"))
   end)
 
@@ -451,7 +525,9 @@ describe("INIT", function()
       w.n1:crash()
       local init = formats.entry_decode(w.n1.disk.entries[2])
       local name = size < 256 and "\xD9" .. string.char(size) .. ("n"):rep(size)
-      init.payload = "\x84\xA6bundle\xA1B\xA6config\xC0\xACformat_level\x01\xA8settings\x81" .. name .. "\x01"
+      init.payload = "\x84\xA6bundle\xA1B\xA6config\xC0\xACformat_level\x01\xA8settings\x81"
+        .. name
+        .. "\x01"
       init.chain = formats.entry_chain(init, formats.entry_decode(w.n1.disk.entries[1]).chain)
       w.n1.disk.entries[2] = formats.entry_encode(init)
       w.n1.disk.entries[3] = nil
@@ -463,36 +539,39 @@ describe("INIT", function()
 end)
 
 describe("a node", function()
-  it("is ready when it has applied what was committed as it learned of leader and app", function()
-    local w <close> = world.elected()
-    commands(w, 10)
-    w:kill "n2"
-    w.n2:start { apply_slice_us = 1 }
-    w.n2.on_apply = function() w.now = w.now + 10 end
-    w:connect_all()
-    assert.is_false(w.n2.host:ready())
-    local ready_at
-    for _ = 1, 400 do
-      w.now = w.now + 10000
-      for _, node in ipairs(w.nodes) do
-        if node.timer > 0 and node.timer <= w.now then
-          node.timer = 0
-          node.host:timer()
+  it(
+    "is ready when it has applied what was committed as it learned of leader and app",
+    function()
+      local w <close> = world.elected()
+      commands(w, 10)
+      w:kill "n2"
+      w.n2:start { apply_slice_us = 1 }
+      w.n2.on_apply = function() w.now = w.now + 10 end
+      w:connect_all()
+      assert.is_false(w.n2.host:ready())
+      local ready_at
+      for _ = 1, 400 do
+        w.now = w.now + 10000
+        for _, node in ipairs(w.nodes) do
+          if node.timer > 0 and node.timer <= w.now then
+            node.timer = 0
+            node.host:timer()
+          end
+          node.host:turn()
+          node:flush()
+          node:read_log()
+          node.host:turn()
         end
-        node.host:turn()
-        node:flush()
-        node:read_log()
-        node.host:turn()
+        w:deliver_all()
+        if w.n2.host:ready() then
+          ready_at = ready_at or #w.n2.machine.commands
+        else
+          assert.is_nil(ready_at, "ready once, it does not become unready again")
+        end
       end
-      w:deliver_all()
-      if w.n2.host:ready() then
-        ready_at = ready_at or #w.n2.machine.commands
-      else
-        assert.is_nil(ready_at, "ready once, it does not become unready again")
-      end
+      assert.are.equal(10, ready_at)
     end
-    assert.are.equal(10, ready_at)
-  end)
+  )
 
   it("is not ready without a leader", function()
     local w <close> = world.elected()
@@ -511,7 +590,9 @@ describe("a slice of applying", function()
   it("ends at the microsecond, and the turn that applies the last one is the last", function()
     local w <close> = lone { apply_slice_us = 10 }
     w.n1.on_apply = function() w.now = w.now + 10 end
-    for i = 1, 3 do w.n1:submit("c" .. i) end
+    for i = 1, 3 do
+      w.n1:submit("c" .. i)
+    end
     w.n1.host:turn()
     w.n1:flush()
     assert.same({ true, 1 }, { w.n1.host:turn(), #w.n1.machine.commands })
@@ -522,7 +603,9 @@ describe("a slice of applying", function()
   it("without a limit is all there is", function()
     local w <close> = lone()
     w.n1.on_apply = function() w.now = w.now + 1000000 end
-    for i = 1, 50 do w.n1:submit("c" .. i) end
+    for i = 1, 50 do
+      w.n1:submit("c" .. i)
+    end
     w.n1.host:turn()
     w.n1:flush()
     assert.same({ false, 50 }, { w.n1.host:turn(), #w.n1.machine.commands })
@@ -535,15 +618,21 @@ describe("a slice of applying", function()
       asked = asked + 1
       w.now = w.now + 10
     end
-    for i = 1, 3 do w.n1:query("q" .. i) end
-    for turn = 1, 3 do assert.same({ turn < 3, turn }, { w.n1.host:turn(), asked }) end
+    for i = 1, 3 do
+      w.n1:query("q" .. i)
+    end
+    for turn = 1, 3 do
+      assert.same({ turn < 3, turn }, { w.n1.host:turn(), asked })
+    end
   end)
 end)
 
 describe("entries on the disk only", function()
   it("are all applied where the leader has committed just those", function()
     local w <close> = cluster()
-    for i = 1, 3 do w.n1:submit("c" .. i) end
+    for i = 1, 3 do
+      w.n1:submit("c" .. i)
+    end
     w:settle()
     w:advance(150)
     w:kill "n2"
@@ -558,7 +647,9 @@ describe("entries on the disk only", function()
   it("that the core is given otherwise than they were written end the node", function()
     local w <close> = cluster()
     w:isolate "n3"
-    for i = 1, 5 do w.n1:submit("c" .. i) end
+    for i = 1, 5 do
+      w.n1:submit("c" .. i)
+    end
     w:settle()
     w.n2:crash()
     w.n1:restart()
@@ -567,7 +658,13 @@ describe("entries on the disk only", function()
     w:connect_all()
     w.n1.held_reads = true
     for _ = 1, 200 do
-      if #w.n1.log_reads > 0 and w.n1.log_reads[1].token < 1 << 62 and w.n1.log_reads[1].token > 0 then break end
+      if
+        #w.n1.log_reads > 0
+        and w.n1.log_reads[1].token < 1 << 62
+        and w.n1.log_reads[1].token > 0
+      then
+        break
+      end
       w.now = math.max(w.now, w.n1.timer)
       w.n1.timer = 0
       w.n1.host:timer()
@@ -580,19 +677,27 @@ describe("entries on the disk only", function()
         local read = w.n1.log_reads[i]
         if read.token < 0 then -- the host's own
           table.remove(w.n1.log_reads, i)
-          w.n1.host:log_read(read.token, table.move(w.n1.disk.entries, read.first, read.last, 1, {}))
+          w.n1.host:log_read(
+            read.token,
+            table.move(w.n1.disk.entries, read.first, read.last, 1, {})
+          )
         end
       end
       w:deliver_all()
     end
     local read = assert(w.n1.log_reads[1], "the core reads nothing")
-    w.n1.host:log_read(read.token, { w.n1.disk.entries[read.first], w.n1.disk.entries[read.first] })
+    w.n1.host:log_read(
+      read.token,
+      { w.n1.disk.entries[read.first], w.n1.disk.entries[read.first] }
+    )
     assert.equal("corrupt", w.n1.fatal.code)
   end)
 
   it("are read one by one where the disk gives one at a time, to the last", function()
     local w <close> = restarted(3)
-    while w.n1:read_log(1) do w.n1:turn() end
+    while w.n1:read_log(1) do
+      w.n1:turn()
+    end
     assert.equal(3, #w.n1.machine.commands)
   end)
 
@@ -619,10 +724,13 @@ describe("entries on the disk only", function()
     w.n1.log_reads = {}
     local early
     w.n1.on_apply = function()
-      if #w.n1.machine.commands < 3 and #w.n1.log_reads > 0 then early = #w.n1.machine.commands end
+      if #w.n1.machine.commands < 3 and #w.n1.log_reads > 0 then
+        early = #w.n1.machine.commands
+      end
     end
     w.n1.host:turn()
-    assert.is_nil(early, "the next piece is asked for too soon") -- while more than half of what may be held is
+    -- while more than half of what may be held is
+    assert.is_nil(early, "the next piece is asked for too soon")
     assert.equal(1, #w.n1.log_reads)
   end)
 
@@ -706,7 +814,8 @@ describe("an app's name", function()
     assert.equal("0000000000000005", name_of "\x82\xA5files\x80\xA4hash\x05")
     local plain = name_of "BUNDLE"
     assert.not_equal(plain, name_of "BUNDLE2")
-    for _, odd in ipairs { "\x82\xA5files\x80\xA4hash\xA15", "\x82\xA5files\x80\xA4hash\xC0" } do -- no number
+    for _, odd in ipairs { "\x82\xA5files\x80\xA4hash\xA15", "\x82\xA5files\x80\xA4hash\xC0" } do
+      -- no number
       assert.equal(("%016x"):format(base.hash(odd)), name_of(odd))
     end
     assert.not_equal("0000000000000005", name_of "\x83\xA5files\x80\xA4hash\x05") -- cut off

@@ -12,7 +12,10 @@ describe("an audit", function()
     w:advance(400)
     local before = audits(node)
     w:advance(2000)
-    assert.same({ 5, 0, "consistent" }, { audits(node) - before, audits(w.n1), consistency(node) })
+    assert.same(
+      { 5, 0, "consistent" },
+      { audits(node) - before, audits(w.n1), consistency(node) }
+    )
   end)
 
   it("does not begin during a snapshot or a stop", function()
@@ -21,7 +24,12 @@ describe("an audit", function()
       local before = audits(node)
       node.held = true
       w:isolate "n2"
-      if stops then node:request "x" node.host:stop() else node:run_admin "snapshot" end
+      if stops then
+        node:request "x"
+        node.host:stop()
+      else
+        node:run_admin "snapshot"
+      end
       w:advance(500)
       assert.equal(before, audits(node))
     end
@@ -49,8 +57,12 @@ describe("an audit", function()
     assert.equal("unavailable", w.n3:run_admin "snapshot")
     w:isolate "n3"
     w:advance(500)
-    assert.is_true(#support.notes(w.n3, "min_index") > 2) -- it keeps asking, though it does not compare
-    assert.same({ "diverged" }, { consistency(w.n3), w.n3.disk.snapshot, w.n3.disk.consistency })
+    -- it keeps asking, though it does not compare
+    assert.is_true(#support.notes(w.n3, "min_index") > 2)
+    assert.same(
+      { "diverged" },
+      { consistency(w.n3), w.n3.disk.snapshot, w.n3.disk.consistency }
+    )
     assert.equal("consistent", consistency(w.n3:restart()))
   end)
 end)

@@ -37,10 +37,14 @@ describe("a backup", function()
     assert.matches("^ok answer %d ", w.n1:answer(query))
     assert.matches("^ok answer %d ", w.n1:answer(stale))
     for body, code in pairs {
-      [base.pack { "backup" }] = "bad_request", [base.pack { "backups", base.object {} }] = "no_such_command",
-      [base.pack { 7, base.object {} }] = "bad_request", [base.pack "backup"] = "bad_request",
+      [base.pack { "backup" }] = "bad_request",
+      [base.pack { "backups", base.object {} }] = "no_such_command",
+      [base.pack { 7, base.object {} }] = "bad_request",
+      [base.pack "backup"] = "bad_request",
       [base.pack(base.object { backup = 1 })] = "bad_request",
-      [base.pack { "backup", base.object {}, 1 }] = "bad_request", [""] = "bad_request", ["\xc1"] = "bad_request",
+      [base.pack { "backup", base.object {}, 1 }] = "bad_request",
+      [""] = "bad_request",
+      ["\xc1"] = "bad_request",
     } do
       local request_id = ask(w.n1, { body = body })
       w:settle()
@@ -57,65 +61,79 @@ describe("a backup", function()
     local w <close> = cluster_with_writes()
     w.n1.host:forwarded(w.n2:identity(), 4711, { kind = "admin", body = ASKED })
     w.n1:turn()
-    local reply = w:take(function(p) return p.kind == "forward_reply" and p.request_id == 4711 end)[1]
+    local reply =
+      w:take(function(p) return p.kind == "forward_reply" and p.request_id == 4711 end)[1]
     assert.equal("no_such_command", reply.code)
     w:settle()
     assert.is_nil(w.n1.disk.snapshot)
   end)
 
-  it("waits for a leader, and asks nobody until there is one; a stale one and a snapshot do not wait", function()
-    local w <close> = cluster_with_writes()
-    for _, id in ipairs { "n1", "n3" } do
-      w[id]:crash()
-      w:lose("n2", id)
+  it(
+    "waits for a leader, and asks nobody until there is one; "
+      .. "a stale one and a snapshot do not wait",
+    function()
+      local w <close> = cluster_with_writes()
+      for _, id in ipairs { "n1", "n3" } do
+        w[id]:crash()
+        w:lose("n2", id)
+      end
+      w:advance(4000) -- it has looked for a leader, and there is none
+      assert.equal("", w.n2.host:status().leader or "")
+      local asked = ask(w.n2)
+      w.n2:turn()
+      local reads = w.n2:counters().reads
+      w:advance(900)
+      assert.is_nil(w.n2:reply_to(asked))
+      assert.equal(reads, w.n2:counters().reads)
+      assert.is_nil(w.n2.disk.snapshot)
+      local stale = ask(w.n2, { stale = true })
+      w:settle()
+      local code, body = w.n2:reply_to(stale)
+      assert.equal("ok", code)
+      local snapshot = ask(w.n2, { body = base.pack { "snapshot", base.object {} } })
+      w:settle()
+      assert.same(
+        { "ok", { index = body.index, size = body.size } },
+        { w.n2:reply_to(snapshot) }
+      )
+      w:advance(4200)
+      code, body = w.n2:reply_to(asked)
+      assert.equal("unavailable", code)
+      assert.matches("no leader with the app was found in time", body.message, 1, true)
+      asked = ask(w.n2)
+      w.n1:start()
+      w:connect("n1", "n2")
+      w:advance(4000)
+      assert.equal("ok", (w.n2:reply_to(asked)))
     end
-    w:advance(4000) -- it has looked for a leader, and there is none
-    assert.equal("", w.n2.host:status().leader or "")
-    local asked = ask(w.n2)
-    w.n2:turn()
-    local reads = w.n2:counters().reads
-    w:advance(900)
-    assert.is_nil(w.n2:reply_to(asked))
-    assert.equal(reads, w.n2:counters().reads)
-    assert.is_nil(w.n2.disk.snapshot)
-    local stale = ask(w.n2, { stale = true })
-    w:settle()
-    local code, body = w.n2:reply_to(stale)
-    assert.equal("ok", code)
-    local snapshot = ask(w.n2, { body = base.pack { "snapshot", base.object {} } })
-    w:settle()
-    assert.same({ "ok", { index = body.index, size = body.size } }, { w.n2:reply_to(snapshot) })
-    w:advance(4200)
-    code, body = w.n2:reply_to(asked)
-    assert.equal("unavailable", code)
-    assert.matches("no leader with the app was found in time", body.message, 1, true)
-    asked = ask(w.n2)
-    w.n1:start()
-    w:connect("n1", "n2")
-    w:advance(4000)
-    assert.equal("ok", (w.n2:reply_to(asked)))
-  end)
+  )
 
-  it("that is stale holds what the node had committed before its restart, or is refused", function()
-    local w <close> = cluster_with_writes()
-    w.n2:run_admin "snapshot"
-    write(w, 5)
-    w:advance(150)
-    local committed = w.n2.host:status().applied_index
-    w:kill "n2"
-    w.n2:start()
-    local asked = ask(w.n2, { stale = true })
-    w:advance(3200)
-    local code, body = w.n2:reply_to(asked)
-    assert.equal("unavailable", code)
-    assert.matches(("would lack entries %d to %d of its log"):format(committed - 4, committed), body.message)
-    asked = ask(w.n2, { stale = true })
-    w:advance(500)
-    w:connect_all()
-    w:advance(1000)
-    code, body = w.n2:reply_to(asked)
-    assert.same({ "ok", committed }, { code, body.index })
-  end)
+  it(
+    "that is stale holds what the node had committed before its restart, or is refused",
+    function()
+      local w <close> = cluster_with_writes()
+      w.n2:run_admin "snapshot"
+      write(w, 5)
+      w:advance(150)
+      local committed = w.n2.host:status().applied_index
+      w:kill "n2"
+      w.n2:start()
+      local asked = ask(w.n2, { stale = true })
+      w:advance(3200)
+      local code, body = w.n2:reply_to(asked)
+      assert.equal("unavailable", code)
+      assert.matches(
+        ("would lack entries %d to %d of its log"):format(committed - 4, committed),
+        body.message
+      )
+      asked = ask(w.n2, { stale = true })
+      w:advance(500)
+      w:connect_all()
+      w:advance(1000)
+      code, body = w.n2:reply_to(asked)
+      assert.same({ "ok", committed }, { code, body.index })
+    end
+  )
 
   it("that is stale waits until a starting node has replayed its log", function()
     local w <close> = lone()
@@ -130,22 +148,28 @@ describe("a backup", function()
     assert.is_true(body.index >= committed)
   end)
 
-  it("of a node that is uninitialized is refused at its deadline, like whatever waits for a leader", function()
-    local w <close> = world.new { nodes = 3, settings = NEVER }
-    w.n1:start()
-    local asked = ask(w.n1)
-    w:settle()
-    assert.is_nil(w.n1:reply_to(asked))
-    w:advance(5001)
-    local code, body = w.n1:reply_to(asked)
-    assert.equal("unavailable", code)
-    assert.matches("no leader with the app was found in time", body.message, 1, true)
-  end)
+  it(
+    "of a node that is uninitialized is refused at its deadline, like whatever waits for a leader",
+    function()
+      local w <close> = world.new { nodes = 3, settings = NEVER }
+      w.n1:start()
+      local asked = ask(w.n1)
+      w:settle()
+      assert.is_nil(w.n1:reply_to(asked))
+      w:advance(5001)
+      local code, body = w.n1:reply_to(asked)
+      assert.equal("unavailable", code)
+      assert.matches("no leader with the app was found in time", body.message, 1, true)
+    end
+  )
 end)
 
 describe("a backup of a node", function()
   local function ask_backup(node, stale)
-    return node:submit(base.pack { "backup", {} }, { kind = "admin", timeout_ms = 60000, stale = stale })
+    return node:submit(
+      base.pack { "backup", {} },
+      { kind = "admin", timeout_ms = 60000, stale = stale }
+    )
   end
 
   it("of a follower holds all that was acknowledged before it was asked for", function()

@@ -10,8 +10,11 @@ local FIRST = "THE APP"
 local function hash_of(bundle) return ("%016x"):format(base.hash(bundle)) end
 
 local function cluster(nodes, options)
-  local w = world.new { nodes = nodes or 3, settings = options and options.settings or support.NEVER }
-  for _, node in ipairs(w.nodes) do node.options.bundle = options and options.bundle or FIRST end
+  local w =
+    world.new { nodes = nodes or 3, settings = options and options.settings or support.NEVER }
+  for _, node in ipairs(w.nodes) do
+    node.options.bundle = options and options.bundle or FIRST
+  end
   w:bootstrap()
   w:elect "n1"
   w:settle()
@@ -33,8 +36,10 @@ local function same_everywhere(w)
   for _, node in ipairs(w.nodes) do
     local status = node.host:status()
     assert.is_nil(node.fatal)
-    assert.same({ first.applied_index, first.chain, first.state_hash, first.app },
-      { status.applied_index, status.chain, status.state_hash, status.app })
+    assert.same(
+      { first.applied_index, first.chain, first.state_hash, first.app },
+      { status.applied_index, status.chain, status.state_hash, status.app }
+    )
   end
 end
 
@@ -45,7 +50,8 @@ local function write(w, node, text)
   return node:answer(request_id)
 end
 
--- `first`, `last`: the entries that were read from the disk at the start; their commands are replaced by `body`.
+-- `first`, `last`: the entries that were read from the disk at the start; their commands are
+-- replaced by `body`.
 local function last_commands(node, first, last, body)
   local earlier, list = {}, {}
   for i = first or 1, last or 0 do
@@ -53,7 +59,9 @@ local function last_commands(node, first, last, body)
     entry.payload = body or entry.payload
     earlier[#earlier + 1] = formats.entry_encode(entry)
   end
-  for i, command in ipairs((base.unpack(node.host:last_commands(earlier)))) do list[i] = command[1] end
+  for i, command in ipairs((base.unpack(node.host:last_commands(earlier)))) do
+    list[i] = command[1]
+  end
   return list
 end
 
@@ -63,7 +71,10 @@ describe("a deploy", function()
     assert.equal("ok done 1 a", write(w, w.n1, "a"))
     local code, body = deploy(w, w.n1, "version 2", hash_of(FIRST))
     local index = #w.n1.disk.entries
-    assert.same({ "ok", { from = 1, hash = hash_of "version 2", index = index, to = 2 } }, { code, body })
+    assert.same(
+      { "ok", { from = 1, hash = hash_of "version 2", index = index, to = 2 } },
+      { code, body }
+    )
     for _, node in ipairs(w.nodes) do
       assert.same({ hash = hash_of "version 2", loaded = true, version = index }, app(node))
       assert.same({ "version 2", index }, { node.machine.bundle, node.machine.loaded_at.index })
@@ -78,7 +89,9 @@ describe("a deploy", function()
     local w <close> = cluster()
     assert.equal("ok", (deploy(w, w.n3, "version 2")))
     assert.equal("ok", (deploy(w, w.n2, "version 3")))
-    for _, node in ipairs(w.nodes) do assert.equal("version 3", node.machine.bundle) end
+    for _, node in ipairs(w.nodes) do
+      assert.equal("version 3", node.machine.bundle)
+    end
     same_everywhere(w)
   end)
 
@@ -104,9 +117,14 @@ describe("a deploy", function()
     local _, body = deploy(w, w.n1, "version 2", hash_of(FIRST))
     local hash = w.n1.host:status().state_hash
     write(w, w.n1, "a")
-    assert.same({ "ok", { hash = hash_of "version 2", index = body.index } },
-      { deploy(w, w.n1, "version 2", hash_of(FIRST)) })
-    assert.same({ "ok", { hash = hash_of "version 2", index = body.index } }, { deploy(w, w.n1, "version 2") })
+    assert.same(
+      { "ok", { hash = hash_of "version 2", index = body.index } },
+      { deploy(w, w.n1, "version 2", hash_of(FIRST)) }
+    )
+    assert.same(
+      { "ok", { hash = hash_of "version 2", index = body.index } },
+      { deploy(w, w.n1, "version 2") }
+    )
     assert.equal(2, #w.n1.loaded)
     assert.not_equal(hash, w.n1.host:status().state_hash) -- by "a"
     same_everywhere(w)
@@ -131,12 +149,21 @@ describe("a deploy", function()
     local before = w.n1.host:status()
     local code, body = deploy(w, w.n1, "BROKEN version 2")
     assert.equal("script_error", code)
-    assert.equal("the app is refused, nothing has changed: fsm.lua:1: it is broken", body.message)
+    assert.equal(
+      "the app is refused, nothing has changed: fsm.lua:1: it is broken",
+      body.message
+    )
     for _, node in ipairs(w.nodes) do
       assert.same(before.app, app(node))
       assert.equal(1, #node.loaded)
       assert.equal(FIRST, node.machine.bundle)
-      assert.equal(1, node:logged "the app %x+ is refused at index %d+, nothing has changed: fsm.lua:1: it is broken$")
+      assert.equal(
+        1,
+        node:logged(
+          "the app %x+ is refused at index %d+, nothing has changed: "
+            .. "fsm.lua:1: it is broken$"
+        )
+      )
     end
     assert.equal("ok done 1 a", write(w, w.n1, "a"))
     same_everywhere(w)
@@ -147,10 +174,17 @@ describe("a deploy", function()
     local w <close> = cluster(1)
     local count = #w.n1.disk.entries
     for _, arguments in ipairs {
-      {}, { bundle = 3 }, { bundle = "" }, { bundle = { "x" } }, { replaces = "0123456789abcdef" },
-      { bundle = "version 2", replaces = "0123" }, { bundle = "version 2", replaces = 5 },
-      { bundle = "version 2", replaces = { 1, 2 } }, { bundle = "version 2", replaces = "0123456789abcdeF" },
-      { bundle = "version 2", replaces = "0123456789abcdefa" }, { bundle = "version 2", replaces = "0123456789abcdeg" },
+      {},
+      { bundle = 3 },
+      { bundle = "" },
+      { bundle = { "x" } },
+      { replaces = "0123456789abcdef" },
+      { bundle = "version 2", replaces = "0123" },
+      { bundle = "version 2", replaces = 5 },
+      { bundle = "version 2", replaces = { 1, 2 } },
+      { bundle = "version 2", replaces = "0123456789abcdeF" },
+      { bundle = "version 2", replaces = "0123456789abcdefa" },
+      { bundle = "version 2", replaces = "0123456789abcdeg" },
     } do
       local code, body = w.n1:run_admin("deploy", arguments)
       assert.equal("bad_request", code)
@@ -200,8 +234,13 @@ describe("a deploy", function()
     local w <close> = cluster(1)
     w.n1:run_admin "snapshot"
     local found = w.n1.disk.snapshots[w.n1.disk.snapshot.index]
-    local request_id = w.n1:submit(base.pack { "restore",
-      { "begin", 7, w.n1.disk.cluster, formats.meta_encode(found.meta) } }, { kind = "admin" })
+    local request_id = w.n1:submit(
+      base.pack {
+        "restore",
+        { "begin", 7, w.n1.disk.cluster, formats.meta_encode(found.meta) },
+      },
+      { kind = "admin" }
+    )
     w:settle()
     local _, begun = w.n1:reply_to(request_id)
     local code, body = deploy(w, w.n1, "version 2")
@@ -235,7 +274,9 @@ describe("what was deployed", function()
     local _, body = deploy(w, w.n1, "version 2", hash_of(FIRST))
     local stamps = w.n1.machine.loaded_at
     write(w, w.n1, "b")
-    for _, node in ipairs { w.n1, w.n2 } do node:admin "snapshot" end
+    for _, node in ipairs { w.n1, w.n2 } do
+      node:admin "snapshot"
+    end
     w:settle()
     write(w, w.n1, "c")
     w.n2:crash()
@@ -243,11 +284,17 @@ describe("what was deployed", function()
       node:start()
       w:connect_all()
       w:advance(1500)
-      assert.same({ hash = hash_of "version 2", loaded = true, version = body.index }, app(node))
+      assert.same(
+        { hash = hash_of "version 2", loaded = true, version = body.index },
+        app(node)
+      )
       assert.same({ "version 2", stamps }, { node.machine.bundle, node.machine.loaded_at })
       assert.equal("version 2", node.loaded[#node.loaded].bundle)
     end
-    assert.same({ hash = hash_of "version 2", index = body.index }, select(2, deploy(w, w.n1, "version 2")))
+    assert.same(
+      { hash = hash_of "version 2", index = body.index },
+      select(2, deploy(w, w.n1, "version 2"))
+    )
     write(w, w.n1, "d")
     same_everywhere(w)
   end)
@@ -339,7 +386,9 @@ describe("a deploy that takes long", function()
       once(w)
       w.now = w.now + 1000
       for _, other in ipairs(w.nodes) do
-        if other.host and (other.timer or 0) > 0 and w.now >= other.timer then other.host:timer() end
+        if other.host and (other.timer or 0) > 0 and w.now >= other.timer then
+          other.host:timer()
+        end
       end
     end
     error "it does not begin"
@@ -351,13 +400,26 @@ describe("a deploy that takes long", function()
     local before = w.n1.host:status()
     local request_id, steps = halfway(w, w.n1, 3)
     local status = w.n1.host:status()
-    assert.same({ before.applied_index, before.state_hash, before.app },
-      { status.applied_index, status.state_hash, status.app })
-    assert.equal(1, w.n1:logged("^info switches to the app %x+ at index %d+: commands and queries wait"))
-    local command, stale, query = w.n1:submit "b", w.n1:query("x", { stale = true }), w.n1:query "y"
-    for _ = 1, 10 do once(w) end
+    assert.same(
+      { before.applied_index, before.state_hash, before.app },
+      { status.applied_index, status.state_hash, status.app }
+    )
+    assert.equal(
+      1,
+      w.n1:logged("^info switches to the app %x+ at index %d+: commands and queries wait")
+    )
+    local command, stale, query =
+      w.n1:submit "b", w.n1:query("x", { stale = true }), w.n1:query "y"
+    for _ = 1, 10 do
+      once(w)
+    end
     assert.equal(13, steps())
-    assert.same({}, { w.n1.replies[request_id], w.n1.replies[command], w.n1.replies[stale], w.n1.replies[query] })
+    assert.same({}, {
+      w.n1.replies[request_id],
+      w.n1.replies[command],
+      w.n1.replies[stale],
+      w.n1.replies[query],
+    })
     status = w.n1.host:status()
     assert.is_true(status.commit_index > before.commit_index + 1)
     assert.equal(before.applied_index, status.applied_index)
@@ -388,7 +450,8 @@ describe("a deploy that takes long", function()
       local taken = w.n1.disk.snapshot
       assert.equal(steps == 500 and app(w.n1).version or nil, taken and taken.index)
     end
-    assert.equal("script_error", (deploy(w, w.n1, "RAISES version 9 in 600 steps"))) -- refused, it would be tried again
+    -- refused, it would be tried again
+    assert.equal("script_error", (deploy(w, w.n1, "RAISES version 9 in 600 steps")))
     assert.equal(2, w.n1.host:status().snapshot.taken)
     w.n1:crash()
     local upgrades = counted(w.n1, 0)
@@ -407,7 +470,9 @@ describe("a deploy that takes long", function()
     w:connect_all()
     w:advance(4000)
     assert.is_true(steps() >= 60)
-    for _, node in ipairs(w.nodes) do assert.equal("version 2 in 50 steps", node.machine.bundle) end
+    for _, node in ipairs(w.nodes) do
+      assert.equal("version 2 in 50 steps", node.machine.bundle)
+    end
     same_everywhere(w)
   end)
 
@@ -435,14 +500,18 @@ describe("a deploy that takes long", function()
 
   it("holds a snapshot up that is being written, and none begins", function()
     local w <close> = cluster(1)
-    for i = 1, 40 do w.n1:submit(("put %d "):format(i) .. ("x"):rep(9000)) end
+    for i = 1, 40 do
+      w.n1:submit(("put %d "):format(i) .. ("x"):rep(9000))
+    end
     w:settle()
     local asked = w.n1:admin "snapshot"
     w.n1.host:turn()
     assert.is_truthy(w.n1.machine.writing)
     local request_id = halfway(w, w.n1, 2)
     local writing, size = w.n1.machine.writing, #w.n1.jobs
-    for _ = 1, 10 do once(w) end
+    for _ = 1, 10 do
+      once(w)
+    end
     assert.is_truthy(writing)
     assert.same({ writing, size }, { w.n1.machine.writing, #w.n1.jobs })
     w:settle()
@@ -466,10 +535,15 @@ describe("a deploy that takes long", function()
     end
     local begun = w.n3.machine.upgrade
     w.n3.machine.upgrade.left = 1 << 40
-    w.n3.turn = function(node) node.host:turn() node:migrate() end
+    w.n3.turn = function(node)
+      node.host:turn()
+      node:migrate()
+    end
     w:advance(500)
     write(w, w.n1, "b")
-    for _, node in ipairs { w.n1, w.n2 } do node:admin "snapshot" end
+    for _, node in ipairs { w.n1, w.n2 } do
+      node:admin "snapshot"
+    end
     w:settle()
     assert.is_true(steps() > 5)
     assert.equal(begun, w.n3.machine.upgrade)
@@ -492,10 +566,15 @@ describe("a deploy that takes long", function()
       w:lose(node.id, "n3")
     end
     -- n1 and n2 have died of it twice.
-    for _, node in ipairs { w.n1, w.n2 } do node:start { crash_index = index, crashes = 2 } end
+    for _, node in ipairs { w.n1, w.n2 } do
+      node:start { crash_index = index, crashes = 2 }
+    end
     w:connect("n1", "n2")
     w.n3.machine.upgrade.left = 1 << 40
-    w.n3.turn = function(node) node.host:turn() node:migrate() end
+    w.n3.turn = function(node)
+      node.host:turn()
+      node:migrate()
+    end
     w:advance(5000)
     local leader = w.n1.role == "leader" and w.n1 or w.n2
     assert.equal(index, leader.host:status().halted_at)
@@ -526,15 +605,18 @@ describe("the last commands", function()
     assert.same({ 200, 4, 6, 204 }, { #list, list[1], list[2], list[200] })
   end)
 
-  it("continue with the entries from the start, as far as there is no gap, up to 4 MiB", function()
-    local w <close> = world.restarted(3, "\1")
-    w:settle()
-    assert.same({}, last_commands(w.n1))
-    assert.same({}, last_commands(w.n1, 1, 4))
-    assert.same({ 4, 5 }, last_commands(w.n1, 4, 5))
-    assert.same({ 3, 4, 5 }, last_commands(w.n1, 1, 5))
-    w.n1:admin("config", { session_window = 7 }) -- its bytes do not count
-    w:settle()
-    assert.same({ 4, 5 }, last_commands(w.n1, 3, 5, base.pack(("x"):rep((2 << 20) - 5))))
-  end)
+  it(
+    "continue with the entries from the start, as far as there is no gap, up to 4 MiB",
+    function()
+      local w <close> = world.restarted(3, "\1")
+      w:settle()
+      assert.same({}, last_commands(w.n1))
+      assert.same({}, last_commands(w.n1, 1, 4))
+      assert.same({ 4, 5 }, last_commands(w.n1, 4, 5))
+      assert.same({ 3, 4, 5 }, last_commands(w.n1, 1, 5))
+      w.n1:admin("config", { session_window = 7 }) -- its bytes do not count
+      w:settle()
+      assert.same({ 4, 5 }, last_commands(w.n1, 3, 5, base.pack(("x"):rep((2 << 20) - 5))))
+    end
+  )
 end)

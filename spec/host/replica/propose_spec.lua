@@ -1,4 +1,5 @@
--- Commands on a leader: one batch per turn, refusals under overload, and outcomes that are never wrong.
+-- Commands on a leader: one batch per turn, refusals under overload, and outcomes that are never
+-- wrong.
 local world = require "host.world"
 
 local cluster, lone = world.cluster, world.lone
@@ -18,7 +19,9 @@ describe("commands of one turn", function()
     local w <close> = world.elected()
     w:advance(50)
     local before, request_ids = w.n1:counters(), {}
-    for i = 1, 64 do request_ids[i] = w.n1:submit("c" .. i) end
+    for i = 1, 64 do
+      request_ids[i] = w.n1:submit("c" .. i)
+    end
     assert.are.same({}, w.n1.replies)
     w.n1.host:turn()
     local after = w.n1:counters()
@@ -27,7 +30,9 @@ describe("commands of one turn", function()
     assert.are.equal(2, after.append_messages - before.append_messages)
     assert.are.equal(1, #w.n1.writes)
     w:settle()
-    for i = 1, 64 do assert.are.equal(("ok done %d c%d"):format(i, i), w.n1:answer(request_ids[i])) end
+    for i = 1, 64 do
+      assert.are.equal(("ok done %d c%d"):format(i, i), w.n1:answer(request_ids[i]))
+    end
   end)
 
   it("are answered with what the state machine said, refusals too", function()
@@ -66,11 +71,17 @@ describe("commands of one turn", function()
 
   it("of any size keep their bytes", function()
     local w <close> = single()
-    local request_ids, sizes = {}, { 0, 1, 100, 4096, 4097, 16384, 16385, 200000, 3, 4000, 4000, 4000, 4000, 4000 }
-    for i, size in ipairs(sizes) do request_ids[i] = w.n1:submit(string.char(64 + i):rep(size)) end
+    local request_ids, sizes =
+      {}, { 0, 1, 100, 4096, 4097, 16384, 16385, 200000, 3, 4000, 4000, 4000, 4000, 4000 }
+    for i, size in ipairs(sizes) do
+      request_ids[i] = w.n1:submit(string.char(64 + i):rep(size))
+    end
     w:settle()
     for i, size in ipairs(sizes) do
-      assert.are.equal(("ok done %d %s"):format(i, string.char(64 + i):rep(size)), w.n1:answer(request_ids[i]))
+      assert.are.equal(
+        ("ok done %d %s"):format(i, string.char(64 + i):rep(size)),
+        w.n1:answer(request_ids[i])
+      )
     end
   end)
 end)
@@ -84,7 +95,9 @@ describe("too much", function()
       request_ids[i] = w.n1:submit(commands[i])
     end
     w:settle()
-    for i = 1, 20 do assert.are.equal(("ok done %d %s"):format(i, commands[i]), w.n1:answer(request_ids[i])) end
+    for i = 1, 20 do
+      assert.are.equal(("ok done %d %s"):format(i, commands[i]), w.n1:answer(request_ids[i]))
+    end
   end)
 
   it("uncommitted is refused at a command's deadline", function()
@@ -99,27 +112,39 @@ describe("too much", function()
     assert.are.equal("overloaded", w.n1:answer(hurried))
   end)
 
-  it("uncommitted is refused without a majority: what fits is taken, the rest certainly not done", function()
-    local w <close> = world.elected { settings = { uncommitted_bytes_max = 4096 } }
-    w:isolate "n2"
-    w:isolate "n3"
-    local request_ids = {}
-    for i = 1, 10 do request_ids[i] = w.n1:submit(("x"):rep(928)) end -- 1,000 bytes each with the header
-    w:advance(499)
-    assert.is_nil(w.n1:answer(request_ids[5]))
-    w:advance(101)
-    for i = 1, 4 do assert.is_nil(w.n1:answer(request_ids[i])) end
-    for i = 5, 10 do assert.are.equal("overloaded", w.n1:answer(request_ids[i])) end
-    local late = w.n1:submit(("x"):rep(928))
-    w.n1:turn()
-    assert.are.equal("overloaded", w.n1:answer(late))
-    w:heal "n2"
-    w:heal "n3"
-    w:advance(500)
-    for i = 1, 4 do assert.is_truthy(w.n1:answer(request_ids[i]):match "^ok") end
-    assert.are.equal(4, #w.n1.machine.commands)
-    assert.is_truthy(w.n1:request(("x"):rep(928)):match "^ok")
-  end)
+  it(
+    "uncommitted is refused without a majority: what fits is taken, the rest certainly not done",
+    function()
+      local w <close> = world.elected { settings = { uncommitted_bytes_max = 4096 } }
+      w:isolate "n2"
+      w:isolate "n3"
+      local request_ids = {}
+      -- 1,000 bytes each with the header
+      for i = 1, 10 do
+        request_ids[i] = w.n1:submit(("x"):rep(928))
+      end
+      w:advance(499)
+      assert.is_nil(w.n1:answer(request_ids[5]))
+      w:advance(101)
+      for i = 1, 4 do
+        assert.is_nil(w.n1:answer(request_ids[i]))
+      end
+      for i = 5, 10 do
+        assert.are.equal("overloaded", w.n1:answer(request_ids[i]))
+      end
+      local late = w.n1:submit(("x"):rep(928))
+      w.n1:turn()
+      assert.are.equal("overloaded", w.n1:answer(late))
+      w:heal "n2"
+      w:heal "n3"
+      w:advance(500)
+      for i = 1, 4 do
+        assert.is_truthy(w.n1:answer(request_ids[i]):match "^ok")
+      end
+      assert.are.equal(4, #w.n1.machine.commands)
+      assert.is_truthy(w.n1:request(("x"):rep(928)):match "^ok")
+    end
+  )
 
   it("for the limit of uncommitted bytes goes alone, but goes", function()
     local w <close> = single { settings = { uncommitted_bytes_max = 4096 } }
@@ -134,7 +159,8 @@ describe("too much", function()
 
   it("for one entry is refused as too large, a query too", function()
     local w <close> = single { settings = { entry_bytes_max = 1024 } }
-    local t, q, fits = w.n1:submit(("x"):rep(1025)), w.n1:query(("x"):rep(1025)), w.n1:submit(("x"):rep(1024))
+    local t, q, fits =
+      w.n1:submit(("x"):rep(1025)), w.n1:query(("x"):rep(1025)), w.n1:submit(("x"):rep(1024))
     w:settle()
     assert.are.equal("too_large", w.n1:answer(t))
     assert.are.equal("too_large", w.n1:answer(q))
@@ -145,21 +171,31 @@ describe("too much", function()
     local w <close> = world.elected { settings = { waiting_requests_max = 3 } }
     w:isolate "n1"
     local request_ids = {}
-    for i = 1, 5 do request_ids[i] = w.n1:submit "x" end
+    for i = 1, 5 do
+      request_ids[i] = w.n1:submit "x"
+    end
     w.n1:turn()
-    for i = 1, 3 do assert.is_nil(w.n1:answer(request_ids[i])) end
-    for i = 4, 5 do assert.are.equal("overloaded", w.n1:answer(request_ids[i])) end
+    for i = 1, 3 do
+      assert.is_nil(w.n1:answer(request_ids[i]))
+    end
+    for i = 4, 5 do
+      assert.are.equal("overloaded", w.n1:answer(request_ids[i]))
+    end
     assert.are.equal(3, w.n1.host:status().waiting)
     w:heal "n1"
     w:advance(300)
-    for i = 1, 3 do assert.is_truthy(w.n1:answer(request_ids[i]):match "^ok") end
+    for i = 1, 3 do
+      assert.is_truthy(w.n1:answer(request_ids[i]):match "^ok")
+    end
     assert.are.equal(0, w.n1.host:status().waiting)
   end)
 
   it("waiting is refused, by bytes, and forgotten when answered", function()
     local w <close> = single { settings = { client_memory_max = 65536 } }
     local request_ids = {}
-    for i = 1, 3 do request_ids[i] = w.n1:submit(("x"):rep(30000)) end
+    for i = 1, 3 do
+      request_ids[i] = w.n1:submit(("x"):rep(30000))
+    end
     w.n1.host:turn()
     assert.are.equal("overloaded", w.n1:answer(request_ids[3]))
     assert.are.equal(60000, w.n1.host:status().waiting_bytes)
@@ -170,7 +206,9 @@ describe("too much", function()
 end)
 
 describe("a command in the log", function()
-  it("that finds no majority in time has an unknown outcome, and is not answered again when it commits after all",
+  it(
+    "that finds no majority in time has an unknown outcome, and is not answered again "
+      .. "when it commits after all",
     function()
       local w <close> = world.elected()
       w:isolate "n1"
@@ -181,8 +219,10 @@ describe("a command in the log", function()
       assert.are.equal("timeout", w.n1:answer(t))
       w:heal "n1"
       w:advance(500)
-      assert.are.equal("x", w.n1.machine.commands[1].body) -- the world answers each request id at most once
-    end)
+      -- the world answers each request id at most once
+      assert.are.equal("x", w.n1.machine.commands[1].body)
+    end
+  )
 
   it("has the default timeout when the client names none", function()
     local w <close> = world.elected { settings = { request_timeout_ms = 400 } }
@@ -194,23 +234,29 @@ describe("a command in the log", function()
     assert.are.equal("timeout", w.n1:answer(t))
   end)
 
-  it("is certainly not done once another leader's entry is applied at its index, and not a moment earlier", function()
-    local w <close> = world.elected()
-    local last = w.n1.host:status().last_index
-    w:isolate "n1"
-    local t = w.n1:submit("lost", { timeout_ms = 60000 })
-    w:settle()
-    assert.are.equal(last + 1, w.n1.host:status().last_index)
-    w:elect "n2" -- its no-op has the same index
-    assert.are.equal(last + 1, w.n2.host:status().commit_index)
-    assert.is_nil(w.n1:answer(t))
-    w:heal "n1"
-    w:advance(150)
-    assert.are.equal("n2", w.n1.leader)
-    assert.are.equal("unavailable", w.n1:answer(t))
-    assert.is_truthy(w.n1.replies[t].body:find("not done", 1, true))
-    for _, node in ipairs(w.nodes) do assert.are.equal(0, #node.machine.commands) end
-  end)
+  it(
+    "is certainly not done once another leader's entry is applied at its index, "
+      .. "and not a moment earlier",
+    function()
+      local w <close> = world.elected()
+      local last = w.n1.host:status().last_index
+      w:isolate "n1"
+      local t = w.n1:submit("lost", { timeout_ms = 60000 })
+      w:settle()
+      assert.are.equal(last + 1, w.n1.host:status().last_index)
+      w:elect "n2" -- its no-op has the same index
+      assert.are.equal(last + 1, w.n2.host:status().commit_index)
+      assert.is_nil(w.n1:answer(t))
+      w:heal "n1"
+      w:advance(150)
+      assert.are.equal("n2", w.n1.leader)
+      assert.are.equal("unavailable", w.n1:answer(t))
+      assert.is_truthy(w.n1.replies[t].body:find("not done", 1, true))
+      for _, node in ipairs(w.nodes) do
+        assert.are.equal(0, #node.machine.commands)
+      end
+    end
+  )
 
   it("may be done though its leader lost its office, and then the client is told so", function()
     local w <close> = world.elected()
@@ -236,20 +282,24 @@ describe("a command in the log", function()
     assert.are.equal("ok done 1 kept", w.n1:answer(t))
   end)
 
-  it("is found by index and term: two that waited at one index get each their own answer", function()
-    local w <close> = world.elected()
-    w:isolate "n1"
-    local old = w.n1:submit("old", { timeout_ms = 60000 })
-    w:settle()
-    w:elect "n2"
-    assert.is_truthy(w.n2:request("other"):match "^ok")
-    -- n1 learns of n2's term, but its log is still its own; it is elected again only after n2's entries.
-    w:heal "n1"
-    w:advance(300)
-    assert.are.equal("unavailable", w.n1:answer(old))
-    w:elect "n1"
-    assert.are.equal("ok done 2 new", w.n1:request "new")
-  end)
+  it(
+    "is found by index and term: two that waited at one index get each their own answer",
+    function()
+      local w <close> = world.elected()
+      w:isolate "n1"
+      local old = w.n1:submit("old", { timeout_ms = 60000 })
+      w:settle()
+      w:elect "n2"
+      assert.is_truthy(w.n2:request("other"):match "^ok")
+      -- n1 learns of n2's term, but its log is still its own; it is elected again only after n2's
+      -- entries.
+      w:heal "n1"
+      w:advance(300)
+      assert.are.equal("unavailable", w.n1:answer(old))
+      w:elect "n1"
+      assert.are.equal("ok done 2 new", w.n1:request "new")
+    end
+  )
 
   it("that is cancelled is not answered, and takes effect all the same", function()
     local w <close> = world.elected()
@@ -277,7 +327,10 @@ end)
 describe("a command", function()
   it("is one, whatever it says of staleness", function()
     local w <close> = lone()
-    assert.same({ "ok done 1 x", 1 }, { w.n1:request("x", { stale = true }), #w.n1.machine.commands })
+    assert.same(
+      { "ok done 1 x", 1 },
+      { w.n1:request("x", { stale = true }), #w.n1.machine.commands }
+    )
   end)
 
   it("refused is told why in words", function()

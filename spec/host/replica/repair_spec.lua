@@ -10,7 +10,8 @@ describe("a repair", function()
   it("replaces the state, and names the key unless the node is redact_state", function()
     for _, redact_state in ipairs { false, true } do
       local w <close>, node = cluster("n2", { n2 = { redact_state = redact_state } })
-      -- The machine's bytes begin with their length. As msgpack, these lengths are the arrays [0] and [1].
+      -- The machine's bytes begin with their length. As msgpack, these lengths are the arrays [0]
+      -- and [1].
       w.n1.machine.commands = { { body = ("r"):rep(0x91 - 12) } }
       node.machine.commands = { { body = ("w"):rep(0x191 - 12) } }
       outvote(node)
@@ -19,8 +20,13 @@ describe("a repair", function()
       assert.matches("www$", node.evidence.state)
       assert.equal(1, node:logged "1 is 1 here and 0 on n1")
       local shown = redact_state and {} or { key = "1", ours = "1", theirs = "0" }
-      assert.same({ merged({ consistency = "repaired", index = 5 }, shown), { consistency = "consistent", index = 5 } },
-        { table.unpack(node:events_of "divergence", 2) })
+      assert.same(
+        {
+          merged({ consistency = "repaired", index = 5 }, shown),
+          { consistency = "consistent", index = 5 },
+        },
+        { table.unpack(node:events_of "divergence", 2) }
+      )
     end
   end)
 
@@ -32,20 +38,32 @@ describe("a repair", function()
     write(w, 0)
     assert.equal(8, last(node, "round").index)
     outvote(node, { history = { support.WRONG, support.WRONG, 6 } })
-    assert.equal(1, node:logged "answered 'pay%?' at entry 6 with ok, and the repair undoes that outcome; 2 later")
+    assert.equal(
+      1,
+      node:logged "answered 'pay%?' at entry 6 with ok, and the repair undoes that outcome; 2 later"
+    )
     assert.equal(2, node:logged "also answered 'INCR' at entry")
   end)
 
-  it("doubts every answer since the last agreement, if the entry of the difference is not known", function()
-    local _ <close>, node = cluster "n1"
-    outvote(node)
-    assert.equal(1, node:logged "at entry 3 with ok, and the repair may undo that outcome; 2 later answers")
-  end)
+  it(
+    "doubts every answer since the last agreement, if the entry of the difference is not known",
+    function()
+      local _ <close>, node = cluster "n1"
+      outvote(node)
+      assert.equal(
+        1,
+        node:logged "at entry 3 with ok, and the repair may undo that outcome; 2 later answers"
+      )
+    end
+  )
 
   it("reports no answers on a node that has given none", function()
     local _ <close>, node = cluster "n2"
     outvote(node)
-    assert.same({ 1, 0 }, { node:logged "the state diverged at", node:logged "this node answered" })
+    assert.same(
+      { 1, 0 },
+      { node:logged "the state diverged at", node:logged "this node answered" }
+    )
   end)
 
   it("gets a newer snapshot than the node's own, also from an idle leader", function()
@@ -53,7 +71,10 @@ describe("a repair", function()
     node:run_admin "snapshot"
     outvote(node)
     w:advance(600)
-    assert.same({ "consistent", 6, 6 }, { consistency(node), node.disk.snapshot.index, #node.disk.entries })
+    assert.same(
+      { "consistent", 6, 6 },
+      { consistency(node), node.disk.snapshot.index, #node.disk.entries }
+    )
     assert.equal(1, node:logged "it has the right value again")
   end)
 
@@ -83,7 +104,10 @@ describe("a repair", function()
     w:heal "n2"
     w:connect_all()
     w:advance(300)
-    assert.same({ "diverged", "n1", {} }, { consistency(node), node.leader, notes(node, "min_index") })
+    assert.same(
+      { "diverged", "n1", {} },
+      { consistency(node), node.leader, notes(node, "min_index") }
+    )
   end)
 
   it("waits twice as long after each relapse within 600 election timeouts", function()
@@ -96,7 +120,10 @@ describe("a repair", function()
       w:settle()
     end
     for _, seconds in ipairs { 0, 1, 3, 7, 15, 31, 63, 127, 255, 255, 0 } do
-      if seconds == 0 then pass(600000 - 256000) w:advance(0) end
+      if seconds == 0 then
+        pass(600000 - 256000)
+        w:advance(0)
+      end
       node.notes = { last(node, "round") }
       outvote(node)
       if seconds > 0 then
@@ -114,7 +141,8 @@ end)
 describe("a node that fetches a snapshot", function()
   -- n2 has heard of the leader's snapshot, and gets nothing more by itself.
   local function fetching()
-    local w, node = cluster("n2", { settings = { snapshot_chunk_bytes = 4096, snapshot_idle_entries = 5 } })
+    local w, node =
+      cluster("n2", { settings = { snapshot_chunk_bytes = 4096, snapshot_idle_entries = 5 } })
     write(w, 1, ("x"):rep(70000))
     w.n1:run_admin "snapshot"
     w.n1.muted = true
@@ -127,8 +155,13 @@ describe("a node that fetches a snapshot", function()
     local w <close>, node, piece = fetching()
     node.notes = {}
     say(node, "n3", piece)
-    for _, wrong in ipairs { { offset = 1 }, { bytes = 1 }, { meta = 1 }, { meta = "?" },
-      { bytes = ("x"):rep(w.n1.disk.snapshot.size + 1) } } do
+    for _, wrong in ipairs {
+      { offset = 1 },
+      { bytes = 1 },
+      { meta = 1 },
+      { meta = "?" },
+      { bytes = ("x"):rep(w.n1.disk.snapshot.size + 1) },
+    } do
       say(node, "n1", merged(piece, wrong))
     end
     assert.same({}, node.notes)
@@ -218,8 +251,13 @@ describe("a node that is asked for a snapshot", function()
   it("takes one, and sends it once it has compared its state there", function()
     local w <close>, node = cluster "n1"
     node:request "x"
-    for _ = 1, 2 do say(node, "n2", { min_index = 6 }) end
-    assert.same({ 6, 6, {} }, { node.disk.snapshot.index, #node.disk.entries, notes(node, "meta") })
+    for _ = 1, 2 do
+      say(node, "n2", { min_index = 6 })
+    end
+    assert.same(
+      { 6, 6, {} },
+      { node.disk.snapshot.index, #node.disk.entries, notes(node, "meta") }
+    )
     w:advance(200)
     for asked, sent in pairs { [7] = 7, [node.disk.snapshot.size] = 0 } do
       node.notes = {}
@@ -231,7 +269,9 @@ describe("a node that is asked for a snapshot", function()
 
   it("takes no other for two election timeouts, nor one that is too old", function()
     local w <close>, node = cluster "n1"
-    for _ = 1, 2 do say(node, "n2", ASK) end
+    for _ = 1, 2 do
+      say(node, "n2", ASK)
+    end
     say(node, "n3", { min_index = 6 })
     w:advance(1999)
     assert.equal(5, node.disk.snapshot.index)

@@ -13,7 +13,9 @@ local ABOVE = "\xcf\xff\xff\xff\xff\xff\xff\xff\xfe" -- 2^64 - 2
 local function cluster(options)
   options = options or {}
   local w = world.new { nodes = options.nodes or 1, settings = options.settings or NEVER }
-  for _, node in ipairs(w.nodes) do node.options.bundle = options.bundle end
+  for _, node in ipairs(w.nodes) do
+    node.options.bundle = options.bundle
+  end
   w:bootstrap()
   w:elect "n1"
   w:settle()
@@ -60,14 +62,16 @@ local function with_sessions(sound, edit)
   edit(tree:root())
   tree:commit()
   local changed = with_system(sound, function(root) root:put("sessions", tree:hash()) end)
-  local bytes = changed.bytes:sub(1, -(#sound.bytes - system_size) - 1) .. tree:encode() ..
-    sound.bytes:sub(system_size + sessions_size + 1)
+  local bytes = changed.bytes:sub(1, -(#sound.bytes - system_size) - 1)
+    .. tree:encode()
+    .. sound.bytes:sub(system_size + sessions_size + 1)
   return with_meta(changed, { bytes = bytes, size = #bytes })
 end
 
 -- What n1 was told of one step, whose bytes these are: code, body.
 local function raw(w, bytes)
-  local request_id = w.n1:submit("\x92" .. base.pack "restore" .. bytes, { kind = "admin", timeout_ms = 60000 })
+  local request_id =
+    w.n1:submit("\x92" .. base.pack "restore" .. bytes, { kind = "admin", timeout_ms = 60000 })
   w:settle()
   return w.n1:reply_to(request_id)
 end
@@ -98,7 +102,9 @@ local function finds(...)
   local w = lone()
   write(w, 1)
   w.n1:crash()
-  for _, payload in ipairs { ... } do append(w, payload) end
+  for _, payload in ipairs { ... } do
+    append(w, payload)
+  end
   w.n1:start()
   support.until_fatal(w)
   return w
@@ -116,12 +122,32 @@ describe("a step of a restore", function()
       assert.matches("a restore is asked for as", body.message, 1, true)
     end
     for i, arguments in ipairs {
-      {}, { "abort" }, { "abort", 1, 0, "x" }, { "commit", 1, 0, "x" }, { "commit", 1, 2 }, { "chunk", 1 },
-      { "begin", 1 }, { "begin", 1, 1 }, { "abort", "x" }, { "abort", -1 }, { "commit", 1.0 }, { "chunk", 1, "0", "x" },
-      { "chunk", 1, -1, "x" }, { "chunk", 1, true, "x" }, { "chunk", 1, 0.0, "x" }, { "chunk", 1, 0, {} },
-      { "begin", 1, "1", meta }, { "begin", 1, 1.0, meta }, { "begin", 1, false, meta }, { "begin", 1, 1, 7 },
-      { "stop", 1 }, { "", 1 }, { 7, 1 },
-    } do refused(base.pack(arguments), "no " .. i) end
+      {},
+      { "abort" },
+      { "abort", 1, 0, "x" },
+      { "commit", 1, 0, "x" },
+      { "commit", 1, 2 },
+      { "chunk", 1 },
+      { "begin", 1 },
+      { "begin", 1, 1 },
+      { "abort", "x" },
+      { "abort", -1 },
+      { "commit", 1.0 },
+      { "chunk", 1, "0", "x" },
+      { "chunk", 1, -1, "x" },
+      { "chunk", 1, true, "x" },
+      { "chunk", 1, 0.0, "x" },
+      { "chunk", 1, 0, {} },
+      { "begin", 1, "1", meta },
+      { "begin", 1, 1.0, meta },
+      { "begin", 1, false, meta },
+      { "begin", 1, 1, 7 },
+      { "stop", 1 },
+      { "", 1 },
+      { 7, 1 },
+    } do
+      refused(base.pack(arguments), "no " .. i)
+    end
     refused(base.pack "abort")
     refused(base.pack(base.object { abort = 1 }))
     refused("\x94" .. base.pack "chunk" .. base.pack(1) .. ABOVE .. base.pack "x")
@@ -141,19 +167,37 @@ describe("a step of a restore", function()
     end
     local head = "\x94" .. base.pack "begin"
     assert.equal(head .. base.pack(7) .. base.pack(-2) .. meta, begun(base.pack(7), ABOVE))
-    assert.equal(head .. base.pack(7) .. base.pack(-2) .. meta, begun(base.pack(7), base.pack(-2)))
-    assert.equal(head .. base.pack(7) .. base.pack(0) .. meta, begun(base.pack(7), base.pack(0)))
-    assert.equal(head .. base.pack(0) .. base.pack(5) .. meta, begun(base.pack(0), base.pack(5)))
+    assert.equal(
+      head .. base.pack(7) .. base.pack(-2) .. meta,
+      begun(base.pack(7), base.pack(-2))
+    )
+    assert.equal(
+      head .. base.pack(7) .. base.pack(0) .. meta,
+      begun(base.pack(7), base.pack(0))
+    )
+    assert.equal(
+      head .. base.pack(0) .. base.pack(5) .. meta,
+      begun(base.pack(0), base.pack(5))
+    )
     assert.equal(head .. ABOVE .. base.pack(5) .. meta, begun(ABOVE, base.pack(5)))
   end)
 
   it("in another way, in the log, is a newer program's", function()
     local payloads = {
-      base.pack { "abort", 1 } .. "x", base.pack { "abort" }, base.pack { "commit", 1, 0, "x" },
-      base.pack { "abort", "x" }, base.pack { "chunk", 1, -1, "x" }, base.pack { "chunk", 1, 0 },
+      base.pack { "abort", 1 } .. "x",
+      base.pack { "abort" },
+      base.pack { "commit", 1, 0, "x" },
+      base.pack { "abort", "x" },
+      base.pack { "chunk", 1, -1, "x" },
+      base.pack { "chunk", 1, 0 },
       base.pack { "chunk", 1, 0, "x" }:sub(1, -2),
-      base.pack { "chunk", 1, 0, 5 }, base.pack(base.object { abort = 1 }), base.pack "abort", "", "\xc1",
-      base.pack { "chunk", 1 }, "\x94" .. base.pack "chunk" .. base.pack(1),
+      base.pack { "chunk", 1, 0, 5 },
+      base.pack(base.object { abort = 1 }),
+      base.pack "abort",
+      "",
+      "\xc1",
+      base.pack { "chunk", 1 },
+      "\x94" .. base.pack "chunk" .. base.pack(1),
     }
     for i, payload in ipairs(payloads) do
       local w <close> = finds(payload)
@@ -165,8 +209,14 @@ describe("a step of a restore", function()
   it("that names no restore does nothing", function()
     local w <close> = lone()
     write(w, 2)
-    for _, arguments in ipairs { { "chunk", 0, 0, "x" }, { "commit", 0 }, { "abort", 0 }, { "chunk", 9, 0, "x" },
-      { "commit", 9 }, { "abort", 9 } } do
+    for _, arguments in ipairs {
+      { "chunk", 0, 0, "x" },
+      { "commit", 0 },
+      { "abort", 0 },
+      { "chunk", 9, 0, "x" },
+      { "commit", 9 },
+      { "abort", 9 },
+    } do
       local code, body = raw(w, base.pack(arguments))
       assert.equal("not_found", code, arguments[1])
       assert.matches("no such restore is under way", body.message)
@@ -191,14 +241,17 @@ describe("a step of a restore", function()
     assert.equal(2, w.n1:logged "is given up$")
   end)
 
-  it("of two in the log that begin, the second is refused, though it has no other number", function()
-    local w <close> = lone()
-    write(w, 1)
-    local meta = formats.meta_encode(backup_of(w).meta)
-    assert.equal("ok", (step(w, "begin", 0, 1, meta)))
-    assert.equal("conflict", (step(w, "begin", 1, 1, meta)))
-    assert.equal("ok", (step(w, "begin", 0, 1, meta)))
-  end)
+  it(
+    "of two in the log that begin, the second is refused, though it has no other number",
+    function()
+      local w <close> = lone()
+      write(w, 1)
+      local meta = formats.meta_encode(backup_of(w).meta)
+      assert.equal("ok", (step(w, "begin", 0, 1, meta)))
+      assert.equal("conflict", (step(w, "begin", 1, 1, meta)))
+      assert.equal("ok", (step(w, "begin", 0, 1, meta)))
+    end
+  )
 end)
 
 describe("what begins a restore, in the log", function()
@@ -255,17 +308,20 @@ end)
 describe("what comes in", function()
   local sound = backup(3)
 
-  it("brings its settings only to a cluster without an app, as a restart from a snapshot shows", function()
-    for bundle, window in pairs { BUNDLE = 77, [""] = 55 } do
-      local w <close> = cluster { bundle = bundle, settings = { session_window = 77 } }
-      assert.equal("ok", (restore(w, backup(1, { settings = { session_window = 55 } }))))
-      backup_of(w)
-      w.n1:crash()
-      w.n1:start()
-      w:settle()
-      assert.same({ window }, { w.n1.settings.session_window, w.n1.fatal })
+  it(
+    "brings its settings only to a cluster without an app, as a restart from a snapshot shows",
+    function()
+      for bundle, window in pairs { BUNDLE = 77, [""] = 55 } do
+        local w <close> = cluster { bundle = bundle, settings = { session_window = 77 } }
+        assert.equal("ok", (restore(w, backup(1, { settings = { session_window = 55 } }))))
+        backup_of(w)
+        w.n1:crash()
+        w.n1:start()
+        w:settle()
+        assert.same({ window }, { w.n1.settings.session_window, w.n1.fatal })
+      end
     end
-  end)
+  )
 
   local function refused(w, what, why)
     local code, body = restore(w, what)
@@ -282,7 +338,11 @@ describe("what comes in", function()
     for _, size in ipairs { #sound.bytes - 1, 50, 0 } do
       refused(w, with_meta(sound, { size = size }), "there are bytes after its end")
     end
-    refused(w, with_meta(sound, { size = #sound.bytes + 1, bytes = sound.bytes .. "x" }), "bytes after its last tree")
+    refused(
+      w,
+      with_meta(sound, { size = #sound.bytes + 1, bytes = sound.bytes .. "x" }),
+      "bytes after its last tree"
+    )
   end)
 
   it("is all there at the commit, to the last byte and the last tree", function()
@@ -304,25 +364,54 @@ describe("what comes in", function()
 
   it("is what was written, each tree", function()
     local w <close> = lone()
-    refused(w, with_meta(sound, { system_hash = sound.meta.system_hash + 1 }), "its hash is another")
-    refused(w, with_system(sound, function(root) root:put("sessions", 5) end), "its hash is another")
-    refused(w, with_system(sound, function(root) root:put("chain", nil) end), "cannot be restored")
-    refused(w, with_sessions(sound, function(root) root:put("version", 1) end), "cannot be restored")
-    refused(w, with_meta(sound, { state_hash = sound.meta.state_hash + 1 }), "cannot be restored")
+    refused(
+      w,
+      with_meta(sound, { system_hash = sound.meta.system_hash + 1 }),
+      "its hash is another"
+    )
+    refused(
+      w,
+      with_system(sound, function(root) root:put("sessions", 5) end),
+      "its hash is another"
+    )
+    refused(
+      w,
+      with_system(sound, function(root) root:put("chain", nil) end),
+      "cannot be restored"
+    )
+    refused(
+      w,
+      with_sessions(sound, function(root) root:put("version", 1) end),
+      "cannot be restored"
+    )
+    refused(
+      w,
+      with_meta(sound, { state_hash = sound.meta.state_hash + 1 }),
+      "cannot be restored"
+    )
     assert.equal("ok", (restore(w, sound)))
   end)
 
   it("has no sessions of a newer program, nor is anything of it", function()
     for _, edit in ipairs {
-      function(what) return with_system(what, function(root) root:put("format_level", 99) end) end,
-      function(what) return with_sessions(what, function(root) root:put("version", 99) end) end,
+      function(what)
+        return with_system(what, function(root) root:put("format_level", 99) end)
+      end,
+      function(what)
+        return with_sessions(what, function(root) root:put("version", 99) end)
+      end,
     } do
       local w <close> = lone()
-      local request_id = w.n1:submit(base.pack { "restore", { "begin", 7, 1, formats.meta_encode(edit(sound).meta) } },
-        { kind = "admin" })
+      local request_id = w.n1:submit(
+        base.pack { "restore", { "begin", 7, 1, formats.meta_encode(edit(sound).meta) } },
+        { kind = "admin" }
+      )
       w:settle()
       local _, body = w.n1:reply_to(request_id)
-      w.n1:submit(base.pack { "restore", { "chunk", body.id, 0, edit(sound).bytes } }, { kind = "admin" })
+      w.n1:submit(
+        base.pack { "restore", { "chunk", body.id, 0, edit(sound).bytes } },
+        { kind = "admin" }
+      )
       w:settle()
       assert.equal("version", w.n1.fatal.code)
       assert.equal(0, w.n1:logged "is given up")
@@ -330,7 +419,10 @@ describe("what comes in", function()
   end)
 
   it("may have settings that this program does not know, where they are not taken", function()
-    local newer = with_system(sound, function(root) root:get("settings"):put("of_a_newer_one", 1) end)
+    local newer = with_system(
+      sound,
+      function(root) root:get("settings"):put("of_a_newer_one", 1) end
+    )
     local w <close> = lone()
     assert.equal("ok", (restore(w, newer)))
     assert.equal(3, #w.n1.machine.commands)
@@ -341,11 +433,17 @@ describe("what comes in", function()
 
   it("says what the machine says of it", function()
     local w <close> = lone()
-    w.n1.on_stage = function(what) if what == "feed" then return "corrupt", "it is crooked" end end
+    w.n1.on_stage = function(what)
+      if what == "feed" then return "corrupt", "it is crooked" end
+    end
     refused(w, sound, "it is crooked")
-    w.n1.on_stage = function(what) if what == "take" then return "corrupt", "it is crooked in the end" end end
+    w.n1.on_stage = function(what)
+      if what == "take" then return "corrupt", "it is crooked in the end" end
+    end
     refused(w, sound, "it is crooked in the end")
-    w.n1.on_stage = function(what) if what == "feed" then return "state_full", "it is too large" end end
+    w.n1.on_stage = function(what)
+      if what == "feed" then return "state_full", "it is too large" end
+    end
     assert.equal("state_full", (restore(w, sound)))
     w.n1.on_stage = nil
     assert.equal("ok", (restore(w, sound)))
@@ -354,12 +452,18 @@ describe("what comes in", function()
   it("ends a node that has no memory for it, and that one only", function()
     for _, at in ipairs { "feed", "take" } do
       local w <close> = cluster { nodes = 3 }
-      w.n2.on_stage = function(what) if what == at then return "internal", "no memory" end end
+      w.n2.on_stage = function(what)
+        if what == at then return "internal", "no memory" end
+      end
       assert.equal("ok", (restore(w, sound)))
       w:advance(150)
       assert.equal("internal", w.n2.fatal.code)
-      assert.matches("no memory for the state machine at index " .. w.n2.host:status().applied_index + 1,
-        w.n2.fatal.text, 1, true)
+      assert.matches(
+        "no memory for the state machine at index " .. w.n2.host:status().applied_index + 1,
+        w.n2.fatal.text,
+        1,
+        true
+      )
       assert.equal(0, w.n2:logged "is given up")
       assert.is_nil(w.n3.fatal)
       assert.equal(3, #w.n3.machine.commands)
@@ -383,17 +487,32 @@ describe("what comes in", function()
 end)
 
 describe("the app of a backup", function()
-  local sound = backup(2, { settings = { snapshot_log_bytes = 1 << 40, session_window = 5, trailing_entries = 0,
-    snapshot_chunk_bytes = 1 << 20 } })
+  local sound = backup(
+    2,
+    {
+      settings = {
+        snapshot_log_bytes = 1 << 40,
+        session_window = 5,
+        trailing_entries = 0,
+        snapshot_chunk_bytes = 1 << 20,
+      },
+    }
+  )
 
   it("runs under the cluster's settings, or the backup's where there are none", function()
     local w <close> = cluster()
     assert.equal("ok", (restore(w, sound)))
-    assert.same({ 128, 128 }, { w.n1.machine.staged_under.session_window, w.n1.machine.taken_under.session_window })
+    assert.same(
+      { 128, 128 },
+      { w.n1.machine.staged_under.session_window, w.n1.machine.taken_under.session_window }
+    )
     local without <close> = cluster { bundle = "" }
     assert.equal("ok", (restore(without, sound)))
     local machine = without.n1.machine
-    assert.same({ 5, 5 }, { machine.staged_under.session_window, machine.taken_under.session_window })
+    assert.same(
+      { 5, 5 },
+      { machine.staged_under.session_window, machine.taken_under.session_window }
+    )
   end)
 
   it("takes the place of what is freed a piece a turn, until it is gone", function()
@@ -419,7 +538,8 @@ end)
 describe("a restore that its client has abandoned", function()
   local DISK_BYTES = 60000
 
-  -- Sends commands until one is refused, and returns its reply. They would fill the small disks twice.
+  -- Sends commands until one is refused, and returns its reply. They would fill the small disks
+  -- twice.
   local function until_refused(w)
     for _ = 1, 2 * DISK_BYTES // 200 do
       local request_id = w.n1:submit(("x"):rep(200))
@@ -429,10 +549,15 @@ describe("a restore that its client has abandoned", function()
     end
   end
 
-  for title, small in pairs { ["the leader's disk"] = { "n1" }, ["the disks of a majority"] = { "n2", "n3" } } do
+  for title, small in pairs {
+    ["the leader's disk"] = { "n1" },
+    ["the disks of a majority"] = { "n2", "n3" },
+  } do
     it("does not let commands fill " .. title .. ", and can still be given up", function()
       local w <close> = world.cluster { disk_bytes = 1 << 30, settings = NEVER }
-      for _, id in ipairs(small) do w[id].disk_bytes = DISK_BYTES end
+      for _, id in ipairs(small) do
+        w[id].disk_bytes = DISK_BYTES
+      end
       w:advance(1500)
       local id = begin(w, backup(1))
       local code, body = until_refused(w)

@@ -1,4 +1,5 @@
--- A backup that is restored through the log: all replicas switch at one index or none does, whatever happens meanwhile.
+-- A backup that is restored through the log: all replicas switch at one index or none does,
+-- whatever happens meanwhile.
 local base = require "native.base"
 local expect = require "support.expect"
 local formats = require "native.formats"
@@ -24,15 +25,23 @@ end
 
 -- One step, asked of a node; what it was told: code, body.
 local function step(w, node, ...)
-  local request_id = node:submit(base.pack { "restore", { ... } }, { kind = "admin", timeout_ms = 60000 })
+  local request_id =
+    node:submit(base.pack { "restore", { ... } }, { kind = "admin", timeout_ms = 60000 })
   w:settle()
   if #w.nodes > 1 then w:advance(150) end -- the others hear of the commit
   return node:reply_to(request_id)
 end
 
 local function begin(w, backup, node, nonce)
-  local code, body = step(w, node or w.n1, "begin", nonce or 7, backup.cluster, formats.meta_encode(backup.meta),
-    backup.settings)
+  local code, body = step(
+    w,
+    node or w.n1,
+    "begin",
+    nonce or 7,
+    backup.cluster,
+    formats.meta_encode(backup.meta),
+    backup.settings
+  )
   return body.id, code, body
 end
 
@@ -40,7 +49,8 @@ local function send(w, backup, id, node, from, to, piece)
   from, to, piece = from or 0, to or #backup.bytes, piece or 100
   while from < to do
     local size = math.min(piece, to - from)
-    local code, body = step(w, node or w.n1, "chunk", id, from, backup.bytes:sub(from + 1, from + size))
+    local code, body =
+      step(w, node or w.n1, "chunk", id, from, backup.bytes:sub(from + 1, from + size))
     if code ~= "ok" then return code, body end
     from = from + size
     assert.equal(from, body.bytes)
@@ -59,7 +69,9 @@ end
 
 local function bodies(node)
   local list = {}
-  for i, command in ipairs(node.machine.commands) do list[i] = command.body:match "^put %d+" or command.body end
+  for i, command in ipairs(node.machine.commands) do
+    list[i] = command.body:match "^put %d+" or command.body
+  end
   return table.concat(list, ",")
 end
 
@@ -69,8 +81,10 @@ local function all_agree(w)
   for _, node in ipairs(w.nodes) do
     if node.host then
       local status = node.host:status()
-      assert.same({ first.applied_index, first.chain, first.state_hash, first.app.version },
-        { status.applied_index, status.chain, status.state_hash, status.app.version })
+      assert.same(
+        { first.applied_index, first.chain, first.state_hash, first.app.version },
+        { status.applied_index, status.chain, status.state_hash, status.app.version }
+      )
     end
   end
 end
@@ -124,7 +138,9 @@ describe("a restore through the log", function()
     step(w, w.n1, "commit", id)
     step(w, w.n1, "abort", 300)
     local found = payloads(w.n1)
-    local function hex(text) return (text:gsub("..", function(two) return string.char(tonumber(two, 16)) end)) end
+    local function hex(text)
+      return (text:gsub("..", function(two) return string.char(tonumber(two, 16)) end))
+    end
     local numbers = base.pack(backup.cluster)
     assert.equal(hex "94a5626567696e07" .. numbers .. base.pack(meta), found[1])
     assert.equal(hex "94a56368756e6b" .. base.pack(id - 2) .. hex "00c401ff", found[2])
@@ -200,7 +216,9 @@ describe("a restore through the log", function()
       local damaged = { meta = sound.meta, cluster = 1, bytes = bytes }
       local id = begin(w, damaged, nil, at)
       local code, body = send(w, damaged, id)
-      if code == "ok" then code, body = step(w, w.n1, "commit", id) end
+      if code == "ok" then
+        code, body = step(w, w.n1, "commit", id)
+      end
       assert.equal("bad_request", code)
       assert.matches("nothing has changed", body.message)
       assert.equal("not_found", (step(w, w.n1, "commit", id)))
@@ -215,28 +233,40 @@ describe("a restore through the log", function()
     assert.equal("bad_request", (send(w, longer, (begin(w, longer, nil, 99)))))
   end)
 
-  it("is refused by the leader where a newer program made it, or where it is not such a request", function()
-    local w <close> = lone()
-    write(w, 1)
-    local backup = backup_of(w)
-    local last = w.n1.host:status().last_index
-    local meta = formats.meta_encode(backup.meta)
-    assert.equal("version", (step(w, w.n1, "begin", 1, 1, "\2" .. meta:sub(2))))
-    assert.equal("bad_request", (step(w, w.n1, "begin", 1, 1, meta:sub(1, -2) .. "?")))
-    assert.equal("bad_request", (step(w, w.n1, "begin", 1, 1)))
-    assert.equal("bad_request", (step(w, w.n1, "stop", 1)))
-    assert.equal("bad_request", (step(w, w.n1, "commit", -1)))
-    assert.equal("bad_request", (step(w, w.n1, "chunk", 1, 0, 5)))
-    assert.equal(last, w.n1.host:status().last_index)
-  end)
+  it(
+    "is refused by the leader where a newer program made it, or where it is not such a request",
+    function()
+      local w <close> = lone()
+      write(w, 1)
+      local backup = backup_of(w)
+      local last = w.n1.host:status().last_index
+      local meta = formats.meta_encode(backup.meta)
+      assert.equal("version", (step(w, w.n1, "begin", 1, 1, "\2" .. meta:sub(2))))
+      assert.equal("bad_request", (step(w, w.n1, "begin", 1, 1, meta:sub(1, -2) .. "?")))
+      assert.equal("bad_request", (step(w, w.n1, "begin", 1, 1)))
+      assert.equal("bad_request", (step(w, w.n1, "stop", 1)))
+      assert.equal("bad_request", (step(w, w.n1, "commit", -1)))
+      assert.equal("bad_request", (step(w, w.n1, "chunk", 1, 0, 5)))
+      assert.equal(last, w.n1.host:status().last_index)
+    end
+  )
 
   it("in a way that this program does not know ends the node", function()
     local w <close> = lone()
     write(w, 1)
     local status = w.n1.host:status()
     local last = formats.entry_decode(w.n1.disk.entries[#w.n1.disk.entries])
-    local entry = { type = 8, flags = 0, term = status.term, index = status.last_index + 1, time_ms = last.time_ms,
-      seed = 1, session = 0, sequence = 0, payload = base.pack { "merge", 1 } }
+    local entry = {
+      type = 8,
+      flags = 0,
+      term = status.term,
+      index = status.last_index + 1,
+      time_ms = last.time_ms,
+      seed = 1,
+      session = 0,
+      sequence = 0,
+      payload = base.pack { "merge", 1 },
+    }
     entry.chain = formats.entry_chain(entry, last.chain)
     w.n1:crash()
     w.n1.disk.entries[#w.n1.disk.entries + 1] = formats.entry_encode(entry)
@@ -268,7 +298,8 @@ describe("in the middle of a restore", function()
   end)
 
   it("no snapshot is taken; any node that starts again has all of it in the log", function()
-    local w <close> = cluster { snapshot_log_bytes = 1, trailing_entries = 0, snapshot_chunk_bytes = 1 << 20 }
+    local w <close> =
+      cluster { snapshot_log_bytes = 1, trailing_entries = 0, snapshot_chunk_bytes = 1 << 20 }
     write(w, 4)
     local backup = backup_of(w)
     write(w, 1)
@@ -286,13 +317,19 @@ describe("in the middle of a restore", function()
     assert.equal(120, w.n2.host:status().snapshot.staged)
     send(w, backup, id, nil, 120)
     step(w, w.n1, "commit", id)
-    for _, node in ipairs(w.nodes) do assert.equal("put 1,put 2,put 3,put 4", bodies(node)) end
+    for _, node in ipairs(w.nodes) do
+      assert.equal("put 1,put 2,put 3,put 4", bodies(node))
+    end
     assert.is_true(w.n2.disk.snapshot.index > id) -- as soon as it was over
     all_agree(w)
   end)
 
   it("one that is given a snapshot of before it finds it in the log", function()
-    local w <close> = cluster { snapshot_log_bytes = 1 << 40, trailing_entries = 0, snapshot_chunk_bytes = 1 << 20 }
+    local w <close> = cluster {
+      snapshot_log_bytes = 1 << 40,
+      trailing_entries = 0,
+      snapshot_chunk_bytes = 1 << 20,
+    }
     write(w, 2)
     w:kill "n3"
     write(w, 3)
@@ -309,33 +346,43 @@ describe("in the middle of a restore", function()
     all_agree(w)
   end)
 
-  it("a snapshot that was being written is given up at the commit, and taken again for who waits for it", function()
-    local w <close> = lone()
-    write(w, 3)
-    local backup = backup_of(w)
-    write(w, 60, 8000)
-    local request_id = w.n1:admin "snapshot"
-    w.n1:turn() -- it has begun, and no disk has done anything
-    w.n1.host:submit(1000, { kind = "admin", timeout_ms = 60000,
-      body = base.pack { "restore", { "begin", 7, 1, formats.meta_encode(backup.meta) } } })
-    w.n1.asked[1000] = true
-    w.n1:persist()
-    local id = base.unpack(w.n1.replies[1000].body).id
-    for i, arguments in ipairs { { "chunk", id, 0, backup.bytes }, { "commit", id } } do
-      w.n1.asked[1000 + i] = true
-      w.n1.host:submit(1000 + i, { kind = "admin", timeout_ms = 60000, body = base.pack { "restore", arguments } })
+  it(
+    "a snapshot that was being written is given up at the commit, "
+      .. "and taken again for who waits for it",
+    function()
+      local w <close> = lone()
+      write(w, 3)
+      local backup = backup_of(w)
+      write(w, 60, 8000)
+      local request_id = w.n1:admin "snapshot"
+      w.n1:turn() -- it has begun, and no disk has done anything
+      w.n1.host:submit(1000, {
+        kind = "admin",
+        timeout_ms = 60000,
+        body = base.pack { "restore", { "begin", 7, 1, formats.meta_encode(backup.meta) } },
+      })
+      w.n1.asked[1000] = true
       w.n1:persist()
-      assert.equal("ok", w.n1.replies[1000 + i].code)
+      local id = base.unpack(w.n1.replies[1000].body).id
+      for i, arguments in ipairs { { "chunk", id, 0, backup.bytes }, { "commit", id } } do
+        w.n1.asked[1000 + i] = true
+        w.n1.host:submit(
+          1000 + i,
+          { kind = "admin", timeout_ms = 60000, body = base.pack { "restore", arguments } }
+        )
+        w.n1:persist()
+        assert.equal("ok", w.n1.replies[1000 + i].code)
+      end
+      assert.is_nil(w.n1:reply_to(request_id))
+      w:settle()
+      local code, body = w.n1:reply_to(request_id)
+      assert.equal("ok", code)
+      assert.equal(w.n1.host:status().applied_index, body.index)
+      w.n1:restart()
+      w:settle()
+      assert.equal("put 1,put 2,put 3", bodies(w.n1))
     end
-    assert.is_nil(w.n1:reply_to(request_id))
-    w:settle()
-    local code, body = w.n1:reply_to(request_id)
-    assert.equal("ok", code)
-    assert.equal(w.n1.host:status().applied_index, body.index)
-    w.n1:restart()
-    w:settle()
-    assert.equal("put 1,put 2,put 3", bodies(w.n1))
-  end)
+  )
 
   it("silence gives it up, by the replicated clock", function()
     local w <close> = cluster()
@@ -435,12 +482,18 @@ describe("what is restored", function()
   end)
 
   it("brings app and settings into a cluster that has none", function()
-    local from <close> = lone { snapshot_log_bytes = 1 << 40, trailing_entries = 0, snapshot_chunk_bytes = 1 << 20,
-      session_window = 5 }
+    local from <close> = lone {
+      snapshot_log_bytes = 1 << 40,
+      trailing_entries = 0,
+      snapshot_chunk_bytes = 1 << 20,
+      session_window = 5,
+    }
     write(from, 3)
     local backup = backup_of(from)
     local w <close> = world.new { nodes = 3, settings = NEVER }
-    for _, node in ipairs(w.nodes) do node.options.bundle = "" end
+    for _, node in ipairs(w.nodes) do
+      node.options.bundle = ""
+    end
     w:bootstrap()
     w:elect "n1"
     w:settle()
@@ -459,8 +512,12 @@ describe("what is restored", function()
   end)
 
   it("leaves a cluster its own settings", function()
-    local from <close> = lone { snapshot_log_bytes = 1 << 40, trailing_entries = 0, snapshot_chunk_bytes = 1 << 20,
-      session_window = 5 }
+    local from <close> = lone {
+      snapshot_log_bytes = 1 << 40,
+      trailing_entries = 0,
+      snapshot_chunk_bytes = 1 << 20,
+      session_window = 5,
+    }
     write(from, 3)
     local w <close> = lone()
     restore(w, backup_of(from))
@@ -469,29 +526,41 @@ describe("what is restored", function()
     assert.equal(128, select(2, w.n1:reply_to(request_id)).window)
   end)
 
-  it("changes the settings that are named at the commit, on all nodes, or not at all", function()
-    local w <close> = cluster()
-    local backup = backup_of(w)
-    for _, wrong in ipairs { { heartbeat_ms = 50 }, { session_window = 0 }, { revoked = "ann" }, "text" } do
-      backup.settings = wrong
-      assert.equal("bad_request", select(2, begin(w, backup)))
+  it(
+    "changes the settings that are named at the commit, on all nodes, or not at all",
+    function()
+      local w <close> = cluster()
+      local backup = backup_of(w)
+      for _, wrong in ipairs {
+        { heartbeat_ms = 50 },
+        { session_window = 0 },
+        { revoked = "ann" },
+        "text",
+      } do
+        backup.settings = wrong
+        assert.equal("bad_request", select(2, begin(w, backup)))
+      end
+      -- less than block_bytes_max
+      backup.settings = { session_window = 5, command_memory_max = 1 << 20 }
+      local id = begin(w, backup)
+      send(w, backup, id)
+      local code, body = step(w, w.n1, "commit", id)
+      assert.equal("bad_request", code)
+      assert.matches("nothing has changed: command_memory_max is 1048576", body.message)
+      backup.settings = { session_window = 5, idempotency_min_ms = 600000 }
+      id = begin(w, backup)
+      send(w, backup, id)
+      assert.equal(128, w.n2.settings.session_window)
+      assert.equal("ok", (step(w, w.n1, "commit", id)))
+      for _, node in ipairs(w.nodes) do
+        assert.same(
+          { 5, 600000 },
+          { node.settings.session_window, node.settings.idempotency_min_ms }
+        )
+      end
+      all_agree(w)
     end
-    backup.settings = { session_window = 5, command_memory_max = 1 << 20 } -- less than block_bytes_max
-    local id = begin(w, backup)
-    send(w, backup, id)
-    local code, body = step(w, w.n1, "commit", id)
-    assert.equal("bad_request", code)
-    assert.matches("nothing has changed: command_memory_max is 1048576", body.message)
-    backup.settings = { session_window = 5, idempotency_min_ms = 600000 }
-    id = begin(w, backup)
-    send(w, backup, id)
-    assert.equal(128, w.n2.settings.session_window)
-    assert.equal("ok", (step(w, w.n1, "commit", id)))
-    for _, node in ipairs(w.nodes) do
-      assert.same({ 5, 600000 }, { node.settings.session_window, node.settings.idempotency_min_ms })
-    end
-    all_agree(w)
-  end)
+  )
 
   it("is nothing where the app in it does not load", function()
     local from <close> = world.new { nodes = 1, settings = NEVER }
@@ -513,14 +582,18 @@ describe("what is restored", function()
     local from <close> = lone()
     write(from, 2)
     local w <close> = world.new { nodes = 3, settings = NEVER }
-    for _, node in ipairs(w.nodes) do node.options.bundle = "BROKEN" end
+    for _, node in ipairs(w.nodes) do
+      node.options.bundle = "BROKEN"
+    end
     w:bootstrap()
     w:elect "n1"
     w:settle()
     restore(w, backup_of(from))
     write(w, 1)
     all_agree(w)
-    for _, node in ipairs(w.nodes) do assert.equal("put 1,put 2,put 1", bodies(node)) end
+    for _, node in ipairs(w.nodes) do
+      assert.equal("put 1,put 2,put 1", bodies(node))
+    end
   end)
 end)
 
@@ -551,45 +624,64 @@ describe("the fences after a restore", function()
     return math.min(index, term), backup_of(w)
   end
 
-  it("leave room for a million entries a second since the backup, whichever backup was restored before", function()
-    local w <close> = at(IN_2030)
-    local early = backup_of(w)
-    w:pass(5000)
-    write(w, 1)
-    local late, last = backup_of(w), 0
-    for i, backup in ipairs { late, early, early, late } do
-      local fence = restored(backup, IN_2030 + 10000 * i)
-      assert.is_true(fence > last + 9 * 1000000)
-      last = fence
+  it(
+    "leave room for a million entries a second since the backup, "
+      .. "whichever backup was restored before",
+    function()
+      local w <close> = at(IN_2030)
+      local early = backup_of(w)
+      w:pass(5000)
+      write(w, 1)
+      local late, last = backup_of(w), 0
+      for i, backup in ipairs { late, early, early, late } do
+        local fence = restored(backup, IN_2030 + 10000 * i)
+        assert.is_true(fence > last + 9 * 1000000)
+        last = fence
+      end
     end
-  end)
+  )
 
-  it("leave a wide margin when the clocks are behind, and still grow from one restore to the next", function()
-    local w <close> = at(IN_2030)
-    local first, backup = restored(backup_of(w), IN_2030)
-    local second = restored(backup, IN_2030 - 30 * YEAR_MS)
-    assert.is_true(second > first + 4e9)
-    assert.is_true(restored(backup, IN_2030 + 10000) > second + 9 * 1000000)
-  end)
+  it(
+    "leave a wide margin when the clocks are behind, and still grow from one restore to the next",
+    function()
+      local w <close> = at(IN_2030)
+      local first, backup = restored(backup_of(w), IN_2030)
+      local second = restored(backup, IN_2030 - 30 * YEAR_MS)
+      assert.is_true(second > first + 4e9)
+      assert.is_true(restored(backup, IN_2030 + 10000) > second + 9 * 1000000)
+    end
+  )
 
-  it("never go back in a cluster that is further than the backup, and refuse a task's previous term", function()
-    local w <close> = at(IN_2030)
-    local first = backup_of(w)
-    for _ = 1, 3 do restore(w, backup_of(w)) end
-    local index, term = fences(w)
-    restore(w, first)
-    local index_after, term_after = fences(w)
-    assert.is_true(index_after > index + 4e9 and term_after > term + 4e9)
-    assert.matches("^not_leader", w.n1:request("put stale", { term = term }))
-    assert.matches("^ok", w.n1:request("put current", { term = term_after }))
-  end)
+  it(
+    "never go back in a cluster that is further than the backup, and refuse a task's previous term",
+    function()
+      local w <close> = at(IN_2030)
+      local first = backup_of(w)
+      for _ = 1, 3 do
+        restore(w, backup_of(w))
+      end
+      local index, term = fences(w)
+      restore(w, first)
+      local index_after, term_after = fences(w)
+      assert.is_true(index_after > index + 4e9 and term_after > term + 4e9)
+      assert.matches("^not_leader", w.n1:request("put stale", { term = term }))
+      assert.matches("^ok", w.n1:request("put current", { term = term_after }))
+    end
+  )
 
-  it("stay far below 2^53 after many restores, and below it with clocks that are centuries ahead", function()
-    local w <close> = at(IN_2030)
-    local fence, backup = 0, backup_of(w)
-    for i = 1, 100 do fence, backup = restored(backup, IN_2030 + i * YEAR_MS // 10) end
-    assert.is_true(fence < 2 ^ 49)
-    for _ = 1, 3 do fence, backup = restored(backup, IN_2030 + 5000 * YEAR_MS) end
-    assert.is_true(fence < 2 ^ 52 + 2 ^ 40)
-  end)
+  it(
+    "stay far below 2^53 after many restores, and below it with clocks that are centuries ahead",
+    function()
+      local w <close> = at(IN_2030)
+      local fence, backup = 0, backup_of(w)
+      for i = 1, 100 do
+        fence, backup = restored(backup, IN_2030 + i * YEAR_MS // 10)
+      end
+      assert.is_true(fence < 2 ^ 49)
+      for _ = 1, 3 do
+        fence, backup = restored(backup, IN_2030 + 5000 * YEAR_MS)
+      end
+      assert.is_true(fence < 2 ^ 52 + 2 ^ 40)
+    end
+  )
 end)

@@ -8,7 +8,9 @@ local world = require "host.world"
 
 local MIB = 1 << 20
 
-local function cluster(settings, nodes) return world.cluster { nodes = nodes, settings = settings } end
+local function cluster(settings, nodes)
+  return world.cluster { nodes = nodes, settings = settings }
+end
 
 -- Asks `node` for the change and waits: code, body.
 local function set(w, node, values)
@@ -52,26 +54,37 @@ local function ask(w, node, body, options)
   return code, type(answer) == "table" and answer.message or nil, answer
 end
 
-local function ask_config(w, node, values) return ask(w, node, base.pack { "config", base.object(values) }) end
+local function ask_config(w, node, values)
+  return ask(w, node, base.pack { "config", base.object(values) })
+end
 
 local function setting(node, name) return node.host:config().settings[name] end
 
--- What n1 tells n2, which has passed a change of these arguments (msgpack) on without looking at it.
+-- What n1 tells n2, which has passed a change of these arguments (msgpack) on without looking at
+-- it.
 local function passed_on(w, arguments)
-  w.n1.host:forwarded(w.n2:identity(), 77, { kind = "admin", timeout_ms = 5000,
-    body = "\x92" .. base.pack "config" .. arguments })
+  w.n1.host:forwarded(
+    w.n2:identity(),
+    77,
+    { kind = "admin", timeout_ms = 5000, body = "\x92" .. base.pack "config" .. arguments }
+  )
   w.n1:turn()
-  local reply = w:take(function(p) return p.kind == "forward_reply" and p.request_id == 77 end)[1]
+  local reply =
+    w:take(function(p) return p.kind == "forward_reply" and p.request_id == 77 end)[1]
   return reply.code, (base.unpack(reply.body)).message
 end
 
 describe("the cluster's settings", function()
   it("change by an entry of these bytes, at the same index everywhere", function()
     local w <close> = cluster()
-    local bytes = { n2 = "\x81\xAEsession_window\x07",
-      n1 = "\x82\xAFblock_bytes_max\xCE\x00\x10\x00\x00\xB1command_steps_max\xCE\x00\x01\xE2\x40" }
-    for node, values in pairs { n1 = { command_steps_max = 123456, block_bytes_max = "1MiB" },
-      n2 = { session_window = 7 } } do
+    local bytes = {
+      n2 = "\x81\xAEsession_window\x07",
+      n1 = "\x82\xAFblock_bytes_max\xCE\x00\x10\x00\x00\xB1command_steps_max\xCE\x00\x01\xE2\x40",
+    }
+    for node, values in pairs {
+      n1 = { command_steps_max = 123456, block_bytes_max = "1MiB" },
+      n2 = { session_window = 7 },
+    } do
       local code, index = set(w, node, values)
       assert.equal("ok", code)
       w:advance(150) -- and everybody hears that it is committed
@@ -82,8 +95,10 @@ describe("the cluster's settings", function()
         for name, v in pairs(values) do
           local shown = one.host:config().settings[name]
           local wanted = v == "1MiB" and MIB or v
-          assert.same({ wanted, "changed", index, "cluster" },
-            { shown.value, shown.source, shown.index, shown.scope })
+          assert.same(
+            { wanted, "changed", index, "cluster" },
+            { shown.value, shown.source, shown.index, shown.scope }
+          )
           assert.equal(wanted, one.machine.settings[name])
           assert.equal(wanted, one.settings[name]) -- the node is told as well
         end
@@ -95,8 +110,10 @@ describe("the cluster's settings", function()
   it("as they were when the cluster began come from there", function()
     local w <close> = cluster { session_window = 9 }
     local shown = w.n2.host:config().settings.session_window
-    assert.same({ 9, "cluster", 128, 1, 4096, "replies" },
-      { shown.value, shown.source, shown.default, shown.min, shown.max, shown.unit })
+    assert.same(
+      { 9, "cluster", 128, 1, 4096, "replies" },
+      { shown.value, shown.source, shown.default, shown.min, shown.max, shown.unit }
+    )
     assert.equal(base.null, shown.index)
     assert.equal(base.null, shown.restart)
   end)
@@ -105,46 +122,102 @@ describe("the cluster's settings", function()
     local w <close> = cluster()
     for _, node in ipairs { "n1", "n3" } do
       refused(w, node, {}, "{name: value}")
-      refused(w, node, { comand_steps_max = 5 }, "no setting comand_steps_max: did you mean command_steps_max?")
-      refused(w, node, { session_window = 0 }, "session_window is 0 replies: it must be from 1 to 4096")
+      refused(
+        w,
+        node,
+        { comand_steps_max = 5 },
+        "no setting comand_steps_max: did you mean command_steps_max?"
+      )
+      refused(
+        w,
+        node,
+        { session_window = 0 },
+        "session_window is 0 replies: it must be from 1 to 4096"
+      )
       refused(w, node, { session_window = -1 }, 'session_window is "-1"')
       refused(w, node, { session_window = "5k" }, 'session_window is "5k"')
-      refused(w, node, { session_window = 1.5 }, "session_window: a value is a whole number, or a text")
-      refused(w, node, { session_window = {} }, "session_window: a value is a whole number, or a text")
-      refused(w, node, { session_window = ("1"):rep(64) }, "session_window: a value is a whole number, or a text")
+      refused(
+        w,
+        node,
+        { session_window = 1.5 },
+        "session_window: a value is a whole number, or a text"
+      )
+      refused(
+        w,
+        node,
+        { session_window = {} },
+        "session_window: a value is a whole number, or a text"
+      )
+      refused(
+        w,
+        node,
+        { session_window = ("1"):rep(64) },
+        "session_window: a value is a whole number, or a text"
+      )
       refused(w, node, { session_window = 5, sessions_max = 0 }, "sessions_max is 0")
-      refused(w, node, { session_window = 5, waiting_requests_max = 5 },
-        "session_window is the cluster's and waiting_requests_max this node's: change them one after the other")
-      refused(w, node, { command_memory_max = MIB }, "command_memory_max is 1048576: it must be at least 16777216")
-      refused(w, node, { session_timeout_ms = 4999 }, "it must be at least 5000 (request_timeout_ms)")
+      refused(
+        w,
+        node,
+        { session_window = 5, waiting_requests_max = 5 },
+        "session_window is the cluster's and waiting_requests_max this node's: "
+          .. "change them one after the other"
+      )
+      refused(
+        w,
+        node,
+        { command_memory_max = MIB },
+        "command_memory_max is 1048576: it must be at least 16777216"
+      )
+      refused(
+        w,
+        node,
+        { session_timeout_ms = 4999 },
+        "it must be at least 5000 (request_timeout_ms)"
+      )
       refused(w, node, { [("x"):rep(200)] = 1 }, "there is no setting xxx")
     end
     local request_id = w.n1:submit(base.pack { "config", 5 }, { kind = "admin" })
     local list = w.n1:submit(base.pack { "config", { 1, 2 } }, { kind = "admin" })
-    local twice = w.n1:submit("\x92\xA6config\x82\xABclients_max\x05\xABclients_max\x06", { kind = "admin" })
+    local twice = w.n1:submit(
+      "\x92\xA6config\x82\xABclients_max\x05\xABclients_max\x06",
+      { kind = "admin" }
+    )
     w:settle()
     assert.equal("bad_request", (w.n1:reply_to(request_id)))
     assert.equal("bad_request", (w.n1:reply_to(list)))
-    assert.matches("clients_max is named twice", select(2, w.n1:reply_to(twice)).message, 1, true)
+    assert.matches(
+      "clients_max is named twice",
+      select(2, w.n1:reply_to(twice)).message,
+      1,
+      true
+    )
   end)
 
-  it("that were valid one by one, and are not together, are refused by the later entry: everywhere alike", function()
-    local w <close> = cluster()
-    local a = w.n1:admin("config", { command_memory_max = "16MiB" })
-    local b = w.n1:admin("config", { block_bytes_max = "17MiB" }) -- looked at before the first is applied
-    w:settle()
-    w:advance(150)
-    assert.equal("ok", (w.n1:reply_to(a)))
-    local code, body = w.n1:reply_to(b)
-    assert.equal("conflict", code)
-    assert.matches("another change came first", body.message, 1, true)
-    for _, node in ipairs(w.nodes) do
-      assert.same({ 16 * MIB, 16 * MIB }, { value(node, "command_memory_max"), value(node, "block_bytes_max") })
-      assert.equal(16 * MIB, node.machine.settings.block_bytes_max)
-      assert.equal(base.null, node.host:config().settings.block_bytes_max.index)
+  it(
+    "that were valid one by one, and are not together, are refused by the later entry: "
+      .. "everywhere alike",
+    function()
+      local w <close> = cluster()
+      local a = w.n1:admin("config", { command_memory_max = "16MiB" })
+      -- looked at before the first is applied
+      local b = w.n1:admin("config", { block_bytes_max = "17MiB" })
+      w:settle()
+      w:advance(150)
+      assert.equal("ok", (w.n1:reply_to(a)))
+      local code, body = w.n1:reply_to(b)
+      assert.equal("conflict", code)
+      assert.matches("another change came first", body.message, 1, true)
+      for _, node in ipairs(w.nodes) do
+        assert.same(
+          { 16 * MIB, 16 * MIB },
+          { value(node, "command_memory_max"), value(node, "block_bytes_max") }
+        )
+        assert.equal(16 * MIB, node.machine.settings.block_bytes_max)
+        assert.equal(base.null, node.host:config().settings.block_bytes_max.index)
+      end
+      everywhere_alike(w)
     end
-    everywhere_alike(w)
-  end)
+  )
 
   it("are decided alike by nodes whose own settings do not go with them", function()
     local w <close> = world.new { nodes = 3 }
@@ -152,13 +225,20 @@ describe("the cluster's settings", function()
     w:bootstrap()
     w:elect "n1"
     w:advance(150)
-    refused(w, "n3", { session_timeout_ms = 30000 }, "it must be at least 60000 (request_timeout_ms)") -- the one asked
+    -- the one asked
+    refused(
+      w,
+      "n3",
+      { session_timeout_ms = 30000 },
+      "it must be at least 60000 (request_timeout_ms)"
+    )
     assert.equal("ok", (set(w, "n2", { session_timeout_ms = 30000 })))
     w:advance(150)
     assert.equal(30000, value(w.n3, "session_timeout_ms"))
     assert.equal(1, w.n3:logged "conflict with the cluster's: session_timeout_ms is 30000")
     assert.equal(0, w.n2:logged "conflict with")
-    refused(w, "n3", { request_timeout_ms = 60001 }, "session_timeout_ms is 30000") -- it can be mended
+    -- it can be mended
+    refused(w, "n3", { request_timeout_ms = 60001 }, "session_timeout_ms is 30000")
     assert.equal("ok", (set(w, "n3", { request_timeout_ms = 2000 })))
     everywhere_alike(w)
   end)
@@ -175,10 +255,14 @@ describe("the cluster's settings", function()
     assert.matches("60000", text, 1, true)
     assert.equal(last, w.n1.host:status().last_index)
     -- nobody changes another node's own settings through it
-    w.n1.host:forwarded(w.n2:identity(), 77, { kind = "admin", timeout_ms = 5000,
-      body = base.pack { "config", base.object { waiting_requests_max = 9 } } })
+    w.n1.host:forwarded(w.n2:identity(), 77, {
+      kind = "admin",
+      timeout_ms = 5000,
+      body = base.pack { "config", base.object { waiting_requests_max = 9 } },
+    })
     w.n1:turn()
-    local reply = w:take(function(p) return p.kind == "forward_reply" and p.request_id == 77 end)[1]
+    local reply =
+      w:take(function(p) return p.kind == "forward_reply" and p.request_id == 77 end)[1]
     assert.equal("bad_request", reply.code)
     assert.matches("ask that node itself", base.unpack(reply.body).message, 1, true)
     assert.equal(100000, value(w.n1, "waiting_requests_max"))
@@ -195,7 +279,10 @@ describe("the cluster's settings", function()
     w:connect_all()
     w:advance(300)
     assert.same(before, { w.n2.host:applied() })
-    assert.same({ 7, 1000000 }, { value(w.n2, "session_window"), w.n2.machine.settings.command_steps_max })
+    assert.same(
+      { 7, 1000000 },
+      { value(w.n2, "session_window"), w.n2.machine.settings.command_steps_max }
+    )
     -- the log before the snapshot goes, and n3 loses its disk
     w.n3:crash()
     for _, node in ipairs { w.n1, w.n2 } do
@@ -209,8 +296,14 @@ describe("the cluster's settings", function()
     w.n1:start { settings = { session_window = 99 } } -- and from its own one
     w:settle()
     local shown = w.n1.host:config().settings.session_window
-    assert.same({ 7, "changed", index, 99 }, { shown.value, shown.source, shown.index, shown.started_with })
-    assert.same({ 7, 1000000 }, { w.n1.machine.settings.session_window, w.n1.machine.settings.command_steps_max })
+    assert.same(
+      { 7, "changed", index, 99 },
+      { shown.value, shown.source, shown.index, shown.started_with }
+    )
+    assert.same(
+      { 7, 1000000 },
+      { w.n1.machine.settings.session_window, w.n1.machine.settings.command_steps_max }
+    )
   end)
 
   it("wait for the app they come with", function()
@@ -228,10 +321,16 @@ describe("the cluster's settings", function()
   end)
 
   it("by an entry that this program does not understand stop the node", function()
-    for payload, code in pairs { ["\x81\xA3odd\x01"] = "version", ["\x81\xACheartbeat_ms\x05"] = "version",
-      ["\x81\xAEsession_window\x00"] = "version", ["\xC0"] = "corrupt", [""] = "corrupt",
-      ["\x81\xAEsession_window\xC0"] = "corrupt", ["\x81\x01\x01"] = "corrupt",
-      ["\x82\xAEsession_window\x05"] = "corrupt" } do
+    for payload, code in pairs {
+      ["\x81\xA3odd\x01"] = "version",
+      ["\x81\xACheartbeat_ms\x05"] = "version",
+      ["\x81\xAEsession_window\x00"] = "version",
+      ["\xC0"] = "corrupt",
+      [""] = "corrupt",
+      ["\x81\xAEsession_window\xC0"] = "corrupt",
+      ["\x81\x01\x01"] = "corrupt",
+      ["\x82\xAEsession_window\x05"] = "corrupt",
+    } do
       local w <close> = support.lone()
       w.n1:crash()
       append(w.n1, 6, payload)
@@ -264,19 +363,24 @@ describe("sessions", function()
     return w.n1:request("c" .. sequence, { session = session, sequence = sequence })
   end
 
-  it("release what is above a smaller window with their next command, and not before", function()
-    local w <close> = cluster(nil, 1)
-    local s = open(w)
-    for i = 1, 5 do done(w, s, i) end
-    assert.equal("ok", (set(w, "n1", { session_window = 2 })))
-    assert.equal("ok done 1 c1", done(w, s, 1)) -- still kept
-    assert.equal("ok done 6 c6", done(w, s, 6))
-    assert.equal("sequence_too_old", done(w, s, 4))
-    assert.equal("ok done 5 c5", done(w, s, 5))
-    assert.equal("ok", (set(w, "n1", { session_window = 9 }))) -- what is gone stays gone
-    assert.equal("sequence_too_old", done(w, s, 4))
-    assert.equal(6, #w.n1.machine.commands)
-  end)
+  it(
+    "release what is above a smaller window with their next command, and not before",
+    function()
+      local w <close> = cluster(nil, 1)
+      local s = open(w)
+      for i = 1, 5 do
+        done(w, s, i)
+      end
+      assert.equal("ok", (set(w, "n1", { session_window = 2 })))
+      assert.equal("ok done 1 c1", done(w, s, 1)) -- still kept
+      assert.equal("ok done 6 c6", done(w, s, 6))
+      assert.equal("sequence_too_old", done(w, s, 4))
+      assert.equal("ok done 5 c5", done(w, s, 5))
+      assert.equal("ok", (set(w, "n1", { session_window = 9 }))) -- what is gone stays gone
+      assert.equal("sequence_too_old", done(w, s, 4))
+      assert.equal(6, #w.n1.machine.commands)
+    end
+  )
 
   it("above a smaller number stay open while they are busy, and no other is opened", function()
     local w <close> = cluster(nil, 1)
@@ -289,34 +393,42 @@ describe("sessions", function()
     assert.is_not_nil(open(w))
   end)
 
-  it("under keys above a smaller room are forgotten on an idle cluster; the others survive a restart", function()
-    local w <close> = cluster({ idempotency_min_ms = 1000 }, 1)
-    local runs = 0
-    w.n1.on_apply = function()
-      runs = runs + 1
-      return ("r"):rep(20000)
-    end
-    local function send(key)
-      w.n1:submit("put", { kind = "keyed", session = 1, sequence = key })
+  it(
+    "under keys above a smaller room are forgotten on an idle cluster; "
+      .. "the others survive a restart",
+    function()
+      local w <close> = cluster({ idempotency_min_ms = 1000 }, 1)
+      local runs = 0
+      w.n1.on_apply = function()
+        runs = runs + 1
+        return ("r"):rep(20000)
+      end
+      local function send(key)
+        w.n1:submit("put", { kind = "keyed", session = 1, sequence = key })
+        w:settle()
+      end
+      for key = 1, 100 do
+        send(key)
+      end
+      for _ = 1, 20 do
+        w:pass(100)
+        send(1)
+      end
+      assert.same({ 100, 100 }, { runs, w.n1.host:status().sessions.keys })
+      assert.equal("ok", (set(w, "n1", { idempotency_bytes_max = 1000000 })))
       w:settle()
+      assert.equal(49, w.n1.host:status().sessions.keys)
+      w.n1:run_admin "snapshot"
+      w.n1:restart()
+      w:elect "n1"
+      for key = 52, 100 do
+        send(key)
+      end
+      assert.equal(100, runs)
+      send(51)
+      assert.equal(101, runs)
     end
-    for key = 1, 100 do send(key) end
-    for _ = 1, 20 do
-      w:pass(100)
-      send(1)
-    end
-    assert.same({ 100, 100 }, { runs, w.n1.host:status().sessions.keys })
-    assert.equal("ok", (set(w, "n1", { idempotency_bytes_max = 1000000 })))
-    w:settle()
-    assert.equal(49, w.n1.host:status().sessions.keys)
-    w.n1:run_admin "snapshot"
-    w.n1:restart()
-    w:elect "n1"
-    for key = 52, 100 do send(key) end
-    assert.equal(100, runs)
-    send(51)
-    assert.equal(101, runs)
-  end)
+  )
 
   it("that were idle for longer than a shorter time expire with the next entry", function()
     local w <close> = cluster(nil, 1)
@@ -337,13 +449,21 @@ describe("a node's own setting", function()
     assert.same({ "ok", "n2" }, { code, id })
     local shown = w.n2.host:config().settings.request_timeout_ms
     assert.same({ 2000, "changed", "node" }, { shown.value, shown.source, shown.scope })
-    assert.same({ 2000, 5 }, { w.n2.settings.request_timeout_ms, w.n2.settings.waiting_requests_max })
+    assert.same(
+      { 2000, 5 },
+      { w.n2.settings.request_timeout_ms, w.n2.settings.waiting_requests_max }
+    )
     assert.equal(5000, value(w.n1, "request_timeout_ms"))
     assert.equal(last, w.n1.host:status().last_index)
-    assert.equal(1, w.n2:logged "request_timeout_ms is 2s, was 5s, until this node is restarted")
+    assert.equal(
+      1,
+      w.n2:logged "request_timeout_ms is 2s, was 5s, until this node is restarted"
+    )
     w.n2:restart()
-    assert.same({ 5000, "default" },
-      { value(w.n2, "request_timeout_ms"), w.n2.host:config().settings.request_timeout_ms.source })
+    assert.same({ 5000, "default" }, {
+      value(w.n2, "request_timeout_ms"),
+      w.n2.host:config().settings.request_timeout_ms.source,
+    })
   end)
 
   it("changes on a node that has no cluster yet", function()
@@ -353,23 +473,50 @@ describe("a node's own setting", function()
     assert.equal(7, value(w.n1, "trailing_entries"))
   end)
 
-  it("that cannot change while running says why, and how; the same value is not a change", function()
-    local w <close> = cluster()
-    for name, v in pairs { heartbeat_ms = 50, election_timeout_ms = 2000, leases = 1, clock_drift_ppm = 5,
-      append_bytes_max = 5000, frame_bytes_max = "20MiB" } do
-      refused(w, "n2", { [name] = v }, name .. " needs a restart (")
+  it(
+    "that cannot change while running says why, and how; the same value is not a change",
+    function()
+      local w <close> = cluster()
+      for name, v in pairs {
+        heartbeat_ms = 50,
+        election_timeout_ms = 2000,
+        leases = 1,
+        clock_drift_ppm = 5,
+        append_bytes_max = 5000,
+        frame_bytes_max = "20MiB",
+      } do
+        refused(w, "n2", { [name] = v }, name .. " needs a restart (")
+      end
+      refused(
+        w,
+        "n2",
+        { heartbeat_ms = "50ms", waiting_requests_max = 5 },
+        "start with --heartbeat-ms=50"
+      )
+      assert.equal(
+        "ok",
+        (set(w, "n2", { heartbeat_ms = value(w.n2, "heartbeat_ms"), waiting_requests_max = 5 }))
+      )
+      assert.equal("default", w.n2.host:config().settings.heartbeat_ms.source)
+      assert.matches("election_timeout_ms", w.n2.host:config().settings.heartbeat_ms.restart)
     end
-    refused(w, "n2", { heartbeat_ms = "50ms", waiting_requests_max = 5 }, "start with --heartbeat-ms=50")
-    assert.equal("ok", (set(w, "n2", { heartbeat_ms = value(w.n2, "heartbeat_ms"), waiting_requests_max = 5 })))
-    assert.equal("default", w.n2.host:config().settings.heartbeat_ms.source)
-    assert.matches("election_timeout_ms", w.n2.host:config().settings.heartbeat_ms.restart)
-  end)
+  )
 
   it("that is unsafe with what is in force is refused", function()
     local w <close> = cluster()
     refused(w, "n1", { uncommitted_bytes_max = 4096 }, "uncommitted_bytes_max is 4096")
-    refused(w, "n1", { snapshot_chunk_bytes = "8MiB", peer_queue_bytes_max = "8MiB" }, "peer_queue_bytes_max is 838")
-    refused(w, "n1", { request_timeout_ms = "10min", client_memory_max = 65536 }, "client_memory_max is 65536")
+    refused(
+      w,
+      "n1",
+      { snapshot_chunk_bytes = "8MiB", peer_queue_bytes_max = "8MiB" },
+      "peer_queue_bytes_max is 838"
+    )
+    refused(
+      w,
+      "n1",
+      { request_timeout_ms = "10min", client_memory_max = 65536 },
+      "client_memory_max is 65536"
+    )
   end)
 
   it("counts: limits of what waits, time, snapshots, the core's own", function()
@@ -379,7 +526,9 @@ describe("a node's own setting", function()
     w:settle()
     assert.same({ "ok done 1 x", "overloaded" }, { w.n1:answer(a), w.n1:answer(b) })
     assert.equal("ok", (set(w, "n1", { waiting_requests_max = 100 })))
-    for _ = 1, 30 do w.n1:submit(("z"):rep(100)) end
+    for _ = 1, 30 do
+      w.n1:submit(("z"):rep(100))
+    end
     w:settle()
     assert.is_nil(w.n1.disk.snapshot)
     assert.equal("ok", (set(w, "n1", { snapshot_log_bytes = 100, trailing_entries = 3 })))
@@ -398,7 +547,10 @@ describe("a node's own setting", function()
     w.n1:turn()
     w:settle()
     assert.equal("ok", (w.n1:reply_to(request_id)))
-    assert.same({ 4321, 4321 }, { value(w.n1, "waiting_requests_max"), w.n1.machine.settings.waiting_requests_max })
+    assert.same(
+      { 4321, 4321 },
+      { value(w.n1, "waiting_requests_max"), w.n1.machine.settings.waiting_requests_max }
+    )
   end)
 end)
 
@@ -409,7 +561,10 @@ describe("a flag that the cluster does not go by", function()
     w:bootstrap()
     w:elect "n1"
     w:advance(150)
-    assert.equal(1, w.n3:logged "was started with command_steps_max=5000, the cluster has 200000000")
+    assert.equal(
+      1,
+      w.n3:logged "was started with command_steps_max=5000, the cluster has 200000000"
+    )
     assert.equal(0, w.n1:logged "was started with")
     assert.equal(0, w.n3:logged "session_window")
     assert.equal(5000, w.n3.host:config().settings.command_steps_max.started_with)
@@ -422,7 +577,8 @@ describe("a flag that the cluster does not go by", function()
     w:connect_all()
     w:advance(1000)
     assert.is_true(w.n3.host:ready())
-    assert.equal(0, w.n3:logged "was started with") -- though INIT, which it has replayed, says otherwise
+    -- though INIT, which it has replayed, says otherwise
+    assert.equal(0, w.n3:logged "was started with")
   end)
 
   it("and does not go with it is warned about", function()
@@ -440,13 +596,20 @@ describe("an action", function()
   it("changes settings only where it is [config, arguments] and nothing more", function()
     local w <close> = cluster()
     local config, arguments = base.pack "config", base.pack { waiting_requests_max = 9 }
-    assert.same({ "ok", 9 }, { (ask(w, "n1", "\x92" .. config .. arguments)),
-      setting(w.n1, "waiting_requests_max").value })
+    assert.same({ "ok", 9 }, {
+      (ask(w, "n1", "\x92" .. config .. arguments)),
+      setting(w.n1, "waiting_requests_max").value,
+    })
     local other = base.pack { waiting_requests_max = 11 }
     for name, body in pairs {
-      ["a map"] = "\x82" .. config .. other .. config .. other, ["three"] = "\x93" .. config .. other .. "\1",
-      ["one"] = "\x91" .. config, ["nothing behind it"] = "\x92" .. config, ["half an argument"] = "\x92" .. config ..
-      "\x81\xABwaiting", ["no name"] = "\x92\5" .. other, ["nothing"] = "" } do
+      ["a map"] = "\x82" .. config .. other .. config .. other,
+      ["three"] = "\x93" .. config .. other .. "\1",
+      ["one"] = "\x91" .. config,
+      ["nothing behind it"] = "\x92" .. config,
+      ["half an argument"] = "\x92" .. config .. "\x81\xABwaiting",
+      ["no name"] = "\x92\5" .. other,
+      ["nothing"] = "",
+    } do
       ask(w, "n1", "\x92" .. config .. arguments)
       local code, message = ask(w, "n1", body)
       assert.same({ "bad_request", "an action is [name, arguments]" }, { code, message }, name)
@@ -459,7 +622,10 @@ describe("an action", function()
     local body = base.pack { "config", base.object { waiting_requests_max = 9 } }
     for _, node in ipairs { w.n1, w.n2 } do
       local before = #w.n1.machine.commands
-      assert.equal(("ok done %d %s"):format(before + 1, body), node:request(body, { timeout_ms = 60000 }))
+      assert.equal(
+        ("ok done %d %s"):format(before + 1, body),
+        node:request(body, { timeout_ms = 60000 })
+      )
       assert.equal(100000, setting(node, "waiting_requests_max").value)
     end
     local request_id = w.n2:query(body)
@@ -472,32 +638,69 @@ describe("the arguments", function()
   it("are pairs of names and values, all of them", function()
     local w <close> = cluster()
     local good = base.pack "waiting_requests_max" .. "\5"
-    for _, bytes in ipairs { "\x81\5\6", "\x82" .. good .. "\5\6", "\x81\xC0\5", "\x80", "\xC0", "\x92\5\6" } do
+    for _, bytes in ipairs {
+      "\x81\5\6",
+      "\x82" .. good .. "\5\6",
+      "\x81\xC0\5",
+      "\x80",
+      "\xC0",
+      "\x92\5\6",
+    } do
       local code, message = ask(w, "n2", "\x92" .. base.pack "config" .. bytes)
       assert.equal("bad_request", code)
       assert.matches("the arguments are {name: value}", message, 1, true)
     end
-    assert.same({ 100000, "default" },
-      { setting(w.n2, "waiting_requests_max").value, setting(w.n2, "waiting_requests_max").source })
+    assert.same({ 100000, "default" }, {
+      setting(w.n2, "waiting_requests_max").value,
+      setting(w.n2, "waiting_requests_max").source,
+    })
   end)
 
   it("may be 0, true and false, and nothing else but numbers and texts", function()
     local w <close> = cluster()
-    assert.equal("ok", (ask_config(w, "n1", { follower_reads = true, log_cache_bytes_max = 0 })))
-    assert.same({ 1, 0 }, { setting(w.n1, "follower_reads").value, setting(w.n1, "log_cache_bytes_max").value })
+    assert.equal(
+      "ok",
+      (ask_config(w, "n1", { follower_reads = true, log_cache_bytes_max = 0 }))
+    )
+    assert.same(
+      { 1, 0 },
+      { setting(w.n1, "follower_reads").value, setting(w.n1, "log_cache_bytes_max").value }
+    )
     assert.equal("ok", (ask_config(w, "n1", { follower_reads = false })))
     assert.equal(0, setting(w.n1, "follower_reads").value)
     for given, reported in pairs { [true] = '"true"', [false] = '"false"', [-7] = '"-7"' } do
       local code, message = ask_config(w, "n1", { waiting_requests_max = given })
       assert.equal("bad_request", code)
-      assert.matches("waiting_requests_max is " .. reported .. ": it must be a whole number", message, 1, true)
+      assert.matches(
+        "waiting_requests_max is " .. reported .. ": it must be a whole number",
+        message,
+        1,
+        true
+      )
     end
-    for _, wrong in ipairs { "\xC0", "\xCB" .. ("\0"):rep(8), "\xCB\x3F\xF8" .. ("\0"):rep(6), "\x90", "\x80", "\x91\1",
-      "\x81\1\1", "\xCF" .. ("\xFF"):rep(8), "\xD9\x40" .. ("1"):rep(64) } do
-      local code, message = ask(w, "n1", "\x92" .. base.pack "config" .. "\x81" .. base.pack "waiting_requests_max" ..
-        wrong)
+    for _, wrong in ipairs {
+      "\xC0",
+      "\xCB" .. ("\0"):rep(8),
+      "\xCB\x3F\xF8" .. ("\0"):rep(6),
+      "\x90",
+      "\x80",
+      "\x91\1",
+      "\x81\1\1",
+      "\xCF" .. ("\xFF"):rep(8),
+      "\xD9\x40" .. ("1"):rep(64),
+    } do
+      local code, message = ask(
+        w,
+        "n1",
+        "\x92" .. base.pack "config" .. "\x81" .. base.pack "waiting_requests_max" .. wrong
+      )
       assert.equal("bad_request", code)
-      assert.matches("waiting_requests_max: a value is a whole number, or a text", message, 1, true)
+      assert.matches(
+        "waiting_requests_max: a value is a whole number, or a text",
+        message,
+        1,
+        true
+      )
     end
     local code, message = ask_config(w, "n1", { waiting_requests_max = ("1"):rep(63) })
     assert.equal("bad_request", code)
@@ -515,51 +718,69 @@ describe("the arguments", function()
 end)
 
 describe("a leader that is passed a change", function()
-  it("says what is wrong with it first, and only then whose it is or that there is no app", function()
-    local w <close> = cluster()
-    local code, message = passed_on(w, base.pack { comand_steps_max = 5 })
-    assert.same({ "bad_request", "there is no setting comand_steps_max: did you mean command_steps_max?" },
-      { code, message })
-    code, message = passed_on(w, base.pack { waiting_requests_max = 5, session_window = 5 })
-    assert.equal("bad_request", code)
-    assert.matches("change them one after the other", message, 1, true)
-    code, message = passed_on(w, base.pack { waiting_requests_max = 5 })
-    assert.equal("bad_request", code)
-    assert.matches("ask that node itself", message, 1, true)
-    local bare <close> = world.new { nodes = 3 }
-    for _, node in ipairs(bare.nodes) do node.options.bundle = "" end
-    bare:bootstrap()
-    bare:elect "n1"
-    code, message = passed_on(bare, base.pack { comand_steps_max = 5 })
-    assert.equal("bad_request", code)
-    assert.matches("there is no setting comand_steps_max", message, 1, true)
-    code, message = passed_on(bare, base.pack { session_window = 5 })
-    assert.equal("unavailable", code)
-    assert.matches("no app yet", message, 1, true)
-  end)
+  it(
+    "says what is wrong with it first, and only then whose it is or that there is no app",
+    function()
+      local w <close> = cluster()
+      local code, message = passed_on(w, base.pack { comand_steps_max = 5 })
+      assert.same({
+        "bad_request",
+        "there is no setting comand_steps_max: did you mean command_steps_max?",
+      }, { code, message })
+      code, message = passed_on(w, base.pack { waiting_requests_max = 5, session_window = 5 })
+      assert.equal("bad_request", code)
+      assert.matches("change them one after the other", message, 1, true)
+      code, message = passed_on(w, base.pack { waiting_requests_max = 5 })
+      assert.equal("bad_request", code)
+      assert.matches("ask that node itself", message, 1, true)
+      local bare <close> = world.new { nodes = 3 }
+      for _, node in ipairs(bare.nodes) do
+        node.options.bundle = ""
+      end
+      bare:bootstrap()
+      bare:elect "n1"
+      code, message = passed_on(bare, base.pack { comand_steps_max = 5 })
+      assert.equal("bad_request", code)
+      assert.matches("there is no setting comand_steps_max", message, 1, true)
+      code, message = passed_on(bare, base.pack { session_window = 5 })
+      assert.equal("unavailable", code)
+      assert.matches("no app yet", message, 1, true)
+    end
+  )
 
   it("of the cluster's alone proposes it", function()
     local w <close> = cluster()
-    w.n1.host:forwarded(w.n2:identity(), 78, { kind = "admin", timeout_ms = 5000,
-      body = base.pack { "config", base.object { session_window = 5 } } })
+    w.n1.host:forwarded(w.n2:identity(), 78, {
+      kind = "admin",
+      timeout_ms = 5000,
+      body = base.pack { "config", base.object { session_window = 5 } },
+    })
     w:advance(150)
-    for _, node in ipairs(w.nodes) do assert.equal(5, setting(node, "session_window").value) end
+    for _, node in ipairs(w.nodes) do
+      assert.equal(5, setting(node, "session_window").value)
+    end
   end)
 end)
 
 describe("a change", function()
-  it("of a node's own is not news for the machine; one of the cluster's is, and for the node", function()
-    local w <close> = cluster(nil, 1)
-    local machine, node = w.n1.machine.settings, w.n1.settings
-    assert.equal("ok", (ask_config(w, "n1", { waiting_requests_max = 77 })))
-    assert.is_true(rawequal(machine, w.n1.machine.settings))
-    assert.is_false(rawequal(node, w.n1.settings))
-    node = w.n1.settings
-    assert.equal("ok", (ask_config(w, "n1", { session_window = 77 })))
-    assert.is_false(rawequal(machine, w.n1.machine.settings))
-    assert.same({ 77, 77 }, { w.n1.machine.settings.session_window, w.n1.settings.session_window })
-    assert.is_false(rawequal(node, w.n1.settings))
-  end)
+  it(
+    "of a node's own is not news for the machine; one of the cluster's is, and for the node",
+    function()
+      local w <close> = cluster(nil, 1)
+      local machine, node = w.n1.machine.settings, w.n1.settings
+      assert.equal("ok", (ask_config(w, "n1", { waiting_requests_max = 77 })))
+      assert.is_true(rawequal(machine, w.n1.machine.settings))
+      assert.is_false(rawequal(node, w.n1.settings))
+      node = w.n1.settings
+      assert.equal("ok", (ask_config(w, "n1", { session_window = 77 })))
+      assert.is_false(rawequal(machine, w.n1.machine.settings))
+      assert.same(
+        { 77, 77 },
+        { w.n1.machine.settings.session_window, w.n1.settings.session_window }
+      )
+      assert.is_false(rawequal(node, w.n1.settings))
+    end
+  )
 
   it("is none of the concern of a machine that goes by no settings", function()
     local w <close> = world.new { nodes = 1 }
@@ -567,46 +788,87 @@ describe("a change", function()
     w.n1:start()
     w:settle()
     assert.equal("ok", (ask_config(w, "n1", { session_window = 77 })))
-    assert.same({ 77, 77 }, { setting(w.n1, "session_window").value, w.n1.settings.session_window })
+    assert.same(
+      { 77, 77 },
+      { setting(w.n1, "session_window").value, w.n1.settings.session_window }
+    )
     assert.is_nil(w.n1.machine.settings)
   end)
 
-  it("is logged once, with the entry where it is the cluster's; what stays the same is not", function()
-    local w <close> = cluster()
-    w.n1.log, w.n2.log = {}, {}
-    local _, _, answer = ask_config(w, "n1", { session_window = 77, sessions_max = 10000 })
-    w:advance(150)
-    for _, node in ipairs { w.n1, w.n2 } do
-      assert.equal(1, node:logged ", was ")
-      assert.equal(1, node:logged("session_window is 77, was 128, in the cluster, by index " .. answer.index .. "$"))
+  it(
+    "is logged once, with the entry where it is the cluster's; what stays the same is not",
+    function()
+      local w <close> = cluster()
+      w.n1.log, w.n2.log = {}, {}
+      local _, _, answer = ask_config(w, "n1", { session_window = 77, sessions_max = 10000 })
+      w:advance(150)
+      for _, node in ipairs { w.n1, w.n2 } do
+        assert.equal(1, node:logged ", was ")
+        assert.equal(
+          1,
+          node:logged(
+            "session_window is 77, was 128, in the cluster, by index " .. answer.index .. "$"
+          )
+        )
+      end
+      w.n2.log = {}
+      assert.equal(
+        "ok",
+        (ask_config(w, "n2", { waiting_requests_max = 5, trailing_entries = 10000 }))
+      )
+      assert.equal(1, w.n2:logged ", was ")
+      assert.equal(
+        1,
+        w.n2:logged "waiting_requests_max is 5, was 100000, until this node is restarted$"
+      )
     end
-    w.n2.log = {}
-    assert.equal("ok", (ask_config(w, "n2", { waiting_requests_max = 5, trailing_entries = 10000 })))
-    assert.equal(1, w.n2:logged ", was ")
-    assert.equal(1, w.n2:logged "waiting_requests_max is 5, was 100000, until this node is restarted$")
-  end)
+  )
 
-  it("of a node's own that was named, changed or not, is its own from then on; no other is", function()
-    local w <close> = cluster()
-    local before = w.n2.host:config().settings
-    assert.equal("ok", (ask_config(w, "n2",
-      { waiting_requests_max = 5, trailing_entries = 10000, heartbeat_ms = 100 })))
-    for name, now in pairs(w.n2.host:config().settings) do
-      local named = name == "waiting_requests_max" or name == "trailing_entries"
-      assert.equal(named and "changed" or before[name].source, now.source, name)
-      assert.equal(base.null, now.started_with, name) -- of a node's own nobody says otherwise
+  it(
+    "of a node's own that was named, changed or not, is its own from then on; no other is",
+    function()
+      local w <close> = cluster()
+      local before = w.n2.host:config().settings
+      assert.equal(
+        "ok",
+        (
+          ask_config(
+            w,
+            "n2",
+            { waiting_requests_max = 5, trailing_entries = 10000, heartbeat_ms = 100 }
+          )
+        )
+      )
+      for name, now in pairs(w.n2.host:config().settings) do
+        local named = name == "waiting_requests_max" or name == "trailing_entries"
+        assert.equal(named and "changed" or before[name].source, now.source, name)
+        assert.equal(base.null, now.started_with, name) -- of a node's own nobody says otherwise
+      end
     end
-  end)
+  )
 
-  it("of what is read at the start only is refused with the flag's name, also beside others", function()
-    local w <close> = cluster()
-    for name, flag in pairs { policy_stable_ms = "--policy-stable-ms=7", events_max = "--events-max=16" } do
-      local code, message = ask_config(w, "n1", { [name] = tonumber(flag:match "%d+$"), waiting_requests_max = 5 })
-      assert.equal("bad_request", code)
-      assert.equal(name .. " needs a restart (it is read at the start only): start with " .. flag, message)
+  it(
+    "of what is read at the start only is refused with the flag's name, also beside others",
+    function()
+      local w <close> = cluster()
+      for name, flag in pairs {
+        policy_stable_ms = "--policy-stable-ms=7",
+        events_max = "--events-max=16",
+      } do
+        local code, message = ask_config(
+          w,
+          "n1",
+          { [name] = tonumber(flag:match "%d+$"), waiting_requests_max = 5 }
+        )
+        assert.equal("bad_request", code)
+        assert.equal(
+          name .. " needs a restart (it is read at the start only): start with " .. flag,
+          message
+        )
+      end
+      assert.equal(100000, setting(w.n1, "waiting_requests_max").value)
     end
-    assert.equal(100000, setting(w.n1, "waiting_requests_max").value)
-  end)
+  )
 end)
 
 describe("what was given at the start", function()
@@ -615,8 +877,11 @@ describe("what was given at the start", function()
     w.n1.options.settings = { session_window = 9 }
     w.n3.options.settings = { session_window = 9, waiting_requests_max = 500 }
     w.n4.options.settings = { session_window = 10, waiting_requests_max = 500 }
-    for _, node in ipairs(w.nodes) do node:start() end
-    assert.equal("ok", (ask_config(w, "n3", { waiting_requests_max = 600 }))) -- its own: the cluster has none
+    for _, node in ipairs(w.nodes) do
+      node:start()
+    end
+    -- its own: the cluster has none
+    assert.equal("ok", (ask_config(w, "n3", { waiting_requests_max = 600 })))
     w:bootstrap()
     w:elect "n1"
     w:advance(150)
@@ -626,12 +891,19 @@ describe("what was given at the start", function()
       assert.same({ 9, "cluster" }, { reported.value, reported.source })
       assert.equal(warned > 0 and 10 or base.null, reported.started_with, id)
     end
-    assert.equal(1, w.n4:logged "was started with session_window=10, the cluster has 9: the cluster's counts")
-    assert.same({ 600, "changed", base.null },
-      { setting(w.n3, "waiting_requests_max").value, setting(w.n3, "waiting_requests_max").source,
-        setting(w.n3, "waiting_requests_max").started_with })
-    assert.same({ 500, "flag" },
-      { setting(w.n4, "waiting_requests_max").value, setting(w.n4, "waiting_requests_max").source })
+    assert.equal(
+      1,
+      w.n4:logged "was started with session_window=10, the cluster has 9: the cluster's counts"
+    )
+    assert.same({ 600, "changed", base.null }, {
+      setting(w.n3, "waiting_requests_max").value,
+      setting(w.n3, "waiting_requests_max").source,
+      setting(w.n3, "waiting_requests_max").started_with,
+    })
+    assert.same({ 500, "flag" }, {
+      setting(w.n4, "waiting_requests_max").value,
+      setting(w.n4, "waiting_requests_max").source,
+    })
   end)
 
   it("and was unsound in itself is not blamed on the cluster", function()
@@ -667,17 +939,32 @@ describe("what a node says of its settings", function()
     assert.equal("ok", (ask_config(w, "n1", { waiting_requests_max = 5 })))
     local config = w.n1.host:config()
     local wanted, found = {}, {}
-    for name in pairs(w.n1.settings) do wanted[#wanted + 1] = name end -- as the node was just told them
-    for name in pairs(config.settings) do found[#found + 1] = name end
+    -- as the node was just told them
+    for name in pairs(w.n1.settings) do
+      wanted[#wanted + 1] = name
+    end
+    for name in pairs(config.settings) do
+      found[#found + 1] = name
+    end
     table.sort(wanted)
     table.sort(found)
     assert.same(wanted, found)
     assert.is_true(#found > 40)
     assert.same({ config.applied_index, "n1" }, { (w.n1.host:applied()), config.id })
     local help = config.settings.leases.help
-    assert.same({ default = 0, help = help, index = base.null, min = 0, max = 1, restart =
-      "leases of other nodes depend on what this one promises", scope = "node",
-      source = "default", started_with = base.null, unit = "0 or 1", value = 0 }, config.settings.leases)
+    assert.same({
+      default = 0,
+      help = help,
+      index = base.null,
+      min = 0,
+      max = 1,
+      restart = "leases of other nodes depend on what this one promises",
+      scope = "node",
+      source = "default",
+      started_with = base.null,
+      unit = "0 or 1",
+      value = 0,
+    }, config.settings.leases)
     assert.matches("^1: reads with lease consistency", help)
   end)
 end)

@@ -1,5 +1,5 @@
--- Entries that crash a node: it halts before an entry that has crashed it twice in a row, and an operator can have that
--- entry skipped on every node.
+-- Entries that crash a node: it halts before an entry that has crashed it twice in a row, and an
+-- operator can have that entry skipped on every node.
 local base = require "native.base"
 local crashes = require "host.crash_support"
 local formats = require "native.formats"
@@ -14,13 +14,16 @@ local SKIP = 7
 -- A cluster that n1 leads, with two commands done.
 local function cluster(nodes)
   local w = world.elected { nodes = nodes or 3 }
-  for i = 1, 2 do w.n1:submit("c" .. i) end
+  for i = 1, 2 do
+    w.n1:submit("c" .. i)
+  end
   w:settle()
   w:advance(150)
   return w
 end
 
--- n1 proposes what every node dies of, and each dies twice of it. Its index, and the request id of who asked.
+-- n1 proposes what every node dies of, and each dies twice of it. Its index, and the request id of
+-- who asked.
 local function poison(w, options)
   local request_id = w.n1:submit("exhaust it", options)
   w:settle()
@@ -52,7 +55,9 @@ local function leader(w)
 end
 
 -- A SKIP after everything that is on a stopped node's disk.
-local function append_skip(node, index) node:plant { type = 7, payload = base.pack { index = index } } end
+local function append_skip(node, index)
+  node:plant { type = 7, payload = base.pack { index = index } }
+end
 
 -- Another process of n1, alone, until it leads and nothing is left to do.
 local function restart_alone(w, changes)
@@ -67,7 +72,9 @@ end
 -- n1 alone leads, with commands that are done.
 local function lone(...)
   local w = world.elected { nodes = 1, settings = NEVER }
-  for _, body in ipairs { ... } do w.n1:submit(body) end
+  for _, body in ipairs { ... } do
+    w.n1:submit(body)
+  end
   w:settle()
   return w
 end
@@ -91,7 +98,9 @@ local function append(node, payload) return node:plant { type = SKIP, payload = 
 
 local function bodies(node)
   local list = {}
-  for i, command in ipairs(node.machine.commands) do list[i] = command.body end
+  for i, command in ipairs(node.machine.commands) do
+    list[i] = command.body
+  end
   return table.concat(list, " ")
 end
 
@@ -118,7 +127,10 @@ describe("an entry that a node dies of", function()
     assert.are.equal(index - 1, status.applied_index)
     assert.is_true(status.commit_index > index)
     assert.is_false(w.n1.host:ready())
-    assert.are.equal(1, w.n1:logged("error entry " .. index .. ", a command, crashed this node"))
+    assert.are.equal(
+      1,
+      w.n1:logged("error entry " .. index .. ", a command, crashed this node")
+    )
   end)
 
   it("that it survives is forgotten", function()
@@ -128,7 +140,10 @@ describe("an entry that a node dies of", function()
     w.n1:crash()
     local body = "mended it!"
     entry.payload = body
-    entry.chain = formats.entry_chain(entry, formats.entry_decode(w.n1.disk.entries[#w.n1.disk.entries - 1]).chain)
+    entry.chain = formats.entry_chain(
+      entry,
+      formats.entry_decode(w.n1.disk.entries[#w.n1.disk.entries - 1]).chain
+    )
     w.n1.disk.entries[#w.n1.disk.entries] = formats.entry_encode(entry)
     w.n1:start()
     assert.are.equal(1, w.n1.page.count)
@@ -138,42 +153,52 @@ describe("an entry that a node dies of", function()
     assert.are.same({ 0, 0, 0 }, { w.n1.page.applying, w.n1.page.suspect, w.n1.page.count })
   end)
 
-  it("leaves a halted leader that refuses commands at once and answers stale queries", function()
-    local w <close> = cluster(1)
-    poison(w)
-    die_twice(w)
-    local command = w.n1:submit "later"
-    local stale = w.n1:query("x", { stale = true })
-    w:settle()
-    assert.are.equal("unavailable", w.n1:answer(command))
-    assert.are.equal("ok answer 2 x", w.n1:answer(stale))
-  end)
-
-  it("leaves a halted leader that refuses at once whatever needs the newest state: nobody waits there", function()
-    local w <close> = cluster(1)
-    local index = poison(w)
-    die_twice(w)
-    w.n1.options.settings = { waiting_requests_max = 2 }
-    again(w, w.n1)
-    w:elect "n1"
-    w:advance(300)
-    assert.are.equal(index, halted(w.n1))
-    for _ = 1, 3 do
-      local query, lease = w.n1:query "x", w.n1:query("x", { lease = true })
-      w.n1:turn()
-      assert.are.equal("unavailable", w.n1:answer(query))
-      assert.are.equal("unavailable", w.n1:answer(lease))
+  it(
+    "leaves a halted leader that refuses commands at once and answers stale queries",
+    function()
+      local w <close> = cluster(1)
+      poison(w)
+      die_twice(w)
+      local command = w.n1:submit "later"
+      local stale = w.n1:query("x", { stale = true })
+      w:settle()
+      assert.are.equal("unavailable", w.n1:answer(command))
+      assert.are.equal("ok answer 2 x", w.n1:answer(stale))
     end
-    local backup = w.n1:admin "backup"
-    w.n1:turn()
-    local code, body = w.n1:reply_to(backup)
-    assert.are.equal("unavailable", code)
-    assert.is_truthy(body.message:find("has halted before an entry", 1, true), body.message)
-    assert.are.same({ "ok", { skipped = index } }, { w.n1:run_admin("skip", { index = index }) })
-    local query = w.n1:query "x"
-    w:settle()
-    assert.are.equal("ok answer 2 x", w.n1:answer(query))
-  end)
+  )
+
+  it(
+    "leaves a halted leader that refuses at once whatever needs the newest state: "
+      .. "nobody waits there",
+    function()
+      local w <close> = cluster(1)
+      local index = poison(w)
+      die_twice(w)
+      w.n1.options.settings = { waiting_requests_max = 2 }
+      again(w, w.n1)
+      w:elect "n1"
+      w:advance(300)
+      assert.are.equal(index, halted(w.n1))
+      for _ = 1, 3 do
+        local query, lease = w.n1:query "x", w.n1:query("x", { lease = true })
+        w.n1:turn()
+        assert.are.equal("unavailable", w.n1:answer(query))
+        assert.are.equal("unavailable", w.n1:answer(lease))
+      end
+      local backup = w.n1:admin "backup"
+      w.n1:turn()
+      local code, body = w.n1:reply_to(backup)
+      assert.are.equal("unavailable", code)
+      assert.is_truthy(body.message:find("has halted before an entry", 1, true), body.message)
+      assert.are.same(
+        { "ok", { skipped = index } },
+        { w.n1:run_admin("skip", { index = index }) }
+      )
+      local query = w.n1:query "x"
+      w:settle()
+      assert.are.equal("ok answer 2 x", w.n1:answer(query))
+    end
+  )
 
   it("ends the waiting of queries that were under way as the node halted", function()
     local w <close> = cluster(1)
@@ -182,7 +207,9 @@ describe("an entry that a node dies of", function()
     die_twice(w)
     w.n1:restart()
     for _ = 1, 20 do -- it leads, and what it is to apply next is not read yet
-      if w.n1.host:is_leader() and w.n1.host:status().app.loaded and #w.n1.log_reads > 0 then break end
+      if w.n1.host:is_leader() and w.n1.host:status().app.loaded and #w.n1.log_reads > 0 then
+        break
+      end
       w.n1:fire_timer()
       w.n1:turn()
       w.n1:flush()
@@ -197,21 +224,25 @@ describe("an entry that a node dies of", function()
     assert.are.equal("unavailable", w.n1:answer(query))
   end)
 
-  it("leaves a halted follower that sends queries to the leader, also where it may answer them itself", function()
-    local w <close> = cluster()
-    w.n1.strong, w.n3.strong = true, true
-    w.n2.options.settings = { follower_reads = 1 }
-    local index = poison(w)
-    die_twice(w)
-    w:elect "n1"
-    w:advance(300)
-    assert.are.same({ 0, index, 0 }, { halted(w.n1), halted(w.n2), halted(w.n3) })
-    local before = w.n2:counters().forwards
-    local query = w.n2:query "x"
-    w:settle()
-    assert.are.equal("ok answer 3 x", w.n2:answer(query))
-    assert.are.equal(before + 1, w.n2:counters().forwards)
-  end)
+  it(
+    "leaves a halted follower that sends queries to the leader, "
+      .. "also where it may answer them itself",
+    function()
+      local w <close> = cluster()
+      w.n1.strong, w.n3.strong = true, true
+      w.n2.options.settings = { follower_reads = 1 }
+      local index = poison(w)
+      die_twice(w)
+      w:elect "n1"
+      w:advance(300)
+      assert.are.same({ 0, index, 0 }, { halted(w.n1), halted(w.n2), halted(w.n3) })
+      local before = w.n2:counters().forwards
+      local query = w.n2:query "x"
+      w:settle()
+      assert.are.equal("ok answer 3 x", w.n2:answer(query))
+      assert.are.equal(before + 1, w.n2:counters().forwards)
+    end
+  )
 end)
 
 describe("skipping it", function()
@@ -221,7 +252,9 @@ describe("skipping it", function()
     die_twice(w)
     local n = leader(w)
     w:advance(300)
-    for _, node in ipairs(w.nodes) do assert.are.equal(index, halted(node)) end
+    for _, node in ipairs(w.nodes) do
+      assert.are.equal(index, halted(node))
+    end
     local request_id = n:admin("skip", { index = index })
     w:advance(300)
     assert.are.same({ "ok", { skipped = index } }, { n:reply_to(request_id) })
@@ -251,9 +284,7 @@ describe("skipping it", function()
 
   it("is refused where the leader has not halted there", function()
     local w <close> = cluster()
-    local function refused(arguments)
-      return w.n1:run_admin("skip", arguments)
-    end
+    local function refused(arguments) return w.n1:run_admin("skip", arguments) end
     assert.are.equal("bad_request", (refused {}))
     assert.are.equal("bad_request", (refused { index = 0 }))
     assert.are.equal("bad_request", (refused { index = "4" }))
@@ -270,7 +301,8 @@ describe("skipping it", function()
     again(w, w.n1, { crash_index = 2, crashes = 2 })
     w:elect "n1"
     w:advance(300)
-    -- The host only counts what it is told of commands and the app: INIT is halted before like them.
+    -- The host only counts what it is told of commands and the app: INIT is halted before like
+    -- them.
     assert.are.equal(2, halted(w.n1))
     local code, body = w.n1:run_admin("skip", { index = 2 })
     assert.are.equal("conflict", code)
@@ -321,40 +353,62 @@ describe("a node that has SKIP in its log", function()
     assert.is_true(w.n1.host:applied() > applied[1])
   end)
 
-  it("waits with the entry until SKIP is decided, and applies it where SKIP is taken back", function()
-    local w <close> = cluster()
-    for i = 3, 5 do w.n1:submit("c" .. i) end
-    w:settle()
-    w:advance(150)
-    local index = #w.n1.disk.entries
-    -- n3 has one more than the others, a SKIP of the entry before the last, and is away.
-    w.n3:crash()
-    append_skip(w.n3, index - 1)
-    w.n1:restart()
-    w:connect("n1", "n2")
-    w:elect "n2"
-    w.n3:start()
-    w:connect("n2", "n3")
-    local status = w.n2.host:status()
-    w.n3.host:receive(w.n2:identity(), wire.encode { type = "append", from = "n2", to = "n3", term = status.term,
-      prev_index = index, prev_term = 1, commit = index, round = 0, entries = {} })
-    for _ = 1, 10 do
-      w.n3:turn()
-      w.n3:flush()
-      w.n3:read_log()
+  it(
+    "waits with the entry until SKIP is decided, and applies it where SKIP is taken back",
+    function()
+      local w <close> = cluster()
+      for i = 3, 5 do
+        w.n1:submit("c" .. i)
+      end
+      w:settle()
+      w:advance(150)
+      local index = #w.n1.disk.entries
+      -- n3 has one more than the others, a SKIP of the entry before the last, and is away.
+      w.n3:crash()
+      append_skip(w.n3, index - 1)
+      w.n1:restart()
+      w:connect("n1", "n2")
+      w:elect "n2"
+      w.n3:start()
+      w:connect("n2", "n3")
+      local status = w.n2.host:status()
+      w.n3.host:receive(
+        w.n2:identity(),
+        wire.encode {
+          type = "append",
+          from = "n2",
+          to = "n3",
+          term = status.term,
+          prev_index = index,
+          prev_term = 1,
+          commit = index,
+          round = 0,
+          entries = {},
+        }
+      )
+      for _ = 1, 10 do
+        w.n3:turn()
+        w.n3:flush()
+        w.n3:read_log()
+      end
+      assert.are.same(
+        { index, index - 2 },
+        { w.n3.host:status().commit_index, w.n3.host:status().applied_index }
+      )
+      assert.are.equal(0, halted(w.n3))
+      w:connect_all()
+      w.n2:submit "c6"
+      w:advance(1500)
+      assert.are.equal("c6", w.n3.machine.commands[6].body)
+      same_everywhere(w)
     end
-    assert.are.same({ index, index - 2 }, { w.n3.host:status().commit_index, w.n3.host:status().applied_index })
-    assert.are.equal(0, halted(w.n3))
-    w:connect_all()
-    w.n2:submit "c6"
-    w:advance(1500)
-    assert.are.equal("c6", w.n3.machine.commands[6].body)
-    same_everywhere(w)
-  end)
+  )
 
   it("is behind a node that gets a snapshot which holds it", function()
     local w <close> = world.elected { nodes = 3, settings = { trailing_entries = 0 } }
-    for i = 1, 2 do w.n1:submit("c" .. i) end
+    for i = 1, 2 do
+      w.n1:submit("c" .. i)
+    end
     w:settle()
     w.n1.strong, w.n2.strong = true, true
     local index = poison(w)
@@ -382,7 +436,9 @@ describe("a node that has SKIP in its log", function()
     w.n3.strong = true
     local index = poison(w)
     for _ = 1, 3 do
-      for _, node in ipairs { w.n1, w.n2 } do if node.fatal then again(w, node) end end
+      for _, node in ipairs { w.n1, w.n2 } do
+        if node.fatal then again(w, node) end
+      end
       w:advance(100)
     end
     die_twice(w)
@@ -399,7 +455,10 @@ describe("a node that has SKIP in its log", function()
     w:advance(300)
     assert.are.same({ "ok", { skipped = index } }, { n:reply_to(request_id) })
     assert.are.equal("corrupt", w.n3.fatal.code)
-    assert.is_truthy(w.n3.fatal.text:find("the cluster skips entry " .. index, 1, true), w.n3.fatal.text)
+    assert.is_truthy(
+      w.n3.fatal.text:find("the cluster skips entry " .. index, 1, true),
+      w.n3.fatal.text
+    )
     assert.is_truthy(w.n3.fatal.text:find("Start it again", 1, true), w.n3.fatal.text)
     again(w, w.n3)
     w:advance(1500)
@@ -409,28 +468,47 @@ describe("a node that has SKIP in its log", function()
 end)
 
 describe("a SKIP in the log", function()
-  it("is one map with one index, of an entry before it; another is a newer program's", function()
-    local own = 6
-    for i, payload in ipairs {
-      base.pack { index = 4 } .. "x", base.pack { index = 4, other = 1 }, base.pack { index = "4" },
-      base.pack { index = -1 }, base.pack(base.object {}), base.pack { other = 4 }, base.pack { 4 }, "", "\xc1",
-      base.pack { index = { 4 } }, base.pack { index = own }, base.pack { index = own + 1 },
-    } do
-      local w <close> = lone("c1", "c2", "c3")
-      w.n1:crash()
-      assert.equal(own, append(w.n1, payload))
-      restart_alone(w)
-      assert.equal("version", w.n1.fatal and w.n1.fatal.code, "no " .. i)
-      assert.matches("entry 6 is a skip of a kind that this program", w.n1.fatal.text, 1, true)
-      assert.equal("c1 c2 c3", bodies(w.n1))
+  it(
+    "is one map with one index, of an entry before it; another is a newer program's",
+    function()
+      local own = 6
+      for i, payload in ipairs {
+        base.pack { index = 4 } .. "x",
+        base.pack { index = 4, other = 1 },
+        base.pack { index = "4" },
+        base.pack { index = -1 },
+        base.pack(base.object {}),
+        base.pack { other = 4 },
+        base.pack { 4 },
+        "",
+        "\xc1",
+        base.pack { index = { 4 } },
+        base.pack { index = own },
+        base.pack { index = own + 1 },
+      } do
+        local w <close> = lone("c1", "c2", "c3")
+        w.n1:crash()
+        assert.equal(own, append(w.n1, payload))
+        restart_alone(w)
+        assert.equal("version", w.n1.fatal and w.n1.fatal.code, "no " .. i)
+        assert.matches(
+          "entry 6 is a skip of a kind that this program",
+          w.n1.fatal.text,
+          1,
+          true
+        )
+        assert.equal("c1 c2 c3", bodies(w.n1))
+      end
     end
-  end)
+  )
 
   it("is known with all the others, however many there are", function()
     local w <close> = lone("c1", "c2", "c3", "c4", "c5", "c6", "c7", "c8", "c9", "c10", "c11")
     w.n1:crash()
     local first = #w.n1.disk.entries - 10
-    for i = 0, 9 do append(w.n1, base.pack { index = first + i }) end
+    for i = 0, 9 do
+      append(w.n1, base.pack { index = first + i })
+    end
     restart_alone(w)
     assert.is_nil(w.n1.fatal)
     assert.equal("c11", bodies(w.n1))
@@ -511,24 +589,32 @@ describe("a SKIP that was on its way to the disk", function()
 end)
 
 describe("an entry that crashed earlier processes", function()
-  it("is forgotten by one that starts from a snapshot with it: no entry may follow for a long time", function()
-    local w <close> = world.cluster { settings = NEVER }
-    w.n1:submit "c1"
-    w.n1:submit "c2"
-    w:settle()
-    w.n1:run_admin "snapshot"
-    local index = w.n1.disk.snapshot.index
-    for _, node in ipairs(w.nodes) do node:crash() end
-    for _, crash_index in ipairs { index + 1, index, index - 1 } do
-      w.n1.page = { applying = 0, suspect = crash_index, count = 2 }
-      w.n1:start()
+  it(
+    "is forgotten by one that starts from a snapshot with it: no entry may follow for a long time",
+    function()
+      local w <close> = world.cluster { settings = NEVER }
+      w.n1:submit "c1"
+      w.n1:submit "c2"
       w:settle()
-      assert.equal("c1 c2", bodies(w.n1))
-      assert.is_false(w.n1.host:is_leader())
-      assert.same(crash_index > index and { crash_index, 2 } or { 0, 0 }, { w.n1.page.suspect, w.n1.page.count })
-      w.n1:crash()
+      w.n1:run_admin "snapshot"
+      local index = w.n1.disk.snapshot.index
+      for _, node in ipairs(w.nodes) do
+        node:crash()
+      end
+      for _, crash_index in ipairs { index + 1, index, index - 1 } do
+        w.n1.page = { applying = 0, suspect = crash_index, count = 2 }
+        w.n1:start()
+        w:settle()
+        assert.equal("c1 c2", bodies(w.n1))
+        assert.is_false(w.n1.host:is_leader())
+        assert.same(
+          crash_index > index and { crash_index, 2 } or { 0, 0 },
+          { w.n1.page.suspect, w.n1.page.count }
+        )
+        w.n1:crash()
+      end
     end
-  end)
+  )
 end)
 
 describe("asking for a SKIP", function()
@@ -569,7 +655,12 @@ describe("asking for a SKIP", function()
     for _, other in ipairs { index - 1, index + 1, 1 } do
       local code, message = told(w.n1, other)
       assert.equal("conflict", code)
-      assert.matches("has applied up to " .. index - 1 .. ", and has halted there", message, 1, true)
+      assert.matches(
+        "has applied up to " .. index - 1 .. ", and has halted there",
+        message,
+        1,
+        true
+      )
     end
     assert.equal(index, w.n1.host:status().halted_at)
     assert.equal("ok", (told(w.n1, index)))
@@ -609,7 +700,9 @@ describe("a node that has applied what the cluster skips", function()
     w.n1:submit "exhaust it"
     w:settle()
     local index = #w.n1.disk.entries
-    for i = 1, more do w.n1:submit("m" .. i) end
+    for i = 1, more do
+      w.n1:submit("m" .. i)
+    end
     w:settle()
     w.n1:run_admin "snapshot"
     return w, index
@@ -623,8 +716,12 @@ describe("a node that has applied what the cluster skips", function()
       append(w.n1, base.pack { index = index })
       restart_alone(w)
       assert.equal("corrupt", w.n1.fatal.code)
-      assert.matches("the cluster skips entry " .. index .. " (entry " .. index + more + 1 .. " says so)",
-        w.n1.fatal.text, 1, true)
+      assert.matches(
+        "the cluster skips entry " .. index .. " (entry " .. index + more + 1 .. " says so)",
+        w.n1.fatal.text,
+        1,
+        true
+      )
       assert.matches("remove this node, move its data folder away", w.n1.fatal.text, 1, true)
     end
   end)

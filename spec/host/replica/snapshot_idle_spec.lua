@@ -1,10 +1,12 @@
--- Snapshots that shorten the next start: those of an idle node, and the last one of a node that stops.
+-- Snapshots that shorten the next start: those of an idle node, and the last one of a node that
+-- stops.
 local support = require "host.snapshot_support"
 
 local write = support.write
 
 local function lone(entries, size)
-  local w = support.lone { snapshot_idle_entries = 20, trailing_entries = 2, stop_timeout_ms = 2000 }
+  local w =
+    support.lone { snapshot_idle_entries = 20, trailing_entries = 2, stop_timeout_ms = 2000 }
   write(w, entries, size)
   return w
 end

@@ -1,4 +1,5 @@
--- Snapshots: when the host takes one, what it contains, and how a snapshot from the leader is installed.
+-- Snapshots: when the host takes one, what it contains, and how a snapshot from the leader is
+-- installed.
 local base = require "native.base"
 local formats = require "native.formats"
 local merged = require "support.merged"
@@ -7,7 +8,12 @@ local support = require "host.snapshot_support"
 local world = require "host.world"
 
 local write = support.write
-local SMALL = { snapshot_log_bytes = 2000, trailing_entries = 2, snapshot_chunk_bytes = 64, snapshot_window = 2 }
+local SMALL = {
+  snapshot_log_bytes = 2000,
+  trailing_entries = 2,
+  snapshot_chunk_bytes = 64,
+  snapshot_window = 2,
+}
 local NEVER = support.NEVER
 local PIECE, AHEAD, SLICE = 65536, 4, 32768
 
@@ -22,19 +28,25 @@ end
 -- All that its machine has done, in a few words.
 local function bodies(node)
   local list = {}
-  for i, command in ipairs(node.machine.commands) do list[i] = command.body end
+  for i, command in ipairs(node.machine.commands) do
+    list[i] = command.body
+  end
   return #list .. " commands, " .. base.hash(table.concat(list, ","))
 end
 
 local function ask(node) return node:admin "snapshot" end
 
 local function job(node, kind)
-  for at, one in ipairs(node.jobs) do if one.kind == kind then return one, at end end
+  for at, one in ipairs(node.jobs) do
+    if one.kind == kind then return one, at end
+  end
 end
 
 local function jobs(node, kind)
   local list = {}
-  for _, one in ipairs(node.jobs) do if one.kind == kind then list[#list + 1] = one end end
+  for _, one in ipairs(node.jobs) do
+    if one.kind == kind then list[#list + 1] = one end
+  end
   return list
 end
 
@@ -53,7 +65,9 @@ end
 
 local function job_count(node, kind)
   local count = 0
-  for _, one in ipairs(node.jobs) do count = count + (one.kind == kind and 1 or 0) end
+  for _, one in ipairs(node.jobs) do
+    count = count + (one.kind == kind and 1 or 0)
+  end
   return count
 end
 
@@ -86,14 +100,21 @@ describe("a snapshot", function()
   end)
 
   it("leaves what slow followers may need, in entries and in bytes", function()
-    local w <close> = lone { snapshot_log_bytes = 4000, trailing_entries = 1000, trailing_bytes = 3200 }
+    local w <close> =
+      lone { snapshot_log_bytes = 4000, trailing_entries = 1000, trailing_bytes = 3200 }
     write(w, 60, 100)
     local kept = w.n1.disk.snapshot.index - w.n1.disk.base.index
     local bytes = 0
-    for i = w.n1.disk.base.index + 1, w.n1.disk.snapshot.index do bytes = bytes + #w.n1.disk.entries[i] end
-    assert.is_true(bytes >= 2800 and bytes <= 3600, ("%d entries, %d bytes"):format(kept, bytes))
+    for i = w.n1.disk.base.index + 1, w.n1.disk.snapshot.index do
+      bytes = bytes + #w.n1.disk.entries[i]
+    end
+    assert.is_true(
+      bytes >= 2800 and bytes <= 3600,
+      ("%d entries, %d bytes"):format(kept, bytes)
+    )
     assert.is_true(kept > 10)
-    local v <close> = lone { snapshot_log_bytes = 4000, trailing_entries = 3, trailing_bytes = 3200 }
+    local v <close> =
+      lone { snapshot_log_bytes = 4000, trailing_entries = 3, trailing_bytes = 3200 }
     write(v, 60, 100)
     assert.equal(3, v.n1.disk.snapshot.index - v.n1.disk.base.index)
   end)
@@ -101,7 +122,8 @@ describe("a snapshot", function()
   it("is what a start begins with: the same state, chain and answers", function()
     local w <close> = lone()
     write(w, 60)
-    local applied, chain, told = w.n1.host:status().applied_index, w.n1.host:status().chain, bodies(w.n1)
+    local applied, chain, told =
+      w.n1.host:status().applied_index, w.n1.host:status().chain, bodies(w.n1)
     local before = w.n1.host:status().app
     w.n1:restart()
     assert.is_true(w.n1.host:status().snapshot.restoring)
@@ -156,22 +178,25 @@ describe("a snapshot", function()
     assert.equal(1, w.n1.host:status().sessions.open)
   end)
 
-  it("lets commands and queries wait while it is being restored, and answers them then", function()
-    local w <close> = lone()
-    write(w, 60)
-    w.n1:restart()
-    w.n1.held = true
-    w.n1:fire_timer()
-    local stale = w.n1:submit("get", { kind = "query", stale = true })
-    local command = w.n1:submit "put late"
-    w.n1:persist()
-    assert.is_nil(w.n1.replies[stale])
-    assert.is_nil(w.n1.replies[command])
-    w.n1.held = false
-    w:settle()
-    assert.matches("^answer %d+ get$", w.n1.replies[stale].body)
-    assert.matches("put late$", w.n1.replies[command].body)
-  end)
+  it(
+    "lets commands and queries wait while it is being restored, and answers them then",
+    function()
+      local w <close> = lone()
+      write(w, 60)
+      w.n1:restart()
+      w.n1.held = true
+      w.n1:fire_timer()
+      local stale = w.n1:submit("get", { kind = "query", stale = true })
+      local command = w.n1:submit "put late"
+      w.n1:persist()
+      assert.is_nil(w.n1.replies[stale])
+      assert.is_nil(w.n1.replies[command])
+      w.n1.held = false
+      w:settle()
+      assert.matches("^answer %d+ get$", w.n1.replies[stale].body)
+      assert.matches("put late$", w.n1.replies[command].body)
+    end
+  )
 
   it("of an app that did not load says so again", function()
     local w <close> = world.new { nodes = 1, settings = SMALL }
@@ -200,19 +225,32 @@ describe("a snapshot", function()
     local sound = whole.bytes
     local function ends(bytes, size)
       whole.bytes = bytes
-      w.n1:start { durable = { snapshot = setmetatable({ size = size or #sound }, { __index = whole.meta }) } }
-      for _ = 1, 5 do if not w.n1.fatal then w:settle() end end
+      w.n1:start {
+        durable = {
+          snapshot = setmetatable({ size = size or #sound }, { __index = whole.meta }),
+        },
+      }
+      for _ = 1, 5 do
+        if not w.n1.fatal then w:settle() end
+      end
       local fatal = w.n1.fatal
       w.n1:crash()
       return fatal
     end
-    for key, value in pairs(whole.meta) do whole.meta[key] = value end
+    for key, value in pairs(whole.meta) do
+      whole.meta[key] = value
+    end
     assert.is_nil(ends(sound))
     for at = 1, #sound, 7 do
-      local flipped = sound:sub(1, at - 1) .. string.char(sound:byte(at) ~ 1) .. sound:sub(at + 1)
+      local flipped = sound:sub(1, at - 1)
+        .. string.char(sound:byte(at) ~ 1)
+        .. sound:sub(at + 1)
       local fatal = ends(flipped)
       assert.is_truthy(fatal, "byte " .. at)
-      assert.is_true(fatal.code == "corrupt" or fatal.code == "version", fatal.code .. " byte " .. at)
+      assert.is_true(
+        fatal.code == "corrupt" or fatal.code == "version",
+        fatal.code .. " byte " .. at
+      )
       assert.matches("^the snapshot at index %d+ cannot be restored: ", fatal.text)
     end
     assert.equal("corrupt", ends(sound:sub(1, -2), #sound - 1).code)
@@ -242,21 +280,24 @@ describe("a snapshot", function()
     end
   end)
 
-  it("has four writes pending at most, and asks for another turn only if it can write", function()
-    local w <close> = support.lone()
-    support.write(w, 7, 60000)
-    local request_id = w.n1:admin "snapshot"
-    w.n1.host:turn()
-    w.n1.host:cancel(request_id) -- it continues without the request
-    for _, row in ipairs { { "write", 4 }, { "finish", 1 } } do
-      for _ = 1, 20 do
-        local more = w.n1.host:turn()
-        assert.equal(job_count(w.n1, row[1]) < row[2], more)
+  it(
+    "has four writes pending at most, and asks for another turn only if it can write",
+    function()
+      local w <close> = support.lone()
+      support.write(w, 7, 60000)
+      local request_id = w.n1:admin "snapshot"
+      w.n1.host:turn()
+      w.n1.host:cancel(request_id) -- it continues without the request
+      for _, row in ipairs { { "write", 4 }, { "finish", 1 } } do
+        for _ = 1, 20 do
+          local more = w.n1.host:turn()
+          assert.equal(job_count(w.n1, row[1]) < row[2], more)
+        end
+        assert.equal(row[2], job_count(w.n1, row[1]))
+        w.n1:work()
       end
-      assert.equal(row[2], job_count(w.n1, row[1]))
-      w.n1:work()
     end
-  end)
+  )
 end)
 
 describe("a snapshot by hand", function()
@@ -267,7 +308,10 @@ describe("a snapshot by hand", function()
     w:settle()
     local reply = w.n2.replies[request_id]
     assert.equal("ok", reply.code)
-    assert.same({ index = w.n2.disk.snapshot.index, size = w.n2.disk.snapshot.size }, base.unpack(reply.body))
+    assert.same(
+      { index = w.n2.disk.snapshot.index, size = w.n2.disk.snapshot.size },
+      base.unpack(reply.body)
+    )
     assert.is_nil(w.n1.disk.snapshot)
     local again = ask(w.n2) -- nothing has been applied since
     w:settle()
@@ -288,7 +332,8 @@ describe("a snapshot by hand", function()
     w.n1:turn()
     w.n1.held = false
     w:settle()
-    local one, two = base.unpack(w.n1.replies[first].body), base.unpack(w.n1.replies[second].body)
+    local one, two =
+      base.unpack(w.n1.replies[first].body), base.unpack(w.n1.replies[second].body)
     assert.equal(one.index + 1, two.index)
     assert.equal(2, w.n1.host:status().snapshot.taken)
   end)
@@ -360,7 +405,9 @@ describe("a leader's snapshot", function()
   it("brings a follower back that was away for longer than the log is kept", function()
     local w <close> = left_behind()
     w:heal "n3"
-    for _ = 1, 50 do w:advance(100) end
+    for _ = 1, 50 do
+      w:advance(100)
+    end
     assert.equal(bodies(w.n1), bodies(w.n3))
     local leads, follows = w.n1.host:status(), w.n3.host:status()
     assert.equal(leads.applied_index, follows.applied_index)
@@ -374,7 +421,9 @@ describe("a leader's snapshot", function()
     assert.equal(bodies(w.n1), bodies(w.n3))
     w.n3:restart()
     w:connect_all()
-    for _ = 1, 20 do w:advance(100) end
+    for _ = 1, 20 do
+      w:advance(100)
+    end
     assert.equal(bodies(w.n1), bodies(w.n3))
     assert.equal(w.n1.host:status().chain, w.n3.host:status().chain)
   end)
@@ -390,7 +439,9 @@ describe("a leader's snapshot", function()
     w:elect "n2"
     write(w, 60, 20, opened)
     w:heal "n1"
-    for _ = 1, 50 do w:advance(100) end
+    for _ = 1, 50 do
+      w:advance(100)
+    end
     assert.equal(bodies(w.n2), bodies(w.n1))
     local reply = w.n1.replies[plain]
     assert.is_truthy(reply)
@@ -398,8 +449,12 @@ describe("a leader's snapshot", function()
   end)
 
   it("makes one's own needless: it is given up", function()
-    local w <close> = left_behind { snapshot_log_bytes = 2000, trailing_entries = 2, snapshot_chunk_bytes = 4096,
-      snapshot_window = 2 }
+    local w <close> = left_behind {
+      snapshot_log_bytes = 2000,
+      trailing_entries = 2,
+      snapshot_chunk_bytes = 4096,
+      snapshot_window = 2,
+    }
     w.n3.held = true
     local request_id = ask(w.n3)
     w.n3:turn()
@@ -414,7 +469,9 @@ describe("a leader's snapshot", function()
       if received then w.n3:work(#w.n3.jobs) end
     end
     w.n3.held = false
-    for _ = 1, 20 do w:advance(100) end
+    for _ = 1, 20 do
+      w:advance(100)
+    end
     assert.equal(bodies(w.n1), bodies(w.n3))
     assert.is_truthy(w.n3.replies[request_id])
   end)
@@ -491,26 +548,29 @@ describe("a snapshot being taken", function()
     assert.is_true(jobs(w.n1, "begin")[1].meta.index >= 2)
   end)
 
-  it("that was refused is tried again at the end of disk_retry_ms, to the microsecond", function()
-    local w <close> = support.lone { snapshot_log_bytes = 500, disk_retry_ms = 300 }
-    w.n1.held = true
-    for i = 1, 10 do
-      w.n1:submit("put " .. i .. ("x"):rep(60))
-      w.n1:persist()
-      if #jobs(w.n1, "begin") > 0 then break end
+  it(
+    "that was refused is tried again at the end of disk_retry_ms, to the microsecond",
+    function()
+      local w <close> = support.lone { snapshot_log_bytes = 500, disk_retry_ms = 300 }
+      w.n1.held = true
+      for i = 1, 10 do
+        w.n1:submit("put " .. i .. ("x"):rep(60))
+        w.n1:persist()
+        if #jobs(w.n1, "begin") > 0 then break end
+      end
+      local refused = jobs(w.n1, "begin")[1]
+      local from = w.now
+      done(w.n1, refused, { code = "disk_full" })
+      w.n1.jobs = {}
+      w.now = from + 299999
+      w.n1:turn()
+      assert.equal(0, #w.n1.jobs)
+      w.now = from + 300000
+      w.n1:turn()
+      assert.equal(1, #jobs(w.n1, "begin"))
+      assert.equal(1, w.n1:logged "no space for a snapshot")
     end
-    local refused = jobs(w.n1, "begin")[1]
-    local from = w.now
-    done(w.n1, refused, { code = "disk_full" })
-    w.n1.jobs = {}
-    w.now = from + 299999
-    w.n1:turn()
-    assert.equal(0, #w.n1.jobs)
-    w.now = from + 300000
-    w.n1:turn()
-    assert.equal(1, #jobs(w.n1, "begin"))
-    assert.equal(1, w.n1:logged "no space for a snapshot")
-  end)
+  )
 
   it("makes nothing of reports about one that was given up", function()
     local w <close> = large()
@@ -520,7 +580,9 @@ describe("a snapshot being taken", function()
     w.n1:admin "snapshot"
     w.n1:turn()
     assert.equal(AHEAD, #jobs(w.n1, "write"))
-    for _, one in ipairs(old) do done(w.n1, one) end
+    for _, one in ipairs(old) do
+      done(w.n1, one)
+    end
     done(w.n1, { kind = "finish", token = old[1].token }, { offset = 5 })
     w.n1:turn()
     assert.equal(AHEAD, #jobs(w.n1, "write"))
@@ -557,63 +619,75 @@ describe("a snapshot being taken", function()
     end
   end)
 
-  it("may be given up among the sessions, or in the machine's state, and taken again", function()
-    local w <close> = support.lone()
-    local session, sequence = sessions.key "a key"
-    w.n1:submit("put keyed", { kind = "keyed", session = session, sequence = sequence })
-    w:settle()
-    for i = 1, 40 do
-      session, sequence = sessions.key("key " .. i)
-      w.n1.on_apply = function() return ("r"):rep(8000) end
-      w.n1:submit("put", { kind = "keyed", session = session, sequence = sequence })
+  it(
+    "may be given up among the sessions, or in the machine's state, and taken again",
+    function()
+      local w <close> = support.lone()
+      local session, sequence = sessions.key "a key"
+      w.n1:submit("put keyed", { kind = "keyed", session = session, sequence = sequence })
       w:settle()
-    end
-    w.n1.on_apply = nil
-    write(w, 60, 8000)
-    for stage = 0, 8 do
-      w.n1:admin "snapshot"
-      w.n1:turn()
-      for _ = 1, stage do
-        done(w.n1, table.remove(w.n1.jobs, 2))
-        w.n1:turn()
+      for i = 1, 40 do
+        session, sequence = sessions.key("key " .. i)
+        w.n1.on_apply = function() return ("r"):rep(8000) end
+        w.n1:submit("put", { kind = "keyed", session = session, sequence = sequence })
+        w:settle()
       end
-      done(w.n1, jobs(w.n1, "write")[1], { code = "disk_full" })
-      assert.is_true(#jobs(w.n1, "abort") == 1 or #jobs(w.n1, "finish") == 1)
-      w.n1.jobs = {}
-    end
-    w.n1:run_admin "snapshot"
-    local open = w.n1.host:status().sessions
-    w.n1:restart()
-    w:elect "n1"
-    assert.same(open, w.n1.host:status().sessions)
-    assert.equal(41, open.keys)
-    session, sequence = sessions.key "key 7"
-    local request_id = w.n1:submit("put", { kind = "keyed", session = session, sequence = sequence })
-    w:settle()
-    assert.equal(("r"):rep(8000), w.n1.replies[request_id].body)
-  end)
-
-  it("is not one's own to ask of others, and no command of the app's is taken for it", function()
-    local w <close> = world.cluster { nodes = 3, settings = NEVER }
-    local asked = base.pack { "snapshot", base.object {} }
-    local command = w.n2:submit(asked)
-    w:settle()
-    assert.equal("ok", w.n2.replies[command].code)
-    for body, code in pairs {
-      [base.pack { "snapshot" }] = "bad_request", [base.pack { "snapshots", base.object {} }] = "no_such_command",
-      [base.pack { 7, base.object {} }] = "bad_request", [base.pack "snapshot"] = "bad_request",
-      [base.pack { "snapshot", base.object {}, 1 }] = "bad_request",
-    } do
-      local request_id = w.n2:submit(body, { kind = "admin" })
+      w.n1.on_apply = nil
+      write(w, 60, 8000)
+      for stage = 0, 8 do
+        w.n1:admin "snapshot"
+        w.n1:turn()
+        for _ = 1, stage do
+          done(w.n1, table.remove(w.n1.jobs, 2))
+          w.n1:turn()
+        end
+        done(w.n1, jobs(w.n1, "write")[1], { code = "disk_full" })
+        assert.is_true(#jobs(w.n1, "abort") == 1 or #jobs(w.n1, "finish") == 1)
+        w.n1.jobs = {}
+      end
+      w.n1:run_admin "snapshot"
+      local open = w.n1.host:status().sessions
+      w.n1:restart()
+      w:elect "n1"
+      assert.same(open, w.n1.host:status().sessions)
+      assert.equal(41, open.keys)
+      session, sequence = sessions.key "key 7"
+      local request_id =
+        w.n1:submit("put", { kind = "keyed", session = session, sequence = sequence })
       w:settle()
-      assert.equal(code, w.n2.replies[request_id].code)
+      assert.equal(("r"):rep(8000), w.n1.replies[request_id].body)
     end
-    w.n1.host:forwarded(w.n2:identity(), 4711, { kind = "admin", body = asked })
-    w.n1:turn()
-    local reply = w:take(function(p) return p.kind == "forward_reply" and p.request_id == 4711 end)[1]
-    assert.equal("no_such_command", reply.code)
-    for _, node in ipairs(w.nodes) do assert.is_nil(node.disk.snapshot) end
-  end)
+  )
+
+  it(
+    "is not one's own to ask of others, and no command of the app's is taken for it",
+    function()
+      local w <close> = world.cluster { nodes = 3, settings = NEVER }
+      local asked = base.pack { "snapshot", base.object {} }
+      local command = w.n2:submit(asked)
+      w:settle()
+      assert.equal("ok", w.n2.replies[command].code)
+      for body, code in pairs {
+        [base.pack { "snapshot" }] = "bad_request",
+        [base.pack { "snapshots", base.object {} }] = "no_such_command",
+        [base.pack { 7, base.object {} }] = "bad_request",
+        [base.pack "snapshot"] = "bad_request",
+        [base.pack { "snapshot", base.object {}, 1 }] = "bad_request",
+      } do
+        local request_id = w.n2:submit(body, { kind = "admin" })
+        w:settle()
+        assert.equal(code, w.n2.replies[request_id].code)
+      end
+      w.n1.host:forwarded(w.n2:identity(), 4711, { kind = "admin", body = asked })
+      w.n1:turn()
+      local reply =
+        w:take(function(p) return p.kind == "forward_reply" and p.request_id == 4711 end)[1]
+      assert.equal("no_such_command", reply.code)
+      for _, node in ipairs(w.nodes) do
+        assert.is_nil(node.disk.snapshot)
+      end
+    end
+  )
 
   it("waits until this node is restored, and is refused before there is anything", function()
     local w <close> = support.lone()
@@ -678,19 +752,22 @@ describe("a follower that installs a snapshot", function()
     error "no snapshot arrives"
   end
 
-  it("neither takes a snapshot nor answers a request for one until the state is complete", function()
-    local w <close> = installing()
-    local request_id = w.n3:admin "snapshot"
-    repeat
+  it(
+    "neither takes a snapshot nor answers a request for one until the state is complete",
+    function()
+      local w <close> = installing()
+      local request_id = w.n3:admin "snapshot"
+      repeat
+        w.n3:turn()
+        assert.same({ 0 }, { job_count(w.n3, "begin"), w.n3:answer(request_id) })
+        w.n3:work(1)
+        local status = w.n3.host:status()
+        assert.equal(status.snapshot.restoring and 0 or 30000, status.state_bytes)
+      until not status.snapshot.restoring
       w.n3:turn()
-      assert.same({ 0 }, { job_count(w.n3, "begin"), w.n3:answer(request_id) })
-      w.n3:work(1)
-      local status = w.n3.host:status()
-      assert.equal(status.snapshot.restoring and 0 or 30000, status.state_bytes)
-    until not status.snapshot.restoring
-    w.n3:turn()
-    assert.equal("ok", (w.n3:reply_to(request_id)))
-  end)
+      assert.equal("ok", (w.n3:reply_to(request_id)))
+    end
+  )
 
   it("keeps the queries left from an earlier turn until the state is complete", function()
     local w <close> = installing()
@@ -698,7 +775,9 @@ describe("a follower that installs a snapshot", function()
     w.n3:query("first", { stale = true })
     local request_id = w.n3:query("second", { stale = true })
     w.n3.host:turn()
-    while w.n3:work(1) do w.n3:turn() end
+    while w.n3:work(1) do
+      w.n3:turn()
+    end
     assert.equal("ok answer 30 second", w.n3:answer(request_id))
   end)
 end)

@@ -10,15 +10,20 @@ describe("a setting that the cluster's first entry does not have", function()
     w.n1:crash()
     local init = formats.entry_decode(w.n1.disk.entries[2])
     init.payload = "\x84\xA6bundle\xA1B\xA6config\xC0\xACformat_level\x01\xA8settings\x81"
-      .. base.pack "session_timeout_ms" .. base.pack(7000)
+      .. base.pack "session_timeout_ms"
+      .. base.pack(7000)
     init.chain = formats.entry_chain(init, formats.entry_decode(w.n1.disk.entries[1]).chain)
     w.n1.disk.entries[2] = formats.entry_encode(init)
     w.n1.disk.entries[3] = nil
-    w.n1:start { settings = { session_window = 5, session_timeout_ms = 9000, request_timeout_ms = 777 } }
+    w.n1:start {
+      settings = { session_window = 5, session_timeout_ms = 9000, request_timeout_ms = 777 },
+    }
     w:settle()
     local now = w.n1.machine.settings
-    assert.same({ 7000, initial.session_window, 777 },
-      { now.session_timeout_ms, now.session_window, now.request_timeout_ms })
+    assert.same(
+      { 7000, initial.session_window, 777 },
+      { now.session_timeout_ms, now.session_window, now.request_timeout_ms }
+    )
     assert.not_equal(5, initial.session_window)
   end)
 end)
@@ -36,7 +41,12 @@ describe("revoked tokens", function()
   it("are known by name on every node, and after a restart from a snapshot", function()
     local w <close> = world.cluster()
     assert.is_false(w.n2.host:revoked "ann")
-    for name, code in pairs { ann = "ok", bob = "ok", ["a b"] = "bad_request", [7] = "bad_request" } do
+    for name, code in pairs {
+      ann = "ok",
+      bob = "ok",
+      ["a b"] = "bad_request",
+      [7] = "bad_request",
+    } do
       assert.equal(code, (w.n1:run_admin("revoke", { name = name })))
     end
     w.n1:admin("config", { session_window = 7 }) -- revokes nothing
@@ -45,7 +55,9 @@ describe("revoked tokens", function()
     w.n2:restart()
     w:settle()
     for name, revoked in pairs { ann = true, bob = true, eve = false, [""] = false } do
-      for _, node in ipairs(w.nodes) do assert.equal(revoked, node.host:revoked(name)) end
+      for _, node in ipairs(w.nodes) do
+        assert.equal(revoked, node.host:revoked(name))
+      end
     end
   end)
 

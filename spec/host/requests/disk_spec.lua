@@ -4,31 +4,36 @@ local world = require "host.world"
 
 local cluster = world.cluster
 
-local function forwards(w) return w:take(function(p) return p.kind == "forward" end) end
+local function forwards(w)
+  return w:take(function(p) return p.kind == "forward" end)
+end
 
 describe("a full disk", function()
-  it("ends a leader's office; the others go on, and who waits is told at once that they may have it", function()
-    local w <close> = world.cluster()
-    local t = w.n1:submit("x", { timeout_ms = 60000 })
-    w.n1:turn()
-    w.n1:refuse()
-    w.n1:turn()
-    assert.is_false(w.n1.host:is_leader())
-    assert.is_true(w.n1.host:status().disk_full)
-    assert.are.equal(1, w.n1:logged "warn .*disk is full")
-    assert.is_nil(w.n1.fatal)
-    assert.equal("commit_unknown", w.n1:answer(t))
-    w.n1.held = true
-    w:advance(5000)
-    local leader = w.n2.host:is_leader() and w.n2 or w.n3
-    assert.is_true(leader.host:is_leader())
-    assert.is_truthy(leader:request("y"):match "^ok")
-    w.n1.held = nil
-    w:advance(2000)
-    assert.are.equal(1, w.n1:logged "info the disk has free space again")
-    assert.is_false(w.n1.host:status().disk_full)
-    assert.are.equal(w.n2.host:applied(), w.n1.host:applied())
-  end)
+  it(
+    "ends a leader's office; the others go on, and who waits is told at once that they may have it",
+    function()
+      local w <close> = world.cluster()
+      local t = w.n1:submit("x", { timeout_ms = 60000 })
+      w.n1:turn()
+      w.n1:refuse()
+      w.n1:turn()
+      assert.is_false(w.n1.host:is_leader())
+      assert.is_true(w.n1.host:status().disk_full)
+      assert.are.equal(1, w.n1:logged "warn .*disk is full")
+      assert.is_nil(w.n1.fatal)
+      assert.equal("commit_unknown", w.n1:answer(t))
+      w.n1.held = true
+      w:advance(5000)
+      local leader = w.n2.host:is_leader() and w.n2 or w.n3
+      assert.is_true(leader.host:is_leader())
+      assert.is_truthy(leader:request("y"):match "^ok")
+      w.n1.held = nil
+      w:advance(2000)
+      assert.are.equal(1, w.n1:logged "info the disk has free space again")
+      assert.is_false(w.n1.host:status().disk_full)
+      assert.are.equal(w.n2.host:applied(), w.n1.host:applied())
+    end
+  )
 
   it("is said once, however often the disk refuses", function()
     local w <close> = world.cluster()
@@ -66,30 +71,36 @@ describe("a full disk", function()
     w.n1:refuse() -- before the turn that would have told of the first
     w.n1:turn()
     w:settle()
-    assert.same({ "commit_unknown", "commit_unknown" }, { w.n1:answer(first), w.n1:answer(second) })
+    assert.same(
+      { "commit_unknown", "commit_unknown" },
+      { w.n1:answer(first), w.n1:answer(second) }
+    )
     w:advance(5000)
     local done = w.n1.machine.commands -- the lone voter keeps what it has in memory
     assert.same({ "first", "second" }, { done[1].body, done[2].body })
   end)
 
-  it("that leaves nobody to lead is told at once, once that has been so for an election timeout", function()
-    local w <close> = world.lone()
-    local first = w.n1:submit "first"
-    w.n1:turn()
-    w.n1:refuse()
-    w.n1.held = true
-    w.n1:turn()
-    local soon = w.n1:submit "soon"
-    w:advance(900)
-    assert.same({ "commit_unknown", nil }, { w.n1:answer(first), w.n1:answer(soon) })
-    w:advance(200)
-    assert.equal("disk_full", w.n1:answer(soon))
-    for _, kind in ipairs { "command", "query" } do
-      local later = w.n1:submit("later", { kind = kind })
+  it(
+    "that leaves nobody to lead is told at once, once that has been so for an election timeout",
+    function()
+      local w <close> = world.lone()
+      local first = w.n1:submit "first"
       w.n1:turn()
-      assert.equal("disk_full", w.n1:answer(later))
+      w.n1:refuse()
+      w.n1.held = true
+      w.n1:turn()
+      local soon = w.n1:submit "soon"
+      w:advance(900)
+      assert.same({ "commit_unknown", nil }, { w.n1:answer(first), w.n1:answer(soon) })
+      w:advance(200)
+      assert.equal("disk_full", w.n1:answer(soon))
+      for _, kind in ipairs { "command", "query" } do
+        local later = w.n1:submit("later", { kind = kind })
+        w.n1:turn()
+        assert.equal("disk_full", w.n1:answer(later))
+      end
     end
-  end)
+  )
 end)
 
 describe("a follower whose disk is full", function()
@@ -100,7 +111,9 @@ describe("a follower whose disk is full", function()
     w:settle()
     w.n2:refuse()
     assert.matches("^ok", w.n2:request "y")
-    for _, name in ipairs { "n1", "n3" } do w:lose("n2", name) end
+    for _, name in ipairs { "n1", "n3" } do
+      w:lose("n2", name)
+    end
     w:advance(1100) -- it may not campaign, so it goes on naming the leader it had
     assert.equal("n1", w.n2.leader)
     assert.equal("disk_full", w.n2:request("z", { timeout_ms = 60000 }))
@@ -142,7 +155,8 @@ describe("many writes reported in one turn", function()
     w.n2:flush()
     assert.are.equal(before, w.n2.host:status().counters.steps)
     w.n2.host:turn()
-    assert.are.equal(1, #w:take(function(p) return p.from == "n2" end)) -- one acknowledgement for all
+    assert.are.equal(1, #w:take(function(p) return p.from == "n2" end))
+    -- one acknowledgement for all
   end)
 end)
 
@@ -215,7 +229,10 @@ describe("a node whose disk does not answer", function()
     w.n1:turn()
     w.n1:flush()
     w.n1:turn()
-    assert.same({ "ok done 1 x", "ok answer 1 q" }, { w.n1:answer(command), w.n1:answer(query) })
+    assert.same(
+      { "ok done 1 x", "ok answer 1 q" },
+      { w.n1:answer(command), w.n1:answer(query) }
+    )
   end)
 end)
 

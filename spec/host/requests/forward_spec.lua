@@ -1,4 +1,5 @@
--- A follower forwards requests to the leader, and sends a plain command again only after a definite refusal.
+-- A follower forwards requests to the leader, and sends a plain command again only after a definite
+-- refusal.
 local merged = require "support.merged"
 local sessions = require "native.sessions"
 local world = require "host.world"
@@ -14,7 +15,12 @@ local function cluster_with(settings) return world.cluster { settings = settings
 
 local function keyed(text, timeout_ms)
   local session, sequence = sessions.key(text)
-  return { kind = "keyed", session = session, sequence = sequence, timeout_ms = timeout_ms or 60000 }
+  return {
+    kind = "keyed",
+    session = session,
+    sequence = sequence,
+    timeout_ms = timeout_ms or 60000,
+  }
 end
 
 local function open(w, node)
@@ -201,18 +207,22 @@ describe("without a leader", function()
     assert.are.equal("unavailable", w.n1:answer(q))
   end)
 
-  it("what a leader that was cut off gathered is not done, and what waited there is served by the next", function()
-    local w <close> = world.elected()
-    w:isolate "n1"
-    w:advance(2500) -- it gives up its office
-    assert.is_false(w.n1.host:is_leader())
-    local t = w.n1:submit("x", { timeout_ms = 60000 })
-    w:settle()
-    assert.is_nil(w.n1:answer(t))
-    w:heal "n1"
-    w:advance(3000)
-    assert.are.equal("ok done 1 x", w.n1:answer(t))
-  end)
+  it(
+    "what a leader that was cut off gathered is not done, and what waited there is "
+      .. "served by the next",
+    function()
+      local w <close> = world.elected()
+      w:isolate "n1"
+      w:advance(2500) -- it gives up its office
+      assert.is_false(w.n1.host:is_leader())
+      local t = w.n1:submit("x", { timeout_ms = 60000 })
+      w:settle()
+      assert.is_nil(w.n1:answer(t))
+      w:heal "n1"
+      w:advance(3000)
+      assert.are.equal("ok done 1 x", w.n1:answer(t))
+    end
+  )
 end)
 
 describe("a leader", function()
@@ -245,22 +255,26 @@ describe("a leader", function()
 end)
 
 describe("a command in a session whose leader is silent", function()
-  it("is sent again after an election timeout, then after twice as long each time, up to 256 of them", function()
-    local w <close> = cluster_with { election_timeout_ms = 20, heartbeat_ms = 5 }
-    local s = open(w, "n2")
-    local before = w.n2:counters().forwards
-    w.n2:submit("x", { session = s, sequence = 1, timeout_ms = 600000 })
-    w.n2:turn()
-    for sent = 1, 11 do
-      local wait_us = 20000 << math.min(sent - 1, 8)
-      w.now = w.now + wait_us - 1
+  it(
+    "is sent again after an election timeout, then after twice as long each time, "
+      .. "up to 256 of them",
+    function()
+      local w <close> = cluster_with { election_timeout_ms = 20, heartbeat_ms = 5 }
+      local s = open(w, "n2")
+      local before = w.n2:counters().forwards
+      w.n2:submit("x", { session = s, sequence = 1, timeout_ms = 600000 })
       w.n2:turn()
-      assert.equal(before + sent, w.n2:counters().forwards)
-      w.now = w.now + 1
-      w.n2:turn()
-      assert.equal(before + sent + 1, w.n2:counters().forwards)
+      for sent = 1, 11 do
+        local wait_us = 20000 << math.min(sent - 1, 8)
+        w.now = w.now + wait_us - 1
+        w.n2:turn()
+        assert.equal(before + sent, w.n2:counters().forwards)
+        w.now = w.now + 1
+        w.n2:turn()
+        assert.equal(before + sent + 1, w.n2:counters().forwards)
+      end
     end
-  end)
+  )
 end)
 
 describe("what a lost leader was asked", function()
@@ -276,18 +290,22 @@ describe("what a lost leader was asked", function()
     assert.equal(2, w.n2:counters().forwards)
   end)
 
-  it("about its members is not done by the next, whatever session it names, and its operator is told", function()
-    local w <close> = cluster_with()
-    w:isolate "n1"
-    local t = w.n1:admin("remove", { id = "n3" }, { session = 5 })
-    w.n1:turn()
-    w:elect "n2"
-    w:heal "n1"
-    w:advance(1000)
-    assert.equal("n2", w.n1.leader)
-    assert.equal("unavailable", (w.n1:reply_to(t)))
-    assert.equal(3, #w.n2.host:members())
-  end)
+  it(
+    "about its members is not done by the next, whatever session it names, "
+      .. "and its operator is told",
+    function()
+      local w <close> = cluster_with()
+      w:isolate "n1"
+      local t = w.n1:admin("remove", { id = "n3" }, { session = 5 })
+      w.n1:turn()
+      w:elect "n2"
+      w:heal "n1"
+      w:advance(1000)
+      assert.equal("n2", w.n1.leader)
+      assert.equal("unavailable", (w.n1:reply_to(t)))
+      assert.equal(3, #w.n2.host:members())
+    end
+  )
 end)
 
 describe("a leader that says it does not know in time", function()
@@ -321,28 +339,36 @@ describe("a leader that says it does not know in time", function()
 end)
 
 describe("a leader that has no capacity now", function()
-  it("is asked again for what may have been done before, and has answered what certainly was not", function()
-    for _, full in ipairs { "overloaded", "disk_full" } do
-      local w <close> = cluster_with()
-      local function refuse(code)
-        w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].request_id, code, "")
+  it(
+    "is asked again for what may have been done before, and has answered what certainly was not",
+    function()
+      for _, full in ipairs { "overloaded", "disk_full" } do
+        local w <close> = cluster_with()
+        local function refuse(code)
+          w.n2.host:forward_reply(
+            w.n1:identity(),
+            w:take_forwards("n2")[1].request_id,
+            code,
+            ""
+          )
+          w.n2:turn()
+        end
+        local t = w.n2:submit("x", keyed "key")
         w.n2:turn()
+        refuse(full)
+        assert.equal(full, w.n2:answer(t))
+        t = w.n2:submit("x", keyed "key")
+        w.n2:turn()
+        refuse "timeout" -- perhaps it will be done
+        w.now = w.now + 100000
+        w.n2:turn()
+        refuse(full)
+        assert.is_nil(w.n2:answer(t))
+        w:advance(150)
+        assert.equal("ok done 1 x", w.n2:answer(t))
       end
-      local t = w.n2:submit("x", keyed "key")
-      w.n2:turn()
-      refuse(full)
-      assert.equal(full, w.n2:answer(t))
-      t = w.n2:submit("x", keyed "key")
-      w.n2:turn()
-      refuse "timeout" -- perhaps it will be done
-      w.now = w.now + 100000
-      w.n2:turn()
-      refuse(full)
-      assert.is_nil(w.n2:answer(t))
-      w:advance(150)
-      assert.equal("ok done 1 x", w.n2:answer(t))
     end
-  end)
+  )
 end)
 
 describe("what is with the leader", function()
@@ -364,45 +390,55 @@ describe("what is with the leader", function()
     getmetatable(w).__close(w)
   end)
 
-  it("and could not be done now is asked again a heartbeat later, no matter who says hello meanwhile", function()
-    local w = asked()
-    local packet = w:take(function(p) return p.kind == "forward" end)[1]
-    w.n2.host:forward_reply(w.n1:identity(), packet.request_id, "unavailable", "")
-    w.n2:turn()
-    assert(w.n2.host:receive_hello(w.n3.host:hello()))
-    w.n2:turn()
-    assert.equal(1, w.n2:counters().forwards)
-    w.now = w.now + 100000
-    w.n2:turn()
-    assert.equal(2, w.n2:counters().forwards)
-    getmetatable(w).__close(w)
-  end)
+  it(
+    "and could not be done now is asked again a heartbeat later, "
+      .. "no matter who says hello meanwhile",
+    function()
+      local w = asked()
+      local packet = w:take(function(p) return p.kind == "forward" end)[1]
+      w.n2.host:forward_reply(w.n1:identity(), packet.request_id, "unavailable", "")
+      w.n2:turn()
+      assert(w.n2.host:receive_hello(w.n3.host:hello()))
+      w.n2:turn()
+      assert.equal(1, w.n2:counters().forwards)
+      w.now = w.now + 100000
+      w.n2:turn()
+      assert.equal(2, w.n2:counters().forwards)
+      getmetatable(w).__close(w)
+    end
+  )
 
-  it("is not sent into a broken connection, but the moment that is to be tried again", function()
-    local w <close> = cluster()
-    w.n2.host:peer_lost "n1"
-    local t = w.n2:submit("x", { timeout_ms = 60000 })
-    w.n2:turn()
-    w.now = w.now + 99999
-    w.n2:turn()
-    assert.equal(0, w.n2:counters().forwards)
-    w.now = w.now + 1
-    w.n2:turn()
-    assert.equal(1, w.n2:counters().forwards)
-    w:settle()
-    assert.equal("ok done 1 x", w.n2:answer(t))
-  end)
+  it(
+    "is not sent into a broken connection, but the moment that is to be tried again",
+    function()
+      local w <close> = cluster()
+      w.n2.host:peer_lost "n1"
+      local t = w.n2:submit("x", { timeout_ms = 60000 })
+      w.n2:turn()
+      w.now = w.now + 99999
+      w.n2:turn()
+      assert.equal(0, w.n2:counters().forwards)
+      w.now = w.now + 1
+      w.n2:turn()
+      assert.equal(1, w.n2:counters().forwards)
+      w:settle()
+      assert.equal("ok done 1 x", w.n2:answer(t))
+    end
+  )
 
-  it("and is a query is asked again when the connection has broken and is there again", function()
-    local w = asked()
-    w:take()
-    w.n2.host:peer_lost "n1"
-    w.n2:turn()
-    assert(w.n2.host:receive_hello(w.n1.host:hello()))
-    w.n2:turn()
-    assert.equal(2, w.n2:counters().forwards)
-    getmetatable(w).__close(w)
-  end)
+  it(
+    "and is a query is asked again when the connection has broken and is there again",
+    function()
+      local w = asked()
+      w:take()
+      w.n2.host:peer_lost "n1"
+      w.n2:turn()
+      assert(w.n2.host:receive_hello(w.n1.host:hello()))
+      w.n2:turn()
+      assert.equal(2, w.n2:counters().forwards)
+      getmetatable(w).__close(w)
+    end
+  )
 
   it("is not tried sooner for a hello of the leader's that was refused", function()
     local w <close> = cluster()
@@ -426,17 +462,21 @@ describe("what is with the leader", function()
     assert.equal(1, w.n2:counters().forwards)
   end)
 
-  it("and is a query is told of a stop that it was not done, a command that nobody knows", function()
-    local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
-    local q, t = w.n2:query("q", { timeout_ms = 60000 }), w.n2:submit("x", { timeout_ms = 60000 })
-    w.n2:turn()
-    w:take()
-    w.n2.host:stop()
-    w.n2:turn()
-    w.now = w.now + 600000
-    w.n2:turn()
-    assert.same({ "shutting_down", "timeout" }, { w.n2:answer(q), w.n2:answer(t) })
-  end)
+  it(
+    "and is a query is told of a stop that it was not done, a command that nobody knows",
+    function()
+      local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
+      local q, t =
+        w.n2:query("q", { timeout_ms = 60000 }), w.n2:submit("x", { timeout_ms = 60000 })
+      w.n2:turn()
+      w:take()
+      w.n2.host:stop()
+      w.n2:turn()
+      w.now = w.now + 600000
+      w.n2:turn()
+      assert.same({ "shutting_down", "timeout" }, { w.n2:answer(q), w.n2:answer(t) })
+    end
+  )
 end)
 
 describe("a forwarded request that cannot be sent again", function()
@@ -448,19 +488,23 @@ describe("a forwarded request that cannot be sent again", function()
     return function() return { w.n2:answer(command), (w.n2:answer(admin)) } end
   end
 
-  it("is answered at once when the leader's process has ended, while a keyed command goes to the next", function()
-    local w <close> = cluster()
-    local with_key = w.n2:submit("y", keyed "key")
-    w.n2:turn()
-    w:take_forwards "n2"
-    local answers = forwarded(w)
-    w:kill "n1"
-    w.n2.host:peer_gone "n1"
-    w.n2:turn()
-    assert.same({ "timeout", "timeout" }, answers())
-    lead(w, "n3")
-    assert.equal("ok done 1 y", w.n2:answer(with_key))
-  end)
+  it(
+    "is answered at once when the leader's process has ended, "
+      .. "while a keyed command goes to the next",
+    function()
+      local w <close> = cluster()
+      local with_key = w.n2:submit("y", keyed "key")
+      w.n2:turn()
+      w:take_forwards "n2"
+      local answers = forwarded(w)
+      w:kill "n1"
+      w.n2.host:peer_gone "n1"
+      w.n2:turn()
+      assert.same({ "timeout", "timeout" }, answers())
+      lead(w, "n3")
+      assert.equal("ok done 1 y", w.n2:answer(with_key))
+    end
+  )
 
   it("is answered an election timeout after the connection broke", function()
     local w <close> = world.elected()
@@ -495,34 +539,48 @@ describe("a slow link", function()
     from = function(w) w.n2.host:peer_arriving(w.n1:identity()) end,
     to = function(w) w.n1.host:peer_arriving(w.n2:identity()) end,
   } do
-    it(direction .. " the leader keeps requests from being sent again while it is busy", function()
-      local w <close> = cluster()
-      local command, query = w.n2:submit("x", keyed "key"), w.n2:query("q", { timeout_ms = 60000 })
-      w.n2:turn()
-      w:take_forwards "n2"
-      for _ = 1, 8 do
-        report(w)
-        w:advance(500)
+    it(
+      direction .. " the leader keeps requests from being sent again while it is busy",
+      function()
+        local w <close> = cluster()
+        local command, query =
+          w.n2:submit("x", keyed "key"), w.n2:query("q", { timeout_ms = 60000 })
+        w.n2:turn()
+        w:take_forwards "n2"
+        for _ = 1, 8 do
+          report(w)
+          w:advance(500)
+        end
+        assert.equal(2, w.n2:counters().forwards)
+        w:advance(600)
+        assert.same(
+          { "ok", "ok" },
+          { w.n2:answer(command):sub(1, 2), w.n2:answer(query):sub(1, 2) }
+        )
       end
-      assert.equal(2, w.n2:counters().forwards)
-      w:advance(600)
-      assert.same({ "ok", "ok" }, { w.n2:answer(command):sub(1, 2), w.n2:answer(query):sub(1, 2) })
-    end)
+    )
   end
 end)
 
 describe("a deposed leader", function()
-  it("answers its lost proposals although the new leader's log has not reached their indexes", function()
-    local w <close> = world.elected()
-    w:isolate "n1"
-    local requests = {}
-    for i = 1, 3 do requests[i] = w.n1:submit("x", { timeout_ms = 60000 }) end
-    local with_key = w.n1:submit("y", keyed "key")
-    w.n1:turn()
-    w:elect "n3"
-    w:heal "n1"
-    w:advance(300)
-    for _, request in ipairs(requests) do assert.equal("unavailable", (w.n1:reply_to(request))) end
-    assert.equal("ok done 1 y", w.n1:answer(with_key))
-  end)
+  it(
+    "answers its lost proposals although the new leader's log has not reached their indexes",
+    function()
+      local w <close> = world.elected()
+      w:isolate "n1"
+      local requests = {}
+      for i = 1, 3 do
+        requests[i] = w.n1:submit("x", { timeout_ms = 60000 })
+      end
+      local with_key = w.n1:submit("y", keyed "key")
+      w.n1:turn()
+      w:elect "n3"
+      w:heal "n1"
+      w:advance(300)
+      for _, request in ipairs(requests) do
+        assert.equal("unavailable", (w.n1:reply_to(request)))
+      end
+      assert.equal("ok done 1 y", w.n1:answer(with_key))
+    end
+  )
 end)

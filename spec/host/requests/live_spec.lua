@@ -1,9 +1,10 @@
--- The share of a node's time that live queries take. The machine moves the clock by the cost of each query.
+-- The share of a node's time that live queries take. The machine moves the clock by the cost of
+-- each query.
 local base = require "native.base"
 local world = require "host.world"
 
--- Starts a node on which a query named "cost id" takes `cost` microseconds. Returns the world, and the times at which
--- each query has run.
+-- Starts a node on which a query named "cost id" takes `cost` microseconds. Returns the world, and
+-- the times at which each query has run.
 local function start()
   local w, runs = world.lone { apply_slice_us = 1000 }, {}
   w.n1.on_query = function(body)
@@ -16,13 +17,18 @@ local function start()
 end
 
 local function ask(w, name, tag)
-  return w.n1:submit(base.pack { name } .. base.pack(tag or "") .. base.pack(600000), { kind = "live" })
+  return w.n1:submit(
+    base.pack { name } .. base.pack(tag or "") .. base.pack(600000),
+    { kind = "live" }
+  )
 end
 
 -- Follows the queries for some seconds, while a command arrives every 5 ms.
 local function follow(w, names, seconds)
   local asked, ends = {}, w.now + seconds * 1000000
-  for i, name in ipairs(names) do asked[i] = ask(w, name) end
+  for i, name in ipairs(names) do
+    asked[i] = ask(w, name)
+  end
   while w.now < ends do
     w.n1:submit "x"
     w.n1.host:turn()
@@ -32,7 +38,11 @@ local function follow(w, names, seconds)
       local reply = w.n1.replies[asked[i]]
       if reply then
         assert.equal("ok", reply.code)
-        asked[i] = ask(w, name, reply.body:match "\xA3tag[\xA0-\xBF](.*)$" or reply.body:match "\xA3tag\xD9.(.*)$")
+        asked[i] = ask(
+          w,
+          name,
+          reply.body:match "\xA3tag[\xA0-\xBF](.*)$" or reply.body:match "\xA3tag\xD9.(.*)$"
+        )
       end
     end
     if not more then w:pass(5) end
@@ -41,19 +51,26 @@ end
 
 local function many(count, cost)
   local names = {}
-  for i = 1, count do names[i] = cost .. " " .. i end
+  for i = 1, count do
+    names[i] = cost .. " " .. i
+  end
   return names
 end
 
 -- Returns the seconds that all runs have taken, except for the first of each query.
 local function spent(runs)
   local sum = 0
-  for name, times in pairs(runs) do sum = sum + (#times - 1) * tonumber(name:match "%d+") end
+  for name, times in pairs(runs) do
+    sum = sum + (#times - 1) * tonumber(name:match "%d+")
+  end
   return sum / 1000000
 end
 
 describe("live queries on a busy node", function()
-  for title, names in pairs { ["one expensive query"] = many(1, 300000), ["forty queries"] = many(40, 6000) } do
+  for title, names in pairs {
+    ["one expensive query"] = many(1, 300000),
+    ["forty queries"] = many(40, 6000),
+  } do
     it("take a quarter of its time: " .. title, function()
       local w <close>, runs = start()
       follow(w, names, 6)
@@ -69,9 +86,13 @@ describe("live queries on a busy node", function()
     follow(w, names, 5)
     assert.is_true(spent(runs) <= 1.25, spent(runs))
     local times = runs["100 cheap"]
-    for i = 2, #times do assert.is_true(times[i] - times[i - 1] <= 210000, times[i] - times[i - 1]) end
+    for i = 2, #times do
+      assert.is_true(times[i] - times[i - 1] <= 210000, times[i] - times[i - 1])
+    end
     assert.is_true(#times > 120, #times)
-    for i = 1, 4 do assert.is_true(#runs[names[i]] >= 3) end
+    for i = 1, 4 do
+      assert.is_true(#runs[names[i]] >= 3)
+    end
   end)
 
   it("give a new reader its first result in time, in spite of a long rest", function()

@@ -1,4 +1,5 @@
--- Queries: one round for all queries of a turn, and never an answer older than an acknowledged write.
+-- Queries: one round for all queries of a turn, and never an answer older than an acknowledged
+-- write.
 local world = require "host.world"
 
 local lone = world.lone
@@ -9,12 +10,16 @@ describe("queries of one turn", function()
   it("share one round", function()
     local w <close> = world.elected()
     local before, request_ids = w.n1:counters(), {}
-    for i = 1, 64 do request_ids[i] = w.n1:query("q" .. i) end
+    for i = 1, 64 do
+      request_ids[i] = w.n1:query("q" .. i)
+    end
     w:settle()
     local after = w.n1:counters()
     assert.are.equal(64, after.reads - before.reads)
     assert.are.equal(1, after.read_rounds - before.read_rounds)
-    for i = 1, 64 do assert.are.equal("ok answer 0 q" .. i, w.n1:answer(request_ids[i])) end
+    for i = 1, 64 do
+      assert.are.equal("ok answer 0 q" .. i, w.n1:answer(request_ids[i]))
+    end
   end)
 
   it("are not answered before a majority has confirmed the leader", function()
@@ -39,7 +44,9 @@ describe("queries of one turn", function()
   it("wait until the state has applied what was committed when they were asked", function()
     local w <close> = world.lone { apply_slice_us = 100 }
     w.n1.on_apply = function() w.now = w.now + 30 end
-    for i = 1, 10 do w.n1:submit("c" .. i) end
+    for i = 1, 10 do
+      w.n1:submit("c" .. i)
+    end
     w.n1.host:turn()
     w.n1:flush()
     local q = w.n1:query "q"
@@ -48,7 +55,10 @@ describe("queries of one turn", function()
     assert.is_true(w.n1.host:turn()) -- a slice of four is applied
     assert.are.equal(4, #w.n1.machine.commands)
     assert.is_nil(w.n1:answer(q))
-    for _ = 1, 3 do assert.is_true(w.n1.host:turn()) end -- another slice, between two turns for messages
+    -- another slice, between two turns for messages
+    for _ = 1, 3 do
+      assert.is_true(w.n1.host:turn())
+    end
     assert.is_nil(w.n1:answer(q))
     w.n1.host:turn()
     assert.are.equal("ok answer 10 q", w.n1:answer(q))
@@ -123,7 +133,9 @@ describe("many queries", function()
       w.now = w.now + 30
     end
     local request_ids = {}
-    for i = 1, 20 do request_ids[i] = w.n1:query("q" .. i) end
+    for i = 1, 20 do
+      request_ids[i] = w.n1:query("q" .. i)
+    end
     w.n1:turn()
     w:deliver_all(function(p) return p.from == "n1" end)
     w.n2:turn()
@@ -132,7 +144,9 @@ describe("many queries", function()
     assert.are.equal(4, ran) -- 120 us
     w:settle()
     assert.are.equal(20, ran)
-    for i = 1, 20 do assert.is_truthy(w.n1:answer(request_ids[i]):match("q" .. i .. "$")) end
+    for i = 1, 20 do
+      assert.is_truthy(w.n1:answer(request_ids[i]):match("q" .. i .. "$"))
+    end
   end)
 end)
 
@@ -144,7 +158,9 @@ describe("the queries of a turn", function()
       asked = asked + 1
       w.now = w.now + 10
     end
-    for i = 1, 3 do w.n1:query("q" .. i, { stale = i < 3 }) end
+    for i = 1, 3 do
+      w.n1:query("q" .. i, { stale = i < 3 })
+    end
     assert.same({ true, 1 }, { w.n1.host:turn(), asked })
   end)
 
@@ -155,7 +171,9 @@ describe("the queries of a turn", function()
       asked = asked + 1
       w.now = w.now + 1000000
     end
-    for i = 1, 5 do w.n1:query("q" .. i, { timeout_ms = 60000 }) end
+    for i = 1, 5 do
+      w.n1:query("q" .. i, { timeout_ms = 60000 })
+    end
     assert.same({ false, 5 }, { w.n1.host:turn(), asked })
   end)
 end)
@@ -167,22 +185,27 @@ describe("a follower that may answer queries", function()
     return w
   end
 
-  it("answers them itself, from a state as new as the leader's, and passes commands on", function()
-    local w <close> = reader()
-    w:bootstrap()
-    w:elect "n1"
-    w:advance(150)
-    local asked = {}
-    for _, node in ipairs(w.nodes) do node.on_query = function(body) asked[#asked + 1] = node.id .. body end end
-    assert.equal("ok done 1 x", w.n1:request "x")
-    local q = w.n2:query "q" -- n2 has not heard yet that x is committed
-    w.n2:turn()
-    assert.is_nil(w.n2:answer(q))
-    w:advance(150)
-    assert.equal("ok answer 1 q", w.n2:answer(q))
-    assert.equal("ok done 2 y", w.n2:request "y")
-    assert.same({ { "n2q" }, 1 }, { asked, w.n2:counters().forwards })
-  end)
+  it(
+    "answers them itself, from a state as new as the leader's, and passes commands on",
+    function()
+      local w <close> = reader()
+      w:bootstrap()
+      w:elect "n1"
+      w:advance(150)
+      local asked = {}
+      for _, node in ipairs(w.nodes) do
+        node.on_query = function(body) asked[#asked + 1] = node.id .. body end
+      end
+      assert.equal("ok done 1 x", w.n1:request "x")
+      local q = w.n2:query "q" -- n2 has not heard yet that x is committed
+      w.n2:turn()
+      assert.is_nil(w.n2:answer(q))
+      w:advance(150)
+      assert.equal("ok answer 1 q", w.n2:answer(q))
+      assert.equal("ok done 2 y", w.n2:request "y")
+      assert.same({ { "n2q" }, 1 }, { asked, w.n2:counters().forwards })
+    end
+  )
 
   it("passes them on where the app does not load here", function()
     local w <close> = reader()
@@ -215,18 +238,24 @@ describe("a follower that may answer queries", function()
 end)
 
 describe("a query that is content with the leader's lease", function()
-  it("is answered by it in the same turn, asking nobody; one that wants a majority's confirmation waits for that",
+  it(
+    "is answered by it in the same turn, asking nobody; one that wants a majority's "
+      .. "confirmation waits for that",
     function()
-    local w <close> = cluster_with { leases = 1 }
-    local before = w.n1:counters()
-    local q, r = w.n1:query("q", { lease = true }), w.n1:query "r"
-    w.n1:turn()
-    assert.same({ "ok answer 0 q", nil }, { w.n1:answer(q), w.n1:answer(r) })
-    local after = w.n1:counters()
-    assert.same({ 2, 2 }, { after.reads - before.reads, after.read_rounds - before.read_rounds })
-    w:settle()
-    assert.equal("ok answer 0 r", w.n1:answer(r))
-  end)
+      local w <close> = cluster_with { leases = 1 }
+      local before = w.n1:counters()
+      local q, r = w.n1:query("q", { lease = true }), w.n1:query "r"
+      w.n1:turn()
+      assert.same({ "ok answer 0 q", nil }, { w.n1:answer(q), w.n1:answer(r) })
+      local after = w.n1:counters()
+      assert.same(
+        { 2, 2 },
+        { after.reads - before.reads, after.read_rounds - before.read_rounds }
+      )
+      w:settle()
+      assert.equal("ok answer 0 r", w.n1:answer(r))
+    end
+  )
 
   it("is one like any other where leases are off", function()
     local w <close> = cluster_with()
@@ -235,7 +264,10 @@ describe("a query that is content with the leader's lease", function()
     w.n1:turn()
     assert.same({}, w.n1.replies)
     local after = w.n1:counters()
-    assert.same({ 2, 1 }, { after.reads - before.reads, after.read_rounds - before.read_rounds })
+    assert.same(
+      { 2, 1 },
+      { after.reads - before.reads, after.read_rounds - before.read_rounds }
+    )
     w:settle()
     assert.same({ "ok answer 0 q", "ok answer 0 r" }, { w.n1:answer(q), w.n1:answer(r) })
   end)
@@ -287,7 +319,8 @@ describe("a round of queries", function()
   it("is over once it is answered: the last of thousands costs what the first did", function()
     local w <close> = world.lone()
     local before = w.n1:counters().read_rounds
-    for _ = 1, 3000 do -- were they kept, millions would be looked at: the runner of mutants counts that
+    for _ = 1, 3000 do
+      -- were they kept, millions would be looked at: the runner of mutants counts that
       local q = w.n1:query "q"
       w.n1.host:turn()
       assert.equal("ok answer 0 q", w.n1:answer(q))

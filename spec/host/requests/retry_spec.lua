@@ -1,4 +1,5 @@
--- Commands in sessions and under keys while leaders are lost: they are done once, and every retry gets the same reply.
+-- Commands in sessions and under keys while leaders are lost: they are done once, and every retry
+-- gets the same reply.
 local base = require "native.base"
 local formats = require "native.formats"
 local sessions = require "native.sessions"
@@ -6,7 +7,9 @@ local world = require "host.world"
 
 local OPEN, CLOSE = sessions.body "open", sessions.body "close"
 
-local function cluster(settings, nodes) return world.cluster { nodes = nodes, settings = settings } end
+local function cluster(settings, nodes)
+  return world.cluster { nodes = nodes, settings = settings }
+end
 
 local function lead(w, id) -- and everybody hears of it
   w:elect(id)
@@ -32,13 +35,16 @@ local function same_everywhere(w)
     if node.host then
       first = first or applied
       assert.are.same(first, applied)
-      assert.are.same(w.nodes[1].host and w.nodes[1].host:status().sessions or node.host:status().sessions,
-        node.host:status().sessions)
+      assert.are.same(
+        w.nodes[1].host and w.nodes[1].host:status().sessions or node.host:status().sessions,
+        node.host:status().sessions
+      )
     end
   end
 end
 
--- From now on what is forwarded is lost on its way, silently. The times (ms from now) at which it was sent.
+-- From now on what is forwarded is lost on its way, silently. The times (ms from now) at which it
+-- was sent.
 local function lose_forwards(w)
   local deliver, started, sent = w.deliver, w.now, {}
   function w:deliver(packet)
@@ -49,7 +55,8 @@ local function lose_forwards(w)
   return sent
 end
 
--- A command forwarded by n2 to n1, which does it with the others; then n1 dies, before n2 hears of it.
+-- A command forwarded by n2 to n1, which does it with the others; then n1 dies, before n2 hears of
+-- it.
 local function done_without_reply(w, options)
   local request_id = w.n2:submit("x", options)
   w.n2:turn()
@@ -80,7 +87,9 @@ describe("a command in a session", function()
     assert.are.equal("ok done 1 x", w.n3:answer(b))
     assert.are.equal("ok done 1 x", w.n1:answer(c))
     w:advance(150)
-    for _, node in ipairs(w.nodes) do assert.are.equal(1, #node.machine.commands) end
+    for _, node in ipairs(w.nodes) do
+      assert.are.equal(1, #node.machine.commands)
+    end
     same_everywhere(w)
   end)
 
@@ -89,31 +98,46 @@ describe("a command in a session", function()
     local s = open(w, "n1")
     local steps = w.n1:counters().propose_steps
     local request_ids = {}
-    for i, what in ipairs { { 1, "x" }, { 2, "reject y" }, { 1, "x" }, { 2, "reject y" }, { 1, "z" } } do
+    for i, what in ipairs {
+      { 1, "x" },
+      { 2, "reject y" },
+      { 1, "x" },
+      { 2, "reject y" },
+      { 1, "z" },
+    } do
       request_ids[i] = w.n1:submit(what[2], { session = s, sequence = what[1] })
     end
     w:settle()
     assert.are.equal(1, w.n1:counters().propose_steps - steps)
-    assert.are.same({ "ok done 1 x", "rejected", "ok done 1 x", "rejected", "idempotency_conflict" },
-      { w.n1:answer(request_ids[1]), w.n1:answer(request_ids[2]), w.n1:answer(request_ids[3]),
+    assert.are.same(
+      { "ok done 1 x", "rejected", "ok done 1 x", "rejected", "idempotency_conflict" },
+      {
+        w.n1:answer(request_ids[1]),
+        w.n1:answer(request_ids[2]),
+        w.n1:answer(request_ids[3]),
         w.n1:answer(request_ids[4]),
-        w.n1:answer(request_ids[5]) })
+        w.n1:answer(request_ids[5]),
+      }
+    )
     assert.are.equal("rejected reject y", w.n1.replies[request_ids[4]].body)
     assert.are.equal(2, #w.n1.machine.commands)
   end)
 
-  it("that its client sends again, to another node after the leader died, gets the first reply", function()
-    local w <close> = cluster()
-    local s = open(w, "n1")
-    assert.are.equal("ok done 1 x", w.n1:request("x", { session = s, sequence = 1 }))
-    w:kill "n1"
-    lead(w, "n2")
-    local again = w.n3:submit("x", { session = s, sequence = 1 })
-    local other = w.n3:submit("y", { session = s, sequence = 2 })
-    w:settle()
-    assert.are.equal("ok done 1 x", w.n3:answer(again))
-    assert.are.equal("ok done 2 y", w.n3:answer(other))
-  end)
+  it(
+    "that its client sends again, to another node after the leader died, gets the first reply",
+    function()
+      local w <close> = cluster()
+      local s = open(w, "n1")
+      assert.are.equal("ok done 1 x", w.n1:request("x", { session = s, sequence = 1 }))
+      w:kill "n1"
+      lead(w, "n2")
+      local again = w.n3:submit("x", { session = s, sequence = 1 })
+      local other = w.n3:submit("y", { session = s, sequence = 2 })
+      w:settle()
+      assert.are.equal("ok done 1 x", w.n3:answer(again))
+      assert.are.equal("ok done 2 y", w.n3:answer(other))
+    end
+  )
 
   it("is known again after a restart from the log, on every node alike", function()
     local w <close> = cluster()
@@ -132,7 +156,8 @@ describe("a command in a session", function()
     assert.are.same(before, { w.n2.host:applied() })
     assert.are.same(figures, w.n2.host:status().sessions)
     lead(w, "n2")
-    local again, key = w.n2:submit("x", { session = s, sequence = 1 }), w.n2:submit("k", keyed "key")
+    local again, key =
+      w.n2:submit("x", { session = s, sequence = 1 }), w.n2:submit("k", keyed "key")
     w:settle()
     assert.are.equal("ok done 1 x", w.n2:answer(again))
     assert.are.equal("ok done 2 k", w.n2:answer(key))
@@ -156,7 +181,9 @@ describe("a command in a session", function()
     assert.are.equal("session_expired", w.n1:answer(late))
     assert.are.equal("session_expired", w.n3:answer(retry))
     w:advance(150)
-    for _, node in ipairs(w.nodes) do assert.are.equal(2, #node.machine.commands) end
+    for _, node in ipairs(w.nodes) do
+      assert.are.equal(2, #node.machine.commands)
+    end
     same_everywhere(w)
   end)
 
@@ -164,10 +191,15 @@ describe("a command in a session", function()
     local w <close> = cluster(nil, 1)
     local s = open(w, "n1")
     for _, bad in ipairs {
-      { session = s }, { session = s, sequence = -1 }, { sequence = 3 },
-      { kind = "session", session = s, body = OPEN }, { kind = "session", body = CLOSE },
-      { kind = "session", body = sessions.body("renew", 4) }, { kind = "session", body = "\x91\xA4what" },
-      { kind = "session", session = s, body = "\x91\xA5renew" }, { kind = "session", body = "x" },
+      { session = s },
+      { session = s, sequence = -1 },
+      { sequence = 3 },
+      { kind = "session", session = s, body = OPEN },
+      { kind = "session", body = CLOSE },
+      { kind = "session", body = sessions.body("renew", 4) },
+      { kind = "session", body = "\x91\xA4what" },
+      { kind = "session", session = s, body = "\x91\xA5renew" },
+      { kind = "session", body = "x" },
     } do
       assert.are.equal("bad_request", w.n1:request(bad.body or "x", bad))
     end
@@ -182,8 +214,10 @@ describe("a session", function()
     w:pass(3000)
     local renewed = w.n3:submit(sessions.body "renew", { kind = "session", session = s })
     w:settle()
-    assert.are.same({ session = s, timeout_ms = 5000, window = 7, expires_ms = w:time() + 5000 },
-      base.unpack(w.n3.replies[renewed].body))
+    assert.are.same(
+      { session = s, timeout_ms = 5000, window = 7, expires_ms = w:time() + 5000 },
+      base.unpack(w.n3.replies[renewed].body)
+    )
     local closed = w.n3:submit(CLOSE, { kind = "session", session = s })
     w:settle()
     assert.are.same({ closed = true }, base.unpack(w.n3.replies[closed].body))
@@ -195,7 +229,8 @@ describe("a session", function()
     w.n1:crash()
     local entries = w.n1.disk.entries
     local last = formats.entry_decode(entries[#entries])
-    local entry = { type = 5, payload = "\x91\xA4what", index = last.index + 1, term = last.term }
+    local entry =
+      { type = 5, payload = "\x91\xA4what", index = last.index + 1, term = last.term }
     entry.time_ms = last.time_ms
     entry.chain = formats.entry_chain(entry, last.chain)
     entries[#entries + 1] = formats.entry_encode(entry)
@@ -217,13 +252,18 @@ describe("the chain", function()
       return (select(2, w.n1.host:applied()))
     end
     assert.are.equal(chain { idempotency_min_ms = 20000 }, chain { idempotency_min_ms = 20000 })
-    assert.are_not.equal(chain { idempotency_min_ms = 1000 }, chain { idempotency_min_ms = 20000 })
+    assert.are_not.equal(
+      chain { idempotency_min_ms = 1000 },
+      chain { idempotency_min_ms = 20000 }
+    )
   end)
 end)
 
 describe("a command that was forwarded to a leader that was lost", function()
   for name, options_of in pairs {
-    ["in a session"] = function(w) return { session = open(w, "n2"), sequence = 1, timeout_ms = 20000 } end,
+    ["in a session"] = function(w)
+      return { session = open(w, "n2"), sequence = 1, timeout_ms = 20000 }
+    end,
     ["under a key"] = function() return keyed("key", 20000) end,
   } do
     it("is sent again to the next one, " .. name .. ": done once, the first reply", function()
@@ -255,33 +295,40 @@ describe("a command that was forwarded to a leader that was lost", function()
       assert.are.equal(2, w.n2:counters().forwards - before)
     end)
 
-    it("is sent again, twice as late each time, to a leader that does not answer, " .. name, function()
-      local w <close> = cluster()
-      local options = options_of(w)
-      options.timeout_ms = 16000
-      local sent = lose_forwards(w)
-      local request_id = w.n2:submit("x", options)
-      w:advance(17000)
-      assert.are.same({ 0, 1000, 3000, 7000, 15000 }, sent)
-      assert.are.equal("timeout", w.n2:answer(request_id))
-    end)
+    it(
+      "is sent again, twice as late each time, to a leader that does not answer, " .. name,
+      function()
+        local w <close> = cluster()
+        local options = options_of(w)
+        options.timeout_ms = 16000
+        local sent = lose_forwards(w)
+        local request_id = w.n2:submit("x", options)
+        w:advance(17000)
+        assert.are.same({ 0, 1000, 3000, 7000, 15000 }, sent)
+        assert.are.equal("timeout", w.n2:answer(request_id))
+      end
+    )
   end
 
-  it("is unknown at its deadline where no other leader was found, though it is parked then", function()
-    local w <close> = cluster()
-    local request_id = w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 5000 })
-    local fresh = w.n2:submit("y", { session = 3, sequence = 2, timeout_ms = 5000 })
-    w.n2:turn()
-    w:take()
-    w:kill "n1"
-    w:kill "n3"
-    w:advance(2500)
-    local parked = w.n2:submit("z", { session = 3, sequence = 3, timeout_ms = 5000 })
-    w:advance(5100)
-    assert.are.equal("timeout", w.n2:answer(request_id))
-    assert.are.equal("timeout", w.n2:answer(fresh))
-    assert.are.equal("unavailable", w.n2:answer(parked)) -- never sent: certainly not done
-  end)
+  it(
+    "is unknown at its deadline where no other leader was found, though it is parked then",
+    function()
+      local w <close> = cluster()
+      local request_id =
+        w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 5000 })
+      local fresh = w.n2:submit("y", { session = 3, sequence = 2, timeout_ms = 5000 })
+      w.n2:turn()
+      w:take()
+      w:kill "n1"
+      w:kill "n3"
+      w:advance(2500)
+      local parked = w.n2:submit("z", { session = 3, sequence = 3, timeout_ms = 5000 })
+      w:advance(5100)
+      assert.are.equal("timeout", w.n2:answer(request_id))
+      assert.are.equal("timeout", w.n2:answer(fresh))
+      assert.are.equal("unavailable", w.n2:answer(parked)) -- never sent: certainly not done
+    end
+  )
 
   it("is unknown where its session is gone when it is sent again", function()
     local w <close> = cluster()
@@ -314,18 +361,22 @@ describe("a command that was forwarded to a leader that was lost", function()
     assert.are.same({ 0, 1000 }, sent) -- not at 3000: half of its time is over
   end)
 
-  it("is not sent again under such a key where the leader refuses the second attempt, later", function()
-    local w <close> = cluster { idempotency_min_ms = 3000 }
-    local sent = lose_forwards(w)
-    local request_id = w.n2:submit("x", keyed("key", 4000))
-    w:advance(1600)
-    assert.are.same({ 0, 1000 }, sent)
-    w.deliver = nil -- the way is free again, but the key may be forgotten before what is sent now gets there
-    w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "unavailable", "")
-    w:advance(3000)
-    assert.are.equal("timeout", w.n2:answer(request_id))
-    assert.are.equal(2, w.n2:counters().forwards)
-  end)
+  it(
+    "is not sent again under such a key where the leader refuses the second attempt, later",
+    function()
+      local w <close> = cluster { idempotency_min_ms = 3000 }
+      local sent = lose_forwards(w)
+      local request_id = w.n2:submit("x", keyed("key", 4000))
+      w:advance(1600)
+      assert.are.same({ 0, 1000 }, sent)
+      -- the way is free again, but the key may be forgotten before what is sent now gets there
+      w.deliver = nil
+      w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "unavailable", "")
+      w:advance(3000)
+      assert.are.equal("timeout", w.n2:answer(request_id))
+      assert.are.equal(2, w.n2:counters().forwards)
+    end
+  )
 
   it("tries on where the leader has no capacity for it, and only then", function()
     local w <close> = cluster()
@@ -342,29 +393,39 @@ describe("a command that was forwarded to a leader that was lost", function()
     assert.are.equal("ok done 1 y", w.n2:answer(request_id))
     local fresh = w.n2:submit("z", { session = s, sequence = 3, timeout_ms = 4000 })
     w.n2:turn()
-    w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].request_id, "overloaded", "")
+    w.n2.host:forward_reply(
+      w.n1:identity(),
+      w:take_forwards("n2")[1].request_id,
+      "overloaded",
+      ""
+    )
     w.n2:turn()
     assert.are.equal("overloaded", w.n2:answer(fresh)) -- nothing of it can have been done
   end)
 
-  it("is unknown where the app tells its second attempt to try again, because the first may still be done", function()
-    for status, answer in pairs { [429] = "timeout", [409] = "rejected" } do
-      local w <close> = cluster()
-      local s = open(w, "n2")
-      local sent = lose_forwards(w)
-      local request_id = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 4000 })
-      w:advance(1100)
-      assert.are.same({ 0, 1000 }, sent)
-      local refusal = base.pack { code = "no", status = status }
-      w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "rejected", refusal)
-      w.n2:turn()
-      assert.are.equal(answer, w.n2:answer(request_id))
+  it(
+    "is unknown where the app tells its second attempt to try again, "
+      .. "because the first may still be done",
+    function()
+      for status, answer in pairs { [429] = "timeout", [409] = "rejected" } do
+        local w <close> = cluster()
+        local s = open(w, "n2")
+        local sent = lose_forwards(w)
+        local request_id = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 4000 })
+        w:advance(1100)
+        assert.are.same({ 0, 1000 }, sent)
+        local refusal = base.pack { code = "no", status = status }
+        w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "rejected", refusal)
+        w.n2:turn()
+        assert.are.equal(answer, w.n2:answer(request_id))
+      end
     end
-  end)
+  )
 
   it("is sent again when the leader lost sight of it", function()
     local w <close> = cluster()
-    local request_id = w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 4000 })
+    local request_id =
+      w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 4000 })
     w.n2:turn()
     w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].request_id, "timeout", "")
     w.n2:turn()
@@ -375,7 +436,8 @@ describe("a command that was forwarded to a leader that was lost", function()
 
   it("is unknown when its own node stops while it looks for another leader", function()
     local w <close> = cluster()
-    local request_id = w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 60000 })
+    local request_id =
+      w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 60000 })
     local parked
     w.n2:turn()
     w:take()
@@ -391,7 +453,9 @@ end)
 
 describe("a command whose entry was superseded", function()
   for name, options_of in pairs {
-    ["in a session"] = function(w) return { session = open(w, "n1"), sequence = 1, timeout_ms = 60000 } end,
+    ["in a session"] = function(w)
+      return { session = open(w, "n1"), sequence = 1, timeout_ms = 60000 }
+    end,
     ["under a key"] = function() return keyed("key", 60000) end,
   } do
     it("goes to the next leader by itself, " .. name, function()
@@ -413,21 +477,30 @@ describe("a command whose entry was superseded", function()
 end)
 
 describe("a key", function()
-  it("finds room after a pause of the minimum time, though no client has written meanwhile", function()
-    local w <close> = cluster { idempotency_bytes_max = 1024, idempotency_min_ms = 1600 }
-    local function send(key)
-      local request_id = w.n1:submit("x", keyed(key))
-      w:settle()
-      return w.n1.replies[request_id].code
+  it(
+    "finds room after a pause of the minimum time, though no client has written meanwhile",
+    function()
+      local w <close> = cluster { idempotency_bytes_max = 1024, idempotency_min_ms = 1600 }
+      local function send(key)
+        local request_id = w.n1:submit("x", keyed(key))
+        w:settle()
+        return w.n1.replies[request_id].code
+      end
+      local count = 0
+      while send("key " .. count) == "ok" do
+        count = count + 1
+      end
+      for _ = 1, 40 do
+        w:advance(50)
+      end
+      local applied = w.n1.host:applied()
+      for _ = 1, 40 do
+        w:advance(50)
+      end
+      assert.are.equal(applied, (w.n1.host:applied()), "old keys need no more entries")
+      assert.are.equal("ok", send "new")
     end
-    local count = 0
-    while send("key " .. count) == "ok" do count = count + 1 end
-    for _ = 1, 40 do w:advance(50) end
-    local applied = w.n1.host:applied()
-    for _ = 1, 40 do w:advance(50) end
-    assert.are.equal(applied, (w.n1.host:applied()), "old keys need no more entries")
-    assert.are.equal("ok", send "new")
-  end)
+  )
 
   it("is not a session to the app, and is forwarded as a key", function()
     local w <close> = cluster()
@@ -442,12 +515,16 @@ describe("a key", function()
     local entry = w.n1.machine.commands[1].entry
     assert.are.same({ 0, 0 }, { entry.session, entry.sequence })
     local last = formats.entry_decode(w.n1.disk.entries[#w.n1.disk.entries])
-    assert.are.same({ 4, 1, options.session, options.sequence }, { last.type, last.flags, last.session, last.sequence })
+    assert.are.same(
+      { 4, 1, options.session, options.sequence },
+      { last.type, last.flags, last.session, last.sequence }
+    )
   end)
 end)
 
 describe("a command with a term", function()
-  -- Submits a plain command, one in a session and one under a key. Returns a function that gives their answers.
+  -- Submits a plain command, one in a session and one under a key. Returns a function that gives
+  -- their answers.
   local function submit_each(node, session, term)
     local request_ids = {}
     for i, options in ipairs { {}, { session = session, sequence = 1 }, keyed "key" } do
@@ -455,10 +532,17 @@ describe("a command with a term", function()
       request_ids[i] = node:submit("x", options)
     end
     node.world:settle()
-    return function() return { node:answer(request_ids[1]), node:answer(request_ids[2]),
-      node:answer(request_ids[3]) } end
+    return function()
+      return {
+        node:answer(request_ids[1]),
+        node:answer(request_ids[2]),
+        node:answer(request_ids[3]),
+      }
+    end
   end
-  local DONE, REFUSED = { "ok done 1 x", "ok done 2 x", "ok done 3 x" }, { "not_leader", "not_leader", "not_leader" }
+  local DONE, REFUSED =
+    { "ok done 1 x", "ok done 2 x", "ok done 3 x" },
+    { "not_leader", "not_leader", "not_leader" }
 
   it("is done by the leader of that term, and is not forwarded to it", function()
     local w <close> = cluster()
@@ -473,7 +557,9 @@ describe("a command with a term", function()
     w:isolate "n1"
     local answers = submit_each(w.n1, s, w.n1.host:status().term)
     w:elect "n2"
-    for _ = 1, 3 do w.n2:request "y" end
+    for _ = 1, 3 do
+      w.n2:request "y"
+    end
     w:heal "n1"
     w:advance(300)
     assert.same(REFUSED, answers())

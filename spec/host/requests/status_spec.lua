@@ -12,14 +12,18 @@ describe("status", function()
     local w <close> = world.new { nodes = 2 }
     w.n1:start()
     local s = w.n1.host:status()
-    assert.are.same({ "uninitialized", 0, "", "n1", false }, { s.role, s.term, s.leader, s.id, s.ready })
+    assert.are.same(
+      { "uninitialized", 0, "", "n1", false },
+      { s.role, s.term, s.leader, s.id, s.ready }
+    )
     assert.are.equal("0000000000000000", s.cluster)
     assert.are.equal(0, #w.n1.host:members())
   end)
 
   it("has the chain of a term's first entry after that entry has left the memory", function()
     local function terms(log_cache_bytes_max)
-      local w <close> = world.elected { nodes = 3, settings = { log_cache_bytes_max = log_cache_bytes_max } }
+      local w <close> =
+        world.elected { nodes = 3, settings = { log_cache_bytes_max = log_cache_bytes_max } }
       w.n1:submit "x"
       w:advance(150)
       return w.n2.host:status().terms
@@ -35,10 +39,24 @@ describe("status", function()
     w:advance(150)
     local leader, follower = w.n1.host:status(), w.n2.host:status()
     assert.are.same({ "leader", "n1", "n1" }, { leader.role, leader.leader, leader.voted_for })
-    assert.are.same({ "follower", "n1", w.peers[1] }, { follower.role, follower.leader, follower.leader_address })
+    assert.are.same(
+      { "follower", "n1", w.peers[1] },
+      { follower.role, follower.leader, follower.leader_address }
+    )
     for _, key in ipairs {
-      "commit_index", "applied_index", "last_index", "last_term", "durable_index", "first_index", "term", "cluster",
-      "chain", "state_hash", "configuration_index", "format_level", "time_ms",
+      "commit_index",
+      "applied_index",
+      "last_index",
+      "last_term",
+      "durable_index",
+      "first_index",
+      "term",
+      "cluster",
+      "chain",
+      "state_hash",
+      "configuration_index",
+      "format_level",
+      "time_ms",
     } do
       assert.are.equal(leader[key], follower[key], key)
     end
@@ -47,10 +65,14 @@ describe("status", function()
     assert.are.same({ true, 2 }, { leader.app.loaded, leader.app.version })
     assert.are.equal(16, #leader.app.hash)
     assert.are.equal(2, #leader.peers)
-    assert.are.same({ "n2", 3, "replicate" }, { leader.peers[1].id, leader.peers[1].match, leader.peers[1].progress })
+    assert.are.same(
+      { "n2", 3, "replicate" },
+      { leader.peers[1].id, leader.peers[1].match, leader.peers[1].progress }
+    )
     assert.are.equal(0, #follower.peers)
     assert.is_false(leader.disk_full)
-    assert.same({ count = 2, p50_us = 0, p99_us = 0 }, leader.commit_latency) -- nothing takes time in this world
+    -- nothing takes time in this world
+    assert.same({ count = 2, p50_us = 0, p99_us = 0 }, leader.commit_latency)
     assert.equal(base.null, follower.commit_latency)
     w:advance(10000) -- only of the last seconds
     assert.equal(base.null, w.n1.host:status().commit_latency)
@@ -98,7 +120,10 @@ describe("the status", function()
       w.now = heard + us
       return w.n2.host:status().last_contact_ms
     end
-    assert.same({ 1, 1, 1, 2, 45 }, { contact(0), contact(999), contact(1999), contact(2000), contact(45678) })
+    assert.same(
+      { 1, 1, 1, 2, 45 },
+      { contact(0), contact(999), contact(1999), contact(2000), contact(45678) }
+    )
     assert.equal(1, contact(-5)) -- a clock that goes back
     assert.equal(0, w.n1.host:status().last_contact_ms)
   end)
@@ -111,7 +136,10 @@ describe("the status", function()
     for i, node in ipairs(w.nodes) do
       local status = node.host:status()
       roles[i] = status.configuration[i].role
-      assert.same({ 4, "127.0.0.1:" .. 5000 + i }, { #status.configuration, status.configuration[i].address })
+      assert.same(
+        { 4, "127.0.0.1:" .. 5000 + i },
+        { #status.configuration, status.configuration[i].address }
+      )
       assert.equal(node.id, status.configuration[i].id)
     end
     assert.same({ "voter", "learner", "voter", "voter" }, roles)
@@ -137,20 +165,23 @@ describe("the leader's list of members", function()
     return { list[1].heard, list[2].heard, list[3].heard }
   end
 
-  it("counts a server as heard for less than an election timeout, and not after it has lost entries", function()
-    local w <close> = world.cluster()
-    w.n3:crash()
-    table.remove(w.n3.disk.entries)
-    w.n3:start()
-    w:connect_all()
-    w:advance(500)
-    w.n1:submit "x"
-    w:settle()
-    w:pass(999)
-    assert.same({ true, true, false }, heard(w))
-    w:pass(1)
-    assert.same({ true, false, false }, heard(w))
-  end)
+  it(
+    "counts a server as heard for less than an election timeout, and not after it has lost entries",
+    function()
+      local w <close> = world.cluster()
+      w.n3:crash()
+      table.remove(w.n3.disk.entries)
+      w.n3:start()
+      w:connect_all()
+      w:advance(500)
+      w.n1:submit "x"
+      w:settle()
+      w:pass(999)
+      assert.same({ true, true, false }, heard(w))
+      w:pass(1)
+      assert.same({ true, false, false }, heard(w))
+    end
+  )
 
   it("shows the operator's labels, but not those of the program", function()
     local w <close> = world.cluster()

@@ -1,5 +1,5 @@
--- Stopping: the leader transfers leadership, new requests are refused, waiting ones are answered, and the disk
--- finishes.
+-- Stopping: the leader transfers leadership, new requests are refused, waiting ones are answered,
+-- and the disk finishes.
 local base = require "native.base"
 local formats = require "native.formats"
 local wire = require "native.wire"
@@ -8,16 +8,25 @@ local world = require "host.world"
 local cluster = world.cluster
 local lone, restarted = world.lone, world.restarted
 
--- n1 is the only voter, n2 a learner: there is another server, and nobody to transfer leadership to.
+-- n1 is the only voter, n2 a learner: there is another server, and nobody to transfer leadership
+-- to.
 local function with_a_learner(settings)
   local w = world.new { nodes = 2, settings = settings }
   local made = { previous = 0, outgoing = {}, servers = {} }
   for i, node in ipairs(w.nodes) do
-    made.servers[i] = { id = node.id, incarnation = node.disk.incarnation, role = i - 1, priority = 0, labels = {},
-      addresses = { { kind = "node", host = "127.0.0.1", port = 5000 + i } } }
+    made.servers[i] = {
+      id = node.id,
+      incarnation = node.disk.incarnation,
+      role = i - 1,
+      priority = 0,
+      labels = {},
+      addresses = { { kind = "node", host = "127.0.0.1", port = 5000 + i } },
+    }
   end
   local bytes = formats.configuration_encode(made)
-  for _, node in ipairs(w.nodes) do node.disk.configuration, node.disk.cluster = bytes, base.hash(bytes) end
+  for _, node in ipairs(w.nodes) do
+    node.disk.configuration, node.disk.cluster = bytes, base.hash(bytes)
+  end
   w:bootstrap()
   w:elect "n1"
   w:advance(150)
@@ -136,23 +145,26 @@ describe("stopping", function()
     assert.are.equal(1, w.n1.stopped)
   end)
 
-  it("of an uninitialized node is at once; while it stores its first configuration, after that", function()
-    local w <close> = world.new { nodes = 2 }
-    w.n1:start()
-    w.n1.host:stop()
-    w.n1:turn()
-    assert.are.equal(1, w.n1.stopped)
-    w.n1:restart()
-    w.n2:start()
-    w:connect_all()
-    w.n1.host:stop()
-    w.n1:turn()
-    assert.are.equal(0, w.n1.stopped)
-    w.n1:flush()
-    w.n1:turn()
-    assert.are.equal(1, w.n1.stopped)
-    assert.are_not.equal(0, w.n1.disk.cluster)
-  end)
+  it(
+    "of an uninitialized node is at once; while it stores its first configuration, after that",
+    function()
+      local w <close> = world.new { nodes = 2 }
+      w.n1:start()
+      w.n1.host:stop()
+      w.n1:turn()
+      assert.are.equal(1, w.n1.stopped)
+      w.n1:restart()
+      w.n2:start()
+      w:connect_all()
+      w.n1.host:stop()
+      w.n1:turn()
+      assert.are.equal(0, w.n1.stopped)
+      w.n1:flush()
+      w.n1:turn()
+      assert.are.equal(1, w.n1.stopped)
+      assert.are_not.equal(0, w.n1.disk.cluster)
+    end
+  )
 
   it("leaves a node that takes no part: it neither votes nor campaigns", function()
     local w <close> = world.cluster()
@@ -168,7 +180,9 @@ describe("stopping", function()
     local before = world.host.blobs()
     do
       local w <close> = world.cluster()
-      for i = 1, 10 do w.n1:submit("x" .. i) end
+      for i = 1, 10 do
+        w.n1:submit("x" .. i)
+      end
       w.n1.host:stop()
       w:settle()
     end
@@ -177,22 +191,27 @@ describe("stopping", function()
 end)
 
 describe("a leader that stops", function()
-  it("looks for a successor for an election timeout, once a heartbeat, and goes without one then", function()
-    local w <close> = with_a_learner { stop_timeout_ms = 10000 }
-    local began, steps = w.now, w.n1:counters().steps
-    local function turn_at(ms)
-      w.now = began + ms * 1000
-      w.n1:turn()
-      return w.n1:counters().steps - steps
+  it(
+    "looks for a successor for an election timeout, once a heartbeat, and goes without one then",
+    function()
+      local w <close> = with_a_learner { stop_timeout_ms = 10000 }
+      local began, steps = w.now, w.n1:counters().steps
+      local function turn_at(ms)
+        w.now = began + ms * 1000
+        w.n1:turn()
+        return w.n1:counters().steps - steps
+      end
+      w.n1.host:stop()
+      assert.same(
+        { 1, 1, 1, 2, 2, 3 },
+        { turn_at(0), turn_at(1), turn_at(99), turn_at(100), turn_at(199), turn_at(200) }
+      )
+      turn_at(999)
+      assert.equal(0, w.n1.stopped)
+      turn_at(1000)
+      assert.equal(1, w.n1.stopped)
     end
-    w.n1.host:stop()
-    assert.same({ 1, 1, 1, 2, 2, 3 },
-      { turn_at(0), turn_at(1), turn_at(99), turn_at(100), turn_at(199), turn_at(200) })
-    turn_at(999)
-    assert.equal(0, w.n1.stopped)
-    turn_at(1000)
-    assert.equal(1, w.n1.stopped)
-  end)
+  )
 
   it("wakes for that by itself", function()
     local w <close> = with_a_learner { stop_timeout_ms = 10000 }
@@ -203,49 +222,59 @@ describe("a leader that stops", function()
 
   it("transfers leadership as soon as somebody is fit, though nobody was at first", function()
     local w <close> = cluster()
-    for _, id in ipairs { "n2", "n3" } do w:isolate(id) end
+    for _, id in ipairs { "n2", "n3" } do
+      w:isolate(id)
+    end
     w:advance(999)
     w.n1.host:stop()
     w:advance(1)
-    for _, id in ipairs { "n2", "n3" } do w:heal(id) end
+    for _, id in ipairs { "n2", "n3" } do
+      w:heal(id)
+    end
     w:advance(600)
     assert.equal(1, w.n1.stopped)
     assert.is_true(w.n2.host:is_leader() or w.n3.host:is_leader())
   end)
 
-  it("has half of its time to answer and to transfer leadership, and the rest for its disk", function()
-    local w <close> = with_a_learner { stop_timeout_ms = 500 }
-    w.n1.held = true
-    local t = w.n1:submit("x", { timeout_ms = 60000 })
-    w.n1:turn()
-    w.n1.host:stop()
-    w:advance(249)
-    assert.is_nil(w.n1:answer(t))
-    assert.is_true(w.n1.host:is_leader())
-    w:advance(1)
-    assert.is_false(w.n1.host:is_leader())
-    w:advance(249)
-    assert.equal(0, w.n1.stopped)
-    w:advance(1)
-    assert.equal(1, w.n1.stopped)
-    assert.equal("timeout", w.n1:answer(t))
-  end)
+  it(
+    "has half of its time to answer and to transfer leadership, and the rest for its disk",
+    function()
+      local w <close> = with_a_learner { stop_timeout_ms = 500 }
+      w.n1.held = true
+      local t = w.n1:submit("x", { timeout_ms = 60000 })
+      w.n1:turn()
+      w.n1.host:stop()
+      w:advance(249)
+      assert.is_nil(w.n1:answer(t))
+      assert.is_true(w.n1.host:is_leader())
+      w:advance(1)
+      assert.is_false(w.n1.host:is_leader())
+      w:advance(249)
+      assert.equal(0, w.n1.stopped)
+      w:advance(1)
+      assert.equal(1, w.n1.stopped)
+      assert.equal("timeout", w.n1:answer(t))
+    end
+  )
 
-  it("leaves its core alone while its disk is busy, also if it was still looking for a successor", function()
-    local w <close> = with_a_learner { stop_timeout_ms = 500 }
-    w.n1.held = true
-    w.n1:submit("x", { timeout_ms = 60000 })
-    w.n1:turn()
-    w.n1.host:stop()
-    w:advance(250)
-    local steps = w.n1:counters().steps
-    w:advance(200)
-    w.n1:turn()
-    assert.equal(steps, w.n1:counters().steps)
-    w.n1:flush()
-    w.n1:turn()
-    assert.equal(1, w.n1.stopped)
-  end)
+  it(
+    "leaves its core alone while its disk is busy, also if it was still looking for a successor",
+    function()
+      local w <close> = with_a_learner { stop_timeout_ms = 500 }
+      w.n1.held = true
+      w.n1:submit("x", { timeout_ms = 60000 })
+      w.n1:turn()
+      w.n1.host:stop()
+      w:advance(250)
+      local steps = w.n1:counters().steps
+      w:advance(200)
+      w.n1:turn()
+      assert.equal(steps, w.n1:counters().steps)
+      w.n1:flush()
+      w.n1:turn()
+      assert.equal(1, w.n1.stopped)
+    end
+  )
 
   it("cannot say how a transfer ends that an operator asked for before", function()
     local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
@@ -269,21 +298,27 @@ describe("a leader that stops", function()
     assert.equal(1, w.n1.stopped)
   end)
 
-  it("and gives up in the same turn has given up: it has not stopped, and hands nothing over", function()
-    local w <close> = cluster()
-    w.n1:submit "exhausts"
-    w.n1:turn()
-    w:deliver_all()
-    w.n2:persist()
-    w.n1:flush()
-    w:deliver_all(function(p) return p.from == "n2" end)
-    w.n1.host:stop()
-    local steps = w.n1:counters().steps
-    w.n1.host:turn()
-    assert.equal("internal", w.n1.fatal and w.n1.fatal.code)
-    assert.same({ 0, 0 }, { w.n1.stopped, #w:take(function(p) return p.name == "timeout_now" end) })
-    assert.is_true(w.n1:counters().steps <= steps + 2) -- what became durable, what was applied
-  end)
+  it(
+    "and gives up in the same turn has given up: it has not stopped, and hands nothing over",
+    function()
+      local w <close> = cluster()
+      w.n1:submit "exhausts"
+      w.n1:turn()
+      w:deliver_all()
+      w.n2:persist()
+      w.n1:flush()
+      w:deliver_all(function(p) return p.from == "n2" end)
+      w.n1.host:stop()
+      local steps = w.n1:counters().steps
+      w.n1.host:turn()
+      assert.equal("internal", w.n1.fatal and w.n1.fatal.code)
+      assert.same(
+        { 0, 0 },
+        { w.n1.stopped, #w:take(function(p) return p.name == "timeout_now" end) }
+      )
+      assert.is_true(w.n1:counters().steps <= steps + 2) -- what became durable, what was applied
+    end
+  )
 end)
 
 describe("a follower that stops", function()
@@ -299,7 +334,8 @@ describe("a follower that stops", function()
     assert.equal(1, w.n2.stopped)
     w.n3.host:stop()
     w.n3:turn()
-    assert.equal(1, w.n3.stopped) -- at once: there is nothing to transfer leadership and nobody to answer
+    -- at once: there is nothing to transfer leadership and nobody to answer
+    assert.equal(1, w.n3.stopped)
   end)
 
   it("and gives up in the same turn has given up", function()
@@ -309,9 +345,22 @@ describe("a follower that stops", function()
     w:deliver_all(function(p) return p.to == "n2" end)
     w.n2:persist()
     local status = w.n2.host:status()
-    w.n2.host:receive(w.n1:identity(), wire.encode { type = "append", from = "n1", to = "n2", term = status.term,
-      prev_index = status.last_index, prev_term = status.term, commit = status.last_index, round = 0, state_index = 0,
-      state_chain = 0, entries = {} })
+    w.n2.host:receive(
+      w.n1:identity(),
+      wire.encode {
+        type = "append",
+        from = "n1",
+        to = "n2",
+        term = status.term,
+        prev_index = status.last_index,
+        prev_term = status.term,
+        commit = status.last_index,
+        round = 0,
+        state_index = 0,
+        state_chain = 0,
+        entries = {},
+      }
+    )
     w.n2.host:stop()
     w.n2.host:turn()
     assert.same({ "internal", 0 }, { w.n2.fatal and w.n2.fatal.code, w.n2.stopped })
@@ -329,7 +378,10 @@ describe("a node that has given up", function()
     local t = w.n1:submit "y"
     w.n1.host:turn()
     w.n1.host:peer_lost "n2"
-    assert.same({ nil, false, steps }, { w.n1:answer(t), w.n1.host:ready(), w.n1:counters().steps })
+    assert.same(
+      { nil, false, steps },
+      { w.n1:answer(t), w.n1.host:ready(), w.n1:counters().steps }
+    )
   end)
 
   it("has done so for a configuration that a newer program wrote", function()
@@ -337,11 +389,34 @@ describe("a node that has given up", function()
     w:bootstrap()
     local newer, count = w.n1.disk.configuration:gsub("version\1", "version\2")
     assert.equal(1, count)
-    local entry = { type = 1, flags = 0, term = 1, index = 1, time_ms = 1, seed = 0, session = 0, sequence = 0,
-      payload = newer }
+    local entry = {
+      type = 1,
+      flags = 0,
+      term = 1,
+      index = 1,
+      time_ms = 1,
+      seed = 0,
+      session = 0,
+      sequence = 0,
+      payload = newer,
+    }
     entry.chain = formats.entry_chain(entry, 0)
-    w.n1.host:receive(w.n2:identity(), wire.encode { type = "append", from = "n2", to = "n1", term = 1, prev_index = 0,
-      prev_term = 0, commit = 0, round = 0, state_index = 0, state_chain = 0, entries = { entry } })
+    w.n1.host:receive(
+      w.n2:identity(),
+      wire.encode {
+        type = "append",
+        from = "n2",
+        to = "n1",
+        term = 1,
+        prev_index = 0,
+        prev_term = 0,
+        commit = 0,
+        round = 0,
+        state_index = 0,
+        state_chain = 0,
+        entries = { entry },
+      }
+    )
     assert.equal("version", w.n1.fatal and w.n1.fatal.code)
   end)
 
@@ -369,7 +444,10 @@ describe("a node that has given up", function()
     h:turn()
     local ok, code = h:receive_hello(w.n2.host:hello())
     assert.same({ nil, "unavailable" }, { ok, code })
-    assert.same({ steps, 0, "io_error" }, { w.n1:counters().steps, w.n1.stopped, w.n1.fatal.code })
+    assert.same(
+      { steps, 0, "io_error" },
+      { w.n1:counters().steps, w.n1.stopped, w.n1.fatal.code }
+    )
     -- One that gives up as it starts has them closed as well.
     local v <close> = world.new { nodes = 1 }
     v.n1:start { peers = {} }
@@ -436,22 +514,25 @@ describe("a node that stops", function()
     assert.is_nil(w.n1:answer(late))
   end)
 
-  it("says so to any client, whatever is asked, and to those whose query is being confirmed", function()
-    local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
-    w:isolate "n1"
-    local q = w.n1:query("q", { timeout_ms = 60000 })
-    w.n1:turn()
-    assert.is_false(w.n1.host:status().stopping)
-    w.n1.host:stop()
-    assert.is_true(w.n1.host:status().stopping)
-    local large = w.n1:submit(("x"):rep(20000000))
-    w.n1:turn()
-    assert.equal("shutting_down", w.n1:answer(large))
-    assert.is_nil(w.n1:answer(q))
-    w.now = w.now + 600000
-    w.n1:turn()
-    assert.equal("shutting_down", w.n1:answer(q))
-  end)
+  it(
+    "says so to any client, whatever is asked, and to those whose query is being confirmed",
+    function()
+      local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
+      w:isolate "n1"
+      local q = w.n1:query("q", { timeout_ms = 60000 })
+      w.n1:turn()
+      assert.is_false(w.n1.host:status().stopping)
+      w.n1.host:stop()
+      assert.is_true(w.n1.host:status().stopping)
+      local large = w.n1:submit(("x"):rep(20000000))
+      w.n1:turn()
+      assert.equal("shutting_down", w.n1:answer(large))
+      assert.is_nil(w.n1:answer(q))
+      w.now = w.now + 600000
+      w.n1:turn()
+      assert.equal("shutting_down", w.n1:answer(q))
+    end
+  )
 
   it("brings no app into the cluster any more", function()
     local w <close> = world.new { nodes = 1 }
@@ -480,7 +561,9 @@ describe("a node that stops", function()
   it("applies no more once its core is left alone", function()
     local w <close> = lone { apply_slice_us = 10, settings = { stop_timeout_ms = 1000 } }
     w.n1.on_apply = function() w.now = w.now + 10 end
-    for i = 1, 5 do w.n1:submit("c" .. i) end
+    for i = 1, 5 do
+      w.n1:submit("c" .. i)
+    end
     w.n1.host:turn()
     w.n1:flush()
     w.n1:submit "its write keeps the node from being done"
@@ -531,7 +614,9 @@ describe("a node that ends while requests wait on it", function()
     do
       local w <close> = world.new { nodes = 1 }
       w.n1:start { peers = { "127.0.0.1:5001", "127.0.0.1:5002" } } -- uninitialized: nobody to ask
-      for i = 1, 40 do w.n1:submit(("x"):rep(i * 300)) end
+      for i = 1, 40 do
+        w.n1:submit(("x"):rep(i * 300))
+      end
       w.n1:turn()
       assert.equal(40, w.n1.host:status().waiting)
       assert.is_true(world.host.blobs() > before)

@@ -1,4 +1,5 @@
--- Admitting and routing requests: malformed requests, limits, and leaders that cannot take a request now.
+-- Admitting and routing requests: malformed requests, limits, and leaders that cannot take a
+-- request now.
 local sessions = require "native.sessions"
 local world = require "host.world"
 
@@ -8,7 +9,12 @@ local function cluster_with(settings) return world.cluster { settings = settings
 
 local function keyed(text, timeout_ms)
   local session, sequence = sessions.key(text)
-  return { kind = "keyed", session = session, sequence = sequence, timeout_ms = timeout_ms or 60000 }
+  return {
+    kind = "keyed",
+    session = session,
+    sequence = sequence,
+    timeout_ms = timeout_ms or 60000,
+  }
 end
 
 local function open(w, node)
@@ -53,14 +59,17 @@ describe("a command under a key", function()
     return w, t, w:take_forwards("n2")[1]
   end
 
-  it("is sent again until half of the time that keys are kept is over, not at that moment", function()
-    for idempotency_ms, count in pairs { [2000] = 1, [2002] = 2 } do
-      local w <close> = (asked(idempotency_ms))
-      w.now = w.now + 1000000 -- an election timeout
-      w.n2:turn()
-      assert.equal(count, w.n2:counters().forwards)
+  it(
+    "is sent again until half of the time that keys are kept is over, not at that moment",
+    function()
+      for idempotency_ms, count in pairs { [2000] = 1, [2002] = 2 } do
+        local w <close> = (asked(idempotency_ms))
+        w.now = w.now + 1000000 -- an election timeout
+        w.n2:turn()
+        assert.equal(count, w.n2:counters().forwards)
+      end
     end
-  end)
+  )
 
   it("that is too old to be sent again waits on for its answer", function()
     local world_of, t, packet = asked(2000)
@@ -107,37 +116,51 @@ end)
 describe("a leader that has no capacity for more", function()
   local large = ("x"):rep(2048 - 72) -- and an entry's header
 
-  it("tells a command that is new so, and keeps one that may have been done, until there is space", function()
-    local w <close> = cluster_with { uncommitted_bytes_max = 4096 }
-    local s = open(w, "n2")
-    local perhaps = {}
-    for i = 1, 3 do perhaps[i] = w.n2:submit(large, { session = s, sequence = i, timeout_ms = 60000 }) end
-    w.n2:turn()
-    assert.equal(3, #w:take_forwards("n2")) -- n1 may have done them: nobody knows
-    w:kill "n1"
-    local deliver = w.deliver
-    function w:deliver(packet) -- n3 is cut off as soon as n2 has proposed a command.
-      if w.n2.host:status().uncommitted_bytes >= 2048 then w:isolate "n3" end
-      return deliver(self, packet)
+  it(
+    "tells a command that is new so, and keeps one that may have been done, until there is space",
+    function()
+      local w <close> = cluster_with { uncommitted_bytes_max = 4096 }
+      local s = open(w, "n2")
+      local perhaps = {}
+      for i = 1, 3 do
+        perhaps[i] = w.n2:submit(large, { session = s, sequence = i, timeout_ms = 60000 })
+      end
+      w.n2:turn()
+      assert.equal(3, #w:take_forwards("n2")) -- n1 may have done them: nobody knows
+      w:kill "n1"
+      local deliver = w.deliver
+      function w:deliver(packet) -- n3 is cut off as soon as n2 has proposed a command.
+        if w.n2.host:status().uncommitted_bytes >= 2048 then w:isolate "n3" end
+        return deliver(self, packet)
+      end
+      w:elect "n2"
+      w.deliver = deliver
+      local new = w.n2:submit(large, { session = s, sequence = 4 })
+      w:advance(600)
+      assert.equal("overloaded", w.n2:answer(new))
+      for i = 1, 3 do
+        assert.is_nil(w.n2:answer(perhaps[i]))
+      end
+      w:heal "n3"
+      w:advance(300)
+      for i = 1, 3 do
+        assert.equal(("ok done %d %s"):format(i, large), w.n2:answer(perhaps[i]))
+      end
     end
-    w:elect "n2"
-    w.deliver = deliver
-    local new = w.n2:submit(large, { session = s, sequence = 4 })
-    w:advance(600)
-    assert.equal("overloaded", w.n2:answer(new))
-    for i = 1, 3 do assert.is_nil(w.n2:answer(perhaps[i])) end
-    w:heal "n3"
-    w:advance(300)
-    for i = 1, 3 do assert.equal(("ok done %d %s"):format(i, large), w.n2:answer(perhaps[i])) end
-  end)
+  )
 
   it("takes sixty-four commands of a turn in one step", function()
     local w <close> = cluster_with()
     local before = w.n1:counters()
-    for i = 1, 64 do w.n1:submit("x" .. i) end
+    for i = 1, 64 do
+      w.n1:submit("x" .. i)
+    end
     w.n1:turn()
     local after = w.n1:counters()
-    assert.same({ 64, 1 }, { after.proposals - before.proposals, after.propose_steps - before.propose_steps })
+    assert.same(
+      { 64, 1 },
+      { after.proposals - before.proposals, after.propose_steps - before.propose_steps }
+    )
     w:settle()
     assert.equal(64, #w.n1.machine.commands)
   end)
@@ -153,7 +176,10 @@ describe("a leader that transfers leadership", function()
     local t = w.n1:submit("x", { timeout_ms = 60000 })
     w.n1:turn()
     local after = w.n1:counters()
-    assert.same({ before.proposals, before.propose_steps }, { after.proposals, after.propose_steps })
+    assert.same(
+      { before.proposals, before.propose_steps },
+      { after.proposals, after.propose_steps }
+    )
     assert.is_nil(w.n1:answer(t))
     w:advance(2000) -- n3 does not take over: n1 leads on
     assert.equal("unavailable", (w.n1:reply_to(transfer)))
@@ -169,9 +195,7 @@ describe("a limit", function()
     assert.truthy(err.message:find(limit, 1, true), err.message)
   end
 
-  local function with(settings)
-    return world.cluster { nodes = 3, settings = settings }
-  end
+  local function with(settings) return world.cluster { nodes = 3, settings = settings } end
 
   it("of what waits, or is uncommitted, keeps out commands, and no operator", function()
     for _, settings in ipairs { { waiting_requests_max = 2 }, { uncommitted_bytes_max = 4096 } } do
@@ -182,7 +206,8 @@ describe("a limit", function()
         w.n1:submit(half)
         w.n1:turn()
       end
-      local crowd, order = w.n1:submit(half), w.n1:admin("config", { command_steps_max = 1000000 })
+      local crowd, order =
+        w.n1:submit(half), w.n1:admin("config", { command_steps_max = 1000000 })
       w:advance(600)
       assert.same({ "overloaded", nil }, { w.n1:answer(crowd), w.n1:answer(order) })
       w:heal "n2"
@@ -198,13 +223,17 @@ describe("a limit", function()
       w.n1:turn()
     end
     local request_ids = {}
-    for i = 1, 3 do request_ids[i] = w.n1:submit(half) end
+    for i = 1, 3 do
+      request_ids[i] = w.n1:submit(half)
+    end
     local batches = w.n1:counters().propose_steps
     w.n1:turn()
     assert.equal(batches + 1, w.n1:counters().propose_steps)
     wait_in_vain()
-    assert.same({ nil, nil, "overloaded" },
-      { w.n1:answer(request_ids[1]), w.n1:answer(request_ids[2]), w.n1:answer(request_ids[3]) })
+    assert.same(
+      { nil, nil, "overloaded" },
+      { w.n1:answer(request_ids[1]), w.n1:answer(request_ids[2]), w.n1:answer(request_ids[3]) }
+    )
     names(w, request_ids[3], "uncommitted_bytes_max is 4KiB")
     assert.equal(4096, w.n1.host:status().uncommitted_bytes)
     w:settle()
@@ -214,7 +243,10 @@ describe("a limit", function()
     w.n1:turn()
     local three = w.n1:submit(half)
     wait_in_vain()
-    assert.same({ nil, nil, "overloaded" }, { w.n1:answer(one), w.n1:answer(two), w.n1:answer(three) })
+    assert.same(
+      { nil, nil, "overloaded" },
+      { w.n1:answer(one), w.n1:answer(two), w.n1:answer(three) }
+    )
   end)
 
   it("of waiting bytes is met by what fills it to the byte", function()
@@ -232,7 +264,10 @@ describe("a limit", function()
     local w <close> = with { entry_bytes_max = 1024 }
     local a, b = w.n1:submit(("x"):rep(1024)), w.n1:submit(("x"):rep(1025))
     w:settle()
-    assert.same({ "ok done 1 " .. ("x"):rep(1024), "too_large" }, { w.n1:answer(a), w.n1:answer(b) })
+    assert.same(
+      { "ok done 1 " .. ("x"):rep(1024), "too_large" },
+      { w.n1:answer(a), w.n1:answer(b) }
+    )
     names(w, b, "larger than the limit: entry_bytes_max is 1KiB")
   end)
 end)

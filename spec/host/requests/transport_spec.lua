@@ -5,7 +5,9 @@ describe("a peer that refuses connections", function()
   it("is replaced at once if it led", function()
     local w <close> = world.cluster()
     w:kill "n1"
-    for _, id in ipairs { "n3", "n1", "" } do w.n2.host:peer_gone(id) end
+    for _, id in ipairs { "n3", "n1", "" } do
+      w.n2.host:peer_gone(id)
+    end
     w.n3.host:peer_gone "n1"
     w:settle()
     assert.same({ "leader", 1 }, { w.n2.role, w.n2:logged "refuses connections" })

@@ -9,7 +9,9 @@ describe("an idle turn", function()
     w.n1:submit "x"
     w:settle()
     local steps = w.n1:counters().steps
-    for _ = 1, 5 do assert.is_false(w.n1.host:turn()) end
+    for _ = 1, 5 do
+      assert.is_false(w.n1.host:turn())
+    end
     assert.equal(steps, w.n1:counters().steps)
   end)
 
@@ -29,7 +31,9 @@ describe("a follower with the app", function()
     w:elect "n1"
     w:advance(150)
     local steps = w.n2:counters().steps
-    for _ = 1, 5 do w.n2.host:turn() end
+    for _ = 1, 5 do
+      w.n2.host:turn()
+    end
     assert.equal(steps, w.n2:counters().steps)
   end)
 end)
@@ -39,7 +43,9 @@ describe("a node that is ready", function()
     local w <close> = lone { apply_slice_us = 10 }
     assert.is_true(w.n1.host:ready())
     w.n1.on_apply = function() w.now = w.now + 10 end
-    for i = 1, 5 do w.n1:submit("c" .. i) end
+    for i = 1, 5 do
+      w.n1:submit("c" .. i)
+    end
     w.n1.host:turn()
     w.n1:flush()
     assert.is_true(w.n1.host:turn())
@@ -90,13 +96,16 @@ describe("a turn", function()
     assert.equal("ok done 1 x", w.n1:answer(t))
   end)
 
-  it("tells what was refused before it what it was refused for, however late it comes", function()
-    local w <close> = lone()
-    local t = w.n1:submit(("x"):rep(20000000), { timeout_ms = 1 })
-    w.now = w.now + 1000000
-    w.n1:turn()
-    assert.equal("too_large", w.n1:answer(t))
-  end)
+  it(
+    "tells what was refused before it what it was refused for, however late it comes",
+    function()
+      local w <close> = lone()
+      local t = w.n1:submit(("x"):rep(20000000), { timeout_ms = 1 })
+      w.now = w.now + 1000000
+      w.n1:turn()
+      assert.equal("too_large", w.n1:answer(t))
+    end
+  )
 end)
 
 describe("a timer that is a client's", function()
@@ -120,54 +129,70 @@ describe("a node is ready", function()
     w:isolate "n1"
     w.n1:admin("remove", { id = "n1" }) -- nobody hears of it, and it leads on
     w.n1:turn()
-    assert.same({ true, false, false }, { w.n1.host:is_leader(), w.n1.host:ready(), w.n1.host:status().stopping })
+    assert.same(
+      { true, false, false },
+      { w.n1.host:is_leader(), w.n1.host:ready(), w.n1.host:status().stopping }
+    )
   end)
 
-  it("when it has applied what was committed as it first knew the leader and the app", function()
-    local w <close> = world.lone()
-    for i = 1, 5 do w.n1:submit("c" .. i) end
-    w:settle()
-    w.n1:crash()
-    w.n1.on_apply = function() w.now = w.now + 10 end
-    w.n1.on_load = w.n1.on_apply
-    w.n1:start { apply_slice_us = 10 }
-    local ready_at
-    for _ = 1, 100 do
-      w.n1.host:turn()
-      w.n1:flush()
-      w.n1:read_log()
-      if w.n1.host:ready() then ready_at = ready_at or #w.n1.machine.commands end
+  it(
+    "when it has applied what was committed as it first knew the leader and the app",
+    function()
+      local w <close> = world.lone()
+      for i = 1, 5 do
+        w.n1:submit("c" .. i)
+      end
+      w:settle()
+      w.n1:crash()
+      w.n1.on_apply = function() w.now = w.now + 10 end
+      w.n1.on_load = w.n1.on_apply
+      w.n1:start { apply_slice_us = 10 }
+      local ready_at
+      for _ = 1, 100 do
+        w.n1.host:turn()
+        w.n1:flush()
+        w.n1:read_log()
+        if w.n1.host:ready() then ready_at = ready_at or #w.n1.machine.commands end
+      end
+      assert.equal(5, ready_at)
     end
-    assert.equal(5, ready_at)
-  end)
+  )
 
-  it("again when it has applied what it missed, though it hears of leader and commands in one turn", function()
-    local w <close> = world.new { nodes = 3 }
-    w.n3.options.apply_slice_us = 10
-    w:bootstrap()
-    w:elect "n1"
-    w:advance(150)
-    w.n3.on_apply = function() w.now = w.now + 10 end
-    w:isolate "n3"
-    while w.n3.leader ~= "" do
-      w.n3:fire_timer()
-      w.n3:turn()
-    end
-    assert.is_false(w.n3.host:ready())
-    for i = 1, 5 do w.n1:submit("c" .. i) end
-    w:settle()
-    w:heal "n3"
-    repeat
-      w.n1:fire_timer()
-      w.n1:turn()
+  it(
+    "again when it has applied what it missed, though it hears of leader and commands in one turn",
+    function()
+      local w <close> = world.new { nodes = 3 }
+      w.n3.options.apply_slice_us = 10
+      w:bootstrap()
+      w:elect "n1"
+      w:advance(150)
+      w.n3.on_apply = function() w.now = w.now + 10 end
+      w:isolate "n3"
+      while w.n3.leader ~= "" do
+        w.n3:fire_timer()
+        w.n3:turn()
+      end
+      assert.is_false(w.n3.host:ready())
+      for i = 1, 5 do
+        w.n1:submit("c" .. i)
+      end
+      w:settle()
+      w:heal "n3"
+      repeat
+        w.n1:fire_timer()
+        w.n1:turn()
+        w:deliver_all()
+        w.n2:turn()
+      until #w.n3.writes > 0
       w:deliver_all()
-      w.n2:turn()
-    until #w.n3.writes > 0
-    w:deliver_all()
-    w.n3:flush()
-    for applied = 1, 5 do
-      w.n3.host:turn()
-      assert.same({ "n1", applied, applied == 5 }, { w.n3.leader, #w.n3.machine.commands, w.n3.host:ready() })
+      w.n3:flush()
+      for applied = 1, 5 do
+        w.n3.host:turn()
+        assert.same(
+          { "n1", applied, applied == 5 },
+          { w.n3.leader, #w.n3.machine.commands, w.n3.host:ready() }
+        )
+      end
     end
-  end)
+  )
 end)

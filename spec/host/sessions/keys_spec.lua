@@ -1,4 +1,5 @@
--- How long idempotency keys are kept, and that millions of them cost little memory and no long step.
+-- How long idempotency keys are kept, and that millions of them cost little memory and no long
+-- step.
 local base = require "native.base"
 local expect = require "support.expect"
 local sessions = require "native.sessions"
@@ -12,7 +13,10 @@ local store = {}
 store.__index = store
 
 local function new(settings)
-  local self = setmetatable({ s = sessions.new(settings), settings = settings, clock = 0, sent = 0 }, store)
+  local self = setmetatable(
+    { s = sessions.new(settings), settings = settings, clock = 0, sent = 0 },
+    store
+  )
   self.s:advance(0)
   return self
 end
@@ -45,7 +49,10 @@ describe("idempotency keys", function()
     local keys = new()
     keys:send(3)
     keys:wait(DAY - 10 * SECOND, 10 * SECOND)
-    assert.same({ 3, DAY - 10 * SECOND, 0 }, { keys:retry(0, 3), keys.s:keys().reach_ms, keys.s:keys().promised_bytes })
+    assert.same(
+      { 3, DAY - 10 * SECOND, 0 },
+      { keys:retry(0, 3), keys.s:keys().reach_ms, keys.s:keys().promised_bytes }
+    )
     keys:wait(10 * SECOND)
     assert.same({ 0, 0 }, { keys:count(), keys.s:keys().reach_ms })
   end)
@@ -86,9 +93,13 @@ describe("idempotency keys", function()
 
   it("keep replies of any size, also across a snapshot", function()
     local keys, sizes = new(), { 0, 1, 254, 255, 256, 16300, 20, 100000, 20 }
-    for _, size in ipairs(sizes) do keys:send(1, ("x"):rep(size)) end
+    for _, size in ipairs(sizes) do
+      keys:send(1, ("x"):rep(size))
+    end
     keys.s = assert(sessions.decode(keys.s:encode()))
-    for i, size in ipairs(sizes) do assert.equal(1, keys:retry(i - 1, 1, ("x"):rep(size))) end
+    for i, size in ipairs(sizes) do
+      assert.equal(1, keys:retry(i - 1, 1, ("x"):rep(size)))
+    end
   end)
 
   it("are indexed in slices after a restore, and forgotten in slices", function()
@@ -97,7 +108,9 @@ describe("idempotency keys", function()
     keys.s = assert(sessions.decode(keys.s:encode()))
     assert.equal(0, keys.s:keys().index_bytes)
     local slices = 0
-    while keys.s:tend() do slices = slices + 1 end
+    while keys.s:tend() do
+      slices = slices + 1
+    end
     assert.is_true(slices > 50000 // 400, slices)
     assert.equal(50000, keys:retry(0, 50000))
     keys:wait(5 * MINUTE)
@@ -107,22 +120,26 @@ describe("idempotency keys", function()
       keys:wait(1)
       assert.is_true(before > keys:count() and before - keys:count() < 6000)
     end
-    while keys.s:tend() do end
+    while keys.s:tend() do
+    end
     assert.is_true(keys.s:keys().index_bytes < MIB // 7)
     assert.equal(16, keys:retry(50000 - 16, 16))
   end)
 end)
 
 describe("a lowered setting", function()
-  it("of bytes forgets no key within its minimum, and refuses new keys until there is room", function()
-    local keys = new()
-    keys:send(100)
-    keys.s:configure { idempotency_bytes_max = 1024 }
-    keys:wait(5 * MINUTE - SECOND)
-    assert.same({ 0, 100 }, { keys:send(1), keys:retry(0, 100) })
-    keys:wait(SECOND)
-    assert.equal(1, keys:send(1))
-  end)
+  it(
+    "of bytes forgets no key within its minimum, and refuses new keys until there is room",
+    function()
+      local keys = new()
+      keys:send(100)
+      keys.s:configure { idempotency_bytes_max = 1024 }
+      keys:wait(5 * MINUTE - SECOND)
+      assert.same({ 0, 100 }, { keys:send(1), keys:retry(0, 100) })
+      keys:wait(SECOND)
+      assert.equal(1, keys:send(1))
+    end
+  )
 
   it("of the longest time forgets no key within its minimum", function()
     local keys = new { idempotency_max_ms = SECOND }
@@ -158,13 +175,23 @@ describe("the bytes of keys", function()
 
   local function decode(first, last, newest, blocks)
     local head = string.pack("<i8i8i8i8", first, 0, last, 2) .. ("\0"):rep(48) .. newest
-    return sessions.decode(base.pack { clock_ms = 0, key_head = head, keys = blocks, open = {}, version = 1 })
+    return sessions.decode(
+      base.pack { clock_ms = 0, key_head = head, keys = blocks, open = {}, version = 1 }
+    )
   end
 
   it("have this record for a key", function()
     local s = sessions.new()
     s:advance(7)
-    s:command { keyed = true, session = 1, sequence = 2, body = "b", reply = "no", code = "rejected", inputs_hash = 9 }
+    s:command {
+      keyed = true,
+      session = 1,
+      sequence = 2,
+      body = "b",
+      reply = "no",
+      code = "rejected",
+      inputs_hash = 9,
+    }
     local name = ("<i8i8"):pack(1 ~ base.hash(("\0"):rep(16)), 2)
     local rest = ("<I5Bi8i8s1"):pack(7, 0x80 + REJECTED, base.hash "b", 9, "no")
     assert.equal(("\0"):rep(8) .. name .. rest, base.unpack(s:encode()).key_head:sub(81))
@@ -173,9 +200,15 @@ describe("the bytes of keys", function()
   it("must have blocks that lead from the oldest key to the newest", function()
     assert.is_truthy(decode(0, 64, BLOCK, { [0] = BLOCK }))
     for _, case in ipairs {
-      { 0, 65, BLOCK, { [0] = BLOCK } }, { 0, 64, BLOCK, {} }, { 32, 64, BLOCK, { [0] = BLOCK } },
-      { 0, 64, BLOCK, { [0] = 7 } }, { 0, 64, BLOCK, { x = BLOCK } }, { 0, 32, "short", { [0] = BLOCK } },
-      { 0, 16, BLOCK, {} }, { 65, 64, "", {} }, { 0, 63, BLOCK:sub(1, -2), { [0] = BLOCK } },
+      { 0, 65, BLOCK, { [0] = BLOCK } },
+      { 0, 64, BLOCK, {} },
+      { 32, 64, BLOCK, { [0] = BLOCK } },
+      { 0, 64, BLOCK, { [0] = 7 } },
+      { 0, 64, BLOCK, { x = BLOCK } },
+      { 0, 32, "short", { [0] = BLOCK } },
+      { 0, 16, BLOCK, {} },
+      { 65, 64, "", {} },
+      { 0, 63, BLOCK:sub(1, -2), { [0] = BLOCK } },
     } do
       expect.failure("corrupt", decode(table.unpack(case)))
     end

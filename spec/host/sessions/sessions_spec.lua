@@ -1,4 +1,5 @@
--- Exactly once: the rules of sessions and keys, without a host. requests/retry_spec.lua has hosts that lose leaders.
+-- Exactly once: the rules of sessions and keys, without a host. requests/retry_spec.lua has hosts
+-- that lose leaders.
 local base = require "native.base"
 local expect = require "support.expect"
 local sessions = require "native.sessions"
@@ -25,7 +26,10 @@ end
 -- "ok reply" where it was run, "ok reply again" where it was answered from what is kept.
 local function command(s, session, sequence, body, reply, code)
   local c, r, ran = s:command {
-    session = session, sequence = sequence, body = body or "b" .. sequence, reply = reply or "r" .. sequence,
+    session = session,
+    sequence = sequence,
+    body = body or "b" .. sequence,
+    reply = reply or "r" .. sequence,
     code = code,
   }
   if c ~= "ok" and r:byte() == 0x82 then return c end
@@ -34,7 +38,13 @@ end
 
 local function keyed(s, text, body, reply)
   local session, sequence = sessions.key(text)
-  local c, r, ran = s:command { session = session, sequence = sequence, keyed = true, body = body, reply = reply }
+  local c, r, ran = s:command {
+    session = session,
+    sequence = sequence,
+    keyed = true,
+    body = body,
+    reply = reply,
+  }
   if c ~= "ok" then return c end
   return c .. " " .. r .. (ran and "" or " again")
 end
@@ -43,14 +53,20 @@ local function try_open(s, index) return (s:session { index = index, body = OPEN
 
 -- "ok" where it was run, "ok again" where it was answered from what is kept; else the code.
 local function command_code(s, session, sequence, reply)
-  local code, _, ran = s:command { session = session, sequence = sequence, body = "b", reply = reply or "r" }
+  local code, _, ran =
+    s:command { session = session, sequence = sequence, body = "b", reply = reply or "r" }
   return code == "ok" and not ran and "ok again" or code
 end
 
 local function keyed_code(s, text, reply)
   local session, sequence = sessions.key(text)
-  local code, _, ran = s:command { session = session, sequence = sequence, keyed = true, body = "b",
-    reply = reply or "r" }
+  local code, _, ran = s:command {
+    session = session,
+    sequence = sequence,
+    keyed = true,
+    body = "b",
+    reply = reply or "r",
+  }
   return code == "ok" and not ran and "ok again" or code
 end
 
@@ -63,7 +79,10 @@ describe("a session", function()
 
   it("is named after its entry, and says how long it lives and how much it keeps", function()
     local s = machine { session_timeout_ms = 5000, session_window = 9 }
-    assert.are.same({ session = 17, timeout_ms = 5000, window = 9, expires_ms = 1005 * SECOND }, open(s, 17))
+    assert.are.same(
+      { session = 17, timeout_ms = 5000, window = 9, expires_ms = 1005 * SECOND },
+      open(s, 17)
+    )
     assert.are.same({ open = 1, bytes = 256, keys = 0, key_bytes = 0 }, s:figures())
   end)
 
@@ -127,28 +146,43 @@ describe("a session", function()
     assert.are.equal("session_expired", command(s, 3, 1))
     open(s, 3)
     command(s, 3, 1)
-    assert.are.same({ closed = true }, base.unpack(select(2, s:session { index = 4, session = 3, body = CLOSE })))
-    assert.are.same({ closed = false }, base.unpack(select(2, s:session { index = 5, session = 3, body = CLOSE })))
+    assert.are.same(
+      { closed = true },
+      base.unpack(select(2, s:session { index = 4, session = 3, body = CLOSE }))
+    )
+    assert.are.same(
+      { closed = false },
+      base.unpack(select(2, s:session { index = 5, session = 3, body = CLOSE }))
+    )
     assert.are.equal("session_expired", command(s, 3, 1))
-    assert.are.equal("session_expired", (s:session { index = 6, session = 3, body = sessions.body "renew" }))
+    assert.are.equal(
+      "session_expired",
+      (s:session { index = 6, session = 3, body = sessions.body "renew" })
+    )
     assert.are.same({ open = 0, bytes = 0, keys = 0, key_bytes = 0 }, s:figures())
   end)
 
-  it("expires at the first entry whose clock is its timeout after its last use, not one before", function()
-    local s = machine { session_timeout_ms = 10 * SECOND }
-    open(s, 3)
-    s:advance(1000 * SECOND + 9999)
-    assert.are.equal("ok r1", command(s, 3, 1)) -- and is renewed by it
-    s:advance(1000 * SECOND + 9999 + 9999)
-    assert.are.equal("ok r1 again", command(s, 3, 1)) -- a retry renews it, too
-    s:advance(1000 * SECOND + 3 * 9999)
-    assert.are.equal("bad_request", command(s, 3, 0)) -- and a mistake
-    s:advance(1000 * SECOND + 4 * 9999)
-    assert.are.equal("ok", (s:session { index = 9, session = 3, body = sessions.body "renew" }))
-    s:advance(1000 * SECOND + 4 * 9999 + 10000)
-    assert.are.equal(0, s:figures().open)
-    assert.are.equal("session_expired", command(s, 3, 1))
-  end)
+  it(
+    "expires at the first entry whose clock is its timeout after its last use, not one before",
+    function()
+      local s = machine { session_timeout_ms = 10 * SECOND }
+      open(s, 3)
+      s:advance(1000 * SECOND + 9999)
+      assert.are.equal("ok r1", command(s, 3, 1)) -- and is renewed by it
+      s:advance(1000 * SECOND + 9999 + 9999)
+      assert.are.equal("ok r1 again", command(s, 3, 1)) -- a retry renews it, too
+      s:advance(1000 * SECOND + 3 * 9999)
+      assert.are.equal("bad_request", command(s, 3, 0)) -- and a mistake
+      s:advance(1000 * SECOND + 4 * 9999)
+      assert.are.equal(
+        "ok",
+        (s:session { index = 9, session = 3, body = sessions.body "renew" })
+      )
+      s:advance(1000 * SECOND + 4 * 9999 + 10000)
+      assert.are.equal(0, s:figures().open)
+      assert.are.equal("session_expired", command(s, 3, 1))
+    end
+  )
 
   it("expires by itself: the others live on", function()
     local s = machine { session_timeout_ms = 10 * SECOND }
@@ -160,7 +194,9 @@ describe("a session", function()
     command(s, 2, 1)
     s:advance(1013 * SECOND)
     local alive = {}
-    for i = 1, 5 do alive[i] = command(s, i, 1) ~= "session_expired" end
+    for i = 1, 5 do
+      alive[i] = command(s, i, 1) ~= "session_expired"
+    end
     assert.are.same({ false, true, false, true, true }, alive)
   end)
 
@@ -177,27 +213,42 @@ describe("a session", function()
   it("releases the replies that its client says it has", function()
     local s = machine()
     open(s, 3)
-    for i = 1, 10 do command(s, 3, i) end
-    assert.are.equal("ok", (s:session { index = 9, session = 3, body = sessions.body("renew", 7) }))
+    for i = 1, 10 do
+      command(s, 3, i)
+    end
+    assert.are.equal(
+      "ok",
+      (s:session { index = 9, session = 3, body = sessions.body("renew", 7) })
+    )
     assert.are.equal("sequence_too_old", command(s, 3, 7))
     assert.are.equal("ok r8 again", command(s, 3, 8))
     assert.are.equal(256 + 64 * 3 + 2 + 2 + 3, s:figures().bytes)
-    assert.are.equal("ok", (s:session { index = 10, session = 3, body = sessions.body("renew", 1000) }))
+    assert.are.equal(
+      "ok",
+      (s:session { index = 10, session = 3, body = sessions.body("renew", 1000) })
+    )
     assert.are.equal("sequence_too_old", command(s, 3, 10))
     assert.are.equal("ok r11", command(s, 3, 11))
   end)
 
-  it("evicts the least recently used one at sessions_max, whose commands are refused and not done again", function()
-    local s = machine { sessions_max = 2 }
-    open(s, 3)
-    open(s, 4)
-    assert.are.equal("ok r1", command(s, 4, 1))
-    s:advance(1000 * SECOND + 1)
-    assert.are.equal("ok r1", command(s, 3, 1))
-    s:advance(1005 * SECOND)
-    open(s, 5)
-    assert.are.same({ "session_expired", "ok r1 again" }, { command(s, 4, 1), command(s, 3, 1) })
-  end)
+  it(
+    "evicts the least recently used one at sessions_max, whose commands are refused "
+      .. "and not done again",
+    function()
+      local s = machine { sessions_max = 2 }
+      open(s, 3)
+      open(s, 4)
+      assert.are.equal("ok r1", command(s, 4, 1))
+      s:advance(1000 * SECOND + 1)
+      assert.are.equal("ok r1", command(s, 3, 1))
+      s:advance(1005 * SECOND)
+      open(s, 5)
+      assert.are.same(
+        { "session_expired", "ok r1 again" },
+        { command(s, 4, 1), command(s, 3, 1) }
+      )
+    end
+  )
 
   it("is not evicted within a second of its last use", function()
     local s = machine { sessions_max = 1 }
@@ -208,50 +259,70 @@ describe("a session", function()
     assert.are.equal("ok", try_open(s, 5))
   end)
 
-  it("is evicted in the same order after a snapshot, among those that were used in one millisecond", function()
-    local before = machine { sessions_max = 3 }
-    for id = 3, 5 do open(before, id) end
-    before:advance(1001 * SECOND)
-    for _, id in ipairs { 5, 3, 4 } do command(before, id, 1) end
-    for _, s in ipairs { assert(sessions.decode(before:encode(), { sessions_max = 3 })), before } do
-      s:advance(1005 * SECOND)
-      for i, id in ipairs { 5, 3 } do
-        open(s, 10 + i)
-        assert.are.equal("session_expired", command(s, id, 1))
-      end
-      assert.are.equal("ok r1 again", command(s, 4, 1))
-    end
-  end)
-
-  it("evicts as many idle ones as its command or its opening needs at session_bytes_max", function()
-    local s = machine()
-    for id = 1, 5 do
-      open(s, id)
-      command(s, id, 1, "b", ("x"):rep(30000))
-    end
-    s:configure { session_bytes_max = 65536 }
-    s:advance(1005 * SECOND)
-    assert.are.equal("ok", command_code(s, 1, 2, ("x"):rep(30000)))
-    assert.are.equal(2, s:figures().open)
-    open(s, 6)
-    assert.are.same({ "ok again", "session_expired" }, { command_code(s, 1, 1), command_code(s, 5, 1) })
-  end)
-
-  it("among busy ones past session_bytes_max runs nothing new, but answers retries, and makes its own space",
+  it(
+    "is evicted in the same order after a snapshot, among those that were used in one millisecond",
     function()
-    local s = machine { session_bytes_max = 65536, session_window = 2 }
-    open(s, 3)
-    open(s, 4)
-    local large = ("x"):rep(33000)
-    assert.are.equal("ok " .. large, command(s, 3, 1, "b", large))
-    assert.are.equal("ok " .. large, command(s, 4, 1, "b", large)) -- looked at before it runs: it may go past
-    assert.are.equal("overloaded", command(s, 4, 2))
-    assert.are.equal("overloaded", (s:session { index = 5, body = OPEN }))
-    assert.are.equal("ok " .. large .. " again", command(s, 4, 1, "b"))
-    assert.are.equal("ok r3", command(s, 4, 3)) -- 1 falls out of the window
-    assert.are.equal("ok r2", command(s, 4, 2)) -- refused before, it was not done, and is now
-    assert.are.equal("ok r2", command(s, 3, 2))
-  end)
+      local before = machine { sessions_max = 3 }
+      for id = 3, 5 do
+        open(before, id)
+      end
+      before:advance(1001 * SECOND)
+      for _, id in ipairs { 5, 3, 4 } do
+        command(before, id, 1)
+      end
+      for _, s in ipairs {
+        assert(sessions.decode(before:encode(), { sessions_max = 3 })),
+        before,
+      } do
+        s:advance(1005 * SECOND)
+        for i, id in ipairs { 5, 3 } do
+          open(s, 10 + i)
+          assert.are.equal("session_expired", command(s, id, 1))
+        end
+        assert.are.equal("ok r1 again", command(s, 4, 1))
+      end
+    end
+  )
+
+  it(
+    "evicts as many idle ones as its command or its opening needs at session_bytes_max",
+    function()
+      local s = machine()
+      for id = 1, 5 do
+        open(s, id)
+        command(s, id, 1, "b", ("x"):rep(30000))
+      end
+      s:configure { session_bytes_max = 65536 }
+      s:advance(1005 * SECOND)
+      assert.are.equal("ok", command_code(s, 1, 2, ("x"):rep(30000)))
+      assert.are.equal(2, s:figures().open)
+      open(s, 6)
+      assert.are.same(
+        { "ok again", "session_expired" },
+        { command_code(s, 1, 1), command_code(s, 5, 1) }
+      )
+    end
+  )
+
+  it(
+    "among busy ones past session_bytes_max runs nothing new, but answers retries, "
+      .. "and makes its own space",
+    function()
+      local s = machine { session_bytes_max = 65536, session_window = 2 }
+      open(s, 3)
+      open(s, 4)
+      local large = ("x"):rep(33000)
+      assert.are.equal("ok " .. large, command(s, 3, 1, "b", large))
+      -- looked at before it runs: it may go past
+      assert.are.equal("ok " .. large, command(s, 4, 1, "b", large))
+      assert.are.equal("overloaded", command(s, 4, 2))
+      assert.are.equal("overloaded", (s:session { index = 5, body = OPEN }))
+      assert.are.equal("ok " .. large .. " again", command(s, 4, 1, "b"))
+      assert.are.equal("ok r3", command(s, 4, 3)) -- 1 falls out of the window
+      assert.are.equal("ok r2", command(s, 4, 2)) -- refused before, it was not done, and is now
+      assert.are.equal("ok r2", command(s, 3, 2))
+    end
+  )
 end)
 
 describe("an idempotency key", function()
@@ -289,7 +360,8 @@ describe("an idempotency key", function()
     local function hex(text, nth) return ("%016x %016x"):format(sessions.key(text, nth)) end
     assert.are.equal("920484e18e0f3e29 c02c76eabbbf7d8f", hex("order-17", 0))
     assert.are.equal("5c3fae9d9970c897 0d998e1461288977", hex("order-17", 1))
-    -- These are BLAKE2s of exactly one block, of one byte more, and of the longest key, as other programs compute it.
+    -- These are BLAKE2s of exactly one block, of one byte more, and of the longest key, as other
+    -- programs compute it.
     assert.are.equal("87bf0c704295ccfa ab07bd9b6f0d0f81", hex(("a"):rep(56), 0))
     assert.are.equal("5973c91455eb95e1 033d1273b8e3db49", hex(("a"):rep(57), 0))
     assert.are.equal("8aa7a5ecf98d85d0 3af404c56b31e41c", hex(("a"):rep(255), 0))
@@ -298,7 +370,9 @@ describe("an idempotency key", function()
   it("is kept for its time and then forgotten, by entries that come often enough", function()
     local s = machine { idempotency_min_ms = 16 * SECOND, idempotency_max_ms = 16 * SECOND }
     keyed(s, "k", "b", "one")
-    for i = 1, 15 do s:advance((1000 + i) * SECOND) end
+    for i = 1, 15 do
+      s:advance((1000 + i) * SECOND)
+    end
     assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
     s:advance(1016 * SECOND - 1)
     assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
@@ -307,27 +381,46 @@ describe("an idempotency key", function()
     assert.are.equal("ok two", keyed(s, "k", "b", "two"))
   end)
 
-  it("survives a leader's clock that jumps: a gap counts as a sixteenth of the time at most", function()
-    local s = machine { idempotency_min_ms = 16 * SECOND, idempotency_max_ms = 16 * SECOND }
-    keyed(s, "k", "b", "one")
-    s:advance(1 << 50)
-    assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
-    for i = 1, 14 do s:advance((1 << 50) + i * SECOND) end
-    assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
-    s:advance((1 << 50) + 15 * SECOND)
-    assert.are.equal("ok two", keyed(s, "k", "b", "two"))
-  end)
+  it(
+    "survives a leader's clock that jumps: a gap counts as a sixteenth of the time at most",
+    function()
+      local s = machine { idempotency_min_ms = 16 * SECOND, idempotency_max_ms = 16 * SECOND }
+      keyed(s, "k", "b", "one")
+      s:advance(1 << 50)
+      assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
+      for i = 1, 14 do
+        s:advance((1 << 50) + i * SECOND)
+      end
+      assert.are.equal("ok one again", keyed(s, "k", "b", "two"))
+      s:advance((1 << 50) + 15 * SECOND)
+      assert.are.equal("ok two", keyed(s, "k", "b", "two"))
+    end
+  )
 end)
 
 describe("a refusal", function()
   it("is kept unless it means 'try again'", function()
     local s = machine()
     open(s, 3)
-    for status, kept in pairs { [400] = true, [408] = false, [409] = true, [429] = false, [500] = true, [501] = false,
-      [503] = false, [507] = false } do
+    for status, kept in pairs {
+      [400] = true,
+      [408] = false,
+      [409] = true,
+      [429] = false,
+      [500] = true,
+      [501] = false,
+      [503] = false,
+      [507] = false,
+    } do
       for _, is_keyed in ipairs { true, false } do
-        local entry = { session = 3, sequence = status - 399, keyed = is_keyed, body = "b", code = "rejected",
-          reply = base.pack { code = "no", status = status } }
+        local entry = {
+          session = 3,
+          sequence = status - 399,
+          keyed = is_keyed,
+          body = "b",
+          code = "rejected",
+          reply = base.pack { code = "no", status = status },
+        }
         s:command(entry)
         assert.are.equal(not kept, select(3, s:command(entry)), status)
       end
@@ -343,13 +436,21 @@ describe("an owner", function()
     before:session { index = 3, body = OPEN, owner = ANN }
     before:command { session = 3, sequence = 1, body = "b", reply = "secret", owner = ANN }
     local s = assert(sessions.decode(before:encode(), { session_timeout_ms = 10 * SECOND }))
-    local function first(owner) return { s:command { session = 3, sequence = 1, body = "b", owner = owner } } end
+    local function first(owner)
+      return { s:command { session = 3, sequence = 1, body = "b", owner = owner } }
+    end
     assert.are.same({ "ok", "secret", false }, first(ANN))
     s:advance(1009 * SECOND)
     local hash = s:hash()
     assert.are.equal("session_expired", first(BOB)[1])
-    assert.are.equal("session_expired", (s:session { session = 3, body = sessions.body("renew", 1), owner = BOB }))
-    assert.are.same({ closed = false }, base.unpack(select(2, s:session { session = 3, body = CLOSE, owner = BOB })))
+    assert.are.equal(
+      "session_expired",
+      (s:session { session = 3, body = sessions.body("renew", 1), owner = BOB })
+    )
+    assert.are.same(
+      { closed = false },
+      base.unpack(select(2, s:session { session = 3, body = CLOSE, owner = BOB }))
+    )
     assert.are.equal(hash, s:hash())
     s:advance(1010 * SECOND) -- the other owner has not kept it alive
     assert.are.equal(0, s:figures().open)
@@ -358,7 +459,17 @@ describe("an owner", function()
   it("has its own keys", function()
     local s = machine()
     local function order(owner, reply)
-      return select(2, s:command { session = 1, sequence = 1, keyed = true, body = "b", reply = reply, owner = owner })
+      return select(
+        2,
+        s:command {
+          session = 1,
+          sequence = 1,
+          keyed = true,
+          body = "b",
+          reply = reply,
+          owner = owner,
+        }
+      )
     end
     order(ANN, "ann's")
     assert.are.same({ "bob's", true }, { order(BOB, "bob's") })
@@ -367,128 +478,205 @@ describe("an owner", function()
 end)
 
 describe("a command of a handler", function()
-  it("is a retry if its request is the same, and so are its bytes or the handler's inputs", function()
-    local s = machine()
-    local function send(body, request, inputs)
-      return (s:command { session = 1, sequence = 1, keyed = true, body = body, reply = "r", request_hash = request,
-        inputs_hash = inputs })
+  it(
+    "is a retry if its request is the same, and so are its bytes or the handler's inputs",
+    function()
+      local s = machine()
+      local function send(body, request, inputs)
+        return (
+          s:command {
+            session = 1,
+            sequence = 1,
+            keyed = true,
+            body = body,
+            reply = "r",
+            request_hash = request,
+            inputs_hash = inputs,
+          }
+        )
+      end
+      send("salt 1", 10, 11)
+      assert.are.same({ "ok", "ok" }, { send("salt 2", 10, 11), send("salt 1", 10, 13) })
+      assert.are.same(
+        { "idempotency_conflict", "idempotency_conflict", "idempotency_conflict" },
+        { send("salt 2", 10, 13), send("salt 1", 20, 21), send "salt 1" }
+      )
+      assert.are.equal(1, s:figures().keys)
     end
-    send("salt 1", 10, 11)
-    assert.are.same({ "ok", "ok" }, { send("salt 2", 10, 11), send("salt 1", 10, 13) })
-    assert.are.same({ "idempotency_conflict", "idempotency_conflict", "idempotency_conflict" },
-      { send("salt 2", 10, 13), send("salt 1", 20, 21), send "salt 1" })
-    assert.are.equal(1, s:figures().keys)
-  end)
+  )
 end)
 
 describe("sessions as bytes", function()
   it("have these", function()
     local s = sessions.new { session_window = 2 }
-    assert.are.equal("\x85\xA8clock_ms\x00\xA8key_head" .. NO_KEYS .. "\xA4keys\x80\xA4open\x80\xA7version\x01",
-      s:encode())
+    assert.are.equal(
+      "\x85\xA8clock_ms\x00\xA8key_head" .. NO_KEYS .. "\xA4keys\x80\xA4open\x80\xA7version\x01",
+      s:encode()
+    )
     s:advance(5)
     open(s, 3)
     command(s, 3, 2, "b", "r")
     local hash = ("<i8"):pack(base.hash "b")
-    local head = "\xC4\x50" .. ("<i8i8i8i8i8i8i8i8i8i8"):pack(0, 0, 0, 0, 5, 300000, 300000, 0, 0, 0)
-    assert.are.equal("\x85\xA8clock_ms\x05\xA8key_head" .. head .. "\xA4keys\x80\xA4open\x81\x03\x85\xA6active\x05"
-      .. "\xA5floor\x00\xA5owner\x00\xA4rank\x00\xA7replies\x81\x02\xC4\x13" .. hash .. ("\0"):rep(8) .. "\0\0r"
-      .. "\xA7version\x01", s:encode())
+    local head = "\xC4\x50"
+      .. ("<i8i8i8i8i8i8i8i8i8i8"):pack(0, 0, 0, 0, 5, 300000, 300000, 0, 0, 0)
+    assert.are.equal(
+      "\x85\xA8clock_ms\x05\xA8key_head"
+        .. head
+        .. "\xA4keys\x80\xA4open\x81\x03\x85\xA6active\x05"
+        .. "\xA5floor\x00\xA5owner\x00\xA4rank\x00\xA7replies\x81\x02\xC4\x13"
+        .. hash
+        .. ("\0"):rep(8)
+        .. "\0\0r"
+        .. "\xA7version\x01",
+      s:encode()
+    )
   end)
 
   -- One step of a random history on several machines at once: all must answer alike.
   local function random_step(random, clock, index, machines)
     local roll = random(100)
     local answers = {}
-    for _, s in ipairs(machines) do s:advance(clock) end
+    for _, s in ipairs(machines) do
+      s:advance(clock)
+    end
     local entry
     if roll <= 20 then
       entry = { index = index, body = OPEN, what = "session" }
     elseif roll <= 23 then
       entry = { index = index, session = index - random(40), body = CLOSE, what = "session" }
     elseif roll <= 30 then
-      entry = { index = index, session = index - random(40), body = sessions.body("renew", random(0, 30)) }
+      entry = {
+        index = index,
+        session = index - random(40),
+        body = sessions.body("renew", random(0, 30)),
+      }
       entry.what = "session"
     elseif roll <= 45 then
       local session, sequence = sessions.key("key " .. random(60))
-      entry = { session = session, sequence = sequence, keyed = true, body = "b" .. random(2), what = "command" }
+      entry = {
+        session = session,
+        sequence = sequence,
+        keyed = true,
+        body = "b" .. random(2),
+        what = "command",
+      }
     else
-      entry = { session = index - random(40), sequence = random(0, 40), body = "b" .. random(8) // 8, what = "command" }
+      entry = {
+        session = index - random(40),
+        sequence = random(0, 40),
+        body = "b" .. random(8) // 8,
+        what = "command",
+      }
     end
-    entry.reply, entry.code = "reply " .. index .. ("x"):rep(random(40)), random(5) == 1 and "rejected" or nil
+    entry.reply, entry.code =
+      "reply " .. index .. ("x"):rep(random(40)), random(5) == 1 and "rejected" or nil
     for i, s in ipairs(machines) do
       local method = s[entry.what]
-      answers[i] = table.concat({ tostring(s:hash()), (function(code, reply, ran)
-        return code .. "|" .. reply .. "|" .. tostring(ran)
-      end)(method(s, entry)) }, " ")
+      answers[i] = table.concat({
+        tostring(s:hash()),
+        (function(code, reply, ran) return code .. "|" .. reply .. "|" .. tostring(ran) end)(
+          method(s, entry)
+        ),
+      }, " ")
     end
-    for i = 2, #machines do assert.are.equal(answers[1], answers[i], "at entry " .. index) end
+    for i = 2, #machines do
+      assert.are.equal(answers[1], answers[i], "at entry " .. index)
+    end
     return answers[1]
   end
 
-  it("read back answer everything that follows as the ones that wrote them, and write the same bytes", function()
-    local settings = {
-      session_timeout_ms = 3000, session_window = 6, sessions_max = 12, idempotency_min_ms = 2000,
-      idempotency_max_ms = 3000, idempotency_bytes_max = 1500, session_bytes_max = 65536,
-    }
-    local kinds = {}
-    for seed = 1, 60 do
-      math.randomseed(seed)
-      local random, clock, index = math.random, 10000, 100
-      local machines = { sessions.new(settings) }
-      for step = 1, 300 do
-        index = index + 1
-        if random(3) == 1 then clock = clock + random(0, random(10) == 1 and 2500 or 60) end
-        local answer = random_step(random, clock, index, machines)
-        local kind = answer:match " (.-)|" .. answer:match "|(%a*)$"
-        kinds[kind] = (kinds[kind] or 0) + 1
-        if step % 25 == 0 then
-          local bytes = machines[1]:encode()
-          local again = assert(sessions.decode(bytes, settings))
-          assert.are.equal(bytes, again:encode())
-          assert.are.equal(machines[1]:hash(), again:hash())
-          assert.are.same(machines[1]:figures(), again:figures())
-          machines = { machines[1], again, machines[2] } -- and the one read before goes on, too
+  it(
+    "read back answer everything that follows as the ones that wrote them, "
+      .. "and write the same bytes",
+    function()
+      local settings = {
+        session_timeout_ms = 3000,
+        session_window = 6,
+        sessions_max = 12,
+        idempotency_min_ms = 2000,
+        idempotency_max_ms = 3000,
+        idempotency_bytes_max = 1500,
+        session_bytes_max = 65536,
+      }
+      local kinds = {}
+      for seed = 1, 60 do
+        math.randomseed(seed)
+        local random, clock, index = math.random, 10000, 100
+        local machines = { sessions.new(settings) }
+        for step = 1, 300 do
+          index = index + 1
+          if random(3) == 1 then clock = clock + random(0, random(10) == 1 and 2500 or 60) end
+          local answer = random_step(random, clock, index, machines)
+          local kind = answer:match " (.-)|" .. answer:match "|(%a*)$"
+          kinds[kind] = (kinds[kind] or 0) + 1
+          if step % 25 == 0 then
+            local bytes = machines[1]:encode()
+            local again = assert(sessions.decode(bytes, settings))
+            assert.are.equal(bytes, again:encode())
+            assert.are.equal(machines[1]:hash(), again:hash())
+            assert.are.same(machines[1]:figures(), again:figures())
+            machines = { machines[1], again, machines[2] } -- and the one read before goes on, too
+          end
+        end
+        for i = 2, #machines do
+          assert.are.equal(machines[1]:encode(), machines[i]:encode())
         end
       end
-      for i = 2, #machines do assert.are.equal(machines[1]:encode(), machines[i]:encode()) end
+      -- the histories did meet what there is to meet
+      for _, kind in ipairs {
+        "oktrue",
+        "okfalse",
+        "rejectedtrue",
+        "rejectedfalse",
+        "session_expiredfalse",
+        "sequence_too_oldfalse",
+        "idempotency_conflictfalse",
+        "overloadedfalse",
+        "overloadednil",
+      } do
+        assert.is_true((kinds[kind] or 0) > 20, kind .. ": " .. tostring(kinds[kind]))
+      end
     end
-    -- the histories did meet what there is to meet
-    for _, kind in ipairs { "oktrue", "okfalse", "rejectedtrue", "rejectedfalse", "session_expiredfalse",
-      "sequence_too_oldfalse", "idempotency_conflictfalse",
-      "overloadedfalse", "overloadednil" } do
-      assert.is_true((kinds[kind] or 0) > 20, kind .. ": " .. tostring(kinds[kind]))
-    end
-  end)
+  )
 
   local function example()
     local s = machine { session_window = 8 }
     open(s, 3)
     open(s, 7)
-    for i = 1, 12 do command(s, 3, i) end
+    for i = 1, 12 do
+      command(s, 3, i)
+    end
     command(s, 7, 5, "b", "no", "rejected")
-    for i = 1, 5 do keyed(s, "key " .. i, "b", "r" .. i) end
+    for i = 1, 5 do
+      keyed(s, "key " .. i, "b", "r" .. i)
+    end
     return s:encode()
   end
 
-  it("that end early, or have a byte changed, are refused or are others: never a crash, never the same", function()
-    local bytes = example()
-    for size = 0, #bytes - 1 do
-      expect.failure("corrupt", sessions.decode(bytes:sub(1, size)))
-    end
-    for at = 1, #bytes do
-      for _, flip in ipairs { 0x01, 0x80, 0xFF } do
-        local changed = bytes:sub(1, at - 1) .. string.char(bytes:byte(at) ~ flip) .. bytes:sub(at + 1)
-        local s, code = sessions.decode(changed)
-        if s then
-          assert.are.equal(changed, s:encode())
-        else
-          assert.is_true(code == "corrupt" or code == "version", code)
+  it(
+    "that end early, or have a byte changed, are refused or are others: "
+      .. "never a crash, never the same",
+    function()
+      local bytes = example()
+      for size = 0, #bytes - 1 do
+        expect.failure("corrupt", sessions.decode(bytes:sub(1, size)))
+      end
+      for at = 1, #bytes do
+        for _, flip in ipairs { 0x01, 0x80, 0xFF } do
+          local changed = bytes:sub(1, at - 1)
+            .. string.char(bytes:byte(at) ~ flip)
+            .. bytes:sub(at + 1)
+          local s, code = sessions.decode(changed)
+          if s then
+            assert.are.equal(changed, s:encode())
+          else
+            assert.is_true(code == "corrupt" or code == "version", code)
+          end
         end
       end
+      assert.is_nil((sessions.decode(bytes .. "\0")))
     end
-    assert.is_nil((sessions.decode(bytes .. "\0")))
-  end)
+  )
 
   it("of another format level say so", function()
     local changed, count = example():gsub("\xA7version\x01", "\xA7version\x02")
@@ -499,25 +687,57 @@ describe("sessions as bytes", function()
 
   it("that are not what sessions look like are refused", function()
     local function whole(keys, opened, clock)
-      return "\x85\xA8clock_ms" .. (clock or "\x09") .. "\xA8key_head" .. NO_KEYS .. "\xA4keys" .. keys
-        .. "\xA4open" .. opened .. "\xA7version\x01"
+      return "\x85\xA8clock_ms"
+        .. (clock or "\x09")
+        .. "\xA8key_head"
+        .. NO_KEYS
+        .. "\xA4keys"
+        .. keys
+        .. "\xA4open"
+        .. opened
+        .. "\xA7version\x01"
     end
     local function session(active, floor, replies)
-      return "\x85\xA6active" .. active .. "\xA5floor" .. floor .. "\xA5owner\x00\xA4rank\x00\xA7replies" .. replies
+      return "\x85\xA6active"
+        .. active
+        .. "\xA5floor"
+        .. floor
+        .. "\xA5owner\x00\xA4rank\x00\xA7replies"
+        .. replies
     end
     local kept = "\xB2" .. ("\0"):rep(16) .. "\0\0"
-    assert.is_truthy(sessions.decode(whole("\x90", "\x81\x03" .. session("\x09", "\x00", "\x81\x04" .. kept))))
+    assert.is_truthy(
+      sessions.decode(whole("\x90", "\x81\x03" .. session("\x09", "\x00", "\x81\x04" .. kept)))
+    )
     for what, bytes in pairs {
       ["no table of keys"] = whole("\x01", "\x90"),
-      ["a session without a number"] = whole("\x90", "\x81\xA1x" .. session("\x09", "\x00", "\x90")),
-      ["a session with number 0"] = whole("\x90", "\x81\x00" .. session("\x09", "\x00", "\x90")),
+      ["a session without a number"] = whole(
+        "\x90",
+        "\x81\xA1x" .. session("\x09", "\x00", "\x90")
+      ),
+      ["a session with number 0"] = whole(
+        "\x90",
+        "\x81\x00" .. session("\x09", "\x00", "\x90")
+      ),
       ["a session that is none"] = whole("\x90", "\x81\x03\x01"),
-      ["a session used in the future"] = whole("\x90", "\x81\x03" .. session("\x0A", "\x00", "\x90")),
+      ["a session used in the future"] = whole(
+        "\x90",
+        "\x81\x03" .. session("\x0A", "\x00", "\x90")
+      ),
       ["a floor below 0"] = whole("\x90", "\x81\x03" .. session("\x09", "\xFF", "\x90")),
-      ["a reply below the floor"] = whole("\x90", "\x81\x03" .. session("\x09", "\x04", "\x81\x04" .. kept)),
-      ["a reply that is none"] = whole("\x90", "\x81\x03" .. session("\x09", "\x00", "\x81\x04\xA1x")),
-      ["a reply with a code that is none"] = whole("\x90", "\x81\x03"
-        .. session("\x09", "\x00", "\x81\x04\xC4\x12" .. ("\0"):rep(16) .. "\xFF\xFF")),
+      ["a reply below the floor"] = whole(
+        "\x90",
+        "\x81\x03" .. session("\x09", "\x04", "\x81\x04" .. kept)
+      ),
+      ["a reply that is none"] = whole(
+        "\x90",
+        "\x81\x03" .. session("\x09", "\x00", "\x81\x04\xA1x")
+      ),
+      ["a reply with a code that is none"] = whole(
+        "\x90",
+        "\x81\x03"
+          .. session("\x09", "\x00", "\x81\x04\xC4\x12" .. ("\0"):rep(16) .. "\xFF\xFF")
+      ),
       ["numbers that are not shortest"] = whole("\x90", "\x90", "\xCC\x09"),
       ["a float"] = whole("\x90", "\x90", "\xCB" .. ("\0"):rep(8)),
       ["gigabytes in five bytes"] = "\xDF\xFF\xFF\xFF\xFF",
@@ -533,15 +753,18 @@ end)
 describe("a limit of bytes", function()
   local MOST = 65536
 
-  it("lets a command run in a session while a single byte is free, and none when all is taken", function()
-    for _, free in ipairs { 1, 0 } do
-      local s = machine { session_bytes_max = MOST }
-      try_open(s, 3)
-      assert.equal("ok", command_code(s, 3, 1, ("x"):rep(MOST - SESSION - REPLY - free)))
-      assert.equal(MOST - free, s:figures().bytes)
-      assert.equal(free == 1 and "ok" or "overloaded", command_code(s, 3, 2))
+  it(
+    "lets a command run in a session while a single byte is free, and none when all is taken",
+    function()
+      for _, free in ipairs { 1, 0 } do
+        local s = machine { session_bytes_max = MOST }
+        try_open(s, 3)
+        assert.equal("ok", command_code(s, 3, 1, ("x"):rep(MOST - SESSION - REPLY - free)))
+        assert.equal(MOST - free, s:figures().bytes)
+        assert.equal(free == 1 and "ok" or "overloaded", command_code(s, 3, 2))
+      end
     end
-  end)
+  )
 
   it("counts what the command itself lets fall out of its window as free", function()
     for _, free in ipairs { 1, 0 } do
@@ -578,11 +801,17 @@ describe("a session's window", function()
   it("does not fall back below what its client has acknowledged", function()
     local s = machine { session_window = 8 }
     try_open(s, 3)
-    for i = 1, 10 do command_code(s, 3, i) end
+    for i = 1, 10 do
+      command_code(s, 3, i)
+    end
     assert.equal("ok", (s:session { index = 9, session = 3, body = sessions.body("renew", 7) }))
     assert.equal("ok", command_code(s, 3, 11)) -- the window begins at 4 now, what is kept at 8
-    for i = 1, 7 do assert.equal("sequence_too_old", command_code(s, 3, i), i) end
-    for i = 8, 11 do assert.equal("ok again", command_code(s, 3, i), i) end
+    for i = 1, 7 do
+      assert.equal("sequence_too_old", command_code(s, 3, i), i)
+    end
+    for i = 8, 11 do
+      assert.equal("ok again", command_code(s, 3, i), i)
+    end
     assert.equal(SESSION + 4 * (REPLY + 1), s:figures().bytes)
   end)
 end)
@@ -601,7 +830,10 @@ describe("a refusal", function()
 
   it("says whether it was a sequence or a key that was used for something else", function()
     assert.matches("^this sequence was used", text_of { session = 3, sequence = 1 })
-    assert.matches("^this idempotency key was used", text_of { session = 3, sequence = 1, keyed = true })
+    assert.matches(
+      "^this idempotency key was used",
+      text_of { session = 3, sequence = 1, keyed = true }
+    )
   end)
 end)
 
@@ -609,7 +841,8 @@ describe("keys", function()
   it("are kept whatever their hash is, be half of it zero", function()
     local s = machine()
     for _, name in ipairs { { 0, 5 }, { 5, 0 }, { 0, 0 } } do
-      local entry = { session = name[1], sequence = name[2], keyed = true, body = "b", reply = "r" }
+      local entry =
+        { session = name[1], sequence = name[2], keyed = true, body = "b", reply = "r" }
       local _, _, ran = s:command(entry)
       local _, _, again = s:command(entry)
       assert.same({ true, false }, { ran, again })
@@ -631,13 +864,20 @@ describe("keys", function()
     end
     local function expected()
       local sum = 0
-      for i = math.max(1, #kept - 15), #kept do sum = sum + kept[i] end
+      for i = math.max(1, #kept - 15), #kept do
+        sum = sum + kept[i]
+      end
       return sum
     end
-    for _ = 1, 20 do take(3) end -- the oldest are no longer where the list began
+    for _ = 1, 20 do
+      take(3)
+    end -- the oldest are no longer where the list began
     for round = 1, 40 do
       take(round)
-      assert.same({ open = 0, bytes = 0, keys = expected(), key_bytes = expected() * (KEY + 1) }, s:figures())
+      assert.same(
+        { open = 0, bytes = 0, keys = expected(), key_bytes = expected() * (KEY + 1) },
+        s:figures()
+      )
       local oldest = taken - expected() + 1
       assert.equal("ok again", keyed_code(s, "key " .. oldest))
       assert.equal("ok again", keyed_code(s, "key " .. taken))
@@ -652,12 +892,25 @@ describe("the bytes of sessions", function()
 
   local function whole(keys, opened, change)
     change = change or {}
-    return "\x85\xA8clock_ms" .. (change.clock or "\x09") .. "\xA8key_head" .. (change.head or NO_KEYS)
-      .. "\xA4keys" .. keys .. "\xA4open" .. opened .. "\xA7version" .. (change.version or "\x01")
+    return "\x85\xA8clock_ms"
+      .. (change.clock or "\x09")
+      .. "\xA8key_head"
+      .. (change.head or NO_KEYS)
+      .. "\xA4keys"
+      .. keys
+      .. "\xA4open"
+      .. opened
+      .. "\xA7version"
+      .. (change.version or "\x01")
   end
 
   local function session(active, floor, replies)
-    return "\x85\xA6active" .. active .. "\xA5floor" .. floor .. "\xA5owner\x00\xA4rank\x00\xA7replies" .. replies
+    return "\x85\xA6active"
+      .. active
+      .. "\xA5floor"
+      .. floor
+      .. "\xA5owner\x00\xA4rank\x00\xA7replies"
+      .. replies
   end
 
   local GOOD = session("\x09", "\x00", "\x90")
@@ -671,32 +924,46 @@ describe("the bytes of sessions", function()
   end
 
   it("may hold a session with the number 1, alone or among others", function()
-    for what, opened in pairs { alone = "\x91" .. GOOD, among = "\x82\x01" .. GOOD .. "\x07" .. GOOD } do
+    for what, opened in pairs {
+      alone = "\x91" .. GOOD,
+      among = "\x82\x01" .. GOOD .. "\x07" .. GOOD,
+    } do
       local s = assert(sessions.decode(whole("\x90", opened)), what)
       assert.equal("ok", command_code(s, 1, 1))
       assert.equal("ok again", command_code(s, 1, 1))
     end
   end)
 
-  it("of another version that are damaged besides are damaged; a non-numeric version is damage, too", function()
-    local other = whole("\x90", "\x90", { version = "\x02" })
-    assert.equal("version", select(2, sessions.decode(other)))
-    refused {
-      ["more behind them"] = other .. "\0",
-      ["a version as text"] = whole("\x90", "\x90", { version = "\xA11" }),
-      ["no version"] = "\x84\xA8clock_ms\x09\xA8key_head" .. NO_KEYS .. "\xA4keys\x90\xA4open\x90",
-      ["a list"] = "\x95\x09\x09\x90\x90\x01",
-    }
-  end)
+  it(
+    "of another version that are damaged besides are damaged; a non-numeric version is damage, too",
+    function()
+      local other = whole("\x90", "\x90", { version = "\x02" })
+      assert.equal("version", select(2, sessions.decode(other)))
+      refused {
+        ["more behind them"] = other .. "\0",
+        ["a version as text"] = whole("\x90", "\x90", { version = "\xA11" }),
+        ["no version"] = "\x84\xA8clock_ms\x09\xA8key_head"
+          .. NO_KEYS
+          .. "\xA4keys\x90\xA4open\x90",
+        ["a list"] = "\x95\x09\x09\x90\x90\x01",
+      }
+    end
+  )
 
   it("have the things that sessions have, each of its kind, and no others", function()
     local float = "\xCB" .. ("\0"):rep(8)
     refused {
-      ["one thing more"] = "\x86\xA8clock_ms\x09\xA8key_head" .. NO_KEYS .. "\xA4keys\x90\xA4open\x90"
+      ["one thing more"] = "\x86\xA8clock_ms\x09\xA8key_head"
+        .. NO_KEYS
+        .. "\xA4keys\x90\xA4open\x90"
         .. "\xA7version\x01\xA1z\x01",
       ["no sessions"] = whole("\x90", "\x01"),
       ["a number for the head of the keys"] = whole("\x90", "\x90", { head = "\x01" }),
-      ["a clock with a fraction"] = whole("\x90", "\x90", { clock = "\xCB\x3F\xE0" .. ("\0"):rep(6) }),
+      ["a clock with a fraction"] = whole(
+        "\x90",
+        "\x90",
+        { clock = "\xCB\x3F\xE0" .. ("\0"):rep(6) }
+      ),
     }
     for what, one in pairs {
       ["one thing more"] = "\x86\xA6active\x09\xA5floor\x00\xA5owner\x00\xA4rank\x00\xA7replies\x90\xA1z\x01",
@@ -709,34 +976,67 @@ describe("the bytes of sessions", function()
       ["a reply without a number"] = session("\x09", "\x00", "\x81\xA1x" .. kept),
       ["a reply that is a number"] = session("\x09", "\x00", "\x81\x04\x07"),
       ["a reply that is a table"] = session("\x09", "\x00", "\x81\x04\x90"),
-      ["a reply that ends in its head"] = session("\x09", "\x00", "\x81\x04\xB1" .. ("\0"):rep(17)),
-      ["a bad reply behind a good one"] = session("\x09", "\x00", "\x82\x04" .. kept .. "\x05\xA1x"),
+      ["a reply that ends in its head"] = session(
+        "\x09",
+        "\x00",
+        "\x81\x04\xB1" .. ("\0"):rep(17)
+      ),
+      ["a bad reply behind a good one"] = session(
+        "\x09",
+        "\x00",
+        "\x82\x04" .. kept .. "\x05\xA1x"
+      ),
     } do
       refused {
         [what] = whole("\x90", "\x81\x03" .. one),
-        [what .. ", before a sound session"] = whole("\x90", "\x82\x03" .. one .. "\x07" .. GOOD),
-        [what .. ", behind a sound session"] = whole("\x90", "\x82\x03" .. GOOD .. "\x07" .. one),
+        [what .. ", before a sound session"] = whole(
+          "\x90",
+          "\x82\x03" .. one .. "\x07" .. GOOD
+        ),
+        [what .. ", behind a sound session"] = whole(
+          "\x90",
+          "\x82\x03" .. GOOD .. "\x07" .. one
+        ),
       }
     end
   end)
 end)
 
 describe("a user's share of the room for keys", function()
-  it("survives a snapshot, counts keys that the app has chosen, and is new in the next period", function()
-    local settings = { idempotency_bytes_max = 17 * 10 * (KEY + 1), idempotency_min_ms = 16 * SECOND }
-    local function send(s, id, number)
-      local session, sequence = sessions.key(id .. number)
-      return (s:command { session = session, sequence = sequence, keyed = true, owner = 2, reply = "r",
-        body = base.pack { "say", {}, { id = id } } })
+  it(
+    "survives a snapshot, counts keys that the app has chosen, and is new in the next period",
+    function()
+      local settings =
+        { idempotency_bytes_max = 17 * 10 * (KEY + 1), idempotency_min_ms = 16 * SECOND }
+      local function send(s, id, number)
+        local session, sequence = sessions.key(id .. number)
+        return (
+          s:command {
+            session = session,
+            sequence = sequence,
+            keyed = true,
+            owner = 2,
+            reply = "r",
+            body = base.pack { "say", {}, { id = id } },
+          }
+        )
+      end
+      local s = machine(settings)
+      for number = 1, 11 do
+        assert.equal("ok", send(s, "ann", number))
+      end
+      local restored = assert(sessions.decode(s:encode(), settings))
+      for _, copy in ipairs { s, restored } do
+        assert.same(
+          { "overloaded", "ok", "ok" },
+          { send(copy, "ann", 12), send(copy, "ann", 11), send(copy, "bob", 1) }
+        )
+        for second = 1, 16 do
+          copy:advance((1000 + second) * SECOND)
+        end
+        assert.equal("ok", send(copy, "ann", 12))
+      end
+      assert.equal(s:hash(), restored:hash())
     end
-    local s = machine(settings)
-    for number = 1, 11 do assert.equal("ok", send(s, "ann", number)) end
-    local restored = assert(sessions.decode(s:encode(), settings))
-    for _, copy in ipairs { s, restored } do
-      assert.same({ "overloaded", "ok", "ok" }, { send(copy, "ann", 12), send(copy, "ann", 11), send(copy, "bob", 1) })
-      for second = 1, 16 do copy:advance((1000 + second) * SECOND) end
-      assert.equal("ok", send(copy, "ann", 12))
-    end
-    assert.equal(s:hash(), restored:hash())
-  end)
+  )
 end)

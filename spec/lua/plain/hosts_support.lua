@@ -1,15 +1,20 @@
--- Runs Lua scripts in the hosts of the plain client, from a coroutine of support.cluster. In nginx a script runs in a
--- timer, and in Neovim in a coroutine.
+-- Runs Lua scripts in the hosts of the plain client, from a coroutine of support.cluster. In nginx
+-- a script runs in a timer, and in Neovim in a coroutine.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
 
 local M = {}
 
 local UNPACKED = shell.here .. "/build/unpacked/usr"
-local LIBRARIES = shell.must("printf %%s:%%s '%s'/lib/*-linux-* '%s'/../lib/*-linux-*", UNPACKED, UNPACKED)
+local LIBRARIES =
+  shell.must("printf %%s:%%s '%s'/lib/*-linux-* '%s'/../lib/*-linux-*", UNPACKED, UNPACKED)
 local PROGRAMS = {
-  luajit = UNPACKED .. "/bin/luajit", ["lua5.1"] = "lua5.1", ["lua5.4"] = "lua5.4",
-  ["lua5.5"] = shell.here .. "/build/lua55/bin/lua", nginx = UNPACKED .. "/sbin/nginx", neovim = "nvim",
+  luajit = UNPACKED .. "/bin/luajit",
+  ["lua5.1"] = "lua5.1",
+  ["lua5.4"] = "lua5.4",
+  ["lua5.5"] = shell.here .. "/build/lua55/bin/lua",
+  nginx = UNPACKED .. "/sbin/nginx",
+  neovim = "nvim",
   tarantool = UNPACKED .. "/bin/tarantool",
 }
 
@@ -18,14 +23,32 @@ function M.has(host) return shell.has(PROGRAMS[host]) end
 -- The hosts have their own default paths, and none of the specs' modules for Lua 5.4.
 local function start(host, folder, ...)
   local libraries = (host == "nginx" or host == "tarantool") and LIBRARIES or ""
-  return cluster.process("env", { "-u", "LUA_CPATH", "-u", "MOONCLAVE_TOKEN", "HOME=" .. folder,
-    ("LUA_PATH=%s/lua/?.lua;%s/lua/?/init.lua;%s/share/lua/5.1/?.lua;;"):format(shell.here, shell.here, UNPACKED),
-    "LD_LIBRARY_PATH=" .. libraries, PROGRAMS[host], ... }, { cwd = folder, log = folder .. "/output" })
+  return cluster.process(
+    "env",
+    {
+      "-u",
+      "LUA_CPATH",
+      "-u",
+      "MOONCLAVE_TOKEN",
+      "HOME=" .. folder,
+      ("LUA_PATH=%s/lua/?.lua;%s/lua/?/init.lua;%s/share/lua/5.1/?.lua;;"):format(
+        shell.here,
+        shell.here,
+        UNPACKED
+      ),
+      "LD_LIBRARY_PATH=" .. libraries,
+      PROGRAMS[host],
+      ...,
+    },
+    { cwd = folder, log = folder .. "/output" }
+  )
 end
 
 -- Starts nginx as one process in a folder, with these lines in its http block.
 function M.nginx(folder, http)
-  cluster.write_file(folder .. "/nginx.conf", ([[
+  cluster.write_file(
+    folder .. "/nginx.conf",
+    ([[
     load_module "%s/lib/nginx/modules/ndk_http_module.so";
     load_module "%s/lib/nginx/modules/ngx_http_lua_module.so";
     daemon off; master_process off; pid pid; error_log errors;
@@ -34,12 +57,13 @@ function M.nginx(folder, http)
       access_log off;
       client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
       %s
-    }]]):format(UNPACKED, UNPACKED, http))
+    }]]):format(UNPACKED, UNPACKED, http)
+  )
   return start("nginx", folder, "-p", folder, "-c", "nginx.conf", "-e", "errors")
 end
 
--- The script gets `say`, which prints its arguments as a line, and `spawn`, which runs a function beside the script
--- in nginx, Neovim and Tarantool.
+-- The script gets `say`, which prints its arguments as a line, and `spawn`, which runs a function
+-- beside the script in nginx, Neovim and Tarantool.
 local MAIN = [[
 local function say(...)
   local words = {}
@@ -54,29 +78,50 @@ if not fine then say(problem) end
 os.exit(fine and 0 or 1)
 ]]
 
--- Runs a script, and returns what it has said. Raises if it fails. Options: `meanwhile(said)` runs at the same time,
--- and `said()` returns the output so far; `http` has more lines for nginx.
+-- Runs a script, and returns what it has said. Raises if it fails. Options: `meanwhile(said)` runs
+-- at the same time, and `said()` returns the output so far; `http` has more lines for nginx.
 function M.run(host, script, options)
   options = options or {}
   local folder, process = cluster.folder(), nil
-  local _ <close> = setmetatable({}, { __close = function()
-    if process then cluster.signal(process, "sigkill") end
-    cluster.remove(folder)
-  end })
+  local _ <close> = setmetatable({}, {
+    __close = function()
+      if process then cluster.signal(process, "sigkill") end
+      cluster.remove(folder)
+    end,
+  })
   cluster.write_file(folder .. "/script.lua", "local say, spawn = ... " .. script)
   cluster.write_file(folder .. "/main.lua", MAIN)
   if host == "nginx" then
-    process = M.nginx(folder, 'init_worker_by_lua_block { ngx.timer.at(0, loadfile "main.lua") }'
-      .. (options.http or ""))
+    process = M.nginx(
+      folder,
+      'init_worker_by_lua_block { ngx.timer.at(0, loadfile "main.lua") }'
+        .. (options.http or "")
+    )
   elseif host == "neovim" then
-    process = start(host, folder, "--headless", "--clean", "-n", "-c", 'lua coroutine.wrap(loadfile "main.lua")()')
+    process = start(
+      host,
+      folder,
+      "--headless",
+      "--clean",
+      "-n",
+      "-c",
+      'lua coroutine.wrap(loadfile "main.lua")()'
+    )
   else
     process = start(host, folder, "main.lua")
   end
   local function said() return cluster.read_file(process.log) end
   if options.meanwhile then options.meanwhile(said) end
   local code = cluster.wait(process)
-  assert(code == 0, ("%s has ended with %d:\n%s%s"):format(host, code, said(), cluster.read_file(folder .. "/errors")))
+  assert(
+    code == 0,
+    ("%s has ended with %d:\n%s%s"):format(
+      host,
+      code,
+      said(),
+      cluster.read_file(folder .. "/errors")
+    )
+  )
   return said()
 end
 

@@ -1,4 +1,5 @@
--- The plain client's JSON against the node's, and its rock. hosts_spec.lua has the Luas without integers.
+-- The plain client's JSON against the node's, and its rock. hosts_spec.lua has the Luas without
+-- integers.
 local base = require "native.base"
 local http = require "native.http"
 local json = require "moonclave_client.json"
@@ -12,28 +13,83 @@ describe("the plain client's JSON", function()
   end
 
   it("agrees with the node on numbers, to the bit", function()
-    there_and_back { 0, -0.0, 1.0, 1e17, 0.1 + 0.2, 5e-324, math.maxinteger, math.mininteger, 1 / 0, -1 / 0, 0 / 0 }
-    for _ = 1, 2000 do there_and_back { (string.unpack("d", string.pack("j", math.random(0)))), math.random(0) } end
+    there_and_back {
+      0,
+      -0.0,
+      1.0,
+      1e17,
+      0.1 + 0.2,
+      5e-324,
+      math.maxinteger,
+      math.mininteger,
+      1 / 0,
+      -1 / 0,
+      0 / 0,
+    }
+    for _ = 1, 2000 do
+      there_and_back { (string.unpack("d", string.pack("j", math.random(0)))), math.random(0) }
+    end
   end)
 
   it("agrees with the node on what is text and what is bytes", function()
-    local edges = { 0, 10, 34, 92, 127, 128, 143, 144, 159, 160, 191, 192, 194, 223, 224, 237, 239, 240, 244, 245 }
+    local edges = {
+      0,
+      10,
+      34,
+      92,
+      127,
+      128,
+      143,
+      144,
+      159,
+      160,
+      191,
+      192,
+      194,
+      223,
+      224,
+      237,
+      239,
+      240,
+      244,
+      245,
+    }
     for _ = 1, 10000 do
       local text = ""
-      for _ = 1, math.random(0, 5) do text = text .. string.char(edges[math.random(#edges)]) end
+      for _ = 1, math.random(0, 5) do
+        text = text .. string.char(edges[math.random(#edges)])
+      end
       there_and_back(text)
       assert.equal(utf8.len(text) ~= nil, json.encode(text, ""):find '^"' ~= nil)
     end
   end)
 
   it("agrees with the node on tables", function()
-    there_and_back { n = 3, list = { false, { {} }, true }, ["$bytes"] = "YQ==", ["$bytes:YQ=="] = 1, ['"é\n'] = "" }
-    assert.same({ ["\255"] = 1 }, (json.decode(http.json_from_value(base.pack { ["\255"] = 1 }))))
-    assert.equal('[1,null,{"a":null}]', json.encode(json.decode ' [ 1 , null , { "a" : null } ] ', ""))
+    there_and_back {
+      n = 3,
+      list = { false, { {} }, true },
+      ["$bytes"] = "YQ==",
+      ["$bytes:YQ=="] = 1,
+      ['"é\n'] = "",
+    }
+    assert.same(
+      { ["\255"] = 1 },
+      (json.decode(http.json_from_value(base.pack { ["\255"] = 1 })))
+    )
+    assert.equal(
+      '[1,null,{"a":null}]',
+      json.encode(json.decode ' [ 1 , null , { "a" : null } ] ', "")
+    )
   end)
 
   it("tells a table that looks like a tag from the tag", function()
-    local value = { { ["$bytes"] = "/w==" }, "\255", { ["$float"] = "inf" }, 1 / 0, { ["$bytes"] = "\255" } }
+    local value = {
+      { ["$bytes"] = "/w==" },
+      "\255",
+      { ["$float"] = "inf" },
+      1 / 0,
+      { ["$bytes"] = "\255" },
+    }
     assert.same(value, (json.decode(http.json_from_value(base.pack(value)))))
   end)
 
@@ -41,9 +97,13 @@ describe("the plain client's JSON", function()
     local loop = {}
     loop[1] = loop
     for _, row in ipairs {
-      { { a = { 1, print } }, "value.a[2] is a function" }, { { 1, nil, 3 }, "which JSON cannot carry" },
-      { { [7] = 1 }, "value has the key 7" }, { { 1, a = 2 }, "value has the key 1" }, { loop, "contains itself" },
-      { { ["\255"] = 1 }, "cannot carry" }, { { ["$float"] = "inf" }, "has the key $float" },
+      { { a = { 1, print } }, "value.a[2] is a function" },
+      { { 1, nil, 3 }, "which JSON cannot carry" },
+      { { [7] = 1 }, "value has the key 7" },
+      { { 1, a = 2 }, "value has the key 1" },
+      { loop, "contains itself" },
+      { { ["\255"] = 1 }, "cannot carry" },
+      { { ["$float"] = "inf" }, "has the key $float" },
     } do
       assert.error_matches(function() json.encode(row[1], "value") end, row[2], 1, true)
     end
@@ -51,7 +111,9 @@ describe("the plain client's JSON", function()
 
   it("reads no value from a part of a text, or from something else", function()
     local whole = '{"a":[1.5,"b\\n",{"$bytes":"/w=="}],"c":true}'
-    for size = 0, #whole - 1 do assert.is_nil((json.decode(whole:sub(1, size)))) end
+    for size = 0, #whole - 1 do
+      assert.is_nil((json.decode(whole:sub(1, size))))
+    end
     for _, text in ipairs { "<html>", "ok", "1 2", "[1,]", '{"a"}', "0x10" } do
       assert.is_nil((json.decode(text)), text)
     end
@@ -59,12 +121,18 @@ describe("the plain client's JSON", function()
 end)
 
 describe("the rock moonclave-client", function()
-  it("has every file of its folder, under the name that `require` takes, and no other", function()
-    local rockspec, modules = {}, {}
-    assert(loadfile("moonclave-client-scm-1.rockspec", "t", rockspec))()
-    for _, path in ipairs(shell.lines(shell.must "ls lua/moonclave_client/*.lua")) do
-      modules[path:match "^lua/(.*)%.lua$":gsub("/init$", ""):gsub("/", ".")] = path
+  it(
+    "has every file of its folder, under the name that `require` takes, and no other",
+    function()
+      local rockspec, modules = {}, {}
+      assert(loadfile("moonclave-client-scm-1.rockspec", "t", rockspec))()
+      for _, path in ipairs(shell.lines(shell.must "ls lua/moonclave_client/*.lua")) do
+        modules[path:match "^lua/(.*)%.lua$":gsub("/init$", ""):gsub("/", ".")] = path
+      end
+      assert.same(
+        { type = "none", install = { lua = modules }, copy_directories = {} },
+        rockspec.build
+      )
     end
-    assert.same({ type = "none", install = { lua = modules }, copy_directories = {} }, rockspec.build)
-  end)
+  )
 end)

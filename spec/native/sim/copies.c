@@ -1,11 +1,13 @@
 /*
- * Data folders that go back to an older copy. With the option `copies` an operator copies the folders of a majority,
- * and later replaces the folders by the copies. Each copy is intact, but lacks what was promised and acknowledged
- * since. No rule of Raft holds any more, so all other checks end there. What must hold:
+ * Data folders that go back to an older copy. With the option `copies` an operator copies the
+ * folders of a majority, and later replaces the folders by the copies. Each copy is intact, but
+ * lacks what was promised and acknowledged since. No rule of Raft holds any more, so all other
+ * checks end there. What must hold:
  *
- *   committed_kept   no node cuts off what its own disk marks as committed (invariants.c, in every run)
- *   loss_named       a node that has committed entries which the leader lacks refuses to follow it (it stops after
- *                    every start), and the leader reports the loss
+ *   committed_kept   no node cuts off what its own disk marks as committed (invariants.c, in every
+ *                    run)
+ *   loss_named       a node that has committed entries which the leader lacks refuses to follow it
+ *                    (it stops after every start), and the leader reports the loss
  */
 #include "native/sim/extension.h"
 
@@ -38,10 +40,13 @@ void copies_plan(struct sim *sim)
                                        FAULT_blackout, FAULT_forget,  FAULT_snapshot};
     struct sim_plan *plan = &sim->plan;
     plan->nodes = plan->founders;
-    for (unsigned i = 0; i < sizeof without / sizeof *without; i++) plan->weight[without[i]] = 0;
-    for (unsigned i = FAULT_join; i <= FAULT_priority; i++) plan->weight[i] = 0;
+    for (unsigned i = 0; i < sizeof without / sizeof *without; i++)
+        plan->weight[without[i]] = 0;
+    for (unsigned i = FAULT_join; i <= FAULT_priority; i++)
+        plan->weight[i] = 0;
     plan->weights = 0;
-    for (unsigned i = 0; i < FAULTS; i++) plan->weights += plan->weight[i];
+    for (unsigned i = 0; i < FAULTS; i++)
+        plan->weights += plan->weight[i];
     plan->settings.snapshot_log_bytes = NEVER;
     plan->settings.snapshot_idle_entries = 1000000000;
     plan->settings.leases = plan->settings.follower_reads = 0;
@@ -58,21 +63,24 @@ static void schedule(struct sim *sim, uint64_t delay_us)
 void copies_begin(struct sim *sim)
 {
     uint64_t max_us = sim->plan.safety_us;
-    if (sim->options.copies) schedule(sim, draw_between(sim, STREAM_COPIES, max_us / 10, max_us / 2));
+    if (sim->options.copies)
+        schedule(sim, draw_between(sim, STREAM_COPIES, max_us / 10, max_us / 2));
 }
 
 static void copy_free(struct sim_copy *copy)
 {
     if (!copy) return;
     disk_log_deinit(&copy->log);
-    for (size_t i = 0; i < copy->file_count; i++) buffer_deinit(&copy->files[i].content);
+    for (size_t i = 0; i < copy->file_count; i++)
+        buffer_deinit(&copy->files[i].content);
     memory_free(copy->files);
     memory_free(copy);
 }
 
 void copies_end(struct sim *sim)
 {
-    for (unsigned n = 0; n < SIM_NODES_MAX; n++) copy_free(extension_of(sim)->copies.copies[n]);
+    for (unsigned n = 0; n < SIM_NODES_MAX; n++)
+        copy_free(extension_of(sim)->copies.copies[n]);
 }
 
 /* At least one node keeps its folder, and knows what is lost. */
@@ -95,7 +103,8 @@ static struct sim_copy *copy_of(struct sim_node *node)
     struct sim_copy *copy = memory_zero(1, sizeof *copy);
     copy->hard_state = disk->hard_state;
     copy->committed = disk->committed;
-    for (size_t i = 0; i < disk->log.count; i++) disk_log_push(&copy->log, &disk->log.entries[i]);
+    for (size_t i = 0; i < disk->log.count; i++)
+        disk_log_push(&copy->log, &disk->log.entries[i]);
     if (!disk->real) return copy;
     struct vfs_lossy *vfs = disk->real->vfs;
     const char *name;
@@ -142,18 +151,21 @@ static void replace(struct sim_node *node, const struct sim_copy *copy)
     disk->hard_state = copy->hard_state;
     disk->committed = copy->committed;
     disk_log_cut(&disk->log, 0);
-    for (size_t i = 0; i < copy->log.count; i++) disk_log_push(&disk->log, &copy->log.entries[i]);
+    for (size_t i = 0; i < copy->log.count; i++)
+        disk_log_push(&disk->log, &copy->log.entries[i]);
     if (!disk->real) return;
     struct vfs_lossy *vfs = disk->real->vfs;
     const char *name;
-    while ((name = vfs_lossy_file_name(vfs, 0))) vfs_lossy_file_remove(vfs, name);
+    while ((name = vfs_lossy_file_name(vfs, 0)))
+        vfs_lossy_file_remove(vfs, name);
     for (size_t i = 0; i < copy->file_count; i++)
         vfs_lossy_file_write(vfs, copy->files[i].name, buffer_slice(&copy->files[i].content));
     real_forget_doubt(disk->real);
     disk->real->fingerprint_count = 0;
 }
 
-/* Some of the other nodes are restarted at the same time, so that they know only what their disks say. */
+/* Some of the other nodes are restarted at the same time, so that they know only what their disks
+ * say. */
 static void put_back(struct sim *sim)
 {
     struct sim_copies *copies = &extension_of(sim)->copies;
@@ -163,7 +175,8 @@ static void put_back(struct sim *sim)
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
         bool restarts = copies->copies[n] || chance(sim, STREAM_COPIES, 700);
-        for (unsigned other = 0; other < sim->plan.nodes; other++) network_heal(sim, n, other);
+        for (unsigned other = 0; other < sim->plan.nodes; other++)
+            network_heal(sim, n, other);
         if (restarts) node_crash(node);
         if (copies->copies[n]) replace(node, copies->copies[n]);
         faults_heal_node(node);
@@ -181,11 +194,12 @@ static bool lacks_entry(const struct sim_node *leader, const struct sim_node *no
     raft_index index = node->disk.committed;
     struct raft_status status = node_status(leader);
     if (index == 0) return false;
-    return index > status.last_index || raft_log_term(host_raft(leader->host), index) != disk_term(&node->disk, index);
+    return index > status.last_index ||
+           raft_log_term(host_raft(leader->host), index) != disk_term(&node->disk, index);
 }
 
-/* Votes were lost, too, so two leaders of one term may have written different entries, which the leader cannot
- * detect. */
+/* Votes were lost, too, so two leaders of one term may have written different entries, which the
+ * leader cannot detect. */
 static bool has_another(const struct sim_node *leader, const struct sim_node *node)
 {
     raft_index index = node->disk.committed;
@@ -207,14 +221,16 @@ static void judge(struct sim *sim)
         if (node->refused) continue;
         sim->checks_off = false; /* this violation counts */
         violate(sim, node, "loss_named",
-                "holds committed entries up to %" PRIu64 " that the leader %s lacks, and follows it",
+                "holds committed entries up to %" PRIu64
+                " that the leader %s lacks, and follows it",
                 node->disk.committed, leader->id.text);
     }
     if (lost) COVER(sim, copies_lost);
     if (!leader) COVER(sim, copies_leaderless);
     if (lost && host_lost(leader->host, &by) == 0) {
         sim->checks_off = false;
-        violate(sim, leader, "loss_named", "leads without committed entries that others hold, and does not say so");
+        violate(sim, leader, "loss_named",
+                "leads without committed entries that others hold, and does not say so");
     }
     sim->over = true;
 }

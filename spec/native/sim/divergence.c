@@ -1,10 +1,11 @@
 /*
  * Replicas that diverge, one at a time, and what must follow.
  *
- * The watched machine (sim/checks/machine.c) shows its host a wrong state, while the checks still see the right one. A
- * state that was computed differently has another hash, which its snapshots keep across restarts. A damaged state has
- * the right hash, and contents that do not match it. Once a node knows of a difference, every reply of its machine is
- * wrong, so replies.c catches each one that reaches a client.
+ * The watched machine (sim/checks/machine.c) shows its host a wrong state, while the checks still
+ * see the right one. A state that was computed differently has another hash, which its snapshots
+ * keep across restarts. A damaged state has the right hash, and contents that do not match it. Once
+ * a node knows of a difference, every reply of its machine is wrong, so replies.c catches each one
+ * that reaches a client.
  */
 #include "native/sim/extension.h"
 
@@ -19,7 +20,8 @@
 void divergence_draw(struct sim *sim)
 {
     const struct sim_options *options = &sim->options;
-    bool drawn = (options->seed + 1) % COMPARING == 0 && !options->workload && !options->copies && !options->manual;
+    bool drawn = (options->seed + 1) % COMPARING == 0 && !options->workload && !options->copies &&
+                 !options->manual;
     sim->plan.settings.compare_states = drawn || options->divergence;
     extension_of(sim)->divergence.strikes = (unsigned)draw(sim, STREAM_DIVERGENCE, STRIKES_MAX + 1);
 }
@@ -27,7 +29,8 @@ void divergence_draw(struct sim *sim)
 void divergence_begin(struct sim *sim)
 {
     if (sim->plan.settings.compare_states)
-        world_push(&sim->world, sim->plan.election_us, EVENT_EXTENSION, 0)->number = EXTENSION_DIVERGENCE;
+        world_push(&sim->world, sim->plan.election_us, EVENT_EXTENSION, 0)->number =
+            EXTENSION_DIVERGENCE;
 }
 
 /* ---- wrong states ---- */
@@ -44,8 +47,8 @@ static void divergence_see_snapshot(struct sim_node *node, uint64_t state_hash)
 {
     struct sim_divergence *divergence = &extension_of(node->sim)->divergence;
     if (!node->machine.skew || divergence_taints(node->sim, state_hash)) return;
-    divergence->taints = memory_grow(divergence->taints, divergence->taint_count, &divergence->taint_capacity,
-                                     sizeof *divergence->taints);
+    divergence->taints = memory_grow(divergence->taints, divergence->taint_count,
+                                     &divergence->taint_capacity, sizeof *divergence->taints);
     divergence->taints[divergence->taint_count++] = state_hash;
 }
 
@@ -60,13 +63,14 @@ static void divergence_spoil(struct sim_node *node, struct buffer *reply)
     if (machine_is_wrong(&node->machine) && is_known(node)) reply->data[reply->size - 1] ^= 1;
 }
 
-/* Returns the node whose state is wrong in memory or on its disk, or that is not back in service; null: none. */
+/* Returns the node whose state is wrong in memory or on its disk, or that is not back in service;
+ * null: none. */
 static struct sim_node *afflicted(struct sim *sim)
 {
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
-        bool stored =
-            node->disk.consistency == HOST_DIVERGED || divergence_taints(sim, node->disk.snapshots.meta.state_hash);
+        bool stored = node->disk.consistency == HOST_DIVERGED ||
+                      divergence_taints(sim, node->disk.snapshots.meta.state_hash);
         bool out = node->host && host_divergence(node->host)->consistency > HOST_DISPUTED;
         if (!node->wiped && (stored || out || machine_is_wrong(&node->machine))) return node;
     }
@@ -94,12 +98,15 @@ static void divergence_see_event(void *context, enum event_type type, struct sli
     if (consistency == HOST_REPAIRED) COVER(sim, divergences_repaired);
     if (consistency == HOST_DIVERGED) COVER(sim, divergences_found);
     if (consistency == HOST_DIVERGED && node->machine.skew) node->disk.knows_divergence = true;
-    /* A restart may put the chosen node right before the others hear of it. They follow the operator all the same. */
+    /* A restart may put the chosen node right before the others hear of it. They follow the
+     * operator all the same. */
     bool ordered = sim->result.coverage.divergences_chosen > 0;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) ordered = ordered && !machine_is_wrong(&sim->nodes[n].machine);
+    for (unsigned n = 0; n < sim->plan.nodes; n++)
+        ordered = ordered && !machine_is_wrong(&sim->nodes[n].machine);
     if (consistency == HOST_DIVERGED ? !machine_is_wrong(&node->machine) && !ordered
                                      : sim->result.coverage.divergences == 0)
-        violate(sim, node, "divergence_true", "is %s, and its state is right", host_consistency_name(consistency));
+        violate(sim, node, "divergence_true", "is %s, and its state is right",
+                host_consistency_name(consistency));
 }
 
 bool divergence_settled(struct sim_node *node)
@@ -109,7 +116,8 @@ bool divergence_settled(struct sim_node *node)
     if (!unseen) return !is_known(node);
     if (node->machine.unseen_us == 0) node->machine.unseen_us = sim->world.now_us;
     if (sim->world.now_us - node->machine.unseen_us > FOUND_TIMEOUTS * sim->plan.slowest_us)
-        violate(sim, node, "divergence_found", "has applied everything, and still serves from a wrong state");
+        violate(sim, node, "divergence_found",
+                "has applied everything, and still serves from a wrong state");
     return false;
 }
 
@@ -123,7 +131,8 @@ static bool may_diverge(const struct sim_node *node)
 static void strike(struct sim *sim)
 {
     bool leader = chance(sim, STREAM_DIVERGENCE, 300);
-    struct sim_node *node = leader ? node_leading(sim) : node_draw(sim, STREAM_DIVERGENCE, may_diverge);
+    struct sim_node *node =
+        leader ? node_leading(sim) : node_draw(sim, STREAM_DIVERGENCE, may_diverge);
     if (!node || !may_diverge(node)) return;
     extension_of(sim)->divergence.strikes--;
     node->machine.damaged = chance(sim, STREAM_DIVERGENCE, 300);
@@ -134,27 +143,34 @@ static void strike(struct sim *sim)
     divergence_see_node(node);
 }
 
-/* Draws a voter of this node's configuration whose state is right, and that needs no snapshot from it; null: none. */
+/* Draws a voter of this node's configuration whose state is right, and that needs no snapshot from
+ * it; null: none. */
 static const struct sim_node *right_voter(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     unsigned first = (unsigned)draw(sim, STREAM_DIVERGENCE, sim->plan.nodes);
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *other = &sim->nodes[(first + n) % sim->plan.nodes];
-        const struct raft_server *server = configuration_names(node_status(node).configuration, other);
+        const struct raft_server *server =
+            configuration_names(node_status(node).configuration, other);
         bool follows = !other->wiped && other->disk.log.count >= node->disk.snapshots.base;
-        if (server && server->role == RAFT_VOTER && follows && other != afflicted(sim)) return other;
+        if (server && server->role == RAFT_VOTER && follows && other != afflicted(sim))
+            return other;
     }
     return NULL;
 }
 
-/* If operators have removed every other voter that had the data, only the wrong state is left. The run ends. */
+/* If operators have removed every other voter that had the data, only the wrong state is left. The
+ * run ends. */
 void divergence_see_node(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    if (node->machine.damaged && !is_known(node) && host_divergence(node->host)->audits > node->machine.audits + 1)
-        violate(sim, node, "divergence_found", "has audited a damaged state, and still serves from it");
-    if (sim->result.coverage.divergences == 0 || node != afflicted(sim) || right_voter(node)) return;
+    if (node->machine.damaged && !is_known(node) &&
+        host_divergence(node->host)->audits > node->machine.audits + 1)
+        violate(sim, node, "divergence_found",
+                "has audited a damaged state, and still serves from it");
+    if (sim->result.coverage.divergences == 0 || node != afflicted(sim) || right_voter(node))
+        return;
     sim->result.cut = sim->over = true;
 }
 
@@ -177,16 +193,18 @@ static void choose(struct sim_node *leader)
 void divergence_on_event(struct sim *sim)
 {
     struct sim_node *leader = node_leading(sim);
-    bool disputed = leader && !node_paused(leader) && host_divergence(leader->host)->consistency == HOST_DISPUTED;
+    bool disputed = leader && !node_paused(leader) &&
+                    host_divergence(leader->host)->consistency == HOST_DISPUTED;
     if (divergence_is_open(sim)) extension_of(sim)->divergence.open_us = sim->world.now_us;
-    /* Notes about the last divergence must have arrived, or they would speak for the next one, which has the same
-     * hashes. */
-    bool past =
-        sim->world.now_us > extension_of(sim)->divergence.open_us + sim->plan.late_max_us + 2 * sim->plan.slowest_us;
+    /* Notes about the last divergence must have arrived, or they would speak for the next one,
+     * which has the same hashes. */
+    bool past = sim->world.now_us > extension_of(sim)->divergence.open_us + sim->plan.late_max_us +
+                                        2 * sim->plan.slowest_us;
     bool acts = chance(sim, STREAM_DIVERGENCE, 200);
     if (acts && disputed)
         choose(leader);
-    else if (acts && past && sim->phase == PHASE_SAFETY && extension_of(sim)->divergence.strikes > 0)
+    else if (acts && past && sim->phase == PHASE_SAFETY &&
+             extension_of(sim)->divergence.strikes > 0)
         strike(sim);
     divergence_begin(sim);
 }
@@ -198,11 +216,13 @@ static struct extension_state *extension_of_machine(void *context)
     return extension_of(((struct sim_machine *)context)->node->sim);
 }
 
-static enum error_code spoil_apply(void *context, const struct machine_entry *entry, struct slice body,
-                                   struct buffer *reply)
+static enum error_code spoil_apply(void *context, const struct machine_entry *entry,
+                                   struct slice body, struct buffer *reply)
 {
-    enum error_code code = extension_of_machine(context)->machine.apply(context, entry, body, reply);
-    if (code != ERROR_INTERNAL && code != ERROR_TIMEOUT) divergence_spoil(((struct sim_machine *)context)->node, reply);
+    enum error_code code =
+        extension_of_machine(context)->machine.apply(context, entry, body, reply);
+    if (code != ERROR_INTERNAL && code != ERROR_TIMEOUT)
+        divergence_spoil(((struct sim_machine *)context)->node, reply);
     return code;
 }
 
@@ -231,8 +251,8 @@ static enum error_code inherit_skew(void *context, const struct machine_entry *e
     return extension_of_machine(context)->machine.restore_finish(context, entry, hash, error);
 }
 
-/* A leader that has nobody to compare with cannot know that its snapshot is wrong. Such a snapshot is lost on the way,
- * because the checks know only one history. */
+/* A leader that has nobody to compare with cannot know that its snapshot is wrong. Such a snapshot
+ * is lost on the way, because the checks know only one history. */
 static void filter_send(void *context, const struct raft_message *message)
 {
     struct sim_node *node = context;
@@ -241,7 +261,8 @@ static void filter_send(void *context, const struct raft_message *message)
     if (!wrong)
         extension_of(node->sim)->ports.send(node, message);
     else if (node_port(node) && message->install_snapshot.chunk.bytes.size > 0 && is_known(node))
-        violate(node->sim, node, "divergence_contained", "sends a snapshot of a state that it knows to differ");
+        violate(node->sim, node, "divergence_contained",
+                "sends a snapshot of a state that it knows to differ");
 }
 
 void divergence_boot(struct host_ports *ports, struct machine *machine)

@@ -1,5 +1,5 @@
-/* Fills the table of sim/extension.h. This file is linked in front of the simulator, and replaces src/sim/extension.c.
- */
+/* Fills the table of sim/extension.h. This file is linked in front of the simulator, and replaces
+ * src/sim/extension.c. */
 #include "native/sim/extension.h"
 
 #include "base/memory.h"
@@ -59,7 +59,8 @@ static void route_reply(void *context, uint64_t request_id, const struct reply *
         poison_reply(node, request_id, reply);
 }
 
-static void boot(struct sim_node *node, struct host_options *options, struct host_ports *ports, struct machine *machine)
+static void boot(struct sim_node *node, struct host_options *options, struct host_ports *ports,
+                 struct machine *machine)
 {
     extension_of(node->sim)->ports = *ports;
     extension_of(node->sim)->machine = *machine;

@@ -1,6 +1,6 @@
 /*
- * What the files of the simulator's extension share: its memory of a run, and their functions. They may use all of
- * sim/internal.h.
+ * What the files of the simulator's extension share: its memory of a run, and their functions. They
+ * may use all of sim/internal.h.
  */
 #ifndef MOONCLAVE_NATIVE_SIM_EXTENSION_H
 #define MOONCLAVE_NATIVE_SIM_EXTENSION_H
@@ -34,12 +34,13 @@ struct workload_note {
     uint32_t decisions;         /* of an operation: what became of its entries, as bits */
 };
 
-struct workload_note *note_of(const struct sim *sim, uint64_t number); /* valid until the next call */
+/* valid until the next call */
+struct workload_note *note_of(const struct sim *sim, uint64_t number);
 void workload_next(struct sim *sim, struct sim_ask *ask);
 void workload_command(struct sim *sim, struct sim_ask *ask); /* no query */
 void workload_applied(struct sim *sim, raft_index index, uint64_t number);
-void workload_judge(struct sim_node *node, const struct sim_op *op, uint64_t number, const struct reply *reply,
-                    raft_index shown);
+void workload_judge(struct sim_node *node, const struct sim_op *op, uint64_t number,
+                    const struct reply *reply, raft_index shown);
 /* The state at `commit` is as it was at the index `backup`. */
 void workload_restored(struct sim *sim, const struct machine_entry *commit, raft_index backup);
 void workload_end(struct sim *sim);
@@ -123,9 +124,10 @@ struct sim_once {
     struct once_claim *claims; /* a version's `claim` is its slot + 1 */
     size_t claim_count, claim_capacity;
     uint64_t clock_ms, age_ms, uses;
-    uint64_t min_ms, setting_ms, held_until_ms; /* the keys' minimum in force, its setting, and when both agree again */
-    uint64_t id_offset;                         /* a session's id is its index plus this */
-    struct once_session *sessions;              /* in the order of their ids */
+    /* the keys' minimum in force, its setting, and when both agree again */
+    uint64_t min_ms, setting_ms, held_until_ms;
+    uint64_t id_offset;            /* a session's id is its index plus this */
+    struct once_session *sessions; /* in the order of their ids */
     size_t session_count, session_capacity, open_count, bytes;
     size_t first_open;     /* all before it are closed */
     struct once_key *keys; /* in the order in which clients made them */
@@ -136,11 +138,14 @@ struct sim_once {
 };
 
 uint32_t once_claim(struct sim *sim, const struct raft_entry *entry);
-void once_follow(struct sim_node *node, raft_index index, const struct sim_entry *version, size_t reply_size);
-void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t number, const struct reply *reply);
+void once_follow(struct sim_node *node, raft_index index, const struct sim_entry *version,
+                 size_t reply_size);
+void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t number,
+                        const struct reply *reply);
 void once_judge_refusal(struct sim_node *node, const struct sim_op *op, const struct reply *reply);
 void once_check_end(struct sim_node *node);
-unsigned once_new_key(struct sim *sim, uint64_t owner); /* one that this owner has not used; returns its slot */
+/* one that this owner has not used; returns its slot */
+unsigned once_new_key(struct sim *sim, uint64_t owner);
 void once_end(struct sim *sim);
 
 /* ---- retrying.c: clients that ask again ---- */
@@ -165,7 +170,7 @@ struct sim_call {        /* an operation, retried until it is answered */
     uint32_t leader_boot_id;
 };
 
-struct sim_once_plan {                                                /* what a seed draws for them */
+struct sim_once_plan { /* what a seed draws for them */
     unsigned retrying_clients, by_key, loses_replies, pauses, hoards; /* permille */
     unsigned calls_max;                                               /* operations under way */
     unsigned owners;                                                  /* 1 to EXTENSION_OWNERS */
@@ -191,7 +196,8 @@ void retrying_begin(struct sim *sim);
 void retrying_wake(struct sim *sim);
 void retrying_turn(struct sim *sim, unsigned client, unsigned node);
 void retrying_lose(struct sim_node *node, unsigned client);
-void retrying_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome, const struct reply *reply);
+void retrying_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome,
+                      const struct reply *reply);
 void retrying_end(struct sim *sim);
 
 /* ---- poison.c: a command that kills each node that applies it, until it is skipped ---- */
@@ -218,8 +224,8 @@ void poison_on_event(struct sim *sim); /* operators check for halted nodes */
 struct host_crash_marker poison_crashes(struct sim_node *node);
 void poison_applying(void *node, raft_index index);
 void poison_process_ended(struct sim_node *node);
-/* The machine is about to apply the command of that number, or has just tried the DEPLOY. Returns true if it must
- * return INTERNAL. */
+/* The machine is about to apply the command of that number, or has just tried the DEPLOY. Returns
+ * true if it must return INTERNAL. */
 bool poison_kills(struct sim_node *node, const struct machine_entry *entry, uint64_t number);
 bool poison_kills_deploy(struct sim_node *node, raft_index index);
 bool poison_may_kill_leader(struct sim *sim);
@@ -264,15 +270,19 @@ struct sim_restores {
 
 void restores_begin(struct sim *sim);
 void restores_on_event(struct sim *sim, struct sim_event *event);
-void restores_write(const struct sim *sim, const struct sim_admin_request *admin, struct buffer *out);
-void restores_judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply);
-void restores_settled(struct sim *sim, const struct sim_admin_request *admin, enum sim_outcome outcome);
+void restores_write(const struct sim *sim, const struct sim_admin_request *admin,
+                    struct buffer *out);
+void restores_judge(struct sim_node *node, struct sim_admin_request *admin,
+                    const struct reply *reply);
+void restores_settled(struct sim *sim, const struct sim_admin_request *admin,
+                      enum sim_outcome outcome);
 void restores_watch(struct machine *table);
 void restores_end(struct sim *sim);
 
 /* ---- divergence.c: replicas whose state goes wrong ---- */
 
-#define SIM_CHOICES (UINT64_C(7) << 61) /* the request ids of an operator's choices count up from here */
+/* the request ids of an operator's choices count up from here */
+#define SIM_CHOICES (UINT64_C(7) << 61)
 
 struct sim_divergence {
     unsigned strikes; /* left */
@@ -293,14 +303,16 @@ void divergence_see_node(struct sim_node *node);
 /* ---- rows.c: the SQL tables ---- */
 
 void rows_changed(struct sim_node *node, raft_index index, struct slice changes);
-void rows_written(struct sim_node *node, const struct tables_job *job, const struct tables_report *report);
+void rows_written(struct sim_node *node, const struct tables_job *job,
+                  const struct tables_report *report);
 void rows_offered(struct sim_node *node);
 void rows_selected(struct sim_node *node, raft_index applied);
 void rows_free(struct sim *sim);
 void rows_damage(struct sim_node *node); /* perhaps, after its process has ended */
 bool rows_are_lacking(const struct sim *sim);
 bool rows_are_lost(struct sim *sim);
-void rows_make_file(struct sim *sim, struct tables_position position, struct buffer *out); /* as a backup has it */
+/* as a backup has it */
+void rows_make_file(struct sim *sim, struct tables_position position, struct buffer *out);
 
 /* ---- extension.c ---- */
 
@@ -329,7 +341,7 @@ struct extension_state {
     size_t note_count, note_capacity;
     struct app_version versions[EXTENSION_VERSIONS + 1]; /* by the numbers of versions_add */
     struct sim_deploy last_deploy;                       /* the last one that was asked for */
-    struct host_ports ports;                             /* the simulator's functions, which the extension wraps */
+    struct host_ports ports; /* the simulator's functions, which the extension wraps */
     struct machine machine;
 };
 

@@ -1,12 +1,13 @@
 /*
- * A command that kills each node that applies it. With the option `poison`, once a run, this is the first plain command
- * that is about to be applied after a drawn moment, or in some runs with deploys the first DEPLOY whose code is tried.
- * From then on it kills every node (the machine returns INTERNAL), until the hosts halt before it and an operator has
- * it skipped. What must hold:
+ * A command that kills each node that applies it. With the option `poison`, once a run, this is the
+ * first plain command that is about to be applied after a drawn moment, or in some runs with
+ * deploys the first DEPLOY whose code is tried. From then on it kills every node (the machine
+ * returns INTERNAL), until the hosts halt before it and an operator has it skipped. What must hold:
  *
- *   no node gets past it without a skip; then all do, with the same result (state_agrees and the chains show that)
- *   it is never applied, and its client is never told that it was done, only that it was skipped (command_failed)
- *   a node dies of it at most twice in a row, unless a power cut has damaged its crash marker
+ *   no node gets past it without a skip; then all do, with the same result (state_agrees and the
+ *   chains show that) it is never applied, and its client is never told that it was done, only that
+ *   it was skipped (command_failed) a node dies of it at most twice in a row, unless a power cut
+ *   has damaged its crash marker
  *   a skip of any other entry is refused
  */
 #include "native/sim/extension.h"
@@ -25,7 +26,8 @@ static void schedule_check(struct sim *sim, uint64_t delay_us)
 void poison_begin(struct sim *sim)
 {
     if (!sim->options.poison) return;
-    if (sim->plan.deploys_us > 0) extension_of(sim)->poison.of_deploys = chance(sim, STREAM_DEPLOYS, 500);
+    if (sim->plan.deploys_us > 0)
+        extension_of(sim)->poison.of_deploys = chance(sim, STREAM_DEPLOYS, 500);
     schedule_check(sim, draw(sim, STREAM_POISON, sim->plan.safety_us / 2 + 1));
 }
 
@@ -49,8 +51,8 @@ static void ask(struct sim *sim, struct sim_node *node, raft_index index, bool b
     buffer_deinit(&body);
 }
 
-/* A node that was killed twice during one long call blames a harmless entry. Its log tells the operator to restart it,
- * after which it tries that entry once more. */
+/* A node that was killed twice during one long call blames a harmless entry. Its log tells the
+ * operator to restart it, after which it tries that entry once more. */
 static void restart_halted(struct sim_node *node)
 {
     extension_of(node->sim)->poison.markers[node->number].count = 1;
@@ -70,7 +72,8 @@ void poison_on_event(struct sim *sim)
             restart_halted(node);
             continue;
         }
-        if (halted > 0 && host_is_leader(node->host) && chance(sim, STREAM_POISON, 500)) ask(sim, node, halted, false);
+        if (halted > 0 && host_is_leader(node->host) && chance(sim, STREAM_POISON, 500))
+            ask(sim, node, halted, false);
         if (node_up(node) && sim->phase == PHASE_SAFETY && chance(sim, STREAM_POISON, 20))
             ask(sim, node, 1 + draw(sim, STREAM_POISON, sim->ledger.applied + 1), true);
     }
@@ -132,7 +135,8 @@ static bool die(struct sim_node *node, raft_index index)
     struct sim *sim = node->sim;
     const struct sim_crash_marker *marker = marker_of(node);
     if (marker->count >= CRASHES_MAX && marker->suspect == index)
-        violate(sim, node, "poison_halts", "tries index %" PRIu64 " after %u crashes in a row", index, marker->count);
+        violate(sim, node, "poison_halts", "tries index %" PRIu64 " after %u crashes in a row",
+                index, marker->count);
     COVER(sim, poison_crashes);
     node->expects_fatal = true;
     return true;
@@ -148,19 +152,22 @@ static void strike(struct sim_node *node, raft_index index, uint64_t number)
     TRACE(sim, node, "--- index %" PRIu64 " is poisoned", index);
 }
 
-/* Commands in sessions or under keys are not chosen, because they may be answered without being applied. */
+/* Commands in sessions or under keys are not chosen, because they may be answered without being
+ * applied. */
 bool poison_kills(struct sim_node *node, const struct machine_entry *entry, uint64_t number)
 {
     struct sim *sim = node->sim;
     const struct sim_poison *poison = &extension_of(sim)->poison;
     raft_index index = entry->index;
     const struct sim_entry *version = ledger_entry(&sim->ledger, index, entry->term);
-    bool first = ledger_record(&sim->ledger, index)->applied_term == 0, armed = poison->armed && !poison->of_deploys;
-    if (armed && poison->number == 0 && first && version && version->claim == 0) strike(node, index, number);
+    bool first = ledger_record(&sim->ledger, index)->applied_term == 0,
+         armed = poison->armed && !poison->of_deploys;
+    if (armed && poison->number == 0 && first && version && version->claim == 0)
+        strike(node, index, number);
     if (poison->number == 0 || poison->number != number) return false;
     if (poison->index != index)
-        violate(sim, node, "poison_once", "the poisoned command stands at %" PRIu64 " and at %" PRIu64, poison->index,
-                index);
+        violate(sim, node, "poison_once",
+                "the poisoned command stands at %" PRIu64 " and at %" PRIu64, poison->index, index);
     return die(node, index);
 }
 
@@ -168,7 +175,8 @@ bool poison_kills_deploy(struct sim_node *node, raft_index index)
 {
     struct sim *sim = node->sim;
     const struct sim_poison *poison = &extension_of(sim)->poison;
-    if (poison->armed && poison->of_deploys && poison->number == 0 && index > sim->ledger.followed) {
+    if (poison->armed && poison->of_deploys && poison->number == 0 &&
+        index > sim->ledger.followed) {
         strike(node, index, POISON_DEPLOY);
         COVER(sim, poison_deploys);
     }
@@ -188,8 +196,10 @@ bool poison_may_kill_leader(struct sim *sim)
 bool poison_judge_skipped(struct sim_node *node, uint64_t number, enum error_code code)
 {
     const struct sim_poison *poison = &extension_of(node->sim)->poison;
-    if (poison->number == 0 || poison->number != number || code != ERROR_COMMAND_FAILED) return false;
+    if (poison->number == 0 || poison->number != number || code != ERROR_COMMAND_FAILED)
+        return false;
     if (host_applied(node->host).index + 1 < poison->index)
-        violate(node->sim, node, "poison_reply_true", "the poisoned command is reported to be skipped before it was");
+        violate(node->sim, node, "poison_reply_true",
+                "the poisoned command is reported to be skipped before it was");
     return true;
 }

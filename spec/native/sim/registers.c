@@ -1,10 +1,10 @@
 /*
  * The small, fast C machine of the simulator's extension (workload.c).
  *
- * Registers are kept in the form of the version that wrote them: chain and last value are masked with a value that
- * depends on its number (0 for the first one). Code reads with its own mask, so code over another version's state
- * gives wrong answers. It also mixes into the chain a number drawn when it was loaded, as an app does with `local
- * drawn = math.random()` at its top.
+ * Registers are kept in the form of the version that wrote them: chain and last value are masked
+ * with a value that depends on its number (0 for the first one). Code reads with its own mask, so
+ * code over another version's state gives wrong answers. It also mixes into the chain a number
+ * drawn when it was loaded, as an app does with `local drawn = math.random()` at its top.
  */
 #include "native/sim/extension.h"
 
@@ -38,12 +38,13 @@ static bool read_registers(struct registers *machine, struct slice bytes);
 static uint64_t register_hash(uint64_t key, const struct slot *entry);
 static uint64_t form_hash(const struct registers *machine);
 static uint64_t form_mask(int64_t number);
-static void run_code(struct registers *machine, const struct machine_entry *entry, unsigned version);
+static void run_code(struct registers *machine, const struct machine_entry *entry,
+                     unsigned version);
 static void make_over(struct registers *machine, int64_t number, raft_index index);
 static bool body_arguments(struct slice body, const char *name, struct slice *arguments);
 
-static enum error_code machine_load(void *context, const struct machine_entry *entry, struct slice bundle,
-                                    struct slice config, struct error *error)
+static enum error_code machine_load(void *context, const struct machine_entry *entry,
+                                    struct slice bundle, struct slice config, struct error *error)
 {
     struct registers *machine = context;
     (void)config, (void)error;
@@ -64,28 +65,33 @@ static void run_code(struct registers *machine, const struct machine_entry *entr
     machine->own.drawn = version > 1 ? hash_pair(entry->seed, entry->index) : 0;
 }
 
-static enum error_code upgrade(struct registers *machine, const struct machine_entry *entry, struct slice bundle,
-                               struct machine_versions *versions, struct error *error)
+static enum error_code upgrade(struct registers *machine, const struct machine_entry *entry,
+                               struct slice bundle, struct machine_versions *versions,
+                               struct error *error)
 {
     const struct sim *sim = machine->node->sim;
     unsigned found = versions_find(sim, bundle);
     const struct app_version *next = found > 0 ? &extension_of(sim)->versions[found] : NULL;
     *versions = (struct machine_versions){.from = machine->own.number};
-    if (!next || next->kind == VERSION_BROKEN) return error_set(error, ERROR_SCRIPT, "it does not load");
+    if (!next || next->kind == VERSION_BROKEN)
+        return error_set(error, ERROR_SCRIPT, "it does not load");
     versions->to = next->number;
     if (next->kind == VERSION_ONE_WAY && versions->from > versions->to)
-        return error_set(error, ERROR_SCRIPT, "there is no way back from version %d", (int)versions->from);
+        return error_set(error, ERROR_SCRIPT, "there is no way back from version %d",
+                         (int)versions->from);
     bool odd = next->kind == VERSION_PICKY && machine->version % 2 == 1;
     if (next->number != machine->own.number && (next->kind == VERSION_FAILS || odd))
-        return error_set(error, ERROR_SCRIPT, "migrate from version %d: it fails", (int)machine->own.number);
+        return error_set(error, ERROR_SCRIPT, "migrate from version %d: it fails",
+                         (int)machine->own.number);
     if (next->number != machine->own.number) make_over(machine, next->number, entry->index);
     run_code(machine, entry, found);
     return ERROR_OK;
 }
 
 /* A poisoned upgrade ends the node. */
-static enum error_code machine_upgrade(void *context, const struct machine_entry *entry, struct slice bundle,
-                                       struct machine_versions *versions, struct error *error)
+static enum error_code machine_upgrade(void *context, const struct machine_entry *entry,
+                                       struct slice bundle, struct machine_versions *versions,
+                                       struct error *error)
 {
     struct registers *machine = context;
     enum error_code code = upgrade(machine, entry, bundle, versions, error);
@@ -108,8 +114,8 @@ static void make_over(struct registers *machine, int64_t number, raft_index inde
     }
 }
 
-static enum error_code machine_apply(void *context, const struct machine_entry *entry, struct slice body,
-                                     struct buffer *reply)
+static enum error_code machine_apply(void *context, const struct machine_entry *entry,
+                                     struct slice body, struct buffer *reply)
 {
     struct registers *machine = context;
     struct slice arguments;
@@ -119,12 +125,14 @@ static enum error_code machine_apply(void *context, const struct machine_entry *
         reply_write_error(reply, ERROR_BAD_REQUEST, NULL);
         return ERROR_BAD_REQUEST;
     }
-    if (poison_kills(machine->node, entry, value)) return ERROR_INTERNAL; /* a value is its operation's number */
+    /* a value is its operation's number */
+    if (poison_kills(machine->node, entry, value)) return ERROR_INTERNAL;
     if (entry->seed % 1000 < extension_of(machine->node->sim)->plan.busy) {
         struct mp_map refusal = mp_map_begin(reply);
         mp_put_text(&refusal, "code", "rate_limited");
         mp_put_u64(&refusal, "status", 429);
-        mp_put_text(&refusal, "text", "try again"); /* last, because divergence_spoil changes the last byte */
+        /* last, because divergence_spoil changes the last byte */
+        mp_put_text(&refusal, "text", "try again");
         return ERROR_REJECTED;
     }
     struct slot *slot = &machine->registers[key];
@@ -146,7 +154,8 @@ static enum error_code machine_query(void *context, struct slice body, struct bu
     struct registers *machine = context;
     struct slice arguments;
     uint64_t key;
-    if (!body_arguments(body, "get", &arguments) || !mp_get_u64(arguments, "key", &key) || key >= EXTENSION_KEYS) {
+    if (!body_arguments(body, "get", &arguments) || !mp_get_u64(arguments, "key", &key) ||
+        key >= EXTENSION_KEYS) {
         reply_write_error(reply, ERROR_BAD_REQUEST, NULL);
         return ERROR_BAD_REQUEST;
     }
@@ -210,8 +219,8 @@ static void machine_snapshot_end(void *context)
     buffer_clear(&machine->image);
 }
 
-static enum error_code machine_restore_begin(void *context, const struct machine_entry *entry, struct slice bundle,
-                                             struct error *error)
+static enum error_code machine_restore_begin(void *context, const struct machine_entry *entry,
+                                             struct slice bundle, struct error *error)
 {
     struct registers *machine = context;
     (void)error;
@@ -236,15 +245,16 @@ static enum error_code feed(struct buffer *bytes, bool *whole, struct slice more
     return ERROR_OK;
 }
 
-static enum error_code machine_restore_feed(void *context, struct slice bytes, size_t *used, struct error *error)
+static enum error_code machine_restore_feed(void *context, struct slice bytes, size_t *used,
+                                            struct error *error)
 {
     struct registers *machine = context;
     (void)error;
     return feed(&machine->image, &machine->ended, bytes, used);
 }
 
-static enum error_code machine_restore_finish(void *context, const struct machine_entry *entry, uint64_t hash,
-                                              struct error *error)
+static enum error_code machine_restore_finish(void *context, const struct machine_entry *entry,
+                                              uint64_t hash, struct error *error)
 {
     struct registers *machine = context;
     (void)entry;
@@ -259,7 +269,8 @@ static bool read_registers(struct registers *machine, struct slice bytes)
     struct mp_reader reader = mp_reader_of(bytes);
     uint32_t count;
     uint64_t form = 1;
-    bool sound = mp_read_array(&reader, &count) && (count == 3 * EXTENSION_KEYS + 1 || count == 3 * EXTENSION_KEYS + 3);
+    bool sound = mp_read_array(&reader, &count) &&
+                 (count == 3 * EXTENSION_KEYS + 1 || count == 3 * EXTENSION_KEYS + 3);
     machine->hash = 0;
     for (unsigned key = 0; sound && key < EXTENSION_KEYS; key++) {
         struct slot *slot = &machine->registers[key];
@@ -277,7 +288,8 @@ static bool read_registers(struct registers *machine, struct slice bytes)
 }
 
 static enum error_code machine_stage_begin(void *context, const struct settings *settings,
-                                           const struct machine_entry *entry, struct slice bundle, struct error *error)
+                                           const struct machine_entry *entry, struct slice bundle,
+                                           struct error *error)
 {
     struct registers *machine = context;
     (void)settings, (void)entry, (void)bundle, (void)error;
@@ -286,7 +298,8 @@ static enum error_code machine_stage_begin(void *context, const struct settings 
     return ERROR_OK;
 }
 
-static enum error_code machine_stage_feed(void *context, struct slice bytes, size_t *used, struct error *error)
+static enum error_code machine_stage_feed(void *context, struct slice bytes, size_t *used,
+                                          struct error *error)
 {
     struct registers *machine = context;
     (void)error;
@@ -295,7 +308,8 @@ static enum error_code machine_stage_feed(void *context, struct slice bytes, siz
 
 static enum error_code machine_stage_take(void *context, const struct settings *settings,
                                           const struct machine_entry *entry, struct slice bundle,
-                                          const struct machine_entry *last, uint64_t hash, struct error *error)
+                                          const struct machine_entry *last, uint64_t hash,
+                                          struct error *error)
 {
     struct registers *machine = context, before = *machine;
     (void)settings, (void)last;

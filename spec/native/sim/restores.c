@@ -1,11 +1,13 @@
 /*
- * Backups that operators restore through the log during the run. Any snapshot that was taken is a backup. An operator
- * sends one step after the other, repeats a step without an answer, and sometimes aborts the restore, abandons it, or
- * restores a damaged backup. The file of a backup's SQL tables goes first to each member, or is left out.
+ * Backups that operators restore through the log during the run. Any snapshot that was taken is a
+ * backup. An operator sends one step after the other, repeats a step without an answer, and
+ * sometimes aborts the restore, abandons it, or restores a damaged backup. The file of a backup's
+ * SQL tables goes first to each member, or is left out.
  *
- * What must hold: all machines switch at the same index to a backup that was asked for, whole and undamaged; the state
- * continues from there (workload.c judges answers accordingly); sessions end (sessions.c). Until then, and after an
- * aborted restore, nothing has changed. That all nodes agree after every entry is checked in invariants.c.
+ * What must hold: all machines switch at the same index to a backup that was asked for, whole and
+ * undamaged; the state continues from there (workload.c judges answers accordingly); sessions end
+ * (sessions.c). Until then, and after an aborted restore, nothing has changed. That all nodes agree
+ * after every entry is checked in invariants.c.
  */
 #include "native/sim/extension.h"
 
@@ -47,7 +49,8 @@ void restores_on_event(struct sim *sim, struct sim_event *event)
     }
     if (sim->phase != PHASE_SAFETY) return;
     consider(sim);
-    push(sim, draw_between(sim, STREAM_RESTORES, sim->plan.election_us, sim->plan.election_us * 12), EXTENSION_RESTORE);
+    push(sim, draw_between(sim, STREAM_RESTORES, sim->plan.election_us, sim->plan.election_us * 12),
+         EXTENSION_RESTORE);
 }
 
 static void push(struct sim *sim, uint64_t delay_us, enum extension_event number)
@@ -62,7 +65,8 @@ static void consider(struct sim *sim)
     choose(sim, &ledger->taken[draw(sim, STREAM_RESTORES, ledger->taken_count)]);
     note(sim);
     COVER(sim, restores_begun);
-    TRACE(sim, NULL, "somebody restores the backup of %" PRIu64 "%s", extension_of(sim)->restores.meta.index,
+    TRACE(sim, NULL, "somebody restores the backup of %" PRIu64 "%s",
+          extension_of(sim)->restores.meta.index,
           extension_of(sim)->restores.damaged ? ", which is damaged" : "");
     push(sim, 0, EXTENSION_RESTORE_STEP);
 }
@@ -86,8 +90,10 @@ static void choose(struct sim *sim, const struct sim_taken *taken)
     it->aborts = chance(sim, STREAM_RESTORES, 500);
     it->damaged = chance(sim, STREAM_RESTORES, 120);
     size_t more = sim->plan.deploys_us > 0 ? 3 : 1;
-    size_t weak = 3 + 9 * (3 * EXTENSION_KEYS + more); /* bytes that the C machine's hash does not fully cover */
-    size_t at = (size_t)draw(sim, STREAM_RESTORES, it->bytes.size > weak ? it->bytes.size - weak : 1);
+    /* bytes that the C machine's hash does not fully cover */
+    size_t weak = 3 + 9 * (3 * EXTENSION_KEYS + more);
+    size_t at =
+        (size_t)draw(sim, STREAM_RESTORES, it->bytes.size > weak ? it->bytes.size - weak : 1);
     if (it->damaged) it->bytes.data[at] ^= (uint8_t)(1u << draw(sim, STREAM_RESTORES, 8));
     it->meta.has_tables = it->meta.has_tables && chance(sim, STREAM_RESTORES, 850);
     if (!it->meta.has_tables) return;
@@ -104,7 +110,8 @@ static void note(struct sim *sim)
         it->asked_capacity = it->asked_capacity ? 2 * it->asked_capacity : 8;
         it->asked = memory_resize(it->asked, it->asked_capacity, sizeof *it->asked);
     }
-    it->asked[it->asked_count++] = (struct sim_asked_for){it->meta.index, it->meta.state_hash, it->damaged};
+    it->asked[it->asked_count++] =
+        (struct sim_asked_for){it->meta.index, it->meta.state_hash, it->damaged};
 }
 
 static void over(struct sim *sim)
@@ -123,21 +130,24 @@ static bool has_tables(void *sim, const struct raft_id *id)
     return extension_of(sim)->restores.receivers >> node_find(sim, id)->number & 1;
 }
 
-/* Sends the next piece to the next node that is up. The restore begins if a majority has taken the whole file. */
+/* Sends the next piece to the next node that is up. The restore begins if a majority has taken the
+ * whole file. */
 static void send_tables(struct sim *sim)
 {
     struct sim_restores *it = &extension_of(sim)->restores;
     const struct sim_node *leader = node_leading(sim);
-    for (; it->receiver < sim->plan.nodes && sim->phase < PHASE_CONVERGENCE; it->receiver++, it->offset = 0) {
+    for (; it->receiver < sim->plan.nodes && sim->phase < PHASE_CONVERGENCE;
+         it->receiver++, it->offset = 0) {
         if (!node_up(&sim->nodes[it->receiver])) continue;
         size_t left = it->tables.size - it->offset;
         sim_admin_send(sim,
-                       &(struct sim_admin_request){.action = ACTION_RESTORE,
-                                                   .subject = SIM_NOBODY,
-                                                   .node = it->receiver,
-                                                   .timeout_ms = (uint32_t)(sim->plan.election_us / 1000),
-                                                   .restore = {STEP_TABLES, it->offset,
-                                                               left < TABLES_PIECE_BYTES ? left : TABLES_PIECE_BYTES}});
+                       &(struct sim_admin_request){
+                           .action = ACTION_RESTORE,
+                           .subject = SIM_NOBODY,
+                           .node = it->receiver,
+                           .timeout_ms = (uint32_t)(sim->plan.election_us / 1000),
+                           .restore = {STEP_TABLES, it->offset,
+                                       left < TABLES_PIECE_BYTES ? left : TABLES_PIECE_BYTES}});
         return;
     }
     it->step = STEP_BEGIN;
@@ -183,7 +193,8 @@ static void go_on(struct sim *sim)
     sim_admin_send(sim, &admin);
 }
 
-void restores_write(const struct sim *sim, const struct sim_admin_request *admin, struct buffer *out)
+void restores_write(const struct sim *sim, const struct sim_admin_request *admin,
+                    struct buffer *out)
 {
     static const char *const names[] = {"begin", "chunk", "commit", "abort"};
     const struct sim_restores *it = &extension_of(sim)->restores;
@@ -192,7 +203,8 @@ void restores_write(const struct sim *sim, const struct sim_admin_request *admin
     mp_write_text(out, step == STEP_TABLES ? "tables" : "restore");
     if (step == STEP_TABLES) {
         struct mp_map map = mp_map_begin(out);
-        mp_write_string(mp_put(&map, "bytes"), slice_of(it->tables.data + admin->restore[1], admin->restore[2]));
+        mp_write_string(mp_put(&map, "bytes"),
+                        slice_of(it->tables.data + admin->restore[1], admin->restore[2]));
         mp_put_u64(&map, "id", it->nonce);
         mp_put_u64(&map, "offset", admin->restore[1]);
         return;
@@ -214,7 +226,8 @@ void restores_write(const struct sim *sim, const struct sim_admin_request *admin
 
 /* ---- replies ---- */
 
-void restores_judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
+void restores_judge(struct sim_node *node, struct sim_admin_request *admin,
+                    const struct reply *reply)
 {
     static const char *const keys[] = {"id", "bytes", "index", "id", "bytes"};
     struct sim *sim = node->sim;
@@ -237,13 +250,16 @@ void restores_judge(struct sim_node *node, struct sim_admin_request *admin, cons
     bool sound = mp_get_u64(reply->body, keys[step], &value);
     if (step == STEP_BEGIN) it->id = value;
     if (step == STEP_CHUNK) sound = sound && value >= admin->restore[1] + admin->restore[2];
-    if (step == STEP_COMMIT) sound = sound && !it->damaged && ledger_record(&sim->ledger, value)->restored;
+    if (step == STEP_COMMIT)
+        sound = sound && !it->damaged && ledger_record(&sim->ledger, value)->restored;
     if (!sound || value == 0)
-        violate(sim, node, "admin_reply_true", "a step of restoring a backup is answered with %" PRIu64, value);
+        violate(sim, node, "admin_reply_true",
+                "a step of restoring a backup is answered with %" PRIu64, value);
 }
 
 /* Continues with the next step, the same step, or nothing. */
-void restores_settled(struct sim *sim, const struct sim_admin_request *admin, enum sim_outcome outcome)
+void restores_settled(struct sim *sim, const struct sim_admin_request *admin,
+                      enum sim_outcome outcome)
 {
     struct sim_restores *it = &extension_of(sim)->restores;
     if (!it->active || sim->over) return;
@@ -265,7 +281,8 @@ void restores_settled(struct sim *sim, const struct sim_admin_request *admin, en
         }
         if (it->step == STEP_CHUNK) it->offset += admin->restore[2];
         it->step = it->offset < it->bytes.size ? STEP_CHUNK : STEP_COMMIT;
-    } else if (admin->code == ERROR_CONFLICT && it->step == STEP_BEGIN && chance(sim, STREAM_RESTORES, 600)) {
+    } else if (admin->code == ERROR_CONFLICT && it->step == STEP_BEGIN &&
+               chance(sim, STREAM_RESTORES, 600)) {
         it->step = STEP_ABORT; /* aborts another restore that is in the way */
         it->id = 0;
     } else if (admin->code == ERROR_CONFLICT || admin->code == ERROR_NOT_FOUND) {
@@ -280,39 +297,45 @@ void restores_settled(struct sim *sim, const struct sim_admin_request *admin, en
         COVER(sim, restores_retried);
         it->tries++;
     }
-    push(sim, draw_between(sim, STREAM_RESTORES, AT_ONCE_US, sim->plan.election_us / 4 + AT_ONCE_US),
+    push(sim,
+         draw_between(sim, STREAM_RESTORES, AT_ONCE_US, sim->plan.election_us / 4 + AT_ONCE_US),
          EXTENSION_RESTORE_STEP);
 }
 
 /* ---- a machine switches ---- */
 
-static void check_staged(struct sim_node *node, unsigned version, const struct machine_entry *stamps)
+static void check_staged(struct sim_node *node, unsigned version,
+                         const struct machine_entry *stamps)
 {
     const struct sim_restores *it = &extension_of(node->sim)->restores;
     for (size_t i = 0; i < it->asked_count; i++) {
         if (check_backup(node->sim, it->asked[i].index, version, stamps)) return;
     }
-    violate(node->sim, node, "restored_whole", "takes a backup in by a version of the app that none was taken with");
+    violate(node->sim, node, "restored_whole",
+            "takes a backup in by a version of the app that none was taken with");
 }
 
 /* The backup's version of the app runs from here on. */
-static void check_brought(struct sim_node *node, const struct machine_entry *last, unsigned version, raft_index backup)
+static void check_brought(struct sim_node *node, const struct machine_entry *last, unsigned version,
+                          raft_index backup)
 {
     struct sim *sim = node->sim;
     const struct sim_switch *made = deploys_switch_at(sim, last->index);
     if (made && made->version == version) return;
     if (made) {
-        violate(sim, node, "state_agrees", "index %" PRIu64 " restores version %u; elsewhere version %u", last->index,
-                version, made->version);
+        violate(sim, node, "state_agrees",
+                "index %" PRIu64 " restores version %u; elsewhere version %u", last->index, version,
+                made->version);
         return;
     }
-    struct sim_switch brought = {.index = last->index, .term = last->term, .version = version, .backup = backup};
+    struct sim_switch brought = {
+        .index = last->index, .term = last->term, .version = version, .backup = backup};
     brought.stamps = deploys_after(sim, backup)->stamps;
     deploys_add_switch(sim, &brought);
 }
 
-static void check_switched(struct sim_node *node, const struct machine_entry *last, uint64_t hash, unsigned version,
-                           const struct machine_entry *stamps)
+static void check_switched(struct sim_node *node, const struct machine_entry *last, uint64_t hash,
+                           unsigned version, const struct machine_entry *stamps)
 {
     struct sim *sim = node->sim;
     struct sim_index_record *record = ledger_record(&sim->ledger, last->index);
@@ -321,8 +344,8 @@ static void check_switched(struct sim_node *node, const struct machine_entry *la
         if (record->restored && record->applied_term == last->term && record->state_hash == hash &&
             record->time_ms == last->time_ms)
             return;
-        violate(sim, node, "state_agrees", "switches to another state at %" PRIu64 " than was switched to there",
-                last->index);
+        violate(sim, node, "state_agrees",
+                "switches to another state at %" PRIu64 " than was switched to there", last->index);
         return;
     }
     const struct sim_asked_for *found = NULL;
@@ -332,7 +355,8 @@ static void check_switched(struct sim_node *node, const struct machine_entry *la
         if (whole && !one->damaged) found = one;
     }
     if (!found) {
-        violate(sim, node, "restored_whole", "switches at %" PRIu64 " to what nobody has asked for", last->index);
+        violate(sim, node, "restored_whole", "switches at %" PRIu64 " to what nobody has asked for",
+                last->index);
         return;
     }
     *record = (struct sim_index_record){.entries = record->entries,
@@ -349,7 +373,8 @@ static void check_switched(struct sim_node *node, const struct machine_entry *la
 }
 
 static enum error_code watch_stage_begin(void *context, const struct settings *settings,
-                                         const struct machine_entry *entry, struct slice bundle, struct error *error)
+                                         const struct machine_entry *entry, struct slice bundle,
+                                         struct error *error)
 {
     struct sim_machine *machine = context;
     check_staged(machine->node, versions_find(machine->node->sim, bundle), entry);
@@ -357,7 +382,8 @@ static enum error_code watch_stage_begin(void *context, const struct settings *s
     return machine->inner.stage_begin(machine->inner.context, settings, entry, bundle, error);
 }
 
-static enum error_code watch_stage_feed(void *context, struct slice bytes, size_t *used, struct error *error)
+static enum error_code watch_stage_feed(void *context, struct slice bytes, size_t *used,
+                                        struct error *error)
 {
     struct sim_machine *machine = context;
     return machine->inner.stage_feed(machine->inner.context, bytes, used, error);
@@ -365,18 +391,20 @@ static enum error_code watch_stage_feed(void *context, struct slice bytes, size_
 
 static enum error_code watch_stage_take(void *context, const struct settings *settings,
                                         const struct machine_entry *entry, struct slice bundle,
-                                        const struct machine_entry *last, uint64_t hash, struct error *error)
+                                        const struct machine_entry *last, uint64_t hash,
+                                        struct error *error)
 {
     struct sim_machine *machine = context;
-    enum error_code code =
-        machine->inner.stage_take(machine->inner.context, settings, entry, bundle, last, hash, error);
+    enum error_code code = machine->inner.stage_take(machine->inner.context, settings, entry,
+                                                     bundle, last, hash, error);
     if (code != ERROR_OK) return code;
     machine->loaded = true;
     machine->code = versions_find(machine->node->sim, bundle);
     machine->applied = last->index;
     machine->time_ms = last->time_ms;
     if (machine->inner.hash(machine->inner.context) != hash)
-        violate(machine->node->sim, machine->node, "restored_whole", "restores another state than the backup's");
+        violate(machine->node->sim, machine->node, "restored_whole",
+                "restores another state than the backup's");
     check_switched(machine->node, last, hash, machine->code, entry);
     return code;
 }

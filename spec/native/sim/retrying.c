@@ -1,15 +1,17 @@
 /*
- * Clients that retry. Some open a session and number their commands, several of them under way at once; some
- * give each command a key. While the outcome of a command is unknown (it timed out, its node died, the answer was
- * lost) they send it again, unchanged, to any node. They acknowledge replies, pause for longer than their session
- * lives, and close it. They also make mistakes: they overrun the window, acknowledge replies that they do not have,
- * reuse a number, and repeat answered commands.
+ * Clients that retry. Some open a session and number their commands, several of them under way at
+ * once; some give each command a key. While the outcome of a command is unknown (it timed out, its
+ * node died, the answer was lost) they send it again, unchanged, to any node. They acknowledge
+ * replies, pause for longer than their session lives, and close it. They also make mistakes: they
+ * overrun the window, acknowledge replies that they do not have, reuse a number, and repeat
+ * answered commands.
  *
- * They have different owners. All owners use the same keys, and some clients try to use, renew or close the session of
- * another owner. Some commands under keys come from a handler, which makes a new salt in each attempt.
+ * They have different owners. All owners use the same keys, and some clients try to use, renew or
+ * close the session of another owner. Some commands under keys come from a handler, which makes a
+ * new salt in each attempt.
  *
- * Their answers are judged like those of any client (replies.c), where an operation lasts from its first attempt to its
- * answer, and by the rules of sessions and keys (sessions.c).
+ * Their answers are judged like those of any client (replies.c), where an operation lasts from its
+ * first attempt to its answer, and by the rules of sessions and keys (sessions.c).
  */
 #include "native/sim/extension.h"
 
@@ -43,7 +45,8 @@ struct sim_attempt {
 
 static bool is_busy(const struct sim *sim, unsigned client);
 static bool send_session_request(struct sim *sim, unsigned client, unsigned node);
-static const struct sim_retrying_client *draw_victim(struct sim *sim, const struct sim_retrying_client *intruder);
+static const struct sim_retrying_client *draw_victim(struct sim *sim,
+                                                     const struct sim_retrying_client *intruder);
 static uint64_t unresolved(const struct sim_retrying_client *retrying);
 static void ask_new(struct sim *sim, unsigned client, unsigned node, struct sim_call *call);
 static bool number_it(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call);
@@ -51,12 +54,13 @@ static void ask(struct sim *sim, unsigned client, unsigned node, struct sim_call
 static uint32_t draw_timeout(struct sim *sim);
 static void session_request_settled(struct sim_retrying_client *retrying, enum sim_outcome outcome,
                                     const struct reply *reply);
-static void refused(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call, enum error_code code);
+static void refused(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call,
+                    enum error_code code);
 static void cover_answer(struct sim *sim, const struct sim_call *call);
 static void call_over(struct sim_call *call);
 
-/* Limits of sessions and keys are as small as INIT allows. A key must live much longer than a request may be late: a
- * command that is repeated after its key is forgotten runs again. */
+/* Limits of sessions and keys are as small as INIT allows. A key must live much longer than a
+ * request may be late: a command that is repeated after its key is forgotten runs again. */
 void retrying_plan(struct sim *sim)
 {
     struct sim_once_plan *plan = &extension_of(sim)->plan;
@@ -73,9 +77,11 @@ void retrying_plan(struct sim *sim)
     if (short_lived) settings->session_timeout_ms = lifetime_ms > 1000 ? lifetime_ms : 1000;
     settings->session_window = DRAW(sim, 1, 3, 8, settings->session_window);
     settings->sessions_max = DRAW(sim, 2, sessions_max, sessions_max);
-    settings->session_bytes_max = DRAW(sim, 1024, 65536, settings->session_bytes_max, settings->session_bytes_max);
+    settings->session_bytes_max =
+        DRAW(sim, 1024, 65536, settings->session_bytes_max, settings->session_bytes_max);
     uint64_t kept_ms = election_ms * DRAW(sim, 80, 160);
-    settings->idempotency_min_ms = DRAW(sim, settings->idempotency_min_ms, kept_ms > 1000 ? kept_ms : 1000);
+    settings->idempotency_min_ms =
+        DRAW(sim, settings->idempotency_min_ms, kept_ms > 1000 ? kept_ms : 1000);
     uint64_t bytes_max = settings->idempotency_bytes_max;
     settings->idempotency_bytes_max = DRAW(sim, 1024, 4096, bytes_max, bytes_max);
     settings->idempotency_max_ms = DRAW(sim, 1000, settings->idempotency_max_ms);
@@ -110,7 +116,8 @@ void retrying_begin(struct sim *sim)
 /* Clients that pause go on, because there must be progress, and there may be no other clients. */
 void retrying_wake(struct sim *sim)
 {
-    for (unsigned client = 0; client < sim->plan.clients && extension_of(sim)->plan.pauses > 0; client++) {
+    for (unsigned client = 0; client < sim->plan.clients && extension_of(sim)->plan.pauses > 0;
+         client++) {
         if (!sim->clients.retrying[client]) continue;
         uint64_t delay_us = draw(sim, STREAM_RETRYING, sim->plan.think_max_us + 1);
         world_push(&sim->world, delay_us, EVENT_CLIENT, 0)->number = client;
@@ -120,7 +127,8 @@ void retrying_wake(struct sim *sim)
 void retrying_end(struct sim *sim)
 {
     for (unsigned client = 0; client < SIM_CLIENTS_MAX; client++) {
-        for (unsigned i = 0; i < SIM_CALLS; i++) call_over(&extension_of(sim)->retrying_clients[client].calls[i]);
+        for (unsigned i = 0; i < SIM_CALLS; i++)
+            call_over(&extension_of(sim)->retrying_clients[client].calls[i]);
     }
 }
 
@@ -132,13 +140,14 @@ static uint64_t retrying_request_id(const struct sim *sim, unsigned client, unsi
 
 void retrying_lose(struct sim_node *node, unsigned client)
 {
-    for (unsigned slot = 0; slot < SIM_SLOTS; slot++) clients_lose(node, retrying_request_id(node->sim, client, slot));
+    for (unsigned slot = 0; slot < SIM_SLOTS; slot++)
+        clients_lose(node, retrying_request_id(node->sim, client, slot));
 }
 
 /* ---- asking ---- */
 
-static uint64_t send_attempt(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node,
-                             const struct sim_attempt *attempt)
+static uint64_t send_attempt(struct sim *sim, const struct sim_ask *ask, unsigned client,
+                             unsigned node, const struct sim_attempt *attempt)
 {
     uint64_t number = clients_send(sim, ask, client, node, attempt->first), acknowledged;
     struct sim_op *op = clients_find(sim, number);
@@ -160,13 +169,15 @@ static uint64_t retry_or_ask(struct sim *sim, unsigned client, unsigned node)
     struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[client];
     const struct sim_once_plan *plan = &extension_of(sim)->plan;
     bool safety = sim->phase == PHASE_SAFETY;
-    unsigned max = safety ? plan->calls_max : 1, begin = (unsigned)draw(sim, STREAM_RETRYING, SIM_CALLS), busy = 0;
+    unsigned max = safety ? plan->calls_max : 1,
+             begin = (unsigned)draw(sim, STREAM_RETRYING, SIM_CALLS), busy = 0;
     if (operators_want_queries(sim) || (!safety && is_busy(sim, client))) return 0;
     if (retrying->way == WAY_SESSION && send_session_request(sim, client, node)) return 0;
     struct sim_call *idle = NULL, *waits = NULL;
     for (unsigned i = 0; i < SIM_CALLS; i++) {
         struct sim_call *call = &retrying->calls[(begin + i) % SIM_CALLS];
-        if (call->first && !call->request_id && sim->world.now_us >= call->until_us) call_over(call);
+        if (call->first && !call->request_id && sim->world.now_us >= call->until_us)
+            call_over(call);
         if (!call->first)
             idle = call;
         else if (!call->request_id)
@@ -179,23 +190,28 @@ static uint64_t retry_or_ask(struct sim *sim, unsigned client, unsigned node)
     else if (idle)
         ask_new(sim, client, node, idle);
     bool pauses = safety && chance(sim, STREAM_RETRYING, plan->pauses);
-    return pauses ? sim->plan.settings.session_timeout_ms * draw_between(sim, STREAM_RETRYING, 800, 1600) : 0;
+    return pauses ? sim->plan.settings.session_timeout_ms *
+                        draw_between(sim, STREAM_RETRYING, 800, 1600)
+                  : 0;
 }
 
-/* A retrying client also sends plain requests, so that there is always progress, and goes on while it waits. */
+/* A retrying client also sends plain requests, so that there is always progress, and goes on while
+ * it waits. */
 void retrying_turn(struct sim *sim, unsigned client, unsigned node)
 {
-    bool up = node_up(&sim->nodes[node]), plain = chance(sim, STREAM_RETRYING, sim->phase == PHASE_SAFETY ? 200 : 700);
+    bool up = node_up(&sim->nodes[node]),
+         plain = chance(sim, STREAM_RETRYING, sim->phase == PHASE_SAFETY ? 200 : 700);
     if (up && plain && !sim->clients.waits_for[client]) clients_plain_turn(sim, client, node);
     clients_schedule(sim, client, up && !plain ? retry_or_ask(sim, client, node) : 0);
 }
 
-/* After the safety phase, retries could prevent progress where entries are sent one at a time. So each client has
- * only one request under way then. */
+/* After the safety phase, retries could prevent progress where entries are sent one at a time. So
+ * each client has only one request under way then. */
 static bool is_busy(const struct sim *sim, unsigned client)
 {
     bool busy = sim->clients.waits_for[client] != 0;
-    for (unsigned slot = 0; slot < SIM_SLOTS; slot++) busy |= retrying_request_id(sim, client, slot) != 0;
+    for (unsigned slot = 0; slot < SIM_SLOTS; slot++)
+        busy |= retrying_request_id(sim, client, slot) != 0;
     return busy;
 }
 
@@ -204,7 +220,8 @@ static bool send_session_request(struct sim *sim, unsigned client, unsigned node
 {
     struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[client];
     if (retrying->session_request) return false;
-    bool hoards = chance(sim, STREAM_RETRYING, extension_of(sim)->plan.hoards); /* and abandons the open session */
+    /* and abandons the open session */
+    bool hoards = chance(sim, STREAM_RETRYING, extension_of(sim)->plan.hoards);
     bool open = retrying->session == 0 || hoards, renew = chance(sim, STREAM_RETRYING, RENEWS);
     bool close = !open && sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, CLOSES);
     bool rash = sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, RASH);
@@ -212,13 +229,16 @@ static bool send_session_request(struct sim *sim, unsigned client, unsigned node
     if (!open && !close && !renew && !victim) return false;
     if (victim) close = chance(sim, STREAM_RETRYING, 500);
     const struct sim_retrying_client *holder = victim ? victim : retrying;
-    const struct sim_attempt attempt = {.session = open ? 0 : holder->session, .provenance.owner = retrying->owner};
+    const struct sim_attempt attempt = {.session = open ? 0 : holder->session,
+                                        .provenance.owner = retrying->owner};
     struct buffer body = {0};
     retrying->intrudes = victim != NULL;
     retrying->action = open ? SESSION_OPEN : close ? SESSION_CLOSE : SESSION_RENEW;
-    session_body_write(&body, retrying->action, rash || victim ? holder->sequence : unresolved(retrying) - 1);
+    session_body_write(&body, retrying->action,
+                       rash || victim ? holder->sequence : unresolved(retrying) - 1);
     if (close && !victim) retrying->session = 0; /* commands under way in it go on */
-    struct sim_ask ask = {.kind = REQUEST_SESSION, .timeout_ms = draw_timeout(sim), .body = buffer_slice(&body)};
+    struct sim_ask ask = {
+        .kind = REQUEST_SESSION, .timeout_ms = draw_timeout(sim), .body = buffer_slice(&body)};
     retrying->session_request = send_attempt(sim, &ask, client, node, &attempt);
     buffer_deinit(&body);
     clients_dispatch(sim, retrying->session_request);
@@ -226,7 +246,8 @@ static bool send_session_request(struct sim *sim, unsigned client, unsigned node
 }
 
 /* Now and then returns a client of another owner that has a session, and otherwise null. */
-static const struct sim_retrying_client *draw_victim(struct sim *sim, const struct sim_retrying_client *intruder)
+static const struct sim_retrying_client *draw_victim(struct sim *sim,
+                                                     const struct sim_retrying_client *intruder)
 {
     if (sim->phase != PHASE_SAFETY || !chance(sim, STREAM_RETRYING, INTRUDES)) return NULL;
     const struct sim_retrying_client *victim =
@@ -240,7 +261,8 @@ static uint64_t unresolved(const struct sim_retrying_client *retrying)
     uint64_t oldest = retrying->sequence + 1;
     for (unsigned i = 0; i < SIM_CALLS; i++) {
         const struct sim_call *call = &retrying->calls[i];
-        if (call->first && call->session == retrying->session && call->sequence < oldest) oldest = call->sequence;
+        if (call->first && call->session == retrying->session && call->sequence < oldest)
+            oldest = call->sequence;
     }
     return oldest;
 }
@@ -249,7 +271,8 @@ static void ask_new(struct sim *sim, unsigned client, unsigned node, struct sim_
 {
     struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[client];
     struct sim_ask made = {0};
-    *call = (struct sim_call){.until_us = UINT64_MAX, .leader = SIM_NOBODY, .provenance.owner = retrying->owner};
+    *call = (struct sim_call){
+        .until_us = UINT64_MAX, .leader = SIM_NOBODY, .provenance.owner = retrying->owner};
     if (!number_it(sim, retrying, call)) return;
     workload_command(sim, &made);
     call->body = memory_alloc(made.body.size);
@@ -263,7 +286,8 @@ static void ask_new(struct sim *sim, unsigned client, unsigned node, struct sim_
     ask(sim, client, node, call);
 }
 
-/* Gives the command a sequence or key: a new one, or by mistake a used one. Returns false if the command must wait. */
+/* Gives the command a sequence or key: a new one, or by mistake a used one. Returns false if the
+ * command must wait. */
 static bool number_it(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call)
 {
     bool mistake = sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, MISTAKES);
@@ -290,12 +314,14 @@ static bool number_it(struct sim *sim, struct sim_retrying_client *retrying, str
     uint64_t under_way = retrying->sequence + 1 - unresolved(retrying);
     if (under_way >= sim->plan.settings.session_window && !overruns) return false;
     call->session = retrying->session;
-    call->sequence = mistake && retrying->sequence > 0 ? draw_between(sim, STREAM_RETRYING, 1, retrying->sequence)
-                                                       : ++retrying->sequence;
+    call->sequence = mistake && retrying->sequence > 0
+                         ? draw_between(sim, STREAM_RETRYING, 1, retrying->sequence)
+                         : ++retrying->sequence;
     return true;
 }
 
-/* Sends the first attempt, or a retry with the same body. A handler has few salts, so that some attempts are equal. */
+/* Sends the first attempt, or a retry with the same body. A handler has few salts, so that some
+ * attempts are equal. */
 static void ask(struct sim *sim, unsigned client, unsigned node, struct sim_call *call)
 {
     bool keyed = extension_of(sim)->retrying_clients[client].way == WAY_KEYS;
@@ -304,10 +330,12 @@ static void ask(struct sim *sim, unsigned client, unsigned node, struct sim_call
         .timeout_ms = draw_timeout(sim),
         .body = slice_of(call->body, call->body_size),
     };
-    struct sim_attempt attempt = {call->first, call->session, call->sequence, call->slot, call->provenance, 0};
+    struct sim_attempt attempt = {call->first, call->session,    call->sequence,
+                                  call->slot,  call->provenance, 0};
     if (call->provenance.inputs_hash != 0) {
         attempt.salt = (uint32_t)draw(sim, STREAM_RETRYING, 3);
-        if (chance(sim, STREAM_RETRYING, BRANCHES)) attempt.provenance.inputs_hash |= UINT64_C(1) << 63;
+        if (chance(sim, STREAM_RETRYING, BRANCHES))
+            attempt.provenance.inputs_hash |= UINT64_C(1) << 63;
     }
     call->request_id = send_attempt(sim, &ask, client, node, &attempt);
     if (!call->first) call->first = call->request_id;
@@ -327,16 +355,19 @@ static uint32_t draw_timeout(struct sim *sim)
 
 /* ---- outcomes ---- */
 
-void retrying_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome, const struct reply *reply)
+void retrying_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome,
+                      const struct reply *reply)
 {
-    struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[sim->clients.ops[number - 1].client];
+    struct sim_retrying_client *retrying =
+        &extension_of(sim)->retrying_clients[sim->clients.ops[number - 1].client];
     if (retrying->session_request == number) {
         retrying->session_request = 0;
         session_request_settled(retrying, outcome, reply);
         return;
     }
     struct sim_call *call = retrying->calls;
-    while (call->request_id != number) call++;
+    while (call->request_id != number)
+        call++;
     assert(call < retrying->calls + SIM_CALLS);
     call->request_id = 0;
     bool lost = reply && chance(sim, STREAM_RETRYING, extension_of(sim)->plan.loses_replies);
@@ -361,11 +392,13 @@ static void session_request_settled(struct sim_retrying_client *retrying, enum s
     if (retrying->action == SESSION_OPEN && outcome == OUTCOME_ANSWERED &&
         mp_get_u64(reply->body, "session", &retrying->session))
         retrying->sequence = 0;
-    if (retrying->action == SESSION_RENEW && reply && reply->code == ERROR_SESSION_EXPIRED) retrying->session = 0;
+    if (retrying->action == SESSION_RENEW && reply && reply->code == ERROR_SESSION_EXPIRED)
+        retrying->session = 0;
 }
 
 /* A refusal of one attempt allows a retry; a refusal by the session or key ends the operation. */
-static void refused(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call, enum error_code code)
+static void refused(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call,
+                    enum error_code code)
 {
     if (code == ERROR_SESSION_EXPIRED) {
         COVER(sim, refused_expired);

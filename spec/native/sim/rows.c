@@ -1,6 +1,7 @@
 /*
- * The rows of the SQL tables. A model in plain lists follows the changes of each entry, and keeps the hash of all rows
- * after it. A node's file must have that hash at its own index, and that index must allow the reads that the host does.
+ * The rows of the SQL tables. A model in plain lists follows the changes of each entry, and keeps
+ * the hash of all rows after it. A node's file must have that hash at its own index, and that index
+ * must allow the reads that the host does.
  */
 #include "native/sim/extension.h"
 
@@ -57,7 +58,8 @@ static int compare(struct slice a, struct slice b)
     struct mp_reader first = mp_reader_of(a), second = mp_reader_of(b);
     struct mp_item x, y;
     if (!mp_read(&first, &x) || !mp_read(&second, &y) || y.type == MP_NIL) return 0;
-    return x.type == MP_STRING ? slice_compare(x.string, y.string) : (x.integer > y.integer) - (x.integer < y.integer);
+    return x.type == MP_STRING ? slice_compare(x.string, y.string)
+                               : (x.integer > y.integer) - (x.integer < y.integer);
 }
 
 static bool has_column(struct slice table, struct slice name)
@@ -91,7 +93,8 @@ static void seal(struct model_row *row, struct slice table)
     row->hash = tables_row_hash(slice_text(row->table), cells);
     row->key = hash_bytes(row->table, strlen(row->table));
     mp_get_array(table, "key", &reader);
-    while (next_key(&reader, row, &value)) row->key = hash_seeded(value.data, value.size, row->key);
+    while (next_key(&reader, row, &value))
+        row->key = hash_seeded(value.data, value.size, row->key);
 }
 
 static void remove_row(struct sim_rows *model, size_t at)
@@ -135,7 +138,8 @@ static void put(struct sim_rows *model, const char *name, struct mp_reader value
     model->rows[model->count++] = row;
 }
 
-static bool is_deleted(const struct model_row *row, struct slice table, uint64_t kind, struct mp_reader values)
+static bool is_deleted(const struct model_row *row, struct slice table, uint64_t kind,
+                       struct mp_reader values)
 {
     struct slice from, to, wanted, value = {0};
     struct mp_reader key;
@@ -170,7 +174,8 @@ static void follow(struct sim_rows *model, struct slice change)
     for (size_t at = model->count; kind != ROWS_PUT && at-- > 0;) {
         struct model_row *row = &model->rows[at];
         struct slice table = table_of(model, row->table);
-        if (table.size == 0 || (strcmp(row->table, name) == 0 && is_deleted(row, table, kind, reader)))
+        if (table.size == 0 ||
+            (strcmp(row->table, name) == 0 && is_deleted(row, table, kind, reader)))
             remove_row(model, at);
         else if (kind == ROWS_SCHEMA)
             seal(row, table);
@@ -180,7 +185,8 @@ static void follow(struct sim_rows *model, struct slice change)
 static struct model_step step_at(const struct sim_rows *model, raft_index index)
 {
     size_t at = model ? model->step_count : 0;
-    while (at > 0 && model->steps[at - 1].index > index) at--;
+    while (at > 0 && model->steps[at - 1].index > index)
+        at--;
     return at > 0 ? model->steps[at - 1] : (struct model_step){0};
 }
 
@@ -192,7 +198,8 @@ static uint64_t hash_after(const struct sim *sim, raft_index index)
 static struct slice history_at(const struct sim_rows *model, raft_index index)
 {
     const struct model_step step = step_at(model, index);
-    return step.end > 0 ? slice_of(model->history.data + step.begin, step.end - step.begin) : (struct slice){0};
+    return step.end > 0 ? slice_of(model->history.data + step.begin, step.end - step.begin)
+                        : (struct slice){0};
 }
 
 /* A run that is driven by hand has no model, because it may have very many rows. */
@@ -206,17 +213,21 @@ void rows_changed(struct sim_node *node, raft_index index, struct slice changes)
     struct buffer all = {0};
     struct slice change;
     if (ledger_record(&sim->ledger, index)->restored) {
-        while (model->count > 0) remove_row(model, 0);
+        while (model->count > 0)
+            remove_row(model, 0);
         buffer_append_slice(&all, history_at(model, extension_of(sim)->restores.rows_index));
         step.begin = model->history.size;
     }
     buffer_append_slice(&all, changes);
-    for (struct mp_reader reader = mp_reader_of(buffer_slice(&all)); mp_skip(&reader, &change);) follow(model, change);
+    for (struct mp_reader reader = mp_reader_of(buffer_slice(&all)); mp_skip(&reader, &change);)
+        follow(model, change);
     buffer_append_slice(&model->history, buffer_slice(&all));
     buffer_deinit(&all);
     step = (struct model_step){.index = index, .begin = step.begin, .end = model->history.size};
-    for (size_t at = 0; at < model->count; at++) step.hash += model->rows[at].hash;
-    model->steps = memory_grow(model->steps, model->step_count, &model->step_capacity, sizeof *model->steps);
+    for (size_t at = 0; at < model->count; at++)
+        step.hash += model->rows[at].hash;
+    model->steps =
+        memory_grow(model->steps, model->step_count, &model->step_capacity, sizeof *model->steps);
     model->steps[model->step_count++] = step;
 }
 
@@ -224,7 +235,8 @@ void rows_free(struct sim *sim)
 {
     struct sim_rows *model = sim->rows;
     if (!model) return;
-    while (model->count > 0) remove_row(model, 0);
+    while (model->count > 0)
+        remove_row(model, 0);
     memory_free(model->rows);
     memory_free(model->steps);
     buffer_deinit(&model->schema);
@@ -235,9 +247,12 @@ void rows_free(struct sim *sim)
 void rows_make_file(struct sim *sim, struct tables_position position, struct buffer *out)
 {
     struct vfs_lossy *vfs = vfs_lossy_new("backup", position.index);
-    struct store_tables *store = store_tables_new(&(struct store_tables_options){.folder = "/backup", .vfs = "backup"});
-    const struct tables_job write = {
-        .kind = TABLES_WRITE, .position = position, .bytes = history_at(sim->rows, position.index), .copy = 1};
+    struct store_tables *store =
+        store_tables_new(&(struct store_tables_options){.folder = "/backup", .vfs = "backup"});
+    const struct tables_job write = {.kind = TABLES_WRITE,
+                                     .position = position,
+                                     .bytes = history_at(sim->rows, position.index),
+                                     .copy = 1};
     struct tables_report report;
     struct slice file = {0};
     vfs_lossy_seed_sqlite(vfs);
@@ -253,14 +268,18 @@ void rows_make_file(struct sim *sim, struct tables_position position, struct buf
 /* ---- the checks ---- */
 
 /* A node also needs a copy if it was not sent the file of a backup that is restored. */
-static void follow_upload(struct sim_tables *tables, const struct tables_job *job, const struct tables_report *report)
+static void follow_upload(struct sim_tables *tables, const struct tables_job *job,
+                          const struct tables_report *report)
 {
-    if (job->file == TABLES_OF_BACKUP && job->kind != TABLES_DELETE) tables->upload = report->position.index;
+    if (job->file == TABLES_OF_BACKUP && job->kind != TABLES_DELETE)
+        tables->upload = report->position.index;
     if (job->kind != TABLES_RESTORE || job->from.index == 0) return;
-    if (report->error.code == ERROR_CORRUPT && tables->upload != job->from.index) tables->harmed = true;
+    if (report->error.code == ERROR_CORRUPT && tables->upload != job->from.index)
+        tables->harmed = true;
 }
 
-void rows_written(struct sim_node *node, const struct tables_job *job, const struct tables_report *report)
+void rows_written(struct sim_node *node, const struct tables_job *job,
+                  const struct tables_report *report)
 {
     struct sim *sim = node->sim;
     struct sim_tables *tables = &node->disk.tables;
@@ -273,15 +292,16 @@ void rows_written(struct sim_node *node, const struct tables_job *job, const str
     if (job->file == TABLES_QUEUE && job->offset > sim->plan.settings.uncommitted_bytes_max / 16)
         COVER(sim, tables_queued);
     if ((job->kind == TABLES_DISCARD || report->error.code == ERROR_CORRUPT) && !tables->harmed)
-        violate(sim, node, "rows_sound", "a file of tables is taken for damaged without a cause: %s",
-                report->error.text);
+        violate(sim, node, "rows_sound",
+                "a file of tables is taken for damaged without a cause: %s", report->error.text);
     if (job->kind > TABLES_RESTORE || report->error.code != ERROR_OK || sim->options.manual) return;
     if (store_tables_digest(store_tables_connection(tables->store), &file) != 0 ||
         file.hash != hash_after(sim, file.position.index))
-        violate(sim, node, "rows_agree", "its %" PRIu64 " rows are not those of index %" PRIu64, file.rows,
-                file.position.index);
+        violate(sim, node, "rows_agree", "its %" PRIu64 " rows are not those of index %" PRIu64,
+                file.rows, file.position.index);
     if (snapshot->has_tables && file.position.index < snapshot->index && !tables->harmed)
-        violate(sim, node, "rows_durable", "it has rows up to index %" PRIu64 ", and a snapshot at %" PRIu64,
+        violate(sim, node, "rows_durable",
+                "it has rows up to index %" PRIu64 ", and a snapshot at %" PRIu64,
                 file.position.index, snapshot->index);
     COVER(sim, tables_checked);
     if (job->kind == TABLES_OPEN && file.position.index > snapshot->index) COVER(sim, tables_ahead);
@@ -289,7 +309,8 @@ void rows_written(struct sim_node *node, const struct tables_job *job, const str
     if (job->kind == TABLES_RESTORE && file.rows > 0) COVER(sim, tables_restored);
     /* A copy may come from a node that does not know yet that its state is wrong. */
     if (job->kind == TABLES_ADOPT)
-        tables->harmed = file.position.hash != ledger_record(&sim->ledger, file.position.index)->host_state;
+        tables->harmed =
+            file.position.hash != ledger_record(&sim->ledger, file.position.index)->host_state;
 }
 
 void rows_offered(struct sim_node *node)
@@ -298,13 +319,16 @@ void rows_offered(struct sim_node *node)
     struct sim *sim = node->sim;
     if (sim->options.manual) return;
     /* A repair does not sync the file, because its rows are wrong. */
-    if (machine_is_wrong(&node->machine) || host_divergence(node->host)->consistency == HOST_DIVERGED)
+    if (machine_is_wrong(&node->machine) ||
+        host_divergence(node->host)->consistency == HOST_DIVERGED)
         tables->harmed = true;
     struct host_tables shown = host_tables(node->host);
     if (!shown.readable) return;
     if (tables->index > host_applied(node->host).index ||
-        (tables->index < shown.reached && hash_after(sim, tables->index) != hash_after(sim, shown.reached)))
-        violate(sim, node, "rows_fresh", "it allows a read at index %" PRIu64 " of a file at %" PRIu64, shown.reached,
+        (tables->index < shown.reached &&
+         hash_after(sim, tables->index) != hash_after(sim, shown.reached)))
+        violate(sim, node, "rows_fresh",
+                "it allows a read at index %" PRIu64 " of a file at %" PRIu64, shown.reached,
                 tables->index);
 }
 
@@ -313,8 +337,8 @@ void rows_selected(struct sim_node *node, raft_index applied)
     struct sim *sim = node->sim;
     raft_index reached = node->disk.tables.index;
     if (reached < applied && hash_after(sim, reached) != hash_after(sim, applied))
-        violate(sim, node, "rows_fresh", "it runs a SELECT of index %" PRIu64 " on a file at %" PRIu64, applied,
-                reached);
+        violate(sim, node, "rows_fresh",
+                "it runs a SELECT of index %" PRIu64 " on a file at %" PRIu64, applied, reached);
 }
 
 /* ---- lost files ---- */
@@ -330,23 +354,28 @@ void rows_damage(struct sim_node *node)
         return;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         if (sim->nodes[n].disk.tables.harmed) return;
-        if (&sim->nodes[n] != node && node_up(&sim->nodes[n])) others_have |= host_tables(sim->nodes[n].host).readable;
+        if (&sim->nodes[n] != node && node_up(&sim->nodes[n]))
+            others_have |= host_tables(sim->nodes[n].host).readable;
     }
-    if (!others_have || (sim->options.trim.kinds >> FAULT_bit_rot & 1) || !chance(sim, STREAM_TABLES, 100)) return;
+    if (!others_have || (sim->options.trim.kinds >> FAULT_bit_rot & 1) ||
+        !chance(sim, STREAM_TABLES, 100))
+        return;
     TRACE(sim, node, "the file of its tables is damaged");
     COVER(sim, tables_damaged);
     node->disk.tables.harmed = true;
     vfs_lossy_file_remove(vfs, SIM_TABLES_FOLDER "/" TABLES_FILE);
     if (chance(sim, STREAM_TABLES, 500)) return;
     vfs_lossy_file_remove(vfs, SIM_TABLES_FOLDER "/" TABLES_FILE "-wal");
-    vfs_lossy_file_write(vfs, SIM_TABLES_FOLDER "/" TABLES_FILE, slice_text("This is not a database of SQLite."));
+    vfs_lossy_file_write(vfs, SIM_TABLES_FOLDER "/" TABLES_FILE,
+                         slice_text("This is not a database of SQLite."));
 }
 
 bool rows_are_lacking(const struct sim *sim)
 {
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *node = &sim->nodes[n];
-        if (node->disk.tables.harmed && node_up(node) && host_tables(node->host).lacking) return true;
+        if (node->disk.tables.harmed && node_up(node) && host_tables(node->host).lacking)
+            return true;
     }
     return false;
 }
@@ -357,10 +386,12 @@ static bool is_unharmed(void *sim, const struct raft_id *id)
     return !node->wiped && !node->idle && !node->disk.tables.harmed;
 }
 
-/* Does this node have the rows of its state, and a log that the others can continue from this index on? */
+/* Does this node have the rows of its state, and a log that the others can continue from this index
+ * on? */
 static bool can_supply(struct sim_node *node, raft_index base)
 {
-    if (node->wiped || !node_up(node) || !host_raft(node->host) || host_tables(node->host).lacking) return false;
+    if (node->wiped || !node_up(node) || !host_raft(node->host) || host_tables(node->host).lacking)
+        return false;
     if (host_divergence(node->host)->consistency == HOST_DIVERGED) return false;
     raft_term term = ledger_record(&node->sim->ledger, base)->committed_term;
     return host_committed(node->host) >= base || raft_log_term(host_raft(node->host), base) == term;

@@ -1,12 +1,13 @@
 /*
- * Exactly once: a second, simpler implementation of the rules in host/sessions/sessions.h, followed along the one
- * history of applied entries. It says of every entry in a session or under a key whether it must run, and if not, why.
- * The replicated machine must have done exactly that, and clients must be told the same. The chain covers the hash of
- * the sessions, so that all nodes agree is checked elsewhere, and the rules are followed only once, on the first node
- * that applies an entry.
+ * Exactly once: a second, simpler implementation of the rules in host/sessions/sessions.h, followed
+ * along the one history of applied entries. It says of every entry in a session or under a key
+ * whether it must run, and if not, why. The replicated machine must have done exactly that, and
+ * clients must be told the same. The chain covers the hash of the sessions, so that all nodes agree
+ * is checked elsewhere, and the rules are followed only once, on the first node that applies an
+ * entry.
  *
- * Two checks do not need these rules: an operation is applied once (clients.c), and nothing is applied in a session
- * that is closed or has expired.
+ * Two checks do not need these rules: an operation is applied once (clients.c), and nothing is
+ * applied in a session that is closed or has expired.
  */
 #include "native/sim/extension.h"
 
@@ -26,12 +27,16 @@
 static void advance(struct sim *sim, uint64_t time_ms);
 static void age_keys(struct sim *sim, uint64_t passed_ms);
 static void forget_keys(struct sim *sim, bool early);
-static void judge_command(struct sim_node *node, raft_index index, const struct once_claim *claim, size_t reply_size);
+static void judge_command(struct sim_node *node, raft_index index, const struct once_claim *claim,
+                          size_t reply_size);
 static enum once_decision by_session(struct sim *sim, const struct once_claim *claim);
 static enum once_decision by_key(struct sim *sim, const struct once_claim *claim);
-static enum once_decision by_kept(struct sim *sim, const struct once_kept *kept, const struct once_claim *claim);
-static void keep(struct sim *sim, raft_index index, const struct once_claim *claim, size_t reply_size);
-static void follow_session_request(struct sim *sim, raft_index index, const struct once_claim *claim);
+static enum once_decision by_kept(struct sim *sim, const struct once_kept *kept,
+                                  const struct once_claim *claim);
+static void keep(struct sim *sim, raft_index index, const struct once_claim *claim,
+                 size_t reply_size);
+static void follow_session_request(struct sim *sim, raft_index index,
+                                   const struct once_claim *claim);
 static struct once_session *find(struct sim_once *once, uint64_t id);
 static struct once_session *find_open(struct sim *sim, uint64_t id, uint64_t owner);
 static void open_session(struct sim_once *once, uint64_t id, uint64_t owner);
@@ -50,7 +55,8 @@ uint32_t once_claim(struct sim *sim, const struct raft_entry *entry)
 {
     struct sim_once *once = &extension_of(sim)->once;
     bool session = entry->type == RAFT_SESSION;
-    bool once_only = entry->type == RAFT_COMMAND && (entry->session != 0 || (entry->flags & RAFT_ENTRY_KEYED));
+    bool once_only =
+        entry->type == RAFT_COMMAND && (entry->session != 0 || (entry->flags & RAFT_ENTRY_KEYED));
     if (!session && !once_only && entry->type != RAFT_INIT) return 0;
     struct slice body = entry->payload.bytes;
     struct once_claim claim = {
@@ -67,7 +73,8 @@ uint32_t once_claim(struct sim *sim, const struct raft_entry *entry)
         claim.number = entry->seed;
     else if (body.size >= SIM_ENVELOPE)
         claim.number = get_u32(body.data);
-    once->claims = memory_grow(once->claims, once->claim_count, &once->claim_capacity, sizeof *once->claims);
+    once->claims =
+        memory_grow(once->claims, once->claim_count, &once->claim_capacity, sizeof *once->claims);
     once->claims[once->claim_count++] = claim;
     return (uint32_t)once->claim_count;
 }
@@ -80,19 +87,22 @@ static const struct settings *settings_in_force(const struct sim *sim)
     return settings_in_force_after(sim, sim->ledger.followed - 1);
 }
 
-void once_follow(struct sim_node *node, raft_index index, const struct sim_entry *version, size_t reply_size)
+void once_follow(struct sim_node *node, raft_index index, const struct sim_entry *version,
+                 size_t reply_size)
 {
     struct sim *sim = node->sim;
     struct sim_once *once = &extension_of(sim)->once;
     advance(sim, version->time_ms);
     if (version->flags & RAFT_ENTRY_FEW_KEYS) forget_keys(sim, true);
-    for (size_t i = 0; ledger_record(&sim->ledger, index)->restored && i < once->session_count; i++) {
+    for (size_t i = 0; ledger_record(&sim->ledger, index)->restored && i < once->session_count;
+         i++) {
         if (once->sessions[i].open) close_session(once, &once->sessions[i]);
     }
     if (version->claim == 0) return;
     const struct once_claim *claim = &once->claims[version->claim - 1];
     if (claim->type == RAFT_INIT) {
-        if (once->id_offset == 0) once->id_offset = session_offset_of(claim->number); /* the first INIT counts */
+        /* the first INIT counts */
+        if (once->id_offset == 0) once->id_offset = session_offset_of(claim->number);
         return;
     }
     if (claim->type == RAFT_SESSION)
@@ -101,8 +111,8 @@ void once_follow(struct sim_node *node, raft_index index, const struct sim_entry
         judge_command(node, index, claim, reply_size);
 }
 
-/* Sessions age by the entries' time. Keys do, too, but a gap between entries counts only in part. Even if no time has
- * passed, a shorter timeout may end sessions. */
+/* Sessions age by the entries' time. Keys do, too, but a gap between entries counts only in part.
+ * Even if no time has passed, a shorter timeout may end sessions. */
 static void advance(struct sim *sim, uint64_t time_ms)
 {
     struct sim_once *once = &extension_of(sim)->once;
@@ -110,10 +120,12 @@ static void advance(struct sim *sim, uint64_t time_ms)
     uint64_t passed = time_ms > once->clock_ms ? time_ms - once->clock_ms : 0;
     once->clock_ms += passed;
     age_keys(sim, passed);
-    while (once->first_open < once->session_count && !once->sessions[once->first_open].open) once->first_open++;
+    while (once->first_open < once->session_count && !once->sessions[once->first_open].open)
+        once->first_open++;
     for (size_t i = once->first_open; i < once->session_count; i++) {
         struct once_session *session = &once->sessions[i];
-        if (!session->open || once->clock_ms - session->active_ms < settings->session_timeout_ms) continue;
+        if (!session->open || once->clock_ms - session->active_ms < settings->session_timeout_ms)
+            continue;
         COVER(sim, sessions_expired);
         close_session(once, session);
     }
@@ -161,8 +173,8 @@ static void forget_keys(struct sim *sim, bool early)
     }
 }
 
-/* Evicts the sessions that were used least recently, until fewer sessions and bytes than these are kept. Returns false
- * if the next one is not idle. */
+/* Evicts the sessions that were used least recently, until fewer sessions and bytes than these are
+ * kept. Returns false if the next one is not idle. */
 static bool evict_sessions(struct sim *sim, uint64_t count_max, uint64_t bytes_max)
 {
     struct sim_once *once = &extension_of(sim)->once;
@@ -187,35 +199,40 @@ static void use_session(struct sim_once *once, struct once_session *session)
     session->active_ms = once->clock_ms;
 }
 
-/* A key has no session, and its age is not known, so a command under a key is never expired or too old. */
+/* A key has no session, and its age is not known, so a command under a key is never expired or too
+ * old. */
 static void cover_once(struct sim *sim, bool keyed, enum once_decision decision)
 {
     struct sim_coverage *met = &sim->result.coverage;
     uint64_t *const counters[2][ONCE_DECISIONS] = {
-        {&met->in_session_run, &met->in_session_again, &met->in_session_expired, &met->in_session_too_old,
-         &met->in_session_conflict, &met->in_session_full},
+        {&met->in_session_run, &met->in_session_again, &met->in_session_expired,
+         &met->in_session_too_old, &met->in_session_conflict, &met->in_session_full},
         {&met->keyed_run, &met->keyed_again, NULL, NULL, &met->keyed_conflict, &met->keyed_full},
     };
     assert(counters[keyed][decision] != NULL);
     ++*counters[keyed][decision];
 }
 
-static void judge_command(struct sim_node *node, raft_index index, const struct once_claim *claim, size_t reply_size)
+static void judge_command(struct sim_node *node, raft_index index, const struct once_claim *claim,
+                          size_t reply_size)
 {
     struct sim *sim = node->sim;
     struct sim_index_record *record = ledger_record(&sim->ledger, index);
     struct sim_op *op = clients_find(sim, claim->number);
     if (!op) {
-        violate(sim, NULL, "command_asked", "index %" PRIu64 " holds a command nobody asked for", index);
+        violate(sim, NULL, "command_asked", "index %" PRIu64 " holds a command nobody asked for",
+                index);
         return;
     }
     if (op->provenance.owner != claim->provenance.owner ||
         op->provenance.request_hash != claim->provenance.request_hash)
-        violate(sim, NULL, "command_asked", "command %" PRIu64 " has lost its provenance", claim->number);
+        violate(sim, NULL, "command_asked", "command %" PRIu64 " has lost its provenance",
+                claim->number);
     bool keyed = claim->flags & RAFT_ENTRY_KEYED, ran = record->applied_term != 0;
     enum once_decision decision = keyed ? by_key(sim, claim) : by_session(sim, claim);
     cover_once(sim, keyed, decision);
-    TRACE(sim, node, "index %" PRIu64 ", command %" PRIu64 " %s", index, claim->number, decisions[decision]);
+    TRACE(sim, node, "index %" PRIu64 ", command %" PRIu64 " %s", index, claim->number,
+          decisions[decision]);
     if (op->retrying) note_of(sim, claim->number)->decisions |= 1u << decision;
     record->allowed = decision == ONCE_run;
     record->skipped = !ran;
@@ -226,8 +243,9 @@ static void judge_command(struct sim_node *node, raft_index index, const struct 
                 index, claim->session);
     }
     if (ran != (decision == ONCE_run)) {
-        breach(sim, NULL, "once_by_rule", "command %" PRIu64 " is %s at index %" PRIu64 "; by the rules it %s",
-               claim->number, ran ? "run" : "not run", index, decisions[decision]);
+        breach(sim, NULL, "once_by_rule",
+               "command %" PRIu64 " is %s at index %" PRIu64 "; by the rules it %s", claim->number,
+               ran ? "run" : "not run", index, decisions[decision]);
     }
     if (ran && !node->machine.refused_busy) keep(sim, index, claim, reply_size);
 }
@@ -240,13 +258,15 @@ static enum once_decision by_session(struct sim *sim, const struct once_claim *c
     if (!session) return ONCE_expired;
     use_session(once, session);
     uint64_t sequence = claim->sequence;
-    const struct once_kept *kept = sequence < session->kept_capacity ? &session->kept[sequence] : NULL;
+    const struct once_kept *kept =
+        sequence < session->kept_capacity ? &session->kept[sequence] : NULL;
     if (kept && kept->index > 0) return by_kept(sim, kept, claim);
     if (sequence <= session->floor) return ONCE_forgotten;
     uint64_t highest = sequence > session->highest ? sequence : session->highest;
     uint64_t window = settings->session_window;
     size_t freed = highest > window ? freed_by(session, highest - window) : 0;
-    return evict_sessions(sim, UINT64_MAX, settings->session_bytes_max + freed) ? ONCE_run : ONCE_overloaded;
+    return evict_sessions(sim, UINT64_MAX, settings->session_bytes_max + freed) ? ONCE_run
+                                                                                : ONCE_overloaded;
 }
 
 static enum once_decision by_key(struct sim *sim, const struct once_claim *claim)
@@ -260,7 +280,8 @@ static enum once_decision by_key(struct sim *sim, const struct once_claim *claim
     return fits ? ONCE_run : ONCE_overloaded;
 }
 
-static enum once_decision by_kept(struct sim *sim, const struct once_kept *kept, const struct once_claim *claim)
+static enum once_decision by_kept(struct sim *sim, const struct once_kept *kept,
+                                  const struct once_claim *claim)
 {
     if (kept->provenance.request_hash != claim->provenance.request_hash) return ONCE_reused;
     if (kept->body_hash == claim->body_hash) return ONCE_again;
@@ -270,20 +291,22 @@ static enum once_decision by_kept(struct sim *sim, const struct once_kept *kept,
     return ONCE_again;
 }
 
-static void keep(struct sim *sim, raft_index index, const struct once_claim *claim, size_t reply_size)
+static void keep(struct sim *sim, raft_index index, const struct once_claim *claim,
+                 size_t reply_size)
 {
     struct sim_once *once = &extension_of(sim)->once;
-    struct once_kept kept = {.index = index, .body_hash = claim->body_hash, .provenance = claim->provenance};
+    struct once_kept kept = {
+        .index = index, .body_hash = claim->body_hash, .provenance = claim->provenance};
     if (claim->flags & RAFT_ENTRY_KEYED) {
         struct once_key *key = key_of(sim, claim);
         if (!key || key->kept.index > 0) return;
-        kept.cost =
-            KEY_COST + (claim->provenance.inputs_hash != 0 ? 8u : 0) + (reply_size >= 255 ? 4u : 0) + reply_size;
+        kept.cost = KEY_COST + (claim->provenance.inputs_hash != 0 ? 8u : 0) +
+                    (reply_size >= 255 ? 4u : 0) + reply_size;
         key->kept = kept;
         key->age_ms = once->age_ms;
         once->key_bytes += kept.cost;
-        once->kept_keys =
-            memory_grow(once->kept_keys, once->kept_key_count, &once->kept_key_capacity, sizeof *once->kept_keys);
+        once->kept_keys = memory_grow(once->kept_keys, once->kept_key_count,
+                                      &once->kept_key_capacity, sizeof *once->kept_keys);
         once->kept_keys[once->kept_key_count++] = (unsigned)(key - once->keys);
         forget_keys(sim, false);
         return;
@@ -295,7 +318,8 @@ static void keep(struct sim *sim, raft_index index, const struct once_claim *cla
         size_t before = session->kept_capacity;
         session->kept_capacity = sequence + 32;
         session->kept = memory_resize(session->kept, session->kept_capacity, sizeof *session->kept);
-        memset(session->kept + before, 0, (session->kept_capacity - before) * sizeof *session->kept);
+        memset(session->kept + before, 0,
+               (session->kept_capacity - before) * sizeof *session->kept);
     }
     kept.cost = REPLY_COST + reply_size;
     session->bytes += kept.cost - session->kept[sequence].cost;
@@ -307,7 +331,8 @@ static void keep(struct sim *sim, raft_index index, const struct once_claim *cla
 }
 
 /* Follows a SESSION entry. */
-static void follow_session_request(struct sim *sim, raft_index index, const struct once_claim *claim)
+static void follow_session_request(struct sim *sim, raft_index index,
+                                   const struct once_claim *claim)
 {
     struct sim_once *once = &extension_of(sim)->once;
     const struct settings *settings = settings_in_force(sim);
@@ -331,26 +356,29 @@ static void follow_session_request(struct sim *sim, raft_index index, const stru
 
 /* ---- what clients are told ---- */
 
-void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t number, const struct reply *reply)
+void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t number,
+                        const struct reply *reply)
 {
     struct sim *sim = node->sim;
     uint64_t id = 0;
     ledger_follow(node);
     if (note_of(sim, number)->action == SESSION_CLOSE) {
         if (find_open(sim, op->session, op->provenance.owner)) {
-            violate(sim, node, "session_true", "session %" PRIu64 " is reported to be closed, and is open",
-                    op->session);
+            violate(sim, node, "session_true",
+                    "session %" PRIu64 " is reported to be closed, and is open", op->session);
         }
         return;
     }
-    struct once_session *session = mp_get_u64(reply->body, "session", &id) ? find(&extension_of(sim)->once, id) : NULL;
+    struct once_session *session =
+        mp_get_u64(reply->body, "session", &id) ? find(&extension_of(sim)->once, id) : NULL;
     bool renewed = note_of(sim, number)->action == SESSION_RENEW;
     raft_index opened_at = id - extension_of(sim)->once.id_offset;
     bool own = session && session->owner == op->provenance.owner &&
                (renewed ? id == op->session : opened_at > op->floor && session->holder == 0);
     if (!own) {
         violate(sim, node, "session_true",
-                "request %" PRIu64 " is told of session %" PRIu64 ", which does not exist, is another's, or is too old",
+                "request %" PRIu64 " is told of session %" PRIu64
+                ", which does not exist, is another's, or is too old",
                 number, id);
         return;
     }
@@ -367,9 +395,11 @@ void once_judge_refusal(struct sim_node *node, const struct sim_op *op, const st
     const struct once_session *session = find(&extension_of(sim)->once, op->session);
     bool true_reply = note_of(sim, op->first)->decisions >> decision & 1;
     bool usable = session && session->open && session->owner == op->provenance.owner;
-    if (op->kind == REQUEST_SESSION) true_reply = decision == ONCE_expired && op->session && session && !usable;
+    if (op->kind == REQUEST_SESSION)
+        true_reply = decision == ONCE_expired && op->session && session && !usable;
     if (true_reply) return;
-    violate(sim, node, "session_true", "a request of operation %" PRIu32 " is told %s, which is not true", op->first,
+    violate(sim, node, "session_true",
+            "a request of operation %" PRIu32 " is told %s, which is not true", op->first,
             error_name(reply->code));
 }
 
@@ -385,16 +415,20 @@ void once_check_end(struct sim_node *node)
     bool sound = sessions_decode(&again, buffer_slice(&bytes), &error) == ERROR_OK;
     sessions_encode(&again, &more);
     if (!sound || !slice_equal(buffer_slice(&bytes), buffer_slice(&more)) ||
-        sessions_hash(held) != sessions_hash(&again) || held->count != again.count || held->bytes != again.bytes ||
-        keys_bytes(&held->keys) != keys_bytes(&again.keys)) {
-        violate(node->sim, node, "sessions_sound", "its sessions, read back from their bytes, differ: %s", error.text);
+        sessions_hash(held) != sessions_hash(&again) || held->count != again.count ||
+        held->bytes != again.bytes || keys_bytes(&held->keys) != keys_bytes(&again.keys)) {
+        violate(node->sim, node, "sessions_sound",
+                "its sessions, read back from their bytes, differ: %s", error.text);
     }
     const struct sim_once *once = &extension_of(node->sim)->once;
     if (node->sim->ledger.followed == host_applied(node->host).index &&
-        (held->count != once->open_count || held->bytes != once->bytes || keys_bytes(&held->keys) != once->key_bytes)) {
+        (held->count != once->open_count || held->bytes != once->bytes ||
+         keys_bytes(&held->keys) != once->key_bytes)) {
         breach(node->sim, node, "once_by_rule",
-               "holds %zu sessions of %zu bytes and keys of %" PRIu64 "; by the rules %zu, %zu and %zu", held->count,
-               held->bytes, keys_bytes(&held->keys), once->open_count, once->bytes, once->key_bytes);
+               "holds %zu sessions of %zu bytes and keys of %" PRIu64
+               "; by the rules %zu, %zu and %zu",
+               held->count, held->bytes, keys_bytes(&held->keys), once->open_count, once->bytes,
+               once->key_bytes);
     }
     sessions_deinit(&again);
     buffer_deinit(&bytes);
@@ -427,7 +461,8 @@ static struct once_session *find_open(struct sim *sim, uint64_t id, uint64_t own
 
 static void open_session(struct sim_once *once, uint64_t id, uint64_t owner)
 {
-    once->sessions = memory_grow(once->sessions, once->session_count, &once->session_capacity, sizeof *once->sessions);
+    once->sessions = memory_grow(once->sessions, once->session_count, &once->session_capacity,
+                                 sizeof *once->sessions);
     once->sessions[once->session_count++] = (struct once_session){.id = id,
                                                                   .owner = owner,
                                                                   .open = true,
@@ -462,7 +497,8 @@ static void raise_floor(struct sim_once *once, struct once_session *session, uin
 static size_t freed_by(const struct once_session *session, uint64_t floor)
 {
     size_t bytes = 0;
-    for (uint64_t i = session->floor + 1; i <= floor && i < session->kept_capacity; i++) bytes += session->kept[i].cost;
+    for (uint64_t i = session->floor + 1; i <= floor && i < session->kept_capacity; i++)
+        bytes += session->kept[i].cost;
     return bytes;
 }
 
@@ -473,10 +509,12 @@ unsigned once_new_key(struct sim *sim, uint64_t owner)
     once->keys = memory_grow(once->keys, once->key_count, &once->key_capacity, sizeof *once->keys);
     uint8_t text[8];
     struct request request = {0};
-    if (once->keys_made[owner] < once->keys_made[(owner + 1) % EXTENSION_OWNERS]) COVER(sim, keys_alike);
+    if (once->keys_made[owner] < once->keys_made[(owner + 1) % EXTENSION_OWNERS])
+        COVER(sim, keys_alike);
     put_u64(text, once->keys_made[owner]++);
     request_key(&request, slice_of(text, sizeof text), 0, NULL);
-    once->keys[once->key_count] = (struct once_key){.hash = {request.session, request.sequence}, .owner = owner};
+    once->keys[once->key_count] =
+        (struct once_key){.hash = {request.session, request.sequence}, .owner = owner};
     return (unsigned)once->key_count++;
 }
 
@@ -484,18 +522,20 @@ unsigned once_new_key(struct sim *sim, uint64_t owner)
 static struct once_key *key_of(struct sim *sim, const struct once_claim *claim)
 {
     const struct sim_op *op = clients_find(sim, claim->number);
-    struct once_key *key =
-        op->kind == REQUEST_KEYED ? &extension_of(sim)->once.keys[note_of(sim, claim->number)->slot] : NULL;
+    struct once_key *key = op->kind == REQUEST_KEYED
+                               ? &extension_of(sim)->once.keys[note_of(sim, claim->number)->slot]
+                               : NULL;
     if (key && key->hash[0] == claim->session && key->hash[1] == claim->sequence) return key;
-    violate(sim, NULL, "command_asked", "command %" PRIu64 " comes under a key that it was not asked under",
-            claim->number);
+    violate(sim, NULL, "command_asked",
+            "command %" PRIu64 " comes under a key that it was not asked under", claim->number);
     return NULL;
 }
 
 void once_end(struct sim *sim)
 {
     struct sim_once *once = &extension_of(sim)->once;
-    for (size_t i = 0; i < once->session_count; i++) memory_free(once->sessions[i].kept);
+    for (size_t i = 0; i < once->session_count; i++)
+        memory_free(once->sessions[i].kept);
     memory_free(once->sessions);
     memory_free(once->claims);
     memory_free(once->keys);

@@ -1,11 +1,11 @@
 /*
- * Versions of the app: the bundle that nodes are started with, and those that may follow it. All have different bytes;
- * some have the same number, some do not load, some fail to migrate.
+ * Versions of the app: the bundle that nodes are started with, and those that may follow it. All
+ * have different bytes; some have the same number, some do not load, some fail to migrate.
  *
- * For the C machine, versions differ only in an fsm.lua that nothing runs; their kind says how they behave
- * (registers.c). For an app that keeps the workload's contract, a version is the app with its fsm.lua wrapped: the
- * result gets another version number and a migrate that rewrites the whole state. The first line is not broken, so
- * that line numbers stay the same.
+ * For the C machine, versions differ only in an fsm.lua that nothing runs; their kind says how they
+ * behave (registers.c). For an app that keeps the workload's contract, a version is the app with
+ * its fsm.lua wrapped: the result gets another version number and a migrate that rewrites the whole
+ * state. The first line is not broken, so that line numbers stay the same.
  */
 #include "native/sim/extension.h"
 
@@ -29,12 +29,16 @@ static const struct {
 } rows[] = {
     {2, VERSION_SOUND, "migrate(function(state) return state end)\n"},
     {3, VERSION_SOUND,
-     "migrate(function(state) local copy = {} for k, v in pairs(state) do copy[k] = v end return copy end)\n"},
-    {3, VERSION_SOUND, "migrate(function(state) return state end) -- 3 again, for it was not good enough\n"},
+     "migrate(function(state) local copy = {} for k, v in pairs(state) do copy[k] = v end return "
+     "copy end)\n"},
+    {3, VERSION_SOUND,
+     "migrate(function(state) return state end) -- 3 again, for it was not good enough\n"},
     {4, VERSION_ONE_WAY,
-     "migrate(function(state, from) if from > fsm.version then error 'no way back' end return state end)\n"},
+     "migrate(function(state, from) if from > fsm.version then error 'no way back' end return "
+     "state end)\n"},
     {5, VERSION_BROKEN, "error 'it does not load'\n"},
-    {6, VERSION_FAILS, "migrate(function(state) state.registers = {} state.version = 0 error 'half way' end)\n"},
+    {6, VERSION_FAILS,
+     "migrate(function(state) state.registers = {} state.version = 0 error 'half way' end)\n"},
     {7, VERSION_PICKY,
      "migrate(function(state)\n"
      "  if state.version % 2 == 1 then state.version = 0 error 'it is odd' end\n"
@@ -43,13 +47,14 @@ static const struct {
 };
 
 /* Shared by all: gives every register a form, and counts migrations. */
-static const char common[] = "local function migrate(rest)\n"
-                             "  function fsm.migrate(state, from)\n"
-                             "    for _, register in pairs(state.registers) do register.form = fsm.version end\n"
-                             "    state.migrations = (state.migrations or 0) * 31 + from\n"
-                             "    return rest(state, from)\n"
-                             "  end\n"
-                             "end\n";
+static const char common[] =
+    "local function migrate(rest)\n"
+    "  function fsm.migrate(state, from)\n"
+    "    for _, register in pairs(state.registers) do register.form = fsm.version end\n"
+    "    state.migrations = (state.migrations or 0) * 31 + from\n"
+    "    return rest(state, from)\n"
+    "  end\n"
+    "end\n";
 
 static void make_own(struct sim *sim, size_t row);
 static void make_of_app(struct sim *sim, size_t row);
@@ -63,7 +68,8 @@ void versions_prepare(struct sim *sim)
     versions_add(sim, buffer_slice(&sim->bundle));
     sim->deploys.bundles[0].always_loads = !app;
     extension_of(sim)->versions[1] =
-        (struct app_version){1, app ? VERSION_ONE_WAY : VERSION_SOUND}; /* the app itself has no migrate */
+        /* the app itself has no migrate */
+        (struct app_version){1, app ? VERSION_ONE_WAY : VERSION_SOUND};
     for (size_t row = 0; sim->plan.deploys_us > 0 && row < sizeof rows / sizeof *rows; row++) {
         if (app)
             make_of_app(sim, row);
@@ -86,8 +92,8 @@ static void note(struct sim *sim, size_t row, struct bundle_source *files, size_
 static void make_own(struct sim *sim, size_t row)
 {
     struct buffer text = {0};
-    buffer_append_format(&text, "return { version = %d, commands = {}, queries = {} } -- %zu", (int)rows[row].number,
-                         row);
+    buffer_append_format(&text, "return { version = %d, commands = {}, queries = {} } -- %zu",
+                         (int)rows[row].number, row);
     struct bundle_source file = {"fsm.lua", buffer_slice(&text)};
     note(sim, row, &file, 1);
     buffer_deinit(&text);
@@ -103,7 +109,9 @@ static void make_of_app(struct sim *sim, size_t row)
     (void)mp_map_get(sim->options.bundle, "files", &listed);
     struct mp_reader reader = mp_reader_of(listed);
     (void)mp_read_map(&reader, &(uint32_t){0});
-    for (; count < FILES_MAX && mp_read_string(&reader, &path) && mp_read_string(&reader, &contents); count++) {
+    for (;
+         count < FILES_MAX && mp_read_string(&reader, &path) && mp_read_string(&reader, &contents);
+         count++) {
         paths[count] = memory_alloc(path.size + 1);
         memcpy(paths[count], path.data, path.size);
         paths[count][path.size] = '\0';
@@ -111,8 +119,8 @@ static void make_of_app(struct sim *sim, size_t row)
         if (own) {
             buffer_append_text(&text, "local fsm = (function(...) ");
             buffer_append_slice(&text, contents);
-            buffer_append_format(&text, "\nend)(...)\nfsm.version = %d\n%s%sreturn fsm\n", (int)rows[row].number,
-                                 common, rows[row].body);
+            buffer_append_format(&text, "\nend)(...)\nfsm.version = %d\n%s%sreturn fsm\n",
+                                 (int)rows[row].number, common, rows[row].body);
         }
         files[count] = (struct bundle_source){paths[count], contents};
     }
@@ -120,7 +128,8 @@ static void make_of_app(struct sim *sim, size_t row)
         if (strcmp(files[i].path, "fsm.lua") == 0) files[i].contents = buffer_slice(&text);
     }
     note(sim, row, files, count);
-    for (size_t i = 0; i < count; i++) memory_free(paths[i]);
+    for (size_t i = 0; i < count; i++)
+        memory_free(paths[i]);
     buffer_deinit(&text);
 }
 
@@ -142,7 +151,9 @@ static void choose(struct sim *sim, struct sim_deploy *what)
     }
     *what = (struct sim_deploy){.version = version, .any = way < 4};
     if (what->any) return;
-    what->replaces = way >= 8 ? versions_at(sim, other)->hash : now ? versions_at(sim, now->version)->hash : 0;
+    what->replaces = way >= 8 ? versions_at(sim, other)->hash
+                     : now    ? versions_at(sim, now->version)->hash
+                              : 0;
 }
 
 void versions_begin(struct sim *sim)
@@ -159,7 +170,8 @@ void versions_on_event(struct sim *sim)
     for (unsigned i = 0; i < 1u + twice; i++) {
         struct sim_deploy what;
         choose(sim, &what);
-        if (!sim_admin_send_anywhere(sim, STREAM_DEPLOYS, (struct sim_admin_request){ACTION_DEPLOY, .deploy = what}))
+        if (!sim_admin_send_anywhere(sim, STREAM_DEPLOYS,
+                                     (struct sim_admin_request){ACTION_DEPLOY, .deploy = what}))
             continue;
         COVER(sim, deploys_asked);
         extension_of(sim)->last_deploy = what;

@@ -37,7 +37,8 @@ static inline struct raft_entry check_entry(lua_State *L, int table)
     struct raft_entry entry = {0};
     luaL_checktype(L, table, LUA_TTABLE);
     check_fields(L, table, entry_fields, &entry);
-    if (entry.flags & RAFT_ENTRY_PROVENANCE) check_fields(L, table, provenance_fields, &entry.provenance);
+    if (entry.flags & RAFT_ENTRY_PROVENANCE)
+        check_fields(L, table, provenance_fields, &entry.provenance);
     return entry;
 }
 

@@ -1,5 +1,6 @@
 /*
- * What a host measures of itself (host_load, host_timings), as tables for the specs. Only host.c includes it.
+ * What a host measures of itself (host_load, host_timings), as tables for the specs. Only host.c
+ * includes it.
  */
 #ifndef MOONCLAVE_NATIVE_TABLES_HOST_MEASURES_H
 #define MOONCLAVE_NATIVE_TABLES_HOST_MEASURES_H

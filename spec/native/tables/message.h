@@ -9,9 +9,10 @@
 
 #include <string.h>
 
-/* Reads the entries of the field into a userdata that stays on the stack. Their payloads are borrowed from the tables.
- */
-static inline struct raft_entry *check_entries(lua_State *L, int table, const char *name, size_t *count)
+/* Reads the entries of the field into a userdata that stays on the stack. Their payloads are
+ * borrowed from the tables. */
+static inline struct raft_entry *check_entries(lua_State *L, int table, const char *name,
+                                               size_t *count)
 {
     *count = 0;
     if (lua_getfield(L, table, name) == LUA_TNIL) return NULL;
@@ -48,7 +49,8 @@ static inline void check_install(lua_State *L, int table, struct raft_install_sn
     lua_pop(L, 3);
 }
 
-/* Reads a table into a message whose type is set. The entries are in a userdata that stays on the stack. */
+/* Reads a table into a message whose type is set. The entries are in a userdata that stays on the
+ * stack. */
 static inline void check_message(lua_State *L, int table, struct raft_message *message)
 {
     check_fields(L, table, raft_message_fields(message->type), message);
@@ -62,7 +64,8 @@ static inline void push_message(lua_State *L, const struct raft_message *message
 {
     set_text(L, "type", raft_message_name(message->type));
     push_fields(L, raft_message_fields(message->type), message);
-    if (message->type == RAFT_APPEND) push_entries(L, message->append.entries, message->append.entry_count);
+    if (message->type == RAFT_APPEND)
+        push_entries(L, message->append.entries, message->append.entry_count);
     if (message->type != RAFT_INSTALL_SNAPSHOT) return;
     push_meta(L, &message->install_snapshot.meta);
     lua_setfield(L, -2, "meta");

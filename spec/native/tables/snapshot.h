@@ -1,4 +1,5 @@
-/* Snapshots' metas as Lua tables, for the modules that show them. Fields have their names in raft/types.h. */
+/* Snapshots' metas as Lua tables, for the modules that show them. Fields have their names in
+ * raft/types.h. */
 #ifndef MOONCLAVE_NATIVE_TABLES_SNAPSHOT_H
 #define MOONCLAVE_NATIVE_TABLES_SNAPSHOT_H
 

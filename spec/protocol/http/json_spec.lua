@@ -17,7 +17,12 @@ end
 describe("JSON", function()
   it("comes back as it went in, compact and with its keys in order", function()
     for given, expected in pairs {
-      ["true"] = "true", ["false"] = "false", ["null"] = "null", ['""'] = '""', ["[]"] = "[]", ["{}"] = "{}",
+      ["true"] = "true",
+      ["false"] = "false",
+      ["null"] = "null",
+      ['""'] = '""',
+      ["[]"] = "[]",
+      ["{}"] = "{}",
       [' { "b" : [ 1 , 2.5 , "x" ] , "a" : { } } '] = '{"a":{},"b":[1,2.5,"x"]}',
       ['{"é":"\\u00e9\\ud83d\\ude00"}'] = '{"é":"é😀"}',
       ['"\\"\\\\\\/\\b\\f\\n\\r\\t\\u0001\\u000b\\u001f"'] = '"\\"\\\\/\\b\\f\\n\\r\\t\\u0001\\u000b\\u001f"',
@@ -30,31 +35,55 @@ describe("JSON", function()
   end)
 
   it("keeps integers exact, to the last of 64 bits", function()
-    for _, text in ipairs { "0", "-1", "9007199254740993", "9223372036854775807", "-9223372036854775808" } do
+    for _, text in ipairs {
+      "0",
+      "-1",
+      "9007199254740993",
+      "9223372036854775807",
+      "-9223372036854775808",
+    } do
       assert.equal(text, again(text))
       assert.equal("integer", math.type(value_of(text)))
     end
   end)
 
-  it("makes a float of an integer beyond 64 bits, as JavaScript writes 1e19, and of nothing else", function()
-    for text, number in pairs {
-      ["10000000000000000000"] = 1e19, ["9223372036854775808"] = 2.0 ^ 63, ["-9223372036854775809"] = -2.0 ^ 63,
-      ["9999999999999999999"] = 1e19, ["-123456789012345678901234567890"] = -1.2345678901234568e29,
-      ["18446744073709551616"] = 2.0 ^ 64, [("9"):rep(300)] = 1e300,
-    } do
-      assert.equal(number, value_of(text))
-      assert.equal("float", math.type(value_of(text)), text)
-      assert.equal(number, value_of(json_of(number)), "and it is read back")
+  it(
+    "makes a float of an integer beyond 64 bits, as JavaScript writes 1e19, and of nothing else",
+    function()
+      for text, number in pairs {
+        ["10000000000000000000"] = 1e19,
+        ["9223372036854775808"] = 2.0 ^ 63,
+        ["-9223372036854775809"] = -2.0 ^ 63,
+        ["9999999999999999999"] = 1e19,
+        ["-123456789012345678901234567890"] = -1.2345678901234568e29,
+        ["18446744073709551616"] = 2.0 ^ 64,
+        [("9"):rep(300)] = 1e300,
+      } do
+        assert.equal(number, value_of(text))
+        assert.equal("float", math.type(value_of(text)), text)
+        assert.equal(number, value_of(json_of(number)), "and it is read back")
+      end
+      local text = '{"a":10000000000000000000,"b":9223372036854775807,'
+        .. '"c":"\\"10000000000000000000",'
+        .. '"d":[-1e21,12345678901234567890]}'
+      assert.same({
+        a = 1e19,
+        b = math.maxinteger,
+        c = '"10000000000000000000',
+        d = { -1e21, 12345678901234567890.0 },
+      }, value_of(text))
+      assert.equal("integer", math.type(value_of(text).b))
+      assert.truthy(
+        refused("[10000000000000000000,\n10000000000000000000, x]"):find(
+          "line 2 column 23",
+          1,
+          true
+        )
+      )
+      refused(("9"):rep(310))
+      refused "[99999999999999999999,00000000000000000001,2]"
     end
-    local text = '{"a":10000000000000000000,"b":9223372036854775807,"c":"\\"10000000000000000000",' ..
-      '"d":[-1e21,12345678901234567890]}'
-    assert.same({ a = 1e19, b = math.maxinteger, c = '"10000000000000000000', d = { -1e21, 12345678901234567890.0 } },
-      value_of(text))
-    assert.equal("integer", math.type(value_of(text).b))
-    assert.truthy(refused("[10000000000000000000,\n10000000000000000000, x]"):find("line 2 column 23", 1, true))
-    refused(("9"):rep(310))
-    refused "[99999999999999999999,00000000000000000001,2]"
-  end)
+  )
 
   it("skips a byte order mark", function()
     assert.equal('{"a":1}', again '\xef\xbb\xbf{"a":1}')
@@ -69,7 +98,13 @@ describe("JSON", function()
     assert.equal("0.1", again "0.1")
     assert.equal("1e+300", again "1e300")
     assert.equal("0.30000000000000004", json_of(0.1 + 0.2))
-    for _, number in ipairs { 5e-324, 1 / 3, 1.7976931348623157e308, 123456789.123456789, 2 ^ 53 + 2.0 } do
+    for _, number in ipairs {
+      5e-324,
+      1 / 3,
+      1.7976931348623157e308,
+      123456789.123456789,
+      2 ^ 53 + 2.0,
+    } do
       assert.equal(number, value_of(json_of(number)))
     end
     refused "1e400"
@@ -79,20 +114,31 @@ describe("JSON", function()
     local short = { [8] = "\\b", [9] = "\\t", [10] = "\\n", [12] = "\\f", [13] = "\\r" }
     for byte = 0, 31 do
       local escape = short[byte] or ("\\u%04x"):format(byte)
-      assert.equal('"' .. (escape .. escape .. "a"):rep(50) .. '"', json_of(string.char(byte, byte, 97):rep(50)))
+      assert.equal(
+        '"' .. (escape .. escape .. "a"):rep(50) .. '"',
+        json_of(string.char(byte, byte, 97):rep(50))
+      )
     end
   end)
 
-  it("finds a character to escape at every position of a string, and escapes no other", function()
-    for raw, escape in pairs { ['"'] = '\\"', ["\\"] = "\\\\", ["\0"] = "\\u0000", ["\31"] = "\\u001f" } do
-      for _, plain in ipairs { " ", "!", "#", "[", "]", "\127", "é" } do
-        for before = 0, 17 do
-          local left, right = plain:rep(before), plain:rep(17 - before)
-          assert.equal('"' .. left .. escape .. right .. '"', json_of(left .. raw .. right))
+  it(
+    "finds a character to escape at every position of a string, and escapes no other",
+    function()
+      for raw, escape in pairs {
+        ['"'] = '\\"',
+        ["\\"] = "\\\\",
+        ["\0"] = "\\u0000",
+        ["\31"] = "\\u001f",
+      } do
+        for _, plain in ipairs { " ", "!", "#", "[", "]", "\127", "é" } do
+          for before = 0, 17 do
+            local left, right = plain:rep(before), plain:rep(17 - before)
+            assert.equal('"' .. left .. escape .. right .. '"', json_of(left .. raw .. right))
+          end
         end
       end
     end
-  end)
+  )
 
   it("carries NaN and the infinities both ways", function()
     local text = '[{"$float":"nan"},{"$float":"inf"},{"$float":"-inf"}]'
@@ -111,14 +157,19 @@ describe("JSON", function()
 
   it("carries bytes that are not UTF-8 as base64, both ways", function()
     for bytes, json in pairs {
-      ["\xff"] = '{"$bytes":"/w=="}', ["\xff\xfe"] = '{"$bytes":"//4="}', ["\xff\xfe\xfd"] = '{"$bytes":"//79"}',
-      ["\0\x80\0\x01"] = '{"$bytes":"AIAAAQ=="}', ["\xed\xa0\x80"] = '{"$bytes":"7aCA"}',
+      ["\xff"] = '{"$bytes":"/w=="}',
+      ["\xff\xfe"] = '{"$bytes":"//4="}',
+      ["\xff\xfe\xfd"] = '{"$bytes":"//79"}',
+      ["\0\x80\0\x01"] = '{"$bytes":"AIAAAQ=="}',
+      ["\xed\xa0\x80"] = '{"$bytes":"7aCA"}',
     } do
       assert.equal(json, json_of(bytes))
       assert.equal(bytes, value_of(json))
     end
     local all = {}
-    for byte = 0, 255 do all[#all + 1] = string.char(byte) end
+    for byte = 0, 255 do
+      all[#all + 1] = string.char(byte)
+    end
     all = table.concat(all)
     assert.equal(all, value_of(json_of(all)))
     for extra = 0, 3 do -- encoded in several pieces
@@ -130,8 +181,26 @@ describe("JSON", function()
   end)
 
   it("refuses base64 that is none, and leaves other maps with that key alone", function()
-    for _, text in ipairs { "/w=", "/w", "/x==", "/w==\\n", "=w==", "/===", "====", "//9=", "_w==", "/w==/w==",
-      "    /w==", "////    ", "////\\r\\n\\r\\n", "////----", "// /", "/w=A", "AA=A", "    " } do
+    for _, text in ipairs {
+      "/w=",
+      "/w",
+      "/x==",
+      "/w==\\n",
+      "=w==",
+      "/===",
+      "====",
+      "//9=",
+      "_w==",
+      "/w==/w==",
+      "    /w==",
+      "////    ",
+      "////\\r\\n\\r\\n",
+      "////----",
+      "// /",
+      "/w=A",
+      "AA=A",
+      "    ",
+    } do
       assert.truthy(refused('{"$bytes":"' .. text .. '"}'):find("base64", 1, true), text)
     end
     assert.equal("", value_of '{"$bytes":""}')
@@ -146,23 +215,37 @@ describe("JSON", function()
 
   it("gives equal bytes for equal values, whatever the order and the white space", function()
     local one = http.json_to_value '{"a":1,"b":{"x":[],"y":"z"}}'
-    assert.equal(one, http.json_to_value '\t{"b" : {"y":"\\u007a", "x":[ ], "n":null},\r\n "a":1}')
+    assert.equal(
+      one,
+      http.json_to_value '\t{"b" : {"y":"\\u007a", "x":[ ], "n":null},\r\n "a":1}'
+    )
     local keys, shuffled = {}, {}
     for i = 1, 500 do
       keys[i] = ('"%d":%d'):format(i, i)
       shuffled[i * 7 % 501] = keys[i]
     end
-    assert.equal(http.json_to_value("{" .. table.concat(keys, ",") .. "}"),
-      http.json_to_value("{" .. table.concat(shuffled, ",") .. "}"))
+    assert.equal(
+      http.json_to_value("{" .. table.concat(keys, ",") .. "}"),
+      http.json_to_value("{" .. table.concat(shuffled, ",") .. "}")
+    )
   end)
 
   it("says line and column of what is wrong", function()
     for json, position in pairs {
-      ['{"a":1,\n "b":2,\n  oops}'] = "line 3 column 6", ["[1,2"] = "line 1 column 4", [""] = "line 1 column 0",
-      ['{"a":1}x'] = "line 1 column 8", ['["\\q"]'] = "line 1 column 4", ['{"a":1,"a":2}'] = "line 1 column 10",
-      ['\n\n"a\n"'] = "line 3 column", ["nul"] = "line 1 column 3", ["[1,]"] = "line 1 column 4",
-      ['{"a\\u0000b":1}'] = "line 1 column", ['"\xff"'] = "line 1 column", ["'a'"] = "line 1 column",
-      ["[01]"] = "line 1 column", ['"\\ud800"'] = "line 1 column",
+      ['{"a":1,\n "b":2,\n  oops}'] = "line 3 column 6",
+      ["[1,2"] = "line 1 column 4",
+      [""] = "line 1 column 0",
+      ['{"a":1}x'] = "line 1 column 8",
+      ['["\\q"]'] = "line 1 column 4",
+      ['{"a":1,"a":2}'] = "line 1 column 10",
+      ['\n\n"a\n"'] = "line 3 column",
+      ["nul"] = "line 1 column 3",
+      ["[1,]"] = "line 1 column 4",
+      ['{"a\\u0000b":1}'] = "line 1 column",
+      ['"\xff"'] = "line 1 column",
+      ["'a'"] = "line 1 column",
+      ["[01]"] = "line 1 column",
+      ['"\\ud800"'] = "line 1 column",
     } do
       local text = refused(json)
       assert.truthy(text:find(position, 1, true), ("%s: %s"):format(json, text))
@@ -174,27 +257,39 @@ describe("JSON", function()
     local function nested(depth) return ("["):rep(depth) .. ("]"):rep(depth) end
     assert.equal(nested(24), again(nested(24)))
     assert.truthy(refused(nested(25)):find("line 1 column 25: nested too deep", 1, true))
-    assert.truthy(refused("\n" .. ('{"a":'):rep(100000)):find("line 2 column 121: nested too deep", 1, true))
+    assert.truthy(
+      refused("\n" .. ('{"a":'):rep(100000)):find("line 2 column 121: nested too deep", 1, true)
+    )
     assert.equal('"[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[["', again '"[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[["')
     assert.truthy(refused("[" .. ("[],"):rep(300000) .. "1]"):find("too many arrays", 1, true))
   end)
 
-  it("counts the brackets after a string that ends in backslashes, and none after an escaped quote", function()
-    local brackets = ("["):rep(30)
-    for count = 0, 5 do
-      local text = '["' .. ("\\"):rep(count) .. '",' .. brackets .. '"]'
-      if count % 2 == 1 then
-        assert.equal(text, again(text))
-      else
-        assert.truthy(refused(text):find("nested too deep", 1, true))
+  it(
+    "counts the brackets after a string that ends in backslashes, and none after an escaped quote",
+    function()
+      local brackets = ("["):rep(30)
+      for count = 0, 5 do
+        local text = '["' .. ("\\"):rep(count) .. '",' .. brackets .. '"]'
+        if count % 2 == 1 then
+          assert.equal(text, again(text))
+        else
+          assert.truthy(refused(text):find("nested too deep", 1, true))
+        end
       end
+      assert.falsy(refused('["' .. brackets):find("nested too deep", 1, true))
     end
-    assert.falsy(refused('["' .. brackets):find("nested too deep", 1, true))
-  end)
+  )
 
   it("is not written from bytes that are not a value", function()
     for _, bytes in ipairs {
-      "", "\xc1", "\x91", "\x81\x01", "\xa5abc", "\x01\x01", "\x81\xc0\x01", ("\x91"):rep(30) .. "\x01",
+      "",
+      "\xc1",
+      "\x91",
+      "\x81\x01",
+      "\xa5abc",
+      "\x01\x01",
+      "\x81\xc0\x01",
+      ("\x91"):rep(30) .. "\x01",
     } do
       expect.failure("bad_request", http.json_from_value(bytes))
     end

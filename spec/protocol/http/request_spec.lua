@@ -1,10 +1,12 @@
--- Requests out of bytes: however the bytes are cut, the same requests come out, or the same refusal.
+-- Requests out of bytes: however the bytes are cut, the same requests come out, or the same
+-- refusal.
 local http = require "native.http"
 local shell = require "support.shell"
 
 local LIMITS = { head_bytes_max = 4096, body_bytes_max = 1000 }
 
--- Feeds the pieces one after the other, taking requests as they become whole. Returns them and the failure, if any.
+-- Feeds the pieces one after the other, taking requests as they become whole. Returns them and the
+-- failure, if any.
 local function feed_all(pieces, limits)
   local connection = http.connection(limits or LIMITS)
   local requests, rest = {}, ""
@@ -24,7 +26,9 @@ end
 
 local function bytes_of(text)
   local pieces = {}
-  for i = 1, #text do pieces[i] = text:sub(i, i) end
+  for i = 1, #text do
+    pieces[i] = text:sub(i, i)
+  end
   return pieces
 end
 
@@ -48,14 +52,18 @@ end
 
 describe("a request", function()
   it("has a method, a path, a query, lower-case headers and a body", function()
-    local request = one("PUT /kv/a%20b?x=1&y=%2F HTTP/1.1\r\nHost: here\r\nX-Thing:  two words \t\r\nEmpty:\r\n"
-      .. "Content-Length: 5\r\n\r\nhello")
+    local request = one(
+      "PUT /kv/a%20b?x=1&y=%2F HTTP/1.1\r\nHost: here\r\nX-Thing:  two words \t\r\nEmpty:\r\n"
+        .. "Content-Length: 5\r\n\r\nhello"
+    )
     assert.equal("PUT", request.method)
     assert.equal("/kv/a%20b", request.path)
     assert.equal("x=1&y=%2F", request.query)
     assert.equal("hello", request.body)
     assert.same({
-      { name = "host", value = "here" }, { name = "x-thing", value = "two words" }, { name = "empty", value = "" },
+      { name = "host", value = "here" },
+      { name = "x-thing", value = "two words" },
+      { name = "empty", value = "" },
       { name = "content-length", value = "5" },
     }, request.headers)
     assert.is_true(request.keep_alive)
@@ -76,18 +84,34 @@ describe("a request", function()
     assert.equal("*", (one "OPTIONS * HTTP/1.1\r\nHost: h\r\n\r\n").path)
   end)
 
-  -- curl 7.88 sends this for `?q=é`. llhttp 9.1 to 9.4 refuses it by itself (src/llhttp/url.ts, URL_CHAR).
+  -- curl 7.88 sends this for `?q=é`. llhttp 9.1 to 9.4 refuses it by itself (src/llhttp/url.ts,
+  -- URL_CHAR).
   it("may have raw UTF-8 in its path and query, however the bytes are cut", function()
-    local text = "\r\nGET http://h:80/é/€:a?q=é<ü#ß HTTP/1.1\r\nName: é\r\nContent-Length: 2\r\n\r\né"
+    local text =
+      "\r\nGET http://h:80/é/€:a?q=é<ü#ß HTTP/1.1\r\nName: é\r\nContent-Length: 2\r\n\r\né"
     local request = one(text)
-    assert.same({ "/é/€:a", "q=é<ü", "é", "é" },
-      { request.path, request.query, request.headers[1].value, request.body })
+    assert.same(
+      { "/é/€:a", "q=é<ü", "é", "é" },
+      { request.path, request.query, request.headers[1].value, request.body }
+    )
     for cut = 1, #text do
-      assert.same({ request, request }, (feed_all { text:sub(1, cut), text:sub(cut + 1) .. text }), "cut at " .. cut)
+      assert.same(
+        { request, request },
+        (feed_all { text:sub(1, cut), text:sub(cut + 1) .. text }),
+        "cut at " .. cut
+      )
     end
     assert.equal(431, refused("GET /" .. ("é"):rep(3000)).status)
-    for _, wrong in ipairs { "éGET / HTTP/1.1", "GéT / HTTP/1.1", "GET é HTTP/1.1", "GET http://é/ HTTP/1.1",
-      "GET / éHTTP/1.1", "GET / HTTP/1.1é", "GET / HTTP/1.1\r\né: v", "GET / HTTP/1.1\r\nné: v" } do
+    for _, wrong in ipairs {
+      "éGET / HTTP/1.1",
+      "GéT / HTTP/1.1",
+      "GET é HTTP/1.1",
+      "GET http://é/ HTTP/1.1",
+      "GET / éHTTP/1.1",
+      "GET / HTTP/1.1é",
+      "GET / HTTP/1.1\r\né: v",
+      "GET / HTTP/1.1\r\nné: v",
+    } do
       assert.equal(400, refused(wrong .. "\r\n\r\n").status, wrong)
     end
   end)
@@ -103,7 +127,8 @@ describe("a request", function()
   end)
 
   it("with an offer to upgrade is served as it is, and so is the next one", function()
-    local upgrade = "GET /chat HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
+    local upgrade =
+      "GET /chat HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
     local requests, failure = feed_all { upgrade .. upgrade }
     assert.is_nil(failure)
     assert.equal(2, #requests)
@@ -116,8 +141,10 @@ describe("a request", function()
   end)
 
   it("in chunks has its body put together, without its trailers", function()
-    local request = one("POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n"
-      .. "3\r\nabc\r\nA;ext=1\r\n0123456789\r\n0\r\nX-Trailer: t\r\n\r\n")
+    local request = one(
+      "POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n"
+        .. "3\r\nabc\r\nA;ext=1\r\n0123456789\r\n0\r\nX-Trailer: t\r\n\r\n"
+    )
     assert.equal("abc0123456789", request.body)
     assert.equal(2, #request.headers)
   end)
@@ -125,34 +152,49 @@ end)
 
 describe("cutting the bytes", function()
   local stream = "\r\nPUT /kv/k?a=b HTTP/1.1\r\nHost: h\r\nEmpty:\r\nContent-Length: 4\r\n\r\nbody"
-    .. "POST /c HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n1\r\n!\r\n0\r\n\r\n"
+    .. "POST /c HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n"
+    .. "1\r\n!\r\n0\r\n\r\n"
     .. "HEAD /h HTTP/1.1\r\nHost: h\r\n\r\n"
     .. "GET http://h/last?x HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"
   local whole = feed_all { stream }
 
   it("finds four requests in one piece", function()
     assert.equal(4, #whole)
-    assert.same({ "body", "hi!", "", "" },
-      { whole[1].body, whole[2].body, whole[3].body, whole[4].body })
+    assert.same(
+      { "body", "hi!", "", "" },
+      { whole[1].body, whole[2].body, whole[3].body, whole[4].body }
+    )
   end)
 
-  it("byte by byte gives the same", function() assert.same(whole, (feed_all(bytes_of(stream)))) end)
+  it(
+    "byte by byte gives the same",
+    function() assert.same(whole, (feed_all(bytes_of(stream)))) end
+  )
 
   it("in two pieces at every offset gives the same", function()
     for cut = 1, #stream - 1 do
-      assert.same(whole, (feed_all { stream:sub(1, cut), stream:sub(cut + 1) }), "cut at " .. cut)
+      assert.same(
+        whole,
+        (feed_all { stream:sub(1, cut), stream:sub(cut + 1) }),
+        "cut at " .. cut
+      )
     end
   end)
 
   it("in three pieces at many offsets gives the same", function()
     for first = 1, #stream - 2, 7 do
       for second = first + 1, #stream - 1, 5 do
-        assert.same(whole, (feed_all { stream:sub(1, first), stream:sub(first + 1, second), stream:sub(second + 1) }))
+        assert.same(whole, (feed_all {
+          stream:sub(1, first),
+          stream:sub(first + 1, second),
+          stream:sub(second + 1),
+        }))
       end
     end
   end)
 
-  -- In llhttp 9.1 to 9.4, llhttp_pause has no effect in a callback (llhttp.h: "must return `HPE_PAUSED`").
+  -- In llhttp 9.1 to 9.4, llhttp_pause has no effect in a callback (llhttp.h: "must return
+  -- `HPE_PAUSED`").
   it("leaves pipelined bytes with the caller", function()
     local connection = http.connection(LIMITS)
     local first = "GET /1 HTTP/1.1\r\nHost: h\r\n\r\n"
@@ -172,7 +214,10 @@ describe("limits", function()
     local failure = refused "PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 1001\r\n\r\n"
     assert.equal("too_large", failure.code)
     assert.equal(413, failure.status)
-    assert.equal(1000, #one("PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 1000\r\n\r\n" .. ("x"):rep(1000)).body)
+    assert.equal(
+      1000,
+      #one("PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 1000\r\n\r\n" .. ("x"):rep(1000)).body
+    )
   end)
 
   it("refuse a body in chunks at the chunk that is too much, before it comes", function()
@@ -188,7 +233,9 @@ describe("limits", function()
       "GET /" .. ("a"):rep(5000),
       "GET / HTTP/1.1\r\n" .. ("n"):rep(5000),
       "GET / HTTP/1.1\r\nname: " .. ("v"):rep(5000),
-      "GET / HTTP/1.1\r\n" .. ("n: v\r\n"):rep(90) .. ("name: value of some length................\r\n"):rep(90),
+      "GET / HTTP/1.1\r\n"
+        .. ("n: v\r\n"):rep(90)
+        .. ("name: value of some length................\r\n"):rep(90),
     } do
       local failure = refused(text)
       assert.equal("too_large", failure.code)
@@ -196,10 +243,12 @@ describe("limits", function()
     end
   end)
 
-  -- llhttp 9.1 to 9.4 has no limit of its own (Node.js counts the bytes itself), and reports none of these bytes.
+  -- llhttp 9.1 to 9.4 has no limit of its own (Node.js counts the bytes itself), and reports none
+  -- of these bytes.
   it("refuse endless white space, extensions of chunks and trailers", function()
     local chunked, most = "PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx", 4 << 20
-    for _, row in ipairs { -- what comes before the bytes that count; their beginning, filling and end; the rest
+    -- what comes before the bytes that count; their beginning, filling and end; the rest
+    for _, row in ipairs {
       { "", "", "\n", "GET / HTTP/1.1\r\n\r\n", "" },
       { "", "GET / HTTP/1.1\r\nname:", " ", "v\r\n\r\n", "" },
       { chunked, "\r\n1;", "e", "\r\n", "y\r\n0\r\n\r\n" },
@@ -238,8 +287,12 @@ describe("a body packed with gzip", function()
   end
 
   local function with(encoding, body)
-    return ("PUT / HTTP/1.1\r\nHost: h\r\nContent-Encoding: %s\r\nContent-Length: %d\r\n\r\n%s"):format(encoding, #body,
-      body)
+    return string.format(
+      "PUT / HTTP/1.1\r\nHost: h\r\nContent-Encoding: %s\r\nContent-Length: %d\r\n\r\n%s",
+      encoding,
+      #body,
+      body
+    )
   end
 
   it("comes as it was, without the headers that were about its packing", function()
@@ -248,12 +301,20 @@ describe("a body packed with gzip", function()
       assert.equal('{"a":1}', request.body)
       assert.same({ { name = "host", value = "h" } }, request.headers)
     end
-    assert.equal("onetwo", one(with("gzip", gzip "one" .. gzip "two")).body, "as `cat a.gz b.gz` is one file")
+    assert.equal(
+      "onetwo",
+      one(with("gzip", gzip "one" .. gzip "two")).body,
+      "as `cat a.gz b.gz` is one file"
+    )
     assert.equal("", one(with("gzip", gzip "")).body)
     assert.equal("plain", one(with("identity", "plain")).body)
-    local chunked = "PUT / HTTP/1.1\r\nHost: h\r\nContent-Encoding: gzip\r\nTransfer-Encoding: chunked\r\n\r\n"
+    local chunked =
+      "PUT / HTTP/1.1\r\nHost: h\r\nContent-Encoding: gzip\r\nTransfer-Encoding: chunked\r\n\r\n"
     local packed = gzip "in chunks"
-    assert.equal("in chunks", one(("%s%x\r\n%s\r\n0\r\n\r\n"):format(chunked, #packed, packed)).body)
+    assert.equal(
+      "in chunks",
+      one(("%s%x\r\n%s\r\n0\r\n\r\n"):format(chunked, #packed, packed)).body
+    )
     assert.equal(2, #feed_all { with("gzip", gzip "a") .. "GET / HTTP/1.1\r\nHost: h\r\n\r\n" })
   end)
 
@@ -262,32 +323,55 @@ describe("a body packed with gzip", function()
     for _, size in ipairs { 1001, 200000 } do
       local failure = refused(with("gzip", gzip(("x"):rep(size))))
       assert.same({ "too_large", 413 }, { failure.code, failure.status })
-      assert.matches("1000 bytes %(http_body_bytes_max%).*config set http_body_bytes_max=", failure.message)
+      assert.matches(
+        "1000 bytes %(http_body_bytes_max%).*config set http_body_bytes_max=",
+        failure.message
+      )
     end
   end)
 
-  it("is refused where it is not gzip, or cut; other packings before their bytes come", function()
-    local packed = gzip "something"
-    for _, body in ipairs {
-      "plain text", packed:sub(1, -2), packed:sub(1, 5), packed .. "x", packed:sub(1, -3) .. "zz",
-    } do
-      assert.equal(400, refused(with("gzip", body)).status)
+  it(
+    "is refused where it is not gzip, or cut; other packings before their bytes come",
+    function()
+      local packed = gzip "something"
+      for _, body in ipairs {
+        "plain text",
+        packed:sub(1, -2),
+        packed:sub(1, 5),
+        packed .. "x",
+        packed:sub(1, -3) .. "zz",
+      } do
+        assert.equal(400, refused(with("gzip", body)).status)
+      end
+      for _, encoding in ipairs {
+        "br",
+        "zstd",
+        "deflate",
+        "gzip, gzip",
+        "gzip\r\ncontent-encoding: gzip",
+      } do
+        local failure = refused(with(encoding, ""))
+        assert.equal(415, failure.status, encoding)
+        assert.truthy(failure.message:find("gzip", 1, true))
+      end
+      assert.truthy(
+        http.error("bad_request", 415, "text"):find("\r\naccept-encoding: gzip\r\n", 1, true)
+      )
     end
-    for _, encoding in ipairs { "br", "zstd", "deflate", "gzip, gzip", "gzip\r\ncontent-encoding: gzip" } do
-      local failure = refused(with(encoding, ""))
-      assert.equal(415, failure.status, encoding)
-      assert.truthy(failure.message:find("gzip", 1, true))
-    end
-    assert.truthy(http.error("bad_request", 415, "text"):find("\r\naccept-encoding: gzip\r\n", 1, true))
-  end)
+  )
 end)
 
 describe("two readings of where a request ends", function()
-  local function with(headers, body) return "POST / HTTP/1.1\r\nHost: h\r\n" .. headers .. "\r\n" .. (body or "") end
+  local function with(headers, body)
+    return "POST / HTTP/1.1\r\nHost: h\r\n" .. headers .. "\r\n" .. (body or "")
+  end
 
   local shapes = {
     ["both lengths"] = with("Content-Length: 5\r\nTransfer-Encoding: chunked\r\n", "0\r\n\r\n"),
-    ["both lengths, the other way round"] = with("Transfer-Encoding: chunked\r\nContent-Length: 5\r\n", "0\r\n\r\n"),
+    ["both lengths, the other way round"] = with(
+      "Transfer-Encoding: chunked\r\nContent-Length: 5\r\n",
+      "0\r\n\r\n"
+    ),
     ["two different lengths"] = with("Content-Length: 5\r\nContent-Length: 6\r\n", "hello!"),
     ["two equal lengths"] = with("Content-Length: 5\r\nContent-Length: 5\r\n", "hello"),
     ["a list of lengths"] = with("Content-Length: 5, 5\r\n", "hello"),
@@ -298,13 +382,28 @@ describe("two readings of where a request ends", function()
     ["a length beyond 64 bits"] = with("Content-Length: 99999999999999999999\r\n"),
     ["another encoding"] = with("Transfer-Encoding: gzip\r\n", "hello"),
     ["an encoding before chunked"] = with("Transfer-Encoding: gzip, chunked\r\n", "0\r\n\r\n"),
-    ["an encoding after chunked"] = with("Transfer-Encoding: chunked, identity\r\n", "0\r\n\r\n"),
-    ["chunked twice"] = with("Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n", "0\r\n\r\n"),
+    ["an encoding after chunked"] = with(
+      "Transfer-Encoding: chunked, identity\r\n",
+      "0\r\n\r\n"
+    ),
+    ["chunked twice"] = with(
+      "Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n",
+      "0\r\n\r\n"
+    ),
     ["almost chunked"] = with("Transfer-Encoding: xchunked\r\n", "0\r\n\r\n"),
-    ["chunked with a control character"] = with("Transfer-Encoding: \vchunked\r\n", "0\r\n\r\n"),
+    ["chunked with a control character"] = with(
+      "Transfer-Encoding: \vchunked\r\n",
+      "0\r\n\r\n"
+    ),
     ["white space before the colon"] = with("Transfer-Encoding : chunked\r\n", "0\r\n\r\n"),
-    ["a chunk size with junk"] = with("Transfer-Encoding: chunked\r\n", "5x\r\nhello\r\n0\r\n\r\n"),
-    ["a negative chunk size"] = with("Transfer-Encoding: chunked\r\n", "-5\r\nhello\r\n0\r\n\r\n"),
+    ["a chunk size with junk"] = with(
+      "Transfer-Encoding: chunked\r\n",
+      "5x\r\nhello\r\n0\r\n\r\n"
+    ),
+    ["a negative chunk size"] = with(
+      "Transfer-Encoding: chunked\r\n",
+      "-5\r\nhello\r\n0\r\n\r\n"
+    ),
     ["chunked in HTTP/1.0"] = "POST / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
     ["two hosts"] = with("Host: other\r\n"),
   }
@@ -319,12 +418,23 @@ end)
 
 describe("what is not a request", function()
   local texts = {
-    "\x16\x03\x01\x02\x00", "hello\r\n\r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
-    "get / HTTP/1.1\r\n\r\n", "GET / HTTP/2.0\r\n\r\n", "GET / HTTP/0.9\r\n\r\n", "GET /\r\n\r\n",
-    "GET / FTP/1.1\r\n\r\n", "CONNECT h:80 HTTP/1.1\r\nHost: h\r\n\r\n", "GET nowhere HTTP/1.1\r\n\r\n",
-    "GET / HTTP/1.1\r\nna me: v\r\n\r\n", "GET / HTTP/1.1\r\n: v\r\n\r\n", "GET / HTTP/1.1\r\nname\r\n\r\n",
-    "GET / HTTP/1.1\r\nname: a\0b\r\n\r\n", "GET / HTTP/1.1\r\nname: a\1b\r\n\r\n",
-    "GET / HTTP/1.1\r\nn\0me: v\r\n\r\n", "GET /a\0b HTTP/1.1\r\nHost: h\r\n\r\n",
+    "\x16\x03\x01\x02\x00",
+    "hello\r\n\r\n",
+    "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+    "get / HTTP/1.1\r\n\r\n",
+    "GET / HTTP/2.0\r\n\r\n",
+    "GET / HTTP/0.9\r\n\r\n",
+    "GET /\r\n\r\n",
+    "GET / FTP/1.1\r\n\r\n",
+    "CONNECT h:80 HTTP/1.1\r\nHost: h\r\n\r\n",
+    "GET nowhere HTTP/1.1\r\n\r\n",
+    "GET / HTTP/1.1\r\nna me: v\r\n\r\n",
+    "GET / HTTP/1.1\r\n: v\r\n\r\n",
+    "GET / HTTP/1.1\r\nname\r\n\r\n",
+    "GET / HTTP/1.1\r\nname: a\0b\r\n\r\n",
+    "GET / HTTP/1.1\r\nname: a\1b\r\n\r\n",
+    "GET / HTTP/1.1\r\nn\0me: v\r\n\r\n",
+    "GET /a\0b HTTP/1.1\r\nHost: h\r\n\r\n",
   }
   for _, text in ipairs(texts) do
     it(("is refused with a text: %q"):format(text):gsub("[\n\r]+", " "), function()
@@ -346,7 +456,8 @@ describe("what is not a request", function()
   end)
 
   it("does not bring the parser down, whatever byte is changed", function()
-    local text = "PUT /kv/k?a=b HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n"
+    local text =
+      "PUT /kv/k?a=b HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n"
     local answers = { whole = 0, refused = 0, waiting = 0 }
     for at = 1, #text do
       for byte = 0, 255, 3 do
@@ -378,15 +489,20 @@ describe("Expect: 100-continue", function()
     assert.is_false(connection:expects_continue())
   end)
 
-  it("is needless when the body came along, when there is none, and unknown to HTTP/1.0", function()
-    for _, text in ipairs {
-      head .. "h", (head:gsub("Length: 5", "Length: 0")), (head:gsub("HTTP/1.1", "HTTP/1.0")),
-    } do
-      local connection = http.connection(LIMITS)
-      connection:feed(text)
-      assert.is_false(connection:expects_continue())
+  it(
+    "is needless when the body came along, when there is none, and unknown to HTTP/1.0",
+    function()
+      for _, text in ipairs {
+        head .. "h",
+        (head:gsub("Length: 5", "Length: 0")),
+        (head:gsub("HTTP/1.1", "HTTP/1.0")),
+      } do
+        local connection = http.connection(LIMITS)
+        connection:feed(text)
+        assert.is_false(connection:expects_continue())
+      end
     end
-  end)
+  )
 
   it("does not ask for a body that is too large", function()
     local connection = http.connection(LIMITS)

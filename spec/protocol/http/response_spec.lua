@@ -16,10 +16,14 @@ end
 describe("a response", function()
   it("with bytes is text or binary, and never a page, unless the script says so", function()
     for bytes, expected in pairs {
-      ["hello"] = "text/plain; charset=utf-8", ["gr\u{fc}n\r\n\t"] = "text/plain; charset=utf-8",
-      [""] = "text/plain; charset=utf-8", ["<p>a piece"] = "text/plain; charset=utf-8",
-      ["\n <!DOCTYPE html><p>"] = "text/plain; charset=utf-8", ["<html>"] = "text/plain; charset=utf-8",
-      ["\xff"] = "application/octet-stream", ["a\0b"] = "application/octet-stream",
+      ["hello"] = "text/plain; charset=utf-8",
+      ["gr\u{fc}n\r\n\t"] = "text/plain; charset=utf-8",
+      [""] = "text/plain; charset=utf-8",
+      ["<p>a piece"] = "text/plain; charset=utf-8",
+      ["\n <!DOCTYPE html><p>"] = "text/plain; charset=utf-8",
+      ["<html>"] = "text/plain; charset=utf-8",
+      ["\xff"] = "application/octet-stream",
+      ["a\0b"] = "application/octet-stream",
       ["<html>\xff"] = "application/octet-stream",
     } do
       local _, headers = read(http.response { status = 200, bytes = bytes })
@@ -30,12 +34,16 @@ describe("a response", function()
   it("with bytes says their length", function()
     local status, headers, body = read(http.response { status = 200, bytes = "a\r\n\0b" })
     assert.equal("200 OK", status)
-    assert.same({ ["content-length"] = "5", ["content-type"] = "application/octet-stream" }, headers)
+    assert.same(
+      { ["content-length"] = "5", ["content-type"] = "application/octet-stream" },
+      headers
+    )
     assert.equal("a\r\n\0b", body)
   end)
 
   it("with a value is JSON", function()
-    local status, headers, body = read(http.response { status = 409, value = base.pack { a = { 1, 2 } } })
+    local status, headers, body =
+      read(http.response { status = 409, value = base.pack { a = { 1, 2 } } })
     assert.equal("409 Conflict", status)
     assert.same({ ["content-length"] = "11", ["content-type"] = "application/json" }, headers)
     assert.equal('{"a":[1,2]}', body)
@@ -71,35 +79,58 @@ describe("a response", function()
 
   it("takes the script's headers, its content type first of all", function()
     local _, headers = read(http.response {
-      status = 200, bytes = "<p>",
-      headers = { { name = "Content-Type", value = "text/html" }, { name = "x-a", value = "1\t2" } },
+      status = 200,
+      bytes = "<p>",
+      headers = {
+        { name = "Content-Type", value = "text/html" },
+        { name = "x-a", value = "1\t2" },
+      },
     })
-    assert.same({ ["Content-Type"] = "text/html", ["x-a"] = "1\t2", ["content-length"] = "3" }, headers)
+    assert.same(
+      { ["Content-Type"] = "text/html", ["x-a"] = "1\t2", ["content-length"] = "3" },
+      headers
+    )
   end)
 
   it("drops headers that would be more than one line, or none", function()
     local _, headers, body = read(http.response {
-      status = 200, bytes = "b",
+      status = 200,
+      bytes = "b",
       headers = {
-        { name = "x-a", value = "1\r\nx-b: 2" }, { name = "x-c\r\nx-d", value = "1" }, { name = "x e", value = "1" },
-        { name = "", value = "1" }, { name = "x:y", value = "1" }, { name = "x-z", value = "a\0b" },
+        { name = "x-a", value = "1\r\nx-b: 2" },
+        { name = "x-c\r\nx-d", value = "1" },
+        { name = "x e", value = "1" },
+        { name = "", value = "1" },
+        { name = "x:y", value = "1" },
+        { name = "x-z", value = "a\0b" },
         { name = "x-ok", value = "fine" },
       },
     })
-    assert.same({ ["x-ok"] = "fine", ["content-length"] = "1", ["content-type"] = "text/plain; charset=utf-8" },
-      headers)
+    assert.same(
+      {
+        ["x-ok"] = "fine",
+        ["content-length"] = "1",
+        ["content-type"] = "text/plain; charset=utf-8",
+      },
+      headers
+    )
     assert.equal("b", body)
   end)
 
   it("never lets a script say where the body ends", function()
     local _, headers, body = read(http.response {
-      status = 200, bytes = "b",
+      status = 200,
+      bytes = "b",
       headers = {
-        { name = "Content-Length", value = "100" }, { name = "transfer-encoding", value = "chunked" },
+        { name = "Content-Length", value = "100" },
+        { name = "transfer-encoding", value = "chunked" },
         { name = "Connection", value = "close" },
       },
     })
-    assert.same({ ["content-length"] = "1", ["content-type"] = "text/plain; charset=utf-8" }, headers)
+    assert.same(
+      { ["content-length"] = "1", ["content-type"] = "text/plain; charset=utf-8" },
+      headers
+    )
     assert.equal("b", body)
   end)
 
@@ -117,6 +148,9 @@ describe("a response", function()
     assert.equal("431 Request Header Fields Too Large", status)
     assert.equal("close", headers["connection"])
     assert.equal('{"error":{"code":"too_large","message":"too long"}}', body)
-    assert.truthy(http.error("timeout", 504):find("may or may not", 1, true), "no message: the table's")
+    assert.truthy(
+      http.error("timeout", 504):find("may or may not", 1, true),
+      "no message: the table's"
+    )
   end)
 end)

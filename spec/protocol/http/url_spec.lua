@@ -26,20 +26,26 @@ describe("a query", function()
 
   it("is a map of strings", function()
     assert.same({}, query "")
-    assert.same({ a = "1", b = "", c = "", ["d e"] = "f g", ["x=y"] = "z=z" },
-      query "a=1&b=&c&d+e=f%20g&&x%3Dy=z=z&")
+    assert.same(
+      { a = "1", b = "", c = "", ["d e"] = "f g", ["x=y"] = "z=z" },
+      query "a=1&b=&c&d+e=f%20g&&x%3Dy=z=z&"
+    )
   end)
 
-  it("keeps the last of equal names", function()
-    assert.same({ a = "3", b = "2" }, query "a=1&b=2&%61=3")
-  end)
+  it(
+    "keeps the last of equal names",
+    function() assert.same({ a = "3", b = "2" }, query "a=1&b=2&%61=3") end
+  )
 
-  it("is canonical: the same pairs give the same bytes", function()
-    assert.equal(http.query "a=1&b=2&c=3", http.query "c=3&a=0&b=2&a=1")
-  end)
+  it(
+    "is canonical: the same pairs give the same bytes",
+    function() assert.equal(http.query "a=1&b=2&c=3", http.query "c=3&a=0&b=2&a=1") end
+  )
 
   it("is refused with a broken escape, or too many names", function()
-    for _, text in ipairs { "a=%", "%zz=1", ("a=1&"):rep(129) } do assert.is_nil((http.query(text))) end
+    for _, text in ipairs { "a=%", "%zz=1", ("a=1&"):rep(129) } do
+      assert.is_nil((http.query(text)))
+    end
     assert.same({ a = "1" }, query(("a=1&"):rep(128)))
   end)
 end)

@@ -8,127 +8,367 @@ local bytes = require "support.bytes"
 local hex, unhex = bytes.hex, bytes.unhex
 
 local function entry(index, payload)
-  return { type = payload and 4 or 0, flags = 0, term = 5, index = index, time_ms = 1000 + index, seed = -index,
-    session = 0, sequence = 0, chain = index * 3, payload = payload or "" }
+  return {
+    type = payload and 4 or 0,
+    flags = 0,
+    term = 5,
+    index = index,
+    time_ms = 1000 + index,
+    seed = -index,
+    session = 0,
+    sequence = 0,
+    chain = index * 3,
+    payload = payload or "",
+  }
 end
 
 local function append(entries, more)
-  return merged({ type = "append", from = "n1", to = "n2", term = 5, prev_index = 10, prev_term = 4, commit = 9,
-    round = 300, state_index = 64, state_chain = -1, clock_ms = 7, entries = entries }, more)
+  return merged(
+    {
+      type = "append",
+      from = "n1",
+      to = "n2",
+      term = 5,
+      prev_index = 10,
+      prev_term = 4,
+      commit = 9,
+      round = 300,
+      state_index = 64,
+      state_chain = -1,
+      clock_ms = 7,
+      entries = entries,
+    },
+    more
+  )
 end
 
 local function install_snapshot(offset, chunk, more)
-  return merged({ type = "install_snapshot", from = "n1", to = "n2", term = 9, attempt = 3, offset = offset,
-    chunk = chunk, checksum = base.hash(chunk, offset), last = offset + #chunk == 300, meta = { index = 1000, term = 8,
-      chain = -5, system_hash = 11, state_hash = -12, size = 300, configuration_index = 7,
-      configuration = "CONFIG" } }, more)
+  return merged(
+    {
+      type = "install_snapshot",
+      from = "n1",
+      to = "n2",
+      term = 9,
+      attempt = 3,
+      offset = offset,
+      chunk = chunk,
+      checksum = base.hash(chunk, offset),
+      last = offset + #chunk == 300,
+      meta = {
+        index = 1000,
+        term = 8,
+        chain = -5,
+        system_hash = 11,
+        state_hash = -12,
+        size = 300,
+        configuration_index = 7,
+        configuration = "CONFIG",
+      },
+    },
+    more
+  )
 end
 
 -- name, frame, bytes: size, type, 0, covered, checksum | body
 local golden = {
-  { "hello", { type = "hello", id = "n1", incarnation = -1, cluster = 0x1122334455667788, address = "127.0.0.1:5001",
-    format_level = 1, lua_release = "5.4.4", peers_hash = 7,
-    joining = false, member_until = 12, boot_id = 300, memory_bytes = 5, term = 9, committed = 70000,
-    committed_term = 8,
-    leads_until = 71000, version = "1.0", configuration = "CONFIG" },
+  {
+    "hello",
+    {
+      type = "hello",
+      id = "n1",
+      incarnation = -1,
+      cluster = 0x1122334455667788,
+      address = "127.0.0.1:5001",
+      format_level = 1,
+      lua_release = "5.4.4",
+      peers_hash = 7,
+      joining = false,
+      member_until = 12,
+      boot_id = 300,
+      memory_bytes = 5,
+      term = 9,
+      committed = 70000,
+      committed_term = 8,
+      leads_until = 71000,
+      version = "1.0",
+      configuration = "CONFIG",
+    },
     [[4b000000 40 00 0000 b3f27423b36b9d88
       dc0010a26e31cfffffffffffffffffcf1122334455667788ae3132372e302e302e313a3530303101a5352e342e3407c20ccd012c
-      0509ce0001117008ce00011558a3312e30434f4e464947]] },
-  { "hello of an uninitialized node", { type = "hello", id = "n1", incarnation = 1, cluster = 0, address = "[::1]:1",
-    format_level = 2, lua_release = "5.4.6", peers_hash = 0, joining = true,
-    member_until = 0, boot_id = 1, memory_bytes = 0, term = 0, committed = 0, committed_term = 0,
-    leads_until = 0, version = "", configuration = "" },
+      0509ce0001117008ce00011558a3312e30434f4e464947]],
+  },
+  {
+    "hello of an uninitialized node",
+    {
+      type = "hello",
+      id = "n1",
+      incarnation = 1,
+      cluster = 0,
+      address = "[::1]:1",
+      format_level = 2,
+      lua_release = "5.4.6",
+      peers_hash = 0,
+      joining = true,
+      member_until = 0,
+      boot_id = 1,
+      memory_bytes = 0,
+      term = 0,
+      committed = 0,
+      committed_term = 0,
+      leads_until = 0,
+      version = "",
+      configuration = "",
+    },
     [[21000000 40 00 0000 35c61f5b2dcb36d9
-      dc0010a26e310100a75b3a3a315d3a3102a5352e342e3600c300010000000000a0]] },
-  { "hello_refused", { type = "hello_refused", code = 17, text = "another cluster" },
+      dc0010a26e310100a75b3a3a315d3a3102a5352e342e3600c300010000000000a0]],
+  },
+  {
+    "hello_refused",
+    { type = "hello_refused", code = 17, text = "another cluster" },
     [[12000000 41 00 0000 74db54c139503386
-      9211af616e6f7468657220636c7573746572]] },
-  { "forward of a command", { type = "forward", request_id = 77, kind = 0, consistency = 0, session = 8, sequence = 9,
-    timeout_ms = 5000, owner = 3, request_hash = 4, inputs_hash = 5, body = "\x92\xa3put\x92\x01\x02" },
+      9211af616e6f7468657220636c7573746572]],
+  },
+  {
+    "forward of a command",
+    {
+      type = "forward",
+      request_id = 77,
+      kind = 0,
+      consistency = 0,
+      session = 8,
+      sequence = 9,
+      timeout_ms = 5000,
+      owner = 3,
+      request_hash = 4,
+      inputs_hash = 5,
+      body = "\x92\xa3put\x92\x01\x02",
+    },
     [[14000000 42 00 0000 68c9adb06cd097f0
-      994d00000809cd138803040592a3707574920102]] },
-  { "forward of a query", { type = "forward", request_id = -1, kind = 1, consistency = 2, session = 0, sequence = 0,
-    timeout_ms = 0, owner = 0, request_hash = 0, inputs_hash = 0, body = "\x92\xa3get\x90" },
+      994d00000809cd138803040592a3707574920102]],
+  },
+  {
+    "forward of a query",
+    {
+      type = "forward",
+      request_id = -1,
+      kind = 1,
+      consistency = 2,
+      session = 0,
+      sequence = 0,
+      timeout_ms = 0,
+      owner = 0,
+      request_hash = 0,
+      inputs_hash = 0,
+      body = "\x92\xa3get\x90",
+    },
     [[18000000 42 00 0000 4d432364b7bc4078
-      99cfffffffffffffffff010200000000000092a367657490]] },
-  { "forward_reply", { type = "forward_reply", request_id = 77, code = 0, body = "\x81\xa1v\x05" },
+      99cfffffffffffffffff010200000000000092a367657490]],
+  },
+  {
+    "forward_reply",
+    { type = "forward_reply", request_id = 77, code = 0, body = "\x81\xa1v\x05" },
     [[07000000 43 00 0000 f55e35f7a882e607
-      924d0081a17605]] },
-  { "forward_reply with an error", { type = "forward_reply", request_id = 78, code = 2,
-    body = base.reply_error(2, "ask n3") },
+      924d0081a17605]],
+  },
+  {
+    "forward_reply with an error",
+    {
+      type = "forward_reply",
+      request_id = 78,
+      code = 2,
+      body = base.reply_error(2, "ask n3"),
+    },
     [[23000000 43 00 0000 133527497db9d8c7
-      924e0282a4636f6465aa6e6f745f6c6561646572a76d657373616765a661736b206e33]] },
-  { "request_vote", { type = "request_vote", from = "n1", to = "n2", term = 6, pre = true, transfer = false,
-    last_index = 300, last_term = 5 },
+      924e0282a4636f6465aa6e6f745f6c6561646572a76d657373616765a661736b206e33]],
+  },
+  {
+    "request_vote",
+    {
+      type = "request_vote",
+      from = "n1",
+      to = "n2",
+      term = 6,
+      pre = true,
+      transfer = false,
+      last_index = 300,
+      last_term = 5,
+    },
     [[0e000000 01 00 0000 f592f03fb6b4f571
-      97a26e31a26e3206c3c2cd012c05]] },
-  { "vote", { type = "vote", from = "n2", to = "n1", term = 6, pre = false, granted = true, unsure = false },
+      97a26e31a26e3206c3c2cd012c05]],
+  },
+  {
+    "vote",
+    {
+      type = "vote",
+      from = "n2",
+      to = "n1",
+      term = 6,
+      pre = false,
+      granted = true,
+      unsure = false,
+    },
     [[0b000000 02 00 0000 09e75c6ece25c14f
-      96a26e32a26e3106c2c3c2]] },
-  { "append without entries: a heartbeat", append {},
+      96a26e32a26e3106c2c3c2]],
+  },
+  {
+    "append without entries: a heartbeat",
+    append {},
     [[1a000000 03 00 1a00 5bd26e9bfae94071
-      9ba26e31a26e32050a0409cd012c40cfffffffffffffffff0700]] },
-  { "append with entries", append { entry(11), entry(12, "\x92\xa1a\x90"), entry(13, "\x92\xa1b\x90") },
+      9ba26e31a26e32050a0409cd012c40cfffffffffffffffff0700]],
+  },
+  {
+    "append with entries",
+    append { entry(11), entry(12, "\x92\xa1a\x90"), entry(13, "\x92\xa1b\x90") },
     [[fa000000 03 00 1a00 2cb8d7243b24755a
       9ba26e31a26e32050a0409cd012c40cfffffffffffffffff0703010000000000000005000000000000000b00000000000000f303
       000000000000f5ffffffffffffff000000000000000000000000000000002100000000000000304fee5d5a647fd3010400000400
       000005000000000000000c00000000000000f403000000000000f4ffffffffffffff000000000000000000000000000000002400
       0000000000006fb8449c90f7d4a392a16190010400000400000005000000000000000d00000000000000f503000000000000f3ff
-      ffffffffffff00000000000000000000000000000000270000000000000054def27fc65f19b892a16290]] },
-  { "append_result", { type = "append_result", from = "n2", to = "n1", term = 5, success = false, prev_index = 10,
-    match = 0, last_index = 8, conflict_term = 3, conflict_index = 6, round = 300, state_index = 64, state_chain = -2,
-    promise_us = 300, clock_ms = 6, eager = true, declines = true },
+      ffffffffffff00000000000000000000000000000000270000000000000054def27fc65f19b892a16290]],
+  },
+  {
+    "append_result",
+    {
+      type = "append_result",
+      from = "n2",
+      to = "n1",
+      term = 5,
+      success = false,
+      prev_index = 10,
+      match = 0,
+      last_index = 8,
+      conflict_term = 3,
+      conflict_index = 6,
+      round = 300,
+      state_index = 64,
+      state_chain = -2,
+      promise_us = 300,
+      clock_ms = 6,
+      eager = true,
+      declines = true,
+    },
     [[23000000 04 00 0000 939eb3cb4090f8c1
-      dc0010a26e32a26e3105c20a00080306cd012c40cffffffffffffffffecd012c06c3c3]] },
-  { "timeout_now", { type = "timeout_now", from = "n1", to = "n2", term = 6, stalled = true },
+      dc0010a26e32a26e3105c20a00080306cd012c40cffffffffffffffffecd012c06c3c3]],
+  },
+  {
+    "timeout_now",
+    { type = "timeout_now", from = "n1", to = "n2", term = 6, stalled = true },
     [[09000000 08 00 0000 54bbbf8fb4654057
-      94a26e31a26e3206c3]] },
-  { "read_index", { type = "read_index", from = "n2", to = "n1", term = 6, identity = -3, lease = true },
+      94a26e31a26e3206c3]],
+  },
+  {
+    "read_index",
+    { type = "read_index", from = "n2", to = "n1", term = 6, identity = -3, lease = true },
     [[12000000 0b 00 0000 fa15909d0d7afa5e
-      95a26e32a26e3106cffffffffffffffffdc3]] },
-  { "read_index_result", { type = "read_index_result", from = "n1", to = "n2", term = 6, identity = -3,
-    success = true, index = 300, time_ms = 7 },
+      95a26e32a26e3106cffffffffffffffffdc3]],
+  },
+  {
+    "read_index_result",
+    {
+      type = "read_index_result",
+      from = "n1",
+      to = "n2",
+      term = 6,
+      identity = -3,
+      success = true,
+      index = 300,
+      time_ms = 7,
+    },
     [[16000000 0c 00 0000 adea01c979751d44
-      97a26e31a26e3206cffffffffffffffffdc3cd012c07]] },
-  { "install_snapshot, an offer", install_snapshot(0, ""),
+      97a26e31a26e3206cffffffffffffffffdc3cd012c07]],
+  },
+  {
+    "install_snapshot, an offer",
+    install_snapshot(0, ""),
     [[6c000000 09 00 0000 f42294085deb807a
       98a26e31a26e32090300cf2d06800538d394c2c2c4560100000000000000e8030000000000000800000000000000fbffffffffff
       ffff0b00000000000000f4ffffffffffffff2c010000000000000700000000000000060000000000000055178d2925d96a19434f
-      4e464947]] },
-  { "install_snapshot, the last chunk", install_snapshot(292, "the end\0"),
+      4e464947]],
+  },
+  {
+    "install_snapshot, the last chunk",
+    install_snapshot(292, "the end\0"),
     [[76000000 09 00 0000 ae52cc85bd440c92
       98a26e31a26e320903cd0124cf973e2ea79a8c340cc3c4560100000000000000e8030000000000000800000000000000fbffffff
       ffffffff0b00000000000000f4ffffffffffffff2c010000000000000700000000000000060000000000000055178d2925d96a19
-      434f4e46494774686520656e6400]] },
-  { "snapshot_result", { type = "snapshot_result", from = "n2", to = "n1", term = 9, index = 1000, snapshot_term = 8,
-    attempt = 3, status = 0, offset = 292, match = 0 },
+      434f4e46494774686520656e6400]],
+  },
+  {
+    "snapshot_result",
+    {
+      type = "snapshot_result",
+      from = "n2",
+      to = "n1",
+      term = 9,
+      index = 1000,
+      snapshot_term = 8,
+      attempt = 3,
+      status = 0,
+      offset = 292,
+      match = 0,
+    },
     [[12000000 0a 00 0000 954cd59b7bdc3990
-      99a26e32a26e3109cd03e8080300cd012400]] },
-  { "snapshot_result, installed", { type = "snapshot_result", from = "n2", to = "n1", term = 9, index = 1000,
-    snapshot_term = 8, attempt = 3, status = 1, offset = 0, match = 1002 },
+      99a26e32a26e3109cd03e8080300cd012400]],
+  },
+  {
+    "snapshot_result, installed",
+    {
+      type = "snapshot_result",
+      from = "n2",
+      to = "n1",
+      term = 9,
+      index = 1000,
+      snapshot_term = 8,
+      attempt = 3,
+      status = 1,
+      offset = 0,
+      match = 1002,
+    },
     [[12000000 0a 00 0000 f9626a7663d1f059
-      99a26e32a26e3109cd03e808030100cd03ea]] },
-  { "subscriptions", { type = "subscriptions", previous = 4, sequence = 7, changes = "\xc3\xc2\xa4news" },
+      99a26e32a26e3109cd03e808030100cd03ea]],
+  },
+  {
+    "subscriptions",
+    { type = "subscriptions", previous = 4, sequence = 7, changes = "\xc3\xc2\xa4news" },
     [[0c000000 44 00 0000 966f6096d3c31ff9
-      930407c407c3c2a46e657773]] },
-  { "subscriptions_ack", { type = "subscriptions_ack", sequence = 7 },
+      930407c407c3c2a46e657773]],
+  },
+  {
+    "subscriptions_ack",
+    { type = "subscriptions_ack", sequence = 7 },
     [[02000000 45 00 0000 d4f77e49dd949a32
-      9107]] },
-  { "state_note", { type = "state_note", note = "\x81\xa5least\x07" },
+      9107]],
+  },
+  {
+    "state_note",
+    { type = "state_note", note = "\x81\xa5least\x07" },
     [[0b000000 46 00 0000 c7234d2cd1fba65d
-      91c40881a56c6561737407]] },
-  { "overview_request", { type = "overview_request" },
+      91c40881a56c6561737407]],
+  },
+  {
+    "overview_request",
+    { type = "overview_request" },
     [[01000000 47 00 0000 30bf3f8bfb92da5a
-      90]] },
-  { "clock_request", { type = "clock_request" },
+      90]],
+  },
+  {
+    "clock_request",
+    { type = "clock_request" },
     [[01000000 49 00 0000 f65444056494ac69
-      90]] },
-  { "overview_reply", { type = "overview_reply", view = "\x81\xa7samples\x90" },
+      90]],
+  },
+  {
+    "overview_reply",
+    { type = "overview_reply", view = "\x81\xa7samples\x90" },
     [[0d000000 48 00 0000 637da0a117b5b276
-      91c40a81a773616d706c657390]] },
-  { "seen", { type = "seen", address = "n2:5001", ip = "10.0.0.2" },
+      91c40a81a773616d706c657390]],
+  },
+  {
+    "seen",
+    { type = "seen", address = "n2:5001", ip = "10.0.0.2" },
     [[12000000 4a 00 0000 c230766976f4f215
-      92a76e323a35303031a831302e302e302e32]] },
+      92a76e323a35303031a831302e302e302e32]],
+  },
 }
 
 local function frame_of(name)
@@ -137,10 +377,29 @@ local function frame_of(name)
   end
 end
 
-local NUMBERS = { request_vote = 1, vote = 2, append = 3, append_result = 4, timeout_now = 8, install_snapshot = 9,
-  snapshot_result = 10, read_index = 11, read_index_result = 12, receiving = 13, hello = 64, hello_refused = 65,
-  forward = 66, forward_reply = 67, subscriptions = 68, subscriptions_ack = 69, state_note = 70,
-  overview_request = 71, overview_reply = 72, clock_request = 73, seen = 74 }
+local NUMBERS = {
+  request_vote = 1,
+  vote = 2,
+  append = 3,
+  append_result = 4,
+  timeout_now = 8,
+  install_snapshot = 9,
+  snapshot_result = 10,
+  read_index = 11,
+  read_index_result = 12,
+  receiving = 13,
+  hello = 64,
+  hello_refused = 65,
+  forward = 66,
+  forward_reply = 67,
+  subscriptions = 68,
+  subscriptions_ack = 69,
+  state_note = 70,
+  overview_request = 71,
+  overview_reply = 72,
+  clock_request = 73,
+  seen = 74,
+}
 
 -- A frame around a body, by the page in wire.h.
 local function framed(type, body, covered)
@@ -163,16 +422,18 @@ local function elements(body)
 end
 
 local function array(list)
-  return (#list < 16 and string.char(0x90 + #list) or string.pack(">BI2", 0xdc, #list)) .. table.concat(list)
+  return (#list < 16 and string.char(0x90 + #list) or string.pack(">BI2", 0xdc, #list))
+    .. table.concat(list)
 end
 
 describe("a frame", function()
   for _, row in ipairs(golden) do
     local name, frame, golden_bytes = row[1], row[2], row[3]
 
-    it("is frozen: " .. name, function()
-      assert.equal(hex(unhex(golden_bytes)), hex(wire.encode(frame)))
-    end)
+    it(
+      "is frozen: " .. name,
+      function() assert.equal(hex(unhex(golden_bytes)), hex(wire.encode(frame))) end
+    )
 
     it("comes back as it went: " .. name, function()
       assert.same(frame, (wire.decode(wire.encode(frame))))
@@ -246,14 +507,20 @@ describe("a frame's limits", function()
   it("a size beyond frame_bytes_max is refused by its header alone", function()
     local head = string.pack("<I4BBI2I8", 0xffffffff, 3, 0, 0, 0)
     local text = expect.failure("too_large", wire.frame_size(head, 16777216))
-    assert.equal("append frame: 4294967311 bytes; the limit (frame_bytes_max) is 16777216", text)
+    assert.equal(
+      "append frame: 4294967311 bytes; the limit (frame_bytes_max) is 16777216",
+      text
+    )
     assert.equal(116, wire.frame_size(string.pack("<I4BBI2I8", 100, 3, 0, 0, 0), 116))
     assert.is_nil((wire.frame_size(string.pack("<I4BBI2I8", 100, 3, 0, 0, 0), 115)))
   end)
 
   it("an unknown type is refused by its number", function()
     for _, number in ipairs { 0, 5, 7, 14, 31, 63, 75, 255 } do
-      local text = expect.failure("version", wire.frame_size(string.pack("<I4BBI2I8", 1, number, 0, 0, 0), 1000))
+      local text = expect.failure(
+        "version",
+        wire.frame_size(string.pack("<I4BBI2I8", 1, number, 0, 0, 0), 1000)
+      )
       assert.matches("type " .. number .. " is not known", text, 1, true)
       assert.is_nil((wire.decode(framed(number, "\x90"))))
     end
@@ -267,7 +534,11 @@ describe("a body", function()
       table.insert(values, base.pack { x = { 1, 2 } })
       table.insert(values, base.pack "new")
       local longer = array(values)
-      local frame = framed(NUMBERS[row[2].type], longer .. behind, row[2].type == "append" and #longer or nil)
+      local frame = framed(
+        NUMBERS[row[2].type],
+        longer .. behind,
+        row[2].type == "append" and #longer or nil
+      )
       assert.same(row[2], (wire.decode(frame)), row[1])
     end
   end)
@@ -281,7 +552,12 @@ describe("a body", function()
         local decoded, code, text = wire.decode(framed(NUMBERS[row[2].type], shorter, covered))
         assert.is_nil(decoded, row[1])
         assert.equal("bad_request", code)
-        assert.matches(row[2].type .. " frame: malformed (element " .. count + 1 .. ")", text, 1, true)
+        assert.matches(
+          row[2].type .. " frame: malformed (element " .. count + 1 .. ")",
+          text,
+          1,
+          true
+        )
       end
     end
   end)
@@ -303,7 +579,9 @@ describe("a body", function()
         local changed = { table.unpack(values) }
         changed[i] = base.pack { "no" }
         local body = array(changed)
-        local decoded, code = wire.decode(framed(NUMBERS[row[2].type], body, row[2].type == "append" and #body or nil))
+        local decoded, code = wire.decode(
+          framed(NUMBERS[row[2].type], body, row[2].type == "append" and #body or nil)
+        )
         assert.is_nil(decoded, row[1] .. " element " .. i)
         assert.equal("bad_request", code)
       end
@@ -311,9 +589,16 @@ describe("a body", function()
   end)
 
   it("that is not an array, or hostile, is refused without a crash", function()
-    for _, body in ipairs { "", "\xc0", "\x80", "\xdd\xff\xff\xff\xff", ("\x91"):rep(100000), "\xdb\xff\xff\xff\xff",
+    for _, body in ipairs {
+      "",
+      "\xc0",
+      "\x80",
+      "\xdd\xff\xff\xff\xff",
+      ("\x91"):rep(100000),
+      "\xdb\xff\xff\xff\xff",
       "\xc1",
-      "\x9a" .. ("\xdd\xff\xff\xff\xff"):rep(10) } do
+      "\x9a" .. ("\xdd\xff\xff\xff\xff"):rep(10),
+    } do
       for _, number in pairs(NUMBERS) do
         local covered = number == 3 and math.min(#body, 65535) or nil
         expect.failure("bad_request", wire.decode(framed(number, body, covered)))
@@ -324,7 +609,8 @@ describe("a body", function()
   it("that is random, but well framed, is refused or means something", function()
     for seed = 1, 3000 do
       local random = base.random(seed, 40, 256)
-      local body = string.char(0x90 + random[1] % 14, table.unpack(random, 2, 3 + random[40] % 36))
+      local body =
+        string.char(0x90 + random[1] % 14, table.unpack(random, 2, 3 + random[40] % 36))
       for _, number in pairs(NUMBERS) do
         local decoded = wire.decode(framed(number, body, number == 3 and #body or nil))
         if decoded then assert.is_string(wire.encode(decoded)) end
@@ -337,22 +623,28 @@ describe("fields that are out of their range", function()
   local function refused(frame, index, value)
     local values, behind = elements(body_of(frame))
     values[index] = base.pack(value)
-    expect.failure("bad_request", wire.decode(framed(NUMBERS[frame.type], array(values) .. behind)))
+    expect.failure(
+      "bad_request",
+      wire.decode(framed(NUMBERS[frame.type], array(values) .. behind))
+    )
   end
   local hello, forward, vote = golden[2][2], golden[4][2], golden[9][2]
 
-  it("of a hello: id, incarnation 0, address, format level, Lua's release, boot_id 0", function()
-    refused(hello, 1, "")
-    refused(hello, 1, "a b")
-    refused(hello, 1, ("n"):rep(65))
-    refused(hello, 1, "n\0")
-    refused(hello, 2, 0)
-    refused(hello, 4, ("a"):rep(272))
-    refused(hello, 4, "a\0:1")
-    refused(hello, 5, 1 << 32)
-    refused(hello, 6, ("5"):rep(16))
-    refused(hello, 10, 0)
-  end)
+  it(
+    "of a hello: id, incarnation 0, address, format level, Lua's release, boot_id 0",
+    function()
+      refused(hello, 1, "")
+      refused(hello, 1, "a b")
+      refused(hello, 1, ("n"):rep(65))
+      refused(hello, 1, "n\0")
+      refused(hello, 2, 0)
+      refused(hello, 4, ("a"):rep(272))
+      refused(hello, 4, "a\0:1")
+      refused(hello, 5, 1 << 32)
+      refused(hello, 6, ("5"):rep(16))
+      refused(hello, 10, 0)
+    end
+  )
 
   it("of a forwarded request: kind, consistency, timeout", function()
     refused(forward, 2, 5)
@@ -369,7 +661,14 @@ describe("fields that are out of their range", function()
 
   it("a forwarded body that is not exactly one value of bearable depth", function()
     local head = body_of(forward):sub(1, -9)
-    for _, body in ipairs { "", "\x92\x01", "\x01\x02", "\xc1", ("\x91"):rep(33) .. "\1", "\xdd\xff\xff\xff\xff" } do
+    for _, body in ipairs {
+      "",
+      "\x92\x01",
+      "\x01\x02",
+      "\xc1",
+      ("\x91"):rep(33) .. "\1",
+      "\xdd\xff\xff\xff\xff",
+    } do
       local decoded, code = wire.decode(framed(66, head .. body))
       assert.is_nil(decoded, hex(body):sub(1, 20))
       assert.equal("bad_request", code)
@@ -381,7 +680,9 @@ describe("fields that are out of their range", function()
 
   it("a state note or an overview that is not exactly one value of bearable depth", function()
     for _, number in ipairs { NUMBERS.state_note, NUMBERS.overview_reply } do
-      local function holding(value) return framed(number, "\x91\xc4" .. string.pack("s1", value)) end
+      local function holding(value)
+        return framed(number, "\x91\xc4" .. string.pack("s1", value))
+      end
       for _, value in ipairs { "", "\x92\x01", "\x01\x02", "\xc1", ("\x91"):rep(33) .. "\1" } do
         expect.failure("bad_request", wire.decode(holding(value)))
       end
@@ -397,7 +698,13 @@ describe("fields that are out of their range", function()
   it("bytes after what has no bytes after it", function()
     for _, row in ipairs(golden) do
       local type = row[2].type
-      local behind = { install_snapshot = true, append = true, forward = true, forward_reply = true, hello = true }
+      local behind = {
+        install_snapshot = true,
+        append = true,
+        forward = true,
+        forward_reply = true,
+        hello = true,
+      }
       if not behind[type] then
         assert.is_nil((wire.decode(framed(NUMBERS[type], body_of(row[2]) .. "\0"))), type)
       end
@@ -417,7 +724,10 @@ describe("a snapshot's chunk", function()
   it("answers for itself, after a meta that answers for itself", function()
     assert.equal("the end\0", with({}).chunk)
     local _, code, text = with({}, "the end!")
-    assert.same({ "corrupt", "install_snapshot frame: the chunk's checksum does not match" }, { code, text })
+    assert.same(
+      { "corrupt", "install_snapshot frame: the chunk's checksum does not match" },
+      { code, text }
+    )
     local meta = formats.meta_encode(frame.meta)
     for bit, changed in bytes.flips(meta) do
       assert.is_nil((with { [8] = base.pack(changed) }), "bit " .. bit)
@@ -431,12 +741,23 @@ describe("a snapshot's chunk", function()
   end)
 
   it("lies within the snapshot, and says truly whether it ends it", function()
-    for _, changes in ipairs { { [5] = base.pack(293) }, { [5] = base.pack(1 << 62) }, { [5] = base.pack(301) },
-      { [7] = base.pack(false) }, { [5] = base.pack(291), [7] = base.pack(true) } } do
+    for _, changes in ipairs {
+      { [5] = base.pack(293) },
+      { [5] = base.pack(1 << 62) },
+      { [5] = base.pack(301) },
+      { [7] = base.pack(false) },
+      { [5] = base.pack(291), [7] = base.pack(true) },
+    } do
       local text = expect.failure("bad_request", with(changes))
       assert.matches("are not a chunk of 300", text, 1, true)
     end
-    assert.is_nil((wire.decode(framed(10, body_of(frame_of "snapshot_result"):gsub("\3\0\xcd", "\3\3\xcd")))))
+    assert.is_nil(
+      (
+        wire.decode(
+          framed(10, body_of(frame_of "snapshot_result"):gsub("\3\0\xcd", "\3\3\xcd"))
+        )
+      )
+    )
   end)
 
   it("may be large", function()
@@ -466,7 +787,9 @@ describe("an append's entries", function()
 
   it("are the entries' own bytes, one after the other", function()
     local expected = {}
-    for i, one in ipairs(frame.entries) do expected[i] = formats.entry_encode(one) end
+    for i, one in ipairs(frame.entries) do
+      expected[i] = formats.entry_encode(one)
+    end
     assert.equal(hex(table.concat(expected)), hex(entries))
     assert.equal(3, #with(counted(3), entries).entries)
   end)
@@ -486,9 +809,16 @@ describe("an append's entries", function()
   end)
 
   it("must stand at the indexes that follow prev_index", function()
-    for _, wrong in ipairs { { entry(12) }, { entry(10) }, { entry(11), entry(13) }, { entry(11), entry(11) } } do
+    for _, wrong in ipairs {
+      { entry(12) },
+      { entry(10) },
+      { entry(11), entry(13) },
+      { entry(11), entry(11) },
+    } do
       local list = {}
-      for i, one in ipairs(wrong) do list[i] = formats.entry_encode(one) end
+      for i, one in ipairs(wrong) do
+        list[i] = formats.entry_encode(one)
+      end
       local text = expect.failure("bad_request", with(counted(#wrong), table.concat(list)))
       assert.matches("is where %d+ was expected", text)
     end
@@ -506,7 +836,8 @@ describe("an append's entries", function()
 
   it("announced by the billion get no memory", function()
     for _, count in ipairs { 4, 1000, 0xffffffff } do
-      local text, capacity = expect.failure("bad_request", with(counted(count), entries:sub(1, 200)))
+      local text, capacity =
+        expect.failure("bad_request", with(counted(count), entries:sub(1, 200)))
       assert.matches("200 bytes cannot hold " .. count .. " entries", text, 1, true)
       assert.equal(0, capacity)
     end
@@ -518,7 +849,8 @@ describe("an append's entries", function()
     for _, wrong in ipairs { 0, covered - 1, covered + 1, covered + 72, #body + 1 } do
       local head = string.pack("<I4BBI2", #body, 3, 0, wrong)
       local digest = string.pack("<i8", base.hash(wrong == 0 and body or body:sub(1, wrong)))
-      local decoded, code = wire.decode(head .. string.pack("<i8", base.hash(head .. digest)) .. body)
+      local decoded, code =
+        wire.decode(head .. string.pack("<i8", base.hash(head .. digest)) .. body)
       assert.is_nil(decoded, wrong)
       assert.equal("bad_request", code)
     end
@@ -528,7 +860,9 @@ describe("an append's entries", function()
 
   it("many and large come back as they went", function()
     local many = {}
-    for i = 1, 2000 do many[i] = entry(10 + i, ("x"):rep(i % 97)) end
+    for i = 1, 2000 do
+      many[i] = entry(10 + i, ("x"):rep(i % 97))
+    end
     local large = append(many)
     local encoded = wire.encode(large)
     assert.same(large, (wire.decode(encoded)))
@@ -538,7 +872,9 @@ describe("an append's entries", function()
   end)
 
   it("leave no blob behind", function()
-    for _, changed in bytes.flips(wire.encode(frame)) do wire.decode(changed) end
+    for _, changed in bytes.flips(wire.encode(frame)) do
+      wire.decode(changed)
+    end
     assert.same(frame, (wire.decode(wire.encode(frame))))
     assert.equal(0, wire.blobs())
   end)

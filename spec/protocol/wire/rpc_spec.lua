@@ -1,4 +1,5 @@
--- msgpack-RPC, as its specification has it: https://github.com/msgpack-rpc/msgpack-rpc/blob/master/spec.md
+-- msgpack-RPC, as its specification has it:
+-- https://github.com/msgpack-rpc/msgpack-rpc/blob/master/spec.md
 local base = require "native.base"
 local expect = require "support.expect"
 local wire = require "native.wire"
@@ -9,24 +10,54 @@ local pack = base.pack
 
 describe("msgpack-RPC messages", function()
   it("are the bytes of the specification", function()
-    assert.equal("9400ccc8a3707574" .. "9201a178", hex(wire.rpc_request(200, "put", pack { 1, "x" })))
+    assert.equal(
+      "9400ccc8a3707574" .. "9201a178",
+      hex(wire.rpc_request(200, "put", pack { 1, "x" }))
+    )
     assert.equal("9302a4676f6e6590", hex(wire.rpc_notification("gone", pack {})))
     assert.equal("940107c005", hex(wire.rpc_result(7, pack(5))))
     assert.equal("940107a26e6fc0", hex(wire.rpc_error(7, pack "no")))
     assert.equal("9401ceffffffffc0c0", hex(wire.rpc_result(0xffffffff, "\xc0")))
-    assert.same({ 1, 7, { code = "timeout", message = "late" }, base.null },
-      (base.unpack(wire.rpc_error_code(7, 3, "late"))))
-    assert.equal("no outcome in time: it may or may not have been done",
-      base.unpack(wire.rpc_error_code(7, 3))[3].message)
+    assert.same(
+      { 1, 7, { code = "timeout", message = "late" }, base.null },
+      (base.unpack(wire.rpc_error_code(7, 3, "late")))
+    )
+    assert.equal(
+      "no outcome in time: it may or may not have been done",
+      base.unpack(wire.rpc_error_code(7, 3))[3].message
+    )
   end)
 
-  local request = { type = "request", id = 200, method = "put", params = pack { 1, "x" }, error = "", result = "" }
-  local notification = { type = "notification", id = 0, method = "gone", params = pack { { a = 1 } }, error = "",
-    result = "" }
-  local result = { type = "response", id = 7, method = "", params = "", error = "\xc0", result = pack { 1, 2 } }
-  local failure = { type = "response", id = 8, method = "", params = "", error = pack "no", result = "\xc0" }
-  local stream = wire.rpc_request(200, "put", request.params) .. wire.rpc_notification("gone", notification.params) ..
-    wire.rpc_result(7, result.result) .. wire.rpc_error(8, failure.error)
+  local request = {
+    type = "request",
+    id = 200,
+    method = "put",
+    params = pack { 1, "x" },
+    error = "",
+    result = "",
+  }
+  local notification = {
+    type = "notification",
+    id = 0,
+    method = "gone",
+    params = pack { { a = 1 } },
+    error = "",
+    result = "",
+  }
+  local result = {
+    type = "response",
+    id = 7,
+    method = "",
+    params = "",
+    error = "\xc0",
+    result = pack { 1, 2 },
+  }
+  local failure =
+    { type = "response", id = 8, method = "", params = "", error = pack "no", result = "\xc0" }
+  local stream = wire.rpc_request(200, "put", request.params)
+    .. wire.rpc_notification("gone", notification.params)
+    .. wire.rpc_result(7, result.result)
+    .. wire.rpc_error(8, failure.error)
   local all = { request, notification, result, failure }
 
   it("are found in a stream, in pieces of any size", function()
@@ -47,10 +78,24 @@ describe("msgpack-RPC messages", function()
     end
   end)
 
-  it("may be written by anyone: longer forms of numbers, a method as bin", function()
-    assert.same({ { type = "request", id = 5, method = "put", params = "\xdc\x00\x01\xc0", error = "", result = "" } },
-      (wire.rpc_parse(unhex "94 cc00 ce00000005 c403707574 dc0001c0", 100)))
-  end)
+  it(
+    "may be written by anyone: longer forms of numbers, a method as bin",
+    function()
+      assert.same(
+        {
+          {
+            type = "request",
+            id = 5,
+            method = "put",
+            params = "\xdc\x00\x01\xc0",
+            error = "",
+            result = "",
+          },
+        },
+        (wire.rpc_parse(unhex "94 cc00 ce00000005 c403707574 dc0001c0", 100))
+      )
+    end
+  )
 end)
 
 describe("what is not msgpack-RPC", function()
@@ -76,7 +121,10 @@ describe("what is not msgpack-RPC", function()
   for _, row in ipairs(strangers) do
     it("is refused with a text for the log: " .. row[1], function()
       for _, step in ipairs { 1, 1000 } do
-        local text, before = expect.failure("bad_request", wire.rpc_parse(wire.rpc_result(1, "\xc0") .. row[2], step))
+        local text, before = expect.failure(
+          "bad_request",
+          wire.rpc_parse(wire.rpc_result(1, "\xc0") .. row[2], step)
+        )
         assert.matches(row[3], text, 1, true)
         assert.equal(1, #before)
       end
@@ -84,8 +132,12 @@ describe("what is not msgpack-RPC", function()
   end
 
   it("a bomb is refused when it is announced, not when it has arrived", function()
-    for _, bomb in ipairs { "\x94\x00\x01\xdb\xff\xff\xff\xff", "\x94\x00\x01\xa1m\xdd\xff\xff\xff\xff",
-      "\x94\x00\x01\xa1m\xdf\x00\x10\x00\x00", "\x94\x00\x01\xa1m\x91\xc6\x00\x10\x00\x00" } do
+    for _, bomb in ipairs {
+      "\x94\x00\x01\xdb\xff\xff\xff\xff",
+      "\x94\x00\x01\xa1m\xdd\xff\xff\xff\xff",
+      "\x94\x00\x01\xa1m\xdf\x00\x10\x00\x00",
+      "\x94\x00\x01\xa1m\x91\xc6\x00\x10\x00\x00",
+    } do
       local text = expect.failure("too_large", wire.rpc_parse(bomb, 1, 1 << 20))
       assert.matches("more than", text, 1, true)
     end
@@ -100,7 +152,8 @@ describe("what is not msgpack-RPC", function()
   it("random bytes after a good beginning never do harm", function()
     for seed = 1, 2000 do
       local random = base.random(seed, 60, 256)
-      local stream = string.char(0x93 + random[1] % 2, random[2] % 3, table.unpack(random, 3, 60))
+      local stream =
+        string.char(0x93 + random[1] % 2, random[2] % 3, table.unpack(random, 3, 60))
       local found, code, text = wire.rpc_parse(stream, 1 + seed % 7)
       if not found then
         assert.is_not_nil(base.error_named(code))
@@ -119,9 +172,11 @@ describe("what is not msgpack-RPC", function()
 end)
 
 describe("a long message in small pieces", function()
-  -- 300 000 elements one byte at a time: walked from the start each time this would be 45 billion steps.
+  -- 300 000 elements one byte at a time: walked from the start each time this would be 45 billion
+  -- steps.
   it("is walked once", function()
-    local big = wire.rpc_request(1, "m", "\xdd" .. string.pack(">I4", 300000) .. ("\1"):rep(300000))
+    local big =
+      wire.rpc_request(1, "m", "\xdd" .. string.pack(">I4", 300000) .. ("\1"):rep(300000))
     local found = wire.rpc_parse(big, 1)
     assert.equal(1, #found)
     assert.equal(300005, #found[1].params)

@@ -1,15 +1,17 @@
--- Cores without a host: effects carried between them by hand, over queues and disks that the spec controls.
+-- Cores without a host: effects carried between them by hand, over queues and disks that the spec
+-- controls.
 --
 --   local cluster = Cluster.new { ids = { "a", "b", "c" } }
 --   cluster:elect "a"
 --   cluster.a:propose "x"        -- what follows waits: writes in a.writes, messages in the queue
 --   cluster:settle()             -- runs until disks and network are released
 --
--- Times are the virtual clock's, in microseconds; the election timeout is Cluster.T, a heartbeat Cluster.HEARTBEAT.
--- After every step it is checked that what left was true: votes, requests and acknowledgements are implied by what the
--- disk holds, one leader per term ever, one vote per server and term, and what is committed never changes.
--- Snapshots, taken, on their way and installed, are in snapshots.lua; entries that a disk has no more stay in its
--- list as { gone = true }.
+-- Times are the virtual clock's, in microseconds; the election timeout is Cluster.T, a heartbeat
+-- Cluster.HEARTBEAT. After every step it is checked that what left was true: votes, requests and
+-- acknowledgements are implied by what the disk holds, one leader per term ever, one vote per
+-- server and term, and what is committed never changes. Snapshots, taken, on their way and
+-- installed, are in snapshots.lua; entries that a disk has no more stay in its list as { gone =
+-- true }.
 local core = require "native.core"
 local formats = require "native.formats"
 local merged = require "support.merged"
@@ -31,43 +33,63 @@ local function chain_up(log, entry)
   log[#log + 1] = entry
 end
 
--- A log from its terms: equal terms at equal indexes are equal entries. `special` replaces entries by index.
+-- A log from its terms: equal terms at equal indexes are equal entries. `special` replaces entries
+-- by index.
 function Cluster.log(terms, special)
   local log = {}
   for index, term in ipairs(terms) do
-    local entry = { type = Cluster.TYPE.command, term = term, payload = ("%d.%d"):format(term, index) }
-    for name, value in pairs(special and special[index] or {}) do entry[name] = value end
+    local entry =
+      { type = Cluster.TYPE.command, term = term, payload = ("%d.%d"):format(term, index) }
+    for name, value in pairs(special and special[index] or {}) do
+      entry[name] = value
+    end
     chain_up(log, entry)
   end
   return log
 end
 
--- { "a", "b" } or { voters = {}, learners = {}, leaving = {}, outgoing = {} } -> bytes; by id: priorities,
--- incarnations, ports, where they are not the usual ones.
+-- { "a", "b" } or { voters = {}, learners = {}, leaving = {}, outgoing = {} } -> bytes; by id:
+-- priorities, incarnations, ports, where they are not the usual ones.
 function Cluster.configuration(members)
   local servers = {}
   local function of(table, id, usual) return table and table[id] or usual end
   local function add(ids, role)
     for _, id in ipairs(ids or {}) do
-      servers[#servers + 1] = { id = id, incarnation = of(members.incarnations, id, 1), role = role,
+      servers[#servers + 1] = {
+        id = id,
+        incarnation = of(members.incarnations, id, 1),
+        role = role,
         priority = of(members.priorities, id, 0),
-        addresses = { { kind = "node", host = "127.0.0.1", port = of(members.ports, id, 5000 + id:byte()) } } }
+        addresses = {
+          { kind = "node", host = "127.0.0.1", port = of(members.ports, id, 5000 + id:byte()) },
+        },
+      }
     end
   end
   add(members.voters or members, 0)
   add(members.learners, 1)
   add(members.leaving, 2)
   table.sort(servers, function(x, y) return x.id < y.id end)
-  return formats.configuration_encode { previous = 0, servers = servers, outgoing = members.outgoing }
+  return formats.configuration_encode {
+    previous = 0,
+    servers = servers,
+    outgoing = members.outgoing,
+  }
 end
 
 function Cluster.configuration_entry(term, members)
-  return { type = Cluster.TYPE.configuration, term = term, payload = Cluster.configuration(members) }
+  return {
+    type = Cluster.TYPE.configuration,
+    term = term,
+    payload = Cluster.configuration(members),
+  }
 end
 
 function Cluster.terms(log)
   local terms = {}
-  for index, entry in ipairs(log) do terms[index] = entry.term end
+  for index, entry in ipairs(log) do
+    terms[index] = entry.term
+  end
   return terms
 end
 
@@ -79,7 +101,9 @@ function Server:event(event)
   local effects, code, text = self.core:step(event)
   self.effects, self.code, self.text = effects, code, text
   self.steps = self.steps + 1
-  for _, effect in ipairs(effects) do self["on_" .. effect.type](self, effect) end
+  for _, effect in ipairs(effects) do
+    self["on_" .. effect.type](self, effect)
+  end
   self.cluster:check(self)
   return code, text
 end
@@ -110,7 +134,10 @@ function Server:on_forgot(effect) self.forgotten[#self.forgotten + 1] = effect e
 
 function Server:on_read_ready(effect)
   assert(self.reads[effect.context] == nil, "a read is answered once")
-  assert(effect.index >= (self.floors[effect.context] or 0), "a read does not see a write acknowledged before it")
+  assert(
+    effect.index >= (self.floors[effect.context] or 0),
+    "a read does not see a write acknowledged before it"
+  )
   self.reads[effect.context] = effect.index
 end
 
@@ -139,12 +166,16 @@ function Server:read(context, mode, ask)
 end
 function Server:transfer(target) return self:event { type = "transfer", target = target or "" } end
 
--- Asks for a whole new configuration; returns the code, the refusal and the event with the entry's index and term.
--- options: expected (the present one when absent), forced
+-- Asks for a whole new configuration; returns the code, the refusal and the event with the entry's
+-- index and term. options: expected (the present one when absent), forced
 function Server:configure(members, options)
   options = options or {}
-  local event = { type = "configure", forced = options.forced, wanted = Cluster.configuration(members),
-    expected = options.expected or self:status().configuration_index }
+  local event = {
+    type = "configure",
+    forced = options.forced,
+    wanted = Cluster.configuration(members),
+    expected = options.expected or self:status().configuration_index,
+  }
   local code = self:event(event)
   return code, event.refusal, event
 end
@@ -157,7 +188,8 @@ function Server:reached(peer) return self:event { type = "reached", peer = peer 
 function Server:propose(...)
   local entries = {}
   for i, payload in ipairs { ... } do
-    entries[i] = { type = Cluster.TYPE.command, time_ms = self.cluster.now_us // 1000, payload = payload }
+    entries[i] =
+      { type = Cluster.TYPE.command, time_ms = self.cluster.now_us // 1000, payload = payload }
   end
   local code, text = self:event { type = "propose", entries = entries }
   return code, entries, text
@@ -171,12 +203,19 @@ function Server:persist(count)
   for _ = 1, count do
     local write = table.remove(self.writes, 1)
     local disk = self.disk
-    if write.term then disk.term, disk.vote, disk.promise_us = write.term, write.vote, write.promise_us end
+    if write.term then
+      disk.term, disk.vote, disk.promise_us = write.term, write.vote, write.promise_us
+    end
     if write.truncate_from then
-      for index = #disk.log, write.truncate_from, -1 do disk.log[index] = nil end
+      for index = #disk.log, write.truncate_from, -1 do
+        disk.log[index] = nil
+      end
     end
     for _, entry in ipairs(write.entries) do
-      assert(entry.index == #disk.log + 1, ("write of %d at the end of %d"):format(entry.index, #disk.log))
+      assert(
+        entry.index == #disk.log + 1,
+        ("write of %d at the end of %d"):format(entry.index, #disk.log)
+      )
       disk.log[entry.index] = entry
     end
     last = write.sequence
@@ -214,7 +253,9 @@ function Server:start()
     if #runs == 0 or runs[#runs].term ~= entry.term then
       runs[#runs + 1] = { first = entry.index, term = entry.term }
     end
-    if entry.type == Cluster.TYPE.configuration then configurations[#configurations + 1] = entry end
+    if entry.type == Cluster.TYPE.configuration then
+      configurations[#configurations + 1] = entry
+    end
   end
   local last = disk.log[#disk.log]
   self.settings.id = self.id
@@ -224,13 +265,26 @@ function Server:start()
   self.applied, self.deadline_us = disk.snapshot and disk.snapshot.meta.index or 0, nil
   self:begin_snapshots()
   self.cluster.seed = self.cluster.seed + 1
-  return self:event { type = "start", seed = self.cluster.seed, incarnation = disk.incarnation or 0, durable = {
-    term = disk.term, vote = disk.vote, promise_us = disk.promise_us,
-    snapshot = disk.snapshot and disk.snapshot.meta or { configuration = disk.configuration }, base = disk.base,
-    last_index = #disk.log, last_chain = last and last.chain, last_time_ms = last and last.time_ms,
-    runs = runs, configurations = configurations, committed = disk.committed,
-    dropped_term = disk.dropped and disk.dropped.term, dropped_index = disk.dropped and disk.dropped.index,
-  } }
+  return self:event {
+    type = "start",
+    seed = self.cluster.seed,
+    incarnation = disk.incarnation or 0,
+    durable = {
+      term = disk.term,
+      vote = disk.vote,
+      promise_us = disk.promise_us,
+      snapshot = disk.snapshot and disk.snapshot.meta or { configuration = disk.configuration },
+      base = disk.base,
+      last_index = #disk.log,
+      last_chain = last and last.chain,
+      last_time_ms = last and last.time_ms,
+      runs = runs,
+      configurations = configurations,
+      committed = disk.committed,
+      dropped_term = disk.dropped and disk.dropped.term,
+      dropped_index = disk.dropped and disk.dropped.index,
+    },
+  }
 end
 
 -- Everything not written is gone; messages already sent are still on their way.
@@ -246,35 +300,74 @@ end
 
 -- ---- the cluster ----
 
--- ids; run (those that exist as cores: the spec plays the others; all when absent); members (as for configuration;
--- the ids when absent); uninitialized: by id, those that do not know them; settings, and settings_of: by id;
--- disks: by id { term=, vote=, log=, compacted= }
--- (a snapshot of that index is there, and nothing of the log before it); rates: by id, how fast its clock runs
+-- ids; run (those that exist as cores: the spec plays the others; all when absent); members (as for
+-- configuration; the ids when absent); uninitialized: by id, those that do not know them; settings,
+-- and settings_of: by id; disks: by id { term=, vote=, log=, compacted= }
+-- (a snapshot of that index is there, and nothing of the log before it); rates: by id, how fast its
+-- clock runs
 function Cluster.new(options)
-  local self = setmetatable({ now_us = 1000000, seed = options.seed or 1, messages = {}, played = {}, ids = {},
-    leaders = {}, votes = {}, acknowledged = 0, commit_index = 0, committed_entries = {}, cut_links = {},
-    servers = {} }, Cluster)
+  local self = setmetatable(
+    {
+      now_us = 1000000,
+      seed = options.seed or 1,
+      messages = {},
+      played = {},
+      ids = {},
+      leaders = {},
+      votes = {},
+      acknowledged = 0,
+      commit_index = 0,
+      committed_entries = {},
+      cut_links = {},
+      servers = {},
+    },
+    Cluster
+  )
   local configuration = Cluster.configuration(options.members or options.ids)
   if options.members == false then configuration = "" end
   for _, id in ipairs(options.run or options.ids) do
     local disk = options.disks and options.disks[id] or {}
     local log = disk.log or {}
-    local settings = { election_timeout_us = Cluster.T, heartbeat_us = Cluster.HEARTBEAT,
-      log_cache_bytes_max = 1 << 20 }
-    for name, value in pairs(options.settings or {}) do settings[name] = value end
-    for name, value in pairs(options.settings_of and options.settings_of[id] or {}) do settings[name] = value end
-    local server = setmetatable({ id = id, cluster = self, settings = settings, steps = 0, persists = 0,
-      rate = options.rates and options.rates[id] or 1,
-      disk = { term = disk.term or 0, vote = disk.vote or "", incarnation = disk.incarnation,
-        log = table.move(log, 1, #log, 1, {}),
-        configuration = options.uninitialized and options.uninitialized[id] and "" or configuration,
-        base = { index = 0, term = 0, chain = 0 }, snapshots = {} } }, Server)
+    local settings = {
+      election_timeout_us = Cluster.T,
+      heartbeat_us = Cluster.HEARTBEAT,
+      log_cache_bytes_max = 1 << 20,
+    }
+    for name, value in pairs(options.settings or {}) do
+      settings[name] = value
+    end
+    for name, value in pairs(options.settings_of and options.settings_of[id] or {}) do
+      settings[name] = value
+    end
+    local server = setmetatable(
+      {
+        id = id,
+        cluster = self,
+        settings = settings,
+        steps = 0,
+        persists = 0,
+        rate = options.rates and options.rates[id] or 1,
+        disk = {
+          term = disk.term or 0,
+          vote = disk.vote or "",
+          incarnation = disk.incarnation,
+          log = table.move(log, 1, #log, 1, {}),
+          configuration = options.uninitialized and options.uninitialized[id] and ""
+            or configuration,
+          base = { index = 0, term = 0, chain = 0 },
+          snapshots = {},
+        },
+      },
+      Server
+    )
     if disk.compacted then server:begin_compacted(disk.compacted) end
     local last = server.disk.log[#server.disk.log]
     if last and server.disk.term < last.term then server.disk.term = last.term end
     self[id], self.servers[#self.servers + 1], self.ids[id] = server, server, true
   end
-  for _, server in ipairs(self.servers) do server:start() end
+  for _, server in ipairs(self.servers) do
+    server:start()
+  end
   return self
 end
 
@@ -302,7 +395,8 @@ function Cluster:take(id, type)
   return taken
 end
 
--- Delivers what is queued now, in order; what it leads to stays queued. filter(message) false: it stays too.
+-- Delivers what is queued now, in order; what it leads to stays queued. filter(message) false: it
+-- stays too.
 function Cluster:deliver(filter)
   local messages = self.messages
   self.messages = {}
@@ -325,7 +419,8 @@ function Cluster:drop(filter)
   return dropped
 end
 
--- Disks, machines and network until all is quiet. Servers with `stuck` set keep their writes waiting.
+-- Disks, machines and network until all is quiet. Servers with `stuck` set keep their writes
+-- waiting.
 function Cluster:settle(rounds)
   for _ = 1, rounds or 1000 do
     local busy = #self.messages > 0
@@ -334,7 +429,11 @@ function Cluster:settle(rounds)
       if server.core then
         if #server.writes > 0 and not server.stuck then
           busy = true
-          if server.full then server:refuse() else server:persist() end
+          if server.full then
+            server:refuse()
+          else
+            server:persist()
+          end
         end
         while server.core and #server.log_reads > 0 do
           busy = true
@@ -355,7 +454,9 @@ end
 -- Only messages between these servers, and their disks, until all is quiet; what others send waits.
 function Cluster:settle_among(ids)
   local among = {}
-  for _, id in ipairs(ids) do among[id] = true end
+  for _, id in ipairs(ids) do
+    among[id] = true
+  end
   for _ = 1, 100 do
     self:deliver(function(message) return among[message.from] and among[message.to] end)
     local busy = false
@@ -366,7 +467,9 @@ function Cluster:settle_among(ids)
         server:persist()
       end
     end
-    for _, message in ipairs(self.messages) do busy = busy or (among[message.from] and among[message.to]) end
+    for _, message in ipairs(self.messages) do
+      busy = busy or (among[message.from] and among[message.to])
+    end
     if not busy then return end
   end
   error "it does not come to rest"
@@ -379,7 +482,9 @@ function Cluster:advance(us, settle)
     local next_one
     for _, server in ipairs(self.servers) do
       local at = server.core and server.deadline_us
-      if at and at <= until_us and (not next_one or at < next_one.deadline_us) then next_one = server end
+      if at and at <= until_us and (not next_one or at < next_one.deadline_us) then
+        next_one = server
+      end
     end
     if not next_one then break end
     self.now_us = math.max(self.now_us, next_one.deadline_us)
@@ -408,8 +513,8 @@ function Cluster:elect(id)
   return self[id]
 end
 
--- Elects a server whose peers the spec plays: they grant every request. The leader's NOOP is left unwritten, and its
--- messages stay in the peers' boxes.
+-- Elects a server whose peers the spec plays: they grant every request. The leader's NOOP is left
+-- unwritten, and its messages stay in the peers' boxes.
 function Cluster:crown(id)
   local server = self[id]
   self:timeout(id)
@@ -418,7 +523,13 @@ function Cluster:crown(id)
     for peer in pairs(self.played) do
       for _, request in ipairs(self:take(peer, "request_vote")) do
         if server:role() ~= "leader" then
-          server:receive { type = "vote", from = peer, term = request.term, pre = request.pre, granted = true }
+          server:receive {
+            type = "vote",
+            from = peer,
+            term = request.term,
+            pre = request.pre,
+            granted = true,
+          }
         end
       end
     end
@@ -427,19 +538,46 @@ function Cluster:crown(id)
   return server
 end
 
--- An append as a played leader sends it: `entries` follow prev_index in `log` (a played leader's whole log).
+-- An append as a played leader sends it: `entries` follow prev_index in `log` (a played leader's
+-- whole log).
 function Cluster:append(from, to, term, log, prev_index, count, fields)
-  local message = { type = "append", from = from, to = to, term = term, prev_index = prev_index,
-    prev_term = prev_index > 0 and log[prev_index].term or 0, commit = 0, round = 0, entries = {} }
-  for index = prev_index + 1, prev_index + count do message.entries[#message.entries + 1] = log[index] end
-  for name, value in pairs(fields or {}) do message[name] = value end
+  local message = {
+    type = "append",
+    from = from,
+    to = to,
+    term = term,
+    prev_index = prev_index,
+    prev_term = prev_index > 0 and log[prev_index].term or 0,
+    commit = 0,
+    round = 0,
+    entries = {},
+  }
+  for index = prev_index + 1, prev_index + count do
+    message.entries[#message.entries + 1] = log[index]
+  end
+  for name, value in pairs(fields or {}) do
+    message[name] = value
+  end
   return self[to]:receive(message)
 end
 
 -- A played follower's acknowledgement of everything up to `match`.
 function Cluster:ack(from, to, match, fields)
-  local message = merged({ type = "append_result", from = from, to = to, term = self[to]:status().term, success = true,
-    prev_index = match, match = match, last_index = match, round = 0, promise_us = Cluster.T }, fields)
+  local message = merged(
+    {
+      type = "append_result",
+      from = from,
+      to = to,
+      term = self[to]:status().term,
+      success = true,
+      prev_index = match,
+      match = match,
+      last_index = match,
+      round = 0,
+      promise_us = Cluster.T,
+    },
+    fields
+  )
   return self[to]:receive(message)
 end
 
@@ -478,7 +616,8 @@ function Cluster:check(server)
     assert(not before or before == server.id, ("two leaders in term %d"):format(status.term))
     if not before then self:check_complete(server) end
     self.leaders[status.term] = server.id
-    -- A leader acknowledges what it has committed and applied: a client that asks after that must see it.
+    -- A leader acknowledges what it has committed and applied: a client that asks after that must
+    -- see it.
     self.acknowledged = math.max(self.acknowledged, server.applied)
   end
   self.commit_index = math.max(self.commit_index, status.commit_index)
@@ -486,13 +625,16 @@ function Cluster:check(server)
   assert(status.durable_index <= #server.disk.log, "more is thought durable than was written")
 end
 
--- A new leader holds whatever was committed before: its log was durable when it asked for votes (§5.4).
+-- A new leader holds whatever was committed before: its log was durable when it asked for votes
+-- (§5.4).
 function Cluster:check_complete(server)
   for index, chain in pairs(self.committed_entries) do
     local entry = server.disk.log[index]
     local in_snapshot = index < server.disk.base.index -- the entry at its end still has its chain
-    assert(in_snapshot or entry and entry.chain == chain,
-      ("%s leads without committed entry %d"):format(server.id, index))
+    assert(
+      in_snapshot or entry and entry.chain == chain,
+      ("%s leads without committed entry %d"):format(server.id, index)
+    )
   end
 end
 
@@ -510,16 +652,23 @@ end
 function Cluster:check_message(server, message)
   local disk = server.disk
   if message.type == "vote" and message.granted and not message.pre then
-    assert(disk.term > message.term or (disk.term == message.term and disk.vote == message.to),
-      "a vote left before it was durable")
+    assert(
+      disk.term > message.term or (disk.term == message.term and disk.vote == message.to),
+      "a vote left before it was durable"
+    )
     local key = message.from .. " in " .. message.term
     assert(not self.votes[key] or self.votes[key] == message.to, "a second vote of " .. key)
     self.votes[key] = message.to
   elseif message.type == "request_vote" and not message.pre then
-    assert(disk.term == message.term and disk.vote == server.id, "a vote request left before its term was durable")
+    assert(
+      disk.term == message.term and disk.vote == server.id,
+      "a vote request left before its term was durable"
+    )
     local last = disk.log[#disk.log]
-    assert(message.last_index == #disk.log and message.last_term == (last and last.term or 0),
-      "a vote request left before its log was durable")
+    assert(
+      message.last_index == #disk.log and message.last_term == (last and last.term or 0),
+      "a vote request left before its log was durable"
+    )
   elseif message.type == "append_result" then
     assert(disk.term >= message.term, "an answer left before its term was durable")
     if message.success then
@@ -531,13 +680,19 @@ function Cluster:check_message(server, message)
       assert(message.match <= #disk.log, "a snapshot was said to be here before it was")
     end
   elseif message.type == "append" then
-    assert(message.commit <= message.prev_index + #message.entries, "a commit index past what can be verified")
+    assert(
+      message.commit <= message.prev_index + #message.entries,
+      "a commit index past what can be verified"
+    )
   end
 end
 
 function Cluster:committed(server, entry)
   local before = self.committed_entries[entry.index]
-  assert(not before or before == entry.chain, ("%s: committed entry %d changed"):format(server.id, entry.index))
+  assert(
+    not before or before == entry.chain,
+    ("%s: committed entry %d changed"):format(server.id, entry.index)
+  )
   self.committed_entries[entry.index] = entry.chain
 end
 

@@ -1,12 +1,12 @@
--- What random runs of cores share: a network that loses, doubles and shuffles, and disks that take their time.
--- Every draw is math.random's, so a run's seed decides all.
+-- What random runs of cores share: a network that loses, doubles and shuffles, and disks that take
+-- their time. Every draw is math.random's, so a run's seed decides all.
 local M = {}
 
 function M.chance(percent) return math.random() * 100 < percent end -- also of a fraction of one
 local chance = M.chance
 
--- Delivers some of what waits, in any order; `late` percent of it later, `lost` of the rest never, `twice` of the rest
--- once more.
+-- Delivers some of what waits, in any order; `late` percent of it later, `lost` of the rest never,
+-- `twice` of the rest once more.
 function M.shuffle_network(c, late, lost, twice)
   local messages = c.messages
   c.messages = {}
@@ -27,8 +27,8 @@ function M.shuffle_network(c, late, lost, twice)
   end
 end
 
--- Some of the writes that wait are done, or (`refused` percent) do not fit; some reads are answered, some entries
--- applied.
+-- Some of the writes that wait are done, or (`refused` percent) do not fit; some reads are
+-- answered, some entries applied.
 function M.disk_work(server, refused)
   if #server.writes > 0 and chance(60) then
     if chance(refused) then
@@ -37,7 +37,9 @@ function M.disk_work(server, refused)
       server:persist(math.random(#server.writes))
     end
   end
-  while #server.log_reads > 0 and chance(80) do server:answer_log_read() end
+  while #server.log_reads > 0 and chance(80) do
+    server:answer_log_read()
+  end
   if server.apply_due and chance(70) then
     server.apply_due = false
     server:event { type = "applied", index = server.applied }
@@ -55,7 +57,8 @@ function M.core_work(c, server)
   if chance(1) then server:unreachable(c.servers[math.random(#c.servers)].id) end
 end
 
--- The faults end: the network heals, every server runs, and `us` pass. Returns the leader, which there must be.
+-- The faults end: the network heals, every server runs, and `us` pass. Returns the leader, which
+-- there must be.
 function M.recover(c, us)
   c:heal()
   for _, server in ipairs(c.servers) do
@@ -65,8 +68,8 @@ function M.recover(c, us)
   return (assert(c:leader(), "no leader in the end"))
 end
 
--- From the end: where terms are equal, all before is too (§5.3, by the chain). A base and a snapshot's end are entries
--- without a payload; what is compacted has no chain.
+-- From the end: where terms are equal, all before is too (§5.3, by the chain). A base and a
+-- snapshot's end are entries without a payload; what is compacted has no chain.
 function M.logs_match(c)
   for _, one in ipairs(c.servers) do
     for _, other in ipairs(c.servers) do
@@ -75,7 +78,10 @@ function M.logs_match(c)
         local a, b = one.disk.log[index], other.disk.log[index]
         if a.chain and b.chain then
           if a.term == b.term then agreed = true end
-          assert(not agreed or a.chain == b.chain, ("logs of %s and %s differ at %d"):format(one.id, other.id, index))
+          assert(
+            not agreed or a.chain == b.chain,
+            ("logs of %s and %s differ at %d"):format(one.id, other.id, index)
+          )
         end
       end
     end

@@ -42,7 +42,9 @@ end
 -- The indexes of the entries in a message or a write.
 function M.indexes(carrier)
   local list = {}
-  for i, entry in ipairs(carrier.entries) do list[i] = entry.index end
+  for i, entry in ipairs(carrier.entries) do
+    list[i] = entry.index
+  end
   return list
 end
 

@@ -1,9 +1,11 @@
--- Snapshots for the cores of cluster.lua. A machine's state is its index and the chain there, drawn out to some
--- bytes, so that every server's snapshot of an index has the same, and a wrong one is seen when it is installed.
+-- Snapshots for the cores of cluster.lua. A machine's state is its index and the chain there, drawn
+-- out to some bytes, so that every server's snapshot of an index has the same, and a wrong one is
+-- seen when it is installed.
 --
 --   server:take_snapshot()      at what is applied; complete, synced, and told to the core
 --   server.chunk_reads, .chunk_writes, .installs, .compactions     effects that wait
---   server:answer_chunk_read([bytes]), :write_chunk(), :fail_chunk(), :install(), :fail_install(), :compact()
+--   server:answer_chunk_read([bytes]), :write_chunk(), :fail_chunk(), :install(), :fail_install(),
+--   :compact()
 return function(Cluster, Server)
   Cluster.WANTED, Cluster.INSTALLED, Cluster.REFUSED = 0, 1, 2
 
@@ -15,23 +17,42 @@ return function(Cluster, Server)
   -- As another server would have taken it of a log; configuration: bytes.
   function Cluster.snapshot_of(log, index, configuration, configuration_index)
     local bytes = Cluster.snapshot_bytes(index, log[index].chain)
-    return { bytes = bytes, meta = { index = index, term = log[index].term, chain = log[index].chain,
-      system_hash = 0, state_hash = log[index].chain, size = #bytes, configuration_index = configuration_index or 0,
-      configuration = configuration } }
+    return {
+      bytes = bytes,
+      meta = {
+        index = index,
+        term = log[index].term,
+        chain = log[index].chain,
+        system_hash = 0,
+        state_hash = log[index].chain,
+        size = #bytes,
+        configuration_index = configuration_index or 0,
+        configuration = configuration,
+      },
+    }
   end
 
   -- A chunk as a played leader sends it; without a size an offer.
   function Cluster:chunk(from, to, term, snapshot, attempt, offset, size)
-    return self[to]:receive { type = "install_snapshot", from = from, to = to, term = term, meta = snapshot.meta,
-      attempt = attempt, offset = offset or 0,
-      chunk = snapshot.bytes:sub((offset or 0) + 1, (offset or 0) + (size or 0)) }
+    return self[to]:receive {
+      type = "install_snapshot",
+      from = from,
+      to = to,
+      term = term,
+      meta = snapshot.meta,
+      attempt = attempt,
+      offset = offset or 0,
+      chunk = snapshot.bytes:sub((offset or 0) + 1, (offset or 0) + (size or 0)),
+    }
   end
 
   -- A disk whose log up to `index` is in a snapshot.
   function Server:begin_compacted(index)
     local disk, configuration, at = self.disk, self.disk.configuration, 0
     for i = 1, index do
-      if disk.log[i].type == Cluster.TYPE.configuration then configuration, at = disk.log[i].payload, i end
+      if disk.log[i].type == Cluster.TYPE.configuration then
+        configuration, at = disk.log[i].payload, i
+      end
     end
     disk.snapshot = Cluster.snapshot_of(disk.log, index, configuration, at)
     disk.snapshots[index] = disk.snapshot
@@ -40,7 +61,9 @@ return function(Cluster, Server)
 
   function Server:forget_log(up_to)
     local disk, last = self.disk, self.disk.log[up_to]
-    for index = disk.base.index + 1, up_to do disk.log[index] = { gone = true, index = index, term = 0 } end
+    for index = disk.base.index + 1, up_to do
+      disk.log[index] = { gone = true, index = index, term = 0 }
+    end
     disk.log[up_to].term, disk.log[up_to].chain = last.term, last.chain
     disk.base = { index = up_to, term = last.term, chain = last.chain }
   end
@@ -83,7 +106,9 @@ return function(Cluster, Server)
       local on_its_way = peer.snapshot_index == read.snapshot.index
       assert(snapshot or not on_its_way, "a snapshot was forgotten while it was on its way")
     end
-    bytes = bytes or snapshot and snapshot.bytes:sub(read.offset + 1, read.offset + read.max_bytes) or ""
+    bytes = bytes
+      or snapshot and snapshot.bytes:sub(read.offset + 1, read.offset + read.max_bytes)
+      or ""
     return self:event { type = "chunk_read", token = read.token, bytes = bytes }
   end
 
@@ -102,24 +127,38 @@ return function(Cluster, Server)
     if write.bytes == "" and not known then
       disk.incoming, known = { meta = write.snapshot, bytes = "" }, true
     end
-    if known and write.offset == #disk.incoming.bytes then disk.incoming.bytes = disk.incoming.bytes .. write.bytes end
-    return self:event { type = "chunk_written", token = write.token, offset = known and #disk.incoming.bytes or 0 }
+    if known and write.offset == #disk.incoming.bytes then
+      disk.incoming.bytes = disk.incoming.bytes .. write.bytes
+    end
+    return self:event {
+      type = "chunk_written",
+      token = write.token,
+      offset = known and #disk.incoming.bytes or 0,
+    }
   end
 
   function Server:fail_chunk()
-    return self:event { type = "snapshot_failed", token = table.remove(self.chunk_writes, 1).token }
+    return self:event {
+      type = "snapshot_failed",
+      token = table.remove(self.chunk_writes, 1).token,
+    }
   end
 
   function Server:install()
     local install = assert(table.remove(self.installs, 1), "nothing was to be installed")
     local disk, meta = self.disk, install.snapshot
-    assert(disk.incoming.bytes == Cluster.snapshot_bytes(meta.index, meta.chain), "another snapshot than was taken")
+    assert(
+      disk.incoming.bytes == Cluster.snapshot_bytes(meta.index, meta.chain),
+      "another snapshot than was taken"
+    )
     local committed = self.cluster.committed_entries[meta.index]
     assert(not committed or committed == meta.chain, "a snapshot of what was not committed")
     disk.snapshot = disk.incoming
     disk.snapshots[meta.index], disk.incoming = disk.snapshot, nil
     disk.log, disk.base = {}, { index = meta.index, term = meta.term, chain = meta.chain }
-    for index = 1, meta.index do disk.log[index] = { gone = true, index = index, term = 0, payload = "" } end
+    for index = 1, meta.index do
+      disk.log[index] = { gone = true, index = index, term = 0, payload = "" }
+    end
     disk.log[meta.index].term, disk.log[meta.index].chain = meta.term, meta.chain
     self.applied, self.apply_due = meta.index, false
     return self:event { type = "snapshot_installed", token = install.token }
@@ -141,7 +180,9 @@ return function(Cluster, Server)
   -- Everything that waits, once. false: nothing did.
   function Server:settle_snapshots()
     local busy = #self.chunk_reads + #self.chunk_writes + #self.installs + #self.compactions > 0
-    while #self.compactions > 0 do self:compact() end
+    while #self.compactions > 0 do
+      self:compact()
+    end
     if #self.chunk_reads > 0 then self:answer_chunk_read() end
     if #self.chunk_writes > 0 then self:write_chunk() end
     if #self.installs > 0 then self:install() end

@@ -1,4 +1,5 @@
--- Handlers: what they see, how they wait, what they answer, and what happens to those that misbehave.
+-- Handlers: what they see, how they wait, what they answer, and what happens to those that
+-- misbehave.
 local node_of = require "script.api.support"
 
 local PRELUDE = [[
@@ -14,12 +15,16 @@ local function serving(text, config)
 end
 
 -- An app with one route, whose handler's body this is.
-local function handling(body) return serving('routes["POST /x"] = function(request) ' .. body .. "\nend") end
+local function handling(body)
+  return serving('routes["POST /x"] = function(request) ' .. body .. "\nend")
+end
 
 local function value_of(body) return handling(body):answer("POST /x").value end
 
 after_each(function()
-  while #nodes > 0 do table.remove(nodes):close() end
+  while #nodes > 0 do
+    table.remove(nodes):close()
+  end
 end)
 
 describe("a handler", function()
@@ -29,15 +34,26 @@ describe("a handler", function()
         return 200, { method = r.method, path = r.path, params = r.params, query = r.query, headers = r.headers,
           body = r.body, sum = r.headers["x-n"] + 1 }
       end]]
-    local answer = node:answer("PUT /kv/a%20b?x=1&y=%2F&x=2", "raw\0bytes\xff", { ["x-n"] = "41", host = "h" })
+    local answer = node:answer(
+      "PUT /kv/a%20b?x=1&y=%2F&x=2",
+      "raw\0bytes\xff",
+      { ["x-n"] = "41", host = "h" }
+    )
     assert.same({
-      method = "PUT", path = "/kv/a%20b", params = { key = "a b" }, query = { x = "2", y = "/" },
-      headers = { ["x-n"] = "41", host = "h" }, body = "raw\0bytes\xff", sum = 42.0,
+      method = "PUT",
+      path = "/kv/a%20b",
+      params = { key = "a b" },
+      query = { x = "2", y = "/" },
+      headers = { ["x-n"] = "41", host = "h" },
+      body = "raw\0bytes\xff",
+      sum = 42.0,
     }, answer.value)
   end)
 
-  it("may have callbacks of luv: what they raise is logged, with where, and ends nothing", function()
-    local node = handling [[
+  it(
+    "may have callbacks of luv: what they raise is logged, with where, and ends nothing",
+    function()
+      local node = handling [[
       local uv, done = require "luv", 0
       for i = 1, 2 do
         local timer = uv.new_timer()
@@ -45,23 +61,41 @@ describe("a handler", function()
       end
       uv.run()
       return 200, done]]
-    assert.equal(2, node:answer("POST /x").value)
-    assert.equal(1, #node.lines)
-    assert.matches("^error: a callback of luv failed: api%.lua:%d+: oh | stack traceback: | .*api%.lua:%d+: in func",
-      node.lines[1])
-  end)
+      assert.equal(2, node:answer("POST /x").value)
+      assert.equal(1, #node.lines)
+      assert.matches(
+        "^error: a callback of luv failed: api%.lua:%d+: oh | stack traceback: "
+          .. "| .*api%.lua:%d+: in func",
+        node.lines[1]
+      )
+    end
+  )
 
-  it("sees who asks", function()
-    assert.equal("::1", handling("return 200, request.address"):answer("POST /x", "", {}, { address = "::1" }).body)
-  end)
+  it(
+    "sees who asks",
+    function()
+      assert.equal(
+        "::1",
+        handling("return 200, request.address"):answer("POST /x", "", {}, { address = "::1" }).body
+      )
+    end
+  )
 
   it("sees headers of one name as one list", function()
     local node = handling "return 200, request.headers.accept"
     local answer
     node.exchange = 1
-    node.vm:serve(1, { method = "POST", path = "/x", query = "", body = "", headers = {
-      { name = "accept", value = "a" }, { name = "other", value = "x" }, { name = "accept", value = "b" },
-    } })
+    node.vm:serve(1, {
+      method = "POST",
+      path = "/x",
+      query = "",
+      body = "",
+      headers = {
+        { name = "accept", value = "a" },
+        { name = "other", value = "x" },
+        { name = "accept", value = "b" },
+      },
+    })
     answer = node.answers[1]
     assert.equal("a, b", answer.body)
   end)
@@ -71,30 +105,50 @@ describe("a handler", function()
       local value, err = request:json()
       if not value then return 400, { error = err, text = tostring(err) } end
       return 200, { got = value, integer = math.type(value.n) == "integer" }]]
-    assert.same({ got = { n = 1, s = "é", list = { 1, 2 } }, integer = true },
-      node:answer("POST /x", '{"n":1,"s":"é","none":null,"list":[1,2]}').value)
+    assert.same(
+      { got = { n = 1, s = "é", list = { 1, 2 } }, integer = true },
+      node:answer("POST /x", '{"n":1,"s":"é","none":null,"list":[1,2]}').value
+    )
     for _, body in ipairs { "", "{", '{"a":}', "null" } do
       local answer = node:answer("POST /x", body)
       assert.equal(400, answer.status, body)
       assert.equal("bad_request", answer.value.error.code)
       assert.equal("bad_request: " .. answer.value.error.message, answer.value.text)
     end
-    assert.truthy(node:answer("POST /x", '{\n"a":}').value.error.message:find("line 2 column 5", 1, true))
-    for charset, status in pairs { ["utf-8"] = 200, ['"UTF-8"; x=y'] = 200, ["latin1"] = 400, ["us-ascii"] = 200 } do
-      local answer = node:answer("POST /x", '{"n":1}', { ["content-type"] = "application/json; charset=" .. charset })
+    assert.truthy(
+      node:answer("POST /x", '{\n"a":}').value.error.message:find("line 2 column 5", 1, true)
+    )
+    for charset, status in pairs {
+      ["utf-8"] = 200,
+      ['"UTF-8"; x=y'] = 200,
+      ["latin1"] = 400,
+      ["us-ascii"] = 200,
+    } do
+      local answer = node:answer(
+        "POST /x",
+        '{"n":1}',
+        { ["content-type"] = "application/json; charset=" .. charset }
+      )
       assert.equal(status, answer.status, charset)
     end
   end)
 
   it("answers bytes, a value, or nothing", function()
     local function answer(returned) return handling("return " .. returned):answer("POST /x") end
-    assert.same({ "bytes", "text\0" }, { answer('200, "text\\0"').kind, answer('200, "text\\0"').body })
+    assert.same(
+      { "bytes", "text\0" },
+      { answer('200, "text\\0"').kind, answer('200, "text\\0"').body }
+    )
     assert.same({ "none", 204 }, { answer("204").kind, answer("204").status })
     assert.same({ "value", 42 }, { answer("200, 42").kind, answer("200, 42").value })
     assert.is_false(answer("200, false").value)
     assert.same({ 1, 2, { a = true } }, answer("201, { 1, 2, { a = true } }").value)
     assert.equal("\x90", answer("200, {}").body, "an empty table is an array")
-    assert.equal("\x80", answer("200, moonclave.object{}").body, "unless it is said to be an object")
+    assert.equal(
+      "\x80",
+      answer("200, moonclave.object{}").body,
+      "unless it is said to be an object"
+    )
   end)
 
   it("keeps an empty object one, from JSON to JSON", function()
@@ -154,33 +208,50 @@ describe("propose and query", function()
       end]]
     node:request("POST /p")
     local first = node:reply(true)
-    assert.same({ "command", "put", { 1, "\xff", { x = 1.5 } }, 1250, 7, 8 },
-      { first.kind, first.name, first.arguments, first.timeout_ms, first.session, first.sequence })
+    assert.same({ "command", "put", { 1, "\xff", { x = 1.5 } }, 1250, 7, 8 }, {
+      first.kind,
+      first.name,
+      first.arguments,
+      first.timeout_ms,
+      first.session,
+      first.sequence,
+    })
     assert.same({}, node:reply(true).arguments)
     local stale, lease, plain = node:reply(1), node:reply(1), node:reply(1)
-    assert.same({ "query", "get", "key", "stale", 1000 },
-      { stale.kind, stale.name, stale.arguments, stale.consistency, stale.timeout_ms })
+    assert.same(
+      { "query", "get", "key", "stale", 1000 },
+      { stale.kind, stale.name, stale.arguments, stale.consistency, stale.timeout_ms }
+    )
     assert.same({ "lease", false }, { lease.consistency, lease.arguments })
-    assert.same({ "linearizable", 1, 0 }, { plain.consistency, plain.arguments, plain.timeout_ms })
+    assert.same(
+      { "linearizable", 1, 0 },
+      { plain.consistency, plain.arguments, plain.timeout_ms }
+    )
   end)
 
-  it("encode arguments canonically: the log's payload is the same for the same table", function()
-    local node = serving [[
+  it(
+    "encode arguments canonically: the log's payload is the same for the same table",
+    function()
+      local node = serving [[
       routes["POST /p"] = function(r)
         local t = {}
         for name in r.query.order:gmatch "%w+" do t[name] = #name end
         t[3], t[-1] = "three", "minus"
         return 200, cluster.propose("put", t)
       end]]
-    node:request("POST /p?order=a+bb+c+dd")
-    node:request("POST /p?order=dd+c+bb+a")
-    assert.equal(node.waiting[1].body, node.waiting[2].body)
-    assert.equal("\x92\xa3put\x86\xff\xa5minus\x03\xa5three\xa1a\x01\xa2bb\x02\xa1c\x01\xa2dd\x02",
-      node.waiting[1].body)
-  end)
+      node:request("POST /p?order=a+bb+c+dd")
+      node:request("POST /p?order=dd+c+bb+a")
+      assert.equal(node.waiting[1].body, node.waiting[2].body)
+      assert.equal(
+        "\x92\xa3put\x86\xff\xa5minus\x03\xa5three\xa1a\x01\xa2bb\x02\xa1c\x01\xa2dd\x02",
+        node.waiting[1].body
+      )
+    end
+  )
 
   it("give nil for a result that is nil, without an error", function()
-    local node = handling 'return 200, { select("#", cluster.query("get")), (cluster.query("get")) == nil }'
+    local node =
+      handling 'return 200, { select("#", cluster.query("get")), (cluster.query("get")) == nil }'
     local exchange = node:request("POST /x")
     node:reply(nil)
     node:reply(nil)
@@ -196,41 +267,76 @@ describe("propose and query", function()
       node:reply(body, code)
       return node.answers[exchange]
     end
-    local answer = failed("not_leader", { code = "not_leader", message = "who leads?", leader = "n2" })
+    local answer =
+      failed("not_leader", { code = "not_leader", message = "who leads?", leader = "n2" })
     assert.equal(503, answer.status)
-    assert.same({ none = true, err = { code = "not_leader", message = "who leads?", leader = "n2" },
-      text = "not_leader: who leads?" }, answer.value)
+    assert.same({
+      none = true,
+      err = { code = "not_leader", message = "who leads?", leader = "n2" },
+      text = "not_leader: who leads?",
+    }, answer.value)
     assert.equal(504, failed("timeout", { code = "timeout", message = "m" }).status)
-    assert.equal(409, failed("rejected", { code = "conflict", message = "m", revision = 7 }).status)
+    assert.equal(
+      409,
+      failed("rejected", { code = "conflict", message = "m", revision = 7 }).status
+    )
     assert.equal(404, failed("rejected", { code = "not_found", message = "m" }).status)
-    assert.equal(404, failed("no_such_command", { code = "no_such_command", message = "m" }).status)
-    assert.equal(409, failed("rejected", { code = "timeout", message = "m" }).status, "the app's, not ours: definite")
+    assert.equal(
+      404,
+      failed("no_such_command", { code = "no_such_command", message = "m" }).status
+    )
+    assert.equal(
+      409,
+      failed("rejected", { code = "timeout", message = "m" }).status,
+      "the app's, not ours: definite"
+    )
     assert.equal(409, failed("rejected", { code = "ok" }).status)
-    assert.equal(500, failed("command_failed", { code = "command_failed", message = "m" }).status)
+    assert.equal(
+      500,
+      failed("command_failed", { code = "command_failed", message = "m" }).status
+    )
     assert.equal("overloaded", failed("overloaded", "not a table").value.err.code)
   end)
 
-  it("refuse an unknown consistency as the client's mistake, other misuse as the handler's", function()
-    local node = handling [[
+  it(
+    "refuse an unknown consistency as the client's mistake, other misuse as the handler's",
+    function()
+      local node = handling [[
       local result, err = cluster.query("get", nil, { consistency = request.query.consistency })
       return cluster.http_status(err), { err }]]
-    local answer = node:answer("POST /x?consistency=wild")
-    assert.same({ 400, "bad_request" }, { answer.status, answer.value[1].code })
-    for _, call in ipairs {
-      'cluster.propose("x", nil, { consistency = "stale" })', 'cluster.query("x", nil, { key = "a" })',
-      'cluster.query("x", nil, { time = 1 })', 'cluster.admin("x", nil, { 1 })', 'cluster.session { attempt = 1 }',
-      "cluster.propose()", "cluster.propose({})", 'cluster.propose("x", nil, 1)', 'cluster.propose("x", print)',
-      'cluster.propose("x", { a = { b = function() end } })', 'cluster.propose("x", nil, { timeout = -1 })',
-      'cluster.propose("x", nil, { timeout = "soon" })', 'cluster.propose("x", nil, { session = 1.5 })',
-      'cluster.propose("x", { [1.5] = 1 })', 'local t = {} t.t = t cluster.propose("x", t)',
-    } do
-      local misuse = handling(call .. " return 200")
-      assert.equal(500, misuse:answer("POST /x").status, call)
-      assert.equal(0, #misuse.waiting, call)
-      assert.truthy(misuse:logged("api.lua:4:"), "the log names the line: " .. tostring(misuse.lines[1]))
+      local answer = node:answer("POST /x?consistency=wild")
+      assert.same({ 400, "bad_request" }, { answer.status, answer.value[1].code })
+      for _, call in ipairs {
+        'cluster.propose("x", nil, { consistency = "stale" })',
+        'cluster.query("x", nil, { key = "a" })',
+        'cluster.query("x", nil, { time = 1 })',
+        'cluster.admin("x", nil, { 1 })',
+        "cluster.session { attempt = 1 }",
+        "cluster.propose()",
+        "cluster.propose({})",
+        'cluster.propose("x", nil, 1)',
+        'cluster.propose("x", print)',
+        'cluster.propose("x", { a = { b = function() end } })',
+        'cluster.propose("x", nil, { timeout = -1 })',
+        'cluster.propose("x", nil, { timeout = "soon" })',
+        'cluster.propose("x", nil, { session = 1.5 })',
+        'cluster.propose("x", { [1.5] = 1 })',
+        'local t = {} t.t = t cluster.propose("x", t)',
+      } do
+        local misuse = handling(call .. " return 200")
+        assert.equal(500, misuse:answer("POST /x").status, call)
+        assert.equal(0, #misuse.waiting, call)
+        assert.truthy(
+          misuse:logged("api.lua:4:"),
+          "the log names the line: " .. tostring(misuse.lines[1])
+        )
+      end
+      assert.truthy(
+        nodes[#nodes - 5]:logged(".a.b: a function is not plain data"),
+        nodes[#nodes - 5].lines[1]
+      )
     end
-    assert.truthy(nodes[#nodes - 5]:logged(".a.b: a function is not plain data"), nodes[#nodes - 5].lines[1])
-  end)
+  )
 
   it("may be called within pcall and within the script's own coroutines", function()
     local node = handling [[
@@ -261,48 +367,71 @@ describe("propose and query", function()
   end)
 
   it("cannot wait where nothing can: while loading, in start, in a sort", function()
-    local node = handling 'table.sort({ 1, 2, 3 }, function() return cluster.query("x") end) return 200'
+    local node =
+      handling 'table.sort({ 1, 2, 3 }, function() return cluster.query("x") end) return 200'
     assert.equal(500, node:answer("POST /x").status)
     local ok, _, text = node_of.new():load 'require "moonclave.cluster".propose("x")'
     assert.is_nil(ok)
     assert.truthy(text:find("while a request is handled", 1, true), text)
-    ok, _, text = node_of.new():load 'return { start = function() require "moonclave.cluster".query("x") end }'
+    ok, _, text = node_of
+      .new()
+      :load 'return { start = function() require "moonclave.cluster".query("x") end }'
     assert.is_nil(ok)
     assert.truthy(text:find("while a request is handled", 1, true), text)
   end)
 
   it("know the cluster besides", function()
-    assert.same({ { role = "leader", term = 7 }, { { id = "n1" }, { id = "n2" } } },
-      value_of "return 200, { cluster.status(), cluster.members() }")
-    assert.same({ 404, 429, 409, 400, 504 }, value_of [[
+    assert.same(
+      { { role = "leader", term = 7 }, { { id = "n1" }, { id = "n2" } } },
+      value_of "return 200, { cluster.status(), cluster.members() }"
+    )
+    assert.same(
+      { 404, 429, 409, 400, 504 },
+      value_of [[
       local s = cluster.http_status
       return 200, { s { code = "not_found" }, s { code = "overloaded" }, s { code = "mine" },
-        s "bad_request", s "timeout" }]])
-    local node = handling [[cluster.log("warn", "it is", 7, nil, true) print("hello", { 1, c = "x", b = {}, a = null })
+        s "bad_request", s "timeout" }]]
+    )
+    local node =
+      handling [[cluster.log("warn", "it is", 7, nil, true) print("hello", { 1, c = "x", b = {}, a = null })
       return 200]]
     node:answer("POST /x")
-    assert.same({ "warn: it is 7 nil true", 'info: hello { 1, a = null, b = {}, c = "x" }' }, node.lines)
+    assert.same(
+      { "warn: it is 7 nil true", 'info: hello { 1, a = null, b = {}, c = "x" }' },
+      node.lines
+    )
   end)
 end)
 
 describe("relay", function()
   it("answers with the very bytes of the result, and leaves later calls as they are", function()
-    local node = handling 'local status, body = cluster.relay("put", { 1 }) return status, body, cluster.query "head"'
-    local exchange, bytes = node:request "POST /x", "\x82\xa1b\1\xa1a\2" -- encoding would sort the keys
+    local node = handling(
+      'local status, body = cluster.relay("put", { 1 }) return status, body, '
+        .. 'cluster.query "head"'
+    )
+    -- encoding would sort the keys
+    local exchange, bytes = node:request "POST /x", "\x82\xa1b\1\xa1a\2"
     local asked = table.remove(node.waiting)
     assert.same({ "put", { 1 } }, { asked.name, asked.arguments })
     node.vm:reply(asked.request_id, "ok", bytes)
     node:reply { etag = "7" }
     local answer = node.answers[exchange]
-    assert.same({ 200, "value", bytes, "7" }, { answer.status, answer.kind, answer.body, answer.headers.etag })
+    assert.same(
+      { 200, "value", bytes, "7" },
+      { answer.status, answer.kind, answer.body, answer.headers.etag }
+    )
   end)
 
   it("answers an error with its status", function()
-    local node, err = handling 'return cluster.relay "put"', { code = "timeout", message = "late" }
+    local node, err =
+      handling 'return cluster.relay "put"', { code = "timeout", message = "late" }
     for code, status in pairs { timeout = 504, rejected = 409 } do
       local exchange = node:request "POST /x"
       node:reply(err, code)
-      assert.same({ status, { error = err } }, { node.answers[exchange].status, node.answers[exchange].value })
+      assert.same(
+        { status, { error = err } },
+        { node.answers[exchange].status, node.answers[exchange].value }
+      )
     end
     local answer = handling 'return cluster.relay("put", nil, { key = "" })':answer "POST /x"
     assert.same({ 400, "bad_request" }, { answer.status, answer.value.error.code })
@@ -321,7 +450,12 @@ describe("a handler that misbehaves", function()
     assert.is_nil(answer.body:find("lua", 1, true))
     local line = node:logged "secret reason"
     local id = answer.value.error.id
-    assert.matches("error: id " .. id .. ": POST /x failed: api.lua:4: secret reason | stack traceback:", line, 1, true)
+    assert.matches(
+      "error: id " .. id .. ": POST /x failed: api.lua:4: secret reason | stack traceback:",
+      line,
+      1,
+      true
+    )
     assert.are_not.equal(id, node:answer("POST /x").value.error.id)
     assert.truthy(line:find("api.lua:5: in", 1, true), line)
   end)
@@ -331,8 +465,7 @@ describe("a handler that misbehaves", function()
       ['cluster.propose("x") error { code = 7, message = "thing" }'] = "7: thing",
       ['cluster.propose("x") error { code = "odd", print }'] = "failed: odd | stack",
       ['cluster.propose("x") error()'] = "nil",
-      ['cluster.propose("x") error(setmetatable({}, { __tostring = function() error "again" end }))'] =
-        "an error whose __tostring raises an error",
+      ['cluster.propose("x") error(setmetatable({}, { __tostring = function() error "again" end }))'] = "an error whose __tostring raises an error",
       [ [[cluster.propose("x")
           local x <close> = setmetatable({}, { __close = function() error "closing" end })
           error "first"]] ] = "first",
@@ -347,23 +480,37 @@ describe("a handler that misbehaves", function()
 
   it("by raising an error with a code answers that, and logs nothing", function()
     for raised, expected in pairs {
-      ['{ code = "sold_out", status = 410, message = "none left", left = 0 }'] =
-        { 410, { code = "sold_out", status = 410, message = "none left", left = 0 } },
+      ['{ code = "sold_out", status = 410, message = "none left", left = 0 }'] = {
+        410,
+        { code = "sold_out", status = 410, message = "none left", left = 0 },
+      },
       ['{ code = "sold_out" }'] = { 409, { code = "sold_out", message = "sold_out" } },
-      ['{ status = 404, message = "m" }'] = { 404, { code = "rejected", message = "m", status = 404 } },
+      ['{ status = 404, message = "m" }'] = {
+        404,
+        { code = "rejected", message = "m", status = 404 },
+      },
       ['{ code = "not_found", message = "m" }'] = { 404, { code = "not_found", message = "m" } },
-      ['{ code = "odd", status = 200, message = "m" }'] = { 409, { code = "odd", status = 200, message = "m" } },
+      ['{ code = "odd", status = 200, message = "m" }'] = {
+        409,
+        { code = "odd", status = 200, message = "m" },
+      },
     } do
       local node = handling("error" .. raised)
       local answer = node:answer "POST /x"
       assert.same(expected, { answer.status, answer.value.error }, raised)
       assert.same({}, node.lines)
     end
-    for _, body in ipairs { 'return 200, assert(cluster.propose "buy")', 'return 200, cluster.propose "buy"' } do
+    for _, body in ipairs {
+      'return 200, assert(cluster.propose "buy")',
+      'return 200, cluster.propose "buy"',
+    } do
       local node = handling(body)
       local exchange = node:request "POST /x"
       node:reply({ code = "sold_out", message = "m", status = 410 }, "rejected")
-      assert.same({ 410, "sold_out" }, { node.answers[exchange].status, node.answers[exchange].value.error.code })
+      assert.same(
+        { 410, "sold_out" },
+        { node.answers[exchange].status, node.answers[exchange].value.error.code }
+      )
       exchange = node:request "POST /x"
       node:reply({ code = "timeout", message = "m" }, "timeout")
       assert.equal(504, node.answers[exchange].status)
@@ -372,10 +519,17 @@ describe("a handler that misbehaves", function()
 
   it("by returning what is not a response answers 500", function()
     for returned, logged in pairs {
-      ["nil"] = "not nil", ["'200'"] = "not 200", ["99"] = "not 99", ["600"] = "not 600", ["{}"] = "its status",
-      ["201, print"] = "a stream with the status 200", ["200, { x = { print } }"] = ".x[1]: a function",
-      ["200, 'b', 'h'"] = "headers must be a table", ["200, 'b', { a = print }"] = "header a must be a string",
-      ["200, 'b', { 'x' }"] = "name must be a string", ["{ status = 200 }"] = "not a table",
+      ["nil"] = "not nil",
+      ["'200'"] = "not 200",
+      ["99"] = "not 99",
+      ["600"] = "not 600",
+      ["{}"] = "its status",
+      ["201, print"] = "a stream with the status 200",
+      ["200, { x = { print } }"] = ".x[1]: a function",
+      ["200, 'b', 'h'"] = "headers must be a table",
+      ["200, 'b', { a = print }"] = "header a must be a string",
+      ["200, 'b', { 'x' }"] = "name must be a string",
+      ["{ status = 200 }"] = "not a table",
       ["200, 'b', { ['x-a'] = '1\\r\\nx-b: 2' }"] = "the header x-a cannot be sent",
       ["200, 'b', { ['x-a'] = { 'fine', 'a\\n' } }"] = "the header x-a cannot be sent",
       ["200, 'b', { ['x a'] = '1' }"] = "the header x a cannot be sent",
@@ -398,13 +552,15 @@ describe("a handler that misbehaves", function()
   local endless = {
     ["a loop"] = "while true do end",
     ["a loop in pcall"] = "while true do pcall(function() while true do end end) end",
-    ["a loop in xpcall with a loop for a handler"] =
-      "local function f() while true do end end while true do xpcall(f, f) end",
-    ["a loop in a coroutine"] = "while true do coroutine.wrap(function() while true do end end)() end",
-    ["a loop in a coroutine in pcall"] =
-      "while true do pcall(coroutine.wrap(function() pcall(function() while true do end end) end)) end",
-    ["a loop that closes with a loop"] =
-      "local x <close> = setmetatable({}, { __close = function() while true do end end }) while true do end",
+    ["a loop in xpcall with a loop for a handler"] = "local function f() while true do end "
+      .. "end while true do "
+      .. "xpcall(f, f) end",
+    ["a loop in a coroutine"] = "while true do coroutine.wrap(function() while true "
+      .. "do end end)() end",
+    ["a loop in a coroutine in pcall"] = "while true do pcall(coroutine.wrap(function() "
+      .. "pcall(function() while true do end end) end)) end",
+    ["a loop that closes with a loop"] = "local x <close> = setmetatable({}, { __close = "
+      .. "function() while true do end end }) while true do end",
     ["recursion through pcall"] = "local function f() pcall(f) pcall(f) end f()",
   }
   for name, body in pairs(endless) do
@@ -421,7 +577,10 @@ describe("a handler that misbehaves", function()
   it("says in the log that it was interrupted, and where", function()
     local node = handling "while true do pcall(function() while true do end end) end"
     node:answer("POST /x")
-    assert.truthy(node:logged("interrupted: it computed for more than 50 ms without waiting | stack"), node.lines[1])
+    assert.truthy(
+      node:logged("interrupted: it computed for more than 50 ms without waiting | stack"),
+      node.lines[1]
+    )
     assert.truthy(node:logged("api.lua:4: in"), node.lines[1])
   end)
 
@@ -434,7 +593,9 @@ describe("a handler that misbehaves", function()
       end
       return 200, n]]
     local exchange = node:request("POST /x")
-    for _ = 1, 6 do node:reply(1) end
+    for _ = 1, 6 do
+      node:reply(1)
+    end
     assert.equal(200, node.answers[exchange].status, node.lines[1])
   end)
 
@@ -447,9 +608,15 @@ describe("a handler that misbehaves", function()
     assert.equal("fine", node:answer("GET /fine").body)
   end)
 
-  it("cannot end the process or change its locale", function()
-    assert.same({ true, true }, value_of "return 200, { os.exit == nil, os.setlocale == nil }")
-  end)
+  it(
+    "cannot end the process or change its locale",
+    function()
+      assert.same(
+        { true, true },
+        value_of "return 200, { os.exit == nil, os.setlocale == nil }"
+      )
+    end
+  )
 end)
 
 describe("a client that has gone", function()
@@ -474,27 +641,35 @@ describe("a client that has gone", function()
     assert.is_nil(node.answers[gone])
   end)
 
-  it("leaves nothing to those who come after: ten thousand come, and go in any order", function()
-    local node = serving 'routes["POST /x/:n"] = function(r) return 200, (cluster.propose("p", r.params.n)) end'
-    local begun = {}
-    for i = 1, 10000 do begun[i] = node:request("POST /x/" .. i) end
-    for i = 1, 10000 do
-      if i % 3 == 0 then node.vm:cancel(begun[i]) end
-    end
-    local waiting = node.waiting
-    node.waiting = {}
-    for i = #waiting, 1, -1 do
-      node.waiting[1] = waiting[i]
-      node:reply(waiting[i].arguments)
-    end
-    for i = 1, 10000 do
-      if i % 3 == 0 then
-        assert.is_nil(node.answers[begun[i]])
-      else
-        assert.equal(tostring(i), node.answers[begun[i]].body)
+  it(
+    "leaves nothing to those who come after: ten thousand come, and go in any order",
+    function()
+      local node = serving(
+        'routes["POST /x/:n"] = function(r) return 200, (cluster.propose("p", '
+          .. "r.params.n)) end"
+      )
+      local begun = {}
+      for i = 1, 10000 do
+        begun[i] = node:request("POST /x/" .. i)
+      end
+      for i = 1, 10000 do
+        if i % 3 == 0 then node.vm:cancel(begun[i]) end
+      end
+      local waiting = node.waiting
+      node.waiting = {}
+      for i = #waiting, 1, -1 do
+        node.waiting[1] = waiting[i]
+        node:reply(waiting[i].arguments)
+      end
+      for i = 1, 10000 do
+        if i % 3 == 0 then
+          assert.is_nil(node.answers[begun[i]])
+        else
+          assert.equal(tostring(i), node.answers[begun[i]].body)
+        end
       end
     end
-  end)
+  )
 
   it("may go while everything is closed", function()
     local node = handling 'cluster.propose("x") return 200'
@@ -514,14 +689,20 @@ describe("an app", function()
 
   it("is refused with a field that is misspelled; one of its own is only told", function()
     for text, wanted in pairs {
-      ["{ route = {} }"] = "an api has no `route`: it has `routes`", ["{ Routes = {} }"] = "it has `routes`",
-      ["{ onEvent = print }"] = "it has `on_event`", ["{ started = print }"] = false, ["{ strat = print }"] = false,
+      ["{ route = {} }"] = "an api has no `route`: it has `routes`",
+      ["{ Routes = {} }"] = "it has `routes`",
+      ["{ onEvent = print }"] = "it has `on_event`",
+      ["{ started = print }"] = false,
+      ["{ strat = print }"] = false,
       ["{ starts = print }"] = "it has `start`",
     } do
       local node = node_of.new()
       local ok, code, problem = node:load("return " .. text)
-      assert.same(wanted and { n = 2, nil, "script_error" } or { n = 2, true },
-        wanted and { n = 2, ok, code } or { n = 2, ok }, text)
+      assert.same(
+        wanted and { n = 2, nil, "script_error" } or { n = 2, true },
+        wanted and { n = 2, ok, code } or { n = 2, ok },
+        text
+      )
       assert.truthy(not wanted or problem:find(wanted, 1, true), problem)
       assert.truthy(wanted or node:logged "warn: api.lua: nothing reads `st", text)
       node:close()
@@ -535,7 +716,9 @@ describe("an app", function()
         assert(require "util" == util and require "moonclave.cluster" and require "string")
         local found, why = pcall(require, "absent.module")
         return { routes = { ["GET /"] = function() return 200, { util.name, deep, lib, found, why } end } }]],
-      ["util.lua"] = "return { name = ... }", ["lib/deep.lua"] = "return 'deep'", ["lib/init.lua"] = "return 'lib'",
+      ["util.lua"] = "return { name = ... }",
+      ["lib/deep.lua"] = "return 'deep'",
+      ["lib/init.lua"] = "return 'lib'",
     }
     local value = node:answer("GET /").value
     assert.same({ "util", "deep", "lib", false }, { value[1], value[2], value[3], value[4] })
@@ -557,15 +740,19 @@ describe("an app", function()
   end)
 
   it("that does not load leaves the one before in place, and says where it is wrong", function()
-    local node = node_of.new 'return { routes = { ["GET /"] = function() return 200, "old" end } }'
+    local node =
+      node_of.new 'return { routes = { ["GET /"] = function() return 200, "old" end } }'
     for text, reason in pairs {
-      ["return {"] = "api.lua:1:", ["\n\nerror 'no'"] = "api.lua:3: no",
+      ["return {"] = "api.lua:1:",
+      ["\n\nerror 'no'"] = "api.lua:3: no",
       ["error { code = 'c', message = 'm' }"] = "c: m",
       ["return { start = function() error 'bad start' end }"] = "api.lua:1: bad start",
-      ["return { start = 1 }"] = "api.start is not", ["return { stop = 1 }"] = "api.stop is not",
+      ["return { start = 1 }"] = "api.start is not",
+      ["return { stop = 1 }"] = "api.stop is not",
       ["while true do end"] = "interrupted",
       ["while true do pcall(function() while true do end end) end"] = "interrupted",
-      ["\27Lua"] = "binary", ["return require 'absent'"] = "module 'absent' not found",
+      ["\27Lua"] = "binary",
+      ["return require 'absent'"] = "module 'absent' not found",
     } do
       local ok, code, message = node:load(text)
       assert.is_nil(ok, text)
@@ -576,9 +763,11 @@ describe("an app", function()
     node:close()
   end)
 
-  it("is replaced at once: new requests go to the new one, handlers under way end in the old", function()
-    local function version(n)
-      return ([[
+  it(
+    "is replaced at once: new requests go to the new one, handlers under way end in the old",
+    function()
+      local function version(n)
+        return ([[
         local cluster = require "moonclave.cluster"
         n = (n or 0) + %d
         return {
@@ -586,22 +775,23 @@ describe("an app", function()
                      ["GET /"] = function() cluster.query("x") return 200, { n, (require "util") } end },
           stop = function() cluster.log("info", "stop %d") end,
         }]]):format(n, n, n)
+      end
+      local node = node_of.new { ["api.lua"] = version(1), ["util.lua"] = "return 'one'" }
+      local under_way = node:request("GET /")
+      assert(node:load { ["api.lua"] = version(2), ["util.lua"] = "return 'two'" })
+      assert.same({ "info: stop 1" }, node.lines)
+      local new = node:request("GET /")
+      assert.is_nil((node:request("GET /1")))
+      assert.equal(2, node:answer("GET /2").value)
+      assert(node:load { ["api.lua"] = version(3), ["util.lua"] = "return 'three'" })
+      node:reply(0)
+      node:reply(0)
+      assert.same({ 1, "one" }, node.answers[under_way].value)
+      assert.same({ 2, "two" }, node.answers[new].value)
+      assert(node:load {})
+      assert.is_nil((node:request("GET /3")))
+      node:close()
+      assert.same({ "info: stop 1", "info: stop 2", "info: stop 3" }, node.lines)
     end
-    local node = node_of.new { ["api.lua"] = version(1), ["util.lua"] = "return 'one'" }
-    local under_way = node:request("GET /")
-    assert(node:load { ["api.lua"] = version(2), ["util.lua"] = "return 'two'" })
-    assert.same({ "info: stop 1" }, node.lines)
-    local new = node:request("GET /")
-    assert.is_nil((node:request("GET /1")))
-    assert.equal(2, node:answer("GET /2").value)
-    assert(node:load { ["api.lua"] = version(3), ["util.lua"] = "return 'three'" })
-    node:reply(0)
-    node:reply(0)
-    assert.same({ 1, "one" }, node.answers[under_way].value)
-    assert.same({ 2, "two" }, node.answers[new].value)
-    assert(node:load {})
-    assert.is_nil((node:request("GET /3")))
-    node:close()
-    assert.same({ "info: stop 1", "info: stop 2", "info: stop 3" }, node.lines)
-  end)
+  )
 end)

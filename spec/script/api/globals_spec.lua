@@ -7,10 +7,13 @@ describe("a global", function()
   after_each(function() node:close() end)
 
   local function serve(before, body, module)
-    node = support.new { ["aid.lua"] = module, ["api.lua"] = ([[local api = {} %s
+    node = support.new {
+      ["aid.lua"] = module,
+      ["api.lua"] = ([[local api = {} %s
       api.routes = { ["GET /"] = function(request)
         %s
-      return 200, { n } end } return api]]):format(before, body) }
+      return 200, { n } end } return api]]):format(before, body),
+    }
     return node:answer "GET /?n=7"
   end
 
@@ -30,7 +33,11 @@ describe("a global", function()
   for what, row in pairs {
     ["if api.globals lists it"] = { "api.globals = { 'n' }", "n = 7" },
     ["by a coroutine of start"] = { "api.start = coroutine.wrap(function() n = 7 end)", "" },
-    ["by a file while a handler requires it"] = { "", "require 'aid'", "local function f() n = 7 end f()" },
+    ["by a file while a handler requires it"] = {
+      "",
+      "require 'aid'",
+      "local function f() n = 7 end f()",
+    },
   } do
     it("may be set " .. what, function() assert.same({ 7 }, serve(table.unpack(row)).value) end)
   end
@@ -39,11 +46,17 @@ describe("a global", function()
     local folder = shell.folder()
     finally(folder.remove)
     shell.write(folder.path .. "/old.lua", "n = 6 function bump() n = n + 1 end")
-    assert.same({ 7 }, serve(("package.path = '%s/?.lua'"):format(folder.path), "require 'old' bump()").value)
+    assert.same(
+      { 7 },
+      serve(("package.path = '%s/?.lua'"):format(folder.path), "require 'old' bump()").value
+    )
   end)
 
   it("is listed by its name", function()
     node = support.new()
-    assert.matches("api.globals is a list of names", (select(3, node:load "return { globals = { n = true } }")))
+    assert.matches(
+      "api.globals is a list of names",
+      (select(3, node:load "return { globals = { n = true } }"))
+    )
   end)
 end)

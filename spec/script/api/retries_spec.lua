@@ -1,4 +1,5 @@
--- api.lua's ways of having a command done once: the request's Idempotency-Key, keys of its own, sessions.
+-- api.lua's ways of having a command done once: the request's Idempotency-Key, keys of its own,
+-- sessions.
 local base = require "native.base"
 local sessions = require "native.sessions"
 local support = require "script.api.support"
@@ -17,7 +18,9 @@ local function node_with(body)
 end
 
 after_each(function()
-  while #nodes > 0 do table.remove(nodes):close() end
+  while #nodes > 0 do
+    table.remove(nodes):close()
+  end
 end)
 
 -- The kind, session and sequence of the request that waits longest, which is answered.
@@ -49,30 +52,43 @@ describe("a request with an Idempotency-Key", function()
     ["POST /type"] = function() cluster.propose("a", {}, { key = 7 }) end,
   ]]
 
-  it("has each of its commands done once: the first under the key, the others by their number", function()
-    local node = node_with(api)
-    local request = node:request("POST /two", "", { ["idempotency-key"] = "abc" })
-    local first = node:reply(1)
-    assert.are.same(key("abc"), { first.kind, first.session, first.sequence })
-    local query = node:reply(2)
-    assert.are.same({ "query", 0, 0 }, { query.kind, query.session, query.sequence })
-    local second = node:reply(3)
-    assert.are.same(key("abc", 1), { second.kind, second.session, second.sequence })
-    assert.are.equal(2000, second.timeout_ms)
-    assert.are.same({ 1, 3 }, node.answers[request].value)
-  end)
+  it(
+    "has each of its commands done once: the first under the key, the others by their number",
+    function()
+      local node = node_with(api)
+      local request = node:request("POST /two", "", { ["idempotency-key"] = "abc" })
+      local first = node:reply(1)
+      assert.are.same(key("abc"), { first.kind, first.session, first.sequence })
+      local query = node:reply(2)
+      assert.are.same({ "query", 0, 0 }, { query.kind, query.session, query.sequence })
+      local second = node:reply(3)
+      assert.are.same(key("abc", 1), { second.kind, second.session, second.sequence })
+      assert.are.equal(2000, second.timeout_ms)
+      assert.are.same({ 1, 3 }, node.answers[request].value)
+    end
+  )
 
   it("gives a number to the next command until a command has a final reply", function()
     local node = node_with(api)
     for _, case in ipairs {
-      { "timeout", 0 }, { "unavailable", 0 }, { "overloaded", 0 }, { "state_full", 0 }, { "idempotency_conflict", 0 },
-      { "rejected", 0, 429 }, { "rejected", 1, 409 }, { "command_failed", 1 },
+      { "timeout", 0 },
+      { "unavailable", 0 },
+      { "overloaded", 0 },
+      { "state_full", 0 },
+      { "idempotency_conflict", 0 },
+      { "rejected", 0, 429 },
+      { "rejected", 1, 409 },
+      { "command_failed", 1 },
     } do
       node:request("POST /two", "", { ["idempotency-key"] = "abc" })
       node:reply({ code = case[1], status = case[3] }, case[1])
       node:reply(2)
       local second = node:reply(3)
-      assert.are.same(key("abc", case[2]), { second.kind, second.session, second.sequence }, case[1])
+      assert.are.same(
+        key("abc", case[2]),
+        { second.kind, second.session, second.sequence },
+        case[1]
+      )
     end
   end)
 
@@ -93,9 +109,13 @@ describe("a request with an Idempotency-Key", function()
       return { request = command.request_hash, inputs = command.inputs_hash }
     end
     local first = hashes("POST /two", "x", { cookie = "ann", host = "n1" })
-    assert.are.same(first, hashes("POST /two", "x", { cookie = "ann", host = "n2", traceparent = "7" }))
+    assert.are.same(
+      first,
+      hashes("POST /two", "x", { cookie = "ann", host = "n2", traceparent = "7" })
+    )
     for _, other in ipairs {
-      hashes("POST /two", "y", { cookie = "ann" }), hashes("POST /two?x", "", { cookie = "ann" }),
+      hashes("POST /two", "y", { cookie = "ann" }),
+      hashes("POST /two?x", "", { cookie = "ann" }),
     } do
       assert.are_not.equal(first.request, other.request)
       assert.are_not.equal(first.inputs, other.inputs)
@@ -111,7 +131,8 @@ describe("a request with an Idempotency-Key", function()
     node:request("POST /each", "", { ["idempotency-key"] = "abc" })
     local refused, instead = node:reply(error_of "unavailable", "unavailable"), node:reply(1)
     assert.are.equal(refused.session, instead.session)
-    assert.are_not.equal(refused.inputs_hash, instead.inputs_hash) -- so neither gets the reply to the other
+    -- so neither gets the reply to the other
+    assert.are_not.equal(refused.inputs_hash, instead.inputs_hash)
   end)
 
   it("means the same with quotes around it, and nothing to a request without one", function()
@@ -182,8 +203,10 @@ describe("cluster.session", function()
     assert.are.same({ "session", 0, 0 }, { opened.kind, opened.session, opened.sequence })
     assert.are.equal(sessions.body "open", base.pack { opened.name })
     local first = node:reply(5)
-    assert.are.same({ "command", 42, 1, "add", 1500 },
-      { first.kind, first.session, first.sequence, first.name, first.timeout_ms })
+    assert.are.same(
+      { "command", 42, 1, "add", 1500 },
+      { first.kind, first.session, first.sequence, first.name, first.timeout_ms }
+    )
     assert.are.same({ result = 5 }, node.answers[request].value)
   end)
 
@@ -255,7 +278,9 @@ describe("cluster.session", function()
     local node = node_with(api)
     local requests = { node:request "POST /shared" }
     node:reply(OPENED)
-    for i = 2, 4 do requests[i] = node:request "POST /shared" end
+    for i = 2, 4 do
+      requests[i] = node:request "POST /shared"
+    end
     assert.are.equal(3, #node.waiting)
     assert.are.equal("overloaded", node.answers[requests[4]].value.code)
     local second = table.remove(node.waiting, 2)
@@ -293,10 +318,16 @@ describe("cluster.session", function()
     node:reply(2)
     node:request "POST /renew"
     local renewed = node:reply(OPENED)
-    assert.are.same({ "session", 42, "renew", 2 }, { renewed.kind, renewed.session, renewed.name, renewed.arguments })
+    assert.are.same(
+      { "session", 42, "renew", 2 },
+      { renewed.kind, renewed.session, renewed.name, renewed.arguments }
+    )
     local request = node:request "POST /close"
     local closed = node:reply { closed = true }
     assert.are.same({ "session", 42, "close" }, { closed.kind, closed.session, closed.name })
-    assert.are.same({ closed = { closed = true }, code = "session_expired" }, node.answers[request].value)
+    assert.are.same(
+      { closed = { closed = true }, code = "session_expired" },
+      node.answers[request].value
+    )
   end)
 end)

@@ -6,8 +6,11 @@ local node_of = require "script.api.support"
 local function serving(patterns)
   local lines = { "local api = { routes = {} }" }
   for _, pattern in ipairs(patterns) do
-    lines[#lines + 1] = ("api.routes[%q] = function(r) return 200, { route = %q, params = r.params } end")
-      :format(pattern, pattern)
+    lines[#lines + 1] = string.format(
+      "api.routes[%q] = function(r) return 200, { route = %q, params = r.params } end",
+      pattern,
+      pattern
+    )
   end
   lines[#lines + 1] = "return api"
   return node_of.new(table.concat(lines, "\n"))
@@ -25,8 +28,18 @@ end
 
 describe("a route", function()
   local patterns = {
-    "GET /", "GET /kv", "GET /kv/:key", "PUT /kv/:key", "GET /kv/special", "POST /kv/:key/cas", "GET /:what/list",
-    "GET /files/*path", "GET /files/:owner/top", "HEAD /own", "GET /own", "DELETE /kv/:key/cas",
+    "GET /",
+    "GET /kv",
+    "GET /kv/:key",
+    "PUT /kv/:key",
+    "GET /kv/special",
+    "POST /kv/:key/cas",
+    "GET /:what/list",
+    "GET /files/*path",
+    "GET /files/:owner/top",
+    "HEAD /own",
+    "GET /own",
+    "DELETE /kv/:key/cas",
   }
 
   local cases = {
@@ -52,25 +65,34 @@ describe("a route", function()
     { "GET /kv/one?key=two", "GET /kv/:key", key = "one" },
   }
 
-  it("is found by its literals first, then by its parameters, in whatever order they were given", function()
-    for seed = 1, 10 do
-      local node = serving(shuffled(patterns, seed))
-      for _, case in ipairs(cases) do
-        local answer = node:answer(case[1])
-        assert.equal(200, answer.status)
-        assert.equal(case[2], answer.value.route, case[1])
-        local params = {}
-        for name, value in pairs(case) do
-          if type(name) == "string" then params[name] = value end
+  it(
+    "is found by its literals first, then by its parameters, in whatever order they were given",
+    function()
+      for seed = 1, 10 do
+        local node = serving(shuffled(patterns, seed))
+        for _, case in ipairs(cases) do
+          local answer = node:answer(case[1])
+          assert.equal(200, answer.status)
+          assert.equal(case[2], answer.value.route, case[1])
+          local params = {}
+          for name, value in pairs(case) do
+            if type(name) == "string" then params[name] = value end
+          end
+          assert.same(params, answer.value.params, case[1])
         end
-        assert.same(params, answer.value.params, case[1])
+        node:close()
       end
-      node:close()
     end
-  end)
+  )
 
   it("must name what the node itself answers, to come before it", function()
-    local node = serving { "GET /*all", "GET /:name", "GET /v1/status", "POST /v1/:what", "GET /v1/query/:name" }
+    local node = serving {
+      "GET /*all",
+      "GET /:name",
+      "GET /v1/status",
+      "POST /v1/:what",
+      "GET /v1/query/:name",
+    }
     local function found(line, literals)
       local exchange = node:request(line, "", {}, { literals = literals })
       return exchange and node.answers[exchange].value.route
@@ -84,26 +106,41 @@ describe("a route", function()
     node:close()
   end)
 
-  it("that is not there is the caller's to answer: 404, or 405 where the path is known", function()
-    local node = serving(patterns)
-    for _, line in ipairs {
-      "GET /nothing", "GET /kv/", "GET /kv/a/b", "GET /files", "GET /kv//cas", "GET //", "GET *",
-    } do
-      local exchange, path_known = node:request(line)
-      assert.is_nil(exchange, line)
-      assert.is_false(path_known, line)
+  it(
+    "that is not there is the caller's to answer: 404, or 405 where the path is known",
+    function()
+      local node = serving(patterns)
+      for _, line in ipairs {
+        "GET /nothing",
+        "GET /kv/",
+        "GET /kv/a/b",
+        "GET /files",
+        "GET /kv//cas",
+        "GET //",
+        "GET *",
+      } do
+        local exchange, path_known = node:request(line)
+        assert.is_nil(exchange, line)
+        assert.is_false(path_known, line)
+      end
+      for _, line in ipairs { "POST /kv", "DELETE /kv/one", "get /kv", "HEAD /kv/one/cas" } do
+        local exchange, path_known = node:request(line)
+        assert.is_nil(exchange, line)
+        assert.is_true(path_known, line)
+      end
+      node:close()
     end
-    for _, line in ipairs { "POST /kv", "DELETE /kv/one", "get /kv", "HEAD /kv/one/cas" } do
-      local exchange, path_known = node:request(line)
-      assert.is_nil(exchange, line)
-      assert.is_true(path_known, line)
-    end
-    node:close()
-  end)
+  )
 
   it("with a broken escape in a parameter or the query is a bad request", function()
     local node = serving(patterns)
-    for _, line in ipairs { "GET /kv/%", "GET /kv/a%2", "GET /files/x/%zz", "GET /kv/a?b=%", "GET /?%f" } do
+    for _, line in ipairs {
+      "GET /kv/%",
+      "GET /kv/a%2",
+      "GET /files/x/%zz",
+      "GET /kv/a?b=%",
+      "GET /?%f",
+    } do
       local answer = node:answer(line)
       assert.equal(400, answer.status)
       assert.equal("bad_request", answer.value.error.code)
@@ -122,7 +159,8 @@ describe("loading routes", function()
         lines[i] = ("[%q] = function() return 200 end"):format(pattern)
       end
       local node = node_of.new()
-      local ok, code, text = node:load("return { routes = { " .. table.concat(lines, ", ") .. " } }")
+      local ok, code, text =
+        node:load("return { routes = { " .. table.concat(lines, ", ") .. " } }")
       assert.is_nil(ok)
       assert.equal("script_error", code)
       texts[text] = true
@@ -142,11 +180,22 @@ describe("loading routes", function()
 
   it("refuses what is malformed, and says why", function()
     for pattern, reason in pairs {
-      ["/kv"] = "begins with a method", ["get /kv"] = "begins with a method", ["GET"] = "begins with a method",
-      [""] = "begins with a method", ["GET kv"] = "path begins with", ["GET "] = "path begins with",
-      ["GET /:"] = "has a name", ["GET /*"] = "has a name", ["GET /*rest/more"] = "nothing can follow",
-      ["GET /:a/:a"] = "same name", ["GET /:a/*a"] = "same name", ["GET /:a-b"] = "letters", ["GET /:1a"] = "letters",
-      ["GET /a?b"] = "holds none of", ["GET /a%20b"] = "holds none of", ["GET /a b/x"] = "holds none of",
+      ["/kv"] = "begins with a method",
+      ["get /kv"] = "begins with a method",
+      ["GET"] = "begins with a method",
+      [""] = "begins with a method",
+      ["GET kv"] = "path begins with",
+      ["GET "] = "path begins with",
+      ["GET /:"] = "has a name",
+      ["GET /*"] = "has a name",
+      ["GET /*rest/more"] = "nothing can follow",
+      ["GET /:a/:a"] = "same name",
+      ["GET /:a/*a"] = "same name",
+      ["GET /:a-b"] = "letters",
+      ["GET /:1a"] = "letters",
+      ["GET /a?b"] = "holds none of",
+      ["GET /a%20b"] = "holds none of",
+      ["GET /a b/x"] = "holds none of",
       ["GET " .. ("/a"):rep(17)] = "16 segments",
     } do
       local text = refused { pattern, "GET /fine" }
@@ -154,15 +203,18 @@ describe("loading routes", function()
     end
   end)
 
-  it("tells the same one of several mistakes each time", function()
-    refused { "GET", "PUT x", "GET /:a/:a", "nonsense", "GET /fine" }
-  end)
+  it(
+    "tells the same one of several mistakes each time",
+    function() refused { "GET", "PUT x", "GET /:a/:a", "nonsense", "GET /fine" } end
+  )
 
   it("refuses what is not a function, and names that are not strings", function()
     for api, reason in pairs {
       ["return { routes = { ['GET /a'] = 1 } }"] = "is not a function",
       ["return { routes = { 1 } }"] = "named by a string",
-      ["return { routes = 1 }"] = "must be a table", ["return 1"] = "must return a table", [""] = "must return a table",
+      ["return { routes = 1 }"] = "must be a table",
+      ["return 1"] = "must return a table",
+      [""] = "must return a table",
     } do
       local node = node_of.new()
       local text = expect.failure("script_error", node:load(api))

@@ -1,15 +1,15 @@
--- The node as the API VM sees it, played by a spec: requests are collected, replies given when the spec says so.
+-- The node as the API VM sees it, played by a spec: requests are collected, replies given when the
+-- spec says so.
 local base = require "native.base"
 local apivm = require "native.apivm"
 
 local M = {}
 M.__index = M
 
-function M.bundle(files)
-  return base.pack { version = 1, hash = 0, files = base.object(files) }
-end
+function M.bundle(files) return base.pack { version = 1, hash = 0, files = base.object(files) } end
 
--- An API VM that serves `api` (the text of api.lua, or a table of files). Nothing is loaded without one.
+-- An API VM that serves `api` (the text of api.lua, or a table of files). Nothing is loaded without
+-- one.
 function M.new(api, config)
   local node = setmetatable({ waiting = {}, answers = {}, lines = {}, exchange = 0 }, M)
   node.vm = apivm.new {
@@ -21,7 +21,9 @@ function M.new(api, config)
     respond = function(exchange, response)
       assert(node.answers[exchange] == nil, "answered twice")
       if response.kind == "value" then response.value = base.unpack(response.body) end
-      for _, header in ipairs(response.headers) do response.headers[header.name] = header.value end
+      for _, header in ipairs(response.headers) do
+        response.headers[header.name] = header.value
+      end
       node.answers[exchange] = response
     end,
     status = function() return base.pack { role = "leader", term = 7 } end,
@@ -44,11 +46,22 @@ end
 function M:request(line, body, headers, own)
   local method, path, query = line:match "^(%S+) ([^?]*)%??(.*)$"
   local list = {}
-  for name, value in pairs(headers or {}) do list[#list + 1] = { name = name, value = value } end
+  for name, value in pairs(headers or {}) do
+    list[#list + 1] = { name = name, value = value }
+  end
   self.exchange = self.exchange + 1
-  local served, path_known = self.vm:serve(self.exchange,
-    { method = method, path = path, query = query, body = body or "", headers = list, address = own and own.address,
-      literals = own and own.literals })
+  local served, path_known = self.vm:serve(
+    self.exchange,
+    {
+      method = method,
+      path = path,
+      query = query,
+      body = body or "",
+      headers = list,
+      address = own and own.address,
+      literals = own and own.literals,
+    }
+  )
   if not served then return nil, path_known end
   return self.exchange
 end

@@ -1,6 +1,6 @@
--- A random command that aliases, nests, moves, swaps, sorts and deletes tables. alias_spec.lua runs this same file
--- in a state machine and in plain Lua. The command avoids only what Lua leaves undefined: the order of pairs, and the
--- length of a table with holes.
+-- A random command that aliases, nests, moves, swaps, sorts and deletes tables. alias_spec.lua runs
+-- this same file in a state machine and in plain Lua. The command avoids only what Lua leaves
+-- undefined: the order of pairs, and the length of a table with holes.
 local KEYS = { "a", "b", "c", 1, 2, 3 }
 
 local RANKS = { a = -3, b = -2, c = -1 }
@@ -9,7 +9,9 @@ local function comes_before(x, y) return (RANKS[x] or x) < (RANKS[y] or y) end
 
 local function sorted_keys(t)
   local keys = {}
-  for key in pairs(t) do keys[#keys + 1] = key end
+  for key in pairs(t) do
+    keys[#keys + 1] = key
+  end
   table.sort(keys, comes_before)
   return keys
 end
@@ -18,19 +20,24 @@ end
 local function list_length(t)
   local count, highest = 0, 0
   for key in next, t do
-    if math.type(key) then count, highest = count + 1, math.max(highest, key) end
+    if math.type(key) then
+      count, highest = count + 1, math.max(highest, key)
+    end
   end
   return count == highest and #t or nil
 end
 
--- Describes a value as text. Tables are numbered, so the text also shows which of them are the same table.
+-- Describes a value as text. Tables are numbered, so the text also shows which of them are the same
+-- table.
 local function describe(value, seen)
   if type(value) ~= "table" then return tostring(value) end
   if seen[value] then return "#" .. seen[value] end
   seen.count = seen.count + 1
   seen[value] = seen.count
   local parts = {}
-  for i, key in ipairs(sorted_keys(value)) do parts[i] = key .. "=" .. describe(value[key], seen) end
+  for i, key in ipairs(sorted_keys(value)) do
+    parts[i] = key .. "=" .. describe(value[key], seen)
+  end
   return "{" .. table.concat(parts, ",") .. "}"
 end
 
@@ -50,8 +57,8 @@ local function weight(value)
   return value
 end
 
--- In each step, `c` is the running command. c.pick() gives a table, c.value() a table or a number, and c.keep(v) puts
--- a table into one of the command's variables.
+-- In each step, `c` is the running command. c.pick() gives a table, c.value() a table or a number,
+-- and c.keep(v) puts a table into one of the command's variables.
 local STEPS = {
   function(c) c.keep(c.pick()[c.key()]) end,
   function(c) c.keep(c.fresh(2)) end,
@@ -62,13 +69,18 @@ local STEPS = {
   function(c) -- get or create
     local t, key = c.pick(), c.key()
     local found = t[key]
-    if type(found) ~= "table" then found = c.fresh(1); t[key] = found end
+    if type(found) ~= "table" then
+      found = c.fresh(1)
+      t[key] = found
+    end
     found.a = weight(found) + 1
     c.keep(found)
   end,
   function(c) -- swap
     local t, i, u, j = c.pick(), c.key(), c.pick(), c.key()
-    if t ~= u or i ~= j then t[i], u[j] = u[j], t[i] end
+    if t ~= u or i ~= j then
+      t[i], u[j] = u[j], t[i]
+    end
   end,
   function(c) -- store, then delete
     local t, i, u, j = c.pick(), c.key(), c.pick(), c.key()
@@ -88,7 +100,9 @@ local STEPS = {
   end,
   function(c)
     local t = c.pick()
-    if list_length(t) then table.insert(t, c.random(#t + 1), c.random(8) > 1 and c.value() or nil) end
+    if list_length(t) then
+      table.insert(t, c.random(#t + 1), c.random(8) > 1 and c.value() or nil)
+    end
   end,
   function(c)
     local t = c.pick()
@@ -107,13 +121,21 @@ local STEPS = {
     local t, visited = c.fresh(1), 0
     local u, key = c.pick(), c.key()
     if u == t then return end
-    for _ in pairs(t) do u[key], visited = t, visited + 1 end
+    for _ in pairs(t) do
+      u[key], visited = t, visited + 1
+    end
     c.note(visited)
   end,
   function(c) c.keep(c.copy(c.pick())) end,
   function(c)
     local t = c.pick()
-    c.note(t == c.pick(), rawequal(t[c.key()], c.pick()), next(t) == nil, list_length(t), type(rawget(t, c.key())))
+    c.note(
+      t == c.pick(),
+      rawequal(t[c.key()], c.pick()),
+      next(t) == nil,
+      list_length(t),
+      type(rawget(t, c.key()))
+    )
   end,
 }
 
@@ -157,10 +179,14 @@ return function(state, seed, copy)
   end
   function c.copy(t) return not has_cycle(t, {}) and copy(t) end
   function c.note(...)
-    for i = 1, select("#", ...) do notes[#notes + 1] = tostring((select(i, ...))) end
+    for i = 1, select("#", ...) do
+      notes[#notes + 1] = tostring((select(i, ...)))
+    end
   end
 
-  for _ = 1, c.random(12) do STEPS[c.random(#STEPS)](c) end
+  for _ = 1, c.random(12) do
+    STEPS[c.random(#STEPS)](c)
+  end
   c.note(describe({ state, variables }, { count = 0 }))
   local result = c.pick()
   return { notes = table.concat(notes, " "), table = not has_cycle(result, {}) and result }

@@ -12,19 +12,31 @@ end
 
 describe("a Lua table that is assigned into the state", function()
   it("keeps the first write of get-or-create", function()
-    local code, balance, machine = support.run([[
+    local code, balance, machine = support.run(
+      [[
       state.accounts = {}
-      local a = account(state, "ann"); a.balance = a.balance + 100; return a.balance]], { before = [[
+      local a = account(state, "ann"); a.balance = a.balance + 100; return a.balance]],
+      {
+        before = [[
       local function account(state, name)
         local a = state.accounts[name]
         if not a then a = { balance = 0 }; state.accounts[name] = a end
         return a
-      end]] })
-    assert.same({ "ok", 100, { accounts = { ann = { balance = 100 } } } }, { code, balance, machine:state() })
+      end]],
+      }
+    )
+    assert.same(
+      { "ok", 100, { accounts = { ann = { balance = 100 } } } },
+      { code, balance, machine:state() }
+    )
   end)
 
-  it("is that table of the state, with everything inside it", function()
-    assert.same({ x = { inner = { n = 3 }, list = { 1, 2 } } }, state_after [[
+  it(
+    "is that table of the state, with everything inside it",
+    function()
+      assert.same(
+        { x = { inner = { n = 3 }, list = { 1, 2 } } },
+        state_after [[
       local inner, list = { n = 1 }, { 2 }
       local t = { inner = inner, list = list, gone = true }
       state.x = t
@@ -33,23 +45,37 @@ describe("a Lua table that is assigned into the state", function()
       inner.n = inner.n + 1
       rawset(t, "gone", nil)
       table.insert(list, 1)
-      table.sort(list)]])
-  end)
+      table.sort(list)]]
+      )
+    end
+  )
 
-  it("may be the arguments of the command", function()
-    assert.same({ doc = { tags = { "a", "b" }, at = 2 } }, state_after([[
+  it(
+    "may be the arguments of the command",
+    function()
+      assert.same(
+        { doc = { tags = { "a", "b" }, at = 2 } },
+        state_after(
+          [[
       state.doc = command
       command.at = ctx.index
-      table.insert(command.tags, "b")]], { arguments = { tags = { "a" } } }))
-  end)
+      table.insert(command.tags, "b")]],
+          { arguments = { tags = { "a" } } }
+        )
+      )
+    end
+  )
 
   it("works with every function that takes a table", function()
-    assert.same({ 3, 3, 3, 1, "a-b-c", "b", 2, { "a", "b", "c" }, "b", "nil", 9, "x b" }, value [[
+    assert.same(
+      { 3, 3, 3, 1, "a-b-c", "b", 2, { "a", "b", "c" }, "b", "nil", 9, "x b" },
+      value [[
       local t, options, names = { "a", "b", "c" }, { limit = 2 }, { a = "x" }
       state.t, state.options, state.names = t, options, names
       expire(t, 2, 9)
       return { #t, rawlen(t), count(t), next(t), table.concat(t, "-"), rawget(t, 2), count(t, options), copy(t),
-        select(2, at(t, 2)), tostring(getmetatable(t)), expires(state.t, 2), (("a b"):gsub("%a", names)) }]])
+        select(2, at(t, 2)), tostring(getmetatable(t)), expires(state.t, 2), (("a b"):gsub("%a", names)) }]]
+    )
     for _, refuse in ipairs { "return nil, e", "error(e)", "error(state.last)" } do
       local code, reply = support.run("local e = { code = 'busy' } state.last = e " .. refuse)
       assert.same({ "rejected", "busy" }, { code, reply.code })
@@ -58,48 +84,92 @@ describe("a Lua table that is assigned into the state", function()
 
   it("goes on with a walk that began before", function()
     for _, walk in ipairs { "pairs", "range", "ipairs" } do
-      assert.equal(6, value(([[
+      assert.equal(
+        6,
+        value(([[
         local t, sum = { 1, 2, 3 }, 0
         for _, n in %s(t) do state.t, sum = t, sum + n end
-        return sum]]):format(walk)))
+        return sum]]):format(walk))
+      )
     end
   end)
 
-  it("stays a Lua table if the state refuses it", function()
-    assert.same({ 1, "function" }, value [[
+  it(
+    "stays a Lua table if the state refuses it",
+    function()
+      assert.same(
+        { 1, "function" },
+        value [[
       local t = { inner = { 1 }, f = log }
       assert(not pcall(function() state.t = t end))
       setmetatable(t.inner, {})
-      return { t.inner[1], type(t.f) }]])
-  end)
+      return { t.inner[1], type(t.f) }]]
+      )
+    end
+  )
 
   it("is refused if it would lose a metamethod, or is a metatable itself", function()
     for _, event in ipairs { "__eq", "__tostring", "__newindex" } do
-      assert.matches("a table with a metatable is not plain data",
-        (failure(("state.t = setmetatable({}, { %s = log })"):format(event))))
+      assert.matches(
+        "a table with a metatable is not plain data",
+        (failure(("state.t = setmetatable({}, { %s = log })"):format(event)))
+      )
     end
-    assert.matches("a metatable is not plain data",
-      (failure "local meta = { __index = { n = 1 } } local t = setmetatable({}, meta) state.meta = meta"))
-    assert.matches("cannot be a metatable: use copy", (failure "local t = {} state.t = t setmetatable({}, t)"))
+    assert.matches(
+      "a metatable is not plain data",
+      (
+        failure(
+          "local meta = { __index = { n = 1 } } local t = setmetatable({}, "
+            .. "meta) state.meta = meta"
+        )
+      )
+    )
+    assert.matches(
+      "cannot be a metatable: use copy",
+      (failure "local t = {} state.t = t setmetatable({}, t)")
+    )
   end)
 
-  it("is refused if its metatable is only a tag, which getmetatable would no longer return", function()
-    assert.matches("a table with a metatable is not plain data",
-      (failure("local p = setmetatable({}, Point) state.p = p return getmetatable(p) == Point",
-        { before = "local Point = {}" })))
-    assert.matches("a table with a metatable is not plain data", (failure [[
+  it(
+    "is refused if its metatable is only a tag, which getmetatable would no longer return",
+    function()
+      assert.matches(
+        "a table with a metatable is not plain data",
+        (
+          failure(
+            "local p = setmetatable({}, Point) state.p = p return getmetatable(p) == Point",
+            { before = "local Point = {}" }
+          )
+        )
+      )
+      assert.matches("a table with a metatable is not plain data", (failure [[
       local meta = setmetatable({ __index = { n = 1 } }, {})
       local t = setmetatable({}, meta)
       state.meta = meta
       return t.n]]))
-  end)
+    end
+  )
 
-  it("cannot be changed if the app made it while it loaded, and the error names copy", function()
-    local options = { before = "local DEFAULTS = { tags = {} }" }
-    assert.same({ t = { tags = {} } }, state_after("state.t = DEFAULTS assert(state.t == DEFAULTS)", options))
-    assert.matches("store copy(t)", (failure("state.t = DEFAULTS state.t.tags[1] = 1", options)), 1, true)
-    assert.same({ t = { tags = { 1 } } }, state_after("state.t = copy(DEFAULTS) state.t.tags[1] = 1", options))
-  end)
+  it(
+    "cannot be changed if the app made it while it loaded, and the error names copy",
+    function()
+      local options = { before = "local DEFAULTS = { tags = {} }" }
+      assert.same(
+        { t = { tags = {} } },
+        state_after("state.t = DEFAULTS assert(state.t == DEFAULTS)", options)
+      )
+      assert.matches(
+        "store copy(t)",
+        (failure("state.t = DEFAULTS state.t.tags[1] = 1", options)),
+        1,
+        true
+      )
+      assert.same(
+        { t = { tags = { 1 } } },
+        state_after("state.t = copy(DEFAULTS) state.t.tags[1] = 1", options)
+      )
+    end
+  )
 end)
 
 describe("a table in two places", function()
@@ -112,7 +182,10 @@ describe("a table in two places", function()
     } do
       assert.same(both, state_after(body))
     end
-    assert.same({ t = { { n = 2 }, { n = 2 } } }, state_after "local r = { n = 1 } state.t = { r, r } r.n = 2")
+    assert.same(
+      { t = { { n = 2 }, { n = 2 } } },
+      state_after "local r = { n = 1 } state.t = { r, r } r.n = 2"
+    )
   end)
 
   it("is whole in a result, a timer's arguments and a copy", function()
@@ -142,23 +215,39 @@ describe("a table in two places", function()
   end)
 
   it("becomes two tables when the command ends", function()
-    local _, _, machine = support.run "if state.a then state.a.n = 2 else state.a = { n = 1 } state.b = state.a end"
+    local _, _, machine =
+      support.run "if state.a then state.a.n = 2 else state.a = { n = 1 } state.b = state.a end"
     machine:apply({ index = 3 }, "run")
     assert.same({ a = { n = 2 }, b = { n = 1 } }, machine:state())
   end)
 
   it("may be within itself for a while, but not at the end", function()
-    assert.same({ a = {} }, state_after "state.a = {} state.a.me = state.a assert(state.a.me.me) state.a.me = nil")
-    assert.equal("state.a[3].up: the table is nested too deep, or within itself: assign copy(t) instead",
-      (failure "state.a = { [3] = {} } state.a[3].up = state.a"))
+    assert.same(
+      { a = {} },
+      state_after "state.a = {} state.a.me = state.a assert(state.a.me.me) state.a.me = nil"
+    )
+    assert.equal(
+      "state.a[3].up: the table is nested too deep, or within itself: assign copy(t) instead",
+      (failure "state.a = { [3] = {} } state.a[3].up = state.a")
+    )
   end)
 
-  it("cannot grow the state without bounds", function()
-    assert.matches("command_memory_max", (failure([[
+  it(
+    "cannot grow the state without bounds",
+    function()
+      assert.matches(
+        "command_memory_max",
+        (
+          failure(
+            [[
       state[1] = { 1 }
       for i = 2, 20 do state[i] = { state[i - 1], state[i - 1], state[i - 1], state[i - 1] } end]],
-      { settings = { command_memory_max = 1 << 20 } })))
-  end)
+            { settings = { command_memory_max = 1 << 20 } }
+          )
+        )
+      )
+    end
+  )
 end)
 
 describe("random commands", function()
@@ -168,7 +257,9 @@ describe("random commands", function()
   local function copy(t)
     if type(t) ~= "table" then return t end
     local made = {}
-    for key, inner in pairs(t) do made[key] = copy(inner) end
+    for key, inner in pairs(t) do
+      made[key] = copy(inner)
+    end
     return made
   end
 
@@ -183,7 +274,8 @@ describe("random commands", function()
     return true
   end
 
-  -- Returns how many tables a tree with these contents has, or nil if it is too deep or has a cycle.
+  -- Returns how many tables a tree with these contents has, or nil if it is too deep or has a
+  -- cycle.
   local function size(t, depth)
     if depth > DEPTH_MAX then return nil end
     local count = 1
@@ -195,7 +287,8 @@ describe("random commands", function()
     return count
   end
 
-  -- Returns a function that writes a piece of a snapshot. After the last piece it checks the snapshot and returns true.
+  -- Returns a function that writes a piece of a snapshot. After the last piece it checks the
+  -- snapshot and returns true.
   local function snapshot(machine, bundle)
     local expected, hash, parts = machine:encode(), machine:snapshot_begin(), {}
     return function()
@@ -212,45 +305,66 @@ describe("random commands", function()
     end
   end
 
-  it("give the same results and data on the state as on plain Lua tables, or an error #extra", function()
-    local file <close> = assert(io.open(package.searchpath("script.fsm.alias_program", package.path)))
-    local files = { ["program.lua"] = file:read "a", ["fsm.lua"] = [[
+  it(
+    "give the same results and data on the state as on plain Lua tables, or an error #extra",
+    function()
+      local file <close> =
+        assert(io.open(package.searchpath("script.fsm.alias_program", package.path)))
+      local files = {
+        ["program.lua"] = file:read "a",
+        ["fsm.lua"] = [[
       local program = require "program"
       return { commands = {
         run = function(state, seed) return program(state, seed, copy) end,
         fail = function(state, seed) program(state, seed, copy) return nil, "no" end,
         clear = function(state) for key in pairs(state) do state[key] = nil end end,
-      } }]] }
-    local program, machine, model = require "script.fsm.alias_program", support.machine(files), {}
-    local cycles, transient, step = 0, 0, nil
-    for seed = 1, COMMANDS do
-      local where, hash, changed = "seed " .. seed, machine:hash(), copy(model)
-      local expected = program(changed, seed, copy)
-      local tables = size(changed, 1)
-      if seed % 10 == 0 then
-        assert(machine:apply({ index = seed }, "fail", seed) ~= "ok" and machine:hash() == hash, where)
+      } }]],
+      }
+      local program, machine, model =
+        require "script.fsm.alias_program", support.machine(files), {}
+      local cycles, transient, step = 0, 0, nil
+      for seed = 1, COMMANDS do
+        local where, hash, changed = "seed " .. seed, machine:hash(), copy(model)
+        local expected = program(changed, seed, copy)
+        local tables = size(changed, 1)
+        if seed % 10 == 0 then
+          assert(
+            machine:apply({ index = seed }, "fail", seed) ~= "ok" and machine:hash() == hash,
+            where
+          )
+        end
+        local code, reply = machine:apply({ index = seed }, "run", seed)
+        if code == "ok" then
+          assert(tables, where)
+          if not equal(expected, reply) then assert.same(expected, reply, where) end
+          model = copy(changed)
+        else
+          assert(
+            reply.message:find "nested too deep, or within itself" and machine:hash() == hash,
+            reply.message
+          )
+          if tables then
+            transient = transient + 1
+          else
+            cycles = cycles + 1
+          end
+        end
+        if not equal(model, machine:state()) then assert.same(model, machine:state(), where) end
+        if size(model, 1) > TABLES_MAX then
+          machine:apply({ index = seed }, "clear")
+          model = {}
+        end
+        if step and step() then step = nil end
+        if not step and seed % 50 == 0 then step = snapshot(machine, fsm.bundle(files)) end
       end
-      local code, reply = machine:apply({ index = seed }, "run", seed)
-      if code == "ok" then
-        assert(tables, where)
-        if not equal(expected, reply) then assert.same(expected, reply, where) end
-        model = copy(changed)
-      else
-        assert(reply.message:find "nested too deep, or within itself" and machine:hash() == hash, reply.message)
-        if tables then transient = transient + 1 else cycles = cycles + 1 end
-      end
-      if not equal(model, machine:state()) then assert.same(model, machine:state(), where) end
-      if size(model, 1) > TABLES_MAX then
-        machine:apply({ index = seed }, "clear")
-        model = {}
-      end
-      if step and step() then step = nil end
-      if not step and seed % 50 == 0 then step = snapshot(machine, fsm.bundle(files)) end
+      -- The state refuses a Lua table with a cycle at once, although the command might have removed
+      -- the cycle later.
+      local counts = (
+        "%d commands: %d equal, %d refused for a cycle in the state, "
+        .. "%d for a cycle on the way"
+      ):format(COMMANDS, COMMANDS - cycles - transient, cycles, transient)
+      if os.getenv "MOONCLAVE_COMMANDS" then print(counts) end
+      assert(cycles < COMMANDS / 3 and transient < COMMANDS / 100, counts)
     end
-    -- The state refuses a Lua table with a cycle at once, although the command might have removed the cycle later.
-    local counts = ("%d commands: %d equal, %d refused for a cycle in the state, %d for a cycle on the way"):format(
-      COMMANDS, COMMANDS - cycles - transient, cycles, transient)
-    if os.getenv "MOONCLAVE_COMMANDS" then print(counts) end
-    assert(cycles < COMMANDS / 3 and transient < COMMANDS / 100, counts)
-  end)
+  )
 end)

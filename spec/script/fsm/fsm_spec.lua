@@ -51,15 +51,28 @@ describe("a state machine", function()
     assert.same({ items = { a = { value = "x", revision = 7 } }, limit = 3 }, machine:state())
   end)
 
-  it("makes its first state from the config", function()
-    assert.same({ items = {}, limit = 10 }, support.machine(kv, { config = { limit = 10 } }):state())
-  end)
+  it(
+    "makes its first state from the config",
+    function()
+      assert.same(
+        { items = {}, limit = 10 },
+        support.machine(kv, { config = { limit = 10 } }):state()
+      )
+    end
+  )
 
   it("refuses with the app's own error", function()
     machine:apply({ index = 7 }, "put", { key = "a", value = 1 })
-    local code, reply = machine:apply({ index = 8 }, "put", { key = "a", value = 2, revision = 3 })
+    local code, reply = machine:apply(
+      { index = 8 },
+      "put",
+      { key = "a", value = 2, revision = 3 }
+    )
     assert.equal("rejected", code)
-    assert.same({ code = "conflict", revision = 7, message = "the state machine refused the command" }, reply)
+    assert.same(
+      { code = "conflict", revision = 7, message = "the state machine refused the command" },
+      reply
+    )
     machine:apply({ index = 9 }, "put", { key = "b" })
     machine:apply({ index = 10 }, "put", { key = "c" })
     code, reply = machine:apply({ index = 11 }, "put", { key = "d" })
@@ -67,31 +80,40 @@ describe("a state machine", function()
     assert.same({ code = "full", message = "full" }, reply)
   end)
 
-  it("refuses likewise where an error with a code is raised; what else is raised has failed", function()
-    local raised = support.machine(support.app [[
+  it(
+    "refuses likewise where an error with a code is raised; what else is raised has failed",
+    function()
+      local raised = support.machine(support.app [[
       state.changed = true
       local function deep()
         error(command.own or { code = "sold_out", status = 410, message = "none left", of = state.list })
       end
       pcall(error, { code = "caught" })
       deep()]])
-    local code, reply = raised:apply({ index = 7 }, "run")
-    assert.equal("rejected", code)
-    assert.same({ code = "sold_out", status = 410, message = "none left" }, reply)
-    assert.same({}, raised:state())
-    for _, own in ipairs { { message = "no code" }, { code = 7 }, "a text" } do
-      code, reply = raised:apply({ index = 8 }, "run", { own = own })
-      assert.same({ "command_failed", "command_failed" }, { code, reply.code })
+      local code, reply = raised:apply({ index = 7 }, "run")
+      assert.equal("rejected", code)
+      assert.same({ code = "sold_out", status = 410, message = "none left" }, reply)
+      assert.same({}, raised:state())
+      for _, own in ipairs { { message = "no code" }, { code = 7 }, "a text" } do
+        code, reply = raised:apply({ index = 8 }, "run", { own = own })
+        assert.same({ "command_failed", "command_failed" }, { code, reply.code })
+      end
+      assert.equal(
+        "rejected",
+        (support.machine(support.app "error { code = 'x' }"):query "run")
+      )
+      code, reply = support.run "error { status = 404, message = 'no such job' }"
+      assert.same(
+        { "rejected", { code = "rejected", status = 404, message = "no such job" } },
+        { code, reply }
+      )
+      code, reply = support.run "error { code = 'x', print = range }"
+      assert.equal("command_failed", code)
+      assert.truthy(reply.message:find("a function is not plain data", 1, true), reply.message)
+      code, reply = support.run "state.t = { 1, 2 } error { code = 'x', of = state.t }"
+      assert.same({ "rejected", { 1, 2 } }, { code, reply.of })
     end
-    assert.equal("rejected", (support.machine(support.app "error { code = 'x' }"):query "run"))
-    code, reply = support.run "error { status = 404, message = 'no such job' }"
-    assert.same({ "rejected", { code = "rejected", status = 404, message = "no such job" } }, { code, reply })
-    code, reply = support.run "error { code = 'x', print = range }"
-    assert.equal("command_failed", code)
-    assert.truthy(reply.message:find("a function is not plain data", 1, true), reply.message)
-    code, reply = support.run "state.t = { 1, 2 } error { code = 'x', of = state.t }"
-    assert.same({ "rejected", { 1, 2 } }, { code, reply.of })
-  end)
+  )
 
   it("leaves nothing behind when a command raises or refuses", function()
     machine:apply({ index = 7 }, "put", { key = "a", value = 1 })
@@ -99,7 +121,10 @@ describe("a state machine", function()
     local code, reply = machine:apply({ index = 8 }, "half")
     assert.equal("command_failed", code)
     assert.equal("fsm.lua:22: boom", reply.message)
-    assert.equal("[C]: in function 'error'\nfsm.lua:22: in function <fsm.lua:17>", reply.traceback)
+    assert.equal(
+      "[C]: in function 'error'\nfsm.lua:22: in function <fsm.lua:17>",
+      reply.traceback
+    )
     assert.equal(bytes, machine:encode())
     assert.equal(hash, machine:hash())
     code = machine:apply({ index = 9 }, "half", { refuse = true })
@@ -131,28 +156,46 @@ describe("a state machine", function()
     code, reply = machine:query("put")
     assert.equal("no_such_command", code)
     assert.equal("the app has no query 'put'", reply.message)
-    assert.same({ commands = { "half", "nothing", "put" }, queries = { "all", "get", "write" } }, machine:names())
+    assert.same(
+      { commands = { "half", "nothing", "put" }, queries = { "all", "get", "write" } },
+      machine:names()
+    )
     assert.same({ true, false }, { machine:has "put" })
     assert.same({ false, true }, { machine:has "get" })
     assert.same({ false, false }, { machine:has "init" })
   end)
 
   it("refuses bodies that are not [name, arguments]", function()
-    for _, body in ipairs { "", "\x01", "\x90", "\x91\x01", "\x94\xa1a\x01\x02\x03", "\x92\xa1a", "\x91\xa1a\x01",
-      "\x92\xa3put\xdd\xff\xff\xff\xff", "\x92\xa7nothing\x80\x01", "\x92\xa7nothing\xc0\xc0",
-      "\x92\xa7nothing\x81\xa1a", "\x92\xa7nothing\xc1" } do
+    for _, body in ipairs {
+      "",
+      "\x01",
+      "\x90",
+      "\x91\x01",
+      "\x94\xa1a\x01\x02\x03",
+      "\x92\xa1a",
+      "\x91\xa1a\x01",
+      "\x92\xa3put\xdd\xff\xff\xff\xff",
+      "\x92\xa7nothing\x80\x01",
+      "\x92\xa7nothing\xc0\xc0",
+      "\x92\xa7nothing\x81\xa1a",
+      "\x92\xa7nothing\xc1",
+    } do
       local code, reply = machine:apply_bytes({ index = 7 }, body)
       assert.equal("bad_request", code)
       assert.equal("bad_request", reply.code)
     end
     assert.equal("bad_request", (machine:apply_bytes({ index = 7 }, "\x92\xa3put\x81\x90\x01")))
-    assert.equal("bad_request", (machine:apply_bytes({ index = 7 }, "\x92\xa3put" .. ("\x91"):rep(25) .. "\x01")))
+    assert.equal(
+      "bad_request",
+      (machine:apply_bytes({ index = 7 }, "\x92\xa3put" .. ("\x91"):rep(25) .. "\x01"))
+    )
     assert.equal("ok", (machine:apply_bytes({ index = 7 }, "\x91\xa7nothing")))
     assert.equal("ok", (machine:apply_bytes({ index = 7 }, "\x92\xa7nothing\xc0")))
   end)
 
   it("gives the stamps of the entry, and chance that follows the seed", function()
-    local body = "return { ctx.index, ctx.term, ctx.time, ctx.session, ctx.random(1000000), math.random(1000000) }"
+    local body = "return { ctx.index, ctx.term, ctx.time, ctx.session, ctx.random(1000000), "
+      .. "math.random(1000000) }"
     local function run(entry) return support.value(body, { entry = entry }) end
     local entry = { index = 5, term = 3, time = 1700000000123, session = 9, seed = 42 }
     local first = run(entry)
@@ -205,20 +248,28 @@ describe("a state machine", function()
     assert.equal("{ 1 }", (logged("log { 1 }", { before = "pairs, tostring = nil, nil" })))
   end)
 
-  it("logs only the start of a large value, for steps that do not depend on the size of the state", function()
-    assert.equal("{ { { { { { ... } } } } } }", (logged "log { { { { { { { 1 } } } } } } }"))
-    assert.equal('{ "x' .. ("é"):rep(49) .. '"... }', (logged "log { 'x' .. ('é'):rep(5000) }"))
-    local function of_list(count)
-      local other = support.machine(support.app "for i = 1, command.count do state[i] = { i } end log(state)")
-      other:apply({ index = 2 }, "run", { count = count })
-      other:logged()
-      other:steps() -- starts another peak
-      other:apply({ index = 3 }, "run", { count = 0 })
-      return { other:logged(), other:steps() }
+  it(
+    "logs only the start of a large value, for steps that do not depend on the size of the state",
+    function()
+      assert.equal("{ { { { { { ... } } } } } }", (logged "log { { { { { { { 1 } } } } } } }"))
+      assert.equal(
+        '{ "x' .. ("é"):rep(49) .. '"... }',
+        (logged "log { 'x' .. ('é'):rep(5000) }")
+      )
+      local function of_list(count)
+        local other = support.machine(
+          support.app "for i = 1, command.count do state[i] = { i } end log(state)"
+        )
+        other:apply({ index = 2 }, "run", { count = count })
+        other:logged()
+        other:steps() -- starts another peak
+        other:apply({ index = 3 }, "run", { count = 0 })
+        return { other:logged(), other:steps() }
+      end
+      assert.matches("^{ { 1 }, { 2 }, .*{ 25 }, %.%.%. }\n$", of_list(100)[1])
+      assert.same(of_list(100), of_list(20000))
     end
-    assert.matches("^{ { 1 }, { 2 }, .*{ 25 }, %.%.%. }\n$", of_list(100)[1])
-    assert.same(of_list(100), of_list(20000))
-  end)
+  )
 end)
 
 describe("loading", function()
@@ -231,23 +282,28 @@ describe("loading", function()
     local cases = {
       ["return 1"] = "fsm.lua must return a table with `commands`",
       ["return {}"] = "fsm.lua must return a table with `commands`",
-      ["return { commands = {}, version = '1' }"] = "fsm.lua: `version` must be an integer, it is a string",
-      ["return { commands = 1 }"] = "fsm.lua: `commands` must be a table of functions, it is a number",
-      ["return { commands = { 1 } }"] = "fsm.lua: `commands` must hold functions by name and nothing else",
-      ["return { commands = {}, queries = { a = 1 } }"] =
-        "fsm.lua: `queries` must hold functions by name and nothing else",
+      ["return { commands = {}, version = '1' }"] = "fsm.lua: `version` must be an "
+        .. "integer, it is a string",
+      ["return { commands = 1 }"] = "fsm.lua: `commands` must be a table of "
+        .. "functions, it is a number",
+      ["return { commands = { 1 } }"] = "fsm.lua: `commands` must hold functions by name "
+        .. "and nothing else",
+      ["return { commands = {}, queries = { a = 1 } }"] = "fsm.lua: `queries` must hold functions by name "
+        .. "and nothing else",
       ["return { commands = {}, init = 1 }"] = "fsm.lua: `init` must be a function, it is a number",
-      ["return { commands = {}, init = function() end }"] =
-        "fsm.init must return a table, the first state; it returned nil",
-      ["return { commands = {}, init = function() return { f = warn } end }"] =
-        "fsm.lua:1: warn is not available in a state machine: use log(...)",
+      ["return { commands = {}, init = function() end }"] = "fsm.init must return a table, the first state; "
+        .. "it returned nil",
+      ["return { commands = {}, init = function() return { f = warn } end }"] = "fsm.lua:1: warn is not available in a state machine: use log(...)",
       ["return { commands = {}, init = function() return { f = log } end }"] = ".f: a function is not plain data",
       ["\nlocal x = = 1"] = "fsm.lua:2: unexpected symbol near '='",
       ["\n\nerror 'at load'"] = "fsm.lua:3: at load",
-      ["require 'missing'"] = "fsm.lua:1: the app has no module 'missing': add its file, or run `luarocks "
-        .. "--lua-version 5.4 --tree lua_modules install ROCK` in the app's folder. Only api.lua can use a module in C",
+      ["require 'missing'"] = "fsm.lua:1: the app has no module 'missing': add its file, "
+        .. "or run `luarocks "
+        .. "--lua-version 5.4 --tree lua_modules install ROCK` in the app's folder. "
+        .. "Only api.lua can use a module in C",
       ["\27Lua"] = "fsm.lua is compiled code: an app's files are text",
-      ["while true do end"] = "fsm.lua:1: more than 100000 steps (command_steps_max): is there an endless loop?",
+      ["while true do end"] = "fsm.lua:1: more than 100000 steps (command_steps_max): "
+        .. "is there an endless loop?",
     }
     for source, expected in pairs(cases) do
       local code, text = check(source, nil, { command_steps_max = 100000 })
@@ -281,8 +337,10 @@ describe("loading", function()
       ["late.lua"] = "return 1",
     }
     local _, reply = machine:apply({ index = 1 }, "run")
-    assert.equal("fsm.lua:1: module 'late' was not loaded with the app: require it at the top of fsm.lua",
-      reply.message)
+    assert.equal(
+      "fsm.lua:1: module 'late' was not loaded with the app: require it at the top of fsm.lua",
+      reply.message
+    )
   end)
 
   it("needs an fsm.lua", function()
@@ -293,7 +351,8 @@ describe("loading", function()
 end)
 
 describe("two nodes", function()
-  -- Their Lua states have different seeds and addresses; one of them also answers queries in between.
+  -- Their Lua states have different seeds and addresses; one of them also answers queries in
+  -- between.
   it("agree to the byte on states and replies", function()
     local source = [[
       local fsm = { commands = {}, queries = {} }
@@ -335,9 +394,17 @@ end)
 
 describe("null in arguments", function()
   it("is a value in maps and in lists", function()
-    local machine = support.machine "return { commands = { put = function(_, c) return c.doc end } }"
-    for i, doc in ipairs { "\x82\xa1a\xc0\xa1b\x02", "\x93\x01\xc0\x03", "\x81\xa1a\xc0", "\x91\xc0", "\x80" } do
-      local _, _, bytes = machine:apply_bytes({ index = i + 1 }, "\x92\xa3put\x81\xa3doc" .. doc)
+    local machine =
+      support.machine "return { commands = { put = function(_, c) return c.doc end } }"
+    for i, doc in ipairs {
+      "\x82\xa1a\xc0\xa1b\x02",
+      "\x93\x01\xc0\x03",
+      "\x81\xa1a\xc0",
+      "\x91\xc0",
+      "\x80",
+    } do
+      local _, _, bytes =
+        machine:apply_bytes({ index = i + 1 }, "\x92\xa3put\x81\xa3doc" .. doc)
       assert.equal(doc, bytes)
     end
   end)

@@ -22,12 +22,17 @@ function M.queries.writes(state) state.sum = 0 end
 
 -- An app that begins with `uses`, and whose command `run` runs the code that it is given.
 local function app(uses, tally)
-  return fsm.bundle { ["tally.lua"] = TALLY .. (tally or "") .. "\nreturn M", ["fsm.lua"] = [[
+  return fsm.bundle {
+    ["tally.lua"] = TALLY .. (tally or "") .. "\nreturn M",
+    ["fsm.lua"] = [[
     local fsm, tally, a = require "moonclave.app" { version = 1 }, require "tally"
-    ]] .. uses .. [[
+    ]]
+      .. uses
+      .. [[
 
     function fsm.commands.run(state, code) return load("local state, fsm, a = ... " .. code)(state, fsm, a) end
-    return fsm]] }
+    return fsm]],
+  }
 end
 
 local A = 'a = fsm.use("a", tally) '
@@ -49,24 +54,42 @@ local function deploy(machine, uses, tally)
 end
 
 describe("a module", function()
-  it("has its own state, names, arguments, timers and tables, also if it is used twice", function()
-    local machine = new(A .. B)
-    assert.same({ "a.add", "a.later", "b.add", "b.later", "run" }, machine:names().commands)
-    assert.same({ 1, 105, "b" },
-      { reply(machine, "a.add"), reply(machine, "b.add", { n = "5" }), reply(machine, "b.later", 2) })
-    assert.same({ "a_log", "b_log" }, { machine:changes(2)[1][2], machine:changes(2)[2][2] })
-    assert.equal("SELECT n FROM b_log", machine:sql().queries["b.all"])
-    assert.equal("b.add", machine:advance { index = 3, time = 10 }[1].command)
-    assert.same({ a = { sum = 1 }, b = { sum = 107 }, _modules = { a = 1, b = 1 } }, machine:state())
-  end)
+  it(
+    "has its own state, names, arguments, timers and tables, also if it is used twice",
+    function()
+      local machine = new(A .. B)
+      assert.same({ "a.add", "a.later", "b.add", "b.later", "run" }, machine:names().commands)
+      assert.same({ 1, 105, "b" }, {
+        reply(machine, "a.add"),
+        reply(machine, "b.add", { n = "5" }),
+        reply(machine, "b.later", 2),
+      })
+      assert.same({ "a_log", "b_log" }, { machine:changes(2)[1][2], machine:changes(2)[2][2] })
+      assert.equal("SELECT n FROM b_log", machine:sql().queries["b.all"])
+      assert.equal("b.add", machine:advance { index = 3, time = 10 }[1].command)
+      assert.same(
+        { a = { sum = 1 }, b = { sum = 107 }, _modules = { a = 1, b = 1 } },
+        machine:state()
+      )
+    end
+  )
 
   it("is called within a command, where a refusal undoes only the call", function()
     local machine = new(A)
     local function run(code) return reply(machine, "run", code) end
     assert.same({ 1, 3, 3 }, run "return { a.add(), fsm.call('a.add', { n = 2 }), a.sum() }")
-    assert.same({ { code = "nothing", message = "nothing" }, 3 }, run "return { select(2, a.add { n = 0 }), a.sum() }")
-    assert.same({ "negative", 2, 3 }, run "local _, err = a.add { n = -1 } return { err.code, err.sum, a.sum() }")
-    assert.matches("a.add: the argument 'n' must be an integer", run "return a.add { n = 'x' }".message)
+    assert.same(
+      { { code = "nothing", message = "nothing" }, 3 },
+      run "return { select(2, a.add { n = 0 }), a.sum() }"
+    )
+    assert.same(
+      { "negative", 2, 3 },
+      run "local _, err = a.add { n = -1 } return { err.code, err.sum, a.sum() }"
+    )
+    assert.matches(
+      "a.add: the argument 'n' must be an integer",
+      run "return a.add { n = 'x' }".message
+    )
     assert.equal("no_such_command", run "return fsm.call 'a.sum'".code)
     assert.matches("a query cannot change the state", run "a.writes()".message)
     assert.matches("^tally.lua:11: attempt to index", run "a.add(); a.add { n = 13 }".message)
@@ -84,13 +107,19 @@ describe("a module", function()
     assert.same({ "ok", 1 }, { restored:restore_finish({}, hash), reply(restored, "a.add") })
   end)
 
-  it("is ready for the app's init", function()
-    assert.same({ a = { sum = 7 }, own = 7, _modules = { a = 1 } },
-      new(A .. "function fsm.init() return { own = a.add { n = 7 } } end"):state())
-  end)
+  it(
+    "is ready for the app's init",
+    function()
+      assert.same(
+        { a = { sum = 7 }, own = 7, _modules = { a = 1 } },
+        new(A .. "function fsm.init() return { own = a.add { n = 7 } } end"):state()
+      )
+    end
+  )
 
   for uses, expected in pairs {
-    ['fsm = {} ' .. A] = "fsm.lua:2: attempt to call .* begin with: local fsm = require \"moonclave.app\"",
+    ["fsm = {} " .. A] = "fsm.lua:2: attempt to call .* begin with: "
+      .. 'local fsm = require "moonclave.app"',
     [A .. A] = "fsm.lua:2: fsm.use: the name a is in use",
     ['fsm.use("A.b", tally)'] = "a name has lower%-case letters",
     ['fsm.use("a", "tally")'] = "a module is a table",
@@ -104,58 +133,99 @@ describe("a module", function()
     [A .. "a.add()"] = "calls `a.add` while it loads",
     [A .. "fsm.on_deploi = log"] = "nothing reads `on_deploi`: write `on_deploy`",
   } do
-    it("is refused: " .. expected, function()
-      assert.matches(expected, (select(2, fsm.new():load(app(uses), {}, { index = 1 }))))
-    end)
+    it(
+      "is refused: " .. expected,
+      function()
+        assert.matches(expected, (select(2, fsm.new():load(app(uses), {}, { index = 1 }))))
+      end
+    )
   end
 end)
 
 describe("a deploy of an app with modules", function()
   it("migrates each module by its own version", function()
     local machine = new(A)
-    local V2 = "M.version = 2 function M.migrate(state, from) return { sum = state.sum + 10 * from } end"
+    local V2 =
+      "M.version = 2 function M.migrate(state, from) return { sum = state.sum + 10 * from } end"
     assert.same({ true, true }, { deploy(machine, A .. B, V2), deploy(machine, A .. B, V2) })
-    assert.same({ a = { sum = 10 }, b = { sum = 100 }, _modules = { a = 2, b = 2 } }, machine:state())
+    assert.same(
+      { a = { sum = 10 }, b = { sum = 100 }, _modules = { a = 2, b = 2 } },
+      machine:state()
+    )
     assert.matches("version 1 of the module a cannot follow version 2", deploy(machine, A .. B))
-    assert.matches("version 0 cannot follow version 1", deploy(machine, A .. B .. "fsm.version = 0", V2))
+    assert.matches(
+      "version 0 cannot follow version 1",
+      deploy(machine, A .. B .. "fsm.version = 0", V2)
+    )
   end)
 
   it("removes a module only if the app's migrate deletes its data", function()
     local machine = new(A .. B)
     assert.matches("no longer uses the module b, whose data is still there", deploy(machine, A))
-    assert.is_true(deploy(machine, A .. "fsm.version = 2 function fsm.migrate() return { own = a.add() } end"))
+    assert.is_true(
+      deploy(
+        machine,
+        A .. "fsm.version = 2 function fsm.migrate() return { own = a.add() } end"
+      )
+    )
     assert.same({ a = { sum = 1 }, own = 1, _modules = { a = 1 } }, machine:state())
   end)
 
-  it("goes back to a plain app only if no module is left, or if its migrate takes their data over", function()
-    local function to_plain(machine, fields)
-      local plain = fsm.bundle { ["fsm.lua"] = "return { commands = {}, " .. fields .. " }" }
-      local code, text = machine:upgrade(plain, { index = 3, time = 0, may_drop = true })
-      return code == "ok" or text
+  it(
+    "goes back to a plain app only if no module is left, or if its migrate takes their data over",
+    function()
+      local function to_plain(machine, fields)
+        local plain = fsm.bundle { ["fsm.lua"] = "return { commands = {}, " .. fields .. " }" }
+        local code, text = machine:upgrade(plain, { index = 3, time = 0, may_drop = true })
+        return code == "ok" or text
+      end
+      local machine = new(A)
+      assert.matches("no longer uses moonclave.app", to_plain(machine, "version = 1"))
+      assert.matches(
+        "no longer uses moonclave.app",
+        to_plain(machine, "version = 2, migrate = copy")
+      )
+      assert.equal(1, reply(machine, "a.add"))
+      assert.is_true(
+        to_plain(
+          machine,
+          "version = 2, migrate = function(state) state._modules = nil return state end"
+        )
+      )
+      assert.same({ a = { sum = 1 } }, machine:state())
+      assert.is_true(to_plain(new "", "version = 1"))
     end
-    local machine = new(A)
-    assert.matches("no longer uses moonclave.app", to_plain(machine, "version = 1"))
-    assert.matches("no longer uses moonclave.app", to_plain(machine, "version = 2, migrate = copy"))
-    assert.equal(1, reply(machine, "a.add"))
-    assert.is_true(to_plain(machine, "version = 2, migrate = function(state) state._modules = nil return state end"))
-    assert.same({ a = { sum = 1 } }, machine:state())
-    assert.is_true(to_plain(new "", "version = 1"))
-  end)
+  )
 
   it("adds a module to a plain app, but not over the app's data", function()
-    local machine = support.machine "return { commands = {}, init = function() return { a = { 5 } } end }"
+    local machine =
+      support.machine "return { commands = {}, init = function() return { a = { 5 } } end }"
     assert.matches("the new module a needs state.a", deploy(machine, A))
-    assert.is_true(deploy(machine, A .. "function fsm.migrate(state) state.c, state.a = state.a, nil return state end"))
+    assert.is_true(
+      deploy(
+        machine,
+        A .. "function fsm.migrate(state) state.c, state.a = state.a, nil return state end"
+      )
+    )
     assert.same({ a = { sum = 0 }, c = { 5 }, _modules = { a = 1 } }, machine:state())
   end)
 
   it("runs on_deploy each time, which may change the state or refuse", function()
     local machine = new(A)
-    local HOOK = 'function M.on_deploy(s) s.sum = s.sum + 1 if s.sum > 2 then return nil, "enough" end end'
-    assert.same({ true, true, "enough" },
-      { deploy(machine, A, HOOK), deploy(machine, A, HOOK), deploy(machine, A, HOOK) })
-    assert.equal("mine", deploy(machine, A .. 'function fsm.on_deploy() a.add() error("mine", 0) end'))
+    local HOOK =
+      'function M.on_deploy(s) s.sum = s.sum + 1 if s.sum > 2 then return nil, "enough" end end'
+    assert.same(
+      { true, true, "enough" },
+      { deploy(machine, A, HOOK), deploy(machine, A, HOOK), deploy(machine, A, HOOK) }
+    )
+    assert.equal(
+      "mine",
+      deploy(machine, A .. 'function fsm.on_deploy() a.add() error("mine", 0) end')
+    )
     assert.equal(2, machine:state().a.sum)
-    assert.error_matches(function() support.machine "return { commands = {}, on_deploy = log }" end, "moonclave.app")
+    assert.error_matches(
+      function() support.machine "return { commands = {}, on_deploy = log }" end,
+      "moonclave.app"
+    )
   end)
 end)

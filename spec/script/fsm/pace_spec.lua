@@ -1,7 +1,9 @@
--- A call that is too long for the foreground is repeated in the background, and its first attempt leaves no trace.
+-- A call that is too long for the foreground is repeated in the background, and its first attempt
+-- leaves no trace.
 local fsm = require "native.machine"
 
-local APP = fsm.bundle { ["fsm.lua"] = [[
+local APP = fsm.bundle {
+  ["fsm.lua"] = [[
 local function run(state, code, ctx) return assert(load("local state, ctx = ... " .. code))(state, ctx) end
 local fsm = { commands = { RUN = run }, queries = { RUN = run } }
 function fsm.init()
@@ -9,7 +11,8 @@ function fsm.init()
   for i = 1, 3000 do big["k" .. i], list[i] = { n = i }, i * 7919 % 3001 end
   return { holder = { big = big }, list = list, n = 0 }
 end
-return fsm]] }
+return fsm]],
+}
 
 local function new(steps, settings)
   local machine = fsm.new(settings)
@@ -20,7 +23,8 @@ end
 
 local WORK = "for _, v in pairs(state.holder.big) do v.n = v.n + math.random(9) end "
 
--- Asserts that `calls` give the same results and state at every pace, and that the first pace repeats a call.
+-- Asserts that `calls` give the same results and state at every pace, and that the first pace
+-- repeats a call.
 local function same_at_every_pace(calls, settings)
   local whole = new(nil, settings)
   local expected = { calls(whole) }
@@ -36,34 +40,47 @@ describe("a long command has the result of a single call", function()
   for title, code in pairs {
     ["if it writes"] = WORK .. "return state.holder.big.k7",
     ["if it catches errors"] = "return { pcall(function() " .. WORK .. " end) }",
-    ["if it sorts with a comparator"] = "table.sort(state.list, function(a, b) return a > b end) return state.list[1]",
+    ["if it sorts with a comparator"] = "table.sort(state.list, function(a, b) return a > b end) "
+      .. "return state.list[1]",
     ["if it matches a pattern"] = "return #('a'):rep(200):gsub('a-a-b', '')",
     ["if it deletes a large table in one step"] = "state.holder = nil",
     ["if it moves a large table in one step"] = "state.other = state.holder",
     ["if it shifts a long list"] = "return table.remove(state.list, 2)",
     ["if it returns a large table"] = "return state.holder",
-    ["if it stores one table many times"] = "local t = { 1 } for _ = 1, 10 do t = { t, t } end state.t = t",
-    ["if it stores a value that is refused"] = "local t = { type } for _ = 1, 10 do t = { t, t } end " ..
-      "t[3] = t return { pcall(function() state.t = t end) }",
+    ["if it stores one table many times"] = "local t = { 1 } for _ = 1, 10 do t = { t, "
+      .. "t } end state.t = t",
+    ["if it stores a value that is refused"] = "local t = { type } for _ = 1, "
+      .. "10 do t = { t, t } end "
+      .. "t[3] = t return { pcall(function() state.t = t end) }",
     ["if it runs out of steps"] = "while true do state.n = state.n + 1 end",
   } do
     it(title, function()
-      same_at_every_pace(function(machine)
-        return machine:apply({ time = 1000, seed = 5 }, "RUN", code)
-      end, { command_steps_max = 250000 })
+      same_at_every_pace(
+        function(machine) return machine:apply({ time = 1000, seed = 5 }, "RUN", code) end,
+        { command_steps_max = 250000 }
+      )
     end)
   end
 
   it("in a batch, whose earlier commands are done once", function()
-    local add = { "RUN", false, 0, "state.n = state.n + 1 return { state.n, math.random(1 << 30) }" }
-    same_at_every_pace(function(machine)
-      return machine:apply({ time = 1000, seed = 5 }, "$redis", { 7, add, add, { "RUN", false, 0, WORK }, add })
-    end)
+    local add =
+      { "RUN", false, 0, "state.n = state.n + 1 return { state.n, math.random(1 << 30) }" }
+    same_at_every_pace(
+      function(machine)
+        return machine:apply(
+          { time = 1000, seed = 5 },
+          "$redis",
+          { 7, add, add, { "RUN", false, 0, WORK }, add }
+        )
+      end
+    )
   end)
 
   it("in a timer, which fires once, and for a large table that expires", function()
-    for _, code in ipairs { ("ctx.every(50, 'RUN', %q)"):format(WORK .. "state.n = state.n + 1"),
-      "expire(state, 'holder', 1050)" } do
+    for _, code in ipairs {
+      ("ctx.every(50, 'RUN', %q)"):format(WORK .. "state.n = state.n + 1"),
+      "expire(state, 'holder', 1050)",
+    } do
       same_at_every_pace(function(machine)
         assert.equal("ok", (machine:apply({ time = 1000 }, "RUN", code)))
         machine:advance { time = 1060, index = 9, seed = 3 }
@@ -76,8 +93,20 @@ end)
 describe("a short call", function()
   it("is made once, however large the state is", function()
     local machine = new(2500)
-    assert.equal("ok", (machine:apply({ time = 1000 }, "RUN", "state.holder.big.k1 = { n = 1 } state.list[3001] = 1")))
-    assert.same({ "ok", { n = 1 } }, { table.unpack({ machine:query("RUN", "return state.holder.big.k1") }, 1, 2) })
+    assert.equal(
+      "ok",
+      (
+        machine:apply(
+          { time = 1000 },
+          "RUN",
+          "state.holder.big.k1 = { n = 1 } state.list[3001] = 1"
+        )
+      )
+    )
+    assert.same(
+      { "ok", { n = 1 } },
+      { table.unpack({ machine:query("RUN", "return state.holder.big.k1") }, 1, 2) }
+    )
     assert.equal(0, machine:pace(2500))
   end)
 end)
@@ -95,8 +124,10 @@ describe("a query in the background", function()
   it("ends when it is interrupted, also within a function in C", function()
     local machine = new(nil, { command_steps_max = 100000000000 })
     machine:pace(2500, true)
-    for _, code in ipairs { "while true do pcall(function() while true do end end) end",
-      "return ('a'):rep(900):find(('a-'):rep(9) .. 'b')" } do
+    for _, code in ipairs {
+      "while true do pcall(function() while true do end end) end",
+      "return ('a'):rep(900):find(('a-'):rep(9) .. 'b')",
+    } do
       assert.equal("timeout", (machine:query("RUN", code)))
     end
     machine:pace(2500)

@@ -3,45 +3,73 @@ local fsm = require "native.machine"
 
 -- Returns why an app with this query does not load, or nil.
 local function refusal(statement, arguments)
-  local code, text = fsm.check(fsm.bundle { ["fsm.lua"] = ([[return { commands = {}, arguments = %s, sql = {
+  local code, text =
+    fsm.check(fsm.bundle {
+      ["fsm.lua"] = ([[return { commands = {}, arguments = %s, sql = {
     tables = { t = { columns = { k = "string", n = "integer", done = "boolean", raw = "bytes" }, key = { "k" } },
       other = { columns = { total = "string" }, key = { "total" } } },
-    queries = { q = %q } } }]]):format(arguments, statement) })
+    queries = { q = %q } } }]]):format(arguments, statement),
+    })
   return code ~= "ok" and text or nil
 end
 
 describe("a parameter of a named SELECT", function()
   it("needs no declaration where any text of a URL is right or is refused", function()
-    for _, rest in ipairs { "WHERE k = :k AND n < 5 ORDER BY n LIMIT :limit OFFSET :skip", 'WHERE T."k">=:k;',
-      "WHERE (k, k) > (:a, :b)", "WHERE (k BETWEEN :low AND :high OR k IN (:a, :b))",
-      "WHERE k LIKE :k -- n + :n", "WHERE lower(k) = :user /* ? */ AND k <> ':n?'", "JOIN other ON total = :n",
+    for _, rest in ipairs {
+      "WHERE k = :k AND n < 5 ORDER BY n LIMIT :limit OFFSET :skip",
+      'WHERE T."k">=:k;',
+      "WHERE (k, k) > (:a, :b)",
+      "WHERE (k BETWEEN :low AND :high OR k IN (:a, :b))",
+      "WHERE k LIKE :k -- n + :n",
+      "WHERE lower(k) = :user /* ? */ AND k <> ':n?'",
+      "JOIN other ON total = :n",
     } do
       assert.is_nil(refusal("SELECT n FROM t " .. rest), rest)
     end
   end)
 
   it("needs a declaration wherever text would silently match nothing or everything", function()
-    for _, statement in ipairs { "SELECT n FROM t WHERE n + 0 = :x", "SELECT n FROM t WHERE 0 + n = :x",
-      "SELECT n FROM t WHERE abs(n) = :x", "SELECT n FROM t WHERE k = :n AND done = :x", "SELECT max(1, :x)",
-      "SELECT k, sum(n) k FROM t GROUP BY 1 HAVING (k > :x)", "SELECT k FROM (SELECT n + 1 AS k FROM t) WHERE k = :x",
-      "SELECT n + 1 AS total FROM t WHERE total = :x", "SELECT n FROM t WHERE (n + 0, k) > (:x, :x)",
-      "SELECT n FROM t WHERE n < :x", "SELECT n FROM t WHERE (_index, _number) > (:x, :x)",
-      "SELECT n FROM t WHERE k + 0 = :x", "SELECT n FROM t WHERE 0 + k = :x", "SELECT n FROM t WHERE length(k) = :x",
+    for _, statement in ipairs {
+      "SELECT n FROM t WHERE n + 0 = :x",
+      "SELECT n FROM t WHERE 0 + n = :x",
+      "SELECT n FROM t WHERE abs(n) = :x",
+      "SELECT n FROM t WHERE k = :n AND done = :x",
+      "SELECT max(1, :x)",
+      "SELECT k, sum(n) k FROM t GROUP BY 1 HAVING (k > :x)",
+      "SELECT k FROM (SELECT n + 1 AS k FROM t) WHERE k = :x",
+      "SELECT n + 1 AS total FROM t WHERE total = :x",
+      "SELECT n FROM t WHERE (n + 0, k) > (:x, :x)",
+      "SELECT n FROM t WHERE n < :x",
+      "SELECT n FROM t WHERE (_index, _number) > (:x, :x)",
+      "SELECT n FROM t WHERE k + 0 = :x",
+      "SELECT n FROM t WHERE 0 + k = :x",
+      "SELECT n FROM t WHERE length(k) = :x",
     } do
-      assert.matches("^fsm.lua: sql.queries.q: :x needs a type.*fsm.arguments$", refusal(statement) or statement)
+      assert.matches(
+        "^fsm.lua: sql.queries.q: :x needs a type.*fsm.arguments$",
+        refusal(statement) or statement
+      )
       assert.is_nil(refusal(statement, '{ q = { x = "integer", n = "integer" } }'))
     end
   end)
 
   it("is refused if no argument could fit it", function()
     for rest, text in pairs {
-      ["k = ?"] = "write the parameter ? with a name", ["k = @key"] = "write the parameter @key with a name",
-      ["k = :kye"] = ":kye is not among the query's arguments", ["k = :user"] = "remove `user`",
+      ["k = ?"] = "write the parameter ? with a name",
+      ["k = @key"] = "write the parameter @key with a name",
+      ["k = :kye"] = ":kye is not among the query's arguments",
+      ["k = :user"] = "remove `user`",
       ["raw = :key"] = "write CAST(:key AS BLOB)",
     } do
-      assert.matches(text, refusal("SELECT n FROM t WHERE " .. rest, '{ q = { key = "string", user = "string" } }'), 1,
-        true)
+      assert.matches(
+        text,
+        refusal("SELECT n FROM t WHERE " .. rest, '{ q = { key = "string", user = "string" } }'),
+        1,
+        true
+      )
     end
-    assert.is_nil(refusal("SELECT n FROM t WHERE raw = CAST(:key AS BLOB)", '{ q = { key = "string" } }'))
+    assert.is_nil(
+      refusal("SELECT n FROM t WHERE raw = CAST(:key AS BLOB)", '{ q = { key = "string" } }')
+    )
   end)
 end)

@@ -38,8 +38,13 @@ describe("records in a large table", function()
     apply("ok", "double", {})
     apply("command_failed", "double", { fail = true })
     assert.is_true(apply("ok", "swap", { one = "k1", other = "k2" }))
-    for i = 3, 200 do assert.same({ n = 2 * i, name = "item " .. i }, get("k" .. i)) end
-    assert.same({ { n = 4, name = "item 2" }, { n = 2, name = "moved" } }, { get "k1", get "k2" })
+    for i = 3, 200 do
+      assert.same({ n = 2 * i, name = "item " .. i }, get("k" .. i))
+    end
+    assert.same(
+      { { n = 4, name = "item 2" }, { n = 2, name = "moved" } },
+      { get "k1", get "k2" }
+    )
     apply("ok", "clear", {})
     assert.equal("none", get "k1")
     assert.equal(empty, machine:hash())

@@ -1,27 +1,34 @@
--- SQL tables as the machine sees them: the declaration, the changes of each entry, retention, and other schemas.
+-- SQL tables as the machine sees them: the declaration, the changes of each entry, retention, and
+-- other schemas.
 local fsm = require "native.machine"
 
 local null = fsm.null
 local SCHEMA, PUT, DELETE, EXPIRE = 0, 1, 2, 3
 
-local ENTRIES = [[entries = { key = { "account", "n" }, columns = { account = "string", n = "integer",
+local ENTRIES =
+  [[entries = { key = { "account", "n" }, columns = { account = "string", n = "integer",
   data = "bytes?", memo = "string?", rate = "number?", seen = "boolean?" } }]]
 local LOG = 'log = { key = { "id" }, columns = { id = "integer" }, keep_ms = %d }'
 
 -- An app with these tables, whose command and query run the code that they are given.
 local function app(tables, more)
-  return fsm.bundle { ["fsm.lua"] = ([[
+  return fsm.bundle {
+    ["fsm.lua"] = ([[
 local function run(state, code, ctx)
   return assert(load("local state, ctx, put, delete = ... " .. code))(state, ctx, ctx.sql.put, ctx.sql.delete)
 end
 local fsm = { commands = { run = run }, queries = { run = run }, sql = %s }
 %s
-return fsm]]):format(tables and "{ tables = { " .. tables .. " } }" or "nil", more or "") }
+return fsm]]):format(tables and "{ tables = { " .. tables .. " } }" or "nil", more or ""),
+  }
 end
 
 local function new(tables, settings, more)
   local machine = fsm.new(settings)
-  assert.same({ "ok" }, { machine:load(app(tables or ENTRIES, more), {}, { index = 1, time = 0 }) })
+  assert.same(
+    { "ok" },
+    { machine:load(app(tables or ENTRIES, more), {}, { index = 1, time = 0 }) }
+  )
   return machine
 end
 
@@ -47,17 +54,30 @@ end
 
 describe("fsm.sql", function()
   it("is the first change of an app, before the rows of its init", function()
-    local machine = new('t = { columns = { b = "string?", a = "integer" }, key = { "a" }, indexes = { { "b", "a" } } }',
-      nil, 'function fsm.init(_, ctx) ctx.sql.put("t", { a = 7 }) return {} end')
-    local schema = { t = { key = { "a" }, indexes = { { "b", "a" } }, columns = {
-      { name = "a", type = "integer", optional = false }, { name = "b", type = "string", optional = true } } } }
+    local machine = new(
+      't = { columns = { b = "string?", a = "integer" }, key = { "a" }, '
+        .. 'indexes = { { "b", "a" } } }',
+      nil,
+      'function fsm.init(_, ctx) ctx.sql.put("t", { a = 7 }) return {} end'
+    )
+    local schema = {
+      t = {
+        key = { "a" },
+        indexes = { { "b", "a" } },
+        columns = {
+          { name = "a", type = "integer", optional = false },
+          { name = "b", type = "string", optional = true },
+        },
+      },
+    }
     assert.same({ { SCHEMA, schema }, { PUT, "t", 1, 1, 7, null } }, (machine:changes(1)))
     assert.same({ tables = schema, queries = {} }, machine:sql())
   end)
 
   it("has one form, however its tables are tagged", function()
     local plain = 't = { columns = { a = "integer" }, key = { "a" } }'
-    local tagged = plain:gsub('{ "a" }', "moonclave.object %0, indexes = moonclave.object {}") .. " }, queries = {"
+    local tagged = plain:gsub('{ "a" }', "moonclave.object %0, indexes = moonclave.object {}")
+      .. " }, queries = {"
     assert.equal(select(2, new(plain):changes(1)), select(2, new(tagged):changes(1)))
   end)
 
@@ -66,7 +86,10 @@ describe("fsm.sql", function()
     assert.equal("ok", plain:load(app(nil), {}))
     assert.same({ {}, "" }, { plain:changes(1) })
     assert.equal(fsm.new():hash(), plain:hash())
-    assert.matches("fsm.sql.tables has no table 't'", select(3, run(plain, "put('t', {})")).message)
+    assert.matches(
+      "fsm.sql.tables has no table 't'",
+      select(3, run(plain, "put('t', {})")).message
+    )
   end)
 
   local T = 't = { columns = { id = "integer", x = "number", o = "string?" }, %s }'
@@ -104,24 +127,41 @@ end)
 
 describe("ctx.sql.put", function()
   it("gives each row ctx.index and its number in the entry", function()
-    local changes = run(new(), "for n = 1, 2 do put('entries', { account = 'a', n = n }) end",
-      { index = 5, fence_offset = 1000 })
+    local changes = run(
+      new(),
+      "for n = 1, 2 do put('entries', { account = 'a', n = n }) end",
+      { index = 5, fence_offset = 1000 }
+    )
     assert.same({ entry_row(1005, 1, "a", 1), entry_row(1005, 2, "a", 2) }, changes)
   end)
 
-  it("takes a table of the state, and null for a missing value", function()
-    assert.same({ entry_row(2, 1, "a", 1) },
-      (run(new(), "state.row = { account = 'a', n = 1, memo = null } put('entries', state.row)")))
-  end)
+  it(
+    "takes a table of the state, and null for a missing value",
+    function()
+      assert.same(
+        { entry_row(2, 1, "a", 1) },
+        (
+          run(
+            new(),
+            "state.row = { account = 'a', n = 1, memo = null } put('entries', state.row)"
+          )
+        )
+      )
+    end
+  )
 
   it("converts numbers itself, so that SQLite never does", function()
     local function bytes(n, rate)
       local machine = new()
-      local code = "put('entries', { account = '', n = %s, rate = %s, data = '\\255\\0', seen = false })"
+      local code =
+        "put('entries', { account = '', n = %s, rate = %s, data = '\\255\\0', seen = false })"
       run(machine, code:format(n, rate))
       return select(2, machine:changes(2))
     end
-    assert.equal("\x9a\x01\xa7entries\2\1\xa0\xc4\2\255\0\xc0\1\xcb\0\0\0\0\0\0\0\0\xc2", bytes("1", "0.0"))
+    assert.equal(
+      "\x9a\x01\xa7entries\2\1\xa0\xc4\2\255\0\xc0\1\xcb\0\0\0\0\0\0\0\0\xc2",
+      bytes("1", "0.0")
+    )
     assert.equal(bytes("1", "0.0"), bytes("1.0", "-0.0"))
     assert.equal(bytes("1", "3.0"), bytes("1", "3"))
   end)
@@ -131,12 +171,14 @@ describe("ctx.sql.put", function()
     ["{ account = 'a', n = '1' }"] = "entries.n must be an integer, but it is a string",
     ["{ account = 'a', n = 1.5 }"] = "entries.n must be an integer, but it is 1.5",
     ["{ account = 'a', n = 2^63 }"] = "entries.n must be an integer, but it is 9.2",
-    ["{ account = 0.1 + 0.2, n = 1 }"] = "entries.account must be a string of UTF-8 without a zero byte, but it is 0.3",
+    ["{ account = 0.1 + 0.2, n = 1 }"] = "entries.account must be a string of UTF-8 without a "
+      .. "zero byte, but it is 0.3",
     ["{ account = '\\255', n = 1 }"] = "but it is a binary string",
     ["{ account = 'a\\0b', n = 1 }"] = "but it is a binary string",
     ["{ account = 'a', n = 1, memo = {} }"] = "but it is a table",
     ["{ account = 'a', n = 1, seen = 1 }"] = "entries.seen must be true or false, but it is 1",
-    ["{ account = 'a', n = 1, rate = 0/0 }"] = "must be a finite number that a float holds exactly, but it is NaN",
+    ["{ account = 'a', n = 1, rate = 0/0 }"] = "must be a finite number that a float holds "
+      .. "exactly, but it is NaN",
     ["{ account = 'a', n = 1, rate = 1/0 }"] = "but it is inf",
     ["{ account = 'a', n = 1, rate = (1 << 53) + 1 }"] = "but it is 9007199254740993",
     ["{ account = 'a', n = 1, zz = 1, mm = 2, yy = 3 }"] = "entries has no column 'mm'",
@@ -149,24 +191,43 @@ describe("ctx.sql.put", function()
     it("fails the whole command for " .. row, function()
       local machine = new()
       local hash = machine:hash()
-      local changes, code, reply = run(machine,
-        "state.x = 1 put('entries', { account = 'a', n = 1 }) put('entries', " .. row .. ")")
+      local changes, code, reply = run(
+        machine,
+        "state.x = 1 put('entries', { account = 'a', n = 1 }) put('entries', " .. row .. ")"
+      )
       assert.same({ {}, "command_failed", hash }, { changes, code, machine:hash() })
       assert.matches(message, reply.message, 1, true)
     end)
   end
 
   it("refuses a row above 16 MiB, whatever the budgets", function()
-    local machine = new(nil, { block_bytes_max = 64 << 20, command_memory_max = 256 << 20,
-      command_steps_max = 1 << 30 })
-    local _, _, reply = run(machine, "put('entries', { account = 'a', n = 1, data = ('x'):rep(1024):rep(16384) })")
+    local machine = new(nil, {
+      block_bytes_max = 64 << 20,
+      command_memory_max = 256 << 20,
+      command_steps_max = 1 << 30,
+    })
+    local _, _, reply = run(
+      machine,
+      "put('entries', { account = 'a', n = 1, data = ('x'):rep(1024):rep(16384) })"
+    )
     assert.matches("entries: a row has at most 16 MiB", reply.message)
   end)
 
-  it("leaves nothing of a row whose error is caught", function()
-    assert.same({ entry_row(2, 1, "a", 2) }, (run(new(),
-      "pcall(put, 'entries', { account = 'a', n = 1, seen = 0 }) put('entries', { account = 'a', n = 2 })")))
-  end)
+  it(
+    "leaves nothing of a row whose error is caught",
+    function()
+      assert.same(
+        { entry_row(2, 1, "a", 2) },
+        (
+          run(
+            new(),
+            "pcall(put, 'entries', { account = 'a', n = 1, seen = 0 }) put('entries', "
+              .. "{ account = 'a', n = 2 })"
+          )
+        )
+      )
+    end
+  )
 
   it("is undone by a refusal, and is not for queries", function()
     local machine, code = new(), "put('entries', { account = 'a', n = 1 }) return nil, 'no'"
@@ -183,38 +244,65 @@ describe("ctx.sql.put", function()
   end)
 
   it("counts in the budgets", function()
-    local code = "local row = { account = ('x'):rep(1000), n = 1 } for _ = 1, 2000 do put('entries', row) end"
+    local code =
+      "local row = { account = ('x'):rep(1000), n = 1 } for _ = 1, 2000 do put('entries', row) end"
     assert.equal(2000, #run(new(), code))
-    assert.matches("command_memory_max", select(3, run(new(nil, { command_memory_max = 1 << 20 }), code)).message)
-    assert.matches("command_steps_max", select(3, run(new(nil, { command_steps_max = 200000 }), code)).message)
+    assert.matches(
+      "command_memory_max",
+      select(3, run(new(nil, { command_memory_max = 1 << 20 }), code)).message
+    )
+    assert.matches(
+      "command_steps_max",
+      select(3, run(new(nil, { command_steps_max = 200000 }), code)).message
+    )
   end)
 
-  it("counts in the state's hash, also after a snapshot, and takes no memory of the state", function()
-    local a, b = new(), new()
-    local bytes = a:bytes()
-    run(a, "put('entries', { account = 'a', n = 1 })")
-    run(b, "put('entries', { account = 'a', n = 2 })")
-    local copy = restored(a, app(ENTRIES))
-    assert.same({}, (copy:changes(1)))
-    for _, machine in ipairs { a, b, copy } do
-      run(machine, "put('entries', { account = 'a', n = 3 })", { index = 3 })
+  it(
+    "counts in the state's hash, also after a snapshot, and takes no memory of the state",
+    function()
+      local a, b = new(), new()
+      local bytes = a:bytes()
+      run(a, "put('entries', { account = 'a', n = 1 })")
+      run(b, "put('entries', { account = 'a', n = 2 })")
+      local copy = restored(a, app(ENTRIES))
+      assert.same({}, (copy:changes(1)))
+      for _, machine in ipairs { a, b, copy } do
+        run(machine, "put('entries', { account = 'a', n = 3 })", { index = 3 })
+      end
+      assert.not_equal(a:hash(), b:hash())
+      assert.same({ a:hash(), bytes }, { copy:hash(), a:bytes() })
     end
-    assert.not_equal(a:hash(), b:hash())
-    assert.same({ a:hash(), bytes }, { copy:hash(), a:bytes() })
-  end)
+  )
 
-  it("numbers the rows of timers and of a batch through, without those of failed commands", function()
-    local machine, put = new(), "put('entries', { account = 'a', n = %d }) %s"
-    run(machine, ("ctx.at(10, 'run', %q) ctx.at(10, 'run', %q)"):format(put:format(1, ""), put:format(2, "error 'x'")))
-    machine:advance { index = 3, time = 10 }
-    local function call(n, rest) return { "run", false, 0, put:format(n, rest) } end
-    machine:apply({ index = 3, time = 10 }, fsm.BATCH, { 0, call(3, ""), call(4, "error 'x'"), call(5, "") })
-    assert.same({ entry_row(3, 1, "a", 1), entry_row(3, 2, "a", 3), entry_row(3, 3, "a", 5) }, (machine:changes(3)))
-    assert.same({}, (machine:changes(4)))
-  end)
+  it(
+    "numbers the rows of timers and of a batch through, without those of failed commands",
+    function()
+      local machine, put = new(), "put('entries', { account = 'a', n = %d }) %s"
+      run(
+        machine,
+        ("ctx.at(10, 'run', %q) ctx.at(10, 'run', %q)"):format(
+          put:format(1, ""),
+          put:format(2, "error 'x'")
+        )
+      )
+      machine:advance { index = 3, time = 10 }
+      local function call(n, rest) return { "run", false, 0, put:format(n, rest) } end
+      machine:apply(
+        { index = 3, time = 10 },
+        fsm.BATCH,
+        { 0, call(3, ""), call(4, "error 'x'"), call(5, "") }
+      )
+      assert.same(
+        { entry_row(3, 1, "a", 1), entry_row(3, 2, "a", 3), entry_row(3, 3, "a", 5) },
+        (machine:changes(3))
+      )
+      assert.same({}, (machine:changes(4)))
+    end
+  )
 
   it("writes each row once when the command is repeated in the background", function()
-    local whole, paced, code = new(), new(), "for n = 1, 300 do put('entries', { account = 'a', n = n }) end"
+    local whole, paced, code =
+      new(), new(), "for n = 1, 300 do put('entries', { account = 'a', n = n }) end"
     paced:pace(2500)
     assert.same({ run(whole, code) }, { run(paced, code) })
     assert.same({ 1, whole:hash() }, { paced:pace(2500), paced:hash() })
@@ -228,13 +316,15 @@ describe("ctx.sql.delete", function()
     ["{ account = 'a' }, { from = 2, to = 9 }"] = { DELETE, "entries", 2, 9, "a" },
     ["{}, { to = 'm' }"] = { DELETE, "entries", null, "m" },
   } do
-    it("takes " .. arguments, function()
-      assert.same({ change }, (run(new(), "delete('entries', " .. arguments .. ")")))
-    end)
+    it(
+      "takes " .. arguments,
+      function() assert.same({ change }, (run(new(), "delete('entries', " .. arguments .. ")"))) end
+    )
   end
 
   for arguments, message in pairs {
-    ["{ account = 'a' }"] = "entries.n is missing: give the whole key, or its first columns and a range",
+    ["{ account = 'a' }"] = "entries.n is missing: give the whole key, "
+      .. "or its first columns and a range",
     ["{}, {}"] = "entries.account is missing",
     ["{ n = 1 }, { to = 'z' }"] = "entries.account is missing",
     ["{ account = 'a', memo = 'x' }, {}"] = "entries.n is missing",
@@ -245,7 +335,8 @@ describe("ctx.sql.delete", function()
     ["{ account = 'a' }, { limit = 1 }"] = "a range has only `from` and `to`",
   } do
     it("refuses " .. arguments, function()
-      local changes, _, reply = run(new(), "return select(2, pcall(delete, 'entries', " .. arguments .. "))")
+      local changes, _, reply =
+        run(new(), "return select(2, pcall(delete, 'entries', " .. arguments .. "))")
       assert.same({}, changes)
       assert.matches(message, reply, 1, true)
     end)
@@ -257,20 +348,25 @@ describe("keep_ms", function()
     machine:advance { index = index, time = time }
     return (machine:changes(index))
   end
-  local function put(machine, index, time) run(machine, "put('log', { id = 1 })", { index = index, time = time }) end
+  local function put(machine, index, time)
+    run(machine, "put('log', { id = 1 })", { index = index, time = time })
+  end
 
-  it("deletes rows by their index once they are that old, never earlier, also after a snapshot", function()
-    local original = new(LOG:format(1000000))
-    put(original, 2, 1)
-    put(original, 3, 1000)
-    put(original, 4, 1001)
-    for _, machine in ipairs { restored(original, app(LOG:format(1000000))), original } do
-      assert.same({ { EXPIRE, "log", 1 } }, expired(machine, 5, 1000999))
-      assert.same({ { EXPIRE, "log", 3 } }, expired(machine, 6, 1001000))
-      assert.same({ { EXPIRE, "log", 4 } }, expired(machine, 7, 1002000))
-      assert.same({}, expired(machine, 8, 1 << 50))
+  it(
+    "deletes rows by their index once they are that old, never earlier, also after a snapshot",
+    function()
+      local original = new(LOG:format(1000000))
+      put(original, 2, 1)
+      put(original, 3, 1000)
+      put(original, 4, 1001)
+      for _, machine in ipairs { restored(original, app(LOG:format(1000000))), original } do
+        assert.same({ { EXPIRE, "log", 1 } }, expired(machine, 5, 1000999))
+        assert.same({ { EXPIRE, "log", 3 } }, expired(machine, 6, 1001000))
+        assert.same({ { EXPIRE, "log", 4 } }, expired(machine, 7, 1002000))
+        assert.same({}, expired(machine, 8, 1 << 50))
+      end
     end
-  end)
+  )
 
   it("takes a bounded part of the state", function()
     local machine, bytes = new(LOG:format(1000)), {}
@@ -288,9 +384,15 @@ describe("keep_ms", function()
     assert.equal("ok", machine:upgrade(app(LOG:format(5000)), { index = 3, time = 500 }))
     assert.same({}, expired(machine, 4, 4999))
     assert.same({ { EXPIRE, "log", 2 } }, expired(machine, 5, 5000))
-    assert.equal("ok", machine:upgrade(app((LOG:gsub(", keep_ms = %%d", ""))), { index = 6, time = 5000 }))
+    assert.equal(
+      "ok",
+      machine:upgrade(app((LOG:gsub(", keep_ms = %%d", ""))), { index = 6, time = 5000 })
+    )
     assert.same({}, expired(machine, 7, 20000))
-    assert.equal("ok", machine:upgrade(app(LOG:format(1000)), { index = 8, time = 20000, may_drop = true }))
+    assert.equal(
+      "ok",
+      machine:upgrade(app(LOG:format(1000)), { index = 8, time = 20000, may_drop = true })
+    )
     assert.same({}, expired(machine, 9, 20999))
     assert.same({ { EXPIRE, "log", 8 } }, expired(machine, 10, 21000))
   end)
@@ -298,7 +400,8 @@ end)
 
 describe("another version", function()
   local function changed(from, to) return (ENTRIES:gsub(from, to)) end
-  local MIGRATE = "fsm.version = 2 function fsm.migrate(s, _, ctx) ctx.sql.put('log', { id = 1 }) %s return s end"
+  local MIGRATE =
+    "fsm.version = 2 function fsm.migrate(s, _, ctx) ctx.sql.put('log', { id = 1 }) %s return s end"
 
   it("with the same schema changes nothing", function()
     local machine = new()
@@ -316,8 +419,10 @@ describe("another version", function()
     assert.equal("script_error", machine:upgrade(app(both, MIGRATE:format "error 'no'"), entry))
     assert.same({ { entry_row(3, 1, "a", 1) }, hash }, { machine:changes(3), machine:hash() })
     assert.equal("ok", machine:upgrade(app(both, MIGRATE:format ""), entry))
-    assert.same({ entry_row(3, 1, "a", 1), { SCHEMA, machine:sql().tables }, { PUT, "log", 3, 2, 1 } },
-      (machine:changes(3)))
+    assert.same(
+      { entry_row(3, 1, "a", 1), { SCHEMA, machine:sql().tables }, { PUT, "log", 3, 2, 1 } },
+      (machine:changes(3))
+    )
   end)
 
   for title, tables in pairs {
@@ -333,10 +438,22 @@ describe("another version", function()
   end
 
   for message, tables in pairs {
-    ['new column entries.extra: declare it as "integer?"'] = changed("data =", 'extra = "integer", data ='),
-    ['entries.memo cannot change from "string?" to "bytes?"'] = changed('"string%?"', '"bytes?"'),
-    ['entries.memo cannot change from "string?" to "string"'] = changed('"string%?"', '"string"'),
-    ["the key of the table entries cannot change"] = changed('"account", "n"', '"n", "account"'),
+    ['new column entries.extra: declare it as "integer?"'] = changed(
+      "data =",
+      'extra = "integer", data ='
+    ),
+    ['entries.memo cannot change from "string?" to "bytes?"'] = changed(
+      '"string%?"',
+      '"bytes?"'
+    ),
+    ['entries.memo cannot change from "string?" to "string"'] = changed(
+      '"string%?"',
+      '"string"'
+    ),
+    ["the key of the table entries cannot change"] = changed(
+      '"account", "n"',
+      '"n", "account"'
+    ),
   } do
     it("is always refused: " .. message, function()
       local code, text = new():upgrade(app(tables), { index = 2, may_drop = true })

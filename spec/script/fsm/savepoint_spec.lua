@@ -8,8 +8,12 @@ local SAME = "local function same(...) return ... end"
 describe("a savepoint", function()
   local function result(body) return value(body, { before = SAME }) end
 
-  it("returns what xpcall does, and keeps only the changes of the calls that return", function()
-    assert.same({ { true, 3, "b" }, { false, "no!" }, { a = 1, c = 3 } }, result [[
+  it(
+    "returns what xpcall does, and keeps only the changes of the calls that return",
+    function()
+      assert.same(
+        { { true, 3, "b" }, { false, "no!" }, { a = 1, c = 3 } },
+        result [[
       local kept = { moonclave.savepoint(function(n)
         state.a = 1
         moonclave.savepoint(function() state.a, state.b = 2, 2; error "inner" end, same)
@@ -20,11 +24,17 @@ describe("a savepoint", function()
         moonclave.savepoint(function() state.d = 4 end, same)
         error("no", 0)
       end, function(err) return state.d and err .. "!" end) }
-      return { kept, undone, state }]])
-  end)
+      return { kept, undone, state }]]
+      )
+    end
+  )
 
-  it("leaves handles and walks valid", function()
-    assert.same({ { n = 1 }, { n = 5 }, "z", true }, result [[
+  it(
+    "leaves handles and walks valid",
+    function()
+      assert.same(
+        { { n = 1 }, { n = 5 }, "z", true },
+        result [[
       state.old, state.z = { n = 1 }, true
       local old, new, walk = state.old, { n = 5 }, range(state)
       moonclave.savepoint(function()
@@ -34,11 +44,16 @@ describe("a savepoint", function()
       end, same)
       state.again = new
       walk()
-      return { old, state.again, (walk()), state.old == old }]])
-  end)
+      return { old, state.again, (walk()), state.old == old }]]
+      )
+    end
+  )
 
-  it("goes back to its beginning, not to the command's, for the records behind a long walk", function()
-    local machine = support.machine(support.app([[
+  it(
+    "goes back to its beginning, not to the command's, for the records behind a long walk",
+    function()
+      local machine = support.machine(support.app(
+        [[
       -- The garbage makes the collector end handles, so that their records could be packed again.
       local function walk() for i = 3000, 1, -1 do state["k" .. i].n = #("x"):rep(2000) % 7 end end
       if command == "fill" then
@@ -49,34 +64,61 @@ describe("a savepoint", function()
       moonclave.savepoint(function() walk(); error "no" end, same)
       local sum = 0
       for _, record in pairs(state) do sum = sum + record.n end
-      return sum]], SAME))
-    machine:apply({ index = 2 }, "run", "fill")
-    assert.equal(6000, (select(2, machine:apply({ index = 3 }, "run", "walk"))))
-  end)
+      return sum]],
+        SAME
+      ))
+      machine:apply({ index = 2 }, "run", "fill")
+      assert.equal(6000, (select(2, machine:apply({ index = 3 }, "run", "walk"))))
+    end
+  )
 
-  it("pays for the values that it puts back, because each one is a copy until the command ends", function()
-    assert.matches("command_memory_max", (failure([[
+  it(
+    "pays for the values that it puts back, because each one is a copy until the command ends",
+    function()
+      assert.matches(
+        "command_memory_max",
+        (
+          failure(
+            [[
       state.large = ("x"):rep(100000)
       for _ = 1, 100 do moonclave.savepoint(function() state.large = nil; error "no" end, log) end]],
-      { settings = { command_memory_max = 4 << 20 } })))
-  end)
+            { settings = { command_memory_max = 4 << 20 } }
+          )
+        )
+      )
+    end
+  )
 
-  it("pays for its copy of the expiries within removed tables", function()
-    assert.matches("command_steps_max", (failure([[
+  it(
+    "pays for its copy of the expiries within removed tables",
+    function()
+      assert.matches(
+        "command_steps_max",
+        (
+          failure(
+            [[
       local long = ("x"):rep(100000)
       state.removed = { [long] = 1 }
       expire(state.removed, long, 1 << 50)
       state.removed = nil
-      for _ = 1, 1000 do moonclave.savepoint(type, log, 1) end]], { settings = { command_steps_max = 500000 } })))
-  end)
+      for _ = 1, 1000 do moonclave.savepoint(type, log, 1) end]],
+            { settings = { command_steps_max = 500000 } }
+          )
+        )
+      )
+    end
+  )
 
   it("costs the same steps on a node whose records are packed", function()
-    local app = support.app([[
+    local app = support.app(
+      [[
       for i = 1, 40 do
         if command == "fill" then state[i] = { a = { n = i, s = ("x"):rep(500) }, b = { n = 1 } } else
           moonclave.savepoint(function() state[i].b.n, state[i].a = 2, nil; state[i] = 1; error "no" end, same)
         end
-      end]], SAME)
+      end]],
+      SAME
+    )
     local machine, restored = support.machine(app), fsm.new()
     machine:apply({ index = 2 }, "run", "fill")
     machine:steps() -- This resets the peak.
@@ -85,19 +127,31 @@ describe("a savepoint", function()
     restored:restore_feed((machine:snapshot_step(1 << 30)))
     machine:snapshot_end()
     assert.equal("ok", restored:restore_finish({}, hash))
-    local function outcome(one) return { one:apply({ index = 3 }, "run"), one:steps(), one:hash() } end
+    local function outcome(one)
+      return { one:apply({ index = 3 }, "run"), one:steps(), one:hash() }
+    end
     assert.same(outcome(machine), outcome(restored))
   end)
 
   it("does not let a query write, and does not catch a spent budget", function()
-    local machine = support.machine(support.app("return { moonclave.savepoint(rawset, same, state, 1, 1) }", SAME))
+    local machine = support.machine(
+      support.app("return { moonclave.savepoint(rawset, same, state, 1, 1) }", SAME)
+    )
     assert.matches("a query cannot change the state", select(2, machine:query "run")[2])
-    assert.matches("command_steps_max", (failure("moonclave.savepoint(function() while true do end end, log)",
-      { settings = { command_steps_max = 20000 } })))
+    assert.matches(
+      "command_steps_max",
+      (
+        failure(
+          "moonclave.savepoint(function() while true do end end, log)",
+          { settings = { command_steps_max = 20000 } }
+        )
+      )
+    )
   end)
 end)
 
--- One machine runs random changes, some of them in savepoints that fail. Another machine runs only the others.
+-- One machine runs random changes, some of them in savepoints that fail. Another machine runs only
+-- the others.
 describe("random changes in savepoints", function()
   local APP = [[
     local KEYS = { "a", "b", "c", 1, 2, 3, 5 }
@@ -161,7 +215,9 @@ describe("random changes in savepoints", function()
     for i = 1, math.random(8) do
       local one = { math.random(1000), math.random(1 << 20), math.random(1000) }
       all[i] = one
-      if depth < 3 and math.random(4) == 1 then all[i], one = block(depth + 1) end
+      if depth < 3 and math.random(4) == 1 then
+        all[i], one = block(depth + 1)
+      end
       kept[#kept + 1] = not one.fails and one or nil
     end
     local fails = math.random(depth == 0 and 6 or 2) == 1
@@ -169,52 +225,78 @@ describe("random changes in savepoints", function()
     return { steps = all, fails = fails, limit = limit }, { steps = kept, fails = fails }
   end
 
-  it("leave no trace in the state, the timers, the rows or a snapshot that is being written", function()
-    for seed = 1, (tonumber(os.getenv "MOONCLAVE_COMMANDS") or 20000) // 2500 do
-      math.randomseed(seed)
-      local machines, written, committed = {}, { {}, {} }, 0
-      for i = 1, 2 do machines[i] = support.machine(APP, { entry = { index = 1, time = 0 } }) end
-      for index = 2, 200 do
-        local commands, seen = { block(0) }, {}
-        for i, machine in ipairs(machines) do
-          if index % 20 == 2 then machine:snapshot_begin() end
-          local code = machine:apply({ index = index, time = 0 }, "run", commands[i])
-          table.insert(written[i], (machine:snapshot_step(index % 20 == 1 and 1 << 30 or 64)))
-          if index % 20 == 1 then machine:snapshot_end() end
-          seen[i] = { code, machine:hash(), machine:bytes(), machine:changes(index),
-            index % 20 == 1 and table.concat(written[i]) }
+  it(
+    "leave no trace in the state, the timers, the rows or a snapshot that is being written",
+    function()
+      for seed = 1, (tonumber(os.getenv "MOONCLAVE_COMMANDS") or 20000) // 2500 do
+        math.randomseed(seed)
+        local machines, written, committed = {}, { {}, {} }, 0
+        for i = 1, 2 do
+          machines[i] = support.machine(APP, { entry = { index = 1, time = 0 } })
         end
-        assert.same(seen[2], seen[1], ("seed %d, entry %d"):format(seed, index))
-        committed = committed + (seen[1][1] == "ok" and 1 or 0)
+        for index = 2, 200 do
+          local commands, seen = { block(0) }, {}
+          for i, machine in ipairs(machines) do
+            if index % 20 == 2 then machine:snapshot_begin() end
+            local code = machine:apply({ index = index, time = 0 }, "run", commands[i])
+            table.insert(written[i], (machine:snapshot_step(index % 20 == 1 and 1 << 30 or 64)))
+            if index % 20 == 1 then machine:snapshot_end() end
+            seen[i] = {
+              code,
+              machine:hash(),
+              machine:bytes(),
+              machine:changes(index),
+              index % 20 == 1 and table.concat(written[i]),
+            }
+          end
+          assert.same(seen[2], seen[1], ("seed %d, entry %d"):format(seed, index))
+          committed = committed + (seen[1][1] == "ok" and 1 or 0)
+        end
+        assert.is_true(committed > 100)
       end
-      assert.is_true(committed > 100)
     end
-  end)
+  )
 end)
 
 describe("a limited savepoint", function()
   local OPTIONS = { before = SAME, settings = { command_steps_max = 1000000 } }
 
-  it("ends and undoes an endless loop or recursion, which no pcall in it catches, and the command goes on", function()
-    local reply = value([[
+  it(
+    "ends and undoes an endless loop or recursion, which no pcall in it catches, "
+      .. "and the command goes on",
+    function()
+      local reply = value(
+        [[
       local function deeper() return 1 + deeper() end
       local function forever() state.a = 1 while true do pcall(function() while true do end end) end end
       state.loop = { moonclave.limited(5000, forever, same) }
       state.deep = { moonclave.limited(200000, deeper, same) }
       state.fine = { moonclave.limited(5000, same, same, 7) }
-      return state]], OPTIONS)
-    assert.same({ false, false, { true, 7 } }, { reply.loop[1], reply.deep[1], reply.fine, reply.a })
-    assert.matches("^fsm.lua:%d+: more than 5000 steps: is there an endless loop", reply.loop[2])
-    assert.matches("stack overflow", reply.deep[2])
-  end)
+      return state]],
+        OPTIONS
+      )
+      assert.same(
+        { false, false, { true, 7 } },
+        { reply.loop[1], reply.deep[1], reply.fine, reply.a }
+      )
+      assert.matches(
+        "^fsm.lua:%d+: more than 5000 steps: is there an endless loop",
+        reply.loop[2]
+      )
+      assert.matches("stack overflow", reply.deep[2])
+    end
+  )
 
   it("leaves the same steps on each node, wherever in a Lua table its limit falls", function()
-    local app = support.app([[
+    local app = support.app(
+      [[
       local t = {}
       for i = 1, 200 do t["k" .. i] = i % 7 == 0 and { ("x"):rep(i), i } or i end
       for steps = 1000, 9000, 137 do
         moonclave.limited(steps, function() state[steps] = copy(t); state.last = copy(t) end, same)
-      end]], SAME)
+      end]],
+      SAME
+    )
     local seen = {}
     for i = 1, 4 do
       local machine = support.machine(app)
@@ -223,15 +305,31 @@ describe("a limited savepoint", function()
     end
   end)
 
-  it("takes its steps from the command", function()
-    assert.matches("more than 1000000 steps %(command_steps_max",
-      (failure("for _ = 1, 11 do moonclave.limited(100000, function() while true do end end, same) end", OPTIONS)))
-  end)
+  it(
+    "takes its steps from the command",
+    function()
+      assert.matches(
+        "more than 1000000 steps %(command_steps_max",
+        (
+          failure(
+            "for _ = 1, 11 do moonclave.limited(100000, function() while true do "
+              .. "end end, same) end",
+            OPTIONS
+          )
+        )
+      )
+    end
+  )
 end)
 
 describe("a stop", function()
-  it("passes pcall, xpcall, load and a savepoint, and ends at the innermost stoppable", function()
-    assert.same({ kept = true, closed = true, results = { 1, "nil", "later" } }, value([[
+  it(
+    "passes pcall, xpcall, load and a savepoint, and ends at the innermost stoppable",
+    function()
+      assert.same(
+        { kept = true, closed = true, results = { 1, "nil", "later" } },
+        value(
+          [[
       local function deep()
         local _ <close> = setmetatable({}, { __close = function() assert(pcall(same)) end })
         state.undone = true
@@ -246,18 +344,36 @@ describe("a stop", function()
         end, same))
         state.results = { results.n, tostring(results[1]), select(2, pcall(error, "later")) }
       end, same)
-      return state]], { before = SAME }))
-  end)
+      return state]],
+          { before = SAME }
+        )
+      )
+    end
+  )
 
   it("ends moonclave.pure, which works only within a stoppable", function()
-    assert.equal(1, value("moonclave.stoppable(function() moonclave.stop(moonclave.pure(true)) end, same) "
-      .. "return math.random(1)", { before = SAME }))
+    assert.equal(
+      1,
+      value(
+        "moonclave.stoppable(function() moonclave.stop(moonclave.pure(true)) end, same) "
+          .. "return math.random(1)",
+        { before = SAME }
+      )
+    )
     assert.matches("only within moonclave.stoppable", (failure "moonclave.pure(true)"))
   end)
 
   it("is an error outside of a stoppable, which otherwise works like xpcall", function()
-    assert.matches("fsm.lua:%d+: moonclave.stop works only within moonclave.stoppable", (failure "moonclave.stop()"))
-    assert.same({ { true, 1 }, { false, "NO" } },
-      value 'return { { moonclave.stoppable(math.abs, log, -1) }, { moonclave.stoppable(error, string.upper, "no") } }')
+    assert.matches(
+      "fsm.lua:%d+: moonclave.stop works only within moonclave.stoppable",
+      (failure "moonclave.stop()")
+    )
+    assert.same(
+      { { true, 1 }, { false, "NO" } },
+      value(
+        "return { { moonclave.stoppable(math.abs, log, -1) }, { moonclave.stoppable(error, "
+          .. 'string.upper, "no") } }'
+      )
+    )
   end)
 end)

@@ -1,4 +1,5 @@
--- state_bytes_max: what would take the state past it is refused, alike everywhere, and nothing of it stays.
+-- state_bytes_max: what would take the state past it is refused, alike everywhere, and nothing of
+-- it stays.
 local expect = require "support.expect"
 local fsm = require "native.machine"
 
@@ -37,7 +38,11 @@ end
 -- Commands one after the other until one is refused; its number and reply.
 local function fill(machine, size)
   for i = 1, 100000 do
-    local code, reply, bytes = machine:apply({ index = 1 + i }, "put", { key = "k" .. i, value = ("v"):rep(size) })
+    local code, reply, bytes = machine:apply(
+      { index = 1 + i },
+      "put",
+      { key = "k" .. i, value = ("v"):rep(size) }
+    )
     if code ~= "ok" then return i, code, reply, bytes end
   end
   error "it is never full"
@@ -49,28 +54,43 @@ describe("a state that has reached state_bytes_max", function()
     local at, code, reply = fill(machine, 1000)
     local hash, bytes = machine:hash(), machine:bytes()
     assert.equal("state_full", code)
-    assert.same({ "state_full", ("the state would take %d bytes, and state_bytes_max is 1048576: nothing was changed. "
-      .. "Delete what is not needed, or raise the limit with `moonclave config set state_bytes_max=...`")
-      :format(bytes + 56 + 16 + #("k" .. at) + 1000) }, { reply.code, reply.message })
+    assert.same({
+      "state_full",
+      (
+        "the state would take %d bytes, and state_bytes_max is 1048576: nothing was changed. "
+        .. "Delete what is not needed, or raise the limit with `moonclave config set "
+        .. "state_bytes_max=...`"
+      ):format(bytes + 56 + 16 + #("k" .. at) + 1000),
+    }, { reply.code, reply.message })
     assert.is_true(bytes <= MIB and bytes > MIB - 2000 and at > 800)
-    assert.equal("state_full", (machine:apply({ index = 9000 }, "put", { key = "new", value = ("v"):rep(1000) })))
+    assert.equal(
+      "state_full",
+      (machine:apply({ index = 9000 }, "put", { key = "new", value = ("v"):rep(1000) }))
+    )
     assert.same({ hash, bytes }, { machine:hash(), machine:bytes() })
   end)
 
-  it("grows by the share that a command asks for with ctx.overdraw, and only in that command", function()
-    local machine = machine_of { state_bytes_max = MIB }
-    fill(machine, 1000)
-    local function apply(name, arguments) return (machine:apply({ index = 9000 }, name, arguments)) end
-    assert.equal("state_full", apply("overdraw", { percent = 10, size = MIB // 5 }))
-    assert.equal("command_failed", apply("overdraw", { percent = 101, size = 1 }))
-    assert.equal("ok", apply("overdraw", { percent = 10, size = MIB // 20 }))
-    assert.equal("state_full", apply("put", { key = "new", value = "v" }))
-  end)
+  it(
+    "grows by the share that a command asks for with ctx.overdraw, and only in that command",
+    function()
+      local machine = machine_of { state_bytes_max = MIB }
+      fill(machine, 1000)
+      local function apply(name, arguments)
+        return (machine:apply({ index = 9000 }, name, arguments))
+      end
+      assert.equal("state_full", apply("overdraw", { percent = 10, size = MIB // 5 }))
+      assert.equal("command_failed", apply("overdraw", { percent = 101, size = 1 }))
+      assert.equal("ok", apply("overdraw", { percent = 10, size = MIB // 20 }))
+      assert.equal("state_full", apply("put", { key = "new", value = "v" }))
+    end
+  )
 
   it("goes on with what deletes or does not grow, and can grow again then", function()
     local machine = machine_of { state_bytes_max = MIB }
     fill(machine, 1000)
-    local function apply(name, arguments) return (machine:apply({ index = 9000 }, name, arguments)) end
+    local function apply(name, arguments)
+      return (machine:apply({ index = 9000 }, name, arguments))
+    end
     assert.equal("ok", apply("put", { key = "k1", value = ("w"):rep(1000) }))
     assert.equal("state_full", apply("put", { key = "k1", value = ("w"):rep(3000) }))
     assert.equal("ok", apply("delete", { key = "k2" }))
@@ -80,9 +100,13 @@ describe("a state that has reached state_bytes_max", function()
 
   it("also where the limit was lowered below what there is", function()
     local machine = machine_of()
-    for i = 1, 100 do machine:apply({ index = 1 + i }, "put", { key = "k" .. i, value = ("v"):rep(1000) }) end
+    for i = 1, 100 do
+      machine:apply({ index = 1 + i }, "put", { key = "k" .. i, value = ("v"):rep(1000) })
+    end
     machine:configure { state_bytes_max = 50000 }
-    local function apply(name, arguments) return (machine:apply({ index = 9000 }, name, arguments)) end
+    local function apply(name, arguments)
+      return (machine:apply({ index = 9000 }, name, arguments))
+    end
     assert.equal("ok", apply("delete", { key = "k7" }))
     assert.equal("ok", apply("put", { key = "k8", value = "less" }))
     assert.equal("state_full", apply("put", { key = "k7", value = 1 }))
@@ -94,7 +118,9 @@ describe("a state that has reached state_bytes_max", function()
     local machine, other = machine_of(settings), fsm.new(settings)
     local bundle = fsm.bundle { ["fsm.lua"] = APP }
     fill(machine, 10)
-    for i = 1, 300, 2 do machine:apply({ index = 20000 + i }, "delete", { key = "k" .. i }) end
+    for i = 1, 300, 2 do
+      machine:apply({ index = 20000 + i }, "delete", { key = "k" .. i })
+    end
     local hash = machine:snapshot_begin()
     local bytes = machine:snapshot_step(1 << 30)
     machine:snapshot_end()
@@ -104,7 +130,8 @@ describe("a state that has reached state_bytes_max", function()
     assert.equal(machine:bytes(), other:bytes())
     for i = 1, 200 do
       local entry, arguments = { index = 30000 + i }, { key = "n" .. i, value = i }
-      local one, two = { machine:apply(entry, "put", arguments) }, { other:apply(entry, "put", arguments) }
+      local one, two =
+        { machine:apply(entry, "put", arguments) }, { other:apply(entry, "put", arguments) }
       assert.same(one, two)
       if i == 200 then assert.equal("state_full", one[1]) end
     end
@@ -112,18 +139,25 @@ describe("a state that has reached state_bytes_max", function()
 end)
 
 describe("one command", function()
-  local settings = { state_bytes_max = 1 << 30, command_memory_max = 16 * MIB, block_bytes_max = 16 * MIB }
+  local settings =
+    { state_bytes_max = 1 << 30, command_memory_max = 16 * MIB, block_bytes_max = 16 * MIB }
 
-  it("cannot take more than a command's memory before it is refused, in many small tables either", function()
-    for name, count in pairs { tables = 100000, list = 130000, churn = 40000 } do
-      local machine = machine_of(settings)
-      local code, reply = machine:apply({ index = 2 }, name, { count = count })
-      assert.equal("command_failed", code, name)
-      assert.equal("more than 16777216 bytes of memory (command_memory_max). Hold fewer values at once, or " ..
-        "raise the limit with `moonclave config set command_memory_max=...`", reply.message)
-      assert.same({}, machine:state().items)
+  it(
+    "cannot take more than a command's memory before it is refused, in many small tables either",
+    function()
+      for name, count in pairs { tables = 100000, list = 130000, churn = 40000 } do
+        local machine = machine_of(settings)
+        local code, reply = machine:apply({ index = 2 }, name, { count = count })
+        assert.equal("command_failed", code, name)
+        assert.equal(
+          "more than 16777216 bytes of memory (command_memory_max). Hold fewer values at once, or "
+            .. "raise the limit with `moonclave config set command_memory_max=...`",
+          reply.message
+        )
+        assert.same({}, machine:state().items)
+      end
     end
-  end)
+  )
 
   it("nor by copying what is there", function()
     local machine = machine_of(settings)
@@ -142,9 +176,15 @@ describe("one command", function()
     local hash = machine:hash()
     local code, reply = machine:apply({ index = 2 }, "churn", { count = 4000 })
     assert.same({ "state_full", "state_full" }, { code, reply.code })
-    assert.matches("^more than state_bytes_max, 1048576 bytes, would be added at once: nothing was changed%. Delete ",
-      reply.message)
-    assert.equal("state_full", (machine:apply({ index = 2 }, "put", { key = "a", value = ("x"):rep(2 * MIB) })))
+    assert.matches(
+      "^more than state_bytes_max, 1048576 bytes, would be added at once: "
+        .. "nothing was changed%. Delete ",
+      reply.message
+    )
+    assert.equal(
+      "state_full",
+      (machine:apply({ index = 2 }, "put", { key = "a", value = ("x"):rep(2 * MIB) }))
+    )
     assert.equal(hash, machine:hash())
     assert.equal("ok", (machine:apply({ index = 2 }, "churn", { count = 400 })))
   end)
@@ -157,7 +197,8 @@ end)
 
 describe("what rebuilds a state", function()
   it("is refused by the same limit: an init", function()
-    local text = expect.failure("script_error", machine_of({ state_bytes_max = MIB }, { fill = 2 * MIB }))
+    local text =
+      expect.failure("script_error", machine_of({ state_bytes_max = MIB }, { fill = 2 * MIB }))
     assert.matches("^more than state_bytes_max, 1048576 bytes, would be added at once", text)
   end)
 
@@ -166,21 +207,38 @@ describe("what rebuilds a state", function()
     fill(machine, 1000)
     local hash = machine:hash()
     local function version(body)
-      return fsm.bundle { ["fsm.lua"] = APP:gsub("version = 1", "version = 2"):gsub("return fsm$",
-        "function fsm.migrate(state) " .. body .. " return state end\nreturn fsm") }
+      return fsm.bundle {
+        ["fsm.lua"] = APP:gsub("version = 1", "version = 2"):gsub(
+          "return fsm$",
+          "function fsm.migrate(state) " .. body .. " return state end\nreturn fsm"
+        ),
+      }
     end
-    local code, text = machine:upgrade(version "for i = 1, 900 do state[i] = {} end", { index = 5000 })
+    local code, text =
+      machine:upgrade(version "for i = 1, 900 do state[i] = {} end", { index = 5000 })
     assert.equal("script_error", code)
-    assert.matches("^migrate from version 1: the state would take %d+ bytes, and state_bytes_max is 1048576", text)
+    assert.matches(
+      "^migrate from version 1: the state would take %d+ bytes, and state_bytes_max is 1048576",
+      text
+    )
     assert.equal(hash, machine:hash())
-    assert.equal("ok", (machine:upgrade(version "for key in pairs(state.items) do state.items[key] = 1 end",
-      { index = 5001 })))
+    assert.equal(
+      "ok",
+      (
+        machine:upgrade(
+          version "for key in pairs(state.items) do state.items[key] = 1 end",
+          { index = 5001 }
+        )
+      )
+    )
   end)
 
   it("a backup's state, while it comes", function()
     local bundle = fsm.bundle { ["fsm.lua"] = APP }
     local source = machine_of()
-    for i = 1, 2000 do source:apply({ index = 1 + i }, "put", { key = "k" .. i, value = ("v"):rep(1000) }) end
+    for i = 1, 2000 do
+      source:apply({ index = 1 + i }, "put", { key = "k" .. i, value = ("v"):rep(1000) })
+    end
     local hash = source:snapshot_begin()
     local bytes = source:snapshot_step(1 << 30)
     source:snapshot_end()
@@ -192,10 +250,18 @@ describe("what rebuilds a state", function()
       at = at + 10000
     end
     assert.equal("state_full", code)
-    assert.matches("its state takes more than state_bytes_max allows (1048576 bytes)", text, 1, true)
+    assert.matches(
+      "its state takes more than state_bytes_max allows (1048576 bytes)",
+      text,
+      1,
+      true
+    )
     assert.is_true(at < 1200000)
     machine:stage_end()
-    assert.equal("ok", (machine:stage_begin(bundle, { index = 1 }, { state_bytes_max = 4 * MIB })))
+    assert.equal(
+      "ok",
+      (machine:stage_begin(bundle, { index = 1 }, { state_bytes_max = 4 * MIB }))
+    )
     assert.equal("ok", (machine:stage_feed(bytes)))
     machine:stage_end()
     assert.equal(source:hash(), hash)

@@ -27,13 +27,23 @@ local function machine_with(count)
   local machine = fsm.new()
   assert.equal("ok", (machine:load(fsm.bundle { ["fsm.lua"] = APP }, { limit = 5 }, INIT)))
   for i = 1, count do
-    assert.equal("ok", (machine:apply({ index = 3 + i, term = 2, time = 1000 + i, seed = i * 31 }, "put",
-      { key = "k" .. i % 97, value = ("v"):rep(i % 50) })))
+    assert.equal(
+      "ok",
+      (
+        machine:apply(
+          { index = 3 + i, term = 2, time = 1000 + i, seed = i * 31 },
+          "put",
+          { key = "k" .. i % 97, value = ("v"):rep(i % 50) }
+        )
+      )
+    )
   end
   return machine
 end
 
-local function last_of(count) return { index = 3 + count, term = 2, time = 1000 + count, seed = count * 31 } end
+local function last_of(count)
+  return { index = 3 + count, term = 2, time = 1000 + count, seed = count * 31 }
+end
 
 local function written(machine, work, between)
   local hash, parts, more = machine:snapshot_begin(), {}, true
@@ -53,7 +63,9 @@ local function restore(machine, bytes, hash, last, piece)
     code, text = machine:restore_feed(bytes:sub(at, at + (piece or #bytes) - 1))
     if code == "ok" then used = used + text end
   end
-  if code == "ok" then code, text = machine:restore_finish(last, hash) end
+  if code == "ok" then
+    code, text = machine:restore_finish(last, hash)
+  end
   return code, text, used
 end
 
@@ -62,32 +74,45 @@ describe("a state machine's snapshot", function()
     local machine = machine_with(300)
     local wanted, hash = machine:encode(), machine:hash()
     local bytes, reported = written(machine, 64, function(step)
-      machine:apply({ index = 1000 + step, seed = step }, "put", { key = "k" .. step % 97, value = step })
-      machine:apply({ index = 1000 + step, seed = step }, "drop", { key = "k" .. (step * 7) % 97 })
+      machine:apply(
+        { index = 1000 + step, seed = step },
+        "put",
+        { key = "k" .. step % 97, value = step }
+      )
+      machine:apply(
+        { index = 1000 + step, seed = step },
+        "drop",
+        { key = "k" .. (step * 7) % 97 }
+      )
     end)
     assert.equal(wanted, bytes)
     assert.equal(hash, reported)
     assert.are_not.equal(hash, machine:hash())
   end)
 
-  it("makes a machine that answers everything as the one before, however the pieces fall", function()
-    for _, piece in ipairs { 1, 7, 1000, 1 << 20 } do
-      local machine = machine_with(200)
-      local bytes, hash = written(machine, 1 << 20)
-      local other = fsm.new()
-      assert.same({ "ok", nil, #bytes }, { restore(other, bytes, hash, last_of(200), piece) })
-      assert.equal(machine:encode(), other:encode())
-      assert.equal(machine:hash(), other:hash())
-      for _, query in ipairs { "drawn", "luck" } do
-        assert.same({ machine:query(query) }, { other:query(query) })
+  it(
+    "makes a machine that answers everything as the one before, however the pieces fall",
+    function()
+      for _, piece in ipairs { 1, 7, 1000, 1 << 20 } do
+        local machine = machine_with(200)
+        local bytes, hash = written(machine, 1 << 20)
+        local other = fsm.new()
+        assert.same({ "ok", nil, #bytes }, { restore(other, bytes, hash, last_of(200), piece) })
+        assert.equal(machine:encode(), other:encode())
+        assert.equal(machine:hash(), other:hash())
+        for _, query in ipairs { "drawn", "luck" } do
+          assert.same({ machine:query(query) }, { other:query(query) })
+        end
+        local again = { index = 900, term = 3, time = 5000, seed = 9 }
+        assert.same(
+          { machine:apply(again, "put", { key = "k5", value = 1 }) },
+          { other:apply(again, "put", { key = "k5", value = 1 }) }
+        )
+        assert.equal(1, other:state().inits)
+        assert.same({ true, false }, { other:has "put" })
       end
-      local again = { index = 900, term = 3, time = 5000, seed = 9 }
-      assert.same({ machine:apply(again, "put", { key = "k5", value = 1 }) },
-        { other:apply(again, "put", { key = "k5", value = 1 }) })
-      assert.equal(1, other:state().inits)
-      assert.same({ true, false }, { other:has "put" })
     end
-  end)
+  )
 
   it("replaces what a machine had, and ends a snapshot that was being written", function()
     local machine, other = machine_with(50), machine_with(9)
@@ -133,7 +158,8 @@ describe("a state machine's snapshot", function()
       return { commands = { spin = spin, idle = function() return #text end } }]]
     local machine = support.machine(code)
     local bytes, hash = written(machine, 100)
-    local small = { command_steps_max = 1000, command_memory_max = 1 << 20, block_bytes_max = 65536 }
+    local small =
+      { command_steps_max = 1000, command_memory_max = 1 << 20, block_bytes_max = 65536 }
     local other = fsm.new(small)
     assert.equal("script_error", (other:load(fsm.bundle { ["fsm.lua"] = code }, nil, INIT)))
     other = fsm.new(small)
@@ -153,8 +179,17 @@ describe("a state machine's snapshot", function()
     local machine = fsm.new()
     machine:configure { command_steps_max = 5000 }
     local bytes, hash = written(support.machine "return { commands = {} }", 100)
-    assert.equal("ok", (machine:restore_begin(fsm.bundle { ["fsm.lua"] =
-      "return { commands = { spin = function() while true do end end } }" }, INIT)))
+    assert.equal(
+      "ok",
+      (
+        machine:restore_begin(
+          fsm.bundle {
+            ["fsm.lua"] = "return { commands = { spin = function() while true do end end } }",
+          },
+          INIT
+        )
+      )
+    )
     assert.equal("ok", (machine:restore_feed(bytes)))
     assert.equal("ok", (machine:restore_finish(INIT, hash)))
     assert.equal("command_failed", (machine:apply({ index = 9 }, "spin")))

@@ -3,40 +3,65 @@ local support = require "script.fsm.support"
 local value, failure = support.value, support.failure
 
 describe("a table of the state", function()
-  it("has the manners of a Lua table", function()
-    assert.same({ "table", 3, "b", 10, 3, 3, true, 0 }, value [[
+  it(
+    "has the manners of a Lua table",
+    function()
+      assert.same(
+        { "table", 3, "b", 10, 3, 3, true, 0 },
+        value [[
       state.list = { "a", "b", "c" }
       state.map = { x = 1, [10] = 10 }
       return { type(state.list), #state.list, state.list[2], state.map[10.0], count(state.list), #state.list,
-        state.map.missing == nil and state.list[true] == nil, #state.map }]])
-  end)
+        state.map.missing == nil and state.list[true] == nil, #state.map }]]
+      )
+    end
+  )
 
-  it("walks in key order, by pairs, ipairs and next", function()
-    assert.same({ { 1, 2, 9, "", "a", "b" }, { 1, 2 }, { 1, "one" }, "nil" }, value [[
+  it(
+    "walks in key order, by pairs, ipairs and next",
+    function()
+      assert.same(
+        { { 1, 2, 9, "", "a", "b" }, { 1, 2 }, { 1, "one" }, "nil" },
+        value [[
       state.t = { b = 1, a = 2, [""] = 3, [9] = 4, [2] = 5, "one" }
       local all, list = {}, {}
       for k in pairs(state.t) do all[#all + 1] = k end
       for i in ipairs(state.t) do list[#list + 1] = i end
       state.empty = {}
-      return { all, list, { next(state.t) }, tostring(next(state.empty)) }]])
-  end)
+      return { all, list, { next(state.t) }, tostring(next(state.empty)) }]]
+      )
+    end
+  )
 
   it("gets an iterator from pairs that goes by its arguments, as a plain table does", function()
-    for _, made in ipairs { "local t = { a = 1, b = 2 }", "state.t = { a = 1, b = 2 } local t = state.t" } do
-      assert.same({ "a", "a", "b", "abab", "z" }, value(made .. [[
+    for _, made in ipairs {
+      "local t = { a = 1, b = 2 }",
+      "state.t = { a = 1, b = 2 } local t = state.t",
+    } do
+      assert.same(
+        { "a", "a", "b", "abab", "z" },
+        value(made .. [[
 
         local step, subject, start = pairs(t)
         local first, again, after, seen = step(subject, start), step(subject, start), step(subject, "a"), ""
         for _ = 1, 2 do
           for key in step, subject, start do seen = seen .. key end
         end
-        return { first, again, after, seen, (step { z = 1 }) }]]))
+        return { first, again, after, seen, (step { z = 1 }) }]])
+      )
     end
-    assert.equal("z", value("return (step { z = 1 })", { before = "local step = pairs { a = 0 }" }))
+    assert.equal(
+      "z",
+      value("return (step { z = 1 })", { before = "local step = pairs { a = 0 }" })
+    )
   end)
 
-  it("may change while it is walked", function()
-    assert.same({ { "a", "c", "d", "x" }, {} }, value [[
+  it(
+    "may change while it is walked",
+    function()
+      assert.same(
+        { { "a", "c", "d", "x" }, {} },
+        value [[
       state.t = { a = 1, b = 2, c = 3, d = 4 }
       local seen = {}
       for k in pairs(state.t) do
@@ -44,11 +69,15 @@ describe("a table of the state", function()
         state.t[k] = nil
         if k == "a" then state.t.b = nil state.t.x = 1 end
       end
-      return { seen, state.t }]])
-  end)
+      return { seen, state.t }]]
+      )
+    end
+  )
 
   it("scans ranges", function()
-    assert.same({ { "ab", "ac" }, { "c", "b" }, { "a", "ab", "ac" }, { "ab", "ac", "b" } }, value [[
+    assert.same(
+      { { "ab", "ac" }, { "c", "b" }, { "a", "ab", "ac" }, { "ab", "ac", "b" } },
+      value [[
       state.t = { a = 1, ab = 2, ac = 3, b = 4, c = 5, 6 }
       local function keys(options)
         local list = {}
@@ -56,30 +85,47 @@ describe("a table of the state", function()
         return list
       end
       return { keys { prefix = "a", from = "ab" }, keys { reverse = true, limit = 2 }, keys { prefix = "a" },
-        keys { from = "ab", to = "b" } }]])
-    assert.matches("range: from is a string or an integer, not a boolean", (failure "range(state, { from = true })"))
+        keys { from = "ab", to = "b" } }]]
+    )
+    assert.matches(
+      "range: from is a string or an integer, not a boolean",
+      (failure "range(state, { from = true })")
+    )
     assert.matches("range: limit is an integer", (failure "range(state, { limit = 'x' })"))
   end)
 
   it("works with the table library", function()
-    assert.same({ { 0, 1, 2, 3, 4 }, "0-1-2-3-4", { 1, 2 }, 4, 1, { 0, 2, 3 } }, value [[
+    assert.same(
+      { { 0, 1, 2, 3, 4 }, "0-1-2-3-4", { 1, 2 }, 4, 1, { 0, 2, 3 } },
+      value [[
       state.t = { 1, 2, 3 }
       table.insert(state.t, 4)
       table.insert(state.t, 1, 0)
       local all = { table.unpack(state.t) }
       local text, some = table.concat(state.t, "-"), { table.unpack(state.t, 2, 3) }
-      return { all, text, some, table.remove(state.t), table.remove(state.t, 2), state.t }]])
-    assert.same({ { "a", "b", "c" }, { 3, 2, 1 } }, value [[
+      return { all, text, some, table.remove(state.t), table.remove(state.t, 2), state.t }]]
+    )
+    assert.same(
+      { { "a", "b", "c" }, { 3, 2, 1 } },
+      value [[
       state.t = { "c", "a", "b" }
       table.sort(state.t)
       state.n = { 1, 3, 2 }
       table.sort(state.n, function(a, b) return a > b end)
-      return { state.t, state.n }]])
-    assert.same({ 1, 2, 3 }, value "state.t = {} table.move({ 1, 2, 3 }, 1, 3, 1, state.t) return state.t")
+      return { state.t, state.n }]]
+    )
+    assert.same(
+      { 1, 2, 3 },
+      value "state.t = {} table.move({ 1, 2, 3 }, 1, 3, 1, state.t) return state.t"
+    )
   end)
 
-  it("keeps tables themselves when a list is sorted, shifted or has one removed", function()
-    assert.same({ true, true, { "c", "b" }, "a", "table" }, value [[
+  it(
+    "keeps tables themselves when a list is sorted, shifted or has one removed",
+    function()
+      assert.same(
+        { true, true, { "c", "b" }, "a", "table" },
+        value [[
       state.t = { { n = "b" }, { n = "a" } }
       local b, a = state.t[1], state.t[2]
       table.sort(state.t, function(x, y) return x.n < y.n end)
@@ -89,27 +135,47 @@ describe("a table of the state", function()
       local gone = table.remove(state.t, 2)
       local names = {}
       for i, item in ipairs(state.t) do names[i] = item.n end
-      return { sorted, shifted, names, gone.n, type(gone) }]])
-  end)
+      return { sorted, shifted, names, gone.n, type(gone) }]]
+      )
+    end
+  )
 
-  it("is the same handle for the length of a command", function()
-    assert.same({ true, true, false }, value [[
+  it(
+    "is the same handle for the length of a command",
+    function()
+      assert.same(
+        { true, true, false },
+        value [[
       state.a, state.b = { x = {} }, {}
-      return { state.a == state.a, state.a.x == state["a"].x, state.a == state.b }]])
-  end)
+      return { state.a == state.a, state.a.x == state["a"].x, state.a == state.b }]]
+      )
+    end
+  )
 end)
 
 describe("assignment", function()
-  it("changes nothing where the table is there already", function()
-    assert.same({ true, 1 }, value "state.a = { n = 1 } local a = state.a state.a = a return { state.a == a, a.n }")
-  end)
+  it(
+    "changes nothing where the table is there already",
+    function()
+      assert.same(
+        { true, 1 },
+        value "state.a = { n = 1 } local a = state.a state.a = a return { state.a == a, a.n }"
+      )
+    end
+  )
 
-  it("keeps every plain value", function()
-    assert.same({ true, "integer", "float", "-0.0", "inf", "nan", "", "\0\255" }, value [[
+  it(
+    "keeps every plain value",
+    function()
+      assert.same(
+        { true, "integer", "float", "-0.0", "inf", "nan", "", "\0\255" },
+        value [[
       state.v = { true, 1, 1.0, -0.0, math.huge, 0/0, "", "\0\255" }
       local v = state.v
-      return { v[1], math.type(v[2]), math.type(v[3]), tostring(v[4]), tostring(v[5]), tostring(v[6]), v[7], v[8] }]])
-  end)
+      return { v[1], math.type(v[2]), math.type(v[3]), tostring(v[4]), tostring(v[5]), tostring(v[6]), v[7], v[8] }]]
+      )
+    end
+  )
 
   it("refuses everything else at the line that tried, with what and where", function()
     for code, message in pairs {
@@ -129,30 +195,48 @@ describe("assignment", function()
     } do
       assert.equal("fsm.lua:3: " .. message, (failure(code)))
     end
-    assert.matches("^fsm.lua:3: .*nested too deep, or within itself$", (failure "local t = {} t.t = t state.x = t"))
-    assert.matches("nested too deep", (failure "local t = {} for i = 1, 24 do t = { t } end state.x = t"))
-    assert.matches("nested too deep",
-      (failure "state.x = {} local t = state.x for i = 1, 23 do t[1] = {} t = t[1] end"))
+    assert.matches(
+      "^fsm.lua:3: .*nested too deep, or within itself$",
+      (failure "local t = {} t.t = t state.x = t")
+    )
+    assert.matches(
+      "nested too deep",
+      (failure "local t = {} for i = 1, 24 do t = { t } end state.x = t")
+    )
+    assert.matches(
+      "nested too deep",
+      (failure "state.x = {} local t = state.x for i = 1, 23 do t[1] = {} t = t[1] end")
+    )
   end)
 
   it("names the same reason whatever order the VM keeps a table in", function()
     local messages = {}
     for _ = 1, 20 do
-      local message = failure "local t = {} for i = 1, 100 do t['k' .. i] = i % 3 == 0 and log or {} end state.x = t"
+      local message = failure(
+        "local t = {} for i = 1, 100 do t['k' .. i] = i % 3 == 0 and log or {} "
+          .. "end state.x = t"
+      )
       messages[message] = true
     end
     assert.same({ ["fsm.lua:3: .k12: a function is not plain data"] = true }, messages)
   end)
 
-  it("changes nothing when it is refused", function()
-    assert.same({ x = 1 }, value "state.x = 1 pcall(function() state.x = { a = 1, b = log } end) return state")
-  end)
+  it(
+    "changes nothing when it is refused",
+    function()
+      assert.same(
+        { x = 1 },
+        value "state.x = 1 pcall(function() state.x = { a = 1, b = log } end) return state"
+      )
+    end
+  )
 end)
 
 describe("the JSON type of a table", function()
   -- Runs each text as a command, and returns state.t as JSON after each.
   local function json_after(...)
-    local machine = support.machine(support.app "load('local state = ... ' .. command)(state) return state.t")
+    local machine =
+      support.machine(support.app "load('local state = ... ' .. command)(state) return state.t")
     local texts = {}
     for i, code in ipairs { ... } do
       local _, reply = machine:apply({ index = i + 1 }, "run", code)
@@ -162,15 +246,36 @@ describe("the JSON type of a table", function()
   end
 
   it("is an object for a map, whatever keys it has", function()
-    assert.equal('{} {"1":true} {"1":true,"5":true} {"1":true} {}',
-      json_after("state.t = {}", "state.t[1] = true", "state.t[5] = true", "state.t[5] = nil", "state.t[1] = nil"))
-    assert.equal('{"1":true} {"1":true}', json_after("state.t = moonclave.object { true }", "state.t = copy(state.t)"))
+    assert.equal(
+      '{} {"1":true} {"1":true,"5":true} {"1":true} {}',
+      json_after(
+        "state.t = {}",
+        "state.t[1] = true",
+        "state.t[5] = true",
+        "state.t[5] = nil",
+        "state.t[1] = nil"
+      )
+    )
+    assert.equal(
+      '{"1":true} {"1":true}',
+      json_after("state.t = moonclave.object { true }", "state.t = copy(state.t)")
+    )
   end)
 
   it("is an array for a list, also when it is empty", function()
-    assert.equal("[] [1] [] []",
-      json_after("state.t = moonclave.array {}", "state.t[1] = 1", "state.t[1] = nil", "state.t = copy(state.t)"))
-    assert.equal("[1,2] [3,2]", json_after("state.t = { 1, 2 }", "state.t[1] = nil state.t[1] = 3"))
+    assert.equal(
+      "[] [1] [] []",
+      json_after(
+        "state.t = moonclave.array {}",
+        "state.t[1] = 1",
+        "state.t[1] = nil",
+        "state.t = copy(state.t)"
+      )
+    )
+    assert.equal(
+      "[1,2] [3,2]",
+      json_after("state.t = { 1, 2 }", "state.t[1] = nil state.t[1] = 3")
+    )
     assert.equal("[]", json_after "state.t = setmetatable({}, { __jsontype = 'array' })")
   end)
 
@@ -182,37 +287,67 @@ describe("the JSON type of a table", function()
   end)
 
   it("stays an object if the app has said so, or if it has had a key", function()
-    assert.equal('{} {"1":7}', json_after("state.t = moonclave.object {}", "state.t[#state.t + 1] = 7"))
-    assert.equal('{} {"1":7}', json_after("state.t = { a = 1 } state.t.a = nil", "table.insert(state.t, 7)"))
-    assert.equal('{} {"1":7}', json_after("state.t = {} state.t.a = 1 state.t.a = nil", "table.insert(state.t, 7)"))
+    assert.equal(
+      '{} {"1":7}',
+      json_after("state.t = moonclave.object {}", "state.t[#state.t + 1] = 7")
+    )
+    assert.equal(
+      '{} {"1":7}',
+      json_after("state.t = { a = 1 } state.t.a = nil", "table.insert(state.t, 7)")
+    )
+    assert.equal(
+      '{} {"1":7}',
+      json_after("state.t = {} state.t.a = 1 state.t.a = nil", "table.insert(state.t, 7)")
+    )
   end)
 
   it("is still open in a copy of a plain {}", function()
-    assert.equal('[{}] [{}] [[7]]',
-      json_after("state.t = { {} }", "state.t = copy(state.t)", "table.insert(state.t[1], 7)"))
+    assert.equal(
+      "[{}] [{}] [[7]]",
+      json_after("state.t = { {} }", "state.t = copy(state.t)", "table.insert(state.t[1], 7)")
+    )
     assert.equal("{}", printer.json(value "state.t = {} return copy(state.t)"))
   end)
 
   it("is what the client has sent", function()
     local object = require("moonclave.fsm").object
-    local _, _, machine = support.run("state.t = command", { arguments = { {}, object {}, object { 1 } } })
+    local _, _, machine =
+      support.run("state.t = command", { arguments = { {}, object {}, object { 1 } } })
     assert.equal("\x81\xa1t\x93\x90\x80\x81\1\1", machine:encode())
   end)
 
-  it("does not stand in the way of a metatable", function()
-    assert.same({ "nil", 7 }, value([[
+  it(
+    "does not stand in the way of a metatable",
+    function()
+      assert.same(
+        { "nil", 7 },
+        value(
+          [[
       return { tostring(getmetatable(command[1])), setmetatable(command[1], { __index = { n = 7 } }).n }]],
-      { arguments = { {} } }))
-  end)
+          { arguments = { {} } }
+        )
+      )
+    end
+  )
 end)
 
 describe("a handle", function()
-  it("cannot be kept for a later command", function()
-    assert.matches("outside the state", (failure("kept[1] = state", { before = "local kept = {}" })))
-  end)
+  it(
+    "cannot be kept for a later command",
+    function()
+      assert.matches(
+        "outside the state",
+        (failure("kept[1] = state", { before = "local kept = {}" }))
+      )
+    end
+  )
 
-  it("takes what libraries make: copies with their metatables, and tables that have a tag", function()
-    assert.same({ a = { 1 } }, value [[
+  it(
+    "takes what libraries make: copies with their metatables, and tables that have a tag",
+    function()
+      assert.same(
+        { a = { 1 } },
+        value [[
       local function clone(t)
         if type(t) ~= "table" then return t end
         local made = {}
@@ -220,13 +355,19 @@ describe("a handle", function()
         return setmetatable(made, clone(getmetatable(t)))
       end
       state.list = setmetatable({ a = setmetatable({ 1 }, { __jsontype = "array" }) }, { __jsontype = "object" })
-      return clone(state.list)]])
-  end)
+      return clone(state.list)]]
+      )
+    end
+  )
 
   it("hides what it is made of", function()
     assert.equal("nil", value "return tostring(getmetatable(state))")
-    assert.matches("a table of the state has no metatable: give one to copy(t)", (failure "setmetatable(state, {})"), 1,
-      true)
+    assert.matches(
+      "a table of the state has no metatable: give one to copy(t)",
+      (failure "setmetatable(state, {})"),
+      1,
+      true
+    )
     assert.matches("attempt to call a table value", (failure "state()"))
   end)
 
@@ -246,31 +387,52 @@ end)
 
 describe("a table that was taken out of the state", function()
   it("stays what it is: read, walked, measured, returned", function()
-    assert.same({ id = 7, tags = { "a", "b" } },
-      value "state.q = { a = { id = 7, tags = { 'a', 'b' } } } local job = state.q.a state.q.a = nil return job")
-    assert.same({ 7, 2, "b", { "id", "tags" }, 2, "a-b", "a" }, value [[
+    assert.same(
+      { id = 7, tags = { "a", "b" } },
+      value(
+        "state.q = { a = { id = 7, tags = { 'a', 'b' } } } local job = state.q.a state.q.a "
+          .. "= nil return job"
+      )
+    )
+    assert.same(
+      { 7, 2, "b", { "id", "tags" }, 2, "a-b", "a" },
+      value [[
       state.q = { a = { id = 7, tags = { "a", "b" } } }
       local job, tags = state.q.a, state.q.a.tags
       state.q = nil
       local keys = {}
       for key in pairs(job) do keys[#keys + 1] = key end
-      return { job.id, #tags, job.tags[2], keys, count(job), table.concat(tags, "-"), (table.unpack(tags)) }]])
-    assert.same({ { n = 1 }, { n = 2 } }, value [[
-      state.a = { n = 1 } local before = state.a state.a = { n = 2 } return { before, state.a }]])
+      return { job.id, #tags, job.tags[2], keys, count(job), table.concat(tags, "-"), (table.unpack(tags)) }]]
+    )
+    assert.same(
+      { { n = 1 }, { n = 2 } },
+      value [[
+      state.a = { n = 1 } local before = state.a state.a = { n = 2 } return { before, state.a }]]
+    )
   end)
 
-  it("can be changed, and the state does not see it", function()
-    assert.same({ job = { id = 7, done = true, log = { "y", "x" } }, state = { n = 1 } }, value [[
+  it(
+    "can be changed, and the state does not see it",
+    function()
+      assert.same(
+        { job = { id = 7, done = true, log = { "y", "x" } }, state = { n = 1 } },
+        value [[
       state.n, state.q = 1, { { id = 7, log = { "x" } } }
       local job = table.remove(state.q, 1)
       job.done = true
       table.insert(job.log, 1, "y")
       state.q = nil
-      return { job = job, state = state }]])
-  end)
+      return { job = job, state = state }]]
+      )
+    end
+  )
 
-  it("goes back in itself, and its holder goes on with it", function()
-    assert.same({ running = { k = { id = 7, at = 5, tags = { 1, 2 } } }, waiting = {} }, value [[
+  it(
+    "goes back in itself, and its holder goes on with it",
+    function()
+      assert.same(
+        { running = { k = { id = 7, at = 5, tags = { 1, 2 } } }, waiting = {} },
+        value [[
       state.waiting, state.running = { { id = 7, tags = { 1 } } }, {}
       local job = table.remove(state.waiting, 1)
       local tags = job.tags
@@ -278,57 +440,83 @@ describe("a table that was taken out of the state", function()
       job.at = 5
       tags[2] = 2
       assert(state.running.k == job and state.running.k.tags == tags)
-      return state]])
-  end)
+      return state]]
+      )
+    end
+  )
 
   it("swaps, and turns three round, as Lua does", function()
-    assert.same({ { n = 2, at = 1 }, { n = 1, at = 2 } }, value [[
+    assert.same(
+      { { n = 2, at = 1 }, { n = 1, at = 2 } },
+      value [[
       local t = {} state.t = { { n = 1 }, { n = 2 } } t = state.t
       local a, b = t[1], t[2]
       t[1], t[2] = t[2], t[1]
       assert(t[1] == b and t[2] == a)
       a.at, b.at = 2, 1
-      return t]])
-    assert.same({ { "b" }, { "c" }, { "a" } }, value [[
+      return t]]
+    )
+    assert.same(
+      { { "b" }, { "c" }, { "a" } },
+      value [[
       state.t = { { "a" }, { "b" }, { "c" } }
       local t = state.t
       local a, b, c = t[1], t[2], t[3]
       t[1], t[2], t[3] = t[2], t[3], t[1]
       assert(t[1] == b and t[2] == c and t[3] == a)
-      return t]])
-    assert.same({ { "b" }, { "a" } }, value [[
+      return t]]
+    )
+    assert.same(
+      { { "b" }, { "a" } },
+      value [[
       state.t = { { "a" }, { "b" } }
       local t = state.t
       local kept = t[1] t[1] = t[2] t[2] = kept
-      return t]])
+      return t]]
+    )
   end)
 
-  it("moves where it is copied first and deleted then", function()
-    assert.same({ to = { k = { n = 1, at = 3 } }, from = {} }, value [[
+  it(
+    "moves where it is copied first and deleted then",
+    function()
+      assert.same(
+        { to = { k = { n = 1, at = 3 } }, from = {} },
+        value [[
       state.from, state.to = { k = { n = 1 } }, {}
       local job = state.from.k
       state.to.k = job
       state.from.k = nil
       job.at = 3
-      return state]])
-  end)
+      return state]]
+      )
+    end
+  )
 
-  it("moves into a new table", function()
-    assert.same({ from = {}, to = { k = { job = { n = 1, at = 3 } } } }, value [[
+  it(
+    "moves into a new table",
+    function()
+      assert.same(
+        { from = {}, to = { k = { job = { n = 1, at = 3 } } } },
+        value [[
       state.from, state.to = { k = { n = 1 } }, {}
       local job = state.from.k
       state.to.k = { job = job }
       state.from.k = nil
       job.at = 3
-      return state]])
-  end)
+      return state]]
+      )
+    end
+  )
 
   it("never comes to be within itself, nor too deep", function()
-    assert.same({ a = { me = { n = 1 }, n = 1 } }, value [[
+    assert.same(
+      { a = { me = { n = 1 }, n = 1 } },
+      value [[
       state.a = { n = 1 } local a = state.a state.a = nil
       a.me = copy(a)
       state.a = a
-      return state]])
+      return state]]
+    )
     assert.matches("nested too deep", (failure [[
       state.x = {} local t = state.x state.x = nil
       for i = 1, 30 do t[1] = {} t = t[1] end]]))
@@ -362,7 +550,8 @@ describe("a table that was taken out of the state", function()
 end)
 
 describe("copy", function()
-  -- Each machine has its own seed for the hashes of strings, and so walks the original in another order.
+  -- Each machine has its own seed for the hashes of strings, and so walks the original in another
+  -- order.
   it("has the same length on every node, also if the table has holes", function()
     local body = [[
       local lengths = {}
@@ -381,13 +570,19 @@ describe("copy", function()
   end)
 
   it("gives a plain table of one's own, all the way down", function()
-    assert.same({ { a = { 2 } }, { a = { 1 } }, 5, "x" }, value [[
+    assert.same(
+      { { a = { 2 } }, { a = { 1 } }, 5, "x" },
+      value [[
       state.t = { a = { 1 } }
       local made = copy(state.t)
       made.a[1] = 2
       setmetatable(made, {})
-      return { copy(made), state.t, copy(5), copy("x") }]])
-    assert.matches("copy: the table is nested too deep, or within itself", (failure "local t = {} t.t = t copy(t)"))
+      return { copy(made), state.t, copy(5), copy("x") }]]
+    )
+    assert.matches(
+      "copy: the table is nested too deep, or within itself",
+      (failure "local t = {} t.t = t copy(t)")
+    )
   end)
 end)
 
@@ -395,8 +590,10 @@ describe("null", function()
   local null = require("moonclave.fsm").null
 
   it("is a value: in lists, in tables, in the state, in and out", function()
-    local _, reply, machine = support.run("state.got = command.list return { command.list, #state.got, state.got }",
-      { arguments = { list = { 1, null, 3, { a = null } } } })
+    local _, reply, machine = support.run(
+      "state.got = command.list return { command.list, #state.got, state.got }",
+      { arguments = { list = { 1, null, 3, { a = null } } } }
+    )
     local list = { 1, null, 3, { a = null } }
     assert.same({ list, 4, list }, reply)
     assert.equal("\x81\xa3got\x94\1\xc0\3\x81\xa1a\xc0", machine:encode())
@@ -404,18 +601,26 @@ describe("null", function()
   end)
 
   it("is equal to itself, true, and says what it is", function()
-    assert.same({ true, true, "null", "null", false, true, 1 }, value [[
+    assert.same(
+      { true, true, "null", "null", false, true, 1 },
+      value [[
       state.x = null
       return { state.x == null, null and true, type(null), tostring(null), null == nil, null == moonclave.null,
-        count(state) }]])
+        count(state) }]]
+    )
     assert.matches("fsm.lua:3: null is a value without fields", (failure "return null.x"))
     assert.matches("fsm.lua:3: null is a value without fields", (failure "return null + 1"))
   end)
 
   it("leaves an argument out, and deletes nothing by itself", function()
     local arguments = { x = null, t = { x = null } }
-    assert.same({ "nil", "null", 1 },
-      value("state.a = 1 return { tostring(command.x), tostring(command.t.x), state.a }", { arguments = arguments }))
+    assert.same(
+      { "nil", "null", 1 },
+      value(
+        "state.a = 1 return { tostring(command.x), tostring(command.t.x), state.a }",
+        { arguments = arguments }
+      )
+    )
   end)
 
   it("has its own part in the hash", function()
@@ -425,38 +630,59 @@ describe("null", function()
       hashes[machine:hash()] = true
     end
     local count = 0
-    for _ in pairs(hashes) do count = count + 1 end
+    for _ in pairs(hashes) do
+      count = count + 1
+    end
     assert.equal(5, count)
   end)
 end)
 
 describe("keys that JSON cannot tell apart", function()
-  local twin = "the key 1 is there as an integer and as a string: in JSON both would have the same name"
+  local twin =
+    "the key 1 is there as an integer and as a string: in JSON both would have the same name"
 
   it("are refused where they are written", function()
     for code, where in pairs {
-      ["state['1'] = 1 state[1] = 2"] = "", ["state[1] = 1 state['1'] = 2"] = "",
+      ["state['1'] = 1 state[1] = 2"] = "",
+      ["state[1] = 1 state['1'] = 2"] = "",
       ["state[1.0] = 1 state['1'] = 2"] = "",
-      ["state.t = { [1] = 1, ['1'] = 2 }"] = "", ["state.t = { x = { 1, ['1'] = 2 } }"] = ".x: ",
+      ["state.t = { [1] = 1, ['1'] = 2 }"] = "",
+      ["state.t = { x = { 1, ['1'] = 2 } }"] = ".x: ",
       ["return { 1, ['1'] = 2 }"] = "",
     } do
       assert.matches(where .. twin, (failure(code)), 1, true)
     end
-    assert.same({ ["01"] = 1, ["1.0"] = 1, ["+1"] = 1, [""] = 1, ["-"] = 1, [1] = 1, [-3] = 1, a = 1 },
-      value "return { ['01'] = 1, ['1.0'] = 1, ['+1'] = 1, [''] = 1, ['-'] = 1, [1] = 1, [-3] = 1, a = 1 }")
+    assert.same(
+      { ["01"] = 1, ["1.0"] = 1, ["+1"] = 1, [""] = 1, ["-"] = 1, [1] = 1, [-3] = 1, a = 1 },
+      value(
+        "return { ['01'] = 1, ['1.0'] = 1, ['+1'] = 1, [''] = 1, ['-'] = 1, [1] = 1, "
+          .. "[-3] = 1, a = 1 }"
+      )
+    )
     assert.matches("the key -3 is there", (failure "state[-3] = 1 state['-3'] = 1"), 1, true)
-    assert.matches("the key 9223372036854775807 is",
-      (failure "state[math.maxinteger] = 1 state['9223372036854775807'] = 1"))
-    assert.same({ [5] = 1, ["9223372036854775808"] = 1 },
-      value "state[5] = 1 state['9223372036854775808'] = 1 return state")
+    assert.matches(
+      "the key 9223372036854775807 is",
+      (failure "state[math.maxinteger] = 1 state['9223372036854775807'] = 1")
+    )
+    assert.same(
+      { [5] = 1, ["9223372036854775808"] = 1 },
+      value "state[5] = 1 state['9223372036854775808'] = 1 return state"
+    )
   end)
 end)
 
 describe("queries", function()
   it("cannot write in any way", function()
     for _, body in ipairs {
-      "state.x = 1", "state.t.x = nil", "table.insert(state.l, 1)", "table.remove(state.l)", "table.sort(state.l)",
-      "table.move({ 1 }, 1, 1, 1, state.l)", "state.t = {}", "table.insert(state.l, 1, 1)", "table.remove(state.l, 1)",
+      "state.x = 1",
+      "state.t.x = nil",
+      "table.insert(state.l, 1)",
+      "table.remove(state.l)",
+      "table.sort(state.l)",
+      "table.move({ 1 }, 1, 1, 1, state.l)",
+      "state.t = {}",
+      "table.insert(state.l, 1, 1)",
+      "table.remove(state.l, 1)",
     } do
       local machine = support.machine(([[
         return { commands = {}, init = function() return { t = { x = 1 }, l = { 2, 1 } } end,
@@ -472,12 +698,18 @@ describe("queries", function()
 end)
 
 describe("results", function()
-  it("have an integer as the status of a refusal, also if it was computed as a float", function()
-    for _, body in ipairs { "error { code = 'busy', status = 858 / 2 }", "return nil, { status = 429.0 }" } do
-      local code, reply = support.run(body)
-      assert.same({ "rejected", "429" }, { code, tostring(reply.status) })
+  it(
+    "have an integer as the status of a refusal, also if it was computed as a float",
+    function()
+      for _, body in ipairs {
+        "error { code = 'busy', status = 858 / 2 }",
+        "return nil, { status = 429.0 }",
+      } do
+        local code, reply = support.run(body)
+        assert.same({ "rejected", "429" }, { code, tostring(reply.status) })
+      end
     end
-  end)
+  )
 
   it("are a refusal for false and an error, as for nil", function()
     local code, reply, machine = support.run "state.x = 1 return false, { code = 'no' }"
@@ -486,10 +718,18 @@ describe("results", function()
   end)
 
   it("are plain data, with tables of the state in them", function()
-    assert.same({ { n = 1 }, deep = { { n = 1 } } }, value "state.a = { n = 1 } return { state.a, deep = { state.a } }")
+    assert.same(
+      { { n = 1 }, deep = { { n = 1 } } },
+      value "state.a = { n = 1 } return { state.a, deep = { state.a } }"
+    )
     assert.matches("%.f: a function is not plain data", (failure "return { f = log }"))
-    assert.matches("a table with a metatable", (failure "return setmetatable({}, { __index = {} })"))
-    assert.matches("the error of a refused command is a string or a plain table, not a number",
-      (failure "return nil, 5"))
+    assert.matches(
+      "a table with a metatable",
+      (failure "return setmetatable({}, { __index = {} })")
+    )
+    assert.matches(
+      "the error of a refused command is a string or a plain table, not a number",
+      (failure "return nil, 5")
+    )
   end)
 end)

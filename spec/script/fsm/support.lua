@@ -13,7 +13,8 @@ function support.machine(source, options)
   return machine
 end
 
--- An app whose command `run` is the body given, with state, command and ctx in reach; query `run` too.
+-- An app whose command `run` is the body given, with state, command and ctx in reach; query `run`
+-- too.
 function support.app(body, before)
   return ([[
 %s
@@ -27,7 +28,8 @@ end
 function support.run(body, options)
   options = options or {}
   local machine = support.machine(support.app(body, options.before), options)
-  local code, reply = machine:apply(options.entry or { index = 2, term = 1 }, "run", options.arguments)
+  local code, reply =
+    machine:apply(options.entry or { index = 2, term = 1 }, "run", options.arguments)
   return code, reply, machine
 end
 

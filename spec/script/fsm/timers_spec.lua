@@ -4,12 +4,16 @@ local fsm = require "native.machine"
 local INIT = { time = 1000 }
 
 local function bundle(more)
-  return fsm.bundle { ["fsm.lua"] = [[
+  return fsm.bundle {
+    ["fsm.lua"] = [[
 local function run(state, code, ctx) return assert(load("local state, ctx = ... " .. code))(state, ctx) end
 local fsm = { commands = { run = run }, queries = { run = run } }
 function fsm.init() return { t = {}, notes = {} } end
 function fsm.commands.note(state, what, ctx) table.insert(state.notes, what .. " " .. ctx.due .. " " .. ctx.time) end
-]] .. (more or "") .. " return fsm" }
+]]
+      .. (more or "")
+      .. " return fsm",
+  }
 end
 
 local function new(settings, more)
@@ -46,8 +50,10 @@ describe("a timer", function()
     local bytes = machine:bytes()
     assert.equal(2, run "return ctx.after(5, 'note', 'a')")
     assert.is_true(machine:bytes() > bytes)
-    assert.same({ true, false, false, false },
-      run "return { ctx.cancel(2), ctx.cancel(2), ctx.cancel(1), ctx.cancel() }")
+    assert.same(
+      { true, false, false, false },
+      run "return { ctx.cancel(2), ctx.cancel(2), ctx.cancel(1), ctx.cancel() }"
+    )
     assert.same({ {}, bytes }, { notes(2000), machine:bytes() })
   end)
 
@@ -62,23 +68,35 @@ describe("a timer", function()
     assert.same({ "b 1001 1001" }, notes(1001))
   end)
 
-  it("that fails is spent and changes nothing; the next one has its own budget and random numbers", function()
-    machine = new { command_steps_max = 10000 }
-    run [[ctx.after(1, "run", "state.t.x = 1 while true do end")
+  it(
+    "that fails is spent and changes nothing; the next one has its own budget and random numbers",
+    function()
+      machine = new { command_steps_max = 10000 }
+      run [[ctx.after(1, "run", "state.t.x = 1 while true do end")
       for _ = 1, 2 do ctx.after(1, "run", "for _ = 1, 6000 do end return ctx.random(1 << 40)") end]]
-    local fired = machine:advance { time = 1001 }
-    assert.same({ "command_failed", "ok", "ok" }, { fired[1].code, fired[2].code, fired[3].code })
-    assert.not_equal(fired[2].reply, fired[3].reply)
-    assert.same({ {}, {} }, { machine:advance { time = 2000 }, machine:state().t })
-  end)
-
-  it("that is periodic keeps its rhythm after a pause, survives a failure, and can cancel itself", function()
-    run [[ctx.every(100, "note", "a") ctx.every(100, "run", "assert(ctx.time > 5050) ctx.cancel(ctx.timer)")]]
-    for _, step in ipairs { { 5050, 2 }, { 5099, 0 }, { 5100, 2 }, { 5200, 1 } } do
-      assert.equal(step[2], #machine:advance { time = step[1] })
+      local fired = machine:advance { time = 1001 }
+      assert.same(
+        { "command_failed", "ok", "ok" },
+        { fired[1].code, fired[2].code, fired[3].code }
+      )
+      assert.not_equal(fired[2].reply, fired[3].reply)
+      assert.same({ {}, {} }, { machine:advance { time = 2000 }, machine:state().t })
     end
-    assert.same({ "a 1100 5050", "a 5100 5100", "a 5200 5200" }, notes(5200))
-  end)
+  )
+
+  it(
+    "that is periodic keeps its rhythm after a pause, survives a failure, and can cancel itself",
+    function()
+      run(
+        [[ctx.every(100, "note", "a") ctx.every(100, "run", "assert(ctx.time > 5050) ]]
+          .. [[ctx.cancel(ctx.timer)")]]
+      )
+      for _, step in ipairs { { 5050, 2 }, { 5099, 0 }, { 5100, 2 }, { 5200, 1 } } do
+        assert.equal(step[2], #machine:advance { time = step[1] })
+      end
+      assert.same({ "a 1100 5050", "a 5100 5100", "a 5200 5200" }, notes(5200))
+    end
+  )
 
   it("counts against state_bytes_max", function()
     machine = new { state_bytes_max = 1 << 20 }
@@ -90,7 +108,14 @@ describe("a timer", function()
     run [[state.big = ("x"):rep(600000)
       local grow = "state.more = state.big table.insert(state.notes, ctx.due)"
       ctx.after(1000, "run", grow) ctx.after(1000, "run", grow) ctx.every(200000, "run", grow)]]
-    for _, step in ipairs { { 2000, 2 }, { 2999, 0 }, { 5000, 2 }, { 7999, 0 }, { 8000, 2 }, { 201000, 3 } } do
+    for _, step in ipairs {
+      { 2000, 2 },
+      { 2999, 0 },
+      { 5000, 2 },
+      { 7999, 0 },
+      { 8000, 2 },
+      { 201000, 3 },
+    } do
       assert.equal(step[2], #machine:advance { time = step[1] })
     end
     assert.is_true(run("state.big = nil return ctx.cancel(2)", 201000))
@@ -107,8 +132,14 @@ describe("a timer", function()
     refused("expire(state, 't')", "milliseconds since 1970")
     refused("expire({}, 1, 1)", "store this table")
     refused("ctx.after('5s', 'note')", "milliseconds expected, got string")
-    assert.matches("a query cannot set", select(2, machine:query("run", "ctx.after(1, 'note')")).message)
-    assert.matches("a query cannot change", select(2, machine:query("run", "expire(state, 't', 1)")).message)
+    assert.matches(
+      "a query cannot set",
+      select(2, machine:query("run", "ctx.after(1, 'note')")).message
+    )
+    assert.matches(
+      "a query cannot change",
+      select(2, machine:query("run", "expire(state, 't', 1)")).message
+    )
   end)
 end)
 
@@ -141,16 +172,27 @@ describe("an expiry", function()
   end
 
   it("follows its table through a migrate, which may set timers", function()
-    local next = "fsm.version = 1 function fsm.migrate(state, _, ctx) ctx.after(1, 'note', 'a') return %s end"
+    local next =
+      "fsm.version = 1 function fsm.migrate(state, _, ctx) ctx.after(1, 'note', 'a') return %s end"
     local hash = machine:hash()
-    assert.same({ "script_error", hash }, { machine:upgrade(bundle(next:format "nil"), INIT), machine:hash() })
-    assert.equal("ok", (machine:upgrade(bundle(next:format "{ old = state, t = { k = 1 }, notes = {} }"), INIT)))
+    assert.same(
+      { "script_error", hash },
+      { machine:upgrade(bundle(next:format "nil"), INIT), machine:hash() }
+    )
+    assert.equal(
+      "ok",
+      (machine:upgrade(bundle(next:format "{ old = state, t = { k = 1 }, notes = {} }"), INIT))
+    )
     assert.equal(2000, run("return expires(state.old.t, 'k')", 1999))
-    assert.same({ old = { t = {} }, t = { k = 1 }, notes = { "a 1001 1999" } }, run("return state", 2000))
+    assert.same(
+      { old = { t = {} }, t = { k = 1 }, notes = { "a 1001 1999" } },
+      run("return state", 2000)
+    )
   end)
 
   it("follows its table when a migrate makes that the whole state", function()
-    local next = "fsm.version = 1 function fsm.migrate(state) state.t.u = state.u return state.t end"
+    local next =
+      "fsm.version = 1 function fsm.migrate(state) state.t.u = state.u return state.t end"
     run "state.u = { 1, 2 } expire(state.u, 2, 2000)"
     assert.equal("ok", (machine:upgrade(bundle(next), INIT)))
     assert.same({ k = { 1 }, u = { 1, 2 } }, run("return state", 1999))
@@ -195,28 +237,37 @@ describe("an expiry", function()
       if ctx.random(6) == 1 then return nil, "undone" end
     end]]
 
-  it("stays with its value through random moves, rollbacks, and snapshots that are written meanwhile", function()
-    machine = new(nil, SHUFFLE)
-    local function shuffle(one, time)
-      one:advance { time = time }
-      local code, reply = one:apply({ time = time, seed = time }, "shuffle")
-      assert(code == "ok" or code == "rejected" or reply.message:find "within itself", reply and reply.message)
+  it(
+    "stays with its value through random moves, rollbacks, "
+      .. "and snapshots that are written meanwhile",
+    function()
+      machine = new(nil, SHUFFLE)
+      local function shuffle(one, time)
+        one:advance { time = time }
+        local code, reply = one:apply({ time = time, seed = time }, "shuffle")
+        assert(
+          code == "ok" or code == "rejected" or reply.message:find "within itself",
+          reply and reply.message
+        )
+      end
+      local time = 1000
+      while time < 3500 do
+        local hash, began, other = machine:snapshot_begin(), time, fsm.new()
+        other:restore_begin(bundle(SHUFFLE), INIT)
+        repeat
+          time = time + 1
+          shuffle(machine, time)
+          local bytes, more = machine:snapshot_step(200)
+          assert.equal("ok", (other:restore_feed(bytes)))
+        until not more
+        machine:snapshot_end()
+        assert.equal("ok", (other:restore_finish(INIT, hash)))
+        for at = began + 1, time do
+          shuffle(other, at)
+        end
+        assert.same({ machine:hash(), machine:bytes() }, { other:hash(), other:bytes() })
+        machine = other
+      end
     end
-    local time = 1000
-    while time < 3500 do
-      local hash, began, other = machine:snapshot_begin(), time, fsm.new()
-      other:restore_begin(bundle(SHUFFLE), INIT)
-      repeat
-        time = time + 1
-        shuffle(machine, time)
-        local bytes, more = machine:snapshot_step(200)
-        assert.equal("ok", (other:restore_feed(bytes)))
-      until not more
-      machine:snapshot_end()
-      assert.equal("ok", (other:restore_finish(INIT, hash)))
-      for at = began + 1, time do shuffle(other, at) end
-      assert.same({ machine:hash(), machine:bytes() }, { other:hash(), other:bytes() })
-      machine = other
-    end
-  end)
+  )
 end)

@@ -5,7 +5,8 @@ local INIT = { index = 3, term = 2, time = 1000, seed = 77 }
 local DEPLOY = { index = 50, term = 4, time = 5000, seed = 99 }
 
 local function app(version, body)
-  return fsm.bundle { ["fsm.lua"] = ([[
+  return fsm.bundle {
+    ["fsm.lua"] = ([[
 local fsm = { version = %s, commands = {}, queries = {} }
 local drawn = math.random(1 << 40)
 function fsm.init() return { inits = 1, items = {} } end
@@ -13,7 +14,8 @@ function fsm.commands.put(state, command, ctx) state.items[command.key] = comman
 function fsm.queries.drawn() return drawn end
 function fsm.queries.chance() return math.random(1 << 40) end
 %s
-return fsm]]):format(version, body or "") }
+return fsm]]):format(version, body or ""),
+  }
 end
 
 local function machine_with(bundle, count)
@@ -27,8 +29,11 @@ local function machine_with(bundle, count)
 end
 
 local function put(machine, index, key, value)
-  local code, result = machine:apply({ index = index, time = 6000 + index, seed = index }, "put",
-    { key = key, value = value })
+  local code, result = machine:apply(
+    { index = index, time = 6000 + index, seed = index },
+    "put",
+    { key = key, value = value }
+  )
   return code, result
 end
 
@@ -58,7 +63,10 @@ describe("another version of the app", function()
     local machine = machine_with(app(1), 5)
     local before = machine:hash()
     assert.same({ "ok", nil, 1, 4 }, { machine:upgrade(app(4, DOUBLES), DEPLOY) })
-    assert.same({ inits = 1, items = { k1 = 2, k2 = 4, k3 = 6, k4 = 8, k5 = 10 }, from = 1, at = 0 }, machine:state())
+    assert.same(
+      { inits = 1, items = { k1 = 2, k2 = 4, k3 = 6, k4 = 8, k5 = 10 }, from = 1, at = 0 },
+      machine:state()
+    )
     assert.not_equal(before, machine:hash())
     assert.same({ false, true }, { machine:has "extra" })
     assert.same({ "ok", 51 }, { put(machine, 51, "k1", 7) })
@@ -76,47 +84,73 @@ describe("another version of the app", function()
     assert.not_same({ machine_with(old, 5):query "drawn" }, { machine:query "drawn" })
   end)
 
-  it("goes on as what comes out of a snapshot would, and migrate can leave nothing outside the state", function()
-    local keeping = app(2, "local kept function fsm.migrate(state) kept = 1 return state end")
-    assert.matches("'kept' is outside the state", (select(2, machine_with(app(1), 2):upgrade(keeping, DEPLOY))))
-    local young = app(2, [[
+  it(
+    "goes on as what comes out of a snapshot would, and migrate can leave nothing "
+      .. "outside the state",
+    function()
+      local keeping = app(2, "local kept function fsm.migrate(state) kept = 1 return state end")
+      assert.matches(
+        "'kept' is outside the state",
+        (select(2, machine_with(app(1), 2):upgrade(keeping, DEPLOY)))
+      )
+      local young = app(
+        2,
+        [[
 function fsm.migrate(state) math.random() log "migrates" return state end
 function fsm.commands.keep(state) state.kept = math.random(1 << 40) end
-log "loads"]])
-    local machine = machine_with(app(1), 2)
-    assert.equal("ok", (machine:upgrade(young, DEPLOY)))
-    local other = restored(machine, young, DEPLOY, DEPLOY)
-    assert.same({ machine:query "chance" }, { other:query "chance" })
-    for _, one in ipairs { machine, other } do one:apply({ index = 51, time = 6000, seed = 1 }, "keep", {}) end
-    assert.equal(other:hash(), machine:hash())
-    assert.equal("loads\nmigrates\n", machine:logged())
-  end)
+log "loads"]]
+      )
+      local machine = machine_with(app(1), 2)
+      assert.equal("ok", (machine:upgrade(young, DEPLOY)))
+      local other = restored(machine, young, DEPLOY, DEPLOY)
+      assert.same({ machine:query "chance" }, { other:query "chance" })
+      for _, one in ipairs { machine, other } do
+        one:apply({ index = 51, time = 6000, seed = 1 }, "keep", {})
+      end
+      assert.equal(other:hash(), machine:hash())
+      assert.equal("loads\nmigrates\n", machine:logged())
+    end
+  )
 
-  it("needs no migrate where it is newer, and none is called where the version is the same", function()
-    local machine = machine_with(app(1), 3)
-    local before = machine:encode()
-    assert.same({ "ok", nil, 1, 2 }, { machine:upgrade(app(2, "function fsm.queries.more() return 1 end"), DEPLOY) })
-    local later = { index = 51, term = 4, time = 5001, seed = 1 }
-    assert.same({ "ok", nil, 2, 2 }, { machine:upgrade(app(2, DOUBLES), later) })
-    assert.equal(before, machine:encode())
-    assert.same({ false, true }, { machine:has "extra" })
-    assert.same({ false, false }, { machine:has "more" })
-  end)
+  it(
+    "needs no migrate where it is newer, and none is called where the version is the same",
+    function()
+      local machine = machine_with(app(1), 3)
+      local before = machine:encode()
+      assert.same(
+        { "ok", nil, 1, 2 },
+        { machine:upgrade(app(2, "function fsm.queries.more() return 1 end"), DEPLOY) }
+      )
+      local later = { index = 51, term = 4, time = 5001, seed = 1 }
+      assert.same({ "ok", nil, 2, 2 }, { machine:upgrade(app(2, DOUBLES), later) })
+      assert.equal(before, machine:encode())
+      assert.same({ false, true }, { machine:has "extra" })
+      assert.same({ false, false }, { machine:has "more" })
+    end
+  )
 
   it("goes back only where it knows the way", function()
     local machine = machine_with(app(5), 2)
     local code, text, from, to = machine:upgrade(app(4), DEPLOY)
     assert.same({ "script_error", 5, 4 }, { code, from, to })
-    assert.equal("version 4 cannot follow version 5: an older version needs a migrate(state, from_version) that " ..
-      "knows the way back", text)
+    assert.equal(
+      "version 4 cannot follow version 5: an older version needs a migrate(state, "
+        .. "from_version) that "
+        .. "knows the way back",
+      text
+    )
     assert.same({ "ok", nil, 5, 4 }, { machine:upgrade(app(4, DOUBLES), DEPLOY) })
     assert.equal(5, machine:state().from)
-    assert.same({ "ok", nil, 4, 0 }, { machine:upgrade(app("nil", DOUBLES), DEPLOY) }) -- no number is 0
+    -- no number is 0
+    assert.same({ "ok", nil, 4, 0 }, { machine:upgrade(app("nil", DOUBLES), DEPLOY) })
   end)
 
   it("may put another table in the state's place", function()
     local machine = machine_with(app(1), 3)
-    machine:upgrade(app(2, "function fsm.migrate(state) return { items = state.items, new = { 1, 2 } } end"), DEPLOY)
+    machine:upgrade(
+      app(2, "function fsm.migrate(state) return { items = state.items, new = { 1, 2 } } end"),
+      DEPLOY
+    )
     assert.same({ items = { k1 = 1, k2 = 2, k3 = 3 }, new = { 1, 2 } }, machine:state())
     assert.same({ "ok", 51 }, { put(machine, 51, "a", 1) })
     machine:upgrade(app(3, "function fsm.migrate(state) return state.items end"), DEPLOY)
@@ -129,33 +163,56 @@ log "loads"]])
     local old = app(1)
     local machine = machine_with(old, 4)
     local before, hash = machine:encode(), machine:hash()
-    local drawn, chance = (select(2, machine:query "drawn")), (select(2, machine:query "chance"))
+    local drawn, chance =
+      (select(2, machine:query "drawn")), (select(2, machine:query "chance"))
     for _, row in ipairs {
       { app(2, "error 'no luck'"), "fsm%.lua:7: no luck" },
       { app(2, "nonsense("), "fsm%.lua:8:" },
       { app(2, "fsm.migrate = 3"), "`migrate` must be a function, it is a number" },
       { app("'two'"), "`version` must be an integer, it is a string" },
-      { app(2, "function fsm.migrate(state) state.items = {} error 'half way' end"),
-        "^migrate from version 1: fsm%.lua:7: half way" },
-      { app(2, "function fsm.migrate(state) state.items = {} error { code = 'own' } end"), "own" },
-      { app(2, "function fsm.migrate(state) state.items = {} end"),
-        "it must return the state, or a table to take its place; it returned nil" },
-      { app(2, "function fsm.migrate(state) state.items.k1 = nil return { string.rep } end"), "function" },
-      { app(2, "function fsm.migrate(state) state.items = {} while true do end end"),
-        "more than 2000000 steps %(migrate_steps_max%).*config set migrate_steps_max=" },
-      { app(2, "function fsm.migrate(state) local t = {} for i = 1, 1e9 do t[i] = i end end"),
-        "config set migrate_memory_max=\\|config set block_bytes_max=" },
+      {
+        app(2, "function fsm.migrate(state) state.items = {} error 'half way' end"),
+        "^migrate from version 1: fsm%.lua:7: half way",
+      },
+      {
+        app(2, "function fsm.migrate(state) state.items = {} error { code = 'own' } end"),
+        "own",
+      },
+      {
+        app(2, "function fsm.migrate(state) state.items = {} end"),
+        "it must return the state, or a table to take its place; it returned nil",
+      },
+      {
+        app(2, "function fsm.migrate(state) state.items.k1 = nil return { string.rep } end"),
+        "function",
+      },
+      {
+        app(2, "function fsm.migrate(state) state.items = {} while true do end end"),
+        "more than 2000000 steps %(migrate_steps_max%).*config set migrate_steps_max=",
+      },
+      {
+        app(2, "function fsm.migrate(state) local t = {} for i = 1, 1e9 do t[i] = i end end"),
+        "config set migrate_memory_max=\\|config set block_bytes_max=",
+      },
       { "no bundle", "bundle" },
     } do
-      machine:configure { migrate_steps_max = row[2]:find "steps" and 2000000 or nil, migrate_memory_max = 1 << 20 }
+      machine:configure {
+        migrate_steps_max = row[2]:find "steps" and 2000000 or nil,
+        migrate_memory_max = 1 << 20,
+      }
       local code, text = machine:upgrade(row[1], DEPLOY)
       assert.equal("script_error", code)
       local found = false
-      for pattern in (row[2] .. "\\|"):gmatch "(.-)\\|" do found = found or text:find(pattern) end
+      for pattern in (row[2] .. "\\|"):gmatch "(.-)\\|" do
+        found = found or text:find(pattern)
+      end
       assert.is_truthy(found, text)
       assert.equal(before, machine:encode())
       assert.equal(hash, machine:hash())
-      assert.same({ drawn, chance }, { (select(2, machine:query "drawn")), (select(2, machine:query "chance")) })
+      assert.same(
+        { drawn, chance },
+        { (select(2, machine:query "drawn")), (select(2, machine:query "chance")) }
+      )
     end
     assert.same({ "ok", 60 }, { put(machine, 60, "k9", 9) })
     assert.same({ "ok", nil, 1, 2 }, { machine:upgrade(app(2, DOUBLES), DEPLOY) })
@@ -167,7 +224,10 @@ log "loads"]])
     for _, character in ipairs { "é", "€", "🌙" } do
       for before = 0, 3 do
         local text = ("x"):rep(before) .. character:rep(400)
-        local _, message = machine:upgrade(app(2, ("function fsm.migrate() error(%q, 0) end"):format(text)), DEPLOY)
+        local _, message = machine:upgrade(
+          app(2, ("function fsm.migrate() error(%q, 0) end"):format(text)),
+          DEPLOY
+        )
         assert.is_truthy(utf8.len(message), message)
         assert.is_true(#message > 500 and #message < 512, #message)
         assert.equal(("migrate from version 1: " .. text):sub(1, #message), message)
@@ -178,8 +238,8 @@ log "loads"]])
   it("has a budget of its own for migrate, and none of it is left for commands", function()
     local machine = machine_with(app(1), 1)
     machine:configure { command_steps_max = 100000, migrate_steps_max = 10000000 }
-    local body = "function fsm.migrate(state) for i = 1, 1e6 do end return state end " ..
-      "function fsm.commands.long() for i = 1, 1e6 do end return 1 end"
+    local body = "function fsm.migrate(state) for i = 1, 1e6 do end return state end "
+      .. "function fsm.commands.long() for i = 1, 1e6 do end return 1 end"
     assert.equal("ok", (machine:upgrade(app(2, body), DEPLOY)))
     local code, failure = machine:apply({ index = 51, time = 6000 }, "long", {})
     assert.equal("command_failed", code)
@@ -195,7 +255,9 @@ log "loads"]])
     assert.is_true(more)
     machine:upgrade(app(2, DOUBLES), DEPLOY)
     machine:upgrade(app(3, "function fsm.migrate(state) return { state.items } end"), DEPLOY)
-    repeat parts[#parts + 1], more = machine:snapshot_step(500) until not more
+    repeat
+      parts[#parts + 1], more = machine:snapshot_step(500)
+    until not more
     machine:snapshot_end()
     assert.equal(bytes, table.concat(parts))
     assert.not_equal(bytes, machine:encode())
@@ -242,14 +304,18 @@ end]])
   end)
 
   it("spends the same budget in the background, and says the same", function()
-    local young = app(2, "function fsm.migrate(state) while true do state.n = (state.n or 0) + 1 end end")
+    local young =
+      app(2, "function fsm.migrate(state) while true do state.n = (state.n or 0) + 1 end end")
     local machine = machine_with(app(1), 3)
     machine:configure { migrate_steps_max = 1000000 }
     local before = machine:encode()
     local _, whole = machine:upgrade(young, DEPLOY)
     assert.is_truthy(whole:find("migrate_steps_max", 1, true))
     machine:pace(1000)
-    assert.same({ "script_error", whole }, { table.unpack({ machine:upgrade(young, DEPLOY) }, 1, 2) })
+    assert.same(
+      { "script_error", whole },
+      { table.unpack({ machine:upgrade(young, DEPLOY) }, 1, 2) }
+    )
     assert.equal(before, machine:encode())
   end)
 
@@ -292,7 +358,10 @@ end]])
   it("can follow an app that did not load", function()
     local machine = fsm.new()
     assert.equal("script_error", (machine:load(app(1, "error 'broken'"), {}, INIT)))
-    assert.equal("script_error", (machine:load(app(1, "x = 1 function fsm.init() return 3 end"), {}, INIT)))
+    assert.equal(
+      "script_error",
+      (machine:load(app(1, "x = 1 function fsm.init() return 3 end"), {}, INIT))
+    )
     assert.equal("ok", (machine:load(app(2), {}, DEPLOY)))
     assert.same({ inits = 1, items = {} }, machine:state())
     assert.same({ "ok", 51 }, { put(machine, 51, "a", 1) })
@@ -301,8 +370,10 @@ end]])
   it("may come a thousand times", function()
     local machine = machine_with(app(1), 10)
     for i = 2, 1000 do
-      local code, _, from, to = machine:upgrade(app(i, "function fsm.migrate(s) s.n = (s.n or 0) + 1 return s end"),
-        { index = 50 + i, term = 4, time = 5000 + i, seed = i })
+      local code, _, from, to = machine:upgrade(
+        app(i, "function fsm.migrate(s) s.n = (s.n or 0) + 1 return s end"),
+        { index = 50 + i, term = 4, time = 5000 + i, seed = i }
+      )
       assert.same({ "ok", i - 1, i }, { code, from, to })
     end
     assert.equal(999, machine:state().n)

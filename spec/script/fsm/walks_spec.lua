@@ -23,7 +23,9 @@ return fsm]]
 
 local function filled(count, settings)
   local machine = support.machine((APP:gsub("VERSION", 1)))
-  for i = 1, count, 1000 do assert.equal("ok", (machine:apply({}, "fill", { i, math.min(i + 999, count) }))) end
+  for i = 1, count, 1000 do
+    assert.equal("ok", (machine:apply({}, "fill", { i, math.min(i + 999, count) })))
+  end
   machine:configure(settings or {})
   return machine
 end
@@ -52,13 +54,20 @@ describe("a walk", function()
   setup(function() machine = filled(COUNT) end)
 
   for _, loop in ipairs {
-    "for _, r in pairs(state.map) do", "for _, r in ipairs(state.list) do", "for _, r in range(state.map) do",
-    "for _, r in next, state.map do", "for i = 1, #state.list do local r = state.map['k' .. i]",
+    "for _, r in pairs(state.map) do",
+    "for _, r in ipairs(state.list) do",
+    "for _, r in range(state.map) do",
+    "for _, r in next, state.map do",
+    "for i = 1, #state.list do local r = state.map['k' .. i]",
   } do
     it("visits more records than its memory could hold handles: " .. loop, function()
       machine:configure { command_memory_max = MIB }
-      assert.equal(COUNT * (COUNT + 1) // 2,
-        result(machine:query("run", "local sum = 0 " .. loop .. " sum = sum + r.n end return sum")))
+      assert.equal(
+        COUNT * (COUNT + 1) // 2,
+        result(
+          machine:query("run", "local sum = 0 " .. loop .. " sum = sum + r.n end return sum")
+        )
+      )
     end)
   end
 
@@ -66,42 +75,67 @@ describe("a walk", function()
     local function work(count) return count * math.log(count, 2) end
     local default = base.settings({}).command_steps_max
     machine:configure { command_steps_max = math.floor(default * work(10000) / work(1200000)) }
-    assert.equal(10000, result(machine:query("run", [[
+    assert.equal(
+      10000,
+      result(machine:query(
+        "run",
+        [[
       local all = {}
       for _, r in range(state.map, { limit = 10000 }) do all[#all + 1] = r end
       table.sort(all, function(a, b) return a.n < b.n end)
-      return #all]])))
+      return #all]]
+      ))
+    )
   end)
 
   it("pays for the handles that it holds", function()
     machine:configure { command_memory_max = MIB }
-    local code, reply = machine:query("run", [[
+    local code, reply = machine:query(
+      "run",
+      [[
       local all = {}
       for i, r in ipairs(state.list) do all[i] = r end
-      for _ = 1, 20000 do end]])
+      for _ = 1, 20000 do end]]
+    )
     assert.equal("command_failed", code)
     assert.matches("command_memory_max", reply.message)
   end)
 
   it("finds the tables again that it holds, in variables or as keys", function()
     machine:configure {}
-    assert.equal(COUNT // 100, run(machine, [[
+    assert.equal(
+      COUNT // 100,
+      run(
+        machine,
+        [[
       local first, own, some, found = state.list[1], { n = 0 }, {}, 0
       state.own = own
       for i, r in ipairs(state.list) do if i % 100 == 0 then some[r] = i end end
       for i, r in ipairs(state.list) do if some[r] then found = found + (some[r] == i and 1 or 1000) end end
       assert(first == state.list[1] and own == state.own)
-      return found]]))
+      return found]]
+      )
+    )
   end)
 
   it("remembers that it has measured an empty table, which then becomes a list", function()
     machine:configure {}
     run(machine, "state.empty = {}")
-    assert.equal("\x91\x01", select(3, machine:apply({}, "run", [[
+    assert.equal(
+      "\x91\x01",
+      select(
+        3,
+        machine:apply(
+          {},
+          "run",
+          [[
       local n = #state.empty
       for _ in pairs(state.map) do end
       state.empty[n + 1] = 1
-      return state.empty]])))
+      return state.empty]]
+        )
+      )
+    )
   end)
 end)
 
@@ -117,7 +151,8 @@ describe("the records that a command has changed and left behind", function()
     table.sort(state.list, function(a, b) return a.n % 7 < b.n % 7 end)
     for _, r in pairs(map) do r.key, r.n = nil, -r.n end
     for _, r in ipairs(state.list) do r.n = r.n * 2 end ]]
-  local HOLD = "local all = {} for _, t in pairs(state) do for _, r in pairs(t) do all[r] = true end end "
+  local HOLD =
+    "local all = {} for _, t in pairs(state) do for _, r in pairs(t) do all[r] = true end end "
 
   it("are the same as if it had held them all", function()
     local walking, holding = filled(4000), filled(4000)
@@ -143,19 +178,27 @@ describe("the records that a command has changed and left behind", function()
 
   it("do not count as memory of migrate", function()
     local machine = filled(30000, { migrate_memory_max = 3 * MIB // 2 })
-    assert.same({ "ok" }, { (machine:upgrade(fsm.bundle { ["fsm.lua"] = APP:gsub("VERSION", 2) }, {})) })
+    assert.same(
+      { "ok" },
+      { (machine:upgrade(fsm.bundle { ["fsm.lua"] = APP:gsub("VERSION", 2) }, {})) }
+    )
     assert.is_true(run(machine, "return state.map.k30000.new"))
   end)
 end)
 
 describe("a list of the state that moves its elements", function()
   for _, call in ipairs {
-    "table.remove(l, 1)", "table.insert(l, 1, { n = 0 })", "table.move(l, 2, #l, 1)", "table.move(l, 1, #l, 3)",
+    "table.remove(l, 1)",
+    "table.insert(l, 1, { n = 0 })",
+    "table.move(l, 2, #l, 1)",
+    "table.move(l, 1, #l, 3)",
     "table.sort(l, function(a, b) return a.n % (i + 1) < b.n % (i + 1) end)",
   } do
     it("needs no memory for them: " .. call, function()
       local machine = filled(1000, { command_memory_max = MIB, state_bytes_max = 1 << 30 })
-      assert.is_true(run(machine, ([[
+      assert.is_true(run(
+        machine,
+        ([[
         local plain, names = copy(state.list), {}
         for k, l in ipairs { plain, state.list } do
           for i = 1, 20 do %s end
@@ -163,7 +206,8 @@ describe("a list of the state that moves its elements", function()
           for j, r in ipairs(l) do all[j] = r.n end
           names[k] = table.concat(all, " ")
         end
-        return names[1] == names[2] ]]):format(call)))
+        return names[1] == names[2] ]]):format(call)
+      ))
     end)
   end
 
@@ -173,12 +217,20 @@ describe("a list of the state that moves its elements", function()
     for first = 0, 6 do
       for last = first, 6 do
         for to = 0, 7 do
-          local _, reply = machine:apply({}, "run", ([[
+          local _, reply = machine:apply(
+            {},
+            "run",
+            ([[
             local list, plain = state.list, table.move(state.list, 1, 5, 1, {})
             for _, l in ipairs { list, plain } do table.move(l, %d, %d, %d) end
             for i = 0, 14 do assert(list[i] == plain[i], "differs") end
-            return nil, "same"]]):format(first, last, to))
-          assert.same({ "same", hash }, { reply.message, machine:hash() }, ("%d %d %d"):format(first, last, to))
+            return nil, "same"]]):format(first, last, to)
+          )
+          assert.same(
+            { "same", hash },
+            { reply.message, machine:hash() },
+            ("%d %d %d"):format(first, last, to)
+          )
         end
       end
     end
@@ -186,8 +238,10 @@ describe("a list of the state that moves its elements", function()
 end)
 
 describe("the process", function()
-  -- By default, AddressSanitizer keeps freed blocks, and adds large margins and a stack trace to each block.
-  local LEAN = 'ASAN_OPTIONS="$ASAN_OPTIONS:quarantine_size_mb=0:max_redzone=16:malloc_context_size=0"'
+  -- By default, AddressSanitizer keeps freed blocks, and adds large margins and a stack trace to
+  -- each block.
+  local LEAN =
+    'ASAN_OPTIONS="$ASAN_OPTIONS:quarantine_size_mb=0:max_redzone=16:malloc_context_size=0"'
   local PROGRAM = [[
     local machine = require("script.fsm.support").machine(%q)
     local function peak() return 1024 * io.open "/proc/self/status":read "a":match "VmHWM:%%s*(%%d+)" end
@@ -202,17 +256,22 @@ describe("the process", function()
   local function growth(first, second)
     local path = os.tmpname()
     finally(function() os.remove(path) end)
-    assert(io.open(path, "w")):write(PROGRAM:format(APP:gsub("VERSION", 1), first, second)):close()
+    assert(io.open(path, "w"))
+      :write(PROGRAM:format(APP:gsub("VERSION", 1), first, second))
+      :close()
     local pipe <close> = io.popen(LEAN .. " lua5.4 " .. path)
     return pipe:read("n", "n")
   end
   local function walk(body) return "for _, r in pairs(state.map) do " .. body .. " end" end
 
-  it("grows by nothing for a record that was read, and by its old value for one that was changed", function()
-    local read, changed = growth(walk "local _ = r.n", walk "r.n = 0")
-    assert.is_true(read < 50, read)
-    assert.is_true(changed < 250, changed)
-  end)
+  it(
+    "grows by nothing for a record that was read, and by its old value for one that was changed",
+    function()
+      local read, changed = growth(walk "local _ = r.n", walk "r.n = 0")
+      assert.is_true(read < 50, read)
+      assert.is_true(changed < 250, changed)
+    end
+  )
 
   it("grows by no undo record for a number that was appended", function()
     local _, appended = growth("state.new = {}", "for i = 1, 100000 do state.new[i] = i end")

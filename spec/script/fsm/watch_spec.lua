@@ -21,20 +21,31 @@ local function profiled(source, settings, arguments)
 end
 
 local function app(body)
-  return "local lua51 = require 'moonclave.lua51'\nlocal globals = lua51.globals {}\n" ..
-    "return { commands = { run = function(state, n)\n" .. body .. "\nend } }"
+  return "local lua51 = require 'moonclave.lua51'\nlocal globals = lua51.globals {}\n"
+    .. "return { commands = { run = function(state, n)\n"
+    .. body
+    .. "\nend } }"
 end
 
 describe("a watched command", function()
-  -- Each error names the line of the last tick, and these loops have a line for nearly each instruction.
+  -- Each error names the line of the last tick, and these loops have a line for nearly each
+  -- instruction.
   local LINES = ("n = n + 1\n"):rep(37)
   local ENDLESS = {
     instructions = "while true do\n" .. LINES .. "end",
-    charges = "for i = 1, 3 do state[i] = ('x'):rep(20000) end while true do\n" .. LINES .. "end",
-    ["caught errors"] = "while true do\npcall(function(...) error(...) end, n)\n" .. LINES .. "end",
-    callbacks = "while true do\ntable.sort({ 3, 1, 2 }, function(a, b)\n" .. LINES .. "return a < b end) end",
-    script = "assert(lua51.call({ globals = globals, name = '@s' }, [[local n = 0\n" ..
-      "while true do\n" .. LINES .. "end]]))",
+    charges = "for i = 1, 3 do state[i] = ('x'):rep(20000) end while true do\n"
+      .. LINES
+      .. "end",
+    ["caught errors"] = "while true do\npcall(function(...) error(...) end, n)\n"
+      .. LINES
+      .. "end",
+    callbacks = "while true do\ntable.sort({ 3, 1, 2 }, function(a, b)\n"
+      .. LINES
+      .. "return a < b end) end",
+    script = "assert(lua51.call({ globals = globals, name = '@s' }, [[local n = 0\n"
+      .. "while true do\n"
+      .. LINES
+      .. "end]]))",
   }
 
   for name, body in pairs(ENDLESS) do
@@ -51,8 +62,10 @@ describe("a watched command", function()
   end
 
   it("runs out of memory and of stack as any other", function()
-    for body, message in pairs { ["local t = {} while true do t[#t + 1] = {} end"] = "memory",
-      ["local function f() return 1 + f() end f()"] = "stack overflow" } do
+    for body, message in pairs {
+      ["local t = {} while true do t[#t + 1] = {} end"] = "memory",
+      ["local function f() return 1 + f() end f()"] = "stack overflow",
+    } do
       local settings = { command_memory_max = 1 << 20, block_bytes_max = 1 << 20 }
       if message ~= "memory" then settings = nil end
       local plain = { machine_of(app(body), settings):apply({}, "run") }
@@ -70,7 +83,10 @@ describe("a watched command", function()
       end, function() answer = select(2, machine:apply({}, "run")) end)
     end, "enough")
     assert.same({ 2, 5 }, { events, answer })
-    assert.error_matches(function() fsm.inside("", 1) end, "no call of a state machine is being watched")
+    assert.error_matches(
+      function() fsm.inside("", 1) end,
+      "no call of a state machine is being watched"
+    )
   end)
 end)
 
@@ -99,18 +115,36 @@ end } }]]
     end
     assert.is_true(large["run;run;fsm.lua:14"] >= 10)
     large["run;run;fsm.lua:14"], large["run;run;down;fsm.lua:8"] = nil, nil
-    assert.same({ ["run;run;fails;spin;fsm.lua:2"] = 1, ["run;run;spin;fsm.lua:2"] = 6,
-      ["run;run;down;spin;fsm.lua:2"] = 3 }, large)
+    assert.same(
+      {
+        ["run;run;fails;spin;fsm.lua:2"] = 1,
+        ["run;run;spin;fsm.lua:2"] = 6,
+        ["run;run;down;spin;fsm.lua:2"] = 3,
+      },
+      large
+    )
   end)
 
   it("adds up by call, function and line", function()
     local profile = profiled(SOURCE)
     local report, functions, sum, folded = profile:report(), {}, 0, 0
-    for _, row in ipairs(report.functions) do functions[row.name] = row end
-    for _, row in ipairs(report.lines) do sum = sum + row.steps end
-    for steps in flame.folded(profile:stacks()):gmatch " (%d+)\n" do folded = folded + steps end
-    assert.same({ { name = "run", calls = 1, steps = report.steps, most = report.steps, index = 7 } }, report.calls)
-    assert.same({ 4, 301, sum }, { functions.spin.calls, functions.down.calls, functions.run.total })
+    for _, row in ipairs(report.functions) do
+      functions[row.name] = row
+    end
+    for _, row in ipairs(report.lines) do
+      sum = sum + row.steps
+    end
+    for steps in flame.folded(profile:stacks()):gmatch " (%d+)\n" do
+      folded = folded + steps
+    end
+    assert.same(
+      { { name = "run", calls = 1, steps = report.steps, most = report.steps, index = 7 } },
+      report.calls
+    )
+    assert.same(
+      { 4, 301, sum },
+      { functions.spin.calls, functions.down.calls, functions.run.total }
+    )
     assert.equal(3, (functions.down.total - functions.down.steps) // 1000)
     assert.equal(report.steps, folded)
     assert.is_true(report.steps - sum < 100)
@@ -120,13 +154,22 @@ end } }]]
     local body = app "for i = 1, 3000 do state[i] = { i } end"
     local steps = profiled(body).steps
     assert.equal("ok", (machine_of(body, { command_steps_max = steps }):apply({}, "run")))
-    assert.equal("command_failed", (machine_of(body, { command_steps_max = steps - 1000 }):apply({}, "run")))
+    assert.equal(
+      "command_failed",
+      (machine_of(body, { command_steps_max = steps - 1000 }):apply({}, "run"))
+    )
   end)
 
   it("is drawn with boxes as wide as their steps", function()
     local svg = flame.svg({ ["a;<b>"] = 30, ["a;c\xff"] = 10 }, "x & y")
-    assert.matches('<title>&lt;b&gt;: 30 steps, 75.0%%</title><rect x="10.0" y="40" width="885.0"', svg)
-    assert.matches('<title>c%?: 10 steps, 25.0%%</title><rect x="895.0" y="40" width="295.0"', svg)
+    assert.matches(
+      '<title>&lt;b&gt;: 30 steps, 75.0%%</title><rect x="10.0" y="40" width="885.0"',
+      svg
+    )
+    assert.matches(
+      '<title>c%?: 10 steps, 25.0%%</title><rect x="895.0" y="40" width="295.0"',
+      svg
+    )
     assert.matches(">x &amp; y<", svg)
   end)
 end)
@@ -158,7 +201,9 @@ end
 return { commands = { run = function() return sum(1, 2, 9) end } }]]
     local bundle, missed = fsm.bundle { ["fsm.lua"] = source }, {}
     local coverage = coverages.new { { path = "one.lua", bundle = bundle } }
-    local files = coverage:report(select(2, coverage:count(function() machine_of(source):apply({}, "run") end)))
+    local files = coverage:report(
+      select(2, coverage:count(function() machine_of(source):apply({}, "run") end))
+    )
     local number = 0
     for line in source:gmatch "(.-)\n" do
       number = number + 1
@@ -166,7 +211,10 @@ return { commands = { run = function() return sum(1, 2, 9) end } }]]
     end
     assert.same(missed, files[1].missed)
     assert.equal("one.lua: 8 of 11 lines ran; not 1, 6, 18", coverages.summary(files[1]))
-    assert.matches("^TN:\nSF:one.lua\nFN:1,unused:1\n.*\nFNDA:1,sum:2\n.*\nFNF:4\nFNH:2\nDA:1,0\n.*\nDA:14,2\n.*" ..
-      "\nLF:11\nLH:8\nend_of_record\n$", coverages.lcov(files))
+    assert.matches(
+      "^TN:\nSF:one.lua\nFN:1,unused:1\n.*\nFNDA:1,sum:2\n.*\nFNF:4\nFNH:2\nDA:1,0\n.*\nDA:14,2\n.*"
+        .. "\nLF:11\nLH:8\nend_of_record\n$",
+      coverages.lcov(files)
+    )
   end)
 end)

@@ -1,14 +1,23 @@
 local support = require "script.fsm.support"
 local fsm = require "native.machine"
 
-local small = { command_steps_max = 1000000, command_memory_max = 8 * 1024 * 1024, block_bytes_max = 1024 * 1024 }
-local steps = "more than 1000000 steps %(command_steps_max%): is there an endless loop%? Do the work in "
+local small = {
+  command_steps_max = 1000000,
+  command_memory_max = 8 * 1024 * 1024,
+  block_bytes_max = 1024 * 1024,
+}
+local steps =
+  "more than 1000000 steps %(command_steps_max%): is there an endless loop%? Do the work in "
 
-local OUT_OF_MEMORY = "more than 8388608 bytes of memory (command_memory_max). Hold fewer values at once, or raise " ..
-  "the limit with `moonclave config set command_memory_max=...`"
+local OUT_OF_MEMORY = "more than 8388608 bytes of memory (command_memory_max). "
+  .. "Hold fewer values at once, or raise "
+  .. "the limit with `moonclave config set command_memory_max=...`"
 
-local many_steps = { command_steps_max = 100000000, command_memory_max = 8 * 1024 * 1024,
-  block_bytes_max = 1024 * 1024 }
+local many_steps = {
+  command_steps_max = 100000000,
+  command_memory_max = 8 * 1024 * 1024,
+  block_bytes_max = 1024 * 1024,
+}
 
 -- Fails on two machines alike, and the machine serves the next command.
 local function spent(body, settings)
@@ -20,7 +29,10 @@ local function spent(body, settings)
     local machine = support.machine(source, options)
     local code, reply, bytes = machine:apply({ index = 1 }, "run")
     assert.equal("command_failed", code)
-    assert.same({ "ok", "fine" }, { table.unpack({ machine:apply({ index = 2 }, "fine") }, 1, 2) })
+    assert.same(
+      { "ok", "fine" },
+      { table.unpack({ machine:apply({ index = 2 }, "fine") }, 1, 2) }
+    )
     assert.same({}, machine:state())
     replies[i] = bytes
     if i == 2 then
@@ -38,17 +50,32 @@ describe("steps", function()
 
   it("cannot be caught", function()
     assert.matches(steps, spent "while true do pcall(function() while true do end end) end")
-    assert.matches(steps, spent [[
-      while true do xpcall(function() while true do end end, function(m) while true do end end) end]])
-    assert.matches(steps, spent [[
+    assert.matches(
+      steps,
+      spent [[
+      while true do xpcall(function() while true do end end, function(m) while true do end end) end]]
+    )
+    assert.matches(
+      steps,
+      spent [[
       local t = setmetatable({}, { __close = function() while true do end end })
-      while true do local x <close> = t end]])
-    assert.matches(steps, spent "pcall(table.sort, { 3, 2, 1 }, function() while true do end end) state.y = 1")
-    assert.matches(steps, spent "pcall(string.gsub, 'x', 'x', function() while true do end end) state.y = 1")
+      while true do local x <close> = t end]]
+    )
+    assert.matches(
+      steps,
+      spent "pcall(table.sort, { 3, 2, 1 }, function() while true do end end) state.y = 1"
+    )
+    assert.matches(
+      steps,
+      spent "pcall(string.gsub, 'x', 'x', function() while true do end end) state.y = 1"
+    )
     assert.matches(steps, spent "pcall(load, function() while true do end end) state.y = 1")
-    assert.matches(steps, spent [[
+    assert.matches(
+      steps,
+      spent [[
       local t = setmetatable({}, { __index = function() while true do end end })
-      pcall(function() return t.x end) state.y = 1]])
+      pcall(function() return t.x end) state.y = 1]]
+    )
   end)
 
   it("count what C functions do", function()
@@ -63,14 +90,17 @@ describe("steps", function()
       "local s = ('a'):rep(100000) ; for i = 1, 1e9 do local _ = s:gsub('b', 'c') end",
       "local s = ('a'):rep(100000) ; for i = 1, 1e9 do for _ in s:gmatch('b') do end end",
       "local t = {} for i = 1, 1000 do t[i] = i end ; while true do table.concat(t) end",
-      "local t = {} for i = 1, 1000 do t[i] = i end ; while true do for _ in pairs(t) do break end end",
-      "local t = {} for i = 1, 1000 do t[i] = i end ; while true do table.insert(t, 1, 0) table.remove(t, 1) end",
+      "local t = {} for i = 1, 1000 do t[i] = i end ; while true do for _ in pairs(t) "
+        .. "do break end end",
+      "local t = {} for i = 1, 1000 do t[i] = i end ; while true do table.insert(t, 1, "
+        .. "0) table.remove(t, 1) end",
       "table.move({}, 1, math.maxinteger - 1, 2)",
       "local t = {} for i = 1, 1000 do t[i] = i end ; while true do table.sort(t) end",
       "local t = {} for i = 1, 1000 do t[i] = i end ; while true do state.t = t end",
       [[state.t = {} for i = 1, 1000 do state.t[i] = i end
         while true do table.insert(state.t, 1, 0) table.remove(state.t, 1) end]],
-      "state.t = {} for i = 1, 1000 do state.t[i] = i end ; while true do state.t[1] = nil state.t[1] = 1 end",
+      "state.t = {} for i = 1, 1000 do state.t[i] = i end ; while true do state.t[1] = "
+        .. "nil state.t[1] = 1 end",
       "state.t = {} for i = 1, 1000 do state.t[i] = i end ; while true do local _ = state.t[1] end",
       "local t = {} for i = 1, 26 do t = { t, t } end return t",
       "local t = {} for i = 1, 23 do t = { t, t } end state.t = t",
@@ -79,7 +109,9 @@ describe("steps", function()
     } do
       local before = os.clock()
       local message = spent(body)
-      if not message:match "steps" and not message:match "too" then error(body .. ": " .. message) end
+      if not message:match "steps" and not message:match "too" then
+        error(body .. ": " .. message)
+      end
       assert.is_true(os.clock() - before < 5, body)
     end
   end)
@@ -96,16 +128,23 @@ describe("steps", function()
       { "t[log] = 1", "pairs(t)" },
       { "t[log] = 1", "next(t)" },
     } do
-      local body = "local t = {} for i = 1, 2000 do t[i] = i end %s " ..
-        "for _ = 1, %d do assert(not pcall(function() %s end)) end state.t = nil"
+      local body = "local t = {} for i = 1, 2000 do t[i] = i end %s "
+        .. "for _ = 1, %d do assert(not pcall(function() %s end)) end state.t = nil"
       assert.matches(steps, spent(body:format(case[1], 300, case[2])), case[2])
-      assert.equal("ok", (support.run(body:format(case[1], 1, case[2]), { settings = small })), case[2])
+      assert.equal(
+        "ok",
+        (support.run(body:format(case[1], 1, case[2]), { settings = small })),
+        case[2]
+      )
     end
   end)
 
   it("are renewed for every command", function()
-    local machine = support.machine(support.app "for i = 1, 200000 do end", { settings = small })
-    for i = 1, 20 do assert.equal("ok", (machine:apply({ index = i }, "run"))) end
+    local machine =
+      support.machine(support.app "for i = 1, 200000 do end", { settings = small })
+    for i = 1, 20 do
+      assert.equal("ok", (machine:apply({ index = i }, "run")))
+    end
   end)
 
   it("hold for queries too", function()
@@ -116,7 +155,8 @@ describe("steps", function()
   end)
 
   it("follow the replicated settings", function()
-    local machine = support.machine(support.app "for i = 1, 200000 do end", { settings = small })
+    local machine =
+      support.machine(support.app "for i = 1, 200000 do end", { settings = small })
     machine:configure { command_steps_max = 100000 }
     assert.equal("command_failed", (machine:apply({ index = 1 }, "run")))
     machine:configure { command_steps_max = 1000000 }
@@ -127,12 +167,27 @@ end)
 describe("memory", function()
   it("ends a command that takes too much, alike everywhere", function()
     local message = OUT_OF_MEMORY
-    assert.equal(message, spent([[
+    assert.equal(
+      message,
+      spent(
+        [[
       local t = {} for i = 1, 300000 do t[i % 30000] = { i } end
-      local u = {} for i = 1, 60000 do u[i] = { {} } end t.u = u]], many_steps))
-    assert.equal(message, spent([[
-      local t = {} while true do pcall(function() for i = 1, 1e9 do t = { t } end end) end]], many_steps))
-    assert.equal(message, spent("local t = {} for i = 1, 30000 do t[i] = ('x'):rep(500) .. i end", many_steps))
+      local u = {} for i = 1, 60000 do u[i] = { {} } end t.u = u]],
+        many_steps
+      )
+    )
+    assert.equal(
+      message,
+      spent(
+        [[
+      local t = {} while true do pcall(function() for i = 1, 1e9 do t = { t } end end) end]],
+        many_steps
+      )
+    )
+    assert.equal(
+      message,
+      spent("local t = {} for i = 1, 30000 do t[i] = ('x'):rep(500) .. i end", many_steps)
+    )
   end)
 
   it("finds values wherever a command holds them", function()
@@ -148,7 +203,8 @@ describe("memory", function()
       "local function f() return ('x'):rep(100000) .. f() end f()",
       "local function f(...) f(('x'):rep(100000), ...) end f()",
       "local function f() for _ in ('x'):rep(100000):gmatch 'x' do f() end end f()",
-      "local t = {} local function f(...) while true do t[#t + 1] = { ... } end end f(('x'):rep(50000):byte(1, -1))",
+      "local t = {} local function f(...) while true do t[#t + 1] = { ... "
+        .. "} end end f(('x'):rep(50000):byte(1, -1))",
       "local t = {} for i = 1, 23 do t = { t, t } end copy(t)",
       "state.t = {} for i = 1, 22 do state.t = { state.t, state.t } end copy(state.t)",
     } do
@@ -158,16 +214,25 @@ describe("memory", function()
 
   it("does not count what is left in registers that no variable holds", function()
     local names = "a, b, c, d, e, f, g, h, j, k"
-    local options = { settings = { command_memory_max = 1 << 20 }, before = "local LARGE = ('y'):rep(600000)" }
+    local options = {
+      settings = { command_memory_max = 1 << 20 },
+      before = "local LARGE = ('y'):rep(600000)",
+    }
     for _, round in ipairs {
       "",
-      "do local _ <close> = nil if i then goto continue end end local " .. names .. " ::continue::",
+      "do local _ <close> = nil if i then goto continue end end local "
+        .. names
+        .. " ::continue::",
     } do
       for padding = 0, 9 do -- so that ticks fall on other instructions
         local body = ([[
           local held = ("x"):rep(600000)
           do local %s = 0, 0, 0, 0, 0, 0, 0, 0, 0, LARGE end
-          for i = 1, 30000 do %s %s end]]):format(names, ("held = held "):rep(padding), round)
+          for i = 1, 30000 do %s %s end]]):format(
+          names,
+          ("held = held "):rep(padding),
+          round
+        )
         assert.equal("ok", (support.run(body, options)), round)
       end
     end
@@ -175,100 +240,148 @@ describe("memory", function()
 
   it("refuses arguments that would not fit, before it unpacks them", function()
     local tables = {}
-    for i = 1, 20000 do tables[i] = {} end
+    for i = 1, 20000 do
+      tables[i] = {}
+    end
     local options = { settings = { command_memory_max = 1 << 20 }, arguments = tables }
     assert.matches("command_memory_max", (support.failure("return 1", options)))
   end)
 
   it("does not count garbage of earlier commands", function()
-    local machine = support.machine(support.app [[
-      local t = {} for i = 1, 5000 do t[i] = { i, {} } end]], { settings = small })
-    for i = 1, 60 do assert.equal("ok", (machine:apply({ index = i }, "run"))) end
+    local machine = support.machine(
+      support.app [[
+      local t = {} for i = 1, 5000 do t[i] = { i, {} } end]],
+      { settings = small }
+    )
+    for i = 1, 60 do
+      assert.equal("ok", (machine:apply({ index = i }, "run")))
+    end
   end)
 
   it("does not count the stack that an earlier query has used", function()
-    local machine = support.machine(support.app([[
+    local machine = support.machine(
+      support.app(
+        [[
       local held = { deep(command.depth) }
       for i = 1, command.strings do held[i] = ("x"):rep(100000) .. i end
-      for _ = 1, 2000 do end]], "local function deep(n) return n > 0 and 1 + deep(n - 1) or 0 end"),
-      { settings = { command_memory_max = 16 << 20 } })
+      for _ = 1, 2000 do end]],
+        "local function deep(n) return n > 0 and 1 + deep(n - 1) or 0 end"
+      ),
+      { settings = { command_memory_max = 16 << 20 } }
+    )
     assert.equal("ok", (machine:query("run", { depth = 9000, strings = 0 })))
     assert.equal("ok", (machine:apply({ index = 1 }, "run", { depth = 0, strings = 160 })))
   end)
 
   it("counts neither freed blocks nor the loaded app", function()
-    local machine = support.machine(support.app [[
+    local machine = support.machine(
+      support.app [[
       local held = { command.bytes }
       for i = 1, command.tables do held[i] = {} end
-      for _ = 1, 2000 do end]], { settings = { command_memory_max = 1 << 20 } })
+      for _ = 1, 2000 do end]],
+      { settings = { command_memory_max = 1 << 20 } }
+    )
     assert.equal("ok", (machine:apply({ index = 1 }, "run", { tables = 8000 })))
-    assert.equal("ok", (machine:apply({ index = 2 }, "run", { tables = 0, bytes = ("x"):rep(990000) })))
-    assert.equal("command_failed", (machine:apply({ index = 3 }, "run", { tables = 0, bytes = ("x"):rep(1 << 20) })))
+    assert.equal(
+      "ok",
+      (machine:apply({ index = 2 }, "run", { tables = 0, bytes = ("x"):rep(990000) }))
+    )
+    assert.equal(
+      "command_failed",
+      (machine:apply({ index = 3 }, "run", { tables = 0, bytes = ("x"):rep(1 << 20) }))
+    )
   end)
 
   it("ends a command that asks for one block too large", function()
-    local message = "a string of more than 1048576 bytes (block_bytes_max). Handle the data in smaller pieces, " ..
-      "or raise the limit with `moonclave config set block_bytes_max=...`"
+    local message = "a string of more than 1048576 bytes (block_bytes_max). "
+      .. "Handle the data in smaller pieces, "
+      .. "or raise the limit with `moonclave config set block_bytes_max=...`"
     assert.equal(message, spent("local s = 'x' while true do s = s .. s end", many_steps))
-    assert.equal(message, spent([[
-      pcall(function() local s = 'x' while true do s = s .. s end end) state.x = 1]], many_steps))
+    assert.equal(
+      message,
+      spent(
+        [[
+      pcall(function() local s = 'x' while true do s = s .. s end end) state.x = 1]],
+        many_steps
+      )
+    )
     for _, use in ipairs {
-      "('x'):rep(9000):gsub('x', { x = s })", "s:gsub('.+', ('%0'):rep(9000))",
-      "s:gsub('(.+)', ('%1'):rep(9000))", "('%s'):rep(9000):format(table.unpack(all))", "table.concat(all)",
-      "('z'):rep(9000):pack(table.unpack(all))", "('c2000000000'):pack ''", "load(function() return s end)",
+      "('x'):rep(9000):gsub('x', { x = s })",
+      "s:gsub('.+', ('%0'):rep(9000))",
+      "s:gsub('(.+)', ('%1'):rep(9000))",
+      "('%s'):rep(9000):format(table.unpack(all))",
+      "table.concat(all)",
+      "('z'):rep(9000):pack(table.unpack(all))",
+      "('c2000000000'):pack ''",
+      "load(function() return s end)",
     } do -- each would take gigabytes before it made its string
-      local body = "local s, all = ('x'):rep(900000), {} for i = 1, 9000 do all[i] = s end return " .. use
+      local body = "local s, all = ('x'):rep(900000), {} for i = 1, 9000 do all[i] = s end return "
+        .. use
       assert.equal(message, spent(body, many_steps), use)
     end
-    assert.equal(message, spent("return table.concat({ ('x'):rep(600000), ('y'):rep(600000) })", many_steps))
+    assert.equal(
+      message,
+      spent("return table.concat({ ('x'):rep(600000), ('y'):rep(600000) })", many_steps)
+    )
     assert.matches("resulting string too large", spent("return ('x'):rep(1 << 40)", many_steps))
   end)
 
   it("bounds what one command writes to the state", function()
-    local message = spent("local s = ('x'):rep(100000) for i = 1, 1e9 do state[i] = s end", many_steps)
+    local message =
+      spent("local s = ('x'):rep(100000) for i = 1, 1e9 do state[i] = s end", many_steps)
     assert.matches("memory", message)
   end)
 
   it("bounds results", function()
-    local message = spent("local s, t = ('x'):rep(100000), {} for i = 1, 20 do t[i] = s end return t", many_steps)
+    local message = spent(
+      "local s, t = ('x'):rep(100000), {} for i = 1, 20 do t[i] = s end return t",
+      many_steps
+    )
     assert.matches("the value is too large", message)
   end)
 end)
 
--- The system's refusal of memory is one node's alone. Here it comes at every single allocation in turn, from there on
--- for good; what the others would say is what a machine says that was never refused.
+-- The system's refusal of memory is one node's alone. Here it comes at every single allocation in
+-- turn, from there on for good; what the others would say is what a machine says that was never
+-- refused.
 describe("exhaustion", function()
-  local app = support.app([[
+  local app = support.app(
+    [[
     state.list = state.list or {}
     local t = {}
     for i = 1, 40 do t[i] = { name = ("entry %d of a list"):format(i) } end
     local fine, problem = pcall(function() t.more = table.concat({ t[1].name, t[2].name }, ", ") end)
     state.list[#state.list + 1] = fine and t.more or "failed: " .. tostring(problem)
-    return { count = #state.list, last = state.list[#state.list] }]], "local big = ('x'):rep(2000)")
+    return { count = #state.list, last = state.list[#state.list] }]],
+    "local big = ('x'):rep(2000)"
+  )
 
-  it("at any allocation of a command is never a result, and never releases the machine", function()
-    local sound = support.machine(app)
-    local _, expected = sound:apply({ index = 2 }, "run")
-    local refused, nth = 0, 0
-    repeat
-      nth = nth + 1
-      local machine = support.machine(app)
-      local before = machine:hash()
-      machine:fail_allocation(nth)
-      local code, reply = machine:apply({ index = 2 }, "run")
-      if code == "ok" then
-        assert.same(expected, reply)
-      else
-        assert.equal("internal", code, "allocation " .. nth)
-        assert.matches("no memory", reply.message)
-        assert.equal(before, machine:hash()) -- taken back
-        assert.equal("internal", (machine:apply({ index = 3 }, "run")))
-        assert.equal("internal", (machine:query "run"))
-        refused = refused + 1
-      end
-    until code == "ok"
-    assert.is_true(refused > 40, refused)
-  end)
+  it(
+    "at any allocation of a command is never a result, and never releases the machine",
+    function()
+      local sound = support.machine(app)
+      local _, expected = sound:apply({ index = 2 }, "run")
+      local refused, nth = 0, 0
+      repeat
+        nth = nth + 1
+        local machine = support.machine(app)
+        local before = machine:hash()
+        machine:fail_allocation(nth)
+        local code, reply = machine:apply({ index = 2 }, "run")
+        if code == "ok" then
+          assert.same(expected, reply)
+        else
+          assert.equal("internal", code, "allocation " .. nth)
+          assert.matches("no memory", reply.message)
+          assert.equal(before, machine:hash()) -- taken back
+          assert.equal("internal", (machine:apply({ index = 3 }, "run")))
+          assert.equal("internal", (machine:query "run"))
+          refused = refused + 1
+        end
+      until code == "ok"
+      assert.is_true(refused > 40, refused)
+    end
+  )
 
   it("at any allocation of a query is not an answer", function()
     local nth = 0
@@ -297,28 +410,57 @@ describe("exhaustion", function()
   end)
 
   it("is not confused by a block that was refused long before", function()
-    -- Many short strings make Lua ask for a larger table of all strings, past block_bytes_max here, and it gets over
-    -- that; when it does depends on the garbage of earlier commands, so what is said must not.
-    local limits = { command_steps_max = 100000000, command_memory_max = 8 * 1024 * 1024, block_bytes_max = 65536 }
-    assert.equal(OUT_OF_MEMORY, spent([[
+    -- Many short strings make Lua ask for a larger table of all strings, past block_bytes_max here,
+    -- and it gets over that; when it does depends on the garbage of earlier commands, so what is
+    -- said must not.
+    local limits = {
+      command_steps_max = 100000000,
+      command_memory_max = 8 * 1024 * 1024,
+      block_bytes_max = 65536,
+    }
+    assert.equal(
+      OUT_OF_MEMORY,
+      spent(
+        [[
       local t = {}
       for i = 1, 1e9 do
         local u = {}
         for j = 1, 100 do u[j] = 'k' .. i .. ' ' .. j end
         t = { u, t }
-      end]], limits))
+      end]],
+        limits
+      )
+    )
   end)
 end)
 
 describe("recursion", function()
   it("that is too deep fails alike", function()
-    local default = { command_steps_max = 50000000, command_memory_max = 256 * 1024 * 1024,
-      block_bytes_max = 16 * 1024 * 1024 }
-    assert.matches("^fsm.lua:3: stack overflow", spent("local function f() return 1 + f() end return f()", default))
-    assert.matches("C stack overflow", spent([[
-      local function f() return string.gsub('x', 'x', f) end return f()]], default))
-    assert.matches("stack overflow", spent("local function f() return 1 + f() end pcall(f) state.x = 1", default))
+    local default = {
+      command_steps_max = 50000000,
+      command_memory_max = 256 * 1024 * 1024,
+      block_bytes_max = 16 * 1024 * 1024,
+    }
+    assert.matches(
+      "^fsm.lua:3: stack overflow",
+      spent("local function f() return 1 + f() end return f()", default)
+    )
+    assert.matches(
+      "C stack overflow",
+      spent(
+        [[
+      local function f() return string.gsub('x', 'x', f) end return f()]],
+        default
+      )
+    )
+    assert.matches(
+      "stack overflow",
+      spent("local function f() return 1 + f() end pcall(f) state.x = 1", default)
+    )
     assert.matches("stack overflow", spent "local function f() return 1 + f() end return f()")
-    assert.matches("stack overflow", spent("local function f(...) return 1 + f(1, ...) end return f()", default))
+    assert.matches(
+      "stack overflow",
+      spent("local function f(...) return 1 + f(1, ...) end return f()", default)
+    )
   end)
 end)

@@ -1,5 +1,6 @@
--- All nodes get the same outcome: commands are swept across each limit, on machines with different histories. Every
--- machine has a Lua state of its own, and so another seed for the hashes of its strings.
+-- All nodes get the same outcome: commands are swept across each limit, on machines with different
+-- histories. Every machine has a Lua state of its own, and so another seed for the hashes of its
+-- strings.
 local fsm = require "native.machine"
 local merged = require "support.merged"
 
@@ -7,7 +8,8 @@ local MIB = 1 << 20
 local SMALL = { command_memory_max = MIB, block_bytes_max = MIB }
 local ROOMY = { command_memory_max = 256 * MIB, block_bytes_max = 16 * MIB }
 
--- Command and query `run` are the body, with the size `n`. So are the timer that `later` sets, and `migrate`.
+-- Command and query `run` are the body, with the size `n`. So are the timer that `later` sets, and
+-- `migrate`.
 local APP = [[
 local lua51 = require "moonclave.lua51"
 local globals = lua51.globals {}
@@ -42,7 +44,9 @@ return {
 }]]
 
 local function bundle_of(body, version, size)
-  return fsm.bundle { ["fsm.lua"] = APP:gsub("%u+", { BODY = body, VERSION = version or 1, SIZE = size or 0 }) }
+  return fsm.bundle {
+    ["fsm.lua"] = APP:gsub("%u+", { BODY = body, VERSION = version or 1, SIZE = size or 0 }),
+  }
 end
 
 local function restarted(machine, bundle, settings)
@@ -63,26 +67,35 @@ local function asked(name, ...)
   local arguments = { ... }
   return function(machine)
     machine:configure(ROOMY)
-    for _, argument in ipairs(arguments) do assert.equal("ok", (machine:query(name, argument))) end
+    for _, argument in ipairs(arguments) do
+      assert.equal("ok", (machine:query(name, argument)))
+    end
   end
 end
 
--- Each runs before every command of its machine, and may return another machine with the same state.
+-- Each runs before every command of its machine, and may return another machine with the same
+-- state.
 local HISTORIES = {
   { "only commands", function() end },
   { "a restored snapshot", restarted },
-  { "the same as a query", function(machine, _, _, arguments) machine:query("run", arguments) end },
+  {
+    "the same as a query",
+    function(machine, _, _, arguments) machine:query("run", arguments) end,
+  },
   { "many short strings", asked("names", 12000) },
   { "a deep recursion", asked("deep", 9000) },
   { "a wide call", asked("wide", 70001) },
   { "leftovers on the stack", asked("litter", 0) },
   { "many handles", asked("rows", 300, 60) },
-  { "a cache of scripts that is nearly full", function(machine, bundle, settings, _, body)
-    if not body:find "script" then return end
-    machine = restarted(machine, bundle, settings)
-    asked("scripts", 511)(machine)
-    return machine
-  end },
+  {
+    "a cache of scripts that is nearly full",
+    function(machine, bundle, settings, _, body)
+      if not body:find "script" then return end
+      machine = restarted(machine, bundle, settings)
+      asked("scripts", 511)(machine)
+      return machine
+    end,
+  },
 }
 
 -- The ways in which a body runs. Each returns all that a node shows of the outcome.
@@ -110,9 +123,9 @@ function WAYS.migrate(machine, arguments, body)
   return text and text:match "^migrate from version %d+: (.*)" or code
 end
 
--- Finds the size at which the outcome of a case turns, and runs the sizes on both sides of it after every history.
--- case: body; limit, a pattern for the failure; low and high, sizes with the two outcomes; settings; way;
--- `setting`: the size is that setting's value, not the body's n.
+-- Finds the size at which the outcome of a case turns, and runs the sizes on both sides of it after
+-- every history. case: body; limit, a pattern for the failure; low and high, sizes with the two
+-- outcomes; settings; way; `setting`: the size is that setting's value, not the body's n.
 local function sweep(case)
   local bundle, way = bundle_of(case.body), WAYS[case.way or "command"]
   local function new_machine()
@@ -121,7 +134,8 @@ local function sweep(case)
     return machine
   end
   local function run(machine, size, history)
-    local settings = merged(case.settings or SMALL, case.setting and { [case.setting] = size } or {})
+    local settings =
+      merged(case.settings or SMALL, case.setting and { [case.setting] = size } or {})
     local arguments = { n = size }
     machine:configure(settings)
     machine = history and history(machine, bundle, settings, arguments, case.body) or machine
@@ -130,10 +144,16 @@ local function sweep(case)
   end
 
   local scout, fits, fails = new_machine(), case.low, case.high
-  if case.setting then fits, fails = fails, fits end
+  if case.setting then
+    fits, fails = fails, fits
+  end
   while math.abs(fails - fits) > 1 do
     local middle = (fits + fails) // 2
-    if select(2, run(scout, middle))[1] == "ok" then fits = middle else fails = middle end
+    if select(2, run(scout, middle))[1] == "ok" then
+      fits = middle
+    else
+      fails = middle
+    end
   end
 
   local machines = {}
@@ -157,14 +177,20 @@ local KEYS = [[local t = {} for i = 1, n do t["k" .. i] = i end]]
 describe("the limit of memory gives the same outcome", function()
   local MEMORY = "bytes of memory"
 
-  it("for a table with many names", function()
-    assert.is_true(sweep { body = KEYS, limit = MEMORY, low = 1000, high = 60000 } > 12050)
-  end)
+  it(
+    "for a table with many names",
+    function()
+      assert.is_true(sweep { body = KEYS, limit = MEMORY, low = 1000, high = 60000 } > 12050)
+    end
+  )
 
-  -- After each of these, a string of n bytes fills the rest: so the sweep finds a difference of one byte.
+  -- After each of these, a string of n bytes fills the rest: so the sweep finds a difference of one
+  -- byte.
   for _, case in ipairs {
     { "short strings", [[local t = {} for i = 1, 5000 do t[i] = "name " .. i end]] },
-    { "tables that shrink when the seed lets them", [[
+    {
+      "tables that shrink when the seed lets them",
+      [[
       local all = {}
       for i = 1, 60 do
         local t = {}
@@ -172,65 +198,139 @@ describe("the limit of memory gives the same outcome", function()
         for j = 1, 100 do t["k" .. j] = nil end
         t["new" .. i] = true
         all[i] = t
-      end]] },
-    { "tables that are keys, and leave", [=[
+      end]],
+    },
+    {
+      "tables that are keys, and leave",
+      [=[
       local set, list = {}, {}
       for i = 1, 3000 do
         list[i] = {}
         set[list[i]], set[i] = true, true
         if i % 3 > 0 then set[list[i // 2 + 1]] = nil end
-      end]=] },
-    { "closures and iterators", [[
+      end]=],
+    },
+    {
+      "closures and iterators",
+      [[
       local all = {}
-      for i = 1, 1000 do all[i] = { function() return i, all end, pairs { b = 1, a = 2 }, ("a b"):gmatch "%a" } end]] },
+      for i = 1, 1000 do all[i] = { function() return i, all end, pairs { b = 1, a = 2 }, ("a b"):gmatch "%a" } end]],
+    },
     { "handles", "local rows = {} for i, row in pairs(state.rows) do rows[i % 7] = row end" },
-    { "handles that were collected", "for _ = 1, 30 do for _, row in pairs(state.rows) do local _ = row.id end end" },
-    { "tables that were stored", "for i = 1, 200 do state.last = { i, { state.rows[i] } } end" },
+    {
+      "handles that were collected",
+      "for _ = 1, 30 do for _, row in pairs(state.rows) do local _ = row.id end end",
+    },
+    {
+      "tables that were stored",
+      "for i = 1, 200 do state.last = { i, { state.rows[i] } } end",
+    },
     { "copies of the state", "local a, b = copy(state.rows), copy(state.rows)" },
-    { "errors that were caught", [[
+    {
+      "errors that were caught",
+      [[
       local errors = {}
-      for i = 1, 50 do errors[i] = select(2, pcall(load(("error('wrong') --"):rep(20)))) end]] },
-    { "constants of scripts in Lua 5.1", [[
+      for i = 1, 50 do errors[i] = select(2, pcall(load(("error('wrong') --"):rep(20)))) end]],
+    },
+    {
+      "constants of scripts in Lua 5.1",
+      [[
       local text = "return '" .. ("c"):rep(5000) .. "'"
-      local a, b, c = script(text), script "return 0", script(text)]] },
+      local a, b, c = script(text), script "return 0", script(text)]],
+    },
   } do
-    it("for " .. case[1], function()
-      sweep { body = case[2] .. [[ local rest = ("x"):rep(n) linger()]], limit = MEMORY, low = 1000, high = MIB - 100 }
-    end)
+    it(
+      "for " .. case[1],
+      function()
+        sweep {
+          body = case[2] .. [[ local rest = ("x"):rep(n) linger()]],
+          limit = MEMORY,
+          low = 1000,
+          high = MIB - 100,
+        }
+      end
+    )
   end
 
-  it("for a recursion", function()
-    sweep { body = [[local function f(d) local s = ("x"):rep(900) if d == 0 then linger() else f(d - 1) end end f(n)]],
-      limit = MEMORY, low = 100, high = 2000 }
-  end)
+  it(
+    "for a recursion",
+    function()
+      sweep {
+        body = [[local function f(d) local s = ("x"):rep(900) if d == 0 then linger() else f(d ]]
+          .. [[- 1) end end f(n)]],
+        limit = MEMORY,
+        low = 100,
+        high = 2000,
+      }
+    end
+  )
 
-  it("for the operands of a long expression, and for a recursion through metamethods", function()
-    sweep { body = "select(1, " .. ("('x'):rep(n), "):rep(20) .. "0)", limit = MEMORY, low = 1000, high = 100000 }
-    sweep { body = [[local t = {}
+  it(
+    "for the operands of a long expression, and for a recursion through metamethods",
+    function()
+      sweep {
+        body = "select(1, " .. ("('x'):rep(n), "):rep(20) .. "0)",
+        limit = MEMORY,
+        low = 1000,
+        high = 100000,
+      }
+      sweep {
+        body = [[local t = {}
       setmetatable(t, { __index = function(_, d) return d > 0 and ("x"):rep(50000) == t[d - 1] end })
-      return t[n] ]], limit = MEMORY, low = 1, high = 60 }
-  end)
+      return t[n] ]],
+        limit = MEMORY,
+        low = 1,
+        high = 60,
+      }
+    end
+  )
 
   it("within a pcall, and in the handler of an xpcall", function()
-    sweep { body = "return pcall(function() " .. KEYS .. " end)", limit = MEMORY, low = 1000, high = 60000 }
-    sweep { body = [[local t = {} t.a, t.b, t.c = { t }, { { t } }, {}
-      return xpcall(copy, function() local rest = ("x"):rep(n) linger() end, t)]], limit = MEMORY,
-      low = 1000, high = MIB - 100 }
+    sweep {
+      body = "return pcall(function() " .. KEYS .. " end)",
+      limit = MEMORY,
+      low = 1000,
+      high = 60000,
+    }
+    sweep {
+      body = [[local t = {} t.a, t.b, t.c = { t }, { { t } }, {}
+      return xpcall(copy, function() local rest = ("x"):rep(n) linger() end, t)]],
+      limit = MEMORY,
+      low = 1000,
+      high = MIB - 100,
+    }
   end)
 
-  it("for a script in Lua 5.1", function()
-    sweep { body = [[script("local t = {} for i = 1, ... do t['k' .. i] = i end", n)]], limit = MEMORY,
-      low = 1000, high = 60000 }
-  end)
+  it(
+    "for a script in Lua 5.1",
+    function()
+      sweep {
+        body = [[script("local t = {} for i = 1, ... do t['k' .. i] = i end", n)]],
+        limit = MEMORY,
+        low = 1000,
+        high = 60000,
+      }
+    end
+  )
 
-  it("for a timer", function()
-    sweep { body = KEYS, way = "timer", limit = MEMORY, low = 1000, high = 60000 }
-  end)
+  it(
+    "for a timer",
+    function() sweep { body = KEYS, way = "timer", limit = MEMORY, low = 1000, high = 60000 } end
+  )
 
-  it("for migrate", function()
-    sweep { body = KEYS, way = "migrate", settings = merged(SMALL, { migrate_memory_max = MIB }),
-      limit = "migrate_memory_max", low = 1000, high = 60000 }
-  end)
+  it(
+    "for migrate",
+    function()
+      sweep {
+        body = KEYS,
+        way = "migrate",
+        settings = merged(SMALL, { migrate_memory_max = MIB }),
+        limit = "migrate_memory_max",
+        low = 1000,
+        high = 60000,
+      }
+    end
+  )
 end)
 
 describe("the limit of a block gives the same outcome", function()
@@ -242,35 +342,66 @@ describe("the limit of a block gives the same outcome", function()
     [[deep(3000) return pcall(string.format, "%s%s", ("x"):rep(30000), ("y"):rep(n)) and 1]],
     [[script("local s = ('x'):rep(30000) .. ('y'):rep(...)", n)]],
   } do
-    it("for " .. body, function()
-      sweep { body = body, settings = BLOCK, limit = "block_bytes_max", low = 1000, high = 60000 }
-    end)
+    it(
+      "for " .. body,
+      function()
+        sweep {
+          body = body,
+          settings = BLOCK,
+          limit = "block_bytes_max",
+          low = 1000,
+          high = 60000,
+        }
+      end
+    )
   end
 end)
 
 describe("the limit of steps gives the same outcome", function()
   local function sweep_steps(body, way, setting)
-    sweep { body = body, way = way, settings = ROOMY, setting = setting or "command_steps_max",
-      limit = "steps", low = 2000, high = 400000 }
+    sweep {
+      body = body,
+      way = way,
+      settings = ROOMY,
+      setting = setting or "command_steps_max",
+      limit = "steps",
+      low = 2000,
+      high = 400000,
+    }
   end
 
   for _, case in ipairs {
     { "a loop", "" },
     { "strings", [[local s = "" for i = 1, 300 do s = s .. i end]] },
-    { "pairs and next", "local t = { 1, 2, [4] = 4, a = 1, b = 2, [-1] = 3 } for _ in pairs(t) do next(t) end" },
+    {
+      "pairs and next",
+      "local t = { 1, 2, [4] = 4, a = 1, b = 2, [-1] = 3 } for _ in pairs(t) do next(t) end",
+    },
     { "reads of the state", "for _, row in pairs(state.rows) do local _ = row.name end" },
-    { "code that is loaded under a long name", [[for _ = 1, 20 do load(("-- the same text\n"):rep(40)) end]] },
-    { "a copy that fails", [[
+    {
+      "code that is loaded under a long name",
+      [[for _ = 1, 20 do load(("-- the same text\n"):rep(40)) end]],
+    },
+    {
+      "a copy that fails",
+      [[
       local t = {}
       for i = 1, 50 do t["k" .. i] = { 1, 2, 3 } end
       t.self = t
-      pcall(copy, t)]] },
-    { "an assignment and a `next` that fail", [[
+      pcall(copy, t)]],
+    },
+    {
+      "an assignment and a `next` that fail",
+      [[
       local t = { [log] = 1 }
       for i = 1, 300 do t["k" .. i] = { 1, 2, 3 } end
       pcall(function() state.t = t end)
-      pcall(next, t)]] },
-    { "a script in Lua 5.1, cached or not", [[script("for i = 1, 100 do end return '" .. ("c"):rep(900) .. "'")]] },
+      pcall(next, t)]],
+    },
+    {
+      "a script in Lua 5.1, cached or not",
+      [[script("for i = 1, 100 do end return '" .. ("c"):rep(900) .. "'")]],
+    },
   } do
     it("for " .. case[1], function() sweep_steps(case[2] .. " linger()") end)
   end
@@ -278,10 +409,21 @@ describe("the limit of steps gives the same outcome", function()
   it("for migrate", function() sweep_steps("linger()", "migrate", "migrate_steps_max") end)
 
   it("at the end of a batch", function()
-    sweep { body = [[load(("-"):rep(100):rep(85000), "=") load(("-"):rep(n))]], way = "batch",
-      settings = ROOMY, limit = "the batch ends", low = 300000, high = 400000 }
-    sweep { body = "for _ = 1, n do local _ = state.done end", way = "batch", limit = "the batch ends",
-      low = 49000, high = 51000 }
+    sweep {
+      body = [[load(("-"):rep(100):rep(85000), "=") load(("-"):rep(n))]],
+      way = "batch",
+      settings = ROOMY,
+      limit = "the batch ends",
+      low = 300000,
+      high = 400000,
+    }
+    sweep {
+      body = "for _ = 1, n do local _ = state.done end",
+      way = "batch",
+      limit = "the batch ends",
+      low = 49000,
+      high = 51000,
+    }
   end)
 end)
 
@@ -308,25 +450,60 @@ describe("the limits of the stack give the same outcome", function()
   for _, case in ipairs {
     { "nested calls", "deep(n)", 1000, 30000 },
     { "nested calls within a pcall", "return pcall(deep, n)", 1000, 30000 },
-    { "nested calls of a script in Lua 5.1",
-      [[script("local function f(d) return d > 0 and 1 + f(d - 1) or 0 end f(...)", n)]], 1000, 30000 },
-    { "large frames", "local function f(d) local " .. registers .. "x if d > 0 then f(d - 1) end end f(n)",
-      100, 3000 },
-    { "varargs", [[
+    {
+      "nested calls of a script in Lua 5.1",
+      [[script("local function f(d) return d > 0 and 1 + f(d - 1) or 0 end f(...)", n)]],
+      1000,
+      30000,
+    },
+    {
+      "large frames",
+      "local function f(d) local " .. registers .. "x if d > 0 then f(d - 1) end end f(n)",
+      100,
+      3000,
+    },
+    {
+      "varargs",
+      [[
       local function f(d, ...) if d > 0 then f(d - 1, ...) else linger() end end
-      f(3, table.unpack({}, 1, n))]], 1000, 90000 },
-    { "calls through C", [[
+      f(3, table.unpack({}, 1, n))]],
+      1000,
+      90000,
+    },
+    {
+      "calls through C",
+      [[
       local function f(d) return d > 0 and ("x"):gsub("x", function() return f(d - 1) end) or "" end
-      assert(pcall(f, n))]], 50, 400 },
+      assert(pcall(f, n))]],
+      50,
+      400,
+    },
     { "many results", [[assert(pcall(string.byte, ("x"):rep(200000), 1, n))]], 1000, 200000 },
   } do
-    it("for " .. case[1], function()
-      sweep { body = case[2], settings = ROOMY, limit = "stack overflow", low = case[3], high = case[4] }
-    end)
+    it(
+      "for " .. case[1],
+      function()
+        sweep {
+          body = case[2],
+          settings = ROOMY,
+          limit = "stack overflow",
+          low = case[3],
+          high = case[4],
+        }
+      end
+    )
   end
 
-  it("whatever block_bytes_max is", function()
-    sweep { body = "deep(n)", settings = { command_memory_max = 64 * MIB, block_bytes_max = 65536 },
-      limit = "stack overflow", low = 100, high = 30000 }
-  end)
+  it(
+    "whatever block_bytes_max is",
+    function()
+      sweep {
+        body = "deep(n)",
+        settings = { command_memory_max = 64 * MIB, block_bytes_max = 65536 },
+        limit = "stack overflow",
+        low = 100,
+        high = 30000,
+      }
+    end
+  )
 end)

@@ -29,10 +29,12 @@ local function outcome(of)
   return ("%s: %s"):format(code, reply.message:gsub("^fsm.lua:%d+: ", ""))
 end
 
-local twins = "command_failed: the key 1 is there as an integer and as a string: in JSON both would have the same name"
+local twins = "command_failed: the key 1 is there as an integer and as a string: "
+  .. "in JSON both would have the same name"
 
-local TOO_LARGE = "too large: block_bytes_max is 65536. Handle the data in smaller pieces, or raise the limit with " ..
-  "`moonclave config set block_bytes_max=...`"
+local TOO_LARGE = "too large: block_bytes_max is 65536. Handle the data in smaller pieces, "
+  .. "or raise the limit with "
+  .. "`moonclave config set block_bytes_max=...`"
 
 -- The body of a command, and its outcome.
 local commands = {
@@ -54,40 +56,64 @@ local commands = {
   { "return rawlen(state.list)", { 2 } },
   { "return { copy == nil, null == nil, moonclave.null == nil }", { { false, false, false } } },
   { "return #package.config", { 10 } },
-  { "range(state, { form = 'b' })",
-    "command_failed: range: there is no option 'form': there are from, to, after, prefix, limit and reverse" },
+  {
+    "range(state, { form = 'b' })",
+    "command_failed: range: there is no option 'form': there are from, to, after, "
+      .. "prefix, limit and reverse",
+  },
   { "return count(state, { from = 'b' })", { 2 } },
   { "return setmetatable({ 1 }, {})", { { 1 } } },
   { "state.a = copy(setmetatable({ 1 }, {})) return state.a", { { 1 } } },
   { "return #setmetatable({ 1 }, { __mode = 'k' })", { 1 } },
   { "return getmetatable(state) == nil", { true } },
-  { "return setmetatable(state, nil)", "command_failed: a table of the state has no metatable: give one to copy(t)" },
+  {
+    "return setmetatable(state, nil)",
+    "command_failed: a table of the state has no metatable: give one to copy(t)",
+  },
   { "return ('x'):rep(65537)", "command_failed: resulting string " .. TOO_LARGE },
-  { "return { ('x'):rep(40000), ('x'):rep(40000) }",
-    "command_failed: [2]: the value is " .. TOO_LARGE },
-  { "state.a = ('x'):rep(40000) state.b = ('x'):rep(40000) return state",
-    "command_failed: the value is " .. TOO_LARGE },
+  {
+    "return { ('x'):rep(40000), ('x'):rep(40000) }",
+    "command_failed: [2]: the value is " .. TOO_LARGE,
+  },
+  {
+    "state.a = ('x'):rep(40000) state.b = ('x'):rep(40000) return state",
+    "command_failed: the value is " .. TOO_LARGE,
+  },
   { "return { found.unpack, found.library, found.added }", { { true, true, true } } },
   { "return math.type(command.n) or type(command.n)", { "integer" } },
 }
 
 describe("the language of fsm.lua", function()
   it("gives each command its outcome", function()
-    for _, row in ipairs(commands) do assert.same(row, { row[1], outcome(machine(row[1])) }) end
+    for _, row in ipairs(commands) do
+      assert.same(row, { row[1], outcome(machine(row[1])) })
+    end
   end)
 
   it("refuses a mistyped field of fsm.lua, but not the app's own fields", function()
     local source = "return { commands = {}, limits = {}, versions = {}, %s }"
     support.machine(source:format "")
-    for _, field in ipairs { "querys = {}", "argument = {}", "Init = type", "migarte = type", "verison = 2" } do
-      assert.error_matches(function() support.machine(source:format(field)) end, "nothing reads `" .. field:match "%a+")
+    for _, field in ipairs {
+      "querys = {}",
+      "argument = {}",
+      "Init = type",
+      "migarte = type",
+      "verison = 2",
+    } do
+      assert.error_matches(
+        function() support.machine(source:format(field)) end,
+        "nothing reads `" .. field:match "%a+"
+      )
     end
   end)
 
   it("charges the same steps for pairs in whatever order Lua keeps the strings", function()
     local rounds = {}
     for i = 1, 40 do
-      local body = ("local t = { a%d = 1, b%d = 2 } while true do pairs(t) log '' end"):format(i, i * i)
+      local body = ("local t = { a%d = 1, b%d = 2 } while true do pairs(t) log '' end"):format(
+        i,
+        i * i
+      )
       local _, _, spent = support.failure(body, { settings = { command_steps_max = 10000 } })
       rounds[i] = #spent:logged()
       assert.equal(rounds[1], rounds[i])

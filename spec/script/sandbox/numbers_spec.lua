@@ -7,7 +7,8 @@ local support = require "script.fsm.support"
 local value, failure = support.value, support.failure
 local INF, NAN = math.huge, 0 / 0
 
--- The function, its result, its arguments. The results are mpmath's with 400 bits; glibc 2.36 misses many of them.
+-- The function, its result, its arguments. The results are mpmath's with 400 bits; glibc 2.36
+-- misses many of them.
 local CASES = {
   { "acos", 1.9267879647186061, -0.34852 },
   { "acos", 2.8032618278019132, -0.94331 },
@@ -57,21 +58,47 @@ local CASES = {
   { "tan", 1.756416137750796e-308, 1.756416137750796e-308 },
   { "tan", 1.8809690797284704e-308, 1.8809690797284704e-308 },
   -- Exact results, ties, and the special values of IEEE 754.
-  { "log", 3, 1000, 10 }, { "log", 1.5, 27, 9 }, { "log", -1074, 5e-324, 2 }, { "log", 1 / 3, 5, 125 },
-  { "log", 0, 1, 7 }, { "log", INF, 2, 1 }, { "log", NAN, 1, 1 }, { "log", -INF, 0, 2 }, { "log", NAN, -1 },
-  { "pow", 1e23, 10, 23 }, { "pow", 1e-5, 10, -5 }, { "pow", -27, -3, 3 }, { "pow", 5e-324, 2, -1074 },
-  { "pow", 0, 2, -1075 }, { "pow", 5e-324, 2, -1074.9 }, { "pow", INF, 2, 1024 }, { "pow", -INF, -0.0, -1 },
-  { "pow", 1, NAN, 0 }, { "pow", 1, 1, NAN }, { "pow", NAN, -8, 0.5 }, { "pow", 0, -0.0, 0.5 },
-  { "pow", INF, -INF, 0.5 }, { "pow", 0, 0.3, 1e300 }, { "exp", INF, 1e300 }, { "sin", -0.0, -0.0 },
-  { "sin", NAN, INF }, { "acos", NAN, 2 }, { "atan", -math.pi, -0.0, -1 }, { "atan", math.pi / 4, 1 },
+  { "log", 3, 1000, 10 },
+  { "log", 1.5, 27, 9 },
+  { "log", -1074, 5e-324, 2 },
+  { "log", 1 / 3, 5, 125 },
+  { "log", 0, 1, 7 },
+  { "log", INF, 2, 1 },
+  { "log", NAN, 1, 1 },
+  { "log", -INF, 0, 2 },
+  { "log", NAN, -1 },
+  { "pow", 1e23, 10, 23 },
+  { "pow", 1e-5, 10, -5 },
+  { "pow", -27, -3, 3 },
+  { "pow", 5e-324, 2, -1074 },
+  { "pow", 0, 2, -1075 },
+  { "pow", 5e-324, 2, -1074.9 },
+  { "pow", INF, 2, 1024 },
+  { "pow", -INF, -0.0, -1 },
+  { "pow", 1, NAN, 0 },
+  { "pow", 1, 1, NAN },
+  { "pow", NAN, -8, 0.5 },
+  { "pow", 0, -0.0, 0.5 },
+  { "pow", INF, -INF, 0.5 },
+  { "pow", 0, 0.3, 1e300 },
+  { "exp", INF, 1e300 },
+  { "sin", -0.0, -0.0 },
+  { "sin", NAN, INF },
+  { "acos", NAN, 2 },
+  { "atan", -math.pi, -0.0, -1 },
+  { "atan", math.pi / 4, 1 },
 }
 
 local function exact(x) return x ~= x and "nan" or ("%a"):format(x) end
 
--- Only the program has our `^`. It runs `body` as a part of fsm.lua or of another file; returns "ok" or the complaint.
+-- Only the program has our `^`. It runs `body` as a part of fsm.lua or of another file; returns
+-- "ok" or the complaint.
 local function in_program(body, file)
   local folder <close> = shell.folder()
-  shell.write(folder.path .. "/fsm.lua", (file and "" or body) .. " return { commands = { none = function() end } }")
+  shell.write(
+    folder.path .. "/fsm.lua",
+    (file and "" or body) .. " return { commands = { none = function() end } }"
+  )
   if file then shell.write(folder.path .. "/" .. file, body .. " return {}") end
   local code, printed, complaint = shell.moonclave { "check", folder.path }
   return code == 0 and "ok" or printed .. complaint
@@ -82,8 +109,12 @@ describe("mathematics", function()
     local body, powers = "local c = command return math[c.name](c.x, c.y)", {}
     for _, case in ipairs(CASES) do
       if case[1] == "pow" then
-        powers[#powers + 1] = ("x, y = %q, %q assert(('%%q'):format(x ^ y) == ('%%q'):format(%q + -0.0))")
-          :format(case[3], case[4], case[2])
+        powers[#powers + 1] = string.format(
+          "x, y = %q, %q assert(('%%q'):format(x ^ y) == ('%%q'):format(%q + -0.0))",
+          case[3],
+          case[4],
+          case[2]
+        )
       else
         local result = value(body, { arguments = { name = case[1], x = case[3], y = case[4] } })
         assert.equal(exact(case[2]), exact(result), table.concat(case, " "))
@@ -95,15 +126,28 @@ describe("mathematics", function()
 
   -- 10 ^ 23 is halfway between two doubles, and glibc takes the odd one.
   it("holds for constants, strings, migrate and policies", function()
-    local power = "assert(10 ^ 23 == 1e23 and '10' ^ 23 == 1e23 and load 'return 10 ^ 23'() == 1e23)"
+    local power =
+      "assert(10 ^ 23 == 1e23 and '10' ^ 23 == 1e23 and load 'return 10 ^ 23'() == 1e23)"
     assert.equal("ok", in_program(power))
     assert.equal("ok", in_program("local ten = 10 assert(ten ^ 23 == 1e23)", "policy.lua"))
-    assert.matches("assertion failed", in_program("local ten = 10 assert(ten ^ 23 ~= 1e23)", "policy.lua"))
+    assert.matches(
+      "assertion failed",
+      in_program("local ten = 10 assert(ten ^ 23 ~= 1e23)", "policy.lua")
+    )
     local test = "assert(math.log(125, 5) == 3) "
-    local app = "return { version = 2, commands = {}, migrate = function(state) " .. test .. "return state end }"
+    local app = "return { version = 2, commands = {}, migrate = function(state) "
+      .. test
+      .. "return state end }"
     local machine = support.machine "return { version = 1, commands = {} }"
-    assert.equal("ok", (machine:upgrade(fsm.bundle { ["fsm.lua"] = app }, { index = 5, term = 1 })))
-    assert(policyvm.new():load(fsm.bundle { ["fsm.lua"] = app, ["policy.lua"] = test .. "return {}" }))
+    assert.equal(
+      "ok",
+      (machine:upgrade(fsm.bundle { ["fsm.lua"] = app }, { index = 5, term = 1 }))
+    )
+    assert(
+      policyvm
+        .new()
+        :load(fsm.bundle { ["fsm.lua"] = app, ["policy.lua"] = test .. "return {}" })
+    )
   end)
 
   it("is the C library's outside of machines", function()
@@ -121,11 +165,15 @@ describe("mathematics", function()
     for _, work in ipairs { "math.sin(i)", "math.log(i, 3)" } do
       assert.matches("more than 100000 steps", (failure(loop:format(work), options)))
     end
-    -- The program has the default steps. Calls that are charged before they fail use up all but ten million at once.
+    -- The program has the default steps. Calls that are charged before they fail use up all but ten
+    -- million at once.
     local spent = require("native.base").settings({}).command_steps_max // 1000000 - 10
     loop = ("for _ = 1, %d do pcall(string.pack, '?c8000000') end "):format(spent)
       .. "for i = 1, 40000 do local x = %s end"
-    assert.equal("ok", in_program(loop:format "2 ^ (i % 300) + (i % 300 + 1) ^ 3 + i ^ 0.5 + i ^ -1"))
+    assert.equal(
+      "ok",
+      in_program(loop:format "2 ^ (i % 300) + (i % 300 + 1) ^ 3 + i ^ 0.5 + i ^ -1")
+    )
     for _, work in ipairs { "0 ^ (i + 2)", "pcall(load, 'return 0 ^ 3')" } do
       assert.matches("more than %d+ steps", in_program(loop:format(work)))
     end
@@ -136,31 +184,54 @@ describe("the libraries", function()
   it("have one NaN", function()
     for _, nan in ipairs { "0 / 0", "-(0 / 0)", "string.unpack('d', ('\\255'):rep(8))" } do
       local before = "local x = " .. nan .. " "
-      assert.same({ "nan", "nan", "nan", "NAN", "nan (0/0)", "\x7F\xF8\0\0\0\0\0\0\x7F\xC0\0\0" }, value(before .. [[
+      assert.same(
+        { "nan", "nan", "nan", "NAN", "nan (0/0)", "\x7F\xF8\0\0\0\0\0\0\x7F\xC0\0\0" },
+        value(before .. [[
         return { x .. "", table.concat { x }, (("a"):gsub("a", x)), string.upper(x), ("%f %q"):format(x, x),
-          string.pack(">df", x, x) }]]))
-      assert.same({ "anan", "nannan", "anana", "nan", "nan", 3, 110, 3, "nan", true }, value(before .. [[
+          string.pack(">df", x, x) }]])
+      )
+      assert.same(
+        { "anan", "nannan", "anana", "nan", "nan", 3, 110, 3, "nan", true },
+        value(
+          before
+            .. [[
         local number = setmetatable({}, { __concat = function(_, operand) return operand ~= operand end })
         return { "a" .. x, string.rep(x, 2), table.concat({ "a", "a" }, x), (("a"):gsub("a", { a = x })),
-          string.sub(x, 1), string.len(x), (string.byte(x)), utf8.len(x), string.format(x), number .. x }]]))
+          string.sub(x, 1), string.len(x), (string.byte(x)), utf8.len(x), string.format(x), number .. x }]]
+        )
+      )
       assert.not_matches("-nan", (failure(before .. "error(x)")), 1, true)
     end
   end)
 
-  it("have one literal for a subnormal number", function()
-    assert.equal("0x0.0000000000001p-1022 -0x0.8p-1022 0x0.00abp-1022 0x1p-1022 0x0p+0",
-      value "return ('%q %q %q %q %q'):format(5e-324, -0x1p-1023, 0xabp-1038, 0x1p-1022, 0.0)")
-  end)
+  it(
+    "have one literal for a subnormal number",
+    function()
+      assert.equal(
+        "0x0.0000000000001p-1022 -0x0.8p-1022 0x0.00abp-1022 0x1p-1022 0x0p+0",
+        value "return ('%q %q %q %q %q'):format(5e-324, -0x1p-1023, 0xabp-1038, 0x1p-1022, 0.0)"
+      )
+    end
+  )
 
-  it("pack with fixed sizes", function()
-    assert.equal(string.pack("<!8 b i16 i8 I8 I8 s8 s1", 1, 2, -3, 4, 5, "a", "b"),
-      value "return string.pack('>=! b i16 l L T s s1', 1, 2, -3, 4, 5, 'a', 'b')")
-  end)
+  it(
+    "pack with fixed sizes",
+    function()
+      assert.equal(
+        string.pack("<!8 b i16 i8 I8 I8 s8 s1", 1, 2, -3, 4, 5, "a", "b"),
+        value "return string.pack('>=! b i16 l L T s s1', 1, 2, -3, 4, 5, 'a', 'b')"
+      )
+    end
+  )
 
   it("refuse formats that differ", function()
     for _, format in ipairs { "%#g", "%------d", "%#d", "%05s", "%.1c", "%100d", "%+x" } do
-      assert.matches(("invalid conversion specification: '%s'"):format(format),
-        failure(("string.format(%q, 1)"):format(format)), 1, true)
+      assert.matches(
+        ("invalid conversion specification: '%s'"):format(format),
+        failure(("string.format(%q, 1)"):format(format)),
+        1,
+        true
+      )
     end
     assert.equal("+01.50 0x1 a  ", value "return ('%+06.2f %#x %-3.1s'):format(1.5, 1, 'ab')")
   end)

@@ -1,7 +1,8 @@
 -- The write guards test themselves: on a Lua where they catch nothing, no app runs.
 local shell = require "support.shell"
 
--- Preloaded into the program, this makes Lua ignore rewritten code: it compiles the last source text again instead.
+-- Preloaded into the program, this makes Lua ignore rewritten code: it compiles the last source
+-- text again instead.
 local UNGUARDED = [[
 #include <dlfcn.h>
 #include <stddef.h>
@@ -22,8 +23,11 @@ describe("a Lua on which the write guards catch nothing", function()
     folder = shell.folder()
     shell.write(folder.path .. "/unguarded.c", UNGUARDED)
     shell.write(folder.path .. "/app.lua", "return { commands = { run = function() end } }")
-    shell.must("cd '%s' && env -u LD_PRELOAD cc -D_GNU_SOURCE -shared -fPIC -o unguarded.so unguarded.c -ldl",
-      folder.path)
+    shell.must(
+      "cd '%s' && env -u LD_PRELOAD cc -D_GNU_SOURCE -shared -fPIC -o unguarded.so "
+        .. "unguarded.c -ldl",
+      folder.path
+    )
   end)
 
   lazy_teardown(function() shell.must("rm -rf '%s'", folder.path) end)
@@ -35,9 +39,17 @@ describe("a Lua on which the write guards catch nothing", function()
     { "the simulator", "sim app.lua" },
   } do
     it("is refused by " .. case[1], function()
-      local code, text = shell.run("cd '%s' && timeout 60 env ASAN_OPTIONS=verify_asan_link_order=0 " ..
-        "LD_PRELOAD=./unguarded.so '%s' %s", folder.path, shell.program, case[2])
-      assert.matches("the write guards do not work with this Lua 5%.4%.%d+ %(a write outside the state was not", text)
+      local code, text = shell.run(
+        "cd '%s' && timeout 60 env ASAN_OPTIONS=verify_asan_link_order=0 "
+          .. "LD_PRELOAD=./unguarded.so '%s' %s",
+        folder.path,
+        shell.program,
+        case[2]
+      )
+      assert.matches(
+        "the write guards do not work with this Lua 5%.4%.%d+ %(a write outside the state was not",
+        text
+      )
       assert.not_equal(0, code)
     end)
   end

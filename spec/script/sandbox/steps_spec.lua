@@ -1,4 +1,5 @@
--- How steps are counted: by Lua's hook, and by charges before the instructions that can take much memory.
+-- How steps are counted: by Lua's hook, and by charges before the instructions that can take much
+-- memory.
 local support = require "script.fsm.support"
 
 local function options(steps) return { settings = { command_steps_max = steps } } end
@@ -9,14 +10,20 @@ local function steps_of(body)
   while passes - fails > 1 do
     local middle = (fails + passes) // 2
     machine:configure { command_steps_max = middle * 1000 }
-    if machine:apply({ index = 2 }, "run") == "ok" then passes = middle else fails = middle end
+    if machine:apply({ index = 2 }, "run") == "ok" then
+      passes = middle
+    else
+      fails = middle
+    end
   end
   return passes * 1000
 end
 
 local function numbered(format, count, separator)
   local parts = {}
-  for i = 1, count do parts[i] = format:gsub("#", i) end
+  for i = 1, count do
+    parts[i] = format:gsub("#", i)
+  end
   return table.concat(parts, separator)
 end
 
@@ -32,29 +39,41 @@ describe("counting steps", function()
       "local function f(...) while true do end end f(1)",
       "local function f(...) while true do select(1, ...) end end f(table.unpack({}, 1, 9000))",
       "local function f() return f() end f()",
-      "return setmetatable({}, { __index = function(t, n) return n > 0 and (t[n - 1] or t[n - 1]) end })[99]",
+      "return setmetatable({}, { __index = function(t, n) return n > 0 and (t[n - 1] or "
+        .. "t[n - 1]) end })[99]",
       "while true do pcall(function() while true do end end) end",
     } do
       local message, reply = support.failure(body, options(100000))
       assert.matches("^fsm.lua:3: more than 100000 steps", message, body)
       assert.not_matches("'eq'", reply.traceback) -- the metamethod that charges
     end
-    assert.matches("more than 100000 steps", (support.failure("load 'while true do end'()", options(100000))))
+    assert.matches(
+      "more than 100000 steps",
+      (support.failure("load 'while true do end'()", options(100000)))
+    )
   end)
 
   it("charges nothing for a branch that is not taken", function()
     local loop = "local t = {} for i = 1, 200000 do if i < 0 then %s end end return 'done'"
     assert.equal("done", support.value(loop:format(numbered("t.x# = t.y + i * #", 60, " "))))
-    assert.equal(steps_of(loop:format "t.x = 1"), steps_of(loop:format(numbered("t.x# = i", 60, " "))))
+    assert.equal(
+      steps_of(loop:format "t.x = 1"),
+      steps_of(loop:format(numbered("t.x# = i", 60, " ")))
+    )
   end)
 
   it("charges for the slots of `...`, of a large constructor and of a closure", function()
     local names = numbered("a#", 100, ", ")
     for _, body in ipairs {
-      "local function f(...) for _ = 1, 1000 do local _ = { ... } end end f(table.unpack({}, 1, 200))",
+      "local function f(...) for _ = 1, 1000 do local _ = { ... "
+        .. "} end end f(table.unpack({}, 1, 200))",
       "for _ = 1, 1000 do local _ = { " .. ("nil, "):rep(100) .. "} end",
       "for _ = 1, 100 do local _ = { " .. ("nil, "):rep(1000) .. "} end",
-      "for _ = 1, 1000 do local " .. names .. " local _ = function() return " .. names .. " end end",
+      "for _ = 1, 1000 do local "
+        .. names
+        .. " local _ = function() return "
+        .. names
+        .. " end end",
     } do
       local steps = steps_of(body)
       assert.is_true(steps > 100000 and steps < 200000, ("%d: %s"):format(steps, body))
@@ -63,8 +82,12 @@ describe("counting steps", function()
 
   it("charges for each scan of a long set or pattern", function()
     for _, search in ipairs { "'[a' .. long .. ']c'", "'%f[a' .. long .. ']c'", "long .. '$'" } do
-      local body = "local long = ('b'):rep(20000) local p = %s for _ = 1, 100 do ('aa'):find(p, 2) end"
-      assert.matches("more than 100000 steps", (support.failure(body:format(search), options(100000))))
+      local body =
+        "local long = ('b'):rep(20000) local p = %s for _ = 1, 100 do ('aa'):find(p, 2) end"
+      assert.matches(
+        "more than 100000 steps",
+        (support.failure(body:format(search), options(100000)))
+      )
     end
   end)
 
@@ -83,18 +106,28 @@ describe("counting steps", function()
 end)
 
 describe("changed code", function()
-  it("goes on after an empty loop, whether that runs or not", function()
-    assert.equal(4, support.value [[
+  it(
+    "goes on after an empty loop, whether that runs or not",
+    function()
+      assert.equal(
+        4,
+        support.value [[
       local n = 0
       for _ = 1, 0 do end n = n + 1
       for _ = 1, 5000 do end n = n + 1
       for _ in ipairs {} do end n = n + 1
       for _ in ("x"):rep(5000):gmatch "." do end
-      return n + 1]])
-  end)
+      return n + 1]]
+      )
+    end
+  )
 
-  it("closes variables at a goto that leads back", function()
-    assert.same({ 1, 2, 3 }, support.value [[
+  it(
+    "closes variables at a goto that leads back",
+    function()
+      assert.same(
+        { 1, 2, 3 },
+        support.value [[
       local closed, n = {}, 0
       do
         ::again::
@@ -103,12 +136,20 @@ describe("changed code", function()
         n = next
         if n < 3 then goto again end
       end
-      return closed]])
-  end)
+      return closed]]
+      )
+    end
+  )
 
   it("may have 255 upvalues in a function", function()
     local outer, inner = numbered("a#", 150, ","), numbered("b#", 105, ",")
-    assert.is_true(support.value(("local %s return (function() local %s return function() return { %s, %s } end end)()"
-      .. " ~= nil"):format(outer, inner, outer, inner)))
+    assert.is_true(
+      support.value(
+        (
+          "local %s return (function() local %s return function() return { %s, %s } end end)()"
+          .. " ~= nil"
+        ):format(outer, inner, outer, inner)
+      )
+    )
   end)
 end)

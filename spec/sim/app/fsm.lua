@@ -1,9 +1,7 @@
 -- The simulator's workload as an app: spec/native/sim/workload.c says what it must answer.
 local fsm = { version = 1, commands = {}, queries = {} }
 
-function fsm.init()
-  return { registers = {}, version = 0 }
-end
+function fsm.init() return { registers = {}, version = 0 } end
 
 function fsm.commands.append(state, command, ctx)
   local name = "key" .. command.key
@@ -16,7 +14,11 @@ end
 
 function fsm.queries.get(state, query)
   local register = state.registers["key" .. query.key]
-  return { count = register and register.count or 0, last = register and register.last or 0, version = state.version }
+  return {
+    count = register and register.count or 0,
+    last = register and register.last or 0,
+    version = state.version,
+  }
 end
 
 return fsm

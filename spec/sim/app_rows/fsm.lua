@@ -3,7 +3,10 @@ local fsm = { version = 1, commands = {}, queries = {} }
 
 fsm.sql = {
   tables = {
-    appended = { columns = { key = "integer", count = "integer", text = "string" }, key = { "key", "count" } },
+    appended = {
+      columns = { key = "integer", count = "integer", text = "string" },
+      key = { "key", "count" },
+    },
   },
 }
 
@@ -14,14 +17,23 @@ function fsm.commands.append(state, command, ctx)
   local count = (state.registers[name] and state.registers[name].count or 0) + 1
   state.registers[name] = { count = count, last = command.value }
   state.version = ctx.index
-  ctx.sql.put("appended", { key = command.key, count = count, text = ("%80d"):format(command.value) })
-  if count % 4 == 0 then ctx.sql.delete("appended", { key = command.key }, { to = count - 4 }) end
+  ctx.sql.put(
+    "appended",
+    { key = command.key, count = count, text = ("%80d"):format(command.value) }
+  )
+  if count % 4 == 0 then
+    ctx.sql.delete("appended", { key = command.key }, { to = count - 4 })
+  end
   return { count = count, index = ctx.index }
 end
 
 function fsm.queries.get(state, query)
   local register = state.registers["key" .. query.key]
-  return { count = register and register.count or 0, last = register and register.last or 0, version = state.version }
+  return {
+    count = register and register.count or 0,
+    last = register and register.last or 0,
+    version = state.version,
+  }
 end
 
 return fsm

@@ -6,7 +6,9 @@ return {
   model = {
     init = function() return 0 end,
     step = function(count, operation)
-      if operation.name == "add" then return operation.unknown or operation.result == count + 1, count + 1 end
+      if operation.name == "add" then
+        return operation.unknown or operation.result == count + 1, count + 1
+      end
       return operation.result[1].count == count and operation.result[1].last == count
     end,
   },

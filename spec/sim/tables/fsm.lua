@@ -20,18 +20,27 @@ end
 
 function fsm.commands.add(state, a, ctx)
   state.count = state.count + 1
-  ctx.sql.put("entries", { account = a.account, n = state.count, rate = a.n / 3, order = ("\255"):rep(a.n - 1) })
+  ctx.sql.put(
+    "entries",
+    { account = a.account, n = state.count, rate = a.n / 3, order = ("\255"):rep(a.n - 1) }
+  )
   if a.n == 1 then ctx.after(30, "event") end
   if a.n == 2 then return nil, "refused" end
   return state.count
 end
 
 function fsm.commands.event(_, _, ctx) ctx.sql.put("events", { time = ctx.time }) end
-function fsm.commands.note(_, a, ctx) ctx.sql.put("notes", { id = a.id, text = a.text, done = a.id % 2 == 0 }) end
+function fsm.commands.note(_, a, ctx)
+  ctx.sql.put("notes", { id = a.id, text = a.text, done = a.id % 2 == 0 })
+end
 function fsm.commands.erase(_, a, ctx) ctx.sql.delete("notes", { id = a.id }) end
 
 function fsm.commands.close(state, a, ctx)
-  ctx.sql.delete("entries", { account = a.account }, { from = a.from, to = a.back and state.count - a.back })
+  ctx.sql.delete(
+    "entries",
+    { account = a.account },
+    { from = a.from, to = a.back and state.count - a.back }
+  )
 end
 
 function fsm.queries.count(state) return state.count end

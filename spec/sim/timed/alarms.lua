@@ -1,10 +1,13 @@
--- An app for the stories about timers. `order` depends on the order of the rings, and on their random numbers.
+-- An app for the stories about timers. `order` depends on the order of the rings, and on their
+-- random numbers.
 local fsm = { commands = {}, queries = {} }
 
 function fsm.init() return { rung = 0, order = 0, leases = {} } end
 
 function fsm.commands.set(_, command, ctx)
-  for _ = 1, command.count or 1 do ctx[command.how or "after"](command.ms, command.name or "ring") end
+  for _ = 1, command.count or 1 do
+    ctx[command.how or "after"](command.ms, command.name or "ring")
+  end
 end
 
 function fsm.commands.ring(state, _, ctx)
@@ -26,7 +29,8 @@ end
 
 function fsm.commands.burn()
   log "burns"
-  while true do end
+  while true do
+  end
 end
 
 function fsm.commands.lease(state, command, ctx)

@@ -1,4 +1,5 @@
--- Alarms, a beat and leases. `wanted` has the alarms that must still ring, `wrong` the first thing that went wrong.
+-- Alarms, a beat and leases. `wanted` has the alarms that must still ring, `wrong` the first thing
+-- that went wrong.
 local fsm = { commands = {}, queries = {} }
 
 local BEAT = 700
@@ -24,21 +25,30 @@ function fsm.commands.beat(state, _, ctx)
 end
 
 function fsm.commands.ring(state, alarm, ctx)
-  if state.wanted[ctx.timer] ~= ctx.due then state.wrong = "an alarm rang twice, or after it was cancelled" end
+  if state.wanted[ctx.timer] ~= ctx.due then
+    state.wrong = "an alarm rang twice, or after it was cancelled"
+  end
   if ctx.time < ctx.due then state.wrong = "an alarm rang early" end
   state.wanted[ctx.timer], state.dice = nil, ctx.random(1000)
   if alarm.again then set(state, ctx, 0) end
 end
 
 function fsm.commands.set(state, command, ctx)
-  for _ = 1, command.count do set(state, ctx, command.ms, command.again) end
+  for _ = 1, command.count do
+    set(state, ctx, command.ms, command.again)
+  end
   note(state, ctx, true)
   if command.refuse then return nil, "refused" end
 end
 
 function fsm.commands.cancel(state, command, ctx)
   local id = state.last - command.back
-  note(state, ctx, ctx.cancel(id > 1 and id or nil) == (state.wanted[id] ~= nil), "cancel gave a wrong answer")
+  note(
+    state,
+    ctx,
+    ctx.cancel(id > 1 and id or nil) == (state.wanted[id] ~= nil),
+    "cancel gave a wrong answer"
+  )
   state.wanted[id] = nil
 end
 

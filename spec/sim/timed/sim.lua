@@ -1,16 +1,26 @@
--- No timer runs twice, runs early or is lost. A lease is held exactly until its end. The simulator itself checks that
--- no query goes back in time or is behind it (src/sim/checks/replies.c).
+-- No timer runs twice, runs early or is lost. A lease is held exactly until its end. The simulator
+-- itself checks that no query goes back in time or is behind it (src/sim/checks/replies.c).
 local function name(random) return "lease" .. random(3) end
 
 return {
   commands = {
     set = function(random)
-      return { ms = random(400) - 1, count = random(3), again = random(4) == 1, refuse = random(8) == 1 }
+      return {
+        ms = random(400) - 1,
+        count = random(3),
+        again = random(4) == 1,
+        refuse = random(8) == 1,
+      }
     end,
     cancel = function(random) return { back = random(6) - 1 } end,
-    lease = function(random) return { name = name(random), ms = random(5) > 1 and random(300) or nil } end,
+    lease = function(random)
+      return { name = name(random), ms = random(5) > 1 and random(300) or nil }
+    end,
   },
-  queries = { held = function(random) return { name = name(random) } end, time = function() return {} end },
+  queries = {
+    held = function(random) return { name = name(random) } end,
+    time = function() return {} end,
+  },
   weights = { held = 4, time = 2 },
   model = {
     init = function() return 0 end, -- the end of the lease

@@ -1,4 +1,5 @@
--- The token "ann" is the user ann, and "ann.TIME" is ann until that time. Other tokens make authenticate misbehave.
+-- The token "ann" is the user ann, and "ann.TIME" is ann until that time. Other tokens make
+-- authenticate misbehave.
 -- luacheck: read globals sleep
 local cluster = require "moonclave.cluster"
 local api = { public = true, routes = {}, access = { sweep = "internal" } }
@@ -9,9 +10,13 @@ end
 local SPECIAL = {
   refused = function() return nil, { code = "unauthorized", message = "this token is forged" } end,
   down = function() return nil, { code = "unavailable", message = "the key server is down" } end,
-  stopping = function() return nil, { code = "shutting_down", message = "this node is stopping" } end,
+  stopping = function()
+    return nil, { code = "shutting_down", message = "this node is stopping" }
+  end,
   unreachable = function() return require("moonclave.http").request { url = "private words" } end,
-  sends_headers = function(request) return cluster.query("echo", request.headers) and { id = "ann" } end,
+  sends_headers = function(request)
+    return cluster.query("echo", request.headers) and { id = "ann" }
+  end,
   raises = function() error "private words" end,
   text = function() return "ann" end,
   no_id = function() return { id = 7 } end,
@@ -20,7 +25,10 @@ local SPECIAL = {
   no_time = function() return { id = "ann", expires = "soon" } end,
   waits = function() sleep(1e9) end,
   slow = function() return sleep(50) or { id = "slow" } end,
-  spins = function() while true do end end,
+  spins = function()
+    while true do
+    end
+  end,
   by_url = function(request) return { id = request.query.as } end,
   by_header = function(request) return { id = request.headers["x-name"] } end,
   session = function()
@@ -41,21 +49,32 @@ end
 
 api.routes["GET /calls"] = function() return 200, calls end
 api.routes["GET /who"] = function(request)
-  return 200, { request.user or "nobody", request.identity.role, assert(cluster.query "me"),
-    (assert(cluster.propose "caller")) }
+  return 200,
+    {
+      request.user or "nobody",
+      request.identity.role,
+      assert(cluster.query "me"),
+      (assert(cluster.propose "caller")),
+    }
 end
 api.routes["POST /say"] = function(request) return cluster.relay("say", request:json()) end
 api.routes["POST /sweep"] = function() return cluster.relay "sweep" end
 api.routes["POST /snapshot"] = function() return 200, assert(cluster.admin "snapshot") end
-api.routes["GET /live/:name"] = function(request) return 200, cluster.live(request.params.name, request.query) end
+api.routes["GET /live/:name"] = function(request)
+  return 200, cluster.live(request.params.name, request.query)
+end
 api.routes["GET /events"] = function(request)
-  return 200, function(send)
-    local _ <close> = setmetatable({}, { __close = function() cluster.log("info", "ended", request.query.name) end })
-    send("two\nlines", { event = "greeting", id = 1 })
-    send { user = request.user and request.user.id }
-    if request.query.name == "raises" then error "private words" end
-    if request.query.name ~= "returns" then sleep(1e9) end
-  end
+  return 200,
+    function(send)
+      local _ <close> = setmetatable(
+        {},
+        { __close = function() cluster.log("info", "ended", request.query.name) end }
+      )
+      send("two\nlines", { event = "greeting", id = 1 })
+      send { user = request.user and request.user.id }
+      if request.query.name == "raises" then error "private words" end
+      if request.query.name ~= "returns" then sleep(1e9) end
+    end
 end
 
 return api

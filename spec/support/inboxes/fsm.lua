@@ -5,7 +5,10 @@ function fsm.init() return { inboxes = {}, sessions = {}, notice = "none" } end
 
 function fsm.commands.say(state, message, ctx)
   state.inboxes[message.to] = state.inboxes[message.to] or {}
-  table.insert(state.inboxes[message.to], (ctx.user and ctx.user.id or "nobody") .. ": " .. message.text)
+  table.insert(
+    state.inboxes[message.to],
+    (ctx.user and ctx.user.id or "nobody") .. ": " .. message.text
+  )
   return #state.inboxes[message.to]
 end
 

@@ -7,6 +7,8 @@ return {
   queries = { inbox = function() return {} end },
   answered = function(op)
     assert(op.user.id:find "^u%d$", "a request has its user")
-    for _, line in ipairs(op.name == "inbox" and op.result or {}) do assert(line:find "^u%d: hi$", line) end
+    for _, line in ipairs(op.name == "inbox" and op.result or {}) do
+      assert(line:find "^u%d: hi$", line)
+    end
   end,
 }

@@ -6,7 +6,9 @@ fsm.arguments = { balance = { id = "integer" }, page = { limit = "integer" } }
 function fsm.init() return { accounts = {}, transfers = {} } end
 
 function fsm.commands.open(state, args)
-  for id = args.first, args.last do state.accounts[id] = { owner = "customer " .. id, balance = 1000 } end
+  for id = args.first, args.last do
+    state.accounts[id] = { owner = "customer " .. id, balance = 1000 }
+  end
 end
 
 -- Returns how many transfers this writer has made.
@@ -22,7 +24,9 @@ function fsm.queries.balance(state, args) return state.accounts[args.id].balance
 
 function fsm.queries.page(state, args)
   local page = {}
-  for _, account in range(state.accounts, { limit = args.limit }) do page[#page + 1] = account end
+  for _, account in range(state.accounts, { limit = args.limit }) do
+    page[#page + 1] = account
+  end
   return page
 end
 
@@ -31,13 +35,17 @@ function fsm.queries.export() return ("0123456789"):rep(400000) end
 -- Visits every account, and returns the sum of their balances.
 function fsm.queries.audit(state)
   local sum = 0
-  for _, account in pairs(state.accounts) do sum = sum + account.balance end
+  for _, account in pairs(state.accounts) do
+    sum = sum + account.balance
+  end
   return sum
 end
 
 function fsm.queries.transfers(state)
   local sum = 0
-  for _, count in pairs(state.transfers) do sum = sum + count end
+  for _, count in pairs(state.transfers) do
+    sum = sum + count
+  end
   return sum
 end
 

@@ -8,13 +8,20 @@ function api.authenticate(request)
 end
 
 api.routes["GET /count"] = function(request)
-  return 200, assert(cluster.sql("SELECT count(*) AS count, :user AS user FROM notes WHERE owner = :owner",
-    { owner = request.query.owner }))
+  return 200,
+    assert(
+      cluster.sql(
+        "SELECT count(*) AS count, :user AS user FROM notes WHERE owner = :owner",
+        { owner = request.query.owner }
+      )
+    )
 end
 
 api.routes["GET /query/:name"] = function(request)
   return 200, assert(cluster.query(request.params.name, request.query, { timeout = 600 }))
 end
-api.routes["GET /live/:name"] = function(request) return 200, cluster.live(request.params.name, request.query) end
+api.routes["GET /live/:name"] = function(request)
+  return 200, cluster.live(request.params.name, request.query)
+end
 
 return api

@@ -1,21 +1,33 @@
--- A workflow that follows the plan in its input. `taken` counts, by workflow, what was done and not undone.
+-- A workflow that follows the plan in its input. `taken` counts, by workflow, what was done and not
+-- undone.
 local fsm = require "moonclave.app" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows", {
-  actions = { work = { concurrency = 2, retry_ms = 10 }, tidy = { rate = 3, per_ms = 100, retry_ms = 10 } },
+  actions = {
+    work = { concurrency = 2, retry_ms = 10 },
+    tidy = { rate = 3, per_ms = 100, retry_ms = 10 },
+  },
 })
 
 function fsm.init() return { taken = {} } end
 
-function fsm.commands.add(state, change) state.taken[change.id] = (state.taken[change.id] or 0) + change.by end
+function fsm.commands.add(state, change)
+  state.taken[change.id] = (state.taken[change.id] or 0) + change.by
+end
 
 local function follow(flow, plan)
   local kind, parts = plan.kind, {}
-  for i, part in ipairs(plan.parts or {}) do parts[i] = function() return follow(flow, part) end end
+  for i, part in ipairs(plan.parts or {}) do
+    parts[i] = function() return follow(flow, part) end
+  end
   if kind == "take" then
     flow:command("add", { id = flow.id, by = 1 })
     flow:undo("add", { id = flow.id, by = -1 })
   elseif kind == "call" then
-    flow:call("work", plan.number, { group = "g" .. plan.number % 3, tries = plan.number % 4 + 1 })
+    flow:call(
+      "work",
+      plan.number,
+      { group = "g" .. plan.number % 3, tries = plan.number % 4 + 1 }
+    )
     flow:undo("tidy", flow:random(9))
   elseif kind == "sleep" then
     flow:sleep(plan.number)
@@ -26,7 +38,9 @@ local function follow(flow, plan)
   elseif kind == "caught" then
     pcall(parts[1])
   elseif kind == "each" then
-    for _, part in ipairs(parts) do part() end
+    for _, part in ipairs(parts) do
+      part()
+    end
   else
     flow[kind](flow, parts)
   end

@@ -1,6 +1,6 @@
 /*
- * Inline readers for the most common short values, for loops over millions of them. Each returns false and reads
- * nothing if the next value is of another kind; use mp_read then.
+ * Inline readers for the most common short values, for loops over millions of them. Each returns
+ * false and reads nothing if the next value is of another kind; use mp_read then.
  */
 #ifndef MOONCLAVE_BASE_MSGPACK_INLINE_H
 #define MOONCLAVE_BASE_MSGPACK_INLINE_H
@@ -12,7 +12,8 @@
 MP_INLINE bool mp_try_string(struct mp_reader *reader, struct slice *string)
 {
     const uint8_t *at = reader->at;
-    if (at == reader->end || (at[0] & 0xe0) != 0xa0 || (at[0] & 0x1f) >= reader->end - at) return false;
+    if (at == reader->end || (at[0] & 0xe0) != 0xa0 || (at[0] & 0x1f) >= reader->end - at)
+        return false;
     size_t size = at[0] & 0x1f;
     *string = slice_of(at + 1, size);
     reader->at = at + 1 + size;

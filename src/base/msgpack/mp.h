@@ -1,12 +1,13 @@
 /*
  * Reading and writing msgpack.
  *
- * Values between folders are msgpack bytes in canonical form: shortest integers, floats always 8 bytes with one NaN,
- * strings as `str` where they are valid UTF-8 and as `bin` otherwise, map keys in order (integers ascending, then
- * strings bytewise). Equal values give equal bytes.
+ * Values between folders are msgpack bytes in canonical form: shortest integers, floats always 8
+ * bytes with one NaN, strings as `str` where they are valid UTF-8 and as `bin` otherwise, map keys
+ * in order (integers ascending, then strings bytewise). Equal values give equal bytes.
  *
- * Writing uses msgpack-c. Reading is a cursor over the bytes that never allocates. Bytes from outside first pass
- * mp_check, which scans them once against limits, so that five hostile bytes cannot reserve gigabytes.
+ * Writing uses msgpack-c. Reading is a cursor over the bytes that never allocates. Bytes from
+ * outside first pass mp_check, which scans them once against limits, so that five hostile bytes
+ * cannot reserve gigabytes.
  */
 #ifndef MOONCLAVE_BASE_MSGPACK_MP_H
 #define MOONCLAVE_BASE_MSGPACK_MP_H
@@ -17,7 +18,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#define VALUE_DEPTH_MAX 24 /* containers within containers; msgpack-c cannot decode deeper than 32 */
+/* containers within containers; msgpack-c cannot decode deeper than 32 */
+#define VALUE_DEPTH_MAX 24
 
 enum mp_type {
     MP_NIL,
@@ -30,7 +32,8 @@ enum mp_type {
     MP_MAP,
 };
 
-/* One element's head. For arrays and maps the elements (for maps: key, value, key, value ...) follow in the reader. */
+/* One element's head. For arrays and maps the elements (for maps: key, value, key, value ...)
+ * follow in the reader. */
 struct mp_item {
     enum mp_type type;
     union {
@@ -53,10 +56,13 @@ static inline struct mp_reader mp_reader_of(struct slice bytes)
     if (!bytes.data) return (struct mp_reader){0};
     return (struct mp_reader){bytes.data, bytes.data + bytes.size};
 }
-bool mp_read(struct mp_reader *reader, struct mp_item *item); /* false: malformed, ended, or an ext type */
-/* Like mp_read, for streams. After false nothing was read, and *malformed tells invalid from incomplete input. */
+/* false: malformed, ended, or an ext type */
+bool mp_read(struct mp_reader *reader, struct mp_item *item);
+/* Like mp_read, for streams. After false nothing was read, and *malformed tells invalid from
+ * incomplete input. */
 bool mp_read_some(struct mp_reader *reader, struct mp_item *item, bool *malformed);
-bool mp_skip(struct mp_reader *reader, struct slice *skipped); /* one whole value; its bytes in *skipped if not null */
+/* one whole value; its bytes in *skipped if not null */
+bool mp_skip(struct mp_reader *reader, struct slice *skipped);
 bool mp_at_end(const struct mp_reader *reader);
 
 /* Typed reads. false: malformed, or of another type; do not use the reader any more. */
@@ -71,24 +77,28 @@ struct mp_limits {
     uint32_t depth;    /* containers within containers; 0: none allowed */
     uint64_t elements; /* in total: the value itself, every element, every key */
     size_t bytes;
-    const char *bytes_note; /* appended to the error about them, as in " (frame_bytes_max)"; null: nothing */
+    /* appended to the error about them, as in " (frame_bytes_max)"; null: nothing */
+    const char *bytes_note;
 };
 
-/* Is this exactly one well-formed value within the limits? OK, BAD_REQUEST or TOO_LARGE with a text. */
+/* Is this exactly one well-formed value within the limits? OK, BAD_REQUEST or TOO_LARGE with a
+ * text. */
 enum error_code mp_check(struct slice bytes, const struct mp_limits *limits, struct error *error);
 
-/* How long is the value at the start of these bytes? For streams: begin with {0}, then call with all bytes received so
- * far, which only ever grow; each call goes on where the last one ended. OK with *size; OK with *size 0: more bytes
- * are needed; otherwise as mp_check. Begin again with {0} once the value is complete or has failed. */
-#define MP_SCAN_DEPTH_MAX 32 /* limits.depth may not be more: the scan keeps its own small stack */
+/* How long is the value at the start of these bytes? For streams: begin with {0}, then call with
+ * all bytes received so far, which only ever grow; each call goes on where the last one ended. OK
+ * with *size; OK with *size 0: more bytes are needed; otherwise as mp_check. Begin again with {0}
+ * once the value is complete or has failed. */
+#define MP_SCAN_DEPTH_MAX 32 /* limits.depth may not be more: the scan keeps its own small stack \
+                              */
 struct mp_scan {
     size_t offset;                    /* scanned so far */
     uint64_t elements;                /* announced so far */
     uint32_t depth;                   /* containers open */
     uint64_t left[MP_SCAN_DEPTH_MAX]; /* values still missing in each open container */
 };
-enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct mp_limits *limits, size_t *size,
-                        struct error *error);
+enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct mp_limits *limits,
+                        size_t *size, struct error *error);
 
 void mp_write_nil(struct buffer *out);
 void mp_write_boolean(struct buffer *out, bool value);
@@ -104,8 +114,9 @@ void mp_write_map(struct buffer *out, uint32_t count);
 void mp_write_raw(struct buffer *out, struct slice value); /* bytes that are already one value */
 
 /*
- * A map that counts its own pairs: after each mp_put its bytes are a complete map. Pairs are appended to `out`, so
- * finish an inner map before the next pair of the outer one. The caller puts keys in order.
+ * A map that counts its own pairs: after each mp_put its bytes are a complete map. Pairs are
+ * appended to `out`, so finish an inner map before the next pair of the outer one. The caller puts
+ * keys in order.
  */
 struct mp_map {
     struct buffer *out;
@@ -114,31 +125,39 @@ struct mp_map {
 };
 
 struct mp_map mp_map_begin(struct buffer *out);
-struct buffer *mp_put_pair(struct mp_map *map);             /* the caller writes a key and a value to it */
+struct buffer *mp_put_pair(struct mp_map *map); /* the caller writes a key and a value to it */
 struct buffer *mp_put(struct mp_map *map, const char *key); /* the caller writes one value to it */
 struct mp_map mp_put_map(struct mp_map *map, const char *key);
 void mp_put_boolean(struct mp_map *map, const char *key, bool value);
 void mp_put_u64(struct mp_map *map, const char *key, uint64_t value);
-void mp_put_optional(struct mp_map *map, const char *key, bool known, uint64_t value); /* nil if unknown */
+/* nil if unknown */
+void mp_put_optional(struct mp_map *map, const char *key, bool known, uint64_t value);
 void mp_put_text(struct mp_map *map, const char *key, const char *value);
-void mp_put_hex(struct mp_map *map, const char *key, uint64_t value); /* hashes, as text of 16 digits */
+/* hashes, as text of 16 digits */
+void mp_put_hex(struct mp_map *map, const char *key, uint64_t value);
 
 /* Finds a string key in the map at the start of `map`. false: not a map, or no such key. */
 bool mp_map_get(struct slice map, const char *key, struct slice *value);
 /* Like mp_map_get, but also false for a value of another type. *value is set only on success. */
 bool mp_get_u64(struct slice map, const char *key, uint64_t *value);
 bool mp_get_string(struct slice map, const char *key, struct slice *value);
-/* Copies the string under `key` as slice_to_text does. Returns false if there is none, or if it cannot be copied. */
+/* Copies the string under `key` as slice_to_text does. Returns false if there is none, or if it
+ * cannot be copied. */
 bool mp_get_text(struct slice map, const char *key, char *out, size_t size);
-/* Returns the length of the array under `key`, and a reader of its elements. A missing array counts as empty. */
+/* Returns the length of the array under `key`, and a reader of its elements. A missing array counts
+ * as empty. */
 uint32_t mp_get_array(struct slice map, const char *key, struct mp_reader *elements);
-bool mp_is_true(struct slice map, const char *key); /* Returns whether the map has `true` under `key`. */
-/* Copies a valid map, with `text` in place of the values of `keys`, a list such as "address, name". */
+/* Returns whether the map has `true` under `key`. */
+bool mp_is_true(struct slice map, const char *key);
+/* Copies a valid map, with `text` in place of the values of `keys`, a list such as "address,
+ * name". */
 void mp_write_masked(struct buffer *out, struct slice map, const char *keys, const char *text);
 
 /* UTF-8 (base/utf8.c), which decides whether a string is a `str` or a `bin`. */
 bool utf8_valid(struct slice bytes);
-size_t utf8_prefix_size(struct slice text, size_t max); /* the largest size up to `max` that does not cut a character */
-struct slice utf8_for_message(struct slice text, size_t max); /* that prefix, or "?" if the text is not valid UTF-8 */
+/* the largest size up to `max` that does not cut a character */
+size_t utf8_prefix_size(struct slice text, size_t max);
+/* that prefix, or "?" if the text is not valid UTF-8 */
+struct slice utf8_for_message(struct slice text, size_t max);
 
 #endif

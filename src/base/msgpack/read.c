@@ -1,6 +1,7 @@
 /*
- * Reading msgpack: a cursor over borrowed bytes. Nothing here allocates, recurses, or trusts a length before checking
- * that the bytes are there. Only head_at knows the format's first bytes; all other functions use it.
+ * Reading msgpack: a cursor over borrowed bytes. Nothing here allocates, recurses, or trusts a
+ * length before checking that the bytes are there. Only head_at knows the format's first bytes; all
+ * other functions use it.
  */
 #include "base/msgpack/mp.h"
 
@@ -21,7 +22,8 @@ struct head {
 
 enum family { NEVER, NIL, FALSE, TRUE, BYTES, FLOAT, UNSIGNED, SIGNED, ARRAY, MAP };
 
-/* The meaning of the first bytes 0xc0 ... 0xdf, and how many bytes of number or length follow. No ext types. */
+/* The meaning of the first bytes 0xc0 ... 0xdf, and how many bytes of number or length follow. No
+ * ext types. */
 static const struct {
     uint8_t family;
     uint8_t width;
@@ -85,7 +87,8 @@ static enum head_state head_at(const uint8_t *at, size_t available, struct head 
     if (families[byte - 0xc0].family == NEVER) return HEAD_BAD;
     if (available - 1 < width) return HEAD_SHORT;
     uint64_t number = 0;
-    for (unsigned i = 1; i <= width; i++) number = number << 8 | at[i];
+    for (unsigned i = 1; i <= width; i++)
+        number = number << 8 | at[i];
     head->size = 1 + width;
     struct mp_item *item = &head->item;
     switch ((enum family)families[byte - 0xc0].family) {
@@ -141,7 +144,8 @@ INLINE_CALLS bool mp_read(struct mp_reader *reader, struct mp_item *item)
     size_t available = (size_t)(reader->end - reader->at);
     if (head_at(reader->at, available, &head) != HEAD_WHOLE) return false;
     if (head.string_size > available - head.size) return false;
-    if (head.item.type == MP_STRING) head.item.string = slice_of(reader->at + head.size, head.string_size);
+    if (head.item.type == MP_STRING)
+        head.item.string = slice_of(reader->at + head.size, head.string_size);
     reader->at += head.size + head.string_size;
     *item = head.item;
     return true;
@@ -155,9 +159,9 @@ bool mp_read_some(struct mp_reader *reader, struct mp_item *item, bool *malforme
     return available > 0 && !*malformed && mp_read(reader, item);
 }
 
-/* Returns the size of the value at `at`, or 0 if it is malformed, incomplete, or has more than `containers` arrays and
- * maps. Counts the remaining values instead of keeping a stack. A count has 32 bits and costs at least a byte, so the
- * sum cannot overflow. */
+/* Returns the size of the value at `at`, or 0 if it is malformed, incomplete, or has more than
+ * `containers` arrays and maps. Counts the remaining values instead of keeping a stack. A count has
+ * 32 bits and costs at least a byte, so the sum cannot overflow. */
 INLINE_CALLS static size_t size_of_value(const uint8_t *at, size_t available, size_t containers)
 {
     size_t left = available;
@@ -290,8 +294,8 @@ bool mp_is_true(struct slice map, const char *key)
 
 /* ---- checking untrusted bytes ---- */
 
-/* Most values are complete and far from all limits: a value has no more elements than bytes, and no more levels than
- * containers. 0: the value needs the exact scan. */
+/* Most values are complete and far from all limits: a value has no more elements than bytes, and no
+ * more levels than containers. 0: the value needs the exact scan. */
 static size_t size_of_small(struct slice bytes, const struct mp_limits *limits)
 {
     size_t max = limits->elements < limits->bytes ? (size_t)limits->elements : limits->bytes;
@@ -305,20 +309,23 @@ enum error_code mp_check(struct slice bytes, const struct mp_limits *limits, str
     struct mp_scan scan = {0};
     enum error_code code = mp_scan(&scan, bytes, limits, &size, error);
     if (code) return code;
-    if (size == 0) return error_set(error, ERROR_BAD_REQUEST, "msgpack: ends in the middle of a value");
+    if (size == 0)
+        return error_set(error, ERROR_BAD_REQUEST, "msgpack: ends in the middle of a value");
     if (size < bytes.size)
-        return error_set(error, ERROR_BAD_REQUEST, "msgpack: %zu bytes after the value", bytes.size - size);
+        return error_set(error, ERROR_BAD_REQUEST, "msgpack: %zu bytes after the value",
+                         bytes.size - size);
     return ERROR_OK;
 }
 
 /* Compares what a head announces with the limits, before waiting for any of it. */
-static enum error_code check_head(const struct mp_scan *scan, const struct head *head, const struct mp_limits *limits,
-                                  struct error *error)
+static enum error_code check_head(const struct mp_scan *scan, const struct head *head,
+                                  const struct mp_limits *limits, struct error *error)
 {
     uint64_t announced = scan->offset ? scan->elements : 1;
     if (announced + values_within(&head->item) > limits->elements) {
-        return error_set(error, ERROR_TOO_LARGE, "msgpack: more than %" PRIu64 " elements (at byte %zu)",
-                         limits->elements, scan->offset);
+        return error_set(error, ERROR_TOO_LARGE,
+                         "msgpack: more than %" PRIu64 " elements (at byte %zu)", limits->elements,
+                         scan->offset);
     }
     size_t available_bytes = limits->bytes > scan->offset ? limits->bytes - scan->offset : 0;
     if (head->size > available_bytes || head->string_size > available_bytes - head->size) {
@@ -327,7 +334,8 @@ static enum error_code check_head(const struct mp_scan *scan, const struct head 
     }
     bool container = head->item.type == MP_ARRAY || head->item.type == MP_MAP;
     if (container && scan->depth >= limits->depth) {
-        return error_set(error, ERROR_TOO_LARGE, "msgpack: nested deeper than %" PRIu32 " (at byte %zu)", limits->depth,
+        return error_set(error, ERROR_TOO_LARGE,
+                         "msgpack: nested deeper than %" PRIu32 " (at byte %zu)", limits->depth,
                          scan->offset);
     }
     return ERROR_OK;
@@ -341,11 +349,12 @@ static void scan_past(struct mp_scan *scan, const struct head *head)
     scan->offset += head->size + head->string_size;
     if (scan->depth > 0) scan->left[scan->depth - 1]--;
     if (within > 0) scan->left[scan->depth++] = within;
-    while (scan->depth > 0 && scan->left[scan->depth - 1] == 0) scan->depth--;
+    while (scan->depth > 0 && scan->left[scan->depth - 1] == 0)
+        scan->depth--;
 }
 
-enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct mp_limits *limits, size_t *size,
-                        struct error *error)
+enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct mp_limits *limits,
+                        size_t *size, struct error *error)
 {
     assert(limits->depth <= MP_SCAN_DEPTH_MAX);
     assert(scan->offset <= bytes.size);
@@ -354,10 +363,12 @@ enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct m
     do {
         struct head head;
         size_t available = bytes.size - scan->offset;
-        enum head_state state = available ? head_at(bytes.data + scan->offset, available, &head) : HEAD_SHORT;
+        enum head_state state =
+            available ? head_at(bytes.data + scan->offset, available, &head) : HEAD_SHORT;
         if (state == HEAD_SHORT) return ERROR_OK;
         if (state == HEAD_BAD) {
-            return error_set(error, ERROR_BAD_REQUEST, "msgpack: no value begins with 0x%02x (at byte %zu)",
+            return error_set(error, ERROR_BAD_REQUEST,
+                             "msgpack: no value begins with 0x%02x (at byte %zu)",
                              bytes.data[scan->offset], scan->offset);
         }
         enum error_code code = check_head(scan, &head, limits, error);

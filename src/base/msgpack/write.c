@@ -1,7 +1,7 @@
 /*
- * Writing msgpack: the only file that includes msgpack-c. Its packer chooses the shortest form of every integer and
- * length. This file adds the other rules of the canonical form (mp.h): 8-byte floats with one NaN, and str or bin
- * depending on the bytes.
+ * Writing msgpack: the only file that includes msgpack-c. Its packer chooses the shortest form of
+ * every integer and length. This file adds the other rules of the canonical form (mp.h): 8-byte
+ * floats with one NaN, and str or bin depending on the bytes.
  */
 #include "base/msgpack/mp.h"
 
@@ -35,7 +35,8 @@ struct buffer *mp_put_pair(struct mp_map *map)
     }
     uint8_t *head = out->data + map->at;
     head[0] = size == 1 ? (uint8_t)(0x80 | map->count) : size == 3 ? 0xde : 0xdf;
-    for (size_t i = 1; i < size; i++) head[i] = (uint8_t)(map->count >> 8 * (size - 1 - i));
+    for (size_t i = 1; i < size; i++)
+        head[i] = (uint8_t)(map->count >> 8 * (size - 1 - i));
     return out;
 }
 

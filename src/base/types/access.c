@@ -38,7 +38,8 @@ bool access_name_valid(struct slice name)
 bool access_parse(struct slice identity, struct access *access)
 {
     *access = (struct access){0};
-    if (slice_equal(identity, slice_text("node")) || slice_equal(identity, slice_text("operator"))) {
+    if (slice_equal(identity, slice_text("node")) ||
+        slice_equal(identity, slice_text("operator"))) {
         access->role = identity.size == 4 ? ROLE_NODE : ROLE_ADMIN;
         memcpy(access->name, identity.data, identity.size);
         return true;
@@ -55,7 +56,8 @@ bool access_parse(struct slice identity, struct access *access)
 bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_MAX + 1])
 {
     if (!access_name_valid(slice_text(access->name))) return false;
-    snprintf(identity, ACCESS_IDENTITY_MAX + 1, "%s.%s.%" PRIu64, names[access->role], access->name, access->until_s);
+    snprintf(identity, ACCESS_IDENTITY_MAX + 1, "%s.%s.%" PRIu64, names[access->role], access->name,
+             access->until_s);
     return true;
 }
 
@@ -74,10 +76,12 @@ uint64_t access_owner(const struct access *access)
     if (access->role == ROLE_USER) return access_user_owner(access->user);
     if (access->role <= ROLE_ANYBODY) return OWNER_ANONYMOUS;
     struct slice name = slice_text(access->name);
-    bool is_reserved = slice_equal(name, slice_text("operator")) || slice_equal(name, slice_text("node"));
+    bool is_reserved =
+        slice_equal(name, slice_text("operator")) || slice_equal(name, slice_text("node"));
     bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0 && is_reserved;
     if (has_secret || name.size == 0) return OWNER_OPERATOR;
-    return hash_bytes(name.data, name.size) | UINT64_C(1) << 63; /* bit 63: never a reserved owner */
+    /* bit 63: never a reserved owner */
+    return hash_bytes(name.data, name.size) | UINT64_C(1) << 63;
 }
 
 void access_redact(char *text)
@@ -85,6 +89,7 @@ void access_redact(char *text)
     for (char *at = text; (at = strstr(at, "mc")) != NULL;) {
         at += 2;
         if (strncmp(at, "s1.", 3) != 0 && strncmp(at, "t1.", 3) != 0) continue;
-        for (at += 3; *at == '.' || access_name_valid(slice_of(at, 1)); at++) *at = '*';
+        for (at += 3; *at == '.' || access_name_valid(slice_of(at, 1)); at++)
+            *at = '*';
     }
 }

@@ -18,5 +18,6 @@ struct mp_reader batch_replies(struct slice result)
 
 bool batch_next_reply(struct mp_reader *replies, struct reply *reply)
 {
-    return !mp_at_end(replies) && error_from_number(*replies->at++, &reply->code) && mp_skip(replies, &reply->body);
+    return !mp_at_end(replies) && error_from_number(*replies->at++, &reply->code) &&
+           mp_skip(replies, &reply->body);
 }

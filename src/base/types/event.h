@@ -1,6 +1,6 @@
 /*
- * Events of a node, for operators and monitoring programs: one row per type. An event is its type and a msgpack map;
- * `node` adds a number and a time, and keeps the newest.
+ * Events of a node, for operators and monitoring programs: one row per type. An event is its type
+ * and a msgpack map; `node` adds a number and a time, and keeps the newest.
  */
 #ifndef MOONCLAVE_BASE_TYPES_EVENT_H
 #define MOONCLAVE_BASE_TYPES_EVENT_H
@@ -45,7 +45,8 @@ enum event_type {
 };
 
 const char *event_name(enum event_type type);
-/* Parses names separated by commas into bits, 1 << type. Empty: all types. false: *wrong is the first unknown name. */
+/* Parses names separated by commas into bits, 1 << type. Empty: all types. false: *wrong is the
+ * first unknown name. */
 bool event_types_of(struct slice list, uint64_t *types, struct slice *wrong);
 
 #endif

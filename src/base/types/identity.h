@@ -1,8 +1,8 @@
 /*
  * A node's identity, and the first message between two nodes.
  *
- * An incarnation is drawn at random when a data folder is first used. If a known id returns with another incarnation,
- * the node has lost its disk, and with it its votes and promises.
+ * An incarnation is drawn at random when a data folder is first used. If a known id returns with
+ * another incarnation, the node has lost its disk, and with it its votes and promises.
  */
 #ifndef MOONCLAVE_BASE_TYPES_IDENTITY_H
 #define MOONCLAVE_BASE_TYPES_IDENTITY_H
@@ -26,26 +26,30 @@ struct identity {
 
 /* The releases that a node runs. */
 struct platform {
-    char lua[16];     /* "5.4.4". A peer with another minor version is refused; another patch level gives a warning */
+    /* "5.4.4". A peer with another minor version is refused; another patch level gives a warning */
+    char lua[16];
     char version[32]; /* of the program */
 };
 
-/* The first message on every connection between nodes, in both directions. Slices are borrowed for the call. */
+/* The first message on every connection between nodes, in both directions. Slices are borrowed for
+ * the call. */
 struct hello {
     struct identity identity;
     char address[ADDRESS_MAX + 1]; /* advertised */
     uint32_t format_level;         /* base/format.h */
     struct platform platform;
-    uint64_t peers_hash;        /* hash of the sorted list of addresses given at the start; 0: none */
-    bool joining;               /* uninitialized, and wants to join the other node's cluster */
-    uint64_t member_until;      /* index + 1 of the newest configuration in its log that contains it; 0: none */
-    uint64_t boot_id;           /* random, drawn at each start of the process; never 0 */
-    uint64_t memory_bytes;      /* that the node may use; 0: unknown */
-    uint64_t term;              /* its present term; 0, like the next three, while uninitialized or unknown */
-    uint64_t committed;         /* its log is committed at least up to this index */
-    uint64_t committed_term;    /* of the entry there */
-    uint64_t leads_until;       /* the end of its log, if it leads in that term; 0: it does not lead */
-    struct slice configuration; /* at index 0, encoded (raft/configuration.h); empty while uninitialized */
+    uint64_t peers_hash; /* hash of the sorted list of addresses given at the start; 0: none */
+    bool joining;        /* uninitialized, and wants to join the other node's cluster */
+    /* index + 1 of the newest configuration in its log that contains it; 0: none */
+    uint64_t member_until;
+    uint64_t boot_id;      /* random, drawn at each start of the process; never 0 */
+    uint64_t memory_bytes; /* that the node may use; 0: unknown */
+    uint64_t term; /* its present term; 0, like the next three, while uninitialized or unknown */
+    uint64_t committed;      /* its log is committed at least up to this index */
+    uint64_t committed_term; /* of the entry there */
+    uint64_t leads_until;    /* the end of its log, if it leads in that term; 0: it does not lead */
+    /* at index 0, encoded (raft/configuration.h); empty while uninitialized */
+    struct slice configuration;
 };
 
 #endif

@@ -50,7 +50,8 @@ static const char *format_amount(enum unit unit, uint64_t amount, char out[AMOUN
     static const char *const suffixes[] = {"KiB", "MiB", "GiB", "TiB"};
     double scaled = (double)amount / 1024;
     size_t i = 0;
-    for (; scaled >= 1024 && i + 1 < sizeof suffixes / sizeof *suffixes; i++) scaled /= 1024;
+    for (; scaled >= 1024 && i + 1 < sizeof suffixes / sizeof *suffixes; i++)
+        scaled /= 1024;
     if (unit == BYTES)
         snprintf(out, AMOUNT_TEXT_MAX, "%.1f %s", scaled, suffixes[i]);
     else
@@ -61,8 +62,9 @@ static const char *format_amount(enum unit unit, uint64_t amount, char out[AMOUN
 void limit_write_warning(enum limit limit, struct limit_use use, char *out, size_t size)
 {
     char used[AMOUNT_TEXT_MAX], max[AMOUNT_TEXT_MAX];
-    snprintf(out, size, "uses %.0f%% of the limit on %s (%s of %s). %s", (double)use.used * 100 / (double)use.max,
-             rows[limit].counts, format_amount(rows[limit].unit, use.used, used),
+    snprintf(out, size, "uses %.0f%% of the limit on %s (%s of %s). %s",
+             (double)use.used * 100 / (double)use.max, rows[limit].counts,
+             format_amount(rows[limit].unit, use.used, used),
              format_amount(rows[limit].unit, use.max, max), rows[limit].way_out);
 }
 
@@ -70,7 +72,8 @@ void limit_peak_add(struct limit_peak *peak, uint64_t value, uint64_t now_us)
 {
     uint64_t period = now_us / LIMIT_PEAK_US;
     if (period > peak->period)
-        *peak = (struct limit_peak){.period = period, .previous = period == peak->period + 1 ? peak->current : 0};
+        *peak = (struct limit_peak){.period = period,
+                                    .previous = period == peak->period + 1 ? peak->current : 0};
     if (value > peak->current) peak->current = value;
 }
 

@@ -1,10 +1,11 @@
 /*
- * Every limit that a running service can grow into, in one table. A row yields the metrics `limit_used` and
- * `limit_max`, an entry in the status, a warning in the health report from LIMIT_WARN_PERCENT on, and the end of the
- * error message. spec/cluster/limits has a scenario for each row.
+ * Every limit that a running service can grow into, in one table. A row yields the metrics
+ * `limit_used` and `limit_max`, an entry in the status, a warning in the health report from
+ * LIMIT_WARN_PERCENT on, and the end of the error message. spec/cluster/limits has a scenario for
+ * each row.
  *
- * A limit on a single call reports the most that a successful call has used recently. A call that exceeds the limit
- * gets its own error, so a bad request does not make the cluster look unhealthy.
+ * A limit on a single call reports the most that a successful call has used recently. A call that
+ * exceeds the limit gets its own error, so a bad request does not make the cluster look unhealthy.
  */
 #ifndef MOONCLAVE_BASE_TYPES_LIMITS_H
 #define MOONCLAVE_BASE_TYPES_LIMITS_H
@@ -17,11 +18,13 @@
 #define LIMIT_PEAK_US      UINT64_C(120000000) /* A peak is reported for one to two such periods. */
 
 /* clang-format off */
-/* These also end the errors of the limits that have no row, because only a single request can exceed them. */
+/* These also end the errors of the limits that have no row, because only a single request can
+ * exceed them. */
 #define OR_RAISE(setting) ", or raise the limit with `moonclave config set " #setting "=...`"
 #define OR_RAISE_ON_NODE(setting) \
     ", or raise the limit on each node with `moonclave config set " #setting "=... --addr NODE`"
-/* The rows are sorted by name. The way out of a CLUSTER limit is part of replicated replies, so its text is frozen. */
+/* The rows are sorted by name. The way out of a CLUSTER limit is part of replicated replies, so its
+ * text is frozen. */
 #define LIMITS_TABLE(X) \
     /* constant, name, scope, unit, what the limit counts, the way out, the setting */ \
     X(CLIENT_MEMORY,    "client_memory",    NODE,    BYTES, "the requests and unsent answers of clients", "Send and fetch less data at a time" OR_RAISE_ON_NODE(client_memory_max), "client_memory_max") \
@@ -58,12 +61,15 @@ struct limits {
     struct limit_use of[LIMITS_COUNT];
 };
 
-const char *limit_name(enum limit limit);    /* Returns the label in metrics, such as "state". */
-const char *limit_way_out(enum limit limit); /* Returns what an operator can do, as a sentence without a period. */
-const char *limit_setting(enum limit limit); /* Returns the name of the setting that raises the limit, or null. */
-bool limit_is_replicated(enum limit limit);  /* Is the limit the cluster's, and not one node's? */
-bool limit_is_near(struct limit_use use);    /* Has the use reached LIMIT_WARN_PERCENT? */
-/* Writes the warning for a limit that is near, without a subject: "uses 85% of the limit on ...". */
+const char *limit_name(enum limit limit); /* Returns the label in metrics, such as "state". */
+/* Returns what an operator can do, as a sentence without a period. */
+const char *limit_way_out(enum limit limit);
+/* Returns the name of the setting that raises the limit, or null. */
+const char *limit_setting(enum limit limit);
+bool limit_is_replicated(enum limit limit); /* Is the limit the cluster's, and not one node's? */
+bool limit_is_near(struct limit_use use);   /* Has the use reached LIMIT_WARN_PERCENT? */
+/* Writes the warning for a limit that is near, without a subject: "uses 85% of the limit on
+ * ...". */
 void limit_write_warning(enum limit limit, struct limit_use use, char *out, size_t size);
 
 /* The largest recent value of something that varies from call to call. Zero-initialise it. */

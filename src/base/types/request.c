@@ -1,5 +1,5 @@
-/* Shared by all protocols: the body of an error, which has the same two keys for every client; idempotency keys and
- * sessions; and the HTTP headers that scripts and the node read. */
+/* Shared by all protocols: the body of an error, which has the same two keys for every client;
+ * idempotency keys and sessions; and the HTTP headers that scripts and the node read. */
 #include "base/types/request.h"
 
 #include "base/hash.h"
@@ -24,7 +24,8 @@ struct slice call_split(struct slice body, struct slice *user)
     if (body.size == 0) return body;
     struct slice call = slice_of(body.data + 1, body.size - 1);
     struct mp_reader reader = mp_reader_of(call);
-    if (body.data[0] != ARRAY_OF_THREE || !mp_skip(&reader, NULL) || !mp_skip(&reader, NULL)) return call;
+    if (body.data[0] != ARRAY_OF_THREE || !mp_skip(&reader, NULL) || !mp_skip(&reader, NULL))
+        return call;
     struct slice third = slice_of(reader.at, (size_t)(reader.end - reader.at));
     uint32_t count;
     if (mp_read_map(&reader, &count)) *user = third;
@@ -36,7 +37,8 @@ void reply_write_error(struct buffer *out, enum error_code code, const char *mes
     reply_write_logged(out, code, "", message);
 }
 
-void reply_write_logged(struct buffer *out, enum error_code code, const char *id, const char *message)
+void reply_write_logged(struct buffer *out, enum error_code code, const char *id,
+                        const char *message)
 {
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "code", error_name(error_for_client(code)));
@@ -52,8 +54,10 @@ bool request_is_error_status(int64_t status)
 int request_rejection_status(struct slice code)
 {
     enum error_code ours;
-    bool known = error_from_name((const char *)code.data, code.size, &ours) && error_for_client(ours) == ours;
-    return error_http_status(known && ours != ERROR_OK && error_http_status(ours) < 500 ? ours : ERROR_REJECTED);
+    bool known = error_from_name((const char *)code.data, code.size, &ours) &&
+                 error_for_client(ours) == ours;
+    return error_http_status(
+        known && ours != ERROR_OK && error_http_status(ours) < 500 ? ours : ERROR_REJECTED);
 }
 
 int reply_http_status(const struct reply *reply)
@@ -61,7 +65,8 @@ int reply_http_status(const struct reply *reply)
     struct slice code = {0};
     uint64_t status;
     if (reply->code != ERROR_REJECTED) return error_http_status(reply->code);
-    if (mp_get_u64(reply->body, "status", &status) && request_is_error_status((int64_t)status)) return (int)status;
+    if (mp_get_u64(reply->body, "status", &status) && request_is_error_status((int64_t)status))
+        return (int)status;
     (void)mp_get_string(reply->body, "code", &code);
     return request_rejection_status(code);
 }
@@ -85,10 +90,12 @@ bool reply_is_final(const struct reply *reply)
     }
 }
 
-enum error_code request_key(struct request *request, struct slice key, uint64_t nth, struct error *error)
+enum error_code request_key(struct request *request, struct slice key, uint64_t nth,
+                            struct error *error)
 {
     if (key.size == 0 || key.size > REQUEST_KEY_MAX)
-        return error_set(error, ERROR_BAD_REQUEST, "an idempotency key has 1 to %d bytes", REQUEST_KEY_MAX);
+        return error_set(error, ERROR_BAD_REQUEST, "an idempotency key has 1 to %d bytes",
+                         REQUEST_KEY_MAX);
     uint8_t bytes[REQUEST_KEY_MAX + 8];
     uint64_t hash[2];
     put_u64(bytes, nth);
@@ -119,7 +126,8 @@ bool session_body_read(struct slice body, enum session_action *action, uint64_t 
     struct slice name;
     uint32_t count;
     *acknowledged = 0;
-    if (!mp_read_array(&reader, &count) || count == 0 || !mp_read_string(&reader, &name)) return false;
+    if (!mp_read_array(&reader, &count) || count == 0 || !mp_read_string(&reader, &name))
+        return false;
     for (size_t i = 0; i < sizeof actions / sizeof *actions; i++) {
         if (!slice_equal(name, slice_text(actions[i]))) continue;
         *action = (enum session_action)i;
@@ -148,8 +156,8 @@ bool http_header_is_valid(const struct http_header *header)
     return header->name.size > 0;
 }
 
-enum error_code http_single_header(const struct http_request *request, const char *name, struct slice *value,
-                                   struct error *error)
+enum error_code http_single_header(const struct http_request *request, const char *name,
+                                   struct slice *value, struct error *error)
 {
     struct slice wanted = slice_text(name);
     bool found = false;
@@ -162,8 +170,10 @@ enum error_code http_single_header(const struct http_request *request, const cha
     }
     while (value->size > 0 && memchr(" \t", value->data[0], 2) != NULL)
         *value = slice_of(value->data + 1, value->size - 1);
-    while (value->size > 0 && memchr(" \t", value->data[value->size - 1], 2) != NULL) value->size--;
-    if (found && value->size == 0) return error_set(error, ERROR_BAD_REQUEST, "the header %s is empty", name);
+    while (value->size > 0 && memchr(" \t", value->data[value->size - 1], 2) != NULL)
+        value->size--;
+    if (found && value->size == 0)
+        return error_set(error, ERROR_BAD_REQUEST, "the header %s is empty", name);
     return ERROR_OK;
 }
 
@@ -180,23 +190,27 @@ enum error_code http_check_charset(struct slice content_type, struct error *erro
     at += size;
     if (at < content_type.size && text[at] == '"') at++;
     size_t end = at;
-    while (end < content_type.size && memchr("\"; \t", text[end], 4) == NULL) end++;
+    while (end < content_type.size && memchr("\"; \t", text[end], 4) == NULL)
+        end++;
     for (size_t i = 0; i < sizeof fine / sizeof *fine; i++) {
         if (slice_is_word(slice_of(text + at, end - at), fine[i])) return ERROR_OK;
     }
     struct slice shown = utf8_for_message(slice_of(text + at, end - at), 64);
-    return error_set(error, ERROR_BAD_REQUEST, "JSON is read as UTF-8, and the content-type says %.*s", (int)shown.size,
+    return error_set(error, ERROR_BAD_REQUEST,
+                     "JSON is read as UTF-8, and the content-type says %.*s", (int)shown.size,
                      (const char *)shown.data);
 }
 
-enum error_code http_idempotency_key(const struct http_request *request, struct slice *key, struct error *error)
+enum error_code http_idempotency_key(const struct http_request *request, struct slice *key,
+                                     struct error *error)
 {
     enum error_code code = http_single_header(request, "idempotency-key", key, error);
     if (code != ERROR_OK || key->size == 0) return code;
     if (key->size >= 2 && key->data[0] == '"' && key->data[key->size - 1] == '"')
         *key = slice_of(key->data + 1, key->size - 2);
     if (key->size > 0 && key->size <= REQUEST_KEY_MAX) return ERROR_OK;
-    return error_set(error, ERROR_BAD_REQUEST, "idempotency-key has 1 to %d bytes", REQUEST_KEY_MAX);
+    return error_set(error, ERROR_BAD_REQUEST, "idempotency-key has 1 to %d bytes",
+                     REQUEST_KEY_MAX);
 }
 
 /* ---- live queries ---- */
@@ -206,24 +220,28 @@ enum error_code http_idempotency_key(const struct http_request *request, struct 
 void live_tag_write(struct buffer *out, const struct live_tag *tag)
 {
     char text[LIVE_TAG_MAX];
-    snprintf(text, sizeof text, "%" PRIu64 ".%016" PRIx64 "%08" PRIx32, tag->index, tag->hash, tag->origin);
+    snprintf(text, sizeof text, "%" PRIu64 ".%016" PRIx64 "%08" PRIx32, tag->index, tag->hash,
+             tag->origin);
     mp_write_text(out, text);
 }
 
 const char *live_tag_read(struct slice text, struct live_tag *tag)
 {
-    static const char wrong[] = "this is not the tag of a result: pass the last tag or event id unchanged, or none";
+    static const char wrong[] =
+        "this is not the tag of a result: pass the last tag or event id unchanged, or none";
     uint64_t parts[2] = {0};
     int64_t index;
     *tag = (struct live_tag){0};
     if (text.size == 0) return NULL;
     if (text.size < TAG_DIGITS + 2 || text.size >= LIVE_TAG_MAX) return wrong;
     size_t dot = text.size - TAG_DIGITS - 1;
-    if (text.data[dot] != '.' || !slice_integer(slice_of(text.data, dot), &index) || index < 0) return wrong;
+    if (text.data[dot] != '.' || !slice_integer(slice_of(text.data, dot), &index) || index < 0)
+        return wrong;
     for (size_t i = 0; i < TAG_DIGITS; i++) {
         uint8_t digit = text.data[dot + 1 + i];
         if ((digit < '0' || digit > '9') && (digit < 'a' || digit > 'f')) return wrong;
-        parts[i / 16] = parts[i / 16] << 4 | (uint64_t)(digit <= '9' ? digit - '0' : digit - 'a' + 10);
+        parts[i / 16] =
+            parts[i / 16] << 4 | (uint64_t)(digit <= '9' ? digit - '0' : digit - 'a' + 10);
     }
     *tag = (struct live_tag){(uint64_t)index, parts[0], (uint32_t)parts[1]};
     return NULL;
@@ -239,6 +257,8 @@ const char *live_body_read(struct slice *body, struct live_tag *tag, uint64_t *w
 {
     struct mp_reader reader = mp_reader_of(*body);
     struct slice text;
-    bool valid = mp_skip(&reader, body) && mp_read_string(&reader, &text) && mp_read_u64(&reader, wait_ms);
-    return valid && *wait_ms <= LIVE_WAIT_MS_MAX ? live_tag_read(text, tag) : "the live query is malformed";
+    bool valid =
+        mp_skip(&reader, body) && mp_read_string(&reader, &text) && mp_read_u64(&reader, wait_ms);
+    return valid && *wait_ms <= LIVE_WAIT_MS_MAX ? live_tag_read(text, tag)
+                                                 : "the live query is malformed";
 }

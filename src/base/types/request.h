@@ -1,5 +1,6 @@
 /*
- * Requests and replies, which every layer passes on, and the HTTP exchange that scripts and the HTTP layer share.
+ * Requests and replies, which every layer passes on, and the HTTP exchange that scripts and the
+ * HTTP layer share.
  */
 #ifndef MOONCLAVE_BASE_TYPES_REQUEST_H
 #define MOONCLAVE_BASE_TYPES_REQUEST_H
@@ -11,9 +12,10 @@
 
 #include <stdint.h>
 
-/* Frozen numbers: they are sent on the wire. SESSION opens, renews or closes a session; session_body_write writes its
- * body. KEYED is a command whose (session, sequence) is the digest of an idempotency key (request_key). ADMIN is about
- * the cluster itself, [action, arguments]: guide/http.md lists the actions. */
+/* Frozen numbers: they are sent on the wire. SESSION opens, renews or closes a session;
+ * session_body_write writes its body. KEYED is a command whose (session, sequence) is the digest of
+ * an idempotency key (request_key). ADMIN is about the cluster itself, [action, arguments]:
+ * guide/http.md lists the actions. */
 enum request_kind {
     REQUEST_COMMAND = 0,
     REQUEST_QUERY = 1,
@@ -26,26 +28,30 @@ enum request_kind {
 /* A query's consistency. LEASE is served as LINEARIZABLE where leases are off. */
 enum consistency { CONSISTENCY_LINEARIZABLE = 0, CONSISTENCY_LEASE = 1, CONSISTENCY_STALE = 2 };
 
-/* `body` is the canonical msgpack array [name, arguments]: for a command, exactly the payload of its log entry, encoded
- * once by its sender. The call of a user is [name, arguments, user]. Borrowed for the call. */
+/* `body` is the canonical msgpack array [name, arguments]: for a command, exactly the payload of
+ * its log entry, encoded once by its sender. The call of a user is [name, arguments, user].
+ * Borrowed for the call. */
 struct request {
     enum request_kind kind;
     enum consistency consistency;
-    uint64_t session;    /* 0: none. SESSION: the one to renew or close */
-    uint64_t sequence;   /* from 1 to INT64_MAX in a session: repeating it returns the first reply */
+    uint64_t session;  /* 0: none. SESSION: the one to renew or close */
+    uint64_t sequence; /* from 1 to INT64_MAX in a session: repeating it returns the first reply */
     uint32_t timeout_ms; /* 0: the setting request_timeout_ms */
     struct slice body;
-    uint64_t term; /* a fence: only this node may do the request, if this is its host_fence_term. 0: any leader may */
+    /* a fence: only this node may do the request, if this is its host_fence_term. 0: any leader
+     * may */
+    uint64_t term;
     struct provenance provenance; /* used only by SESSION, KEYED, and a command in a session */
 };
 
-/* Makes the body [name, arguments] in the buffer the call of this user. Does nothing if `user` is empty. */
+/* Makes the body [name, arguments] in the buffer the call of this user. Does nothing if `user` is
+ * empty. */
 void call_add_user(struct buffer *body, struct slice user);
 /* Returns the bytes of a body's name and arguments. *user is its user, or empty. */
 struct slice call_split(struct slice body, struct slice *user);
 
-/* `code` OK: body is the result, one msgpack value. Otherwise body is a msgpack map with at least "code" and "message";
- * for REJECTED, "code" is the app's own. Borrowed for the call. */
+/* `code` OK: body is the result, one msgpack value. Otherwise body is a msgpack map with at least
+ * "code" and "message"; for REJECTED, "code" is the app's own. Borrowed for the call. */
 struct reply {
     enum error_code code;
     struct slice body;
@@ -53,42 +59,48 @@ struct reply {
 
 /* An app's own error may set its HTTP status: `status`, an integer from 400 to 599. */
 bool request_is_error_status(int64_t status);
-/* The HTTP status for an app's own code: 409, or that of our code of that name, if below 500: "bad_request" is 400. */
+/* The HTTP status for an app's own code: 409, or that of our code of that name, if below 500:
+ * "bad_request" is 400. */
 int request_rejection_status(struct slice code);
 int reply_http_status(const struct reply *reply);
 /* Writes the body of an error reply: {"code": ..., "message": ...}. The code is the one for clients
  * (error_for_client). A null message means the default message of `code`. */
 void reply_write_error(struct buffer *out, enum error_code code, const char *message);
 /* The same with the `id` of a line in the node's log, unless that is empty. */
-void reply_write_logged(struct buffer *out, enum error_code code, const char *id, const char *message);
+void reply_write_logged(struct buffer *out, enum error_code code, const char *id,
+                        const char *message);
 
 /* ---- exactly once ---- */
 
 #define REQUEST_KEY_MAX 255 /* bytes of an idempotency key */
 
-/* Does an app's refusal with this HTTP status mean "try again"? 408, 429 and every status above 500 do. */
+/* Does an app's refusal with this HTTP status mean "try again"? 408, 429 and every status above 500
+ * do. */
 bool request_is_retry_status(int status);
-/* Is this reply to a command the answer to every attempt with its sequence or key? Only such replies are kept. They are
- * the app's results, failures and refusals, except for refusals that mean "try again". */
+/* Is this reply to a command the answer to every attempt with its sequence or key? Only such
+ * replies are kept. They are the app's results, failures and refusals, except for refusals that
+ * mean "try again". */
 bool reply_is_final(const struct reply *reply);
 
-/* Makes a command KEYED. `nth` distinguishes several commands with one key: 0 is the first. BAD_REQUEST: the key is
- * empty, or longer than REQUEST_KEY_MAX. */
-enum error_code request_key(struct request *request, struct slice key, uint64_t nth, struct error *error);
+/* Makes a command KEYED. `nth` distinguishes several commands with one key: 0 is the first.
+ * BAD_REQUEST: the key is empty, or longer than REQUEST_KEY_MAX. */
+enum error_code request_key(struct request *request, struct slice key, uint64_t nth,
+                            struct error *error);
 
 enum session_action { SESSION_OPEN, SESSION_RENEW, SESSION_CLOSE };
 
-/* The body of a SESSION request, which becomes its entry's payload: ["open"], ["renew", acknowledged] or ["close"]. The
- * client has received the replies up to sequence `acknowledged`, and will not ask for them again. */
+/* The body of a SESSION request, which becomes its entry's payload: ["open"], ["renew",
+ * acknowledged] or ["close"]. The client has received the replies up to sequence `acknowledged`,
+ * and will not ask for them again. */
 void session_body_write(struct buffer *out, enum session_action action, uint64_t acknowledged);
 /* Parses such a body. false: it is not valid. */
 bool session_body_read(struct slice body, enum session_action *action, uint64_t *acknowledged);
 
 /* ---- live queries ---- */
 
-/* A LIVE request is answered when the query's result differs from the one that a tag names, with {"changed": true,
- * "index", "result" or "error", "tag"}; or when its wait is over, with {"changed": false, "index", "tag"}. timeout_ms
- * limits only the time until the node can begin. */
+/* A LIVE request is answered when the query's result differs from the one that a tag names, with
+ * {"changed": true, "index", "result" or "error", "tag"}; or when its wait is over, with
+ * {"changed": false, "index", "tag"}. timeout_ms limits only the time until the node can begin. */
 #define LIVE_WAIT_MS_MAX 600000
 #define LIVE_TAG_MAX     48 /* bytes of its text, with the final zero */
 struct live_tag {
@@ -97,10 +109,12 @@ struct live_tag {
     uint32_t origin; /* the process that made the tag */
 };
 void live_tag_write(struct buffer *out, const struct live_tag *tag); /* as a msgpack string */
-const char *live_tag_read(struct slice text, struct live_tag *tag);  /* returns what is wrong, or null; empty: no tag */
+/* returns what is wrong, or null; empty: no tag */
+const char *live_tag_read(struct slice text, struct live_tag *tag);
 /* Appends to the body of a query what makes it the body of a LIVE request. */
 void live_body_end(struct buffer *body, struct slice tag, uint64_t wait_ms);
-/* Splits the body of a LIVE request; *body becomes that of the query. Returns what is wrong, or null. */
+/* Splits the body of a LIVE request; *body becomes that of the query. Returns what is wrong, or
+ * null. */
 const char *live_body_read(struct slice *body, struct live_tag *tag, uint64_t *wait_ms);
 
 /* An HTTP exchange, as scripts see it. All borrowed for the call. */
@@ -120,18 +134,26 @@ struct http_request {
     const struct access *access; /* who the client is, and its role; null: not known */
 };
 
-/* Is the header valid? A name is a token, and a value has no control characters, so it cannot start another header. */
+/* Is the header valid? A name is a token, and a value has no control characters, so it cannot start
+ * another header. */
 bool http_header_is_valid(const struct http_header *header);
-/* The value of a header (name in lower case), without surrounding spaces. OK with size 0: there is none. BAD_REQUEST:
- * there are several, or it is empty. */
-enum error_code http_single_header(const struct http_request *request, const char *name, struct slice *value,
-                                   struct error *error);
-/* JSON is UTF-8. BAD_REQUEST: the content type names another charset. An empty content type is allowed. */
+/* The value of a header (name in lower case), without surrounding spaces. OK with size 0: there is
+ * none. BAD_REQUEST: there are several, or it is empty. */
+enum error_code http_single_header(const struct http_request *request, const char *name,
+                                   struct slice *value, struct error *error);
+/* JSON is UTF-8. BAD_REQUEST: the content type names another charset. An empty content type is
+ * allowed. */
 enum error_code http_check_charset(struct slice content_type, struct error *error);
-/* The value of Idempotency-Key, without quotes. Size 0: none. BAD_REQUEST: several, or a wrong size. */
-enum error_code http_idempotency_key(const struct http_request *request, struct slice *key, struct error *error);
+/* The value of Idempotency-Key, without quotes. Size 0: none. BAD_REQUEST: several, or a wrong
+ * size. */
+enum error_code http_idempotency_key(const struct http_request *request, struct slice *key,
+                                     struct error *error);
 
-enum http_body { HTTP_BODY_NONE, HTTP_BODY_BYTES, HTTP_BODY_VALUE /* one msgpack value, sent as JSON */ };
+enum http_body {
+    HTTP_BODY_NONE,
+    HTTP_BODY_BYTES,
+    HTTP_BODY_VALUE /* one msgpack value, sent as JSON */
+};
 
 struct http_response {
     int status;
@@ -139,8 +161,10 @@ struct http_response {
     size_t header_count;
     enum http_body kind;
     struct slice body;
-    const char *cors; /* whole lines of headers that let a page of another origin read the answer, or null */
-    bool is_private;  /* the answer is for one user, so caches may not reuse it, unless a header allows that */
+    /* whole lines of headers that let a page of another origin read the answer, or null */
+    const char *cors;
+    /* the answer is for one user, so caches may not reuse it, unless a header allows that */
+    bool is_private;
 };
 
 #endif

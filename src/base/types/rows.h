@@ -1,15 +1,17 @@
 /*
- * The app's SQL tables, as the state machine describes them: their schema, and the changes that an entry makes. Both
- * are canonical msgpack. The machine has checked all of it, so a change cannot fail because of its content.
+ * The app's SQL tables, as the state machine describes them: their schema, and the changes that an
+ * entry makes. Both are canonical msgpack. The machine has checked all of it, so a change cannot
+ * fail because of its content.
  *
  * The schema is a map of the tables by name:
  *
- *   {TABLE: {"columns": [{"name", "optional", "type"} ...], "indexes": [[COLUMN ...] ...], "keep_ms"?,
+ *   {TABLE: {"columns": [{"name", "optional", "type"} ...], "indexes": [[COLUMN ...] ...],
+ *   "keep_ms"?,
  *            "key": [COLUMN ...]}}
  *
- * Names are a lower-case letter followed by lower-case letters, digits and `_`. They may be keywords of SQL. Columns
- * are sorted by name, and do not include `_index` and `_number`. No index is unique. `keep_ms` matters only to the
- * machine.
+ * Names are a lower-case letter followed by lower-case letters, digits and `_`. They may be
+ * keywords of SQL. Columns are sorted by name, and do not include `_index` and `_number`. No index
+ * is unique. `keep_ms` matters only to the machine.
  *
  *   type      value                          in SQLite
  *   integer   integer                        INTEGER
@@ -18,9 +20,11 @@
  *   string    UTF-8 without a zero byte      TEXT
  *   bytes     str or bin                     BLOB
  *
- * The columns of a key are integers or strings, and are not optional. The value of an optional column may be nil.
+ * The columns of a key are integers or strings, and are not optional. The value of an optional
+ * column may be nil.
  *
- * The changes of an entry are arrays, one after the other, and take effect in that order. Each begins with its kind.
+ * The changes of an entry are arrays, one after the other, and take effect in that order. Each
+ * begins with its kind.
  */
 #ifndef MOONCLAVE_BASE_TYPES_ROWS_H
 #define MOONCLAVE_BASE_TYPES_ROWS_H
@@ -29,19 +33,21 @@
 #define ROWS_NAME_MAX    64  /* bytes of a name, with the final zero */
 
 enum rows_change {
-    /* [kind, schema]: the tables are these from now on. Tables, columns and indexes that it does not name are dropped.
-     * New columns are optional, and other columns may become optional. A key or a type never changes. The first change
-     * of an app is such a one. */
+    /* [kind, schema]: the tables are these from now on. Tables, columns and indexes that it does
+     * not name are dropped. New columns are optional, and other columns may become optional. A key
+     * or a type never changes. The first change of an app is such a one. */
     ROWS_SCHEMA = 0,
-    /* [kind, table, _index, _number, value ...]: inserts a row, or replaces the row that has its key. There is a value
-     * for each column, in the schema's order. `_index` is ctx.index, which includes the fence offset, so it also grows
-     * across a restore. `_number` counts the rows of the entry from 1, over all tables. */
+    /* [kind, table, _index, _number, value ...]: inserts a row, or replaces the row that has its
+     * key. There is a value for each column, in the schema's order. `_index` is ctx.index, which
+     * includes the fence offset, so it also grows across a restore. `_number` counts the rows of
+     * the entry from 1, over all tables. */
     ROWS_PUT = 1,
-    /* [kind, table, from, to, value ...]: deletes the rows whose key begins with these values, which may be all of the
-     * key or none of it. Unless they are nil, `from` and `to` are the lowest and the highest value of the key's next
-     * column. */
+    /* [kind, table, from, to, value ...]: deletes the rows whose key begins with these values,
+     * which may be all of the key or none of it. Unless they are nil, `from` and `to` are the
+     * lowest and the highest value of the key's next column. */
     ROWS_DELETE = 2,
-    /* [kind, table, index]: deletes the rows whose `_index` is at most this, because their `keep_ms` has passed. */
+    /* [kind, table, index]: deletes the rows whose `_index` is at most this, because their
+     * `keep_ms` has passed. */
     ROWS_EXPIRE = 3,
 };
 

@@ -1,14 +1,15 @@
 /*
- * A SELECT on the app's SQL tables. The machine answers some queries with one instead of a result (machine.selects).
- * The host waits for the tables' file, and has its owner run the SELECT there. A SELECT is a msgpack map:
+ * A SELECT on the app's SQL tables. The machine answers some queries with one instead of a result
+ * (machine.selects). The host waits for the tables' file, and has its owner run the SELECT there. A
+ * SELECT is a msgpack map:
  *
  *   sql         one statement
  *   arguments   the values of its parameters: a map for `:name`, or a list for `?`. May be missing
  *   declared    true: the app has declared the arguments, so a missing one is optional, and is NULL
  *   user        the value of `:user`. Missing: NULL
  *   name        the name of the app's query. Missing: the statement is ad hoc
- *   columns     true: the result is {"columns": [NAME ...], "rows": [[VALUE ...] ...]}. Otherwise it is a list of maps,
- *               which leave out NULL
+ *   columns     true: the result is {"columns": [NAME ...], "rows": [[VALUE ...] ...]}. Otherwise
+ *               it is a list of maps, which leave out NULL
  */
 #ifndef MOONCLAVE_BASE_TYPES_SELECT_H
 #define MOONCLAVE_BASE_TYPES_SELECT_H

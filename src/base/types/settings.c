@@ -1,6 +1,6 @@
 /*
- * Functions for the settings table. A setting's value is in struct settings, in the order of the rows. Errors name the
- * setting, the given value and the allowed ones.
+ * Functions for the settings table. A setting's value is in struct settings, in the order of the
+ * rows. Errors name the setting, the given value and the allowed ones.
  */
 #include "base/types/settings.h"
 
@@ -19,7 +19,8 @@ static struct setting_row rows[SETTINGS_COUNT] = {
 #undef X
 };
 
-static_assert(sizeof(struct settings) == SETTINGS_COUNT * sizeof(uint64_t), "a number for each setting, in order");
+static_assert(sizeof(struct settings) == SETTINGS_COUNT * sizeof(uint64_t),
+              "a number for each setting, in order");
 
 /* The suffixes allowed after a number, by the setting's own unit, ascending. */
 static const struct scale {
@@ -41,7 +42,8 @@ static const struct scale {
 
 /* ---- values as text ---- */
 
-/* Returns the number of digits read; 0: none, or an overflow. strtoull would accept spaces, signs and 0x. */
+/* Returns the number of digits read; 0: none, or an overflow. strtoull would accept spaces, signs
+ * and 0x. */
 static size_t parse_number(const char *text, uint64_t *value)
 {
     size_t count = 0;
@@ -67,7 +69,8 @@ static bool parse(const struct setting_row *row, const char *text, uint64_t *val
     if (text[digits] == 0) return true;
     for (size_t i = 0; i < SCALES; i++) {
         const struct scale *scale = &scales[i];
-        if (strcmp(scale->unit, row->unit) != 0 || strcmp(scale->suffix, text + digits) != 0) continue;
+        if (strcmp(scale->unit, row->unit) != 0 || strcmp(scale->suffix, text + digits) != 0)
+            continue;
         if (*value > UINT64_MAX / scale->factor) return false;
         *value *= scale->factor;
         return true;
@@ -82,7 +85,8 @@ static const char *units_of(const struct setting_row *row)
     return "";
 }
 
-const char *settings_format(const struct setting_row *row, uint64_t value, char out[SETTING_TEXT_MAX])
+const char *settings_format(const struct setting_row *row, uint64_t value,
+                            char out[SETTING_TEXT_MAX])
 {
     const struct scale *best = NULL;
     for (size_t i = 0; i < SCALES && value > 0; i++) {
@@ -90,7 +94,8 @@ const char *settings_format(const struct setting_row *row, uint64_t value, char 
         if (fits) best = &scales[i];
     }
     bool plain = best == NULL || strcmp(best->suffix, "B") == 0;
-    snprintf(out, SETTING_TEXT_MAX, "%" PRIu64 "%s", plain ? value : value / best->factor, plain ? "" : best->suffix);
+    snprintf(out, SETTING_TEXT_MAX, "%" PRIu64 "%s", plain ? value : value / best->factor,
+             plain ? "" : best->suffix);
     return out;
 }
 
@@ -98,7 +103,8 @@ const char *settings_format(const struct setting_row *row, uint64_t value, char 
 
 void settings_init(struct settings *settings)
 {
-    for (size_t i = 0; i < SETTINGS_COUNT; i++) ((uint64_t *)settings)[i] = rows[i].initial;
+    for (size_t i = 0; i < SETTINGS_COUNT; i++)
+        ((uint64_t *)settings)[i] = rows[i].initial;
 }
 
 const struct setting_row *settings_rows(unsigned *count)
@@ -154,35 +160,42 @@ static enum error_code unknown(const char *name, struct error *error)
         nearest = distance;
     }
     if (meant == NULL) return error_set(error, ERROR_USAGE, "there is no setting %.64s", name);
-    return error_set(error, ERROR_USAGE, "there is no setting %.64s: did you mean %s?", name, meant);
+    return error_set(error, ERROR_USAGE, "there is no setting %.64s: did you mean %s?", name,
+                     meant);
 }
 
-enum error_code settings_set(struct settings *settings, const char *name, uint64_t value, struct error *error)
+enum error_code settings_set(struct settings *settings, const char *name, uint64_t value,
+                             struct error *error)
 {
     const struct setting_row *row = settings_find(name);
     if (!row) return unknown(name, error);
     if (value < row->min || value > row->max) {
-        return error_set(error, ERROR_USAGE, "%s is %" PRIu64 " %s: it must be from %" PRIu64 " to %" PRIu64, row->name,
+        return error_set(error, ERROR_USAGE,
+                         "%s is %" PRIu64 " %s: it must be from %" PRIu64 " to %" PRIu64, row->name,
                          value, row->unit, row->min, row->max);
     }
     ((uint64_t *)settings)[settings_index(row)] = value;
     return ERROR_OK;
 }
 
-enum error_code settings_set_text(struct settings *settings, const char *name, const char *text, struct error *error)
+enum error_code settings_set_text(struct settings *settings, const char *name, const char *text,
+                                  struct error *error)
 {
     const struct setting_row *row = settings_find(name);
     if (!row) return unknown(name, error);
-    bool derived = row == &rows[SETTING_INDEX_state_bytes_max] || row == &rows[SETTING_INDEX_idempotency_bytes_max];
+    bool derived = row == &rows[SETTING_INDEX_state_bytes_max] ||
+                   row == &rows[SETTING_INDEX_idempotency_bytes_max];
     if (derived && strcmp(text, "default") == 0)
         return error_set(error, ERROR_USAGE,
-                         "%s has no fixed default, because a new cluster derives it from its memory: give a size",
+                         "%s has no fixed default, because a new cluster derives it from its "
+                         "memory: give a size",
                          row->name);
     uint64_t value;
     if (!parse(row, text, &value)) {
         return error_set(error, ERROR_USAGE,
-                         "%s is \"%.64s\": it must be a whole number from %" PRIu64 " to %" PRIu64 " (%s)%s", row->name,
-                         text, row->min, row->max, row->unit, units_of(row));
+                         "%s is \"%.64s\": it must be a whole number from %" PRIu64 " to %" PRIu64
+                         " (%s)%s",
+                         row->name, text, row->min, row->max, row->unit, units_of(row));
     }
     return settings_set(settings, name, value, error);
 }
@@ -196,8 +209,8 @@ void settings_copy_scope(struct settings *to, const struct settings *from, enum 
     }
 }
 
-enum error_code settings_change_add(struct settings_change *change, const char *name, const char *text, uint64_t number,
-                                    struct error *error)
+enum error_code settings_change_add(struct settings_change *change, const char *name,
+                                    const char *text, uint64_t number, struct error *error)
 {
     enum error_code code = text != NULL ? settings_set_text(&change->values, name, text, error)
                                         : settings_set(&change->values, name, number, error);
@@ -226,9 +239,11 @@ const char *settings_source_name(enum setting_source source)
     return names[source];
 }
 
-void settings_fit_memory(struct settings *settings, const struct setting_sources *sources, uint64_t memory_bytes)
+void settings_fit_memory(struct settings *settings, const struct setting_sources *sources,
+                         uint64_t memory_bytes)
 {
-    /* A default is at most the memory divided by `divisor`, in multiples of `step`, and at least `min`. */
+    /* A default is at most the memory divided by `divisor`, in multiples of `step`, and at least
+     * `min`. */
     static const struct {
         unsigned index;
         uint64_t divisor, step, min;
@@ -247,7 +262,8 @@ void settings_fit_memory(struct settings *settings, const struct setting_sources
         row->initial = share;
         struct settings fitted = *settings;
         ((uint64_t *)&fitted)[shares[i].index] = share;
-        bool lowers = sources->of[shares[i].index] == SETTING_DEFAULT && share < settings_get(settings, row);
+        bool lowers =
+            sources->of[shares[i].index] == SETTING_DEFAULT && share < settings_get(settings, row);
         if (lowers && settings_check(&fitted, NULL) == ERROR_OK) *settings = fitted;
     }
 }

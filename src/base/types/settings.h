@@ -1,13 +1,15 @@
 /*
- * Every setting, in one table: name, default, min, max, unit, scope, whether it changes while running, and its help.
- * Command-line flags (--election-timeout-ms), the Lua config file (election_timeout_ms = ...), `moonclave config` and
- * the documentation are generated from it: adding a setting is adding a row.
+ * Every setting, in one table: name, default, min, max, unit, scope, whether it changes while
+ * running, and its help. Command-line flags (--election-timeout-ms), the Lua config file
+ * (election_timeout_ms = ...), `moonclave config` and the documentation are generated from it:
+ * adding a setting is adding a row.
  *
- * Scope NODE is this node's; REPLICATED is the cluster's, stored by INIT and changed through the log
- * (host/replica/settings.c). settings_rules.c says why some settings cannot change while running.
+ * Scope NODE is this node's; REPLICATED is the cluster's, stored by INIT and changed through the
+ * log (host/replica/settings.c). settings_rules.c says why some settings cannot change while
+ * running.
  *
- * Every node checks values and combinations of REPLICATED settings itself when it applies an entry. So those limits and
- * rules are frozen: changing them needs a new format level.
+ * Every node checks values and combinations of REPLICATED settings itself when it applies an entry.
+ * So those limits and rules are frozen: changing them needs a new format level.
  */
 #ifndef MOONCLAVE_BASE_TYPES_SETTINGS_H
 #define MOONCLAVE_BASE_TYPES_SETTINGS_H
@@ -106,53 +108,64 @@ struct setting_row {
 
 void settings_init(struct settings *settings);            /* sets all defaults */
 const struct setting_row *settings_rows(unsigned *count); /* the table, in order */
-const struct setting_row *
-settings_next_by_name(const char *name);                   /* the next by name, from "" on; null after the last */
-const struct setting_row *settings_find(const char *name); /* `-` and `_` are alike; null: no such setting */
-unsigned settings_index(const struct setting_row *row);    /* its position in the table, from 0 */
+const struct setting_row *settings_next_by_name(
+    const char *name); /* the next by name, from "" on; null after the last */
+/* `-` and `_` are alike; null: no such setting */
+const struct setting_row *settings_find(const char *name);
+unsigned settings_index(const struct setting_row *row); /* its position in the table, from 0 */
 uint64_t settings_get(const struct settings *settings, const struct setting_row *row);
 /* Sets one value. USAGE: no such setting (with a suggestion), or not within its limits. */
-enum error_code settings_set(struct settings *settings, const char *name, uint64_t value, struct error *error);
-/* Lowers the defaults of the settings that take memory to what a node with `memory_bytes` can afford, for this whole
- * process. Also lowers them in `settings`, unless `sources` says that they were given. 0 bytes: changes nothing. */
+enum error_code settings_set(struct settings *settings, const char *name, uint64_t value,
+                             struct error *error);
+/* Lowers the defaults of the settings that take memory to what a node with `memory_bytes` can
+ * afford, for this whole process. Also lowers them in `settings`, unless `sources` says that they
+ * were given. 0 bytes: changes nothing. */
 struct setting_sources;
-void settings_fit_memory(struct settings *settings, const struct setting_sources *sources, uint64_t memory_bytes);
+void settings_fit_memory(struct settings *settings, const struct setting_sources *sources,
+                         uint64_t memory_bytes);
 
-/* Parses a value from the command line, the config file or a request: an integer in the setting's own unit; or with a
- * suffix: B KiB MiB GiB TiB for bytes, ms s min h d for times; `default`; for 0 or 1 also true, false, on, off.
- * Ambiguous suffixes (KB, k, m) are refused. */
-enum error_code settings_set_text(struct settings *settings, const char *name, const char *text, struct error *error);
+/* Parses a value from the command line, the config file or a request: an integer in the setting's
+ * own unit; or with a suffix: B KiB MiB GiB TiB for bytes, ms s min h d for times; `default`; for 0
+ * or 1 also true, false, on, off. Ambiguous suffixes (KB, k, m) are refused. */
+enum error_code settings_set_text(struct settings *settings, const char *name, const char *text,
+                                  struct error *error);
 /* Formats a value in the largest exact unit: "64MiB", "1500ms", "128". Returns out. */
 #define SETTING_TEXT_MAX 32
-const char *settings_format(const struct setting_row *row, uint64_t value, char out[SETTING_TEXT_MAX]);
+const char *settings_format(const struct setting_row *row, uint64_t value,
+                            char out[SETTING_TEXT_MAX]);
 
 /* ---- rules ---- */
 
-/* Refuses unsafe combinations, with the reason: a heartbeat too slow for the election timeout, for example. */
+/* Refuses unsafe combinations, with the reason: a heartbeat too slow for the election timeout, for
+ * example. */
 enum error_code settings_check(const struct settings *settings, struct error *error);
-/* May `before` change to `after` while the cluster is running? USAGE with the reason. Checks only the rules of
- * settings_check that involve a changed setting; with `replicated` only those between replicated settings, so that
- * every node decides the same. Does not check whether a setting is live. */
-enum error_code settings_check_change(const struct settings *before, const struct settings *after, bool replicated,
-                                      struct error *error);
+/* May `before` change to `after` while the cluster is running? USAGE with the reason. Checks only
+ * the rules of settings_check that involve a changed setting; with `replicated` only those between
+ * replicated settings, so that every node decides the same. Does not check whether a setting is
+ * live. */
+enum error_code settings_check_change(const struct settings *before, const struct settings *after,
+                                      bool replicated, struct error *error);
 /* Why the setting cannot change while running, for people; null: it can. */
 const char *settings_why_fixed(const struct setting_row *row);
 
 /* ---- several settings ---- */
 
 /* Copies the settings of one scope. */
-void settings_copy_scope(struct settings *to, const struct settings *from, enum setting_scope scope);
+void settings_copy_scope(struct settings *to, const struct settings *from,
+                         enum setting_scope scope);
 
 /* Some settings and their values. Zero-initialise. */
 struct settings_change {
     struct settings values; /* valid where `named` is true */
     bool named[SETTINGS_COUNT];
     unsigned count;
-    struct slice revoked; /* the name of the revoked tokens; empty: none. Borrowed from the payload */
+    /* the name of the revoked tokens; empty: none. Borrowed from the payload */
+    struct slice revoked;
 };
-/* Adds a setting, given as `text` or, if that is null, as `number`. USAGE: as above, or a duplicate. */
-enum error_code settings_change_add(struct settings_change *change, const char *name, const char *text, uint64_t number,
-                                    struct error *error);
+/* Adds a setting, given as `text` or, if that is null, as `number`. USAGE: as above, or a
+ * duplicate. */
+enum error_code settings_change_add(struct settings_change *change, const char *name,
+                                    const char *text, uint64_t number, struct error *error);
 /* Copies the named values into `settings`. */
 void settings_change_apply(const struct settings_change *change, struct settings *settings);
 

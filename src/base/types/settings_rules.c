@@ -8,9 +8,11 @@
 #include <stddef.h>
 #include <string.h>
 
-/* What a frame holds besides the entry or request that it carries: its head, ids, terms and indexes. */
+/* What a frame holds besides the entry or request that it carries: its head, ids, terms and
+ * indexes. */
 #define FRAME_OVERHEAD 4096
-/* What a frame holds besides a chunk of a snapshot: the meta, with the configuration of a large cluster. */
+/* What a frame holds besides a chunk of a snapshot: the meta, with the configuration of a large
+ * cluster. */
 #define CHUNK_OVERHEAD 32768
 
 /* `large` must be at least `factor` times `small`, plus `overhead`. */
@@ -20,8 +22,10 @@ static const struct rule {
     const char *why; /* after "it must be at least N" */
 } rules[] = {
     {"election_timeout_ms", "heartbeat_ms", 3, 0, NULL},
-    {"frame_bytes_max", "entry_bytes_max", 1, FRAME_OVERHEAD, "to hold one entry of entry_bytes_max"},
-    {"frame_bytes_max", "append_bytes_max", 1, FRAME_OVERHEAD, "to hold one append of append_bytes_max"},
+    {"frame_bytes_max", "entry_bytes_max", 1, FRAME_OVERHEAD,
+     "to hold one entry of entry_bytes_max"},
+    {"frame_bytes_max", "append_bytes_max", 1, FRAME_OVERHEAD,
+     "to hold one append of append_bytes_max"},
     {"frame_bytes_max", "snapshot_chunk_bytes", 1, CHUNK_OVERHEAD,
      "to hold one piece of a snapshot of snapshot_chunk_bytes"},
     {"peer_queue_bytes_max", "entry_bytes_max", 1, FRAME_OVERHEAD,
@@ -57,26 +61,30 @@ static uint64_t value_of(const struct settings *settings, const char *name)
     return settings_get(settings, settings_find(name));
 }
 
-static enum error_code check_rule(const struct rule *rule, const struct settings *settings, struct error *error)
+static enum error_code check_rule(const struct rule *rule, const struct settings *settings,
+                                  struct error *error)
 {
     uint64_t large = value_of(settings, rule->large);
     uint64_t min =
-        value_of(settings, rule->small) * rule->factor + rule->overhead; /* within the limits this cannot overflow */
+        /* within the limits this cannot overflow */
+        value_of(settings, rule->small) * rule->factor + rule->overhead;
     if (large >= min) return ERROR_OK;
     if (rule->why == NULL) {
         return error_set(error, ERROR_USAGE,
                          "heartbeat_ms is %" PRIu64 " and election_timeout_ms %" PRIu64
-                         ": a heartbeat may take at most a third of the election timeout, or one lost message starts "
+                         ": a heartbeat may take at most a third of the election timeout, or one "
+                         "lost message starts "
                          "an election",
                          settings->heartbeat_ms, settings->election_timeout_ms);
     }
-    return error_set(error, ERROR_USAGE, "%s is %" PRIu64 ": it must be at least %" PRIu64 " %s", rule->large, large,
-                     min, rule->why);
+    return error_set(error, ERROR_USAGE, "%s is %" PRIu64 ": it must be at least %" PRIu64 " %s",
+                     rule->large, large, min, rule->why);
 }
 
 enum error_code settings_check(const struct settings *settings, struct error *error)
 {
-    return settings_check_change(&(struct settings){0}, settings, false, error); /* no rule's value can be 0 */
+    /* no rule's value can be 0 */
+    return settings_check_change(&(struct settings){0}, settings, false, error);
 }
 
 static bool is_replicated(const char *name)
@@ -84,14 +92,15 @@ static bool is_replicated(const char *name)
     return settings_find(name)->scope == SETTING_REPLICATED;
 }
 
-enum error_code settings_check_change(const struct settings *before, const struct settings *after, bool replicated,
-                                      struct error *error)
+enum error_code settings_check_change(const struct settings *before, const struct settings *after,
+                                      bool replicated, struct error *error)
 {
     for (size_t i = 0; i < RULES; i++) {
         const struct rule *rule = &rules[i];
         bool changes = value_of(before, rule->large) != value_of(after, rule->large) ||
                        value_of(before, rule->small) != value_of(after, rule->small);
-        if (!changes || (replicated && !(is_replicated(rule->large) && is_replicated(rule->small)))) continue;
+        if (!changes || (replicated && !(is_replicated(rule->large) && is_replicated(rule->small))))
+            continue;
         enum error_code code = check_rule(rule, after, error);
         if (code != ERROR_OK) return code;
     }

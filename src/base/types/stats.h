@@ -1,6 +1,6 @@
 /*
- * The calls of one command, query or route on this node. They are for monitoring only, and differ between nodes.
- * One thread at a time counts, while others may read.
+ * The calls of one command, query or route on this node. They are for monitoring only, and differ
+ * between nodes. One thread at a time counts, while others may read.
  */
 #ifndef MOONCLAVE_BASE_TYPES_STATS_H
 #define MOONCLAVE_BASE_TYPES_STATS_H
@@ -9,15 +9,24 @@
 
 #include <stdatomic.h>
 
-enum stat_field { STAT_CALLS, STAT_ERRORS, STAT_LONGEST_NS, STAT_REFUSALS, STAT_TIME_NS, STAT_FIELDS };
+enum stat_field {
+    STAT_CALLS,
+    STAT_ERRORS,
+    STAT_LONGEST_NS,
+    STAT_REFUSALS,
+    STAT_TIME_NS,
+    STAT_FIELDS
+};
 
 /* Zero-initialise. */
 struct stats {
     _Atomic uint64_t of[STAT_FIELDS];
 };
 
-/* Receives the stats of one "command", "query" or "route". All arguments are borrowed for the call. */
-typedef void stats_visit(void *context, const char *kind, struct slice name, const struct stats *stats);
+/* Receives the stats of one "command", "query" or "route". All arguments are borrowed for the
+ * call. */
+typedef void stats_visit(void *context, const char *kind, struct slice name,
+                         const struct stats *stats);
 
 static inline void stats_add(struct stats *stats, enum stat_field field, uint64_t amount)
 {

@@ -1,7 +1,8 @@
 /*
- * Work on the file of the app's SQL tables: what the host asks for, and what the store reports. Jobs are done one at a
- * time, in the order given, except that those on TABLES_QUEUE have an order of their own and wait for no others.
- * host/replica/tables.c has the rules, and store/tables/ the files.
+ * Work on the file of the app's SQL tables: what the host asks for, and what the store reports.
+ * Jobs are done one at a time, in the order given, except that those on TABLES_QUEUE have an order
+ * of their own and wait for no others. host/replica/tables.c has the rules, and store/tables/ the
+ * files.
  */
 #ifndef MOONCLAVE_BASE_TYPES_TABLES_H
 #define MOONCLAVE_BASE_TYPES_TABLES_H
@@ -10,7 +11,8 @@
 #include "base/hash.h"
 #include "base/types/identity.h"
 
-/* The file has the rows of all entries up to `index`. `hash` is the state's after that entry. Index 0: no rows. */
+/* The file has the rows of all entries up to `index`. `hash` is the state's after that entry. Index
+ * 0: no rows. */
 struct tables_position {
     uint64_t index, hash;
 };
@@ -25,12 +27,15 @@ enum tables_file {
 };
 
 enum tables_kind {
-    /* These change the node's file, and report its position. Except after WRITE, that position is durable. */
-    TABLES_OPEN,    /* opens the file, or creates an empty one */
-    TABLES_WRITE,   /* makes the changes in `bytes` (base/types/rows.h) and sets `position`, in one transaction */
+    /* These change the node's file, and report its position. Except after WRITE, that position is
+     * durable. */
+    TABLES_OPEN, /* opens the file, or creates an empty one */
+    /* makes the changes in `bytes` (base/types/rows.h) and sets `position`, in one transaction */
+    TABLES_WRITE,
     TABLES_DISCARD, /* sets the file aside, and creates an empty one */
     TABLES_ADOPT,   /* replaces the file by the received copy */
-    TABLES_RESTORE, /* replaces it by the backup's file at `from`, or by a new one with `bytes`; sets `position` */
+    /* replaces it by the backup's file at `from`, or by a new one with `bytes`; sets `position` */
+    TABLES_RESTORE,
 
     /* These give out the file as it was frozen by a WRITE. Later writes go on meanwhile. */
     TABLES_READ, /* reads `size` bytes at `offset`, or fewer at the end */
@@ -46,23 +51,28 @@ struct tables_job {
     enum tables_kind kind;
     struct tables_position position, from;
     struct slice bytes;
-    uint64_t offset, size, checksum; /* WRITE: with a size, the changes are there in the queue, with this hash */
-    bool sync;                       /* WRITE: make the file durable */
-    uint64_t copy; /* WRITE: sync, and freeze the file under this number; 0: do not. READ: that number */
+    /* WRITE: with a size, the changes are there in the queue, with this hash */
+    uint64_t offset, size, checksum;
+    bool sync; /* WRITE: make the file durable */
+    /* WRITE: sync, and freeze the file under this number; 0: do not. READ: that number */
+    uint64_t copy;
     enum tables_file file;
     uint64_t token, end;   /* for the caller */
     char peer[ID_MAX + 1]; /* for the caller */
 };
 
-/* DISK_FULL and UNAVAILABLE mean that the job was not done, and may be repeated. After that, only a WRITE leaves the
- * file open. CORRUPT: the job's file is damaged or missing. Any other error ends the node. */
+/* DISK_FULL and UNAVAILABLE mean that the job was not done, and may be repeated. After that, only a
+ * WRITE leaves the file open. CORRUPT: the job's file is damaged or missing. Any other error ends
+ * the node. */
 struct tables_report {
     struct error error;
     struct tables_position position;
-    uint64_t size;         /* WRITE: bytes of the frozen file; 0: it was not frozen, because a reader was in the way */
-    bool thawed;           /* WRITE: the frozen file was given up, for lack of disk space */
-    uint64_t unused_bytes; /* with the node's position: the pages of its file that deleted rows have left */
-    struct buffer bytes;   /* READ */
+    /* WRITE: bytes of the frozen file; 0: it was not frozen, because a reader was in the way */
+    uint64_t size;
+    bool thawed; /* WRITE: the frozen file was given up, for lack of disk space */
+    /* with the node's position: the pages of its file that deleted rows have left */
+    uint64_t unused_bytes;
+    struct buffer bytes; /* READ */
 };
 
 /* Sets of tables are 64 bits. Tables may share a bit. */

@@ -152,7 +152,8 @@ void field_copy_text(lua_State *L, int table, const char *name, char *out, size_
 {
     struct slice value = field_slice(L, table, name);
     if (value.size >= capacity) luaL_error(L, "%s is too long", name);
-    for (size_t i = 0; i < capacity; i++) out[i] = i < value.size ? (char)value.data[i] : 0;
+    for (size_t i = 0; i < capacity; i++)
+        out[i] = i < value.size ? (char)value.data[i] : 0;
 }
 
 void set_u64(lua_State *L, const char *name, uint64_t value)

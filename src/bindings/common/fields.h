@@ -1,6 +1,6 @@
 /*
- * What all modules share: types of objects, arguments, results, and the fields of tables. Unsigned numbers of 64 bits
- * appear in Lua as integers with the same bits.
+ * What all modules share: types of objects, arguments, results, and the fields of tables. Unsigned
+ * numbers of 64 bits appear in Lua as integers with the same bits.
  */
 #ifndef MOONCLAVE_BINDINGS_COMMON_FIELDS_H
 #define MOONCLAVE_BINDINGS_COMMON_FIELDS_H
@@ -23,25 +23,31 @@ void *new_object(lua_State *L, const char *type, size_t size, int user_values);
 struct slice check_slice(lua_State *L, int argument);
 FILE *check_file(lua_State *L, int argument); /* The argument is an open file of Lua's `io`. */
 
-/* ---- results; a function that returns an int returns the number of values that it has pushed ---- */
+/* ---- results; a function that returns an int returns the number of values that it has pushed
+ * ---- */
 
 int push_u64(lua_State *L, uint64_t value);
 int push_boolean(lua_State *L, bool value);
 int push_text(lua_State *L, const char *text); /* Pushes nil for null. */
 int push_slice(lua_State *L, struct slice slice);
-int push_hex(lua_State *L, uint64_t value);                /* Pushes 16 hexadecimal digits, as a status has them. */
-int push_buffer(lua_State *L, struct buffer *buffer);      /* Pushes the bytes, and frees the buffer. */
-int push_data(lua_State *L, struct slice bytes);           /* Pushes a msgpack value. Raises if it is malformed. */
-int push_reason(lua_State *L, const char *reason);         /* Pushes nil and the reason. */
-int push_failure(lua_State *L, const struct error *error); /* Pushes nil, the name of the code, and the text. */
-/* Pushes and returns the msgpack bytes of the value at `at`. Raises if the value is not plain data. */
+/* Pushes 16 hexadecimal digits, as a status has them. */
+int push_hex(lua_State *L, uint64_t value);
+int push_buffer(lua_State *L, struct buffer *buffer); /* Pushes the bytes, and frees the buffer. */
+/* Pushes a msgpack value. Raises if it is malformed. */
+int push_data(lua_State *L, struct slice bytes);
+int push_reason(lua_State *L, const char *reason); /* Pushes nil and the reason. */
+/* Pushes nil, the name of the code, and the text. */
+int push_failure(lua_State *L, const struct error *error);
+/* Pushes and returns the msgpack bytes of the value at `at`. Raises if the value is not plain
+ * data. */
 struct slice push_encoded(lua_State *L, int at);
 /* Raises the error as a table { code, message }, unless its code is OK. */
 void raise_if_failed(lua_State *L, const struct error *error);
 /* Pops a value, and appends it to the list below it. */
 void append_item(lua_State *L);
 
-/* ---- reading a field of the table at `table`: a missing field is 0, false or empty; strings are borrowed ---- */
+/* ---- reading a field of the table at `table`: a missing field is 0, false or empty; strings are
+ * borrowed ---- */
 
 uint64_t field_u64(lua_State *L, int table, const char *name);
 bool field_boolean(lua_State *L, int table, const char *name);
@@ -59,7 +65,8 @@ void set_text(lua_State *L, const char *name, const char *value);
 void set_hex(lua_State *L, const char *name, uint64_t value);
 void set_data(lua_State *L, const char *name, struct slice bytes);
 
-/* ---- whole structs, described by rows (base/fields.h); the caller handles fields of the kind FIELD_PART ---- */
+/* ---- whole structs, described by rows (base/fields.h); the caller handles fields of the kind
+ * FIELD_PART ---- */
 
 /* A row that has the name of its member. */
 /* clang-format off */

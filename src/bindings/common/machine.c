@@ -34,7 +34,8 @@ void read_settings(lua_State *L, int at, struct settings *settings)
     if (!lua_istable(L, at)) return;
     struct error error;
     for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {
-        if (settings_set(settings, lua_tostring(L, -2), (uint64_t)luaL_checkinteger(L, -1), &error) != ERROR_OK)
+        if (settings_set(settings, lua_tostring(L, -2), (uint64_t)luaL_checkinteger(L, -1),
+                         &error) != ERROR_OK)
             luaL_error(L, "%s", error.text);
     }
 }
@@ -50,7 +51,8 @@ int push_reply(lua_State *L, enum error_code code, struct buffer *reply)
 {
     struct mp_reader reader = mp_reader_of(buffer_slice(reply));
     lua_pushstring(L, error_name(code));
-    if (!value_push_data(L, &reader) || !mp_at_end(&reader)) return luaL_error(L, "the reply is not one value");
+    if (!value_push_data(L, &reader) || !mp_at_end(&reader))
+        return luaL_error(L, "the reply is not one value");
     push_buffer(L, reply);
     return 3;
 }
@@ -79,7 +81,8 @@ struct slice check_body(lua_State *L, int at)
     return push_encoded(L, lua_gettop(L));
 }
 
-int push_upgrade(lua_State *L, enum error_code code, const struct error *error, const struct machine_versions *versions)
+int push_upgrade(lua_State *L, enum error_code code, const struct error *error,
+                 const struct machine_versions *versions)
 {
     push_error(L, code, error);
     lua_pushinteger(L, versions->from);

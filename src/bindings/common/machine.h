@@ -1,6 +1,7 @@
 /*
- * A state machine as a Lua object, for fsm.c and for the methods that specs add (spec/native/machine.c). Arguments and
- * replies are Lua values, and go through msgpack as they do in a node.
+ * A state machine as a Lua object, for fsm.c and for the methods that specs add
+ * (spec/native/machine.c). Arguments and replies are Lua values, and go through msgpack as they do
+ * in a node.
  */
 #ifndef MOONCLAVE_BINDINGS_COMMON_MACHINE_H
 #define MOONCLAVE_BINDINGS_COMMON_MACHINE_H
@@ -23,10 +24,13 @@ extern const struct field machine_entry_fields[];
 struct machine_object *check_machine(lua_State *L, int at);
 /* Reads an entry from a table. Without a table, the entry has index 1 and term 1. */
 struct machine_entry check_entry(lua_State *L, int at);
-/* Sets the settings of a new cluster, and then those of the table {name = value}, if there is one. */
+/* Sets the settings of a new cluster, and then those of the table {name = value}, if there is
+ * one. */
 void read_settings(lua_State *L, int at, struct settings *settings);
-bool check_user(lua_State *L, int at); /* Returns false for nil. Raises unless it is a table with an id. */
-/* Pushes and returns the body of a request. Its name is at `at`. Its arguments and its user, if any, come next. */
+/* Returns false for nil. Raises unless it is a table with an id. */
+bool check_user(lua_State *L, int at);
+/* Pushes and returns the body of a request. Its name is at `at`. Its arguments and its user, if
+ * any, come next. */
 struct slice check_body(lua_State *L, int at);
 
 /* Pushes the name of the code, and the error's text or nil. */

@@ -1,4 +1,5 @@
-/* Reads and checks the three trees of a snapshot, one after the other, and shows its members. See trees.h. */
+/* Reads and checks the three trees of a snapshot, one after the other, and shows its members. See
+ * trees.h. */
 #include "bindings/common/trees.h"
 
 #include "raft/configuration.h"
@@ -18,7 +19,8 @@ void trees_deinit(struct trees *trees)
 
 static enum error_code fail(const struct trees *trees, const struct error *why, struct error *error)
 {
-    static const char *const names[] = {"the system's tree", "the sessions", "the app's state", "its end"};
+    static const char *const names[] = {"the system's tree", "the sessions", "the app's state",
+                                        "its end"};
     return error_set(error, why->code, "%s: %.400s", names[trees->stage], why->text);
 }
 
@@ -33,7 +35,8 @@ static enum error_code finish_tree(struct trees *trees, struct error *error)
         code = state_restore_finish(trees->tree, trees->meta->system_hash, system->tree, error);
         if (code == ERROR_OK) code = system_restored(system, &settings, &trees->restored, error);
     } else if (trees->stage == TREES_SESSIONS) {
-        code = state_restore_finish(trees->tree, trees->restored.sessions, system->sessions.tree, error);
+        code = state_restore_finish(trees->tree, trees->restored.sessions, system->sessions.tree,
+                                    error);
         if (code == ERROR_OK) code = sessions_restored(&system->sessions, error);
     } else {
         code = state_restore_finish(trees->tree, trees->meta->state_hash, trees->state, error);
@@ -52,8 +55,9 @@ enum error_code trees_feed(struct trees *trees, struct slice bytes, struct error
     struct error why;
     while (code == ERROR_OK && bytes.size > 0) {
         size_t used = 0;
-        code = trees->stage == TREES_END ? error_set(&why, ERROR_CORRUPT, "there are more bytes after it")
-                                         : state_restore_feed(trees->tree, bytes, &used, &why);
+        code = trees->stage == TREES_END
+                   ? error_set(&why, ERROR_CORRUPT, "there are more bytes after it")
+                   : state_restore_feed(trees->tree, bytes, &used, &why);
         if (code == ERROR_OK && state_restore_whole(trees->tree)) code = finish_tree(trees, &why);
         bytes = slice_of(bytes.data + used, bytes.size - used);
     }

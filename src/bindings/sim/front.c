@@ -1,8 +1,9 @@
 /*
- * The front of a simulated node, for the test kit: the server of a real node, and api.lua in this process. It takes the
- * place of worker/. A request is the bytes that a client would send, and arrives over a socket pair, so the server
- * parses, admits and routes it as always. The server's loop runs only within the node's turns, and never sleeps.
- * Whatever api.lua waits for comes as an event of the simulator, on virtual time.
+ * The front of a simulated node, for the test kit: the server of a real node, and api.lua in this
+ * process. It takes the place of worker/. A request is the bytes that a client would send, and
+ * arrives over a socket pair, so the server parses, admits and routes it as always. The server's
+ * loop runs only within the node's turns, and never sleeps. Whatever api.lua waits for comes as an
+ * event of the simulator, on virtual time.
  *
  * The rest is in lua/moonclave/sim/front.lua, which simulation_tell calls.
  */
@@ -52,13 +53,16 @@ struct client {
     uint64_t number;
 };
 
-static uint64_t tell(struct front *front, const char *what, uint64_t number, struct slice bytes, struct buffer *out)
+static uint64_t tell(struct front *front, const char *what, uint64_t number, struct slice bytes,
+                     struct buffer *out)
 {
-    return simulation_tell(front->node->sim->options.context, front->node->number, what, number, bytes, out);
+    return simulation_tell(front->node->sim->options.context, front->node->number, what, number,
+                           bytes, out);
 }
 
 /* Has api.lua resumed with this reply after a while. */
-static void resume_after(struct front *front, uint64_t ms, uint64_t request_id, const struct reply *reply)
+static void resume_after(struct front *front, uint64_t ms, uint64_t request_id,
+                         const struct reply *reply)
 {
     struct blob *blob = blob_new_empty(1 + reply->body.size);
     blob->data[0] = (uint8_t)reply->code;
@@ -72,7 +76,8 @@ static void resume(struct front *front, uint64_t number, const struct blob *repl
     if (reply == NULL)
         api_cancel(front->api, number);
     else
-        api_reply(front->api, number, &(struct reply){reply->data[0], slice_of(reply->data + 1, reply->size - 1)});
+        api_reply(front->api, number,
+                  &(struct reply){reply->data[0], slice_of(reply->data + 1, reply->size - 1)});
 }
 
 /* ---- jobs ---- */
@@ -97,8 +102,8 @@ static void job_cancelled(void *context)
     job_free(job);
 }
 
-static void serve(void *front, struct web_connection *connection, const struct http_request *http, size_t literals,
-                  bool authenticates)
+static void serve(void *front, struct web_connection *connection, const struct http_request *http,
+                  size_t literals, bool authenticates)
 {
     struct job *job = memory_alloc(sizeof *job);
     *job = (struct job){.front = front, .connection = connection, .authenticates = authenticates};
@@ -115,7 +120,8 @@ static void serve(void *front, struct web_connection *connection, const struct h
 
 /* ---- the ports of api.lua ---- */
 
-/* The server would remember an answer of api.authenticate for some real seconds, so no answer counts as current. */
+/* The server would remember an answer of api.authenticate for some real seconds, so no answer
+ * counts as current. */
 static void respond(void *front, uint64_t exchange, const struct http_response *response)
 {
     struct job *job = job_take(front, exchange);
@@ -171,7 +177,8 @@ static void submit(void *context, uint64_t request_id, const struct request *req
     if (request->kind == REQUEST_ADMIN)
         tell(front, "admin", 0, request->body, NULL);
     else
-        pending_submit(front->server, &front->pending, (struct pending){answered, front, .id = request_id}, request);
+        pending_submit(front->server, &front->pending,
+                       (struct pending){answered, front, .id = request_id}, request);
 }
 
 /* As in a worker, sleep(0) takes a millisecond, so that time passes in every loop. */
@@ -180,12 +187,14 @@ static void sleep_for(void *front, uint64_t request_id, uint64_t ms)
     resume_after(front, ms > 0 ? ms : 1, request_id, &(struct reply){.body = slice_text("\xc0")});
 }
 
-static enum error_code fetch(void *front, uint64_t request_id, struct slice options, struct error *error)
+static enum error_code fetch(void *front, uint64_t request_id, struct slice options,
+                             struct error *error)
 {
     (void)error;
     struct buffer answer = {0};
     uint64_t ms = tell(front, "fetch", 0, options, &answer);
-    if (answer.size > 0) resume_after(front, ms, request_id, &(struct reply){.body = buffer_slice(&answer)});
+    if (answer.size > 0)
+        resume_after(front, ms, request_id, &(struct reply){.body = buffer_slice(&answer)});
     buffer_deinit(&answer);
     return ERROR_OK;
 }
@@ -278,7 +287,8 @@ static struct front *front_open(struct sim_node *node)
     front->server = server_new(&options, &(struct server_ports){0});
     server_set_api(front->server, &api);
     front->api = api_new(&ports);
-    if (server_start(front->server, node->host, &error)) tell(front, "failed", 0, slice_text(error.text), NULL);
+    if (server_start(front->server, node->host, &error))
+        tell(front, "failed", 0, slice_text(error.text), NULL);
     return front;
 }
 
@@ -368,10 +378,12 @@ static void client_closed(void *context, const char *why)
 
 bool simulation_send(struct sim *sim, unsigned node, uint64_t number, struct slice bytes)
 {
-    static const struct net_stream_events events = {.received = client_received, .closed = client_closed};
+    static const struct net_stream_events events = {.received = client_received,
+                                                    .closed = client_closed};
     struct front *front = sim->nodes[node].front;
     int ends[2];
-    if (front == NULL || socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends) != 0) return false;
+    if (front == NULL || socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends) != 0)
+        return false;
     struct client *client = memory_alloc(sizeof *client);
     *client = (struct client){front, net_stream_open(front->net, ends[0]), number};
     net_stream_bind(client->stream, &events, client);

@@ -6,42 +6,50 @@
 
 #define MOMENT_VALUES_MAX 40 /* more than a moment has */
 
-/* The letters name the values that each kind has: n is the node, p the peer, # the number, a b c the values, h half of
- * the hash in the first value, u until_us, t the text, and y the msgpack body. The functions below push M, a message;
- * S, the changes of a state; R, a request; and C, the cut connections. */
+/* The letters name the values that each kind has: n is the node, p the peer, # the number, a b c
+ * the values, h half of the hash in the first value, u until_us, t the text, and y the msgpack
+ * body. The functions below push M, a message; S, the changes of a state; R, a request; and C, the
+ * cut connections. */
 static const char *const moment_formats[MOMENT_KINDS] = {
-    [MOMENT_start] = "n#ab",    [MOMENT_stop] = "n#",       [MOMENT_stopped] = "n#",    [MOMENT_crash] = "n#t",
-    [MOMENT_fatal] = "n#t",     [MOMENT_kept] = "nab",      [MOMENT_role] = "n#ap",     [MOMENT_state] = "nS",
-    [MOMENT_send] = "np#M",     [MOMENT_receive] = "np#",   [MOMENT_duplicate] = "np#", [MOMENT_lost] = "np#t",
-    [MOMENT_hello] = "npt",     [MOMENT_hangup] = "np",     [MOMENT_persist] = "n#abc", [MOMENT_bootstrap] = "n",
-    [MOMENT_written] = "n#at",  [MOMENT_reported] = "n#at", [MOMENT_apply] = "n#hy",    [MOMENT_ask] = "n#Ry",
-    [MOMENT_reply] = "n#ty",    [MOMENT_settle] = "n#R",    [MOMENT_fault] = "t",       [MOMENT_cut] = "uC",
-    [MOMENT_impaired] = "nuta", [MOMENT_recovered] = "nt",  [MOMENT_phase] = "ta",      [MOMENT_log] = "nat",
-    [MOMENT_violation] = "nt",  [MOMENT_snapshot] = "n#t",  [MOMENT_compacted] = "n#",  [MOMENT_restored] = "n#h",
+    [MOMENT_start] = "n#ab",    [MOMENT_stop] = "n#",       [MOMENT_stopped] = "n#",
+    [MOMENT_crash] = "n#t",     [MOMENT_fatal] = "n#t",     [MOMENT_kept] = "nab",
+    [MOMENT_role] = "n#ap",     [MOMENT_state] = "nS",      [MOMENT_send] = "np#M",
+    [MOMENT_receive] = "np#",   [MOMENT_duplicate] = "np#", [MOMENT_lost] = "np#t",
+    [MOMENT_hello] = "npt",     [MOMENT_hangup] = "np",     [MOMENT_persist] = "n#abc",
+    [MOMENT_bootstrap] = "n",   [MOMENT_written] = "n#at",  [MOMENT_reported] = "n#at",
+    [MOMENT_apply] = "n#hy",    [MOMENT_ask] = "n#Ry",      [MOMENT_reply] = "n#ty",
+    [MOMENT_settle] = "n#R",    [MOMENT_fault] = "t",       [MOMENT_cut] = "uC",
+    [MOMENT_impaired] = "nuta", [MOMENT_recovered] = "nt",  [MOMENT_phase] = "ta",
+    [MOMENT_log] = "nat",       [MOMENT_violation] = "nt",  [MOMENT_snapshot] = "n#t",
+    [MOMENT_compacted] = "n#",  [MOMENT_restored] = "n#h",
 };
 
 /* The fields of each type of message, besides the term. */
 #define ROW(member) FIELD_ROW(struct raft_message, member)
 static const struct field moment_messages[][8] = {
-    [RAFT_REQUEST_VOTE] = {ROW(request_vote.pre), ROW(request_vote.last_index), ROW(request_vote.last_term)},
+    [RAFT_REQUEST_VOTE] = {ROW(request_vote.pre), ROW(request_vote.last_index),
+                           ROW(request_vote.last_term)},
     [RAFT_VOTE] = {ROW(vote.pre), ROW(vote.granted)},
-    [RAFT_APPEND] = {ROW(append.prev_index), ROW(append.prev_term), ROW(append.entry_count), ROW(append.commit),
-                     ROW(append.round)},
-    [RAFT_APPEND_RESULT] = {ROW(append_result.success), ROW(append_result.prev_index), ROW(append_result.match),
-                            ROW(append_result.last_index), ROW(append_result.conflict_index),
-                            ROW(append_result.conflict_term), ROW(append_result.round)},
+    [RAFT_APPEND] = {ROW(append.prev_index), ROW(append.prev_term), ROW(append.entry_count),
+                     ROW(append.commit), ROW(append.round)},
+    [RAFT_APPEND_RESULT] = {ROW(append_result.success), ROW(append_result.prev_index),
+                            ROW(append_result.match), ROW(append_result.last_index),
+                            ROW(append_result.conflict_index), ROW(append_result.conflict_term),
+                            ROW(append_result.round)},
     [RAFT_INSTALL_SNAPSHOT] = {ROW(install_snapshot.meta.index), ROW(install_snapshot.meta.size),
                                ROW(install_snapshot.attempt), ROW(install_snapshot.offset),
                                ROW(install_snapshot.chunk.bytes.size)},
-    [RAFT_SNAPSHOT_RESULT] = {ROW(snapshot_result.index), ROW(snapshot_result.status), ROW(snapshot_result.attempt),
-                              ROW(snapshot_result.offset), ROW(snapshot_result.match)},
+    [RAFT_SNAPSHOT_RESULT] = {ROW(snapshot_result.index), ROW(snapshot_result.status),
+                              ROW(snapshot_result.attempt), ROW(snapshot_result.offset),
+                              ROW(snapshot_result.match)},
 };
 #undef ROW
 
 #define ROW(member) FIELD_ROW(struct sim_node_state, member)
 static const struct field moment_states[] = {
-    ROW(up),   ROW(role),    ROW(term),      ROW(vote),      ROW(leader),     ROW(commit), ROW(applied),
-    ROW(last), ROW(durable), ROW(disk_term), ROW(disk_last), ROW(disk_queue), {0},
+    ROW(up),        ROW(role),       ROW(term), ROW(vote),    ROW(leader),
+    ROW(commit),    ROW(applied),    ROW(last), ROW(durable), ROW(disk_term),
+    ROW(disk_last), ROW(disk_queue), {0},
 };
 #undef ROW
 
@@ -64,7 +72,8 @@ static void push_half_hash(lua_State *L, uint64_t hash)
     lua_pushstring(L, text);
 }
 
-/* Pushes a Raft message's type, term and fields. For any other packet, pushes 0 and the packet's name. */
+/* Pushes a Raft message's type, term and fields. For any other packet, pushes 0 and the packet's
+ * name. */
 static void push_message(lua_State *L, const struct sim_moment *moment)
 {
     const struct raft_message *message = moment->message;
@@ -78,7 +87,8 @@ static void push_message(lua_State *L, const struct sim_moment *moment)
     for (const struct field *field = moment_messages[message->type]; field->name; field++)
         push_number(L, field_get(field, message));
     const struct raft_append *append = &message->append;
-    if (message->type == RAFT_APPEND) push_number(L, append->entry_count ? append->entries[0].term : 0);
+    if (message->type == RAFT_APPEND)
+        push_number(L, append->entry_count ? append->entries[0].term : 0);
 }
 
 /* Pushes, for each field that has changed, its index in `moment_states` and its new value. */
@@ -106,7 +116,8 @@ static void push_cut(lua_State *L, const struct sim_moment *moment)
 {
     for (unsigned to = 0; to < SIM_NODES_MAX; to++) {
         uint64_t blocked = 0;
-        for (unsigned from = 0; from < SIM_NODES_MAX; from++) blocked |= (uint64_t)moment->cut[from][to] << from;
+        for (unsigned from = 0; from < SIM_NODES_MAX; from++)
+            blocked |= (uint64_t)moment->cut[from][to] << from;
         push_number(L, blocked);
     }
 }
@@ -138,7 +149,8 @@ void push_moment(lua_State *L, const struct sim_moment *moment)
     push_number(L, moment->at_us);
     push_number(L, moment->step);
     push_number(L, (uint64_t)moment->kind);
-    for (const char *letter = moment_formats[moment->kind]; *letter; letter++) push_part(L, moment, *letter);
+    for (const char *letter = moment_formats[moment->kind]; *letter; letter++)
+        push_part(L, moment, *letter);
 }
 
 int push_moment_names(lua_State *L)

@@ -1,5 +1,6 @@
 /*
- * Reads the options of a simulation from a Lua table, and calls the functions among them for the simulator.
+ * Reads the options of a simulation from a Lua table, and calls the functions among them for the
+ * simulator.
  */
 #include "bindings/sim/simulation.h"
 
@@ -13,7 +14,8 @@ static const char *const consistencies[] = {"linearizable", "lease", "stale", NU
 
 /* ---- callbacks ---- */
 
-/* Pushes the option of this name, and returns the Lua state for its arguments. Returns null if no call may be made. */
+/* Pushes the option of this name, and returns the Lua state for its arguments. Returns null if no
+ * call may be made. */
 static lua_State *begin_call(const struct simulation *self, const char *name)
 {
     lua_State *L = self->L;
@@ -26,7 +28,8 @@ static lua_State *begin_call(const struct simulation *self, const char *name)
     return NULL;
 }
 
-/* Calls a function in protected mode. Returns false, and keeps the error for the running method, if it raises. */
+/* Calls a function in protected mode. Returns false, and keeps the error for the running method, if
+ * it raises. */
 static bool end_call(struct simulation *self, int arguments, int results)
 {
     self->failed = lua_pcall(self->L, arguments, results, 0) != LUA_OK;
@@ -55,10 +58,12 @@ void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_
     ask->body = buffer_slice(body);
 }
 
-/* Gets the simulation, a struct sim_ask to fill, and the results of `next`. Raises if these are wrong. */
+/* Gets the simulation, a struct sim_ask to fill, and the results of `next`. Raises if these are
+ * wrong. */
 static int read_next(lua_State *L)
 {
-    simulation_check_ask(L, 3, &((struct simulation *)lua_touserdata(L, 1))->ask, lua_touserdata(L, 2));
+    simulation_check_ask(L, 3, &((struct simulation *)lua_touserdata(L, 1))->ask,
+                         lua_touserdata(L, 2));
     return 0;
 }
 
@@ -80,7 +85,8 @@ static bool on_next(void *context, unsigned client, uint64_t random, struct sim_
 
 static void on_ended(void *context, const struct sim_operation *operation)
 {
-    static const char *const outcomes[] = {"unknown", "ok", "failed", "unknown"}; /* by enum sim_outcome */
+    /* by enum sim_outcome */
+    static const char *const outcomes[] = {"unknown", "ok", "failed", "unknown"};
     lua_State *L = begin_call(context, "ended");
     if (!L) return;
     lua_createtable(L, 0, 14);
@@ -93,13 +99,15 @@ static void on_ended(void *context, const struct sim_operation *operation)
     struct mp_reader reader = mp_reader_of(operation->body);
     uint32_t two;
     struct slice name, arguments, user;
-    if (mp_read_array(&reader, &two) && mp_read_string(&reader, &name) && mp_skip(&reader, &arguments)) {
+    if (mp_read_array(&reader, &two) && mp_read_string(&reader, &name) &&
+        mp_skip(&reader, &arguments)) {
         set_slice(L, "name", name);
         set_data(L, "arguments", arguments);
         if (mp_skip(&reader, &user)) set_data(L, "user", user);
     }
     set_text(L, "outcome", outcomes[operation->outcome]);
-    if (operation->reply.size > 0) set_data(L, operation->code == ERROR_OK ? "result" : "error", operation->reply);
+    if (operation->reply.size > 0)
+        set_data(L, operation->code == ERROR_OK ? "result" : "error", operation->reply);
     set_u64(L, "invoked_us", operation->invoked_us);
     set_u64(L, "returned_us", operation->returned_us);
     if ((query && operation->outcome == OUTCOME_ANSWERED) || operation->number == 0)
@@ -128,12 +136,15 @@ static bool on_state(void *context, uint64_t index, struct slice state, char *wh
     push_data(L, state);
     if (!end_call(context, 2, 2)) return true;
     bool holds = lua_toboolean(L, -2);
-    if (!holds) snprintf(why, why_size, "%s", lua_isstring(L, -1) ? lua_tostring(L, -1) : luaL_typename(L, -1));
+    if (!holds)
+        snprintf(why, why_size, "%s",
+                 lua_isstring(L, -1) ? lua_tostring(L, -1) : luaL_typename(L, -1));
     lua_pop(L, 2);
     return holds;
 }
 
-static void on_struck(void *context, uint64_t number, const char *kind, uint64_t at_us, const char *what)
+static void on_struck(void *context, uint64_t number, const char *kind, uint64_t at_us,
+                      const char *what)
 {
     lua_State *L = begin_call(context, "struck");
     if (!L) return;
@@ -162,8 +173,8 @@ static void on_moment(void *context, const struct sim_moment *moment)
     end_call(context, lua_gettop(L) - function, 0);
 }
 
-uint64_t simulation_tell(struct simulation *self, unsigned node, const char *what, uint64_t number, struct slice bytes,
-                         struct buffer *out)
+uint64_t simulation_tell(struct simulation *self, unsigned node, const char *what, uint64_t number,
+                         struct slice bytes, struct buffer *out)
 {
     lua_State *L = begin_call(self, "front");
     if (!L) return 0;
@@ -192,7 +203,8 @@ static void on_trace(void *context, const char *line)
 
 /* ---- options ---- */
 
-/* Copies a list of numbers from the options to a user value of the simulation. Returns null if there is no list. */
+/* Copies a list of numbers from the options to a user value of the simulation. Returns null if
+ * there is no list. */
 static const uint32_t *copy_numbers(lua_State *L, const char *name, int user_value, size_t *count)
 {
     if (lua_getfield(L, 2, name) != LUA_TTABLE) return NULL;
@@ -261,19 +273,25 @@ static void read_plain_options(lua_State *L, struct sim_options *options)
     };
 #undef AT
     check_fields(L, 2, fields, options);
-    if (options->nodes > SIM_NODES_MAX) luaL_error(L, "nodes: 1 to %d, or nil to draw", SIM_NODES_MAX);
-    if (options->clients > SIM_CLIENTS_MAX) luaL_error(L, "clients: 1 to %d, or nil to draw", SIM_CLIENTS_MAX);
+    if (options->nodes > SIM_NODES_MAX)
+        luaL_error(L, "nodes: 1 to %d, or nil to draw", SIM_NODES_MAX);
+    if (options->clients > SIM_CLIENTS_MAX)
+        luaL_error(L, "clients: 1 to %d, or nil to draw", SIM_CLIENTS_MAX);
     if (has_field(L, 2, "deploys"))
         options->deploys = field_boolean(L, 2, "deploys") ? SIM_DEPLOYS_ALWAYS : SIM_DEPLOYS_NONE;
-    options->disk = strcmp(field_text(L, 2, "disk"), "sqlite") == 0 ? SIM_DISK_SQLITE : SIM_DISK_MODEL;
+    options->disk =
+        strcmp(field_text(L, 2, "disk"), "sqlite") == 0 ? SIM_DISK_SQLITE : SIM_DISK_MODEL;
     static const char *const policies[] = {"", "none", "script", "dice"};
-    while (options->policy < 3 && strcmp(field_text(L, 2, "policy"), policies[options->policy]) != 0) options->policy++;
+    while (options->policy < 3 &&
+           strcmp(field_text(L, 2, "policy"), policies[options->policy]) != 0)
+        options->policy++;
 }
 
 static void read_trace(lua_State *L, struct simulation *self)
 {
     const char *path = lua_getfield(L, 2, "trace") == LUA_TSTRING ? lua_tostring(L, -1) : NULL;
-    if (path && !(self->file = fopen(path, "w"))) luaL_error(L, "cannot write the trace to %s", path);
+    if (path && !(self->file = fopen(path, "w")))
+        luaL_error(L, "cannot write the trace to %s", path);
     if (lua_toboolean(L, -1)) self->options.trace = on_trace;
 }
 
@@ -286,8 +304,10 @@ void simulation_read_options(lua_State *L, struct simulation *self)
     options->trim.faults = copy_numbers(L, "faults", USER_FAULTS, &options->trim.fault_count);
     options->trim.asks = copy_numbers(L, "asks", USER_ASKS, &options->trim.ask_count);
     read_workload(L, self);
-    if (options->divergence && !sim_extension) luaL_error(L, "divergence is only for Moonclave's own specs");
-    if (!options->workload && !sim_extension) luaL_error(L, "an app is missing: app = \"examples/kv\"");
+    if (options->divergence && !sim_extension)
+        luaL_error(L, "divergence is only for Moonclave's own specs");
+    if (!options->workload && !sim_extension)
+        luaL_error(L, "an app is missing: app = \"examples/kv\"");
     if (has_field(L, 2, "struck")) options->struck = on_struck;
     if (has_field(L, 2, "moment")) options->moment = on_moment;
     if (options->manual && has_field(L, 2, "front")) options->front = &simulation_front;

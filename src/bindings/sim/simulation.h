@@ -1,11 +1,11 @@
 /*
- * A simulated cluster as a Lua object, shared by simcore.c and the files of this folder. The object's user values hold
- * the options table, whose bundles the simulator borrows and whose functions it calls. So an unused simulation is
- * collected even if its functions refer to it.
+ * A simulated cluster as a Lua object, shared by simcore.c and the files of this folder. The
+ * object's user values hold the options table, whose bundles the simulator borrows and whose
+ * functions it calls. So an unused simulation is collected even if its functions refer to it.
  *
- * Callbacks run inside the object's methods, which keep the object at stack index 1. An error in a callback must not
- * jump through the simulator. It is caught, the simulation goes on without further callbacks, and the method raises the
- * error at its end.
+ * Callbacks run inside the object's methods, which keep the object at stack index 1. An error in a
+ * callback must not jump through the simulator. It is caught, the simulation goes on without
+ * further callbacks, and the method raises the error at its end.
  */
 #ifndef MOONCLAVE_BINDINGS_SIM_SIMULATION_H
 #define MOONCLAVE_BINDINGS_SIM_SIMULATION_H
@@ -30,19 +30,22 @@ struct simulation {
 };
 
 /* ---- options.c ---- */
-/* Reads the options at stack index 2 into the simulation at index 1, and installs the callbacks. Leaves
- * values on the stack. */
+/* Reads the options at stack index 2 into the simulation at index 1, and installs the callbacks.
+ * Leaves values on the stack. */
 void simulation_read_options(lua_State *L, struct simulation *self);
-/* Reads kind, name, arguments [, consistency [, timeout_ms]] from index `at` on. The request's body is in `body`. */
+/* Reads kind, name, arguments [, consistency [, timeout_ms]] from index `at` on. The request's body
+ * is in `body`. */
 void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask);
 
-/* Calls the option `front` (lua/moonclave/sim/front.lua). Appends its first result to `out`, and returns its second. */
-uint64_t simulation_tell(struct simulation *self, unsigned node, const char *what, uint64_t number, struct slice bytes,
-                         struct buffer *out);
+/* Calls the option `front` (lua/moonclave/sim/front.lua). Appends its first result to `out`, and
+ * returns its second. */
+uint64_t simulation_tell(struct simulation *self, unsigned node, const char *what, uint64_t number,
+                         struct slice bytes, struct buffer *out);
 
 /* ---- front.c ---- */
 extern const struct sim_front simulation_front;
-/* Opens an HTTP connection with this number, and sends the bytes. false: the node is down, or no socket is left. */
+/* Opens an HTTP connection with this number, and sends the bytes. false: the node is down, or no
+ * socket is left. */
 bool simulation_send(struct sim *sim, unsigned node, uint64_t number, struct slice bytes);
 
 /* ---- moments.c ---- */

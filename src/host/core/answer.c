@@ -1,4 +1,5 @@
-/* How a request ends or goes on waiting: answered now or at the end of the turn, parked, or routed again. */
+/* How a request ends or goes on waiting: answered now or at the end of the turn, parked, or routed
+ * again. */
 #include "host/core/core.h"
 
 #include <stdio.h>
@@ -45,7 +46,8 @@ bool may_ask_again(const struct host *host, const struct waiter *waiter)
     return waiter->kind == REQUEST_QUERY || host->now_us < waiter->again_until_us;
 }
 
-void answer_later(struct host *host, struct waiter *waiter, enum error_code code, const char *message)
+void answer_later(struct host *host, struct waiter *waiter, enum error_code code,
+                  const char *message)
 {
     waiter->code = code;
     waiter->message = message;
@@ -56,7 +58,8 @@ void answer_later(struct host *host, struct waiter *waiter, enum error_code code
 
 void answer_at_limit(struct host *host, struct waiter *waiter, enum limit limit)
 {
-    answer_later(host, waiter, limit == LIMIT_COMMAND_SIZE ? ERROR_TOO_LARGE : ERROR_OVERLOADED, NULL);
+    answer_later(host, waiter, limit == LIMIT_COMMAND_SIZE ? ERROR_TOO_LARGE : ERROR_OVERLOADED,
+                 NULL);
     waiter->limit = limit;
 }
 
@@ -72,7 +75,8 @@ void answer(struct host *host, struct waiter *waiter, enum error_code code, stru
     struct reply reply = {code, body};
     if (waiter->uncertain && is_refusal(&reply)) {
         char text[128];
-        snprintf(text, sizeof text, "the last attempt was refused (%s), but an earlier one may have been done",
+        snprintf(text, sizeof text,
+                 "the last attempt was refused (%s), but an earlier one may have been done",
                  error_name(code));
         code = code == ERROR_DISK_FULL ? ERROR_COMMIT_UNKNOWN : ERROR_TIMEOUT;
         reply_write_error(scratch_clear(host), code, text);
@@ -89,7 +93,8 @@ void answer(struct host *host, struct waiter *waiter, enum error_code code, stru
     waiter_free(&host->waiters, waiter);
 }
 
-void answer_error(struct host *host, struct waiter *waiter, enum error_code code, const char *message)
+void answer_error(struct host *host, struct waiter *waiter, enum error_code code,
+                  const char *message)
 {
     if (code == ERROR_SCRIPT && message == NULL) message = host->app_error.text;
     reply_write_error(scratch_clear(host), code, message);
@@ -111,7 +116,8 @@ void answer_superseded(struct host *host, struct waiter *waiter)
     if (waiter_is_deduplicated(waiter) || waiter->fence != 0) {
         arrive_again(host, waiter); /* It goes to the new leader, or its fence refuses it. */
     } else {
-        answer_error(host, waiter, ERROR_UNAVAILABLE, "another leader's entry took its place: it was not done");
+        answer_error(host, waiter, ERROR_UNAVAILABLE,
+                     "another leader's entry took its place: it was not done");
     }
 }
 

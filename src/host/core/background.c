@@ -1,21 +1,24 @@
 /*
- * Long calls of the machine. The event loop must send heartbeats, votes and acknowledgements whatever a script does. So
- * a call may take only FOREGROUND_STEPS there. If it needs more, the machine rolls it back, and the host repeats it on
- * another thread (ports.background). Short calls pay nothing for this, and a long one repeats a few milliseconds.
+ * Long calls of the machine. The event loop must send heartbeats, votes and acknowledgements
+ * whatever a script does. So a call may take only FOREGROUND_STEPS there. If it needs more, the
+ * machine rolls it back, and the host repeats it on another thread (ports.background). Short calls
+ * pay nothing for this, and a long one repeats a few milliseconds.
  *
- * Meanwhile the machine is busy: nothing is applied, no query runs, and snapshots and audits pause. The status shows
- * the machine as it was before the call.
+ * Meanwhile the machine is busy: nothing is applied, no query runs, and snapshots and audits pause.
+ * The status shows the machine as it was before the call.
  */
 #include "host/core/core.h"
 
 #include <assert.h>
 
 #define FOREGROUND_STEPS 250000 /* from 1 ms of plain Lua to 10 ms of writes to the state */
-#define FOREGROUND_US    20000  /* for steps that take much longer, as with keys that collide in a table */
+/* for steps that take much longer, as with keys that collide in a table */
+#define FOREGROUND_US 20000
 
 static void set_pace(struct host *host, struct machine_pace pace)
 {
-    if (host->machine.pace != NULL && host->ports.background != NULL) host->machine.pace(host->machine.context, pace);
+    if (host->machine.pace != NULL && host->ports.background != NULL)
+        host->machine.pace(host->machine.context, pace);
 }
 
 void background_init(struct host *host)
@@ -29,7 +32,8 @@ static void run(void *job)
     host->background.code = host->background.call->run(host);
 }
 
-void background_start(struct host *host, const struct machine_call *call, struct machine_figures figures)
+void background_start(struct host *host, const struct machine_call *call,
+                      struct machine_figures figures)
 {
     struct background *background = &host->background;
     assert(!machine_busy(host) && host->ports.background != NULL);

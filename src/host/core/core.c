@@ -1,6 +1,6 @@
-/* The clock, the log output and the Raft core. One event goes into the core, and all its effects are carried out
- * (requests/effects.c) before the next event. Effects live in the memory of the core until the next step, so none is
- * kept. */
+/* The clock, the log output and the Raft core. One event goes into the core, and all its effects
+ * are carried out (requests/effects.c) before the next event. Effects live in the memory of the
+ * core until the next step, so none is kept. */
 #include "host/core/core.h"
 
 #include <assert.h>
@@ -91,7 +91,8 @@ struct mp_map scratch_map(struct host *host)
 
 void event_send(struct host *host, enum event_type type)
 {
-    if (host->ports.event != NULL) host->ports.event(host->ports.context, type, buffer_slice(&host->scratch));
+    if (host->ports.event != NULL)
+        host->ports.event(host->ports.context, type, buffer_slice(&host->scratch));
 }
 
 void event_send_empty(struct host *host, enum event_type type)
@@ -167,7 +168,8 @@ void stop_begin(struct host *host)
     if (host->stop.stage != STOP_NONE) return;
     uint64_t now_us = host_now(host);
     host->stop.stage = STOP_ANSWERING;
-    host->stop.deadline_us = host->stop.save_until_us = now_us + host->settings.stop_timeout_ms * 500;
+    host->stop.deadline_us = host->stop.save_until_us =
+        now_us + host->settings.stop_timeout_ms * 500;
     host->stop.last_us = now_us + host->settings.stop_timeout_ms * 1000;
     host->route_again = true; /* to refuse the parked requests */
     host_log(host, LOG_LEVEL_INFO, "stopping");

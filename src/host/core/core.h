@@ -1,12 +1,14 @@
 /*
- * The base of the host, on which its other folders build: struct host, the Raft core (core.c), the end of requests
- * (answer.c), and what a node observes about itself (monitor.c).
+ * The base of the host, on which its other folders build: struct host, the Raft core (core.c), the
+ * end of requests (answer.c), and what a node observes about itself (monitor.c).
  *
- * One event goes into the core (host_step), and all its effects are carried out before the next event. Work that the
- * effects cause (answers, retries, applying) is only noted, and host_turn does it.
+ * One event goes into the core (host_step), and all its effects are carried out before the next
+ * event. Work that the effects cause (answers, retries, applying) is only noted, and host_turn does
+ * it.
  *
- * Throughout the host, a time named _us is on the monotonic clock, and 0 means "never". A function named _turn is a
- * step of host_turn. If it returns a bool, true means that it has more work at once.
+ * Throughout the host, a time named _us is on the monotonic clock, and 0 means "never". A function
+ * named _turn is a step of host_turn. If it returns a bool, true means that it has more work at
+ * once.
  */
 #ifndef MOONCLAVE_HOST_CORE_CORE_H
 #define MOONCLAVE_HOST_CORE_CORE_H
@@ -20,7 +22,8 @@
 
 #define COMMIT_SAMPLES 64
 
-/* A slow phase is reported when it begins, and again when all operations have been fast for a while. */
+/* A slow phase is reported when it begins, and again when all operations have been fast for a
+ * while. */
 struct slow_phase {
     bool on;
     uint64_t count, longest_us;
@@ -36,30 +39,32 @@ struct commit_sample {
 };
 
 struct monitor {
-    uint64_t disk_since_us; /* since when the disk has had work and completed nothing; 0: it has no work */
-    bool disk_counted;      /* the pending write is already counted as slow */
-    uint64_t transfer_us;   /* when a leader with a slow disk may try to transfer leadership again */
-    bool written;           /* a write has ended and is not yet compared with those of the other servers */
+    /* since when the disk has had work and completed nothing; 0: it has no work */
+    uint64_t disk_since_us;
+    bool disk_counted;    /* the pending write is already counted as slow */
+    uint64_t transfer_us; /* when a leader with a slow disk may try to transfer leadership again */
+    bool written; /* a write has ended and is not yet compared with those of the other servers */
     uint64_t write_us;      /* how long that write took */
     unsigned slower_writes; /* writes in a row that took much longer here than on faster_voter */
     struct raft_id faster_voter;
     struct slow_phase disk, apply;
-    uint64_t leaderless_us;                       /* since when no leader is known; 0: there is one */
-    bool ready;                                   /* as last reported in an event */
+    uint64_t leaderless_us; /* since when no leader is known; 0: there is one */
+    bool ready;             /* as last reported in an event */
     struct commit_sample samples[COMMIT_SAMPLES]; /* a ring */
     size_t sample_first, sample_count;
     struct host_timings timings;
     struct histogram_recent commits; /* timings.commit of the last seconds */
 };
 
-/* The progress of a graceful stop (requests/stop.c). From STOP_DRAINING on, the core gets no more events. */
+/* The progress of a graceful stop (requests/stop.c). From STOP_DRAINING on, the core gets no more
+ * events. */
 enum stop_stage { STOP_NONE, STOP_ANSWERING, STOP_DRAINING, STOP_DONE };
 struct stop {
     enum stop_stage stage;
     uint64_t deadline_us;   /* the end of this stage */
     uint64_t last_us;       /* the end of the whole stop */
     uint64_t save_until_us; /* the deadline for a last snapshot */
-    bool transferring;      /* tries to transfer leadership until transfer_until_us, next at again_us */
+    bool transferring; /* tries to transfer leadership until transfer_until_us, next at again_us */
     uint64_t transfer_until_us, again_us;
 };
 
@@ -72,7 +77,8 @@ struct machine_figures {
 /* A call of the machine that may be too long for the event loop (background.c). */
 struct machine_call {
     bool query;
-    /* Makes the call. On the other thread it may use only the machine, and arguments that do not change meanwhile. */
+    /* Makes the call. On the other thread it may use only the machine, and arguments that do not
+     * change meanwhile. */
     enum error_code (*run)(struct host *host);
     /* Continues after a call in the background. TIMEOUT means that it was interrupted. */
     void (*ended)(struct host *host, enum error_code code);
@@ -97,8 +103,10 @@ struct host {
     struct buffer first_configuration; /* the configuration at index 0, encoded */
     struct settings settings;          /* this node's own, and the cluster's once they are known */
     struct settings started;           /* the settings that this node was started with */
-    struct setting_sources sources;    /* where each setting came from; CHANGED: changed on this node at run time */
-    bool settings_compared;            /* the flags of this node have been compared with the cluster's settings */
+    /* where each setting came from; CHANGED: changed on this node at run time */
+    struct setting_sources sources;
+    /* the flags of this node have been compared with the cluster's settings */
+    bool settings_compared;
     struct host_ports ports;
     struct machine machine;
     struct background background;
@@ -107,19 +115,21 @@ struct host {
     /* The Raft core. */
     struct raft *raft;         /* null while the node is uninitialized */
     struct raft_status status; /* the buffer for raft_status, because it is large */
-    void (*carry_out)(struct host *host, const struct raft_effects *effects); /* requests/effects.c */
-    bool inside;     /* a call is in progress: ports must not call back */
-    bool stepping;   /* effects are being carried out */
-    bool dead;       /* ports.fatal was called: the host does nothing any more */
-    bool wiped;      /* this node is uninitialized, but its id belongs to a member: it takes no part */
+    /* requests/effects.c */
+    void (*carry_out)(struct host *host, const struct raft_effects *effects);
+    bool inside;   /* a call is in progress: ports must not call back */
+    bool stepping; /* effects are being carried out */
+    bool dead;     /* ports.fatal was called: the host does nothing any more */
+    bool wiped; /* this node is uninitialized, but its id belongs to a member: it takes no part */
     uint64_t now_us; /* as last read by host_now */
     uint64_t raft_deadline_us;
     uint64_t persist_given; /* the sequence of the last write given to the disk */
     uint64_t persist_done;  /* the last sequence that is durable or rolled back */
     uint64_t persist_noted; /* a durable sequence that is not yet reported to the core; 0: none */
     bool disk_full;
-    bool holds_offers; /* a follower is fetching the SQL tables for the snapshot that this node offers it */
-    bool lacks_rows;   /* nothing is applied until a copy of the SQL tables has arrived */
+    /* a follower is fetching the SQL tables for the snapshot that this node offers it */
+    bool holds_offers;
+    bool lacks_rows; /* nothing is applied until a copy of the SQL tables has arrived */
 
     /* What the core last reported. */
     enum raft_role role;
@@ -127,11 +137,13 @@ struct host {
     struct raft_id leader;
     raft_index configuration_index; /* of the effective configuration */
     bool transfer_failed;           /* ends the requests that wait for a leadership transfer */
-    uint64_t heard_us, led_us;      /* the last append from a leader; when this node last became the leader */
+    /* the last append from a leader; when this node last became the leader */
+    uint64_t heard_us, led_us;
 
     struct waiters waiters;
-    uint64_t request_id;    /* the last id used for a request to another node */
-    bool route_again;       /* the leader, a connection or the app has changed: route parked requests again */
+    uint64_t request_id; /* the last id used for a request to another node */
+    /* the leader, a connection or the app has changed: route parked requests again */
+    bool route_again;
     struct error app_error; /* why the app does not run; code OK before INIT */
     bool ready;
     struct buffer scratch; /* the reply, event, note or payload that is being written */
@@ -140,7 +152,8 @@ struct host {
     struct space space;
     struct host_counters counters;
 
-    /* The state of the other folders. Each folder uses only its own state and that of the folders before it. */
+    /* The state of the other folders. Each folder uses only its own state and that of the folders
+     * before it. */
     struct apply *apply; /* replica/replica.h */
     struct batch *batch;
     struct clock *clock;
@@ -176,12 +189,15 @@ static inline uint64_t timeouts_us(const struct host *host, uint64_t count)
 }
 
 /* ---- core.c ---- */
-uint64_t host_now(struct host *host);       /* Reads the clock into host->now_us, which never goes back. */
+/* Reads the clock into host->now_us, which never goes back. */
+uint64_t host_now(struct host *host);
 uint64_t retry_at(const struct host *host); /* Returns the time one heartbeat from now. */
 bool is_self(const struct host *host, const char *id);
-bool address_valid(const char *address);              /* Accepts host:port with a port other than 0. */
-struct raft_payload payload_copy(struct slice bytes); /* The caller owns one reference to the blob. */
-void host_log(struct host *host, enum log_level level, const char *format, ...) __attribute__((format(printf, 3, 4)));
+bool address_valid(const char *address); /* Accepts host:port with a port other than 0. */
+/* The caller owns one reference to the blob. */
+struct raft_payload payload_copy(struct slice bytes);
+void host_log(struct host *host, enum log_level level, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
 /* These two end the node with an error. host_fail formats the text, and returns `code`. */
 void host_fatal(struct host *host, const struct error *error);
 enum error_code host_fail(struct host *host, enum error_code code, const char *format, ...)
@@ -189,12 +205,14 @@ enum error_code host_fail(struct host *host, enum error_code code, const char *f
 /* These two empty host->scratch, and return it or a new map in it. */
 struct buffer *scratch_clear(struct host *host);
 struct mp_map scratch_map(struct host *host);
-void event_send(struct host *host, enum event_type type); /* The event's data is the map in host->scratch. */
+/* The event's data is the map in host->scratch. */
+void event_send(struct host *host, enum event_type type);
 void event_send_empty(struct host *host, enum event_type type);
-/* Sets the event's time, gives it to the core, and carries out the effects. Requires host_runs. Returns the code of
- * raft_step; after CORRUPT or VERSION the node has ended. */
+/* Sets the event's time, gives it to the core, and carries out the effects. Requires host_runs.
+ * Returns the code of raft_step; after CORRUPT or VERSION the node has ended. */
 enum error_code host_step(struct host *host, struct raft_event *event);
-enum error_code core_transfer(struct host *host, struct raft_id target); /* An empty id means the best voter. */
+/* An empty id means the best voter. */
+enum error_code core_transfer(struct host *host, struct raft_id target);
 struct raft_settings core_settings(const struct host *host);
 void core_persisted(struct host *host); /* Reports persist_noted to the core. */
 void core_adjust(struct host *host);    /* Gives changed settings to the core. */
@@ -208,41 +226,56 @@ static inline bool machine_busy(const struct host *host)
 }
 void background_init(struct host *host);
 /* Repeats a call that has returned TIMEOUT. `figures` are shown until it has ended. */
-void background_start(struct host *host, const struct machine_call *call, struct machine_figures figures);
+void background_start(struct host *host, const struct machine_call *call,
+                      struct machine_figures figures);
 void background_done(struct host *host);
 void background_interrupt(struct host *host); /* The call ends soon, with or without a result. */
-/* Interrupts the call, if there is one, and waits for it. Its `ended` gets TIMEOUT, even if it was complete. So unless
- * it is a query, the state must be replaced or never used again. */
+/* Interrupts the call, if there is one, and waits for it. Its `ended` gets TIMEOUT, even if it was
+ * complete. So unless it is a query, the state must be replaced or never used again. */
 void background_abandon(struct host *host);
-void machine_end_snapshot(struct host *host); /* Calls machine.snapshot_end, now or after the call. */
+/* Calls machine.snapshot_end, now or after the call. */
+void machine_end_snapshot(struct host *host);
 
 /* ---- answer.c ---- */
-/* Splits an ADMIN request into [action, arguments], borrowed from its body. Returns false if it is malformed. */
+/* Splits an ADMIN request into [action, arguments], borrowed from its body. Returns false if it is
+ * malformed. */
 bool admin_request_read(const struct waiter *waiter, struct slice *action, struct slice *arguments);
-/* Returns whether this is a local client's ADMIN request for that action. `arguments` may be null. */
+/* Returns whether this is a local client's ADMIN request for that action. `arguments` may be
+ * null. */
 bool is_admin_action(const struct waiter *waiter, const char *action, struct slice *arguments);
-void park(struct host *host, struct waiter *waiter, uint64_t wake_us); /* The request is routed again by wake_us. */
-void await_entry(struct host *host, struct waiter *waiter, raft_index index, raft_term term); /* until it is applied */
-void arrive_again(struct host *host, struct waiter *waiter); /* Forgets the last attempt and routes it again. */
-/* Returns whether the request may be sent again although an earlier attempt may have been proposed. A query always may,
- * and a command in a session or under a key may as long as its reply is kept. */
+/* The request is routed again by wake_us. */
+void park(struct host *host, struct waiter *waiter, uint64_t wake_us);
+/* until it is applied */
+void await_entry(struct host *host, struct waiter *waiter, raft_index index, raft_term term);
+/* Forgets the last attempt and routes it again. */
+void arrive_again(struct host *host, struct waiter *waiter);
+/* Returns whether the request may be sent again although an earlier attempt may have been proposed.
+ * A query always may, and a command in a session or under a key may as long as its reply is
+ * kept. */
 bool may_ask_again(const struct host *host, const struct waiter *waiter);
 /* These four answer at once and free the waiter. The last two answer {key: value}. */
 void answer(struct host *host, struct waiter *waiter, enum error_code code, struct slice body);
-void answer_error(struct host *host, struct waiter *waiter, enum error_code code, const char *message);
+void answer_error(struct host *host, struct waiter *waiter, enum error_code code,
+                  const char *message);
 void answer_number(struct host *host, struct waiter *waiter, const char *key, uint64_t number);
 void answer_text(struct host *host, struct waiter *waiter, const char *key, const char *text);
-void answer_unknown(struct host *host, struct waiter *waiter); /* Answers TIMEOUT, or retries a deduplicated command. */
-void answer_superseded(struct host *host, struct waiter *waiter); /* Its entry can never be committed. */
-/* Refuses at the end of the turn, and so may be used within effects and host_submit. `message` is a literal or null. */
-void answer_later(struct host *host, struct waiter *waiter, enum error_code code, const char *message);
+/* Answers TIMEOUT, or retries a deduplicated command. */
+void answer_unknown(struct host *host, struct waiter *waiter);
+/* Its entry can never be committed. */
+void answer_superseded(struct host *host, struct waiter *waiter);
+/* Refuses at the end of the turn, and so may be used within effects and host_submit. `message` is a
+ * literal or null. */
+void answer_later(struct host *host, struct waiter *waiter, enum error_code code,
+                  const char *message);
 /* Refuses likewise, with a message that names the limit's setting and its way out. */
 void answer_at_limit(struct host *host, struct waiter *waiter, enum limit limit);
 
 /* ---- monitor.c ---- */
 void monitor_turn(struct host *host);
-uint64_t monitor_wakes_us(const struct host *host); /* Returns when the monitor needs its next turn. */
-bool disk_blocked(const struct host *host); /* The disk is full, stalls or lacks rows: nothing is applied for now. */
+/* Returns when the monitor needs its next turn. */
+uint64_t monitor_wakes_us(const struct host *host);
+/* The disk is full, stalls or lacks rows: nothing is applied for now. */
+bool disk_blocked(const struct host *host);
 void monitor_write_commit_latency(const struct host *host, struct buffer *out);
 /* The other folders report what has happened through these. */
 void monitor_write_started(struct host *host);
@@ -250,8 +283,10 @@ void monitor_write_ended(struct host *host);
 void monitor_proposed(struct host *host, raft_index last);
 void monitor_committed(struct host *host, raft_index last);
 void monitor_applied(struct host *host, raft_index index, uint64_t took_us);
-void monitor_role(struct host *host, enum raft_role before, raft_term term_before, const struct raft_id *leader_before);
+void monitor_role(struct host *host, enum raft_role before, raft_term term_before,
+                  const struct raft_id *leader_before);
 void monitor_configuration(struct host *host, const struct raft_configuration *configuration);
-void monitor_snapshot(struct host *host, enum event_type type, raft_index index, uint64_t size); /* size 0: omitted */
+/* size 0: omitted */
+void monitor_snapshot(struct host *host, enum event_type type, raft_index index, uint64_t size);
 
 #endif

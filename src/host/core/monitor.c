@@ -1,9 +1,11 @@
 /*
- * A node observes its disk and the time that applying takes, and reports them as events (base/types/event.h). A leader
- * whose disk is stalled, or much slower than that of another voter, transfers leadership.
+ * A node observes its disk and the time that applying takes, and reports them as events
+ * (base/types/event.h). A leader whose disk is stalled, or much slower than that of another voter,
+ * transfers leadership.
  *
- * The disk is measured from here, not from its thread: the time since it last completed something while it has work. So
- * a write that never ends is noticed while it is pending, and a long queue that moves is not a stall.
+ * The disk is measured from here, not from its thread: the time since it last completed something
+ * while it has work. So a write that never ends is noticed while it is pending, and a long queue
+ * that moves is not a stall.
  *
  * Slow writes and slow applying are reported as phases: a thousand slow writes are two events.
  */
@@ -12,15 +14,18 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define FAST_AGAIN_US           UINT64_C(10000000) /* a slow phase ends after this time without a slow operation */
-#define TRANSFER_RETRY_TIMEOUTS 4                  /* election timeouts until a leader with a slow disk tries again */
-#define SLOWER_WRITES           4                  /* slower writes in a row until a leader transfers leadership */
+/* a slow phase ends after this time without a slow operation */
+#define FAST_AGAIN_US UINT64_C(10000000)
+/* election timeouts until a leader with a slow disk tries again */
+#define TRANSFER_RETRY_TIMEOUTS 4
+#define SLOWER_WRITES           4 /* slower writes in a row until a leader transfers leadership */
 
 /* ---- slow phases ---- */
 
 static uint64_t limit_us(const struct host *host, enum event_type type)
 {
-    return 1000 * (type == EVENT_SLOW_DISK ? host->settings.slow_disk_ms : host->settings.slow_apply_ms);
+    return 1000 *
+           (type == EVENT_SLOW_DISK ? host->settings.slow_disk_ms : host->settings.slow_apply_ms);
 }
 
 static void report_phase(struct host *host, const struct slow_phase *phase, enum event_type type)
@@ -35,8 +40,8 @@ static void report_phase(struct host *host, const struct slow_phase *phase, enum
     event_send(host, type);
 }
 
-static void note_slow(struct host *host, struct slow_phase *phase, enum event_type type, uint64_t took_us,
-                      raft_index index)
+static void note_slow(struct host *host, struct slow_phase *phase, enum event_type type,
+                      uint64_t took_us, raft_index index)
 {
     if (took_us < limit_us(host, type)) return;
     bool begins = !phase->on;
@@ -47,9 +52,11 @@ static void note_slow(struct host *host, struct slow_phase *phase, enum event_ty
         phase->longest_us = took_us;
         phase->index = index;
         bool has_name = type == EVENT_SLOW_APPLY && host->machine.heaviest != NULL;
-        struct slice name = has_name ? host->machine.heaviest(host->machine.context, index) : slice_text("");
+        struct slice name =
+            has_name ? host->machine.heaviest(host->machine.context, index) : slice_text("");
         name = utf8_for_message(name, sizeof phase->command - 1);
-        snprintf(phase->command, sizeof phase->command, "%.*s", (int)name.size, (const char *)name.data);
+        snprintf(phase->command, sizeof phase->command, "%.*s", (int)name.size,
+                 (const char *)name.data);
     }
     if (type == EVENT_SLOW_DISK)
         host->counters.slow_writes++;
@@ -69,8 +76,9 @@ static void end_phase(struct host *host, struct slow_phase *phase, enum event_ty
     if (!phase->on || waits || host->now_us < phase->last_us + FAST_AGAIN_US) return;
     phase->on = false;
     host_log(host, LOG_LEVEL_INFO, "%s: it was slow %" PRIu64 " times, %" PRIu64 " ms at most%s%s",
-             type == EVENT_SLOW_DISK ? "the disk is fast again" : "applying is fast again", phase->count,
-             phase->longest_us / 1000, phase->command[0] != 0 ? " in the command " : "", phase->command);
+             type == EVENT_SLOW_DISK ? "the disk is fast again" : "applying is fast again",
+             phase->count, phase->longest_us / 1000,
+             phase->command[0] != 0 ? " in the command " : "", phase->command);
     report_phase(host, phase, type);
 }
 
@@ -120,8 +128,9 @@ static void check_pending_write(struct host *host)
     monitor->disk_counted = monitor->disk_since_us != 0;
 }
 
-/* A leader answers only what is durable on its own disk, so a slow disk delays all clients. How fast the disks of the
- * others are follows from how long they took to acknowledge the same entries. */
+/* A leader answers only what is durable on its own disk, so a slow disk delays all clients. How
+ * fast the disks of the others are follows from how long they took to acknowledge the same
+ * entries. */
 static void compare_disks(struct host *host)
 {
     struct monitor *monitor = &host->monitor;
@@ -142,16 +151,17 @@ static void compare_disks(struct host *host)
 }
 
 /*
- * A leader whose disk is stalled cannot apply, so it answers nobody, but its heartbeats prevent an election. It
- * therefore transfers leadership to an up-to-date voter. It keeps trying while the stall lasts, because commands cannot
- * be answered anyway.
+ * A leader whose disk is stalled cannot apply, so it answers nobody, but its heartbeats prevent an
+ * election. It therefore transfers leadership to an up-to-date voter. It keeps trying while the
+ * stall lasts, because commands cannot be answered anyway.
  */
 static void transfer_leadership(struct host *host)
 {
     struct monitor *monitor = &host->monitor;
     uint64_t timeout_us = timeouts_us(host, 1);
     if (host->role != RAFT_LEADER || host->stop.stage != STOP_NONE) return;
-    bool stalled = disk_waits_us(host) >= timeout_us, slower = monitor->slower_writes >= SLOWER_WRITES;
+    bool stalled = disk_waits_us(host) >= timeout_us,
+         slower = monitor->slower_writes >= SLOWER_WRITES;
     if ((!stalled && !slower) || host->now_us < monitor->transfer_us) return;
     monitor->transfer_us = retry_at(host);
     enum error_code code = core_transfer(host, stalled ? raft_id_of("") : monitor->faster_voter);
@@ -160,10 +170,12 @@ static void transfer_leadership(struct host *host)
     monitor->slower_writes = 0;
     host->counters.transfers++;
     if (stalled) {
-        host_log(host, LOG_LEVEL_WARN, "the disk has not responded for %" PRIu64 " ms: transferring leadership",
+        host_log(host, LOG_LEVEL_WARN,
+                 "the disk has not responded for %" PRIu64 " ms: transferring leadership",
                  disk_waits_us(host) / 1000);
     } else {
-        host_log(host, LOG_LEVEL_WARN, "the disk is much slower than that of %s: transferring leadership to it",
+        host_log(host, LOG_LEVEL_WARN,
+                 "the disk is much slower than that of %s: transferring leadership to it",
                  monitor->faster_voter.text);
     }
     struct mp_map data = scratch_map(host);
@@ -191,7 +203,8 @@ static void report_role(struct host *host, enum event_type type)
 }
 
 /* Called within effects, when the host has the new values already. */
-void monitor_role(struct host *host, enum raft_role before, raft_term term_before, const struct raft_id *leader_before)
+void monitor_role(struct host *host, enum raft_role before, raft_term term_before,
+                  const struct raft_id *leader_before)
 {
     struct monitor *monitor = &host->monitor;
     if (before != host->role) { /* These belong to the last period of leadership. */
@@ -223,7 +236,8 @@ void monitor_configuration(struct host *host, const struct raft_configuration *c
         mp_write_array(ids, count);
         for (size_t i = 0; i < configuration->server_count; i++) {
             const struct raft_server *server = &configuration->servers[i];
-            if ((server->role == RAFT_VOTER) == rows[row].votes) mp_write_text(ids, server->id.text);
+            if ((server->role == RAFT_VOTER) == rows[row].votes)
+                mp_write_text(ids, server->id.text);
         }
     }
     event_send(host, EVENT_CONFIGURATION);
@@ -244,10 +258,12 @@ const struct host_timings *host_timings(const struct host *host)
     return &host->monitor.timings;
 }
 
-/* Writes the latency of the last seconds, or nil if nothing that was proposed here was committed in that time. */
+/* Writes the latency of the last seconds, or nil if nothing that was proposed here was committed in
+ * that time. */
 void monitor_write_commit_latency(const struct host *host, struct buffer *out)
 {
-    struct histogram recent = histogram_recent_read(&host->monitor.commits, host->ports.now_us(host->ports.context));
+    struct histogram recent =
+        histogram_recent_read(&host->monitor.commits, host->ports.now_us(host->ports.context));
     uint64_t count = histogram_count(&recent);
     if (count == 0) {
         mp_write_nil(out);

@@ -1,5 +1,5 @@
-/* The lists, the tables and the heap of deadlines: see waiters.h. No order depends on addresses. Lists are in the order
- * of moving, and equal deadlines are in the order of arrival. */
+/* The lists, the tables and the heap of deadlines: see waiters.h. No order depends on addresses.
+ * Lists are in the order of moving, and equal deadlines are in the order of arrival. */
 #include "host/core/waiters.h"
 
 #include "base/memory.h"
@@ -72,7 +72,8 @@ static void heap_down(struct waiters *waiters, size_t index)
     for (;;) {
         size_t child = index * 2 + 1;
         if (child >= waiters->count) break;
-        if (child + 1 < waiters->count && before(waiters->heap[child + 1], waiters->heap[child])) child++;
+        if (child + 1 < waiters->count && before(waiters->heap[child + 1], waiters->heap[child]))
+            child++;
         if (!before(waiters->heap[child], waiter)) break;
         heap_set(waiters, index, waiters->heap[child]);
         index = child;
@@ -96,7 +97,8 @@ void waiter_end_by(struct waiters *waiters, struct waiter *waiter, uint64_t at_u
 
 static void heap_add(struct waiters *waiters, struct waiter *waiter)
 {
-    waiters->heap = memory_grow(waiters->heap, waiters->count, &waiters->heap_capacity, sizeof *waiters->heap);
+    waiters->heap =
+        memory_grow(waiters->heap, waiters->count, &waiters->heap_capacity, sizeof *waiters->heap);
     heap_set(waiters, waiters->count, waiter);
     heap_up(waiters, waiters->count++);
 }
@@ -137,7 +139,8 @@ static void index_grow(struct waiter_index *index, enum waiter_table table)
     *index = grown;
 }
 
-void waiter_index_add(struct waiters *waiters, enum waiter_table table, uint64_t key, struct waiter *waiter)
+void waiter_index_add(struct waiters *waiters, enum waiter_table table, uint64_t key,
+                      struct waiter *waiter)
 {
     struct waiter_index *index = &waiters->tables[table];
     assert(!waiter->in_table[table]);
@@ -149,7 +152,8 @@ void waiter_index_add(struct waiters *waiters, enum waiter_table table, uint64_t
     index->count++;
 }
 
-static void waiter_index_remove(struct waiters *waiters, enum waiter_table table, struct waiter *waiter)
+static void waiter_index_remove(struct waiters *waiters, enum waiter_table table,
+                                struct waiter *waiter)
 {
     struct waiter_index *index = &waiters->tables[table];
     struct waiter **at = &index->slots[slot_of(index, waiter->links[table].key)];
@@ -162,8 +166,8 @@ static void waiter_index_remove(struct waiters *waiters, enum waiter_table table
     index->count--;
 }
 
-struct waiter *waiter_index_find(const struct waiters *waiters, enum waiter_table table, uint64_t key,
-                                 enum waiter_state state)
+struct waiter *waiter_index_find(const struct waiters *waiters, enum waiter_table table,
+                                 uint64_t key, enum waiter_state state)
 {
     const struct waiter_index *index = &waiters->tables[table];
     struct waiter *waiter = index->slots[slot_of(index, key)];
@@ -192,7 +196,8 @@ void waiters_deinit(struct waiters *waiters)
         waiter_drop_body(waiters->heap[i]);
         block_free(waiters->heap[i], sizeof(struct waiter));
     }
-    for (int i = 0; i < WAITER_TABLES; i++) memory_free(waiters->tables[i].slots);
+    for (int i = 0; i < WAITER_TABLES; i++)
+        memory_free(waiters->tables[i].slots);
     memory_free(waiters->heap);
 }
 
@@ -229,9 +234,11 @@ void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_sta
 }
 
 /* The number means something only in PROPOSED, FORWARDED or SELECTING, so a move removes it. */
-void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state, struct waiter_list *list)
+void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state,
+                    struct waiter_list *list)
 {
-    if (waiter->in_table[WAITERS_BY_NUMBER]) waiter_index_remove(waiters, WAITERS_BY_NUMBER, waiter);
+    if (waiter->in_table[WAITERS_BY_NUMBER])
+        waiter_index_remove(waiters, WAITERS_BY_NUMBER, waiter);
     list_remove(waiter);
     waiter->state = state;
     list_append(list, waiter);

@@ -1,6 +1,7 @@
-/* Waiting requests, from clients of this node and from nodes that forwarded them. A waiter is in exactly one list,
- * which its state names, and in the heap of deadlines. One table finds it by its client's request id. Another finds it
- * by its number while it has one: the id under which it was forwarded, or the log index of its entry. */
+/* Waiting requests, from clients of this node and from nodes that forwarded them. A waiter is in
+ * exactly one list, which its state names, and in the heap of deadlines. One table finds it by its
+ * client's request id. Another finds it by its number while it has one: the id under which it was
+ * forwarded, or the log index of its entry. */
 #ifndef MOONCLAVE_HOST_CORE_WAITERS_H
 #define MOONCLAVE_HOST_CORE_WAITERS_H
 
@@ -10,9 +11,10 @@
 
 enum waiter_state {
 
-    WAITER_ARRIVED,   /* new, or to be routed again */
-    WAITER_PARKED,    /* no leader or no app yet; certainly not proposed */
-    WAITER_COMMAND,   /* part of this turn's proposal, or of a later one if it waits for disk space or commits */
+    WAITER_ARRIVED, /* new, or to be routed again */
+    WAITER_PARKED,  /* no leader or no app yet; certainly not proposed */
+    /* part of this turn's proposal, or of a later one if it waits for disk space or commits */
+    WAITER_COMMAND,
     WAITER_QUERY,     /* part of this turn's read */
     WAITER_STALE,     /* a query that may run on the state as it is */
     WAITER_ADMIN,     /* an operator's request, carried out in this turn */
@@ -67,20 +69,23 @@ struct waiter {
     uint64_t again_until_us; /* a command may be sent again until then; 0: never */
     uint8_t attempts;        /* number of forwards */
     bool uncertain;          /* an earlier attempt without an answer may have been proposed */
-    bool doubted;   /* FORWARDED: the request or its reply may be lost, so it does not wait until its deadline */
-    bool live;      /* a live query, which waits until live_until_us for another hash than live_hash */
+    /* FORWARDED: the request or its reply may be lost, so it does not wait until its deadline */
+    bool doubted;
+    bool live; /* a live query, which waits until live_until_us for another hash than live_hash */
     bool in_select; /* WATCHING: the SELECT that its view runs is recent enough for it */
     bool deserted;  /* a SELECT whose client has probably left: see host_client_ended */
     bool checked;   /* a deploy that has passed ports.check_selects */
     uint64_t live_hash, live_until_us;
-    uint64_t live_min_ms;     /* the replicated time that a live or long query needs, if the time matters */
-    struct raft_payload body; /* a reference; dropped once it is in the log, unless it may be sent again */
-    size_t size;              /* counted against client_memory_max */
-    size_t result_bytes;      /* POSTPONED: the size of its last result */
-    size_t expected_bytes;    /* its part of waiters->expected_bytes */
-    enum error_code code;     /* ANSWERED */
-    const char *message;      /* ANSWERED: a literal; null: the help text of the code */
-    enum limit limit;         /* ANSWERED: the limit that was reached; LIMITS_COUNT: none */
+    /* the replicated time that a live or long query needs, if the time matters */
+    uint64_t live_min_ms;
+    /* a reference; dropped once it is in the log, unless it may be sent again */
+    struct raft_payload body;
+    size_t size;           /* counted against client_memory_max */
+    size_t result_bytes;   /* POSTPONED: the size of its last result */
+    size_t expected_bytes; /* its part of waiters->expected_bytes */
+    enum error_code code;  /* ANSWERED */
+    const char *message;   /* ANSWERED: a literal; null: the help text of the code */
+    enum limit limit;      /* ANSWERED: the limit that was reached; LIMITS_COUNT: none */
 };
 
 struct waiter_index {
@@ -90,7 +95,8 @@ struct waiter_index {
 };
 
 struct waiters {
-    struct waiter_list lists[WAITER_STATES]; /* by state; those in READING are in the lists of their rounds */
+    /* by state; those in READING are in the lists of their rounds */
+    struct waiter_list lists[WAITER_STATES];
     struct waiter_index tables[WAITER_TABLES];
     struct waiter **heap;
     size_t count, heap_capacity;
@@ -109,18 +115,23 @@ void waiter_free(struct waiters *waiters, struct waiter *waiter);
 
 /* These move the waiter to the end of the state's list, or of `list` for READING and WATCHING. */
 void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_state state);
-void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state, struct waiter_list *list);
+void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state,
+                    struct waiter_list *list);
 void waiter_wake_at(struct waiters *waiters, struct waiter *waiter, uint64_t wake_us);
-void waiter_end_by(struct waiters *waiters, struct waiter *waiter, uint64_t at_us); /* May shorten its deadline. */
-void waiter_expect(struct waiters *waiters, struct waiter *waiter, size_t bytes);   /* Sets its expected_bytes. */
+/* May shorten its deadline. */
+void waiter_end_by(struct waiters *waiters, struct waiter *waiter, uint64_t at_us);
+/* Sets its expected_bytes. */
+void waiter_expect(struct waiters *waiters, struct waiter *waiter, size_t bytes);
 void waiter_drop_body(struct waiter *waiter);
-/* Returns whether the request is in a session or under a key, and so is done once even if it is proposed again. */
+/* Returns whether the request is in a session or under a key, and so is done once even if it is
+ * proposed again. */
 bool waiter_is_deduplicated(const struct waiter *waiter);
 
-void waiter_index_add(struct waiters *waiters, enum waiter_table table, uint64_t key, struct waiter *waiter);
+void waiter_index_add(struct waiters *waiters, enum waiter_table table, uint64_t key,
+                      struct waiter *waiter);
 /* Returns the first waiter with this key in `state` (WAITER_STATES: in any state), or null. */
-struct waiter *waiter_index_find(const struct waiters *waiters, enum waiter_table table, uint64_t key,
-                                 enum waiter_state state);
+struct waiter *waiter_index_find(const struct waiters *waiters, enum waiter_table table,
+                                 uint64_t key, enum waiter_state state);
 
 /* Returns the waiter to wake first, or null. */
 static inline struct waiter *waiters_first_due(const struct waiters *waiters)

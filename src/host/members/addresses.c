@@ -1,32 +1,38 @@
 /*
- * The addresses of the members. The configuration has them, and each node states its own in its hello, which proves its
- * identity: from then on it is reached there. The leader updates the configuration, one member at a time. If all
- * members have moved, nobody can send a hello to anybody; then the addresses of --peers or --join are tried.
+ * The addresses of the members. The configuration has them, and each node states its own in its
+ * hello, which proves its identity: from then on it is reached there. The leader updates the
+ * configuration, one member at a time. If all members have moved, nobody can send a hello to
+ * anybody; then the addresses of --peers or --join are tried.
  *
- * Two processes may use the same id, because somebody has started a copy of a data folder. Each process has drawn a
- * random number, so the others can tell them apart. A process at another address than the last one is accepted only
- * after that one is gone: its connection has broken, or it does not answer a request to say hello. While it does, the
- * new process is refused and stops. A process at the same address is normally a restart and is accepted at once. Only
- * if two processes keep alternating there is the later one refused.
+ * Two processes may use the same id, because somebody has started a copy of a data folder. Each
+ * process has drawn a random number, so the others can tell them apart. A process at another
+ * address than the last one is accepted only after that one is gone: its connection has broken, or
+ * it does not answer a request to say hello. While it does, the new process is refused and stops. A
+ * process at the same address is normally a restart and is accepted at once. Only if two processes
+ * keep alternating there is the later one refused.
  */
 #include "host/members/members.h"
 
 #include <stdio.h>
 #include <string.h>
 
-#define PATIENCE_TIMEOUTS 2        /* election timeouts without a hello until a process counts as gone */
-#define PREVIOUS_US       10000000 /* how long this node looks for a copy of itself at its previous address */
-#define ALTERNATIONS_MAX  8        /* late hellos of a dead process cause fewer alternations */
-#define DUPLICATE_US      60000000 /* how long `health` reports a refused process with the same id */
-#define MOVE_TIMEOUTS     30       /* election timeouts that a member has to move to its new address */
+#define PATIENCE_TIMEOUTS 2 /* election timeouts without a hello until a process counts as gone */
+/* how long this node looks for a copy of itself at its previous address */
+#define PREVIOUS_US      10000000
+#define ALTERNATIONS_MAX 8 /* late hellos of a dead process cause fewer alternations */
+/* how long `health` reports a refused process with the same id */
+#define DUPLICATE_US  60000000
+#define MOVE_TIMEOUTS 30 /* election timeouts that a member has to move to its new address */
 
-/* Writes the address as the configuration does, because "127.0.0.1:05001" would otherwise always differ. */
+/* Writes the address as the configuration does, because "127.0.0.1:05001" would otherwise always
+ * differ. */
 void address_normalize(const char *address, char *out)
 {
     char host[ADDRESS_MAX + 1];
     uint16_t port = 0;
     if (!raft_address_split(address, host, &port)) host[0] = 0;
-    snprintf(out, ADDRESS_MAX + 1, strchr(host, ':') != NULL ? "[%.260s]:%u" : "%.262s:%u", host, port);
+    snprintf(out, ADDRESS_MAX + 1, strchr(host, ':') != NULL ? "[%.260s]:%u" : "%.262s:%u", host,
+             port);
 }
 
 /* ---- addresses ---- */
@@ -48,7 +54,8 @@ void address_begin(struct host *host, struct member *member, const struct contac
     struct roster *roster = host->roster;
     bool own = is_self(host, member->id.text);
     if (contact != NULL) member->boot_id = contact->boot_id;
-    bool greeted = contact != NULL && !is_gone(host, member); /* else the configuration is newer than its hello */
+    /* else the configuration is newer than its hello */
+    bool greeted = contact != NULL && !is_gone(host, member);
     member->greeted = greeted || own;
     if (member->greeted) address_normalize(own ? host->address : contact->address, member->at);
     bool moved = member->address[0] != 0 && strcmp(member->address, member->at) != 0;
@@ -61,10 +68,11 @@ void address_begin(struct host *host, struct member *member, const struct contac
     roster->previous_until_us = host->now_us + PREVIOUS_US;
 }
 
-/* A newer configuration has another address for the member. If an operator changed it, the member is about to move, and
- * is reached at its old address until then. But the leader may also have heard of an address that was left since, or a
- * newer configuration may have been rolled back. So if the member does not move for long, the configuration is changed
- * back. While a node starts, the configurations in its log are old. */
+/* A newer configuration has another address for the member. If an operator changed it, the member
+ * is about to move, and is reached at its old address until then. But the leader may also have
+ * heard of an address that was left since, or a newer configuration may have been rolled back. So
+ * if the member does not move for long, the configuration is changed back. While a node starts, the
+ * configurations in its log are old. */
 void address_changed(struct host *host, struct member *member)
 {
     uint64_t patience = timeouts_us(host, MOVE_TIMEOUTS);
@@ -94,7 +102,8 @@ bool address_is_taken(const struct host *host, const struct member *member)
 
 /* ---- hellos ---- */
 
-/* Detects two processes behind one address (a name or port that leads to both): neither stays connected. */
+/* Detects two processes behind one address (a name or port that leads to both): neither stays
+ * connected. */
 static void count_alternations(struct member *member, uint64_t boot_id)
 {
     if (boot_id == member->last_boot_id) return;
@@ -118,13 +127,15 @@ void address_on_hello(struct host *host, struct member *member, const struct hel
     count_alternations(member, hello->boot_id);
     member->greeted = true;
     struct contact *previous = contact_find(host, member->id.text);
-    if (previous != NULL) { /* the previous holder of this id is gone, and must not be connected to */
+    if (previous != NULL) {
+        /* the previous holder of this id is gone, and must not be connected to */
         previous->until_us = 0;
         contacts_prune(host);
         members_update_peers(host);
     }
     if (!news) return;
-    for (size_t i = 0; i < host->roster->member_count; i++) { /* another member at this address has left it */
+    for (size_t i = 0; i < host->roster->member_count; i++) {
+        /* another member at this address has left it */
         struct member *other = &host->roster->members[i];
         bool own = is_self(host, other->id.text);
         if (!own && strcmp(other->at, stated) == 0) other->at[0] = 0;
@@ -133,8 +144,8 @@ void address_on_hello(struct host *host, struct member *member, const struct hel
     member->move_until_us = 0;
     addresses_compare(host);
     if (moves)
-        host_log(host, LOG_LEVEL_INFO, "%s is at %s now; the configuration says %s", member->id.text, member->at,
-                 member->address);
+        host_log(host, LOG_LEVEL_INFO, "%s is at %s now; the configuration says %s",
+                 member->id.text, member->at, member->address);
     if (moves || taken || host->roster->hints > 0) members_update_peers(host);
 }
 
@@ -157,15 +168,16 @@ static void note_duplicate(struct host *host, struct member *member, const struc
     member->duplicate_us = host_now(host);
 }
 
-static enum error_code refuse_copy(struct host *host, struct member *member, const struct hello *hello,
-                                   struct error *error)
+static enum error_code refuse_copy(struct host *host, struct member *member,
+                                   const struct hello *hello, struct error *error)
 {
     note_duplicate(host, member, hello);
-    return error_set(error, ERROR_CONFLICT, "another process calls itself %s, at %s", member->id.text, member->at);
+    return error_set(error, ERROR_CONFLICT, "another process calls itself %s, at %s",
+                     member->id.text, member->at);
 }
 
-enum error_code address_check_hello(struct host *host, struct member *member, const struct hello *hello,
-                                    struct error *error)
+enum error_code address_check_hello(struct host *host, struct member *member,
+                                    const struct hello *hello, struct error *error)
 {
     char stated[ADDRESS_MAX + 1];
     address_normalize(hello->address, stated);
@@ -176,38 +188,47 @@ enum error_code address_check_hello(struct host *host, struct member *member, co
 
     uint64_t now_us = host_now(host);
     bool asked = member->probed_us != 0, there = asked && member->answered;
-    if (asked && !there && now_us >= member->probed_us + timeouts_us(host, PATIENCE_TIMEOUTS)) return ERROR_OK;
+    if (asked && !there && now_us >= member->probed_us + timeouts_us(host, PATIENCE_TIMEOUTS))
+        return ERROR_OK;
     if (!asked || there) {
         member->probed_us = now_us;
         member->answered = false;
         members_update_peers(host); /* sends a hello on open connections, which is answered */
     }
     if (there) return refuse_copy(host, member, hello, error);
-    return error_set(error, ERROR_UNAVAILABLE, "%s was at %s a moment ago: it is asked whether it still is",
-                     member->id.text, member->at);
+    return error_set(error, ERROR_UNAVAILABLE,
+                     "%s was at %s a moment ago: it is asked whether it still is", member->id.text,
+                     member->at);
 }
 
-/* Another process has the id of this node. With the same data it is a copy, which asks if it is alone. */
-enum error_code address_check_own_id(struct host *host, const struct hello *hello, struct error *error)
+/* Another process has the id of this node. With the same data it is a copy, which asks if it is
+ * alone. */
+enum error_code address_check_own_id(struct host *host, const struct hello *hello,
+                                     struct error *error)
 {
     bool copy = hello->identity.incarnation == host->identity.incarnation;
     if (copy && hello->boot_id == host->boot_id)
         return error_set(error, ERROR_ID_MISMATCH, "the address leads back to this node");
     if (!copy)
-        return error_set(error, ERROR_ID_MISMATCH, "%s at %s and the node at %s have the same id: ids must differ",
+        return error_set(error, ERROR_ID_MISMATCH,
+                         "%s at %s and the node at %s have the same id: ids must differ",
                          hello->identity.id, hello->address, host->address);
     struct member *own = member_find(host, host->identity.id);
     if (own != NULL) note_duplicate(host, own, hello);
-    return error_set(error, ERROR_CONFLICT, "another process calls itself %s, at %s", host->identity.id, host->address);
+    return error_set(error, ERROR_CONFLICT, "another process calls itself %s, at %s",
+                     host->identity.id, host->address);
 }
 
-/* This process stops, unless it leads others or hears a leader: then the refusing node is out of date. */
+/* This process stops, unless it leads others or hears a leader: then the refusing node is out of
+ * date. */
 void address_on_conflict(struct host *host, const char *text)
 {
-    bool heard = host->heard_us != 0 && host_now(host) < host->heard_us + timeouts_us(host, PATIENCE_TIMEOUTS);
+    bool heard = host->heard_us != 0 &&
+                 host_now(host) < host->heard_us + timeouts_us(host, PATIENCE_TIMEOUTS);
     if ((host->role == RAFT_LEADER && host->roster->member_count > 1) || heard) return;
     host_fail(host, ERROR_CONFLICT,
-              "%s. The cluster goes on with that one, so this one stops. Each node needs a data folder of its own: to "
+              "%s. The cluster goes on with that one, so this one stops. Each node needs a data "
+              "folder of its own: to "
               "add a server, start one with another --id, --join and an empty folder",
               text);
 }
@@ -242,12 +263,15 @@ size_t addresses_add_hints(struct host *host, struct host_peer *peers, size_t co
     const struct bootstrap *bootstrap = host->bootstrap;
     size_t before = count;
     bool all_met = host->identity.cluster != 0;
-    for (size_t i = 0; i < roster->member_count; i++) all_met = all_met && roster->members[i].greeted;
+    for (size_t i = 0; i < roster->member_count; i++)
+        all_met = all_met && roster->members[i].greeted;
     for (size_t i = 0; i < bootstrap->count && !all_met; i++) {
         const struct candidate *candidate = &bootstrap->candidates[i];
         const struct member *expected = member_find(host, candidate->expected.text);
         if (expected != NULL && expected->greeted) continue;
-        if (strcmp(candidate->address, host->address) == 0 || is_listed(peers, count, candidate->address)) continue;
+        if (strcmp(candidate->address, host->address) == 0 ||
+            is_listed(peers, count, candidate->address))
+            continue;
         memcpy(peers[count++].address, candidate->address, sizeof candidate->address);
     }
     if (roster->previous_address[0] != 0 && !is_listed(peers, count, roster->previous_address))
@@ -258,7 +282,8 @@ size_t addresses_add_hints(struct host *host, struct host_peer *peers, size_t co
 
 /* ---- updating the configuration ---- */
 
-static enum error_code edit_address(struct raft_configuration *wanted, const char *id, const char *address)
+static enum error_code edit_address(struct raft_configuration *wanted, const char *id,
+                                    const char *address)
 {
     return raft_configuration_set_address(wanted, id, "node", address, NULL);
 }
@@ -270,16 +295,20 @@ void addresses_turn(struct host *host)
         roster->previous_address[0] = 0;
         if (host_runs(host)) members_update_peers(host);
     }
-    if (!roster->addresses_differ || !host_is_leader(host) || host->stop.stage != STOP_NONE || !admin_may_edit(host))
+    if (!roster->addresses_differ || !host_is_leader(host) || host->stop.stage != STOP_NONE ||
+        !admin_may_edit(host))
         return;
     for (size_t i = 0; i < roster->member_count; i++) {
         const struct member *member = &roster->members[i];
-        if (host->now_us < member->move_until_us || strcmp(member_address(member), member->address) == 0) continue;
+        if (host->now_us < member->move_until_us ||
+            strcmp(member_address(member), member->address) == 0)
+            continue;
         const struct member moved = *member; /* a copy, because the change replaces the members */
-        const char *what = member->move_until_us != 0 ? "did not move to its new address" : "has moved";
+        const char *what =
+            member->move_until_us != 0 ? "did not move to its new address" : "has moved";
         if (admin_edit(host, edit_address, &moved.id, moved.at) == ERROR_OK)
-            host_log(host, LOG_LEVEL_INFO, "%s %s: in the configuration it is at %s now", moved.id.text, what,
-                     moved.at);
+            host_log(host, LOG_LEVEL_INFO, "%s %s: in the configuration it is at %s now",
+                     moved.id.text, what, moved.at);
         return;
     }
 }

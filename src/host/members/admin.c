@@ -1,11 +1,12 @@
 /*
- * Operators' requests about the cluster, carried out by the leader. The body is [action, arguments]; the table below
- * has the actions, and the guide describes them.
+ * Operators' requests about the cluster, carried out by the leader. The body is [action,
+ * arguments]; the table below has the actions, and the guide describes them.
  *
- * A change of membership edits a copy of the effective configuration and passes it to the core with the index of the
- * original. It is answered when its entry is applied, like a command. A new server starts as a learner. If it is to
- * vote, it has the label WANTS, and the leader at the time it has caught up makes it a voter. The membership policy
- * (policy.c), if there is one, is asked before a server joins, and decides when servers that join by themselves vote.
+ * A change of membership edits a copy of the effective configuration and passes it to the core with
+ * the index of the original. It is answered when its entry is applied, like a command. A new server
+ * starts as a learner. If it is to vote, it has the label WANTS, and the leader at the time it has
+ * caught up makes it a voter. The membership policy (policy.c), if there is one, is asked before a
+ * server joins, and decides when servers that join by themselves vote.
  */
 #include "host/members/members.h"
 
@@ -50,13 +51,16 @@ static uint64_t argument_u64(const struct task *task, const char *key, uint64_t 
 static bool read_address(struct task *task)
 {
 
-    if (mp_get_text(task->arguments, "address", task->address, sizeof task->address) && address_valid(task->address))
+    if (mp_get_text(task->arguments, "address", task->address, sizeof task->address) &&
+        address_valid(task->address))
         return true;
-    error_set(&task->error, ERROR_BAD_REQUEST, "`address` is where other nodes reach it: host:port");
+    error_set(&task->error, ERROR_BAD_REQUEST,
+              "`address` is where other nodes reach it: host:port");
     return false;
 }
 
-/* An operator may not give a server the address of another. A node's own word counts, so nodes can swap addresses. */
+/* An operator may not give a server the address of another. A node's own word counts, so nodes can
+ * swap addresses. */
 static enum error_code check_address_unused(struct task *task)
 {
     char wanted[ADDRESS_MAX + 1], its[ADDRESS_MAX + 1];
@@ -65,8 +69,9 @@ static enum error_code check_address_unused(struct task *task)
         const struct raft_server *other = &task->wanted->servers[i];
         if (strcmp(other->id.text, task->id) != 0 && raft_server_address(other, "node", its) &&
             strcmp(its, wanted) == 0)
-            return error_set(&task->error, ERROR_CONFLICT, "%s is the address of %s: move or remove that member first",
-                             wanted, other->id.text);
+            return error_set(&task->error, ERROR_CONFLICT,
+                             "%s is the address of %s: move or remove that member first", wanted,
+                             other->id.text);
     }
     return ERROR_OK;
 }
@@ -82,14 +87,18 @@ static enum error_code take_labels(struct task *task)
         char name[128], value[128];
         struct slice key;
         struct mp_item item = {.type = MP_MAP};
-        valid = mp_read_string(&reader, &key) && slice_to_text(key, name, sizeof name) && mp_read(&reader, &item) &&
-                (item.type == MP_NIL || (item.type == MP_STRING && slice_to_text(item.string, value, sizeof value)));
+        valid = mp_read_string(&reader, &key) && slice_to_text(key, name, sizeof name) &&
+                mp_read(&reader, &item) &&
+                (item.type == MP_NIL ||
+                 (item.type == MP_STRING && slice_to_text(item.string, value, sizeof value)));
         if (!valid) break;
         if (strncmp(name, HOST_OWN_LABELS, strlen(HOST_OWN_LABELS)) == 0)
             return error_set(&task->error, ERROR_BAD_REQUEST,
-                             "labels that begin with " HOST_OWN_LABELS " are reserved for the program");
+                             "labels that begin with " HOST_OWN_LABELS
+                             " are reserved for the program");
         const char *label = item.type == MP_NIL ? NULL : value;
-        if (raft_configuration_set_label(task->wanted, task->id, name, label, &task->error) != ERROR_OK)
+        if (raft_configuration_set_label(task->wanted, task->id, name, label, &task->error) !=
+            ERROR_OK)
             return task->error.code;
     }
     if (valid) return ERROR_OK;
@@ -99,13 +108,16 @@ static enum error_code take_labels(struct task *task)
 
 /* ---- changes of the configuration ---- */
 
-/* Asks the policy whether the server may join and, unless an operator adds it, whether it will vote. */
+/* Asks the policy whether the server may join and, unless an operator adds it, whether it will
+ * vote. */
 static enum error_code ask_policy(struct task *task, bool by_itself, const char **wants)
 {
     bool votes = true;
     *wants = mp_is_true(task->arguments, "learner") ? NULL : WANTS_VOTER;
-    if (!policy_runs(task->host) || (!by_itself && mp_is_true(task->arguments, "force"))) return ERROR_OK;
-    enum error_code code = policy_admit(task->host, find_server(task, task->id), &votes, &task->final, &task->error);
+    if (!policy_runs(task->host) || (!by_itself && mp_is_true(task->arguments, "force")))
+        return ERROR_OK;
+    enum error_code code =
+        policy_admit(task->host, find_server(task, task->id), &votes, &task->final, &task->error);
     if (by_itself && !votes) *wants = WANTS_POLICY;
     return code;
 }
@@ -113,8 +125,8 @@ static enum error_code ask_policy(struct task *task, bool by_itself, const char 
 static enum error_code add_server(struct task *task, uint64_t incarnation, bool by_itself)
 {
     const char *wants = NULL;
-    enum error_code code =
-        raft_configuration_add(task->wanted, task->id, incarnation, task->address, RAFT_LEARNER, &task->error);
+    enum error_code code = raft_configuration_add(task->wanted, task->id, incarnation,
+                                                  task->address, RAFT_LEARNER, &task->error);
     if (code == ERROR_OK) code = take_labels(task);
     if (code == ERROR_OK) code = ask_policy(task, by_itself, &wants);
     if (code == ERROR_OK && wants != NULL)
@@ -122,12 +134,14 @@ static enum error_code add_server(struct task *task, uint64_t incarnation, bool 
     return code;
 }
 
-/* An operator adds a server. Its incarnation comes from its hello, so it must be running with --join. */
+/* An operator adds a server. Its incarnation comes from its hello, so it must be running with
+ * --join. */
 static enum error_code edit_add(struct task *task)
 {
     if (!read_address(task)) return task->error.code;
     const struct raft_server *known = find_server(task, task->id);
-    if (known != NULL) return error_set(&task->error, ERROR_CONFLICT, "%s is a member already", task->id);
+    if (known != NULL)
+        return error_set(&task->error, ERROR_CONFLICT, "%s is a member already", task->id);
     if (check_address_unused(task) != ERROR_OK) return task->error.code;
     uint64_t incarnation = argument_u64(task, "incarnation", 0);
     const struct contact *contact = contact_find(task->host, task->id);
@@ -139,16 +153,18 @@ static enum error_code edit_add(struct task *task)
     return add_server(task, incarnation, false);
 }
 
-/* A node that was added and removed before it stored anything cannot know that, and asks again. Only the applied
- * configurations tell. */
+/* A node that was added and removed before it stored anything cannot know that, and asks again.
+ * Only the applied configurations tell. */
 static enum error_code check_never_removed(struct task *task, uint64_t incarnation)
 {
     const struct host *host = task->host;
     if (host->status.configuration_pending) return ERROR_OK; /* no change is possible now */
     if (host->apply->applied < host->status.configuration_index) return ERROR_UNAVAILABLE;
     if (!system_has_learner(host->system, task->id, incarnation)) return ERROR_OK;
-    return error_set(&task->error, ERROR_REMOVED,
-                     "%s was removed from the cluster: to come back it joins with an empty data folder", task->id);
+    return error_set(
+        &task->error, ERROR_REMOVED,
+        "%s was removed from the cluster: to come back it joins with an empty data folder",
+        task->id);
 }
 
 /* A node asks to be added. */
@@ -156,7 +172,8 @@ static enum error_code edit_join(struct task *task)
 {
     uint64_t incarnation = argument_u64(task, "incarnation", 0);
     if (!read_address(task)) return task->error.code;
-    if (incarnation == 0) return error_set(&task->error, ERROR_BAD_REQUEST, "it has no incarnation");
+    if (incarnation == 0)
+        return error_set(&task->error, ERROR_BAD_REQUEST, "it has no incarnation");
     const struct raft_server *known = find_server(task, task->id);
     if (known == NULL) {
         enum error_code code = check_never_removed(task, incarnation);
@@ -164,8 +181,10 @@ static enum error_code edit_join(struct task *task)
     }
     if (known->incarnation != incarnation)
         return error_set(&task->error, ERROR_WIPED,
-                         "the cluster knows another %s: remove it first, then let this one join", task->id);
-    return raft_configuration_set_address(task->wanted, task->id, "node", task->address, &task->error);
+                         "the cluster knows another %s: remove it first, then let this one join",
+                         task->id);
+    return raft_configuration_set_address(task->wanted, task->id, "node", task->address,
+                                          &task->error);
 }
 
 static enum error_code edit_remove(struct task *task)
@@ -173,22 +192,26 @@ static enum error_code edit_remove(struct task *task)
     return raft_configuration_remove(task->wanted, task->id, &task->error);
 }
 
-/* Promotes at once if the learner has caught up or `force` is set, and otherwise when it has caught up. */
+/* Promotes at once if the learner has caught up or `force` is set, and otherwise when it has caught
+ * up. */
 static enum error_code edit_promote(struct task *task)
 {
     const struct raft_server *server = find_server(task, task->id);
-    if (server == NULL) return error_set(&task->error, ERROR_NOT_FOUND, "there is no server %s", task->id);
+    if (server == NULL)
+        return error_set(&task->error, ERROR_NOT_FOUND, "there is no server %s", task->id);
     if (server->role == RAFT_VOTER) return ERROR_OK;
     task->forced = mp_is_true(task->arguments, "force");
     if (!task->forced && !peer_status(&task->host->status, task->id)->caught_up)
-        return raft_configuration_set_label(task->wanted, task->id, WANTS, WANTS_VOTER, &task->error);
+        return raft_configuration_set_label(task->wanted, task->id, WANTS, WANTS_VOTER,
+                                            &task->error);
     raft_configuration_set_label(task->wanted, task->id, WANTS, NULL, NULL);
     return raft_configuration_set_role(task->wanted, task->id, RAFT_VOTER, &task->error);
 }
 
 static enum error_code edit_demote(struct task *task)
 {
-    enum error_code code = raft_configuration_set_role(task->wanted, task->id, RAFT_LEARNER, &task->error);
+    enum error_code code =
+        raft_configuration_set_role(task->wanted, task->id, RAFT_LEARNER, &task->error);
     if (code == ERROR_OK) raft_configuration_set_label(task->wanted, task->id, WANTS, NULL, NULL);
     return code;
 }
@@ -196,14 +219,17 @@ static enum error_code edit_demote(struct task *task)
 static enum error_code edit_address(struct task *task)
 {
     if (!read_address(task) || check_address_unused(task) != ERROR_OK) return task->error.code;
-    return raft_configuration_set_address(task->wanted, task->id, "node", task->address, &task->error);
+    return raft_configuration_set_address(task->wanted, task->id, "node", task->address,
+                                          &task->error);
 }
 
 static enum error_code edit_priority(struct task *task)
 {
     uint64_t priority = argument_u64(task, "priority", UINT64_MAX);
-    if (priority > UINT32_MAX) return error_set(&task->error, ERROR_BAD_REQUEST, "`priority` is a number from 0 on");
-    return raft_configuration_set_priority(task->wanted, task->id, (uint32_t)priority, &task->error);
+    if (priority > UINT32_MAX)
+        return error_set(&task->error, ERROR_BAD_REQUEST, "`priority` is a number from 0 on");
+    return raft_configuration_set_priority(task->wanted, task->id, (uint32_t)priority,
+                                           &task->error);
 }
 
 /* Sets these labels; null removes a label. */
@@ -213,7 +239,8 @@ static enum error_code edit_labels(struct task *task)
     if (find_server(task, task->id) == NULL)
         return error_set(&task->error, ERROR_NOT_FOUND, "there is no server %s", task->id);
     if (!argument(task, "labels", &value))
-        return error_set(&task->error, ERROR_BAD_REQUEST, "`labels` is a map of names to texts, or to null");
+        return error_set(&task->error, ERROR_BAD_REQUEST,
+                         "`labels` is a map of names to texts, or to null");
     return take_labels(task);
 }
 
@@ -234,13 +261,16 @@ static enum error_code edit_set(struct task *task)
         if (!mp_read_string(&reader, &id) || !slice_to_text(id, text, sizeof text))
             return error_set(&task->error, ERROR_BAD_REQUEST, "`voters` is a list of ids");
         if (raft_configuration_set_role(task->wanted, text, RAFT_VOTER, NULL) != ERROR_OK)
-            return error_set(&task->error, ERROR_NOT_FOUND, "there is no server %s: it joins as a learner first", text);
+            return error_set(&task->error, ERROR_NOT_FOUND,
+                             "there is no server %s: it joins as a learner first", text);
         raft_configuration_set_label(task->wanted, text, WANTS, NULL, NULL);
     }
-    for (size_t i = task->wanted->server_count; i > 0; i--) { /* learners stay, other voters are removed */
+    for (size_t i = task->wanted->server_count; i > 0; i--) {
+        /* learners stay, other voters are removed */
         struct raft_server *server = &task->wanted->servers[i - 1];
         if (server->role != RAFT_LEAVING) continue;
-        const struct raft_server *before = raft_configuration_find(task->host->status.configuration, &server->id);
+        const struct raft_server *before =
+            raft_configuration_find(task->host->status.configuration, &server->id);
         if (before->role == RAFT_LEARNER)
             server->role = RAFT_LEARNER;
         else
@@ -266,7 +296,8 @@ static void run_transfer(struct task *task)
     } else if (code == ERROR_NOT_FOUND) {
         answer_error(host, task->waiter, code, "only a voter can lead, and no voter has this id");
     } else {
-        answer_error(host, task->waiter, code, "no voter can take over now, or a transfer is under way");
+        answer_error(host, task->waiter, code,
+                     "no voter can take over now, or a transfer is under way");
     }
 }
 
@@ -277,7 +308,8 @@ static void run_skip(struct task *task)
     if (index > 0)
         skip_ask(task->host, task->waiter, index);
     else
-        answer_error(task->host, task->waiter, ERROR_BAD_REQUEST, "`index` is that of the entry to skip: from 1 on");
+        answer_error(task->host, task->waiter, ERROR_BAD_REQUEST,
+                     "`index` is that of the entry to skip: from 1 on");
 }
 
 static void run_choose(struct task *task)
@@ -291,8 +323,9 @@ static const struct {
     const char *name;
     enum error_code (*edit)(struct task *task); /* a change of the configuration */
     void (*run)(struct task *task);
-    void (*propose)(struct host *host, struct waiter *waiter, struct slice arguments); /* another type of entry */
-    bool names_server;                                                                 /* needs the argument `id` */
+    /* another type of entry */
+    void (*propose)(struct host *host, struct waiter *waiter, struct slice arguments);
+    bool names_server;     /* needs the argument `id` */
     const char *arguments; /* beside `id` and `expected`; null: it checks them itself */
 } actions[] = {
     {"add", edit_add, NULL, NULL, true, "address, force, incarnation, labels, learner"},
@@ -314,8 +347,8 @@ static const struct {
     {"deploy", NULL, NULL, deploy_propose, false, NULL},
 };
 
-/* Reads the id and checks the types of arguments, so that an unreadable one does not count as missing. Returns the
- * error text, or null. */
+/* Reads the id and checks the types of arguments, so that an unreadable one does not count as
+ * missing. Returns the error text, or null. */
 static const char *wrong_argument(struct task *task, bool names_server)
 {
     static const struct {
@@ -330,7 +363,8 @@ static const char *wrong_argument(struct task *task, bool names_server)
     };
     struct slice value;
     uint64_t number;
-    bool is, named = mp_get_text(task->arguments, "id", task->id, sizeof task->id) && id_valid(task->id);
+    bool is,
+        named = mp_get_text(task->arguments, "id", task->id, sizeof task->id) && id_valid(task->id);
     if (!named && (names_server || argument(task, "id", &value)))
         return "`id` must name a server: 1 to 64 letters, digits, - _ .";
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
@@ -352,15 +386,16 @@ static const char *unknown_argument(struct task *task, const char *known)
     for (; count > 0 && mp_read_string(&reader, &name) && mp_skip(&reader, &value); count--) {
         if (slice_is_listed(name, "id, expected") || slice_is_listed(name, known)) continue;
         struct slice shown = utf8_for_message(name, 64);
-        error_set(&task->error, ERROR_BAD_REQUEST, "there is no argument `%.*s`: there are id, expected%s%s",
-                  (int)shown.size, (const char *)shown.data, *known ? ", " : "", known);
+        error_set(&task->error, ERROR_BAD_REQUEST,
+                  "there is no argument `%.*s`: there are id, expected%s%s", (int)shown.size,
+                  (const char *)shown.data, *known ? ", " : "", known);
         return task->error.text;
     }
     return NULL;
 }
 
-/* A change that takes votes away must leave a majority that answers. A silent server may have just started, or this
- * leader may be new, so there is an election timeout to wait for answers. */
+/* A change that takes votes away must leave a majority that answers. A silent server may have just
+ * started, or this leader may be new, so there is an election timeout to wait for answers. */
 static enum error_code check_majority(struct task *task)
 {
     const struct host *host = task->host;
@@ -369,7 +404,8 @@ static enum error_code check_majority(struct task *task)
     bool takes = false;
     for (size_t i = 0; i < now->server_count; i++) {
         const struct raft_id *id = &now->servers[i].id;
-        takes = takes || (raft_configuration_stays_voter(now, id) && !raft_configuration_stays_voter(task->wanted, id));
+        takes = takes || (raft_configuration_stays_voter(now, id) &&
+                          !raft_configuration_stays_voter(task->wanted, id));
     }
     for (size_t i = 0; i < task->wanted->server_count; i++) {
         const char *id = task->wanted->servers[i].id.text;
@@ -377,11 +413,14 @@ static enum error_code check_majority(struct task *task)
         voters++;
         heard += is_self(host, id) || policy_answers(host, peer_status(&host->status, id));
     }
-    if (!takes || voters == 0 || heard > voters / 2 || mp_is_true(task->arguments, "force")) return ERROR_OK;
-    uint64_t since_us = task->waiter->arrived_us > host->led_us ? task->waiter->arrived_us : host->led_us;
+    if (!takes || voters == 0 || heard > voters / 2 || mp_is_true(task->arguments, "force"))
+        return ERROR_OK;
+    uint64_t since_us =
+        task->waiter->arrived_us > host->led_us ? task->waiter->arrived_us : host->led_us;
     if (host->now_us < since_us + timeouts_us(host, 1)) return ERROR_UNAVAILABLE;
     return error_set(&task->error, ERROR_MEMBERSHIP_DENIED,
-                     "%zu voter%s would be left, and only %zu of them answer%s: the cluster could decide nothing any "
+                     "%zu voter%s would be left, and only %zu of them answer%s: the cluster could "
+                     "decide nothing any "
                      "more. Start those that are down, or use `force`",
                      voters, voters == 1 ? "" : "s", heard, heard == 1 ? "s" : "");
 }
@@ -400,24 +439,29 @@ static void configure(struct task *task, raft_index expected)
         [RAFT_REFUSAL_NONE] = "refused",
         [RAFT_REFUSAL_NOT_LEADER] = NULL,
         [RAFT_REFUSAL_DISK_FULL] = NULL,
-        [RAFT_REFUSAL_PENDING] = "another change of membership is under way: try again when it is done",
+        [RAFT_REFUSAL_PENDING] =
+            "another change of membership is under way: try again when it is done",
         [RAFT_REFUSAL_TOO_EARLY] = "the leader is new: try again in a moment",
         [RAFT_REFUSAL_TRANSFER] = "a leadership transfer is in progress: try again when it is done",
         [RAFT_REFUSAL_STALE] = "the configuration is not the expected one any more: read it again",
         [RAFT_REFUSAL_MALFORMED] = "the configuration asked for is malformed",
         [RAFT_REFUSAL_NO_VOTERS] = "no voter would be left",
         [RAFT_REFUSAL_NO_CHANGE] = "there is nothing to change",
-        [RAFT_REFUSAL_INCARNATION] = "the cluster knows this id with other data: remove it first, then add it",
-        [RAFT_REFUSAL_NOT_CAUGHT_UP] = "it has not caught up yet: it becomes a voter when it has, or by force",
+        [RAFT_REFUSAL_INCARNATION] =
+            "the cluster knows this id with other data: remove it first, then add it",
+        [RAFT_REFUSAL_NOT_CAUGHT_UP] =
+            "it has not caught up yet: it becomes a voter when it has, or by force",
     };
     struct host *host = task->host;
-    struct raft_configure change = {.expected = expected, .wanted = task->wanted, .forced = task->forced};
+    struct raft_configure change = {
+        .expected = expected, .wanted = task->wanted, .forced = task->forced};
     enum error_code code = step_configure(host, &change);
     if (code == ERROR_OK) {
         waiter_drop_body(task->waiter);
         await_entry(host, task->waiter, change.index, change.term);
-        waiter_wake_at(&host->waiters, task->waiter, task->waiter->deadline_us); /* cancels an earlier retry time */
-    } else if (change.refusal == RAFT_REFUSAL_NO_CHANGE) {                       /* and no change is in progress */
+        /* cancels an earlier retry time */
+        waiter_wake_at(&host->waiters, task->waiter, task->waiter->deadline_us);
+    } else if (change.refusal == RAFT_REFUSAL_NO_CHANGE) { /* and no change is in progress */
         answer_number(host, task->waiter, "index", host->status.configuration_index);
     } else if (change.refusal == RAFT_REFUSAL_TOO_EARLY) {
         park(host, task->waiter, retry_at(host));
@@ -457,7 +501,8 @@ static void carry_out(struct host *host, struct waiter *waiter)
     for (size_t i = 0; valid && i < sizeof actions / sizeof *actions; i++) {
         if (!slice_equal(name, slice_text(actions[i].name))) continue;
         const char *wrong = wrong_argument(&task, actions[i].names_server);
-        if (wrong == NULL && actions[i].arguments != NULL) wrong = unknown_argument(&task, actions[i].arguments);
+        if (wrong == NULL && actions[i].arguments != NULL)
+            wrong = unknown_argument(&task, actions[i].arguments);
         if (wrong != NULL) {
             answer_error(host, waiter, ERROR_BAD_REQUEST, wrong);
         } else if (actions[i].edit != NULL) {
@@ -488,7 +533,8 @@ static bool wants_vote(const struct host *host, const struct raft_server *server
 {
     const char *wants = server_wants(server);
     return server->role == RAFT_LEARNER &&
-           (strcmp(wants, WANTS_VOTER) == 0 || (strcmp(wants, WANTS_POLICY) == 0 && !policy_runs(host)));
+           (strcmp(wants, WANTS_VOTER) == 0 ||
+            (strcmp(wants, WANTS_POLICY) == 0 && !policy_runs(host)));
 }
 
 bool admin_may_edit(struct host *host)
@@ -497,11 +543,13 @@ bool admin_may_edit(struct host *host)
     return !host->status.configuration_pending && raft_id_none(&host->status.transfer_target);
 }
 
-enum error_code admin_edit(struct host *host, configuration_edit *edit, const struct raft_id *id, const char *value)
+enum error_code admin_edit(struct host *host, configuration_edit *edit, const struct raft_id *id,
+                           const char *value)
 {
     struct raft_configuration wanted = {0};
     raft_configuration_copy(&wanted, host->status.configuration);
-    struct raft_configure change = {.expected = host->status.configuration_index, .wanted = &wanted};
+    struct raft_configure change = {.expected = host->status.configuration_index,
+                                    .wanted = &wanted};
     enum error_code code = edit(&wanted, id->text, value);
     if (code == ERROR_OK) code = step_configure(host, &change);
     raft_configuration_deinit(&wanted);
@@ -521,7 +569,8 @@ static void promote_one(struct host *host)
     if (host->roster->learner_count == 0 || !admin_may_edit(host)) return;
     for (size_t i = 0; i < host->status.configuration->server_count; i++) {
         const struct raft_server *server = &host->status.configuration->servers[i];
-        if (!wants_vote(host, server) || !peer_status(&host->status, server->id.text)->caught_up) continue;
+        if (!wants_vote(host, server) || !peer_status(&host->status, server->id.text)->caught_up)
+            continue;
         host_log(host, LOG_LEVEL_INFO, "%s has caught up: it becomes a voter", server->id.text);
         admin_edit(host, edit_to_voter, &server->id, NULL);
         return;

@@ -1,23 +1,26 @@
 /*
- * How a cluster begins. An uninitialized node connects to every address of --peers and waits until all have said hello,
- * uninitialized and with the same list. Then each of them stores the same sorted configuration with all incarnations at
- * index 0. Its hash is the id of the cluster.
+ * How a cluster begins. An uninitialized node connects to every address of --peers and waits until
+ * all have said hello, uninitialized and with the same list. Then each of them stores the same
+ * sorted configuration with all incarnations at index 0. Its hash is the id of the cluster.
  *
- * After a crash: the hello of a node that has stored the configuration contains it. An uninitialized node that finds
- * itself there with its own incarnation stores the same configuration, because the others had finished before it. With
- * another incarnation it has lost its data since, and must be removed and join again. Until a node has stored a
- * configuration, the newest hello of each peer counts. Each node stores only one configuration, and messages count only
- * within a cluster id, so two clusters can never both have a majority of the same list.
+ * After a crash: the hello of a node that has stored the configuration contains it. An
+ * uninitialized node that finds itself there with its own incarnation stores the same
+ * configuration, because the others had finished before it. With another incarnation it has lost
+ * its data since, and must be removed and join again. Until a node has stored a configuration, the
+ * newest hello of each peer counts. Each node stores only one configuration, and messages count
+ * only within a cluster id, so two clusters can never both have a majority of the same list.
  *
- * An uninitialized node with --join asks a member, which names the leader. Once the leader has added it, the node
- * stores the first configuration of the cluster, which does not contain it, and receives the log from there on. If it
- * crashes before that and asks again, the leader answers that it is a member already, or that it was removed meanwhile.
+ * An uninitialized node with --join asks a member, which names the leader. Once the leader has
+ * added it, the node stores the first configuration of the cluster, which does not contain it, and
+ * receives the log from there on. If it crashes before that and asks again, the leader answers that
+ * it is a member already, or that it was removed meanwhile.
  *
- * With --auto-join, a node of --peers gathers as above, until it learns of a cluster that it has not founded. From then
- * on it behaves as with --join, and its hello has no list, so that the others cannot found a cluster with it either. A
- * node that is not in the list joins from the start, and so does one that was removed. Founding always needs every node
- * of the list, uninitialized. All of them may have lost their data while later members live. So --join may name such
- * members in addition, and they get some time to answer before a cluster is founded.
+ * With --auto-join, a node of --peers gathers as above, until it learns of a cluster that it has
+ * not founded. From then on it behaves as with --join, and its hello has no list, so that the
+ * others cannot found a cluster with it either. A node that is not in the list joins from the
+ * start, and so does one that was removed. Founding always needs every node of the list,
+ * uninitialized. All of them may have lost their data while later members live. So --join may name
+ * such members in addition, and they get some time to answer before a cluster is founded.
  */
 #include "host/members/members.h"
 
@@ -39,23 +42,28 @@
 static struct candidate *find_candidate(struct bootstrap *bootstrap, const char *address)
 {
     for (size_t i = 0; i < bootstrap->count; i++) {
-        if (strcmp(bootstrap->candidates[i].address, address) == 0) return &bootstrap->candidates[i];
+        if (strcmp(bootstrap->candidates[i].address, address) == 0)
+            return &bootstrap->candidates[i];
     }
     return NULL;
 }
 
 /* Parses "address" or "id=address". */
-static enum error_code parse_peer(const char *flag, struct candidate *candidate, const char *text, struct error *error)
+static enum error_code parse_peer(const char *flag, struct candidate *candidate, const char *text,
+                                  struct error *error)
 {
     const char *address = strchr(text, '=') != NULL ? strchr(text, '=') + 1 : text;
-    if (!address_valid(address)) return error_set(error, ERROR_USAGE, "%s: '%s' is not host:port", flag, address);
-    memcpy(candidate->address, address, strlen(address)); /* at most ADDRESS_MAX, else it would not be valid */
+    if (!address_valid(address))
+        return error_set(error, ERROR_USAGE, "%s: '%s' is not host:port", flag, address);
+    /* at most ADDRESS_MAX, else it would not be valid */
+    memcpy(candidate->address, address, strlen(address));
     if (address == text) return ERROR_OK;
     char id[ID_MAX + 1] = "";
     size_t length = (size_t)(address - 1 - text);
     if (length <= ID_MAX) snprintf(id, sizeof id, "%.*s", (int)length, text);
     if (!id_valid(id))
-        return error_set(error, ERROR_USAGE, "%s: '%.*s' is not an id: 1 to %d of letters, digits, - _ .", flag,
+        return error_set(error, ERROR_USAGE,
+                         "%s: '%.*s' is not an id: 1 to %d of letters, digits, - _ .", flag,
                          (int)length, text, ID_MAX);
     candidate->expected = raft_id_of(id);
     return ERROR_OK;
@@ -67,16 +75,19 @@ static int compare_candidates(const void *a, const void *b)
 }
 
 /* Appends the list to the candidates, sorted. */
-static enum error_code parse_peers(struct host *host, const char *flag, const char *const *list, size_t count)
+static enum error_code parse_peers(struct host *host, const char *flag, const char *const *list,
+                                   size_t count)
 {
     struct bootstrap *bootstrap = host->bootstrap;
     if (count == 0) return ERROR_OK;
     size_t before = bootstrap->count;
-    bootstrap->candidates = memory_resize(bootstrap->candidates, before + count, sizeof *bootstrap->candidates);
+    bootstrap->candidates =
+        memory_resize(bootstrap->candidates, before + count, sizeof *bootstrap->candidates);
     for (size_t i = 0; i < count; i++) {
         struct candidate *candidate = &bootstrap->candidates[bootstrap->count++];
         *candidate = (struct candidate){0};
-        if (parse_peer(flag, candidate, list[i], &bootstrap->error) != ERROR_OK) return bootstrap->error.code;
+        if (parse_peer(flag, candidate, list[i], &bootstrap->error) != ERROR_OK)
+            return bootstrap->error.code;
     }
     qsort(bootstrap->candidates + before, count, sizeof *bootstrap->candidates, compare_candidates);
     return ERROR_OK;
@@ -86,17 +97,21 @@ static enum error_code check_peers(struct host *host)
 {
     struct bootstrap *bootstrap = host->bootstrap;
     for (size_t i = 1; i < bootstrap->count; i++) {
-        if (strcmp(bootstrap->candidates[i - 1].address, bootstrap->candidates[i].address) != 0) continue;
-        return error_set(&bootstrap->error, ERROR_USAGE, "--peers names %s twice", bootstrap->candidates[i].address);
+        if (strcmp(bootstrap->candidates[i - 1].address, bootstrap->candidates[i].address) != 0)
+            continue;
+        return error_set(&bootstrap->error, ERROR_USAGE, "--peers names %s twice",
+                         bootstrap->candidates[i].address);
     }
     struct candidate *own = find_candidate(bootstrap, host->address);
     if (own == NULL)
         return error_set(&bootstrap->error, ERROR_USAGE,
-                         "--peers must name every first member, this node (%s) included, as it is told to the others",
+                         "--peers must name every first member, this node (%s) included, as it is "
+                         "told to the others",
                          host->address);
     if (!raft_id_none(&own->expected) && !is_self(host, own->expected.text))
-        return error_set(&bootstrap->error, ERROR_USAGE, "--peers calls the node at %s %s, but this one is %s",
-                         own->address, own->expected.text, host->identity.id);
+        return error_set(&bootstrap->error, ERROR_USAGE,
+                         "--peers calls the node at %s %s, but this one is %s", own->address,
+                         own->expected.text, host->identity.id);
     own->id = raft_id_of(host->identity.id);
     own->incarnation = host->identity.incarnation;
     return ERROR_OK;
@@ -123,7 +138,8 @@ static uint64_t hash_of_list(const struct bootstrap *bootstrap)
 static struct candidate *add_candidate(struct bootstrap *bootstrap, const char *address)
 {
     if (bootstrap->count >= CANDIDATES_MAX) return NULL;
-    bootstrap->candidates = memory_resize(bootstrap->candidates, bootstrap->count + 1, sizeof *bootstrap->candidates);
+    bootstrap->candidates =
+        memory_resize(bootstrap->candidates, bootstrap->count + 1, sizeof *bootstrap->candidates);
     struct candidate *candidate = &bootstrap->candidates[bootstrap->count++];
     *candidate = (struct candidate){0};
     snprintf(candidate->address, sizeof candidate->address, "%s", address);
@@ -137,7 +153,8 @@ void bootstrap_init(struct host *host, const struct host_options *options)
     buffer_append_slice(&bootstrap->labels, options->labels);
     if (parse_peers(host, "--peers", options->peers, options->peer_count) != ERROR_OK) return;
     bootstrap->founder_count = bootstrap->count;
-    bool may_found = options->auto_join && !options->was_removed && find_candidate(bootstrap, host->address) != NULL;
+    bool may_found = options->auto_join && !options->was_removed &&
+                     find_candidate(bootstrap, host->address) != NULL;
     if (bootstrap->count > 0 && (may_found || !bootstrap->joining)) {
         if (check_peers(host) != ERROR_OK) return;
         bootstrap->peers_hash = hash_of_list(bootstrap);
@@ -157,7 +174,8 @@ static void store(struct host *host)
 {
     host->bootstrap->stage = BOOTSTRAP_STORING;
     host->bootstrap->cluster = host_cluster_of(buffer_slice(&host->first_configuration));
-    host->ports.bootstrap(host->ports.context, buffer_slice(&host->first_configuration), host->bootstrap->cluster);
+    host->ports.bootstrap(host->ports.context, buffer_slice(&host->first_configuration),
+                          host->bootstrap->cluster);
 }
 
 void bootstrap_stored(struct host *host)
@@ -184,14 +202,15 @@ void core_start(struct host *host, const struct raft_durable *durable)
     skips_remember(host, durable);
     if (durable->snapshot.index > 0) restore_begin(host, &durable->snapshot);
     host_step(host, &event);
-    assert(host->dead || host->roster->member_count > 0); /* the core has reported the configuration */
+    /* the core has reported the configuration */
+    assert(host->dead || host->roster->member_count > 0);
 }
 
 /* ---- members without a leader ---- */
 
-/* This node and the leader may both have moved, so that only other members know their addresses. A member that does not
- * lead answers any admin request with the leader's address. The leader refuses this request, and learns this node's
- * address from its hello. */
+/* This node and the leader may both have moved, so that only other members know their addresses. A
+ * member that does not lead answers any admin request with the leader's address. The leader refuses
+ * this request, and learns this node's address from its hello. */
 void bootstrap_ask_leader(struct host *host)
 {
     mp_write_array(scratch_clear(host), 2);
@@ -204,7 +223,8 @@ void bootstrap_ask_leader(struct host *host)
     for (size_t i = 0; i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
         if (!member->greeted || is_self(host, member->id.text)) continue;
-        host->ports.forward(host->ports.context, &member->id, host->bootstrap->request_id, &request);
+        host->ports.forward(host->ports.context, &member->id, host->bootstrap->request_id,
+                            &request);
     }
 }
 
@@ -222,7 +242,8 @@ static void add_leader_candidate(struct host *host, struct slice body)
 
 /* ---- joining ---- */
 
-/* Connections and requests are retried often, but a warning is logged only if it differs from the last one. */
+/* Connections and requests are retried often, but a warning is logged only if it differs from the
+ * last one. */
 static bool is_new_warning(uint64_t *last_hash, const struct error *error)
 {
     uint64_t before = *last_hash;
@@ -230,15 +251,18 @@ static bool is_new_warning(uint64_t *last_hash, const struct error *error)
     return *last_hash != before;
 }
 
-/* The cluster exists already. The candidates that have answered so far were uninitialized, so none of them is asked. */
+/* The cluster exists already. The candidates that have answered so far were uninitialized, so none
+ * of them is asked. */
 static void stop_gathering(struct host *host, const char *by)
 {
     struct bootstrap *bootstrap = host->bootstrap;
     if (bootstrap->stage != BOOTSTRAP_GATHERING) return;
-    host_log(host, LOG_LEVEL_INFO, "%s belongs to a cluster already: this node asks to join it", by);
+    host_log(host, LOG_LEVEL_INFO, "%s belongs to a cluster already: this node asks to join it",
+             by);
     bootstrap->stage = BOOTSTRAP_JOINING;
     bootstrap->peers_hash = 0;
-    for (size_t i = 0; i < bootstrap->count; i++) bootstrap->candidates[i].id = raft_id_of("");
+    for (size_t i = 0; i < bootstrap->count; i++)
+        bootstrap->candidates[i].id = raft_id_of("");
     members_update_peers(host);
 }
 
@@ -251,29 +275,36 @@ void bootstrap_on_wiped(struct host *host, const char *by)
         host_lost_its_data(host, by);
 }
 
-/* Takes the hello of a member of the cluster to join. Its first configuration is stored once this node has been
- * added. `listed`: --peers or --join has the address of the sender, or of a founder of its cluster. */
-static enum error_code meet_member(struct host *host, const struct hello *hello, bool listed, struct error *error)
+/* Takes the hello of a member of the cluster to join. Its first configuration is stored once this
+ * node has been added. `listed`: --peers or --join has the address of the sender, or of a founder
+ * of its cluster. */
+static enum error_code meet_member(struct host *host, const struct hello *hello, bool listed,
+                                   struct error *error)
 {
     struct bootstrap *bootstrap = host->bootstrap;
-    bool recovered =
-        bootstrap->stage == BOOTSTRAP_JOINING && cluster_recovered_from(hello->configuration) == bootstrap->cluster;
+    bool recovered = bootstrap->stage == BOOTSTRAP_JOINING &&
+                     cluster_recovered_from(hello->configuration) == bootstrap->cluster;
     if (bootstrap->cluster != 0 && bootstrap->cluster != hello->identity.cluster && !recovered)
         return error_set(error, ERROR_ID_MISMATCH,
-                         "%s belongs to cluster %016" PRIx64 ", another one of --join to %016" PRIx64,
+                         "%s belongs to cluster %016" PRIx64
+                         ", another one of --join to %016" PRIx64,
                          hello->identity.id, hello->identity.cluster, bootstrap->cluster);
     stop_gathering(host, hello->identity.id);
-    /* Another cluster with the same secret may call, because one of its members had this IP address before. */
+    /* Another cluster with the same secret may call, because one of its members had this IP address
+     * before. */
     if (bootstrap->cluster == 0 && bootstrap->founder_count > 0 && !listed)
         return error_set(error, ERROR_ID_MISMATCH,
-                         "the cluster of %s is not the cluster of --peers: to join it, add that address to --join",
+                         "the cluster of %s is not the cluster of --peers: to join it, add that "
+                         "address to --join",
                          hello->address);
     bootstrap->cluster = hello->identity.cluster;
     buffer_clear(&host->first_configuration);
     buffer_append_slice(&host->first_configuration, hello->configuration);
-    /* The sender may be the leader, which connects because it was asked about this node. It says hello only once. */
+    /* The sender may be the leader, which connects because it was asked about this node. It says
+     * hello only once. */
     struct candidate *candidate = find_candidate(bootstrap, hello->address);
-    if (candidate == NULL && (candidate = add_candidate(bootstrap, hello->address)) != NULL) members_update_peers(host);
+    if (candidate == NULL && (candidate = add_candidate(bootstrap, hello->address)) != NULL)
+        members_update_peers(host);
     bool leads = false;
     if (candidate != NULL) {
         candidate->id = raft_id_of(hello->identity.id);
@@ -285,9 +316,11 @@ static enum error_code meet_member(struct host *host, const struct hello *hello,
         bootstrap->target = from;
         bootstrap->request_id = 0;
         bootstrap->ask_us = host_now(host);
-    } else if (bootstrap->request_id != 0 && !bootstrap->asked_again && raft_id_equal(&bootstrap->target, &from)) {
-        /* The member answers on its own connection, which may exist only now. Ask again only once: a member that does
-         * not know yet that this node's id was freed reconnects repeatedly and never answers. */
+    } else if (bootstrap->request_id != 0 && !bootstrap->asked_again &&
+               raft_id_equal(&bootstrap->target, &from)) {
+        /* The member answers on its own connection, which may exist only now. Ask again only once:
+         * a member that does not know yet that this node's id was freed reconnects repeatedly and
+         * never answers. */
         uint64_t soon_us = host_now(host) + host->settings.heartbeat_ms * 1000;
         bootstrap->ask_again = true;
         if (soon_us < bootstrap->ask_us) bootstrap->ask_us = soon_us;
@@ -299,7 +332,9 @@ static enum error_code meet_member(struct host *host, const struct hello *hello,
 static void try_another(struct bootstrap *bootstrap)
 {
     size_t at = 0;
-    while (at < bootstrap->count && !raft_id_equal(&bootstrap->candidates[at].id, &bootstrap->target)) at++;
+    while (at < bootstrap->count &&
+           !raft_id_equal(&bootstrap->candidates[at].id, &bootstrap->target))
+        at++;
     for (size_t i = 1; i <= bootstrap->count; i++) {
         const struct candidate *candidate = &bootstrap->candidates[(at + i) % bootstrap->count];
         if (raft_id_none(&candidate->id)) continue;
@@ -311,8 +346,8 @@ static void try_another(struct bootstrap *bootstrap)
 void bootstrap_turn(struct host *host)
 {
     struct bootstrap *bootstrap = host->bootstrap;
-    bool due =
-        bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->target) && host->now_us >= bootstrap->ask_us;
+    bool due = bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->target) &&
+               host->now_us >= bootstrap->ask_us;
     if (!due || host->stop.stage != STOP_NONE) return;
     if (bootstrap->request_id != 0 && !bootstrap->ask_again) try_another(bootstrap);
     bootstrap->asked_again = bootstrap->ask_again;
@@ -323,10 +358,12 @@ void bootstrap_turn(struct host *host)
     mp_put_text(&map, "address", host->address);
     mp_put_text(&map, "id", host->identity.id);
     mp_put_u64(&map, "incarnation", host->identity.incarnation);
-    if (bootstrap->labels.size > 0) mp_write_raw(mp_put(&map, "labels"), buffer_slice(&bootstrap->labels));
+    if (bootstrap->labels.size > 0)
+        mp_write_raw(mp_put(&map, "labels"), buffer_slice(&bootstrap->labels));
     uint64_t patience_ms = host->settings.election_timeout_ms * 4;
-    struct request request = {
-        .kind = REQUEST_ADMIN, .timeout_ms = (uint32_t)patience_ms, .body = buffer_slice(&host->scratch)};
+    struct request request = {.kind = REQUEST_ADMIN,
+                              .timeout_ms = (uint32_t)patience_ms,
+                              .body = buffer_slice(&host->scratch)};
     bootstrap->request_id = ++host->request_id;
     bootstrap->ask_us = host->now_us + patience_ms * 1000;
     host->ports.forward(host->ports.context, &bootstrap->target, bootstrap->request_id, &request);
@@ -338,10 +375,13 @@ uint64_t bootstrap_wakes_us(const struct host *host)
     if (host->wiped) return 0;
     if (bootstrap->stage == BOOTSTRAP_REFUSED) return bootstrap->retry_us;
     if (bootstrap->stage == BOOTSTRAP_GATHERING) return bootstrap->found_us;
-    return bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->target) ? bootstrap->ask_us : 0;
+    return bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->target)
+               ? bootstrap->ask_us
+               : 0;
 }
 
-/* Turns to the leader that the asked member named. Returns false if it named none, or the leader has sent no hello. */
+/* Turns to the leader that the asked member named. Returns false if it named none, or the leader
+ * has sent no hello. */
 static bool follow_leader(struct host *host, struct slice body)
 {
     struct bootstrap *bootstrap = host->bootstrap;
@@ -363,7 +403,8 @@ static bool follow_leader(struct host *host, struct slice body)
 }
 
 /* Temporary refusals are retried. Any other refusal ends the process with its reason. */
-bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply)
+bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t request_id,
+                        const struct reply *reply)
 {
     struct bootstrap *bootstrap = host->bootstrap;
     if (request_id != bootstrap->request_id || request_id == 0) return false;
@@ -371,7 +412,8 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
         add_leader_candidate(host, reply->body);
         return true;
     }
-    bool ours = bootstrap->stage == BOOTSTRAP_JOINING && strcmp(from->id, bootstrap->target.text) == 0 &&
+    bool ours = bootstrap->stage == BOOTSTRAP_JOINING &&
+                strcmp(from->id, bootstrap->target.text) == 0 &&
                 from->cluster == bootstrap->cluster;
     if (!ours) return true;
     bootstrap->request_id = 0;
@@ -389,8 +431,8 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
     struct error error;
     struct slice message = slice_text(error_help(reply->code));
     mp_get_string(reply->body, "message", &message);
-    error_set(&error, reply->code, "the cluster does not accept %s: %.*s", host->identity.id, (int)message.size,
-              (const char *)message.data);
+    error_set(&error, reply->code, "the cluster does not accept %s: %.*s", host->identity.id,
+              (int)message.size, (const char *)message.data);
     bool for_now = reply->code == ERROR_NOT_LEADER || reply->code == ERROR_UNAVAILABLE ||
                    reply->code == ERROR_TIMEOUT || reply->code == ERROR_OVERLOADED ||
                    reply->code == ERROR_SHUTTING_DOWN || reply->code == ERROR_DISK_FULL ||
@@ -402,9 +444,12 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
     bootstrap->ask_us = retry_at(host);
     bool redirected = follow_leader(host, reply->body);
     bool leads = reply->code == ERROR_OVERLOADED || reply->code == ERROR_DISK_FULL;
-    if (!redirected && !leads) try_another(bootstrap); /* this member may have lost contact for good */
-    if (redirected && reply->code == ERROR_NOT_LEADER) /* the normal way to find the leader, not a refusal */
-        host_log(host, LOG_LEVEL_INFO, "the member that was asked does not lead: asking the leader");
+    /* this member may have lost contact for good */
+    if (!redirected && !leads) try_another(bootstrap);
+    /* the normal way to find the leader, not a refusal */
+    if (redirected && reply->code == ERROR_NOT_LEADER)
+        host_log(host, LOG_LEVEL_INFO,
+                 "the member that was asked does not lead: asking the leader");
     else if (is_new_warning(&bootstrap->refused, &error))
         host_log(host, LOG_LEVEL_WARN, "%s; asking again", error.text);
     return true;
@@ -423,8 +468,9 @@ static void store_when_complete(struct host *host)
     raft_configuration_init(&first);
     for (size_t i = 0; i < bootstrap->founder_count; i++) {
         const struct candidate *candidate = &bootstrap->candidates[i];
-        enum error_code code = raft_configuration_add(&first, candidate->id.text, candidate->incarnation,
-                                                      candidate->address, RAFT_VOTER, NULL);
+        enum error_code code =
+            raft_configuration_add(&first, candidate->id.text, candidate->incarnation,
+                                   candidate->address, RAFT_VOTER, NULL);
         assert(code == ERROR_OK); /* addresses and ids are valid, and ids differ */
     }
     buffer_clear(&host->first_configuration);
@@ -438,7 +484,8 @@ void bootstrap_timer(struct host *host)
     struct bootstrap *bootstrap = host->bootstrap;
     if (host->wiped) return;
     if (bootstrap->stage == BOOTSTRAP_REFUSED && host_now(host) >= bootstrap->retry_us) store(host);
-    if (bootstrap->stage != BOOTSTRAP_GATHERING || bootstrap->found_us == 0 || host_now(host) < bootstrap->found_us)
+    if (bootstrap->stage != BOOTSTRAP_GATHERING || bootstrap->found_us == 0 ||
+        host_now(host) < bootstrap->found_us)
         return;
     bootstrap->found_us = 0;
     store_when_complete(host);
@@ -475,7 +522,8 @@ static enum error_code adopt(struct host *host, const struct hello *hello, struc
     const char *id = host->identity.id;
     if (host_cluster_of(hello->configuration) != hello->identity.cluster ||
         raft_configuration_decode(hello->configuration, &first, NULL) != ERROR_OK) {
-        return error_set(error, ERROR_BAD_REQUEST, "the first configuration in the hello of %s is not one",
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "the first configuration in the hello of %s is not one",
                          hello->identity.id);
     }
     struct raft_id own = raft_id_of(id);
@@ -486,20 +534,25 @@ static enum error_code adopt(struct host *host, const struct hello *hello, struc
     bool listed = find_candidate(host->bootstrap, hello->address) != NULL;
     for (size_t i = 0; i < first.server_count; i++) {
         char at[ADDRESS_MAX + 1];
-        listed |= raft_server_address(&first.servers[i], "node", at) && find_candidate(host->bootstrap, at) != NULL;
+        listed |= raft_server_address(&first.servers[i], "node", at) &&
+                  find_candidate(host->bootstrap, at) != NULL;
     }
     raft_configuration_deinit(&first);
-    if (joins && !same) return meet_member(host, hello, listed, error); /* the leader knows the present members */
+    /* the leader knows the present members */
+    if (joins && !same) return meet_member(host, hello, listed, error);
     if (!member)
-        return error_set(error, ERROR_ID_MISMATCH, "%s is not a member of the cluster of %s", id, hello->identity.id);
+        return error_set(error, ERROR_ID_MISMATCH, "%s is not a member of the cluster of %s", id,
+                         hello->identity.id);
     if (!same) {
         host_lost_its_data(host, hello->identity.id);
         return error_set(error, ERROR_ID_MISMATCH, /* WIPED would mean the other node */
                          "%s lost its data: remove it from the cluster and let it join again", id);
     }
-    bool uninitialized = host->bootstrap->stage == BOOTSTRAP_GATHERING || host->bootstrap->stage == BOOTSTRAP_JOINING;
+    bool uninitialized = host->bootstrap->stage == BOOTSTRAP_GATHERING ||
+                         host->bootstrap->stage == BOOTSTRAP_JOINING;
     if (!uninitialized || host->wiped) return ERROR_OK;
-    host_log(host, LOG_LEVEL_INFO, "takes over the first configuration from %s", hello->identity.id);
+    host_log(host, LOG_LEVEL_INFO, "takes over the first configuration from %s",
+             hello->identity.id);
     buffer_clear(&host->first_configuration);
     buffer_append_slice(&host->first_configuration, hello->configuration);
     store(host);
@@ -514,19 +567,24 @@ static enum error_code count_peer(struct host *host, const struct hello *hello, 
     if (hello->peers_hash != bootstrap->peers_hash || candidate == NULL) {
         describe_list(bootstrap, scratch_clear(host));
         error_set(&problem, ERROR_ID_MISMATCH,
-                  "%s at %s and %s at %s were started with --peers that differ (%s has %.*s): start all with the same "
+                  "%s at %s and %s at %s were started with --peers that differ (%s has %.*s): "
+                  "start all with the same "
                   "list",
-                  hello->identity.id, hello->address, host->identity.id, host->address, host->identity.id,
-                  (int)host->scratch.size, (const char *)host->scratch.data);
-    } else if (!raft_id_none(&candidate->expected) && strcmp(candidate->expected.text, hello->identity.id) != 0) {
-        error_set(&problem, ERROR_ID_MISMATCH, "--peers of %s calls the node at %s %s, but it calls itself %s",
-                  host->identity.id, candidate->address, candidate->expected.text, hello->identity.id);
+                  hello->identity.id, hello->address, host->identity.id, host->address,
+                  host->identity.id, (int)host->scratch.size, (const char *)host->scratch.data);
+    } else if (!raft_id_none(&candidate->expected) &&
+               strcmp(candidate->expected.text, hello->identity.id) != 0) {
+        error_set(&problem, ERROR_ID_MISMATCH,
+                  "--peers of %s calls the node at %s %s, but it calls itself %s",
+                  host->identity.id, candidate->address, candidate->expected.text,
+                  hello->identity.id);
     }
     for (size_t i = 0; i < bootstrap->count && problem.code == ERROR_OK; i++) {
         const struct candidate *other = &bootstrap->candidates[i];
         if (other == candidate || strcmp(other->id.text, hello->identity.id) != 0) continue;
-        error_set(&problem, ERROR_ID_MISMATCH, "the nodes at %s and %s both call themselves %s: ids must differ",
-                  other->address, candidate->address, hello->identity.id);
+        error_set(&problem, ERROR_ID_MISMATCH,
+                  "the nodes at %s and %s both call themselves %s: ids must differ", other->address,
+                  candidate->address, hello->identity.id);
     }
     if (problem.code != ERROR_OK) {
         *error = problem;
@@ -538,7 +596,8 @@ static enum error_code count_peer(struct host *host, const struct hello *hello, 
     candidate->id = raft_id_of(hello->identity.id);
     candidate->incarnation = hello->identity.incarnation;
     if (news)
-        host_log(host, LOG_LEVEL_INFO, "found %s at %s, uninitialized too", candidate->id.text, candidate->address);
+        host_log(host, LOG_LEVEL_INFO, "found %s at %s, uninitialized too", candidate->id.text,
+                 candidate->address);
     store_when_complete(host);
     return ERROR_OK;
 }
@@ -548,11 +607,14 @@ enum error_code bootstrap_hello(struct host *host, const struct hello *hello, st
 {
     struct bootstrap *bootstrap = host->bootstrap;
     if (hello->identity.cluster != 0) return adopt(host, hello, error);
-    if (bootstrap->joining && bootstrap->peers_hash != 0 && hello->joining && hello->peers_hash == 0) {
-        /* The sender only joins, so an earlier hello of it no longer counts. It will say hello again. */
+    if (bootstrap->joining && bootstrap->peers_hash != 0 && hello->joining &&
+        hello->peers_hash == 0) {
+        /* The sender only joins, so an earlier hello of it no longer counts. It will say hello
+         * again. */
         struct candidate *candidate = find_candidate(bootstrap, hello->address);
         if (candidate != NULL) candidate->id = raft_id_of("");
-        return error_set(error, ERROR_UNAVAILABLE, "%s is not a member of a cluster yet", host->identity.id);
+        return error_set(error, ERROR_UNAVAILABLE, "%s is not a member of a cluster yet",
+                         host->identity.id);
     }
     if (host->wiped || bootstrap->stage != BOOTSTRAP_GATHERING) return ERROR_OK;
     return count_peer(host, hello, error);
@@ -560,10 +622,11 @@ enum error_code bootstrap_hello(struct host *host, const struct hello *hello, st
 
 /* ---- the app ---- */
 
-/* Chooses the defaults of idempotency_bytes_max and state_bytes_max for a new cluster. Every node has everything in
- * memory, so the smallest node decides. The keys get at most a sixteenth of its memory. The state gets two fifths of
- * what is left after the replies kept for sessions and keys. A backup that is being restored may take another two
- * fifths, and the last fifth is for everything else. */
+/* Chooses the defaults of idempotency_bytes_max and state_bytes_max for a new cluster. Every node
+ * has everything in memory, so the smallest node decides. The keys get at most a sixteenth of its
+ * memory. The state gets two fifths of what is left after the replies kept for sessions and keys. A
+ * backup that is being restored may take another two fifths, and the last fifth is for everything
+ * else. */
 static void choose_limits(const struct host *host, struct settings *settings)
 {
     uint64_t smallest = host->memory_bytes;
@@ -574,20 +637,22 @@ static void choose_limits(const struct host *host, struct settings *settings)
     if (smallest == 0) return;
     uint64_t share = smallest / 16 > MIB ? smallest / 16 / MIB * MIB : MIB;
     bool keys_given = host->sources.of[SETTING_INDEX_idempotency_bytes_max] != SETTING_DEFAULT;
-    if (!keys_given && share < settings->idempotency_bytes_max) settings->idempotency_bytes_max = share;
+    if (!keys_given && share < settings->idempotency_bytes_max)
+        settings->idempotency_bytes_max = share;
     if (host->sources.of[SETTING_INDEX_state_bytes_max] != SETTING_DEFAULT) return;
     uint64_t kept = settings->session_bytes_max + settings->idempotency_bytes_max;
     uint64_t limit = (smallest / 2 > kept ? smallest - kept : smallest / 2) / 5 * 2;
     settings->state_bytes_max = limit > MIB ? limit / MIB * MIB : limit;
 }
 
-/* A new leader tries this once per term. A leader that was started without an app cannot propose one, so all nodes of a
- * new cluster must be started with the app. */
+/* A new leader tries this once per term. A leader that was started without an app cannot propose
+ * one, so all nodes of a new cluster must be started with the app. */
 void bootstrap_app(struct host *host)
 {
     bool own_term_applied = host->role == RAFT_LEADER && host->apply->term == host->term;
     bool has_none = !host->system->initialised && host->bootstrap->init_term != host->term;
-    if (!own_term_applied || !has_none || host->bundle.size == 0 || host->stop.stage != STOP_NONE || !host_runs(host))
+    if (!own_term_applied || !has_none || host->bundle.size == 0 || host->stop.stage != STOP_NONE ||
+        !host_runs(host))
         return;
     struct init_payload init = {
         .format_level = FORMAT_LEVEL,
@@ -597,5 +662,6 @@ void bootstrap_app(struct host *host)
     };
     choose_limits(host, &init.settings);
     init_payload_encode(&init, scratch_clear(host));
-    if (propose_one(host, RAFT_INIT, buffer_slice(&host->scratch)) == ERROR_OK) host->bootstrap->init_term = host->term;
+    if (propose_one(host, RAFT_INIT, buffer_slice(&host->scratch)) == ERROR_OK)
+        host->bootstrap->init_term = host->term;
 }

@@ -1,6 +1,7 @@
 /*
- * The wall clocks of the members, by which a leader corrects the replicated time (replica/clock.c). Each answer to an
- * append has the clock of its sender. Each append has the time of the majority, by which all nodes check tokens.
+ * The wall clocks of the members, by which a leader corrects the replicated time (replica/clock.c).
+ * Each answer to an append has the clock of its sender. Each append has the time of the majority,
+ * by which all nodes check tokens.
  */
 #include "host/members/members.h"
 
@@ -11,7 +12,8 @@
 
 /* ---- clocks that are off ---- */
 
-/* Returns the time to compare clocks with: the replicated time, limited to the bounds of the majority. */
+/* Returns the time to compare clocks with: the replicated time, limited to the bounds of the
+ * majority. */
 static int64_t right_us(const struct host *host)
 {
     const struct clock *clock = host->clock;
@@ -38,8 +40,10 @@ void host_clock_text(int64_t off_ms, char *out, size_t size)
     } units[] = {{31557600, "years"}, {86400, "days"}, {3600, "hours"}, {1, "s"}};
     double seconds = (double)llabs(off_ms) / 1000;
     size_t unit = 0;
-    while (unit < 3 && seconds < 2 * units[unit].seconds) unit++;
-    snprintf(out, size, "%.1f %s %s", seconds / units[unit].seconds, units[unit].name, off_ms < 0 ? "behind" : "ahead");
+    while (unit < 3 && seconds < 2 * units[unit].seconds)
+        unit++;
+    snprintf(out, size, "%.1f %s %s", seconds / units[unit].seconds, units[unit].name,
+             off_ms < 0 ? "behind" : "ahead");
 }
 
 /* Logs a clock that is off, once, and when it is right again. */
@@ -55,7 +59,8 @@ static void log_wrong_clocks(struct host *host)
         member->clock_off = off;
         host_clock_text(off_ms, text, sizeof text);
         if (off)
-            host_log(host, LOG_LEVEL_WARN, "%s has a clock that is %s: check its time synchronisation (NTP)",
+            host_log(host, LOG_LEVEL_WARN,
+                     "%s has a clock that is %s: check its time synchronisation (NTP)",
                      member->id.text, text);
         else
             host_log(host, LOG_LEVEL_INFO, "%s has the right time again", member->id.text);
@@ -79,7 +84,8 @@ static void read_clock(struct host *host, struct member *member, uint64_t wall_m
     clock->heard = true;
 }
 
-/* Sets the bounds from the voters' clocks. If too few are known, returns false and keeps the bounds. */
+/* Sets the bounds from the voters' clocks. If too few are known, returns false and keeps the
+ * bounds. */
 static bool ask_majority(struct host *host)
 {
     struct roster *roster = host->roster;

@@ -1,22 +1,26 @@
 /*
  * Members compare the hashes of their states. Each node judges only itself.
  *
- * A node has one open question: "my hash after entry `index` is `hash`; what is yours?". Once per heartbeat it sends
- * each member a note with that question and with its answer to the member's. A question has a number, `round`, that is
- * never used again, so an answer from before a repair or a restart does not count. A member that lags answers when it
- * reaches the index; one that is ahead has kept the hash. A node that knows its state to be wrong gives no hash.
+ * A node has one open question: "my hash after entry `index` is `hash`; what is yours?". Once per
+ * heartbeat it sends each member a note with that question and with its answer to the member's. A
+ * question has a number, `round`, that is never used again, so an answer from before a repair or a
+ * restart does not count. A member that lags answers when it reaches the index; one that is ahead
+ * has kept the hash. A node that knows its state to be wrong gives no hash.
  *
- * The note: {answer?, answers?, chosen?, diverged, hash, index, round, history?}. `answers` is the round that is
- * answered. `history` comes with an answer that differs: the hashes before that index, newest first.
+ * The note: {answer?, answers?, chosen?, diverged, hash, index, round, history?}. `answers` is the
+ * round that is answered. `history` comes with an answer that differs: the hashes before that
+ * index, newest first.
  */
 #include "host/members/members.h"
 
-#define SILENT_HEARTBEATS 5 /* a question does not wait for a member that has sent no note for so long */
+/* a question does not wait for a member that has sent no note for so long */
+#define SILENT_HEARTBEATS 5
 
 static bool is_heard(const struct host *host, const struct member *member)
 {
     uint64_t heard_us = member->comparison.heard_us;
-    return heard_us != 0 && host->now_us - heard_us < SILENT_HEARTBEATS * host->settings.heartbeat_ms * 1000;
+    return heard_us != 0 &&
+           host->now_us - heard_us < SILENT_HEARTBEATS * host->settings.heartbeat_ms * 1000;
 }
 
 static bool has_hash(const struct host *host, const struct member *member)
@@ -50,7 +54,8 @@ static void send_note(struct host *host, const struct member *member)
     mp_put_u64(&note, "round", divergence->round);
     if (knows && hash != comparison->hash) {
         uint32_t count = 0;
-        while (hash_at(host, comparison->index - 1 - count, &hash)) count++;
+        while (hash_at(host, comparison->index - 1 - count, &hash))
+            count++;
         mp_write_array(mp_put(&note, "history"), count);
         for (raft_index index = comparison->index - 1; hash_at(host, index, &hash); index--)
             mp_write_u64(note.out, hash);
@@ -66,7 +71,8 @@ static void ask(struct host *host)
     raft_index index = stride > divergence->asked && stride >= divergence->first ? stride : applied;
     bool suspects = state_trusted(host) && divergence->suspect_index > divergence->report.agreed &&
                     divergence->suspect_index != divergence->asked;
-    if (suspects && hash_at(host, divergence->suspect_index, &divergence->hash)) index = divergence->suspect_index;
+    if (suspects && hash_at(host, divergence->suspect_index, &divergence->hash))
+        index = divergence->suspect_index;
     divergence->suspect_index = 0;
     if (!hash_at(host, index, &divergence->hash)) return;
     divergence->asked = index;
@@ -86,7 +92,8 @@ static bool holds(void *context, const struct raft_id *id)
     const struct tally *tally = context;
     const struct member *member = member_find(tally->host, id->text);
     if (is_self(tally->host, id->text)) return tally->host->divergence->hash == tally->hash;
-    return member != NULL && has_hash(tally->host, member) && member->comparison.answer == tally->hash;
+    return member != NULL && has_hash(tally->host, member) &&
+           member->comparison.answer == tally->hash;
 }
 
 static bool majority_has(const struct host *host, uint64_t hash)
@@ -99,13 +106,15 @@ static bool has_answered(void *context, const struct raft_id *id)
 {
     const struct host *host = context;
     const struct member *member = member_find(host, id->text);
-    return is_self(host, id->text) || (member != NULL && (has_hash(host, member) || member->comparison.diverged));
+    return is_self(host, id->text) ||
+           (member != NULL && (has_hash(host, member) || member->comparison.diverged));
 }
 
 static void forget_differences(struct host *host)
 {
     host->divergence->dispute_restored = false;
-    for (size_t i = 0; i < host->roster->member_count; i++) host->roster->members[i].comparison.differs = 0;
+    for (size_t i = 0; i < host->roster->member_count; i++)
+        host->roster->members[i].comparison.differs = 0;
 }
 
 static void accept_outvoted(struct host *host, const struct member *member)
@@ -120,14 +129,18 @@ static void evaluate(struct host *host)
     raft_index disputed = 0;
     bool waits = false;
     raft_status(host->raft, &host->status);
-    bool settled = !host->status.configuration_pending; /* else these voters may never be the cluster's */
+    /* else these voters may never be the cluster's */
+    bool settled = !host->status.configuration_pending;
     bool agreed = majority_has(host, divergence->hash);
     if (agreed) forget_differences(host);
     for (size_t i = 0; i < host->roster->member_count; i++) {
         struct member *member = &host->roster->members[i];
         struct comparison *comparison = &member->comparison;
-        if (comparison->diverged || !raft_configuration_is_voter(host->status.configuration, &member->id)) continue;
-        if (settled && comparison->differs != 0 && has_hash(host, member) && majority_has(host, comparison->answer)) {
+        if (comparison->diverged ||
+            !raft_configuration_is_voter(host->status.configuration, &member->id))
+            continue;
+        if (settled && comparison->differs != 0 && has_hash(host, member) &&
+            majority_has(host, comparison->answer)) {
             accept_outvoted(host, member);
             return;
         }
@@ -135,7 +148,8 @@ static void evaluate(struct host *host)
         if (comparison->answered != divergence->round && is_heard(host, member)) waits = true;
     }
     if (!agreed && waits && host->now_us - divergence->round_us < timeouts_us(host, 1)) return;
-    if (raft_quorum_has(host->status.configuration, has_answered, host)) divergence->dispute_restored = false;
+    if (raft_quorum_has(host->status.configuration, has_answered, host))
+        divergence->dispute_restored = false;
     if (divergence->dispute_restored && disputed == 0) disputed = divergence->asked;
     divergence->round = 0;
     if (agreed) divergence->report.agreed = divergence->asked;
@@ -152,7 +166,9 @@ static void follow_choice(struct host *host, struct slice id)
 {
     /* including differences with nodes that are down */
     if (slice_equal(id, slice_text(host->identity.id))) forget_differences(host);
-    for (size_t i = 0; i < host->roster->member_count && host->divergence->report.consistency == HOST_DISPUTED; i++) {
+    for (size_t i = 0;
+         i < host->roster->member_count && host->divergence->report.consistency == HOST_DISPUTED;
+         i++) {
         const struct member *member = &host->roster->members[i];
         if (slice_equal(id, slice_text(member->id.text)) && member->comparison.differs != 0)
             accept_outvoted(host, member);
@@ -164,13 +180,18 @@ void compare_choose(struct host *host, struct waiter *waiter, const char *id)
     struct divergence *divergence = host->divergence;
     const struct member *member = member_find(host, id);
     if (member == NULL || !member->votes) {
-        answer_error(host, waiter, ERROR_NOT_FOUND, "there is no such voter: `moonclave member list` lists them");
+        answer_error(host, waiter, ERROR_NOT_FOUND,
+                     "there is no such voter: `moonclave member list` lists them");
     } else if (divergence->report.consistency != HOST_DISPUTED) {
-        answer_error(host, waiter, ERROR_CONFLICT, "there is nothing to choose: the leader's state is not disputed");
-    } else if (host->now_us < divergence->chosen_us && !raft_id_equal(&divergence->chosen, &member->id)) {
-        answer_error(host, waiter, ERROR_CONFLICT, "another node has just been chosen: see `moonclave health`");
+        answer_error(host, waiter, ERROR_CONFLICT,
+                     "there is nothing to choose: the leader's state is not disputed");
+    } else if (host->now_us < divergence->chosen_us &&
+               !raft_id_equal(&divergence->chosen, &member->id)) {
+        answer_error(host, waiter, ERROR_CONFLICT,
+                     "another node has just been chosen: see `moonclave health`");
     } else if (!is_self(host, id) && (!is_heard(host, member) || member->comparison.diverged)) {
-        answer_error(host, waiter, ERROR_CONFLICT, "that node is silent, or its state is wrong: choose another one");
+        answer_error(host, waiter, ERROR_CONFLICT,
+                     "that node is silent, or its state is wrong: choose another one");
     } else {
         host_log(host, LOG_LEVEL_WARN, "an operator has chosen the state of %s", id);
         divergence->chosen = member->id;
@@ -190,7 +211,8 @@ static void trace_back(const struct host *host, struct comparison *comparison, s
     comparison->differs = host->divergence->asked;
     comparison->exact = false;
     mp_get_array(note, "history", &reader);
-    while (!comparison->exact && mp_read_u64(&reader, &theirs) && hash_at(host, comparison->differs - 1, &ours)) {
+    while (!comparison->exact && mp_read_u64(&reader, &theirs) &&
+           hash_at(host, comparison->differs - 1, &ours)) {
         comparison->exact = ours == theirs;
         if (!comparison->exact) comparison->differs--;
     }
@@ -249,8 +271,8 @@ void compare_on_note(struct host *host, const struct identity *from, struct slic
 
 /* ---- a turn ---- */
 
-/* A node with a wrong state may win an election, because no other may have its log. It then passes the log on. If it
- * knows no voter that is fit and willing, the core chooses. */
+/* A node with a wrong state may win an election, because no other may have its log. It then passes
+ * the log on. If it knows no voter that is fit and willing, the core chooses. */
 static void transfer_leadership(struct host *host)
 {
     struct raft_id target = raft_id_of("");
@@ -271,13 +293,14 @@ static void on_heartbeat(struct host *host)
     const struct member *self = member_find(host, host->identity.id);
     if (divergence->round != 0 && comparing(host)) evaluate(host);
     if (divergence->round == 0 && comparing(host) && !state_diverged(host)) ask(host);
-    if (!comparing(host) && !state_diverged(host)) divergence_set_consistency(host, HOST_CONSISTENT);
+    if (!comparing(host) && !state_diverged(host))
+        divergence_set_consistency(host, HOST_CONSISTENT);
     for (size_t i = 0; self != NULL && comparing(host) && i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
         if (member != self) send_note(host, member);
     }
-    /* A leader that removes itself gets no notes, so its dispute cannot end. Meanwhile it sends no snapshot, which a
-     * voter may need before the removal can be committed. */
+    /* A leader that removes itself gets no notes, so its dispute cannot end. Meanwhile it sends no
+     * snapshot, which a voter may need before the removal can be committed. */
     bool stays_disputed = self == NULL && divergence->report.consistency == HOST_DISPUTED;
     if ((state_diverged(host) || host->lacks_rows || stays_disputed) && host->role == RAFT_LEADER)
         transfer_leadership(host);
@@ -287,7 +310,8 @@ static void on_heartbeat(struct host *host)
 bool compare_turn(struct host *host)
 {
     struct divergence *divergence = host->divergence;
-    bool due = host->now_us >= divergence->heartbeat_us || divergence->auditing || state_diverged(host);
+    bool due =
+        host->now_us >= divergence->heartbeat_us || divergence->auditing || state_diverged(host);
     if (!due || !host_runs(host)) return false;
     if (host->now_us >= divergence->heartbeat_us) on_heartbeat(host);
     bool more = host_runs(host) && (state_diverged(host) ? repair_turn(host) : audit_turn(host));

@@ -1,7 +1,8 @@
 /*
- * The action [config, {name: value}] changes settings. The node that is asked changes its own settings at once.
- * Replicated settings are for the leader: it checks and proposes them, and every node checks them again when it applies
- * the entry (replica/settings.c). A refused request changes nothing.
+ * The action [config, {name: value}] changes settings. The node that is asked changes its own
+ * settings at once. Replicated settings are for the leader: it checks and proposes them, and every
+ * node checks them again when it applies the entry (replica/settings.c). A refused request changes
+ * nothing.
  */
 #include "host/members/members.h"
 
@@ -13,8 +14,8 @@
 
 #define VALUE_TEXT_MAX 64
 
-static enum error_code add_pair(struct settings_change *change, struct slice name, struct mp_reader *value,
-                                struct error *error)
+static enum error_code add_pair(struct settings_change *change, struct slice name,
+                                struct mp_reader *value, struct error *error)
 {
     char key[VALUE_TEXT_MAX], text[VALUE_TEXT_MAX];
     struct mp_item item = {.type = MP_NIL};
@@ -28,13 +29,15 @@ static enum error_code add_pair(struct settings_change *change, struct slice nam
     } else if (item.type == MP_STRING && item.string.size < sizeof text) {
         snprintf(text, sizeof text, "%.*s", (int)item.string.size, (const char *)item.string.data);
     } else {
-        return error_set(error, ERROR_BAD_REQUEST, "%s: a value is a whole number, or a text as in \"64MiB\"", key);
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "%s: a value is a whole number, or a text as in \"64MiB\"", key);
     }
     return settings_change_add(change, key, text, 0, error);
 }
 
 /* Reads {name: value}, where a value is a number, or a text as on the command line. */
-static enum error_code read_change(struct slice arguments, struct settings_change *change, struct error *error)
+static enum error_code read_change(struct slice arguments, struct settings_change *change,
+                                   struct error *error)
 {
     struct mp_reader reader = mp_reader_of(arguments);
     uint32_t count = 0;
@@ -47,10 +50,12 @@ static enum error_code read_change(struct slice arguments, struct settings_chang
         if (code != ERROR_OK) return code;
     }
     if (map && count > 0) return ERROR_OK;
-    return error_set(error, ERROR_BAD_REQUEST, "the arguments are {name: value} of the settings to change");
+    return error_set(error, ERROR_BAD_REQUEST,
+                     "the arguments are {name: value} of the settings to change");
 }
 
-/* All settings of a request must have the same scope, because it is done completely or not at all. */
+/* All settings of a request must have the same scope, because it is done completely or not at
+ * all. */
 static enum error_code common_scope(const struct settings_change *change, enum setting_scope *scope,
                                     struct error *error)
 {
@@ -71,7 +76,8 @@ static enum error_code common_scope(const struct settings_change *change, enum s
 }
 
 /* Checks the change together with all settings in force on this node. */
-static enum error_code check_own(const struct host *host, const struct settings_change *change, struct error *error)
+static enum error_code check_own(const struct host *host, const struct settings_change *change,
+                                 struct error *error)
 {
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
@@ -83,25 +89,30 @@ static enum error_code check_own(const struct host *host, const struct settings_
         if (!changes || why == NULL) continue;
         char flag[64];
         snprintf(flag, sizeof flag, "%s", rows[i].name);
-        for (char *at = flag; *at != 0; at++) *at = *at == '_' ? '-' : *at;
-        return error_set(error, ERROR_BAD_REQUEST, "%s needs a restart (%s): start with --%s=%" PRIu64, rows[i].name,
-                         why, flag, settings_get(&after, &rows[i]));
+        for (char *at = flag; *at != 0; at++)
+            *at = *at == '_' ? '-' : *at;
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "%s needs a restart (%s): start with --%s=%" PRIu64, rows[i].name, why,
+                         flag, settings_get(&after, &rows[i]));
     }
     return settings_check_change(&host->settings, &after, false, error);
 }
 
 /* Reads and checks a change, and finds the scope of its settings. */
-static enum error_code parse_change(const struct host *host, struct slice arguments, struct settings_change *change,
-                                    enum setting_scope *scope, struct error *error)
+static enum error_code parse_change(const struct host *host, struct slice arguments,
+                                    struct settings_change *change, enum setting_scope *scope,
+                                    struct error *error)
 {
-    if (read_change(arguments, change, error) != ERROR_OK || common_scope(change, scope, error) != ERROR_OK)
+    if (read_change(arguments, change, error) != ERROR_OK ||
+        common_scope(change, scope, error) != ERROR_OK)
         return error->code;
     return check_own(host, change, error);
 }
 
 static void refuse(struct host *host, struct waiter *waiter, const struct error *error)
 {
-    answer_error(host, waiter, error->code == ERROR_USAGE ? ERROR_BAD_REQUEST : error->code, error->text);
+    answer_error(host, waiter, error->code == ERROR_USAGE ? ERROR_BAD_REQUEST : error->code,
+                 error->text);
 }
 
 bool settings_ask(struct host *host, struct waiter *waiter)
@@ -125,14 +136,16 @@ void revoke_propose(struct host *host, struct waiter *waiter, struct slice argum
 {
     struct settings_change change = {0};
     if (!mp_get_string(arguments, "name", &change.revoked) || !access_name_valid(change.revoked)) {
-        answer_error(host, waiter, ERROR_BAD_REQUEST, "`name` is that of the tokens: letters, digits, - and _");
+        answer_error(host, waiter, ERROR_BAD_REQUEST,
+                     "`name` is that of the tokens: letters, digits, - and _");
         return;
     }
     settings_payload_encode(&change, scratch_clear(host));
     propose_for(host, waiter, RAFT_SETTINGS, buffer_slice(&host->scratch));
 }
 
-/* The node that was asked has checked the request, but it may have other settings or run another program. */
+/* The node that was asked has checked the request, but it may have other settings or run another
+ * program. */
 void settings_propose(struct host *host, struct waiter *waiter, struct slice arguments)
 {
     struct settings_change change;
@@ -140,9 +153,11 @@ void settings_propose(struct host *host, struct waiter *waiter, struct slice arg
     enum setting_scope scope = SETTING_NODE;
     enum error_code code = parse_change(host, arguments, &change, &scope, &error);
     if (code == ERROR_OK && scope == SETTING_NODE)
-        code = error_set(&error, ERROR_BAD_REQUEST, "these are settings of a node: ask that node itself");
+        code = error_set(&error, ERROR_BAD_REQUEST,
+                         "these are settings of a node: ask that node itself");
     if (code == ERROR_OK && !host->system->initialised)
-        code = error_set(&error, ERROR_UNAVAILABLE, "the cluster has no app yet, with which its settings come");
+        code = error_set(&error, ERROR_UNAVAILABLE,
+                         "the cluster has no app yet, with which its settings come");
     if (code != ERROR_OK) {
         refuse(host, waiter, &error);
         return;

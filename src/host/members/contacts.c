@@ -2,9 +2,10 @@
  * Contacts are nodes outside the effective configuration that this node communicates with:
  *
  * - An uninitialized node that asks to join is answered over a connection that this node opens.
- * - A node that has just joined knows only the first members of its cluster, and learns the present ones from their
- *   hellos.
- * - A new server may connect before the entry that adds it has arrived here, even under the id of a removed server.
+ * - A node that has just joined knows only the first members of its cluster, and learns the present
+ *   ones from their hellos.
+ * - A new server may connect before the entry that adds it has arrived here, even under the id of a
+ *   removed server.
  * - A removed server has to be told.
  *
  * Contacts that are silent for long are forgotten.
@@ -15,8 +16,9 @@
 
 #include <string.h>
 
-#define JOINING_MAX  16                 /* contacts that ask to join */
-#define CONTACTS_MAX 512                /* all others: a new member may not know any member of a large cluster yet */
+#define JOINING_MAX 16 /* contacts that ask to join */
+/* all others: a new member may not know any member of a large cluster yet */
+#define CONTACTS_MAX 512
 #define CONTACT_US   UINT64_C(60000000) /* a contact is forgotten after this time of silence */
 
 struct contact *contact_find(struct host *host, const char *id)
@@ -27,8 +29,9 @@ struct contact *contact_find(struct host *host, const char *id)
     return NULL;
 }
 
-/* At the limit, replaces the contact that has been silent longest. Nodes that ask to join are counted separately, so
- * that strangers cannot displace members that a new node does not know yet. */
+/* At the limit, replaces the contact that has been silent longest. Nodes that ask to join are
+ * counted separately, so that strangers cannot displace members that a new node does not know
+ * yet. */
 static struct contact *add_contact(struct host *host, const char *id, bool joining)
 {
     struct roster *roster = host->roster;
@@ -41,16 +44,17 @@ static struct contact *add_contact(struct host *host, const char *id, bool joini
         if (silent == NULL || contact->until_us < silent->until_us) silent = contact;
     }
     if (alike < (joining ? JOINING_MAX : CONTACTS_MAX)) {
-        roster->contacts =
-            memory_grow(roster->contacts, roster->contact_count, &roster->contact_capacity, sizeof *roster->contacts);
+        roster->contacts = memory_grow(roster->contacts, roster->contact_count,
+                                       &roster->contact_capacity, sizeof *roster->contacts);
         silent = &roster->contacts[roster->contact_count++];
     }
     *silent = (struct contact){.id = raft_id_of(id), .joining = joining};
     return silent;
 }
 
-/* Notes the accepted hello of a node that is not a known member. An uninitialized node notes them, too: they will not
- * say hello again once it has stored the first configuration, which may have other nodes under their ids. */
+/* Notes the accepted hello of a node that is not a known member. An uninitialized node notes them,
+ * too: they will not say hello again once it has stored the first configuration, which may have
+ * other nodes under their ids. */
 void contact_note(struct host *host, const struct hello *hello)
 {
     struct contact *contact = contact_find(host, hello->identity.id);
@@ -68,15 +72,20 @@ void contact_note(struct host *host, const struct hello *hello)
         members_update_peers(host); /* an uninitialized node connects to candidates anyway */
 }
 
-/* A node that was added, and restarted before it stored anything, cannot say which leader added it. A leader that
- * commits an entry after that node's hello is that leader or a later one, and so can tell whether it was removed. */
+/* A node that was added, and restarted before it stored anything, cannot say which leader added it.
+ * A leader that commits an entry after that node's hello is that leader or a later one, and so can
+ * tell whether it was removed. */
 void contact_prove_lead(struct host *host, const struct hello *hello)
 {
     const char *id = hello->identity.id;
     if (hello->identity.cluster == 0 || hello->member_until > 0 || hello->term > 0) return;
-    if (!host_runs(host) || host->role != RAFT_LEADER || contact_find(host, id)->proof_term == host->term) return;
-    if (propose_one(host, RAFT_NOOP, slice_text("")) != ERROR_OK) return; /* the node will say hello again */
-    struct contact *contact = contact_find(host, id); /* the core's step may have changed the contacts */
+    if (!host_runs(host) || host->role != RAFT_LEADER ||
+        contact_find(host, id)->proof_term == host->term)
+        return;
+    /* the node will say hello again */
+    if (propose_one(host, RAFT_NOOP, slice_text("")) != ERROR_OK) return;
+    /* the core's step may have changed the contacts */
+    struct contact *contact = contact_find(host, id);
     if (contact == NULL) return;
     contact->proof = host->batch->entries[0].index;
     contact->proof_term = host->batch->entries[0].term;
@@ -85,11 +94,12 @@ void contact_prove_lead(struct host *host, const struct hello *hello)
 bool contact_lead_is_proven(struct host *host, const struct identity *to)
 {
     const struct contact *contact = contact_find(host, to->id);
-    return contact != NULL && contact->incarnation == to->incarnation && contact->proof_term == host->term &&
-           contact->proof <= host->apply->committed;
+    return contact != NULL && contact->incarnation == to->incarnation &&
+           contact->proof_term == host->term && contact->proof <= host->apply->committed;
 }
 
-/* Expects a node that an operator wants to add: connects to the address, and its hello says who it is. */
+/* Expects a node that an operator wants to add: connects to the address, and its hello says who it
+ * is. */
 void contact_expect(struct host *host, const char *id, const char *address)
 {
     struct contact *contact = contact_find(host, id);
@@ -100,8 +110,8 @@ void contact_expect(struct host *host, const char *id, const char *address)
     contact_note(host, &hello);
 }
 
-/* Keeps a removed server as a contact, so that the leader can tell it. A contact that already has the id of a member is
- * its successor (contacts_prune), and stays. */
+/* Keeps a removed server as a contact, so that the leader can tell it. A contact that already has
+ * the id of a member is its successor (contacts_prune), and stays. */
 void contact_keep(struct host *host, const struct member *left)
 {
     if (member_address(left)[0] == 0 || is_self(host, left->id.text)) return;
@@ -122,8 +132,8 @@ void contact_heard(struct host *host, const char *id)
     if (contact != NULL) contact->until_us = host_now(host) + CONTACT_US;
 }
 
-/* Removes contacts that have become members or have been silent for long. A contact that was only expected, or that had
- * left, counts as the member of its id. Returns true if any were removed. */
+/* Removes contacts that have become members or have been silent for long. A contact that was only
+ * expected, or that had left, counts as the member of its id. Returns true if any were removed. */
 bool contacts_prune(struct host *host)
 {
     struct roster *roster = host->roster;
@@ -132,8 +142,8 @@ bool contacts_prune(struct host *host)
         struct contact *contact = &roster->contacts[i];
         const struct member *member = member_find(host, contact->id.text);
         bool goes = contact->until_us <= host->now_us ||
-                    (member != NULL &&
-                     (contact->incarnation == 0 || contact->left || contact->incarnation == member->incarnation));
+                    (member != NULL && (contact->incarnation == 0 || contact->left ||
+                                        contact->incarnation == member->incarnation));
         if (!goes) roster->contacts[kept++] = *contact;
     }
     roster->contact_count = kept;
@@ -144,7 +154,8 @@ bool contact_may_ask(struct host *host, const struct identity *from, const struc
 {
     const struct contact *contact = contact_find(host, from->id);
     const struct member *member = member_find(host, from->id);
-    bool known = (contact != NULL && contact->joining && contact->incarnation == from->incarnation) ||
-                 (member != NULL && member->incarnation == from->incarnation);
+    bool known =
+        (contact != NULL && contact->joining && contact->incarnation == from->incarnation) ||
+        (member != NULL && member->incarnation == from->incarnation);
     return known && from->cluster == 0 && request->kind == REQUEST_ADMIN;
 }

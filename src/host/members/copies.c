@@ -1,13 +1,14 @@
 /*
  * Copies of the SQL tables, from one member to another.
  *
- * A node fetches one if its file lacks rows that its state has, or before it takes a snapshot that the leader offers.
- * It asks in notes, a window of pieces at a time: {copy, min_index, offset, round, tables}. The source freezes its
- * file, and answers {bytes, copy, end, index, offset, round, size, tables}, or only {round, tables} if it has given
- * that copy up. `round` names the attempt. A lost note is repeated, so a copy goes on after a broken connection.
+ * A node fetches one if its file lacks rows that its state has, or before it takes a snapshot that
+ * the leader offers. It asks in notes, a window of pieces at a time: {copy, min_index, offset,
+ * round, tables}. The source freezes its file, and answers {bytes, copy, end, index, offset, round,
+ * size, tables}, or only {round, tables} if it has given that copy up. `round` names the attempt. A
+ * lost note is repeated, so a copy goes on after a broken connection.
  *
- * Meanwhile it sends the leader {hold, tables}. The leader then keeps offering the same snapshot, and keeps the log
- * after it. Otherwise each newer snapshot would need a newer copy.
+ * Meanwhile it sends the leader {hold, tables}. The leader then keeps offering the same snapshot,
+ * and keeps the log after it. Otherwise each newer snapshot would need a newer copy.
  */
 #include "host/members/members.h"
 
@@ -27,12 +28,15 @@ static void send_gone(struct host *host, const struct raft_id *to, uint64_t roun
     note_send(host, to);
 }
 
-static void read_window(struct host *host, const struct raft_id *to, uint64_t round, uint64_t offset)
+static void read_window(struct host *host, const struct raft_id *to, uint64_t round,
+                        uint64_t offset)
 {
     struct frozen *frozen = &host->tables->frozen;
-    struct tables_job job = {.kind = TABLES_READ, .copy = frozen->copy, .offset = offset, .token = round};
-    job.size =
-        host->settings.snapshot_chunk_bytes > PIECE_BYTES_MIN ? host->settings.snapshot_chunk_bytes : PIECE_BYTES_MIN;
+    struct tables_job job = {
+        .kind = TABLES_READ, .copy = frozen->copy, .offset = offset, .token = round};
+    job.size = host->settings.snapshot_chunk_bytes > PIECE_BYTES_MIN
+                   ? host->settings.snapshot_chunk_bytes
+                   : PIECE_BYTES_MIN;
     job.end = offset + host->settings.snapshot_window * job.size;
     if (job.end > frozen->size) job.end = frozen->size;
     memcpy(job.peer, to->text, sizeof job.peer);
@@ -42,11 +46,13 @@ static void read_window(struct host *host, const struct raft_id *to, uint64_t ro
     }
 }
 
-/* Like a snapshot, a copy leaves only when the states have been compared. Its receiver checks the hash, too. */
+/* Like a snapshot, a copy leaves only when the states have been compared. Its receiver checks the
+ * hash, too. */
 static void serve(struct host *host, const struct raft_id *to, struct slice note)
 {
     struct frozen *frozen = &host->tables->frozen;
-    uint64_t copy = note_number(note, "copy"), min = note_number(note, "min_index"), round = note_number(note, "round");
+    uint64_t copy = note_number(note, "copy"), min = note_number(note, "min_index"),
+             round = note_number(note, "round");
     if (copy != 0 && copy != frozen->copy) {
         send_gone(host, to, round);
         return;
@@ -58,17 +64,20 @@ static void serve(struct host *host, const struct raft_id *to, struct slice note
     }
     frozen->asked_us = host->now_us;
     frozen->until_us = host->now_us + timeouts_us(host, COPY_TIMEOUTS);
-    raft_index compared = frozen->index < host->apply->applied ? frozen->index : host->apply->applied;
+    raft_index compared =
+        frozen->index < host->apply->applied ? frozen->index : host->apply->applied;
     if (frozen->reading != round && divergence_allows_send(host, compared))
         read_window(host, to, round, note_number(note, "offset"));
 }
 
-static void send_piece(struct host *host, const struct tables_job *job, const struct tables_report *report)
+static void send_piece(struct host *host, const struct tables_job *job,
+                       const struct tables_report *report)
 {
     struct frozen *frozen = &host->tables->frozen;
     const struct raft_id to = raft_id_of(job->peer);
     if (frozen->reading == job->token && job->offset + job->size >= job->end) frozen->reading = 0;
-    if (report->error.code != ERROR_OK || job->copy != frozen->copy || tables_offer(host) == 0) return;
+    if (report->error.code != ERROR_OK || job->copy != frozen->copy || tables_offer(host) == 0)
+        return;
     struct mp_map note = scratch_map(host);
     mp_write_string(mp_put(&note, "bytes"), buffer_slice(&report->bytes));
     mp_put_u64(&note, "copy", job->copy);
@@ -83,16 +92,19 @@ static void send_piece(struct host *host, const struct tables_job *job, const st
 
 /* ---- the node that fetches ---- */
 
-/* A node that installs a snapshot gives up its log. With the rows first, it never holds less than it has acknowledged.
- * The leader repeats its offer meanwhile. */
+/* A node that installs a snapshot gives up its log. With the rows first, it never holds less than
+ * it has acknowledged. The leader repeats its offer meanwhile. */
 bool copies_admit(struct host *host, const struct raft_message *message)
 {
     struct tables *tables = host->tables;
     const struct raft_snapshot_meta *meta = &message->install_snapshot.meta;
-    if (message->type != RAFT_INSTALL_SNAPSHOT || !meta->has_tables || host->ports.tables == NULL) return true;
-    if (message->term < host->term || meta->index <= host->apply->committed || tables->synced >= meta->index)
+    if (message->type != RAFT_INSTALL_SNAPSHOT || !meta->has_tables || host->ports.tables == NULL)
         return true;
-    if (raft_log_term(host->raft, meta->index) == meta->term) return true; /* the node keeps its log */
+    if (message->term < host->term || meta->index <= host->apply->committed ||
+        tables->synced >= meta->index)
+        return true;
+    /* the node keeps its log */
+    if (raft_log_term(host->raft, meta->index) == meta->term) return true;
     tables->active = true;
     tables->fetch.offered = meta->index;
     tables->fetch.offered_us = host_now(host);
@@ -142,8 +154,9 @@ static bool takes_window(const struct host *host)
            host->tables->fetch.writing <= host->settings.snapshot_window;
 }
 
-/* A node that can take no more pieces asks at the end of the copy. That keeps the source from giving up the copy.
- * After the last piece the source does give it up, so that its WAL stops growing while the copy is checked. */
+/* A node that can take no more pieces asks at the end of the copy. That keeps the source from
+ * giving up the copy. After the last piece the source does give it up, so that its WAL stops
+ * growing while the copy is checked. */
 static void ask(struct host *host, raft_index min)
 {
     struct fetch *fetch = &host->tables->fetch;
@@ -158,14 +171,16 @@ static void ask(struct host *host, raft_index min)
     note = scratch_map(host);
     mp_put_u64(&note, "copy", fetch->copy);
     mp_put_u64(&note, "min_index", min);
-    mp_put_u64(&note, "offset", takes_window(host) || fetch->copy == 0 ? fetch->offset : fetch->size);
+    mp_put_u64(&note, "offset",
+               takes_window(host) || fetch->copy == 0 ? fetch->offset : fetch->size);
     if (takes_window(host)) fetch->end = UINT64_MAX;
     mp_put_u64(&note, "round", fetch->round);
     mp_put_text(&note, "tables", "ask");
     note_send(host, &fetch->source);
 }
 
-/* Each request makes the source send a window, so a request is not repeated while a slow link delivers its answer. */
+/* Each request makes the source send a window, so a request is not repeated while a slow link
+ * delivers its answer. */
 void copies_arriving(struct host *host, const char *from)
 {
     struct fetch *fetch = &host->tables->fetch;
@@ -174,7 +189,8 @@ void copies_arriving(struct host *host, const char *from)
         fetch->again_us = retry_at(host);
 }
 
-/* A copy must leave room for the log and the next snapshot. A member has the rows, so a damaged file makes way. */
+/* A copy must leave room for the log and the next snapshot. A member has the rows, so a damaged
+ * file makes way. */
 static bool accept_copy(struct host *host, struct slice note)
 {
     struct fetch *fetch = &host->tables->fetch;
@@ -184,7 +200,8 @@ static bool accept_copy(struct host *host, struct slice note)
     bool fits = space_fits(&host->space, fetch->size + host->space.high, 0);
     host_log(host, fits ? LOG_LEVEL_INFO : LOG_LEVEL_WARN,
              "%s the SQL tables at index %" PRIu64 " from %s, %" PRIu64 " bytes",
-             fits ? "fetches" : "has no disk space for", fetch->index, fetch->source.text, fetch->size);
+             fits ? "fetches" : "has no disk space for", fetch->index, fetch->source.text,
+             fetch->size);
     tables_submit(host, &(struct tables_job){.kind = TABLES_DELETE, .file = TABLES_ASIDE});
     if (!fits) give_up(host, timeouts_us(host, COPY_TIMEOUTS));
     return fits;
@@ -193,8 +210,10 @@ static bool accept_copy(struct host *host, struct slice note)
 static void take_piece(struct host *host, const struct raft_id *from, struct slice note)
 {
     struct fetch *fetch = &host->tables->fetch;
-    struct tables_job job = {
-        .kind = TABLES_RECEIVE, .file = TABLES_INCOMING, .offset = note_number(note, "offset"), .token = fetch->round};
+    struct tables_job job = {.kind = TABLES_RECEIVE,
+                             .file = TABLES_INCOMING,
+                             .offset = note_number(note, "offset"),
+                             .token = fetch->round};
     if (fetch->stage != FETCH_RECEIVING || note_number(note, "round") != fetch->round ||
         !raft_id_equal(from, &fetch->source))
         return;
@@ -203,7 +222,8 @@ static void take_piece(struct host *host, const struct raft_id *from, struct sli
         return;
     }
     if (job.offset != fetch->offset || (fetch->copy == 0 && !accept_copy(host, note))) return;
-    if (note_number(note, "copy") != fetch->copy || job.bytes.size > fetch->size - fetch->offset) return;
+    if (note_number(note, "copy") != fetch->copy || job.bytes.size > fetch->size - fetch->offset)
+        return;
     fetch->offset += job.bytes.size;
     fetch->end = note_number(note, "end");
     fetch->again_us = retry_at(host);
@@ -213,7 +233,8 @@ static void take_piece(struct host *host, const struct raft_id *from, struct sli
     if (fetch->offset < fetch->size) return;
     fetch->stage = FETCH_CHECKING;
     fetch->writing++;
-    tables_submit(host, &(struct tables_job){.kind = TABLES_CHECK, .file = TABLES_INCOMING, .token = fetch->round});
+    tables_submit(host, &(struct tables_job){
+                            .kind = TABLES_CHECK, .file = TABLES_INCOMING, .token = fetch->round});
 }
 
 /* A node that is far behind may know its leader only in an earlier incarnation. */
@@ -230,15 +251,18 @@ void copies_on_note(struct host *host, const struct identity *from, struct slice
         serve(host, &id, note);
 }
 
-static void received(struct host *host, const struct tables_job *job, const struct tables_report *report)
+static void received(struct host *host, const struct tables_job *job,
+                     const struct tables_report *report)
 {
     struct fetch *fetch = &host->tables->fetch;
     fetch->writing--;
     fetch->moved_us = host->now_us;
     if (fetch->stage == FETCH_NONE || job->token != fetch->round) return;
     if (report->error.code != ERROR_OK) {
-        host_log(host, LOG_LEVEL_ERROR, "the copy of the SQL tables from %s is given up%s: %s", fetch->source.text,
-                 report->error.code == ERROR_CORRUPT ? ", and that node's own file may be damaged" : "",
+        host_log(host, LOG_LEVEL_ERROR, "the copy of the SQL tables from %s is given up%s: %s",
+                 fetch->source.text,
+                 report->error.code == ERROR_CORRUPT ? ", and that node's own file may be damaged"
+                                                     : "",
                  report->error.text);
         give_up(host, timeouts_us(host, 1));
     } else if (job->kind == TABLES_CHECK) {
@@ -247,10 +271,12 @@ static void received(struct host *host, const struct tables_job *job, const stru
     }
 }
 
-void copies_reported(struct host *host, const struct tables_job *job, const struct tables_report *report)
+void copies_reported(struct host *host, const struct tables_job *job,
+                     const struct tables_report *report)
 {
     enum error_code code = report->error.code;
-    if (code != ERROR_OK && code != ERROR_DISK_FULL && code != ERROR_UNAVAILABLE && code != ERROR_CORRUPT)
+    if (code != ERROR_OK && code != ERROR_DISK_FULL && code != ERROR_UNAVAILABLE &&
+        code != ERROR_CORRUPT)
         host_fatal(host, &report->error);
     else if (job->kind == TABLES_READ)
         send_piece(host, job, report);
@@ -263,7 +289,8 @@ static void adopt(struct host *host)
 {
     struct tables *tables = host->tables;
     struct fetch *fetch = &tables->fetch;
-    bool applied = fetch->index >= host->apply->applied + half_applied(host) && fetch->index >= tables->base;
+    bool applied =
+        fetch->index >= host->apply->applied + half_applied(host) && fetch->index >= tables->base;
     give_up(host, 0);
     if (!applied || fetch->index < tables->file.index) return;
     host_log(host, LOG_LEVEL_INFO, "has a copy of the SQL tables at index %" PRIu64, fetch->index);
@@ -292,11 +319,13 @@ void copies_turn(struct host *host)
     }
     if (fetch->stage == FETCH_CHECKED && !tables->busy) adopt(host);
     uint64_t patience_us = timeouts_us(host, fetch->copy == 0 ? FIRST_TIMEOUTS : COPY_TIMEOUTS);
-    if (fetch->stage == FETCH_RECEIVING && fetch->writing == 0 && host->now_us - fetch->moved_us > patience_us)
+    if (fetch->stage == FETCH_RECEIVING && fetch->writing == 0 &&
+        host->now_us - fetch->moved_us > patience_us)
         give_up(host, 0);
     if (fetch->stage == FETCH_NONE && tables->open && host->now_us >= fetch->again_us) begin(host);
     bool has_window = takes_window(host) && fetch->offset >= fetch->end;
-    if (fetch->stage != FETCH_NONE && (has_window || host->now_us >= fetch->again_us)) ask(host, min);
+    if (fetch->stage != FETCH_NONE && (has_window || host->now_us >= fetch->again_us))
+        ask(host, min);
 }
 
 uint64_t copies_wakes_us(const struct host *host)

@@ -1,23 +1,30 @@
 /*
  * Carries out the disk plan (core/space.h), and collects what the members say about their disks.
  *
- * After each measurement a member sends the others a note, {disk, reserve?}, with the space that it has or can get.
- * From these the leader knows the largest snapshot that the voters allow. It marks entries that could make the state
- * larger than that (replica/propose.c), so that all nodes refuse the same commands, whatever their own disks are like.
+ * After each measurement a member sends the others a note, {disk, reserve?}, with the space that it
+ * has or can get. From these the leader knows the largest snapshot that the voters allow. It marks
+ * entries that could make the state larger than that (replica/propose.c), so that all nodes refuse
+ * the same commands, whatever their own disks are like.
  *
- * An idle node gives back what it takes beyond three snapshots and history_bytes. A busy node deletes its older
- * snapshot once the log after the newest one is a history of that length.
+ * An idle node gives back what it takes beyond three snapshots and history_bytes. A busy node
+ * deletes its older snapshot once the log after the newest one is a history of that length.
  */
 #include "host/members/members.h"
 
-#define MEASURE_HEARTBEATS 10   /* between two measurements, unless space is short or much is written */
-#define NOTE_HEARTBEATS    50   /* a member's note counts for so long */
-#define OFFER_TIMEOUTS     5    /* election timeouts without a message after which a snapshot is no longer offered */
-#define EVICT_TIMEOUTS     1    /* election timeouts that backups and followers get after the room is used up */
-#define WAIT_TIMEOUTS      2    /* election timeouts that entries wait for anything but a snapshot */
-#define REST_SNAPSHOTS     3    /* an idle node may take the space of so many snapshots, and history_bytes */
-#define TABLES_OVERHEADS   3    /* so many of the store's overheads stay free for the WAL of the SQL tables */
-#define BATCH_BYTES        4096 /* an entry that is written alone may take this much more than its size */
+/* between two measurements, unless space is short or much is written */
+#define MEASURE_HEARTBEATS 10
+#define NOTE_HEARTBEATS    50 /* a member's note counts for so long */
+/* election timeouts without a message after which a snapshot is no longer offered */
+#define OFFER_TIMEOUTS 5
+/* election timeouts that backups and followers get after the room is used up */
+#define EVICT_TIMEOUTS 1
+#define WAIT_TIMEOUTS  2 /* election timeouts that entries wait for anything but a snapshot */
+/* an idle node may take the space of so many snapshots, and history_bytes */
+#define REST_SNAPSHOTS 3
+/* so many of the store's overheads stay free for the WAL of the SQL tables */
+#define TABLES_OVERHEADS 3
+/* an entry that is written alone may take this much more than its size */
+#define BATCH_BYTES 4096
 
 static uint64_t heartbeats_us(const struct host *host, uint64_t count)
 {
@@ -30,23 +37,27 @@ static uint64_t heartbeats_us(const struct host *host, uint64_t count)
 static uint64_t total_of(const struct host *host, const struct member *member)
 {
     if (is_self(host, member->id.text)) return space_total(&host->space);
-    bool fresh = member->disk_us != 0 && host->now_us - member->disk_us < heartbeats_us(host, NOTE_HEARTBEATS);
+    bool fresh = member->disk_us != 0 &&
+                 host->now_us - member->disk_us < heartbeats_us(host, NOTE_HEARTBEATS);
     return fresh ? member->disk_bytes : UINT64_MAX;
 }
 
-/* Returns the space that must stay free for the WAL of the SQL tables, so that deletes can be written when new rows are
- * refused. Their file does not shrink, but new rows take the pages of deleted ones, and need no such margin. */
+/* Returns the space that must stay free for the WAL of the SQL tables, so that deletes can be
+ * written when new rows are refused. Their file does not shrink, but new rows take the pages of
+ * deleted ones, and need no such margin. */
 static uint64_t tables_reserve(const struct host *host)
 {
-    uint64_t bytes = host->tables->declared ? TABLES_OVERHEADS * host->space.disk.overhead_bytes : 0;
+    uint64_t bytes =
+        host->tables->declared ? TABLES_OVERHEADS * host->space.disk.overhead_bytes : 0;
     return bytes > host->tables->unused_bytes ? bytes - host->tables->unused_bytes : 0;
 }
 
-/* A voter that cannot hold the next snapshot any more is like one that is down: refusing growth would not help it. So
- * a minority of such voters does not limit the others.
+/* A voter that cannot hold the next snapshot any more is like one that is down: refusing growth
+ * would not help it. So a minority of such voters does not limit the others.
  *
- * After an election, a follower may have to store the leader's whole log since its snapshot before it learns that any
- * of it is committed. So a node with a large disk takes snapshots as early as the smallest disk demands. */
+ * After an election, a follower may have to store the leader's whole log since its snapshot before
+ * it learns that any of it is committed. So a node with a large disk takes snapshots as early as
+ * the smallest disk demands. */
 static void compare_voters(struct host *host)
 {
     struct space *space = &host->space;
@@ -60,7 +71,8 @@ static void compare_voters(struct host *host)
         holding++;
         fitting += space_holds_log(space, total, host->snapshots->log_bytes);
         if (total < smallest) smallest = total;
-        uint64_t reserve = is_self(host, member->id.text) ? tables_reserve(host) : member->disk_reserve;
+        uint64_t reserve =
+            is_self(host, member->id.text) ? tables_reserve(host) : member->disk_reserve;
         uint64_t rest = total > reserve ? total - reserve : 0;
         if (rest < growing) growing = rest;
     }
@@ -90,7 +102,8 @@ static void count_unapplied(struct host *host, uint64_t stored_bytes)
     if (host->apply->applied >= host->status.last_index)
         *unapplied = (struct space_unapplied){0};
     else if (host->apply->applied >= unapplied->index)
-        *unapplied = (struct space_unapplied){.older = unapplied->newer, .index = host->status.last_index};
+        *unapplied =
+            (struct space_unapplied){.older = unapplied->newer, .index = host->status.last_index};
 }
 
 void disks_measured(struct host *host, const struct host_disk *disk)
@@ -135,24 +148,29 @@ static bool takes_chunk(struct host *host, const struct raft_install_snapshot *i
     return space->receiving;
 }
 
-/* Entries that must wait are cut off, as if the network had lost them, and the leader sends them again. An append that
- * keeps none is passed on at most twice per heartbeat, so that the leader and this node still hear of each other. */
-bool disks_admit(struct host *host, const struct raft_message **message, struct raft_message *shortened)
+/* Entries that must wait are cut off, as if the network had lost them, and the leader sends them
+ * again. An append that keeps none is passed on at most twice per heartbeat, so that the leader and
+ * this node still hear of each other. */
+bool disks_admit(struct host *host, const struct raft_message **message,
+                 struct raft_message *shortened)
 {
     struct space *space = &host->space;
     const struct raft_append *append = &(*message)->append;
     if (host->ports.measure_disk == NULL) return true;
-    if ((*message)->type == RAFT_INSTALL_SNAPSHOT) return takes_chunk(host, &(*message)->install_snapshot);
+    if ((*message)->type == RAFT_INSTALL_SNAPSHOT)
+        return takes_chunk(host, &(*message)->install_snapshot);
     if ((*message)->type != RAFT_APPEND || append->entry_count == 0) return true;
     bool writing = host->persist_done < host->persist_given && !host->disk_full;
     uint64_t pending = writing ? space_log_min(space) : 0;
-    size_t count = space->measured ? space_admit(space, append->entries, append->entry_count, pending) : 0;
+    size_t count =
+        space->measured ? space_admit(space, append->entries, append->entry_count, pending) : 0;
     if (count == append->entry_count) return true;
     if (count == 0 && host_now(host) < space->probe_us) return false;
     space->probe_us = host->now_us + heartbeats_us(host, 1) / 2;
     *shortened = **message;
     shortened->append.entry_count = count;
-    if (append->commit > append->prev_index + count) shortened->append.commit = append->prev_index + count;
+    if (append->commit > append->prev_index + count)
+        shortened->append.commit = append->prev_index + count;
     *message = shortened;
     return true;
 }
@@ -172,10 +190,12 @@ static bool snapshot_frees(const struct host *host)
     const struct space *space = &host->space;
     uint64_t entries = host->apply->applied - host->snapshots->index;
     uint64_t log = host->snapshots->log_bytes + entries * BATCH_BYTES;
-    return log + REST_SNAPSHOTS * space->newest >= REST_SNAPSHOTS * space->low + space->disk.overhead_bytes;
+    return log + REST_SNAPSHOTS * space->newest >=
+           REST_SNAPSHOTS * space->low + space->disk.overhead_bytes;
 }
 
-/* Near the limit the high estimate must not refuse growth for which there is space. A snapshot shows the true size. */
+/* Near the limit the high estimate must not refuse growth for which there is space. A snapshot
+ * shows the true size. */
 static bool estimate_is_vague(const struct space *space)
 {
     uint64_t doubt = space->high - space->low;
@@ -183,7 +203,8 @@ static bool estimate_is_vague(const struct space *space)
            space->low < space_overdraft_max(space);
 }
 
-/* Entries wait only for what ends by itself: a snapshot, the entries that are being applied, or a timeout. */
+/* Entries wait only for what ends by itself: a snapshot, the entries that are being applied, or a
+ * timeout. */
 static void plan_waiting(struct host *host, bool exhausted)
 {
     struct space *space = &host->space;
@@ -191,10 +212,12 @@ static void plan_waiting(struct host *host, bool exhausted)
         space->exhausted_us = 0;
     else if (space->exhausted_us == 0)
         space->exhausted_us = host->now_us;
-    bool hopeful = space_holds(space, space_total(space)) && state_trusted(host) && !host->skips->halted &&
-                   !restore_is_staged(host);
-    bool applying = restoring(host) || (host->apply->applied < host->apply->committed && host->skips->crash_index == 0);
-    bool patient = space->exhausted_us == 0 || host->now_us - space->exhausted_us < timeouts_us(host, WAIT_TIMEOUTS);
+    bool hopeful = space_holds(space, space_total(space)) && state_trusted(host) &&
+                   !host->skips->halted && !restore_is_staged(host);
+    bool applying = restoring(host) || (host->apply->applied < host->apply->committed &&
+                                        host->skips->crash_index == 0);
+    bool patient = space->exhausted_us == 0 ||
+                   host->now_us - space->exhausted_us < timeouts_us(host, WAIT_TIMEOUTS);
     space->waits = hopeful && (patient || applying);
 }
 
@@ -212,32 +235,41 @@ static void plan(struct host *host)
     space->tables_reserve = tables_reserve(host);
     compare_voters(host);
 
-    uint64_t room = space_room(space), log_min = space_log_min(space), log_bytes = host->snapshots->log_bytes;
+    uint64_t room = space_room(space), log_min = space_log_min(space),
+             log_bytes = host->snapshots->log_bytes;
     if (room >= space->wanted) space->wanted = 0;
     bool exhausted = room < log_min || space->wanted > 0;
-    bool pressed = exhausted || room + space->disk.overhead_bytes < space->disk.log_bytes + space_older(space);
+    bool pressed =
+        exhausted || room + space->disk.overhead_bytes < space->disk.log_bytes + space_older(space);
     bool resting = exceeds_rest(host);
     plan_waiting(host, exhausted);
-    bool long_log = log_bytes >= log_min && (exhausted || log_bytes >= room || log_bytes >= space->log_max);
-    space->wants_snapshot = long_log || estimate_is_vague(space) || (resting && snapshot_frees(host));
-    space->may_snapshot = space_fits(space, space->low + (space->receiving ? space->offered : 0), 0);
+    bool long_log =
+        log_bytes >= log_min && (exhausted || log_bytes >= room || log_bytes >= space->log_max);
+    space->wants_snapshot =
+        long_log || estimate_is_vague(space) || (resting && snapshot_frees(host));
+    space->may_snapshot =
+        space_fits(space, space->low + (space->receiving ? space->offered : 0), 0);
 
-    enum raft_keep keep = pressed || resting || log_bytes >= room ? RAFT_KEEP_NEEDED : RAFT_KEEP_TRAILING;
-    if (space->exhausted_us != 0 && host->now_us - space->exhausted_us >= timeouts_us(host, EVICT_TIMEOUTS))
+    enum raft_keep keep =
+        pressed || resting || log_bytes >= room ? RAFT_KEEP_NEEDED : RAFT_KEEP_TRAILING;
+    if (space->exhausted_us != 0 &&
+        host->now_us - space->exhausted_us >= timeouts_us(host, EVICT_TIMEOUTS))
         keep = RAFT_KEEP_NOTHING;
     if (keep == space->keep) return;
     space->keep = keep;
     core_adjust(host);
     core_persisted(host);
-    if (host_runs(host)) host_step(host, &(struct raft_event){.type = RAFT_EVENT_TIMER}); /* it compacts the log */
+    /* it compacts the log */
+    if (host_runs(host)) host_step(host, &(struct raft_event){.type = RAFT_EVENT_TIMER});
 }
 
-/* An interrupted transfer resumes. So a snapshot that this node still needs is deleted only when the room is used up.
- */
+/* An interrupted transfer resumes. So a snapshot that this node still needs is deleted only when
+ * the room is used up. */
 static bool releases_incoming(const struct host *host)
 {
     const struct space *space = &host->space;
-    if (space->keep == RAFT_KEEP_TRAILING || space->receiving || host->snapshots->installing != 0) return false;
+    if (space->keep == RAFT_KEEP_TRAILING || space->receiving || host->snapshots->installing != 0)
+        return false;
     return space->keep == RAFT_KEEP_NOTHING || space->offered_index <= host->apply->committed;
 }
 
@@ -245,11 +277,13 @@ static void measure(struct host *host)
 {
     struct space *space = &host->space;
     bool short_of_space = space->keep != RAFT_KEEP_TRAILING && !space->idle;
-    bool written = space->known && space->unmeasured.log > (space_room(space) + space_log_min(space)) / 8;
+    bool written =
+        space->known && space->unmeasured.log > (space_room(space) + space_log_min(space)) / 8;
     space->measure_us = 0;
     if (space->measuring) return;
     if (space->asked_us != 0)
-        space->measure_us = space->asked_us + heartbeats_us(host, short_of_space ? 1 : MEASURE_HEARTBEATS);
+        space->measure_us =
+            space->asked_us + heartbeats_us(host, short_of_space ? 1 : MEASURE_HEARTBEATS);
     if (host->now_us < space->measure_us && !written) return;
     struct host_release release = {
         .spare = space->keep != RAFT_KEEP_TRAILING,
@@ -268,7 +302,8 @@ void disks_turn(struct host *host)
 {
     if (host->ports.measure_disk == NULL) return;
     if (host->space.known && host_runs(host)) plan(host);
-    if (host_runs(host) || (host->space.asked_us == 0 && !host->dead)) measure(host); /* the first one before a join */
+    /* the first one before a join */
+    if (host_runs(host) || (host->space.asked_us == 0 && !host->dead)) measure(host);
 }
 
 uint64_t disks_wakes_us(const struct host *host)

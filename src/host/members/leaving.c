@@ -1,22 +1,25 @@
 /*
- * A node that is told to stop, and has a stop_delay_ms, is *leaving*: it works as before, and tells the members so
- * every heartbeat. During the delay, load balancers turn away from it, it hands over its leadership, and the membership
- * policy may take its vote. After the delay it asks the leader, which lets it stop only if a majority remains.
+ * A node that is told to stop, and has a stop_delay_ms, is *leaving*: it works as before, and tells
+ * the members so every heartbeat. During the delay, load balancers turn away from it, it hands over
+ * its leadership, and the membership policy may take its vote. After the delay it asks the leader,
+ * which lets it stop only if a majority remains.
  *
- * Nothing is stored, so a new leader needs no history: of several nodes that are leaving, the highest id goes first. A
- * node that may stop says so until it has stopped, because it still answers for a while. A node that has no majority to
- * protect stops without asking.
+ * Nothing is stored, so a new leader needs no history: of several nodes that are leaving, the
+ * highest id goes first. A node that may stop says so until it has stopped, because it still
+ * answers for a while. A node that has no majority to protect stops without asking.
  */
 #include "host/members/members.h"
 
 #include <string.h>
 
-#define NOTE_TIMEOUTS       2  /* election timeouts for which a note counts */
-#define LEADERLESS_TIMEOUTS 20 /* election timeouts without a leader until the majority counts as lost */
+#define NOTE_TIMEOUTS 2 /* election timeouts for which a note counts */
+/* election timeouts without a leader until the majority counts as lost */
+#define LEADERLESS_TIMEOUTS 20
 
 bool member_is_leaving(const struct host *host, const struct member *member)
 {
-    return is_self(host, member->id.text) ? host_leaving(host) : host->now_us < member->leaving_until_us;
+    return is_self(host, member->id.text) ? host_leaving(host)
+                                          : host->now_us < member->leaving_until_us;
 }
 
 /* ---- on the leader ---- */
@@ -35,7 +38,8 @@ static bool can_spare(struct host *host, const struct member *leaving)
     for (size_t i = 0; i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
         bool spared = is_self(host, member->id.text) ? host_may_stop(host) : member->spared;
-        bool goes = member_is_leaving(host, member) && (spared || strcmp(member->id.text, leaving->id.text) >= 0);
+        bool goes = member_is_leaving(host, member) &&
+                    (spared || strcmp(member->id.text, leaving->id.text) >= 0);
         voters += member->votes;
         left += member->votes && !goes && keeps_up(host, member);
     }
@@ -48,7 +52,8 @@ static void hand_over(struct host *host)
     for (size_t i = 0; i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
         if (!member->votes || member_is_leaving(host, member) || !keeps_up(host, member)) continue;
-        if (!peer_status(&host->status, member->id.text)->willing || member->comparison.diverged) continue;
+        if (!peer_status(&host->status, member->id.text)->willing || member->comparison.diverged)
+            continue;
         core_transfer(host, member->id);
         return;
     }
@@ -56,8 +61,8 @@ static void hand_over(struct host *host)
 
 /* ---- notes ---- */
 
-/* A note is {"leaving": step}, with the steps "soon", "asks" and "goes". The leader answers "asks" with "may", or not
- * at all. */
+/* A note is {"leaving": step}, with the steps "soon", "asks" and "goes". The leader answers "asks"
+ * with "may", or not at all. */
 static void send_step(struct host *host, const struct member *to, const char *step)
 {
     struct mp_map note = scratch_map(host);
@@ -74,19 +79,21 @@ void leaving_on_note(struct host *host, struct member *member, struct slice note
         return;
     }
     member->leaving_until_us = host->now_us + timeouts_us(host, NOTE_TIMEOUTS);
-    bool allows = slice_equal(step, slice_text("asks")) && host_is_leader(host) && can_spare(host, member);
+    bool allows =
+        slice_equal(step, slice_text("asks")) && host_is_leader(host) && can_spare(host, member);
     member->spared = allows || slice_equal(step, slice_text("goes"));
     if (allows) send_step(host, member, "may");
 }
 
 /* ---- on the node that is leaving ---- */
 
-/* No majority is left to protect if there is no leader for long, or if the whole cluster is being stopped. Broken
- * connections alone prove neither, because they may be back in a moment. */
+/* No majority is left to protect if there is no leader for long, or if the whole cluster is being
+ * stopped. Broken connections alone prove neither, because they may be back in a moment. */
 static bool is_needless(const struct host *host)
 {
     uint64_t since_us = host->monitor.leaderless_us;
-    if (since_us != 0 && host->now_us >= since_us + timeouts_us(host, LEADERLESS_TIMEOUTS)) return true;
+    if (since_us != 0 && host->now_us >= since_us + timeouts_us(host, LEADERLESS_TIMEOUTS))
+        return true;
     size_t others = 0, leaving = 0;
     for (size_t i = 0; i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
@@ -108,7 +115,8 @@ void leaving_begin(struct host *host)
     leaving->warn_us = leaving->ask_us + timeouts_us(host, 1);
 }
 
-/* Leadership is handed over only during the delay, because a node with a high priority gets it back every time. */
+/* Leadership is handed over only during the delay, because a node with a high priority gets it back
+ * every time. */
 void leaving_turn(struct host *host)
 {
     struct leaving *leaving = &host->roster->leaving;
@@ -118,7 +126,8 @@ void leaving_turn(struct host *host)
     if (!host_runs(host) || (asks && is_needless(host))) leaving->may_stop = true;
     if (!host_runs(host)) return;
     const struct member *self = member_find(host, host->identity.id);
-    if (asks && !leaving->may_stop && self != NULL && host_is_leader(host)) leaving->may_stop = can_spare(host, self);
+    if (asks && !leaving->may_stop && self != NULL && host_is_leader(host))
+        leaving->may_stop = can_spare(host, self);
     const char *step = leaving->may_stop ? "goes" : asks ? "asks" : "soon";
     for (size_t i = 0; i < host->roster->member_count; i++) {
         if (&host->roster->members[i] != self) send_step(host, &host->roster->members[i], step);
@@ -127,7 +136,8 @@ void leaving_turn(struct host *host)
     if (leaving->may_stop || leaving->warn_us == 0 || host->now_us < leaving->warn_us) return;
     leaving->warn_us = 0;
     host_log(host, LOG_LEVEL_WARN,
-             "does not stop yet, because the cluster would lose its majority: start the voters that are down (see "
+             "does not stop yet, because the cluster would lose its majority: start the voters "
+             "that are down (see "
              "`moonclave health`), or send the signal again");
 }
 

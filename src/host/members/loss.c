@@ -1,22 +1,24 @@
 /*
  * Detects a leader that lacks committed entries.
  *
- * A leader has all entries that were committed before its term (§5.4.3), unless a majority of the disks has lost data,
- * because data folders were replaced by older copies, say. Those servers cannot notice it, but a server that kept its
- * data can: its hello has its commit index and its term. A leader of the same or a later term without that entry
- * reports the loss.
+ * A leader has all entries that were committed before its term (§5.4.3), unless a majority of the
+ * disks has lost data, because data folders were replaced by older copies, say. Those servers
+ * cannot notice it, but a server that kept its data can: its hello has its commit index and its
+ * term. A leader of the same or a later term without that entry reports the loss.
  *
- * The other server keeps its entries and stops, so that an operator can restore them. Mostly it stops because an append
- * contradicts its log (raft/follower.c). But the servers with old data may elect a leader in a term that existed
- * before, so that two logs have the same term at an index but different entries. Therefore a leader's hello also has
- * the end of its log. If that is before the index that was committed here when this process started, this node stops.
+ * The other server keeps its entries and stops, so that an operator can restore them. Mostly it
+ * stops because an append contradicts its log (raft/follower.c). But the servers with old data may
+ * elect a leader in a term that existed before, so that two logs have the same term at an index but
+ * different entries. Therefore a leader's hello also has the end of its log. If that is before the
+ * index that was committed here when this process started, this node stops.
  */
 #include "host/members/members.h"
 
 #include <inttypes.h>
 
 #define UNTIL_REPLACED \
-    "Until a leader has brought its log up to date, this node helps to elect a leader that may lack those " \
+    "Until a leader has brought its log up to date, this node helps to elect a leader that may " \
+    "lack those " \
     "entries only if all voters take part"
 
 void loss_warn_dropped(struct host *host, const struct raft_durable *durable)
@@ -29,7 +31,8 @@ void loss_warn_dropped(struct host *host, const struct raft_durable *durable)
                  durable->last_index);
     else if (dropped->index != 0)
         host_log(host, LOG_LEVEL_WARN,
-                 "dropped the journal's last batch, up to entry %" PRIu64 " of term %" PRIu64 ": a power loss has torn "
+                 "dropped the journal's last batch, up to entry %" PRIu64 " of term %" PRIu64
+                 ": a power loss has torn "
                  "it, or it was acknowledged and is damaged. " UNTIL_REPLACED,
                  dropped->index, dropped->term);
 }
@@ -39,8 +42,9 @@ void loss_fill_hello(struct host *host, struct hello *hello)
     raft_status(host->raft, &host->status);
     const struct raft_status *status = &host->status;
     hello->term = status->term;
-    hello->committed =
-        status->commit_index > status->stored_commit_index ? status->commit_index : status->stored_commit_index;
+    hello->committed = status->commit_index > status->stored_commit_index
+                           ? status->commit_index
+                           : status->stored_commit_index;
     hello->committed_term = raft_log_term(host->raft, hello->committed);
     if (status->role == RAFT_LEADER) hello->leads_until = status->last_index;
 }
@@ -49,17 +53,19 @@ void loss_fill_hello(struct host *host, struct hello *hello)
 void loss_check(struct host *host, struct member *member)
 {
     raft_index index = member->committed;
-    if (host->role != RAFT_LEADER || index == 0 || member->lost != 0 || member->hello_term > host->term) return;
+    if (host->role != RAFT_LEADER || index == 0 || member->lost != 0 ||
+        member->hello_term > host->term)
+        return;
     raft_term term = raft_log_term(host->raft, index);
     raft_status(host->raft, &host->status);
     if (index <= host->status.last_index && (term == 0 || term == member->committed_term)) return;
     member->lost = index;
-    host_log(
-        host, LOG_LEVEL_ERROR,
-        "acknowledged entries are lost on this leader: %s holds committed ones up to %" PRIu64
-        ". Were data folders replaced by older copies? `moonclave repair doctor` on the data folder of %s says how to "
-        "bring them back",
-        member->id.text, index, member->id.text);
+    host_log(host, LOG_LEVEL_ERROR,
+             "acknowledged entries are lost on this leader: %s holds committed ones up to %" PRIu64
+             ". Were data folders replaced by older copies? `moonclave repair doctor` on the data "
+             "folder of %s says how to "
+             "bring them back",
+             member->id.text, index, member->id.text);
     members_update_peers(host); /* sends a new hello, because that server must know */
 }
 
@@ -73,7 +79,8 @@ void loss_on_hello(struct host *host, struct member *member, const struct hello 
     raft_status(host->raft, &host->status);
     if (hello->leads_until >= host->status.stored_commit_index) return;
     host_fail(host, ERROR_CORRUPT,
-              "%s, the leader of term %" PRIu64 ", has lost committed entries: its log ends at %" PRIu64
+              "%s, the leader of term %" PRIu64
+              ", has lost committed entries: its log ends at %" PRIu64
               ", and entries up to %" PRIu64 " are committed here. This node keeps what it has",
               member->id.text, hello->term, hello->leads_until, host->status.stored_commit_index);
 }

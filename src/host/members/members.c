@@ -1,6 +1,7 @@
 /*
- * The servers of the effective configuration, and which hellos are accepted. A server that returns with another
- * incarnation has lost its disk and the promises on it, so its votes and acknowledgements must not count.
+ * The servers of the effective configuration, and which hellos are accepted. A server that returns
+ * with another incarnation has lost its disk and the promises on it, so its votes and
+ * acknowledgements must not count.
  */
 #include "host/members/members.h"
 
@@ -12,9 +13,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define SILENT_TIMEOUTS      2        /* election timeouts until a silent member counts as lost */
-#define HELLO_AGAIN_TIMEOUTS 8        /* election timeouts without a leader until a new hello */
-#define FOREIGN_US           60000000 /* how long `health` reports a refused node of another cluster */
+#define SILENT_TIMEOUTS      2 /* election timeouts until a silent member counts as lost */
+#define HELLO_AGAIN_TIMEOUTS 8 /* election timeouts without a leader until a new hello */
+/* how long `health` reports a refused node of another cluster */
+#define FOREIGN_US 60000000
 
 struct member *member_find(const struct host *host, const char *id)
 {
@@ -29,7 +31,8 @@ static struct peer_info candidate_info(const struct host *host, const struct mem
 {
     for (size_t i = 0; i < host->bootstrap->count; i++) {
         const struct candidate *candidate = &host->bootstrap->candidates[i];
-        if (raft_id_equal(&candidate->id, &member->id) && candidate->incarnation == member->incarnation)
+        if (raft_id_equal(&candidate->id, &member->id) &&
+            candidate->incarnation == member->incarnation)
             return candidate->info;
     }
     return (struct peer_info){0};
@@ -46,7 +49,8 @@ static void begin_member(struct host *host, struct member *member)
     address_begin(host, member, contact);
 }
 
-/* The core often reports an unchanged configuration, but the transport is updated only after a change. */
+/* The core often reports an unchanged configuration, but the transport is updated only after a
+ * change. */
 void members_set(struct host *host, const struct raft_configuration *configuration)
 {
     struct roster *roster = host->roster;
@@ -67,7 +71,8 @@ void members_set(struct host *host, const struct raft_configuration *configurati
         if (!raft_server_address(server, "node", member->address)) member->address[0] = 0;
         if (!known) begin_member(host, member);
         if (known && strcmp(member->address, before->address) != 0) address_changed(host, member);
-        if (before == NULL || strcmp(member_address(before), member_address(member)) != 0) same = false;
+        if (before == NULL || strcmp(member_address(before), member_address(member)) != 0)
+            same = false;
     }
     for (size_t i = 0; i < roster->member_count; i++) {
         const struct member *left = &roster->members[i];
@@ -94,13 +99,14 @@ void members_update_peers(struct host *host)
         const struct member *member = &roster->members[i];
         const char *address = member_address(member);
         if (is_self(host, member->id.text) || address[0] == 0) continue;
-        if (address_is_taken(host, member)) continue;              /* the member will connect to this node */
+        if (address_is_taken(host, member)) continue; /* the member will connect to this node */
         if (contact_find(host, member->id.text) != NULL) continue; /* a new node has its id */
         peers[count].id = member->id;
         snprintf(peers[count].address, sizeof peers[count].address, "%s", address);
         count++;
     }
-    bool uninitialized = host->identity.cluster == 0; /* then all addresses come from addresses_add_hints */
+    /* then all addresses come from addresses_add_hints */
+    bool uninitialized = host->identity.cluster == 0;
     for (size_t i = 0; i < roster->contact_count && !uninitialized; i++, count++) {
         peers[count].id = roster->contacts[i].id;
         memcpy(peers[count].address, roster->contacts[i].address, sizeof peers[count].address);
@@ -112,8 +118,8 @@ void members_update_peers(struct host *host)
 
 /* ---- this node ---- */
 
-/* member_until never decreases: a node that was added again knows its new configuration before it reads it in the
- * log. */
+/* member_until never decreases: a node that was added again knows its new configuration before it
+ * reads it in the log. */
 void members_note_self_at(struct host *host, raft_index index)
 {
     if (index + 1 > host->roster->member_until) host->roster->member_until = index + 1;
@@ -131,26 +137,29 @@ void members_remember(struct host *host, const struct raft_durable *durable)
         struct slice bytes = entry != NULL ? entry->payload.bytes : durable->snapshot.configuration;
         if (raft_configuration_decode(bytes, &configuration, NULL) != ERROR_OK) continue;
         const struct raft_server *found = raft_configuration_find(&configuration, &own);
-        if (found != NULL && found->incarnation == host->identity.incarnation) members_note_self_at(host, index);
+        if (found != NULL && found->incarnation == host->identity.incarnation)
+            members_note_self_at(host, index);
         raft_configuration_deinit(&configuration);
     }
 }
 
-/* Stops this node if it was a member and a later configuration without it is committed and applied. An earlier
- * configuration proves nothing: the entry that added this node may not be committed yet. A node that was added again
- * and restarts while it reads old entries cannot tell, so it says hello, and the others know. */
+/* Stops this node if it was a member and a later configuration without it is committed and applied.
+ * An earlier configuration proves nothing: the entry that added this node may not be committed yet.
+ * A node that was added again and restarts while it reads old entries cannot tell, so it says
+ * hello, and the others know. */
 static void check_own_removal(struct host *host)
 {
     struct roster *roster = host->roster;
-    bool gone = host_runs(host) && roster->member_until > 0 && host->configuration_index >= roster->member_until &&
+    bool gone = host_runs(host) && roster->member_until > 0 &&
+                host->configuration_index >= roster->member_until &&
                 host->apply->applied >= host->configuration_index;
     if (gone && !roster->resumed) host_removed(host, "the configuration");
     if (gone && !roster->asked_if_member) members_update_peers(host);
     roster->asked_if_member = gone;
 }
 
-/* A node that hears no leader for long may have been removed while it was cut off. Nobody tells it over an old
- * connection, and a learner does not even start elections; but a hello is answered. */
+/* A node that hears no leader for long may have been removed while it was cut off. Nobody tells it
+ * over an old connection, and a learner does not even start elections; but a hello is answered. */
 static void repeat_hello(struct host *host)
 {
     struct roster *roster = host->roster;
@@ -172,7 +181,8 @@ void host_removed(struct host *host, const char *by)
 {
     if (host->stop.stage != STOP_NONE) return;
     host_log(host, LOG_LEVEL_WARN,
-             "this node, %s, was removed from the cluster (%s says so): it stops. To come back it joins with an empty "
+             "this node, %s, was removed from the cluster (%s says so): it stops. To come back it "
+             "joins with an empty "
              "data folder",
              host->identity.id, by);
     stop_begin(host);
@@ -191,8 +201,9 @@ bool host_votes(const struct host *host)
 }
 
 /*
- * A node may have replaced a server of the configuration here under the same id. The core accepts requests and appends
- * from any node, so these are accepted. Its answers would count as those of the previous server, so they are not.
+ * A node may have replaced a server of the configuration here under the same id. The core accepts
+ * requests and appends from any node, so these are accepted. Its answers would count as those of
+ * the previous server, so they are not.
  */
 bool member_may_send(struct host *host, const struct identity *from, enum raft_message_type type)
 {
@@ -203,7 +214,8 @@ bool member_may_send(struct host *host, const struct identity *from, enum raft_m
            contact->incarnation == from->incarnation;
 }
 
-/* A server that is not in the configuration here yet may send messages, too: the core knows which ones count. */
+/* A server that is not in the configuration here yet may send messages, too: the core knows which
+ * ones count. */
 bool member_is_accepted(struct host *host, const struct identity *from)
 {
     if (host->identity.cluster == 0 || from->cluster != host->identity.cluster) return false;
@@ -227,21 +239,28 @@ static size_t minor_length(const char *release)
     return second != NULL ? (size_t)(second - release) : strlen(release);
 }
 
-static enum error_code check_program(struct host *host, const struct hello *hello, struct error *error)
+static enum error_code check_program(struct host *host, const struct hello *hello,
+                                     struct error *error)
 {
     if (hello->format_level != FORMAT_LEVEL)
         return error_set(error, ERROR_VERSION,
-                         "%s has format level %u, %s has format level %d: run releases of one level on all nodes",
-                         hello->identity.id, (unsigned)hello->format_level, host->identity.id, FORMAT_LEVEL);
+                         "%s has format level %u, %s has format level %d: run releases of one "
+                         "level on all nodes",
+                         hello->identity.id, (unsigned)hello->format_level, host->identity.id,
+                         FORMAT_LEVEL);
     size_t minor = minor_length(host->platform.lua);
-    if (minor != minor_length(hello->platform.lua) || strncmp(host->platform.lua, hello->platform.lua, minor) != 0)
-        return error_set(error, ERROR_VERSION, "%s runs Lua %s, %s runs Lua %s: results may differ", hello->identity.id,
-                         hello->platform.lua, host->identity.id, host->platform.lua);
+    if (minor != minor_length(hello->platform.lua) ||
+        strncmp(host->platform.lua, hello->platform.lua, minor) != 0)
+        return error_set(error, ERROR_VERSION, "%s runs Lua %s, %s runs Lua %s: results may differ",
+                         hello->identity.id, hello->platform.lua, host->identity.id,
+                         host->platform.lua);
     struct member *member = member_find(host, hello->identity.id);
-    if (strcmp(host->platform.lua, hello->platform.lua) != 0 && member != NULL && !member->release_warned) {
+    if (strcmp(host->platform.lua, hello->platform.lua) != 0 && member != NULL &&
+        !member->release_warned) {
         member->release_warned = true;
-        host_log(host, LOG_LEVEL_WARN, "%s runs Lua %s, this node runs Lua %s: finish the upgrade soon",
-                 member->id.text, hello->platform.lua, host->platform.lua);
+        host_log(host, LOG_LEVEL_WARN,
+                 "%s runs Lua %s, this node runs Lua %s: finish the upgrade soon", member->id.text,
+                 hello->platform.lua, host->platform.lua);
     }
     return ERROR_OK;
 }
@@ -250,21 +269,25 @@ uint64_t cluster_recovered_from(struct slice first_configuration)
 {
     struct raft_configuration first = {0};
     uint64_t from = 0;
-    if (first_configuration.size == 0 || raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK)
+    if (first_configuration.size == 0 ||
+        raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK)
         return 0;
     for (size_t i = 0; i < first.server_count; i++) {
         for (size_t j = 0; j < first.servers[i].label_count; j++) {
             const struct raft_label *label = &first.servers[i].labels[j];
-            if (strcmp(label->name, HOST_RECOVERED_FROM) == 0) from = strtoull(label->value, NULL, 16);
+            if (strcmp(label->name, HOST_RECOVERED_FROM) == 0)
+                from = strtoull(label->value, NULL, 16);
         }
     }
     raft_configuration_deinit(&first);
     return from;
 }
 
-/* After `repair recover` there are two clusters: nodes of the abandoned one must not talk to the recovered one, and
- * both sides must know why. Neither stops by itself, because only an operator knows which one is right. */
-static enum error_code refuse_cluster(struct host *host, const struct hello *hello, struct error *error)
+/* After `repair recover` there are two clusters: nodes of the abandoned one must not talk to the
+ * recovered one, and both sides must know why. Neither stops by itself, because only an operator
+ * knows which one is right. */
+static enum error_code refuse_cluster(struct host *host, const struct hello *hello,
+                                      struct error *error)
 {
     const struct identity *it = &hello->identity;
     memcpy(host->roster->foreign_address, hello->address, sizeof host->roster->foreign_address);
@@ -273,27 +296,32 @@ static enum error_code refuse_cluster(struct host *host, const struct hello *hel
     bool our_end = cluster_recovered_from(hello->configuration) == host->identity.cluster &&
                    host_cluster_of(hello->configuration) == it->cluster;
     if (!its_end && !our_end)
-        return error_set(error, ERROR_ID_MISMATCH, "%s belongs to cluster %016" PRIx64 ", %s to %016" PRIx64, it->id,
+        return error_set(error, ERROR_ID_MISMATCH,
+                         "%s belongs to cluster %016" PRIx64 ", %s to %016" PRIx64, it->id,
                          it->cluster, host->identity.id, host->identity.cluster);
-    const char *old = its_end ? it->id : host->identity.id, *new = its_end ? host->identity.id : it->id;
-    return error_set(error, ERROR_ID_MISMATCH,
-                     "the cluster was recovered without %s, which still belongs to the old cluster (%016" PRIx64
-                     "; %s is of %016" PRIx64 "): nothing that it says counts. Stop it, move its data folder away and "
-                     "let it join again",
-                     old, its_end ? it->cluster : host->identity.cluster, new,
-                     its_end ? host->identity.cluster : it->cluster);
+    const char *old = its_end ? it->id : host->identity.id,
+               *new = its_end ? host->identity.id : it->id;
+    return error_set(
+        error, ERROR_ID_MISMATCH,
+        "the cluster was recovered without %s, which still belongs to the old cluster (%016" PRIx64
+        "; %s is of %016" PRIx64
+        "): nothing that it says counts. Stop it, move its data folder away and "
+        "let it join again",
+        old, its_end ? it->cluster : host->identity.cluster, new,
+        its_end ? host->identity.cluster : it->cluster);
 }
 
 const char *host_foreign_address(const struct host *host)
 {
     const struct roster *roster = host->roster;
-    bool lately = roster->foreign_us != 0 && host->ports.now_us(host->ports.context) < roster->foreign_us + FOREIGN_US;
+    bool lately = roster->foreign_us != 0 &&
+                  host->ports.now_us(host->ports.context) < roster->foreign_us + FOREIGN_US;
     return lately ? roster->foreign_address : NULL;
 }
 
-/* Returns whether the node was added again under the id of a removed server. Then it finds itself in a configuration
- * that is not known to be committed here. It may even be the leader, the only source from which this node can learn
- * that. */
+/* Returns whether the node was added again under the id of a removed server. Then it finds itself
+ * in a configuration that is not known to be committed here. It may even be the leader, the only
+ * source from which this node can learn that. */
 static bool succeeds(struct host *host, const struct hello *hello)
 {
     if (hello->identity.cluster != host->identity.cluster) return false;
@@ -301,25 +329,30 @@ static bool succeeds(struct host *host, const struct hello *hello)
     return hello->member_until > host->status.commit_index + 1;
 }
 
-/* The node was removed if a configuration without it is committed here and newer than the last one that it finds itself
- * in. A configuration from before it was added is older. A node that was removed before it read any configuration with
- * it finds itself in none. It has heard the leader that added it, or a later one, so a leader of its term or later has
- * that in its log, and can tell. */
-static enum error_code check_removed(struct host *host, const struct hello *hello, struct error *error)
+/* The node was removed if a configuration without it is committed here and newer than the last one
+ * that it finds itself in. A configuration from before it was added is older. A node that was
+ * removed before it read any configuration with it finds itself in none. It has heard the leader
+ * that added it, or a later one, so a leader of its term or later has that in its log, and can
+ * tell. */
+static enum error_code check_removed(struct host *host, const struct hello *hello,
+                                     struct error *error)
 {
     if (host->raft == NULL) return ERROR_OK;
     raft_status(host->raft, &host->status);
     raft_index index = host->status.configuration_index;
     bool knows = host->role == RAFT_LEADER &&
-                 (hello->term > 0 ? hello->term <= host->term : contact_lead_is_proven(host, &hello->identity));
+                 (hello->term > 0 ? hello->term <= host->term
+                                  : contact_lead_is_proven(host, &hello->identity));
     bool newer = hello->member_until > 0 ? hello->member_until <= index + 1 : knows;
     if (index > host->status.commit_index || !newer) return ERROR_OK;
-    return error_set(error, ERROR_REMOVED,
-                     "%s was removed from the cluster: to come back it joins with an empty data folder",
-                     hello->identity.id);
+    return error_set(
+        error, ERROR_REMOVED,
+        "%s was removed from the cluster: to come back it joins with an empty data folder",
+        hello->identity.id);
 }
 
-/* Notes for the policy whether the hello comes from a node that has lost the member's data and asks to join again. */
+/* Notes for the policy whether the hello comes from a node that has lost the member's data and asks
+ * to join again. */
 static void note_wiped(struct member *member, const struct hello *hello)
 {
     char stated[ADDRESS_MAX + 1];
@@ -331,23 +364,27 @@ static void note_wiped(struct member *member, const struct hello *hello)
 }
 
 /* On a member, checks that the other node is a member or may become one. */
-static enum error_code check_member(struct host *host, const struct hello *hello, struct error *error)
+static enum error_code check_member(struct host *host, const struct hello *hello,
+                                    struct error *error)
 {
     const struct identity *it = &hello->identity;
     struct member *member = member_find(host, it->id);
-    if (it->cluster != 0 && it->cluster != host->identity.cluster) return refuse_cluster(host, hello, error);
+    if (it->cluster != 0 && it->cluster != host->identity.cluster)
+        return refuse_cluster(host, hello, error);
     if (member != NULL) note_wiped(member, hello);
     bool same = member == NULL || member->incarnation == it->incarnation;
     if (!same && !succeeds(host, hello))
         return error_set(error, ERROR_WIPED,
-                         "%s lost its data: this is not the %s that the cluster knows. Remove it from the cluster and "
+                         "%s lost its data: this is not the %s that the cluster knows. Remove it "
+                         "from the cluster and "
                          "let it join again",
                          it->id, it->id);
     if (member == NULL && it->cluster == 0 && !hello->joining)
-        return error_set(error, ERROR_ID_MISMATCH, "%s is not a member of the cluster of %s", it->id,
-                         host->identity.id);
+        return error_set(error, ERROR_ID_MISMATCH, "%s is not a member of the cluster of %s",
+                         it->id, host->identity.id);
     if (member == NULL) return check_removed(host, hello, error);
-    return member->incarnation == it->incarnation ? address_check_hello(host, member, hello, error) : ERROR_OK;
+    return member->incarnation == it->incarnation ? address_check_hello(host, member, hello, error)
+                                                  : ERROR_OK;
 }
 
 enum error_code hello_check(struct host *host, const struct hello *hello, struct error *error)
@@ -365,11 +402,13 @@ enum error_code hello_check(struct host *host, const struct hello *hello, struct
 void members_store_info(struct host *host, const struct hello *hello)
 {
     const char *id = hello->identity.id;
-    const struct peer_info info = {.memory_bytes = hello->memory_bytes, .platform = hello->platform};
+    const struct peer_info info = {.memory_bytes = hello->memory_bytes,
+                                   .platform = hello->platform};
     struct member *member = member_find(host, id);
     struct contact *contact = contact_find(host, id);
     if (member != NULL && member->incarnation == hello->identity.incarnation) member->info = info;
-    if (contact != NULL && contact->incarnation == hello->identity.incarnation) contact->info = info;
+    if (contact != NULL && contact->incarnation == hello->identity.incarnation)
+        contact->info = info;
     for (size_t i = 0; i < host->bootstrap->count; i++) {
         struct candidate *candidate = &host->bootstrap->candidates[i];
         if (strcmp(candidate->id.text, id) == 0) candidate->info = info;
@@ -392,15 +431,18 @@ void host_lost_its_data(struct host *host, const char *by)
 {
     if (host->wiped) return;
     host->wiped = true;
-    host_log(host, LOG_LEVEL_ERROR,
-             "this node, %s, lost its data: %s knows it with another incarnation. It takes no part in the cluster and "
-             "does not vote. Remove %s from the cluster and let it join again with an empty data folder",
-             host->identity.id, by, host->identity.id);
+    host_log(
+        host, LOG_LEVEL_ERROR,
+        "this node, %s, lost its data: %s knows it with another incarnation. It takes no part in "
+        "the cluster and "
+        "does not vote. Remove %s from the cluster and let it join again with an empty data folder",
+        host->identity.id, by, host->identity.id);
 }
 
 /* ---- silent members ---- */
 
-static void report_silence(struct host *host, enum event_type type, const struct member *member, uint64_t silent_us)
+static void report_silence(struct host *host, enum event_type type, const struct member *member,
+                           uint64_t silent_us)
 {
     bool lost = type == EVENT_PEER_SILENT;
     host_log(host, lost ? LOG_LEVEL_WARN : LOG_LEVEL_INFO, "%s %s after %" PRIu64 " ms of silence",
@@ -411,7 +453,8 @@ static void report_silence(struct host *host, enum event_type type, const struct
     event_send(host, type);
 }
 
-/* A leader checks four times per election timeout which members have fallen silent, and which answer again. */
+/* A leader checks four times per election timeout which members have fallen silent, and which
+ * answer again. */
 static void check_silence(struct host *host)
 {
     if (!host_is_leader(host) || host->now_us < host->roster->silence_check_us) return;
@@ -423,10 +466,13 @@ static void check_silence(struct host *host)
         if (member == NULL) continue; /* the server was removed */
         if (member->contact_us == 0) member->contact_us = host->now_us;
         if (peer->contact_us > member->contact_us) {
-            if (member->silent) report_silence(host, EVENT_PEER_HEARD, member, peer->contact_us - member->contact_us);
+            if (member->silent)
+                report_silence(host, EVENT_PEER_HEARD, member,
+                               peer->contact_us - member->contact_us);
             member->contact_us = peer->contact_us;
             member->silent = false;
-        } else if (!member->silent && host->now_us - member->contact_us >= timeouts_us(host, SILENT_TIMEOUTS)) {
+        } else if (!member->silent &&
+                   host->now_us - member->contact_us >= timeouts_us(host, SILENT_TIMEOUTS)) {
             member->silent = true;
             report_silence(host, EVENT_PEER_SILENT, member, host->now_us - member->contact_us);
         }

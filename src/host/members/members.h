@@ -1,6 +1,6 @@
 /*
- * Who takes part in the cluster: hellos and addresses, bootstrap and joining, changes of membership, the membership
- * policy, and what the members say about their clocks, logs and states.
+ * Who takes part in the cluster: hellos and addresses, bootstrap and joining, changes of
+ * membership, the membership policy, and what the members say about their clocks, logs and states.
  */
 #ifndef MOONCLAVE_HOST_MEMBERS_MEMBERS_H
 #define MOONCLAVE_HOST_MEMBERS_MEMBERS_H
@@ -31,8 +31,9 @@ struct comparison {
     uint64_t answered; /* the last round of this node that it has answered */
     bool knows;        /* that answer has a hash, which is `answer` */
     uint64_t answer;
-    raft_index differs; /* the entry since which its state differs from this node's; 0: no difference is known */
-    bool exact;         /* the states were equal before that entry */
+    /* the entry since which its state differs from this node's; 0: no difference is known */
+    raft_index differs;
+    bool exact; /* the states were equal before that entry */
 };
 
 /* A server of the effective configuration, this node included. */
@@ -42,16 +43,20 @@ struct member {
     char address[ADDRESS_MAX + 1]; /* as in the configuration */
     bool votes;                    /* in the newest configuration, not only in the outgoing one */
     uint64_t since_us;             /* since when it is known as a member */
-    uint64_t lost_until_us;        /* its connection broke: nothing is forwarded until then or its next hello */
-    uint64_t slow_until_us;        /* until then, requests and replies may still be on a slow link to or from it */
-    bool joining;                  /* its last hello asked to join, because it has not heard yet that it is a member */
-    uint64_t leaving_until_us;     /* it has announced a stop, and the announcement counts until then */
-    bool spared;                   /* it has been allowed to stop, so the majority cannot count on it */
+    /* its connection broke: nothing is forwarded until then or its next hello */
+    uint64_t lost_until_us;
+    /* until then, requests and replies may still be on a slow link to or from it */
+    uint64_t slow_until_us;
+    /* its last hello asked to join, because it has not heard yet that it is a member */
+    bool joining;
+    uint64_t leaving_until_us; /* it has announced a stop, and the announcement counts until then */
+    bool spared;               /* it has been allowed to stop, so the majority cannot count on it */
     struct peer_info info;
     bool release_warned, clock_off; /* a warning about its Lua release or its clock was logged */
     struct comparison comparison;
-    uint64_t disk_bytes, disk_us; /* the space that it has or can get, and when it said so (disks.c); 0: never */
-    uint64_t disk_reserve;        /* the part of that space which its SQL tables need */
+    /* the space that it has or can get, and when it said so (disks.c); 0: never */
+    uint64_t disk_bytes, disk_us;
+    uint64_t disk_reserve; /* the part of that space which its SQL tables need */
 
     /* Only a leader uses these. */
     uint64_t contact_us; /* its last answer, or else when the leader began to wait for one */
@@ -61,22 +66,27 @@ struct member {
     struct clock_reading clock;
 
     /* loss.c takes these from its last hello. */
-    raft_index committed;                 /* its commit index; 0: not known */
-    raft_term committed_term, hello_term; /* the term of that entry; the member's term at that time */
-    raft_index lost;                      /* an index that is committed there but missing on this leader; 0: none */
+    raft_index committed; /* its commit index; 0: not known */
+    /* the term of that entry; the member's term at that time */
+    raft_term committed_term, hello_term;
+    raft_index lost; /* an index that is committed there but missing on this leader; 0: none */
 
     /* addresses.c keeps these. */
-    bool greeted;             /* it has sent a hello since this node started */
-    char at[ADDRESS_MAX + 1]; /* the address in its newest hello; "": not known, or no longer valid */
-    uint64_t boot_id;         /* the process that sent that hello; 0: not known, or its connection broke */
-    uint64_t move_until_us;   /* the deadline for moving to the new address that the configuration has for it */
-    uint64_t probed_us;       /* when it was asked for a hello because another process used its id; 0: not asked */
-    bool answered;            /* it has sent a hello since then */
+    bool greeted; /* it has sent a hello since this node started */
+    /* the address in its newest hello; "": not known, or no longer valid */
+    char at[ADDRESS_MAX + 1];
+    uint64_t boot_id; /* the process that sent that hello; 0: not known, or its connection broke */
+    /* the deadline for moving to the new address that the configuration has for it */
+    uint64_t move_until_us;
+    /* when it was asked for a hello because another process used its id; 0: not asked */
+    uint64_t probed_us;
+    bool answered;                           /* it has sent a hello since then */
     uint64_t last_boot_id, previous_boot_id; /* the last two processes that sent a hello */
     uint64_t newest_boot_id;                 /* the one of the two that appeared later */
     unsigned alternations;                   /* how often the two have taken turns */
-    char duplicate[ADDRESS_MAX + 1];         /* the address of another process with its id that was refused */
-    uint64_t duplicate_us;                   /* when that process was last refused */
+    /* the address of another process with its id that was refused */
+    char duplicate[ADDRESS_MAX + 1];
+    uint64_t duplicate_us; /* when that process was last refused */
 };
 
 /* The stop that this node has announced (leaving.c). */
@@ -93,37 +103,47 @@ struct roster {
     size_t member_count, learner_count;
     struct contact *contacts;
     size_t contact_count, contact_capacity;
-    char previous_address[ADDRESS_MAX + 1]; /* where this node was before it moved; "": no need to check there */
+    /* where this node was before it moved; "": no need to check there */
+    char previous_address[ADDRESS_MAX + 1];
     uint64_t previous_until_us;
     size_t hints;            /* the number of addresses without an id that the transport tries */
     bool addresses_differ;   /* a member has another address than in the configuration */
     bool is_member;          /* this node is in the effective configuration */
     raft_index member_until; /* index of the newest configuration with this node, + 1; 0: none */
-    bool resumed; /* this node started with a log and has not led, so it may not know its newest membership */
+    /* this node started with a log and has not led, so it may not know its newest membership */
+    bool resumed;
     bool asked_if_member;
     uint64_t hello_again_us; /* when to repeat the hellos if no leader is heard */
     uint64_t silence_check_us;
-    char foreign_address[ADDRESS_MAX + 1]; /* of the last node that was refused because it is of another cluster */
-    uint64_t foreign_us;                   /* when that was */
-    bool removed;                          /* this node stops because it was removed */
+    /* of the last node that was refused because it is of another cluster */
+    char foreign_address[ADDRESS_MAX + 1];
+    uint64_t foreign_us; /* when that was */
+    bool removed;        /* this node stops because it was removed */
     struct leaving leaving;
 };
 
-struct member *member_find(const struct host *host, const char *id); /* Returns null if there is no such member. */
+/* Returns null if there is no such member. */
+struct member *member_find(const struct host *host, const char *id);
 void members_set(struct host *host, const struct raft_configuration *configuration);
-void members_update_peers(struct host *host); /* Gives the transport its peers, and makes it repeat the hellos. */
+/* Gives the transport its peers, and makes it repeat the hellos. */
+void members_update_peers(struct host *host);
 void members_begin_leading(struct host *host);
 void members_turn(struct host *host);
-/* Returns the cluster that this one was recovered from, or 0 if there is none or it cannot be read. */
+/* Returns the cluster that this one was recovered from, or 0 if there is none or it cannot be
+ * read. */
 uint64_t cluster_recovered_from(struct slice first_configuration);
-bool member_is_accepted(struct host *host, const struct identity *from); /* The node may send messages of any kind. */
+/* The node may send messages of any kind. */
+bool member_is_accepted(struct host *host, const struct identity *from);
 bool member_may_send(struct host *host, const struct identity *from, enum raft_message_type type);
-enum error_code hello_check(struct host *host, const struct hello *hello, struct error *error); /* OK: accept it. */
-void members_store_info(struct host *host, const struct hello *hello); /* Keeps the peer_info of an accepted hello. */
+/* OK: accept it. */
+enum error_code hello_check(struct host *host, const struct hello *hello, struct error *error);
+/* Keeps the peer_info of an accepted hello. */
+void members_store_info(struct host *host, const struct hello *hello);
 /* These two take this node out of the cluster. `by` names the source of the news, for the log. */
 void host_lost_its_data(struct host *host, const char *by);
 void host_removed(struct host *host, const char *by);
-/* These two raise member_until: from the log at the start, and by a configuration that contains this node. */
+/* These two raise member_until: from the log at the start, and by a configuration that contains
+ * this node. */
 void members_remember(struct host *host, const struct raft_durable *durable);
 void members_note_self_at(struct host *host, raft_index index);
 
@@ -141,19 +161,23 @@ struct contact {
     struct peer_info info;
 };
 
-struct contact *contact_find(struct host *host, const char *id); /* Returns null if there is no such contact. */
+/* Returns null if there is no such contact. */
+struct contact *contact_find(struct host *host, const char *id);
 void contact_note(struct host *host, const struct hello *hello);
-void contact_prove_lead(struct host *host, const struct hello *hello); /* Requires contact_note before it. */
+/* Requires contact_note before it. */
+void contact_prove_lead(struct host *host, const struct hello *hello);
 bool contact_lead_is_proven(struct host *host, const struct identity *to);
 void contact_keep(struct host *host, const struct member *left);
 void contact_heard(struct host *host, const char *id);
 bool contacts_prune(struct host *host);
 void contact_expect(struct host *host, const char *id, const char *address);
-/* An uninitialized node may only ask to join, as a contact or as a member that does not know yet that it was added. */
+/* An uninitialized node may only ask to join, as a contact or as a member that does not know yet
+ * that it was added. */
 bool contact_may_ask(struct host *host, const struct identity *from, const struct request *request);
 
 /* ---- addresses.c ---- */
-const char *member_address(const struct member *member); /* Returns the address to connect to, or "". */
+/* Returns the address to connect to, or "". */
+const char *member_address(const struct member *member);
 void address_begin(struct host *host, struct member *member, const struct contact *contact);
 void address_changed(struct host *host, struct member *member);
 void addresses_compare(struct host *host); /* Sets roster->addresses_differ. */
@@ -161,12 +185,14 @@ void addresses_compare(struct host *host); /* Sets roster->addresses_differ. */
 void address_normalize(const char *address, char *out);
 bool address_is_taken(const struct host *host, const struct member *member);
 /* These two refuse a second process with the id of a member, or with the id of this node. */
-enum error_code address_check_hello(struct host *host, struct member *member, const struct hello *hello,
-                                    struct error *error);
-enum error_code address_check_own_id(struct host *host, const struct hello *hello, struct error *error);
+enum error_code address_check_hello(struct host *host, struct member *member,
+                                    const struct hello *hello, struct error *error);
+enum error_code address_check_own_id(struct host *host, const struct hello *hello,
+                                     struct error *error);
 void address_on_hello(struct host *host, struct member *member, const struct hello *hello);
 void address_on_disconnect(struct host *host, struct member *member);
-void address_on_conflict(struct host *host, const char *text); /* A peer knows another process with this node's id. */
+/* A peer knows another process with this node's id. */
+void address_on_conflict(struct host *host, const char *text);
 /* Appends addresses where missing members may be. Returns the new number of peers. */
 size_t addresses_add_hints(struct host *host, struct host_peer *peers, size_t count);
 void addresses_turn(struct host *host);
@@ -179,21 +205,26 @@ bool member_is_leaving(const struct host *host, const struct member *member);
 
 /* ---- loss.c ---- */
 void loss_warn_dropped(struct host *host, const struct raft_durable *durable);
-void loss_fill_hello(struct host *host, struct hello *hello); /* Adds what this node knows of its log. */
+/* Adds what this node knows of its log. */
+void loss_fill_hello(struct host *host, struct hello *hello);
 void loss_on_hello(struct host *host, struct member *member, const struct hello *hello);
-void loss_check(struct host *host, struct member *member); /* A leader compares its log with the member's. */
+/* A leader compares its log with the member's. */
+void loss_check(struct host *host, struct member *member);
 
 /* ---- clocks.c ---- */
 void clocks_turn(struct host *host);
 void clocks_on_append(struct host *host, const struct raft_message *message);
-void clocks_on_result(struct host *host, const struct raft_message *message); /* Takes an APPEND_RESULT. */
+/* Takes an APPEND_RESULT. */
+void clocks_on_result(struct host *host, const struct raft_message *message);
 
 /* ---- copies.c ---- */
-bool copies_admit(struct host *host,
-                  const struct raft_message *message); /* Returns false if the rows must come first. */
+/* Returns false if the rows must come first. */
+bool copies_admit(struct host *host, const struct raft_message *message);
 void copies_on_note(struct host *host, const struct identity *from, struct slice note);
-void copies_arriving(struct host *host, const char *from); /* A slow link is delivering data from that node. */
-void copies_reported(struct host *host, const struct tables_job *job, const struct tables_report *report);
+/* A slow link is delivering data from that node. */
+void copies_arriving(struct host *host, const char *from);
+void copies_reported(struct host *host, const struct tables_job *job,
+                     const struct tables_report *report);
 void copies_turn(struct host *host);
 uint64_t copies_wakes_us(const struct host *host);
 
@@ -202,14 +233,17 @@ void disks_turn(struct host *host);
 uint64_t disks_wakes_us(const struct host *host);
 void disks_measured(struct host *host, const struct host_disk *disk);
 void disks_on_note(struct host *host, struct member *member, struct slice note);
-/* Returns false if the disk has no space for what the message brings, so that it must be dropped. An append may be
- * copied to `shortened` without its entries instead; *message then points to that copy. */
-bool disks_admit(struct host *host, const struct raft_message **message, struct raft_message *shortened);
+/* Returns false if the disk has no space for what the message brings, so that it must be dropped.
+ * An append may be copied to `shortened` without its entries instead; *message then points to that
+ * copy. */
+bool disks_admit(struct host *host, const struct raft_message **message,
+                 struct raft_message *shortened);
 
 /* ---- compare.c ---- */
 bool compare_turn(struct host *host);
 void compare_on_note(struct host *host, const struct identity *from, struct slice note);
-void compare_choose(struct host *host, struct waiter *waiter, const char *id); /* Runs `choose` on the leader. */
+/* Runs `choose` on the leader. */
+void compare_choose(struct host *host, struct waiter *waiter, const char *id);
 
 /* ---- bootstrap.c ---- */
 enum bootstrap_stage {
@@ -236,55 +270,66 @@ struct bootstrap {
     struct candidate *candidates; /* sorted by address at the start */
     size_t count;
     size_t founder_count; /* the first candidates are those of --peers */
-    uint64_t found_us;    /* no cluster is founded before then, so that the nodes of --join can answer; 0: no wait */
-    uint64_t peers_hash;  /* 0: this node does not found a cluster, or no longer */
+    /* no cluster is founded before then, so that the nodes of --join can answer; 0: no wait */
+    uint64_t found_us;
+    uint64_t peers_hash; /* 0: this node does not found a cluster, or no longer */
     uint64_t retry_us;
-    uint64_t cluster;            /* id of the cluster of host->first_configuration, until it is stored */
-    uint64_t warned;             /* hash of the last warning about a node that is not a candidate */
-    struct error error;          /* what is wrong with the list; code OK: nothing */
-    bool joining;                /* --join or --auto-join: the node may ask a cluster to add it */
-    struct raft_id target;       /* JOINING: the member to ask; "": none has answered yet */
-    uint64_t ask_us;             /* when to ask next */
-    bool ask_again, asked_again; /* ask the same member again, once, because its answer may have been lost */
-    uint64_t request_id;         /* of the pending request; 0: none */
-    uint64_t refused;            /* hash of the last temporary refusal, which is not logged again */
-    struct buffer labels;        /* the labels that this node asks for */
-    raft_term init_term;         /* the term in which this node proposed INIT; 0: never */
+    uint64_t cluster;      /* id of the cluster of host->first_configuration, until it is stored */
+    uint64_t warned;       /* hash of the last warning about a node that is not a candidate */
+    struct error error;    /* what is wrong with the list; code OK: nothing */
+    bool joining;          /* --join or --auto-join: the node may ask a cluster to add it */
+    struct raft_id target; /* JOINING: the member to ask; "": none has answered yet */
+    uint64_t ask_us;       /* when to ask next */
+    /* ask the same member again, once, because its answer may have been lost */
+    bool ask_again, asked_again;
+    uint64_t request_id;  /* of the pending request; 0: none */
+    uint64_t refused;     /* hash of the last temporary refusal, which is not logged again */
+    struct buffer labels; /* the labels that this node asks for */
+    raft_term init_term;  /* the term in which this node proposed INIT; 0: never */
 };
 
 void bootstrap_init(struct host *host, const struct host_options *options);
 void bootstrap_deinit(struct host *host);
 void bootstrap_begin(struct host *host);
 enum error_code bootstrap_hello(struct host *host, const struct hello *hello, struct error *error);
-void bootstrap_on_wiped(struct host *host, const char *by); /* A member knows another server under this node's id. */
+/* A member knows another server under this node's id. */
+void bootstrap_on_wiped(struct host *host, const char *by);
 void bootstrap_stored(struct host *host);
 void core_start(struct host *host, const struct raft_durable *durable);
 void bootstrap_app(struct host *host); /* The leader of a new cluster proposes INIT. */
 void bootstrap_timer(struct host *host);
-uint64_t bootstrap_wakes_us(const struct host *host); /* Returns when bootstrap needs its next turn. */
-void bootstrap_turn(struct host *host);               /* Asks to join when it is time. */
-void bootstrap_ask_leader(struct host *host);         /* Asks all members for the address of the leader. */
+/* Returns when bootstrap needs its next turn. */
+uint64_t bootstrap_wakes_us(const struct host *host);
+void bootstrap_turn(struct host *host);       /* Asks to join when it is time. */
+void bootstrap_ask_leader(struct host *host); /* Asks all members for the address of the leader. */
 /* Takes the reply to a request of this file. Returns false if the reply is for another request. */
-bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply);
+bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t request_id,
+                        const struct reply *reply);
 
 /* ---- admin.c ---- */
 void admin_turn(struct host *host);
 void admin_transfers(struct host *host);
-/* The leader also changes the configuration by itself. admin_may_edit refreshes host->status, and returns whether no
- * other change or transfer is in progress. Then admin_edit proposes what `edit` makes of the configuration. */
-typedef enum error_code configuration_edit(struct raft_configuration *wanted, const char *id, const char *value);
+/* The leader also changes the configuration by itself. admin_may_edit refreshes host->status, and
+ * returns whether no other change or transfer is in progress. Then admin_edit proposes what `edit`
+ * makes of the configuration. */
+typedef enum error_code configuration_edit(struct raft_configuration *wanted, const char *id,
+                                           const char *value);
 bool admin_may_edit(struct host *host);
-enum error_code admin_edit(struct host *host, configuration_edit *edit, const struct raft_id *id, const char *value);
+enum error_code admin_edit(struct host *host, configuration_edit *edit, const struct raft_id *id,
+                           const char *value);
 configuration_edit edit_to_voter;
 
-/* This label says when a learner becomes a voter: once it has caught up, or when the policy decides. */
+/* This label says when a learner becomes a voter: once it has caught up, or when the policy
+ * decides. */
 #define WANTS        HOST_OWN_LABELS "wants"
 #define WANTS_VOTER  "voter"
 #define WANTS_POLICY "policy"
-const char *server_wants(const struct raft_server *server); /* Returns the value of the label, or "". */
+/* Returns the value of the label, or "". */
+const char *server_wants(const struct raft_server *server);
 
 /* ---- config.c ---- */
-/* Runs `config` for this node's own settings, and refuses wrong requests. Returns false if the leader must run it. */
+/* Runs `config` for this node's own settings, and refuses wrong requests. Returns false if the
+ * leader must run it. */
 bool settings_ask(struct host *host, struct waiter *waiter);
 /* These two run the actions `revoke` and `config` on the leader. */
 void revoke_propose(struct host *host, struct waiter *waiter, struct slice arguments);
@@ -321,24 +366,33 @@ struct policy {
 
 bool policy_runs(const struct host *host); /* There is a policy, which decides who votes. */
 void policy_turn(struct host *host);
-void policy_on_answer(struct host *host, uint64_t request_id, struct slice actions, const struct error *problem);
+void policy_on_answer(struct host *host, uint64_t request_id, struct slice actions,
+                      const struct error *problem);
 uint64_t policy_wakes_us(const struct host *host);
-/* Asks whether a new server may join. Requires a fresh host->status. OK: it joins as a learner; with *votes it becomes
- * a voter once it has caught up. UNAVAILABLE: there is no answer yet, or (*failed) the policy has failed. REFUSED. */
-enum error_code policy_admit(struct host *host, const struct raft_server *server, bool *votes, bool *failed,
-                             struct error *error);
+/* Asks whether a new server may join. Requires a fresh host->status. OK: it joins as a learner;
+ * with *votes it becomes a voter once it has caught up. UNAVAILABLE: there is no answer yet, or
+ * (*failed) the policy has failed. REFUSED. */
+enum error_code policy_admit(struct host *host, const struct raft_server *server, bool *votes,
+                             bool *failed, struct error *error);
 
 /* ---- policy_view.c ---- */
-/* Writes the view of all servers in host->status, and of `candidate`, which asks to join and may be null. */
-void policy_write_view(const struct host *host, const struct raft_server *candidate, struct buffer *out);
-void policy_write_labels(const struct raft_server *server, struct buffer *out); /* Leaves out the reserved labels. */
+/* Writes the view of all servers in host->status, and of `candidate`, which asks to join and may be
+ * null. */
+void policy_write_view(const struct host *host, const struct raft_server *candidate,
+                       struct buffer *out);
+/* Leaves out the reserved labels. */
+void policy_write_labels(const struct raft_server *server, struct buffer *out);
 void policy_write_status(const struct host *host, struct buffer *out);
-bool label_is_own(const struct raft_label *label);          /* The label is reserved for the program. */
-bool policy_heard(const struct host *host, const char *id); /* The server is this leader, or has answered it lately. */
-bool policy_wiped(const struct host *host, const char *id); /* A node without data has taken the server's place. */
-bool policy_answers(const struct host *host, const struct raft_peer_status *peer); /* is heard and connected */
+bool label_is_own(const struct raft_label *label); /* The label is reserved for the program. */
+/* The server is this leader, or has answered it lately. */
+bool policy_heard(const struct host *host, const char *id);
+/* A node without data has taken the server's place. */
+bool policy_wiped(const struct host *host, const char *id);
+/* is heard and connected */
+bool policy_answers(const struct host *host, const struct raft_peer_status *peer);
 /* Returns the number of voters other than `without`, and in *heard how many of them are heard. */
 size_t policy_voters(const struct host *host, const struct raft_server *without, size_t *heard);
-const struct raft_peer_status *peer_status(const struct raft_status *status, const char *id); /* all 0 if not a peer */
+/* all 0 if not a peer */
+const struct raft_peer_status *peer_status(const struct raft_status *status, const char *id);
 
 #endif

@@ -1,17 +1,18 @@
 /*
- * The membership policy is a script outside the host that sees a view of the cluster and answers with actions. A leader
- * asks it about all servers every policy_interval_ms, and about each server that wants to join.
+ * The membership policy is a script outside the host that sees a view of the cluster and answers
+ * with actions. A leader asks it about all servers every policy_interval_ms, and about each server
+ * that wants to join.
  *
- * The answer is not trusted, because the view may be out of date. Every action is checked against the
- * present configuration and peers. The first safe action is done, as an ordinary change of membership or transfer of
- * leadership; the rest is left to the next view. Refused actions are logged once with the reason. A policy that fails,
- * or whose answer is malformed, changes nothing.
+ * The answer is not trusted, because the view may be out of date. Every action is checked against
+ * the present configuration and peers. The first safe action is done, as an ordinary change of
+ * membership or transfer of leadership; the rest is left to the next view. Refused actions are
+ * logged once with the reason. A policy that fails, or whose answer is malformed, changes nothing.
  *
- * An action that takes a vote away is safe if policy_voters_min voters remain, a majority of them has answered within
- * an election timeout, and the server does not lead. If an answer would take votes from more than a minority, none of
- * these actions is done. A new voter must have joined by the policy and have caught up, and with it a majority must
- * answer. A server that has lost its data has lost its vote too, so policy_voters_min does not keep it from being
- * replaced.
+ * An action that takes a vote away is safe if policy_voters_min voters remain, a majority of them
+ * has answered within an election timeout, and the server does not lead. If an answer would take
+ * votes from more than a minority, none of these actions is done. A new voter must have joined by
+ * the policy and have caught up, and with it a majority must answer. A server that has lost its
+ * data has lost its vote too, so policy_voters_min does not keep it from being replaced.
  */
 #include "host/members/members.h"
 
@@ -21,10 +22,11 @@
 #include <stdio.h>
 #include <string.h>
 
-#define PATIENCE_TIMEOUTS 4  /* election timeouts until a missing answer is asked for again */
-#define SETTLE_TIMEOUTS   4  /* election timeouts that a leader leads before the policy may replace it */
-#define MOVED_TIMEOUTS    16 /* election timeouts between two transfers by the policy */
-#define ACTIONS_MAX       1024
+#define PATIENCE_TIMEOUTS 4 /* election timeouts until a missing answer is asked for again */
+/* election timeouts that a leader leads before the policy may replace it */
+#define SETTLE_TIMEOUTS 4
+#define MOVED_TIMEOUTS  16 /* election timeouts between two transfers by the policy */
+#define ACTIONS_MAX     1024
 
 bool policy_runs(const struct host *host)
 {
@@ -33,7 +35,8 @@ bool policy_runs(const struct host *host)
 
 /* ---- asking about all servers ---- */
 
-/* A new leader does not know how long servers have been silent or healthy, so it starts counting. */
+/* A new leader does not know how long servers have been silent or healthy, so it starts
+ * counting. */
 static void begin_leading(struct host *host)
 {
     struct policy *policy = host->policy;
@@ -42,7 +45,8 @@ static void begin_leading(struct host *host)
     policy->transfer_us = host->now_us + timeouts_us(host, SETTLE_TIMEOUTS);
     policy->request_id = 0;
     memset(policy->admissions, 0, sizeof policy->admissions);
-    for (size_t i = 0; i < host->roster->member_count; i++) host->roster->members[i].healthy_us = 0;
+    for (size_t i = 0; i < host->roster->member_count; i++)
+        host->roster->members[i].healthy_us = 0;
 }
 
 static void note_health(struct host *host)
@@ -85,7 +89,8 @@ void policy_turn(struct host *host)
     policy->review_us = host->now_us + host->settings.policy_interval_ms * 1000;
     bool free = admin_may_edit(host);
     note_health(host);
-    bool waits = policy->request_id != 0 && host->now_us < policy->asked_us + timeouts_us(host, PATIENCE_TIMEOUTS);
+    bool waits = policy->request_id != 0 &&
+                 host->now_us < policy->asked_us + timeouts_us(host, PATIENCE_TIMEOUTS);
     if (waits || !free || !can_ask(host)) return;
     policy->request_id = ++policy->last_request_id;
     policy->asked_us = host->now_us;
@@ -104,16 +109,19 @@ static uint64_t hash_of(const struct raft_server *server)
 {
     char address[ADDRESS_MAX + 1] = "";
     raft_server_address(server, "node", address);
-    uint64_t hash = hash_pair(hash_bytes(server->id.text, strlen(server->id.text)), server->incarnation);
+    uint64_t hash =
+        hash_pair(hash_bytes(server->id.text, strlen(server->id.text)), server->incarnation);
     hash = hash_pair(hash, hash_bytes(address, strlen(address)));
     for (size_t i = 0; i < server->label_count; i++) {
         hash = hash_pair(hash, hash_bytes(server->labels[i].name, strlen(server->labels[i].name)));
-        hash = hash_pair(hash, hash_bytes(server->labels[i].value, strlen(server->labels[i].value)));
+        hash =
+            hash_pair(hash, hash_bytes(server->labels[i].value, strlen(server->labels[i].value)));
     }
     return hash;
 }
 
-/* Returns the server's admission, and asks the policy if there is none yet. Returns null if it cannot ask now. */
+/* Returns the server's admission, and asks the policy if there is none yet. Returns null if it
+ * cannot ask now. */
 static struct admission *admission_of(struct host *host, const struct raft_server *server)
 {
     struct policy *policy = host->policy;
@@ -122,18 +130,20 @@ static struct admission *admission_of(struct host *host, const struct raft_serve
     for (size_t i = 0; i < ADMISSIONS_MAX; i++) {
         struct admission *one = &policy->admissions[i];
         /* Removes questions without an answer, and answers that nobody has used. */
-        if (host->now_us >= one->asked_us + timeouts_us(host, PATIENCE_TIMEOUTS)) one->request_id = 0;
+        if (host->now_us >= one->asked_us + timeouts_us(host, PATIENCE_TIMEOUTS))
+            one->request_id = 0;
         if (one->request_id != 0 && one->hash == hash) return one;
         if (one->request_id == 0 && free == NULL) free = one;
     }
     if (free == NULL || !can_ask(host)) return NULL;
-    *free = (struct admission){.hash = hash, .request_id = ++policy->last_request_id, .asked_us = host->now_us};
+    *free = (struct admission){
+        .hash = hash, .request_id = ++policy->last_request_id, .asked_us = host->now_us};
     ask(host, free->request_id, server);
     return free;
 }
 
-enum error_code policy_admit(struct host *host, const struct raft_server *server, bool *votes, bool *failed,
-                             struct error *error)
+enum error_code policy_admit(struct host *host, const struct raft_server *server, bool *votes,
+                             bool *failed, struct error *error)
 {
     struct admission *one = host->policy->leads ? admission_of(host, server) : NULL;
     if (one == NULL || one->decision == POLICY_ASKED)
@@ -142,11 +152,12 @@ enum error_code policy_admit(struct host *host, const struct raft_server *server
     *votes = one->decision == POLICY_VOTER;
     *failed = one->decision == POLICY_FAILED;
     if (*failed)
-        return error_set(error, ERROR_UNAVAILABLE, "the membership policy has failed, so no server can join: %.400s",
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "the membership policy has failed, so no server can join: %.400s",
                          one->error.text);
     if (one->decision == POLICY_REFUSED)
-        return error_set(error, ERROR_MEMBERSHIP_DENIED, "the membership policy refuses %s: %.400s", server->id.text,
-                         one->error.text);
+        return error_set(error, ERROR_MEMBERSHIP_DENIED, "the membership policy refuses %s: %.400s",
+                         server->id.text, one->error.text);
     return ERROR_OK;
 }
 
@@ -155,7 +166,8 @@ enum error_code policy_admit(struct host *host, const struct raft_server *server
 static bool policy_read_action(struct mp_reader *reader, struct slice *verb, struct slice *text)
 {
     uint32_t two = 0;
-    return mp_read_array(reader, &two) && two == 2 && mp_read_string(reader, verb) && mp_read_string(reader, text);
+    return mp_read_array(reader, &two) && two == 2 && mp_read_string(reader, verb) &&
+           mp_read_string(reader, text);
 }
 
 /* Logs a text unless it was logged lately, because a policy repeats itself with every view. */
@@ -191,13 +203,15 @@ static void check_vote_loss(struct action *action, uint64_t min)
     } else if (left < min) {
         UNSAFE(action, "%zu voters would be left, and policy_voters_min is %" PRIu64, left, min);
     } else if (heard < left / 2 + 1) {
-        UNSAFE(action, "of the %zu voters that would be left %zu are heard: no majority", left, heard);
+        UNSAFE(action, "of the %zu voters that would be left %zu are heard: no majority", left,
+               heard);
     }
 }
 
 static void check_evict(struct action *action)
 {
-    if (action->server->role == RAFT_VOTER) check_vote_loss(action, action->host->settings.policy_voters_min);
+    if (action->server->role == RAFT_VOTER)
+        check_vote_loss(action, action->host->settings.policy_voters_min);
 }
 
 static void check_replace(struct action *action)
@@ -231,7 +245,8 @@ static void check_promote(struct action *action)
     } else if (!peer->caught_up) {
         UNSAFE(action, "it has not caught up");
     } else if (heard + 1 < (voters + 1) / 2 + 1) {
-        UNSAFE(action, "of the %zu voters that there would be %zu are heard: no majority", voters + 1, heard + 1);
+        UNSAFE(action, "of the %zu voters that there would be %zu are heard: no majority",
+               voters + 1, heard + 1);
     }
 }
 
@@ -250,21 +265,23 @@ static void check_leader(struct action *action)
     }
 }
 
-static enum error_code edit_demote(struct raft_configuration *wanted, const char *id, const char *value)
+static enum error_code edit_demote(struct raft_configuration *wanted, const char *id,
+                                   const char *value)
 {
     (void)value;
     raft_configuration_set_label(wanted, id, WANTS, WANTS_POLICY, NULL);
     return raft_configuration_set_role(wanted, id, RAFT_LEARNER, NULL);
 }
 
-static enum error_code edit_evict(struct raft_configuration *wanted, const char *id, const char *value)
+static enum error_code edit_evict(struct raft_configuration *wanted, const char *id,
+                                  const char *value)
 {
     (void)value;
     return raft_configuration_remove(wanted, id, NULL);
 }
 
-/* A transfer is not repeated soon, even if it fails: two policies that disagree would move leadership back and
- * forth. */
+/* A transfer is not repeated soon, even if it fails: two policies that disagree would move
+ * leadership back and forth. */
 static enum error_code transfer_leadership(struct action *action)
 {
     struct host *host = action->host;
@@ -280,7 +297,8 @@ static bool takes_vote(struct slice actions, const char *id)
     uint32_t count = 0;
     mp_read_array(&reader, &count);
     while (policy_read_action(&reader, &verb, &text)) {
-        bool takes = slice_equal(verb, slice_text("evict")) || slice_equal(verb, slice_text("demote"));
+        bool takes =
+            slice_equal(verb, slice_text("evict")) || slice_equal(verb, slice_text("demote"));
         if (takes && slice_equal(text, slice_text(id))) return true;
     }
     return false;
@@ -295,7 +313,8 @@ static const struct {
 } verbs[] = {
     {"promote", "makes", " a voter", false, check_promote, edit_to_voter},
     {"evict", "removes", "", true, check_evict, edit_evict},
-    {"replace", "removes", ", which has lost its data and joins again", false, check_replace, edit_evict},
+    {"replace", "removes", ", which has lost its data and joins again", false, check_replace,
+     edit_evict},
     {"demote", "makes", " a learner", true, check_demote, edit_demote},
     {"leader", "transfers leadership to", "", false, check_leader, NULL},
 };
@@ -305,7 +324,8 @@ static const struct {
 static size_t find_verb(struct slice verb)
 {
     size_t v = 0;
-    while (v < VERBS && !slice_equal(verb, slice_text(verbs[v].verb))) v++;
+    while (v < VERBS && !slice_equal(verb, slice_text(verbs[v].verb)))
+        v++;
     return v;
 }
 
@@ -339,21 +359,25 @@ static bool policy_act(struct host *host, struct slice verb, struct slice text, 
     if (action.why[0] != 0) {
         int length = (int)(text.size < 80 ? text.size : 80);
         host->counters.policy_refused++;
-        error_set(&host->policy->refusal, ERROR_MEMBERSHIP_DENIED, "%.*s %.*s: %.350s", (int)verb.size,
-                  (const char *)verb.data, length, (const char *)text.data, action.why);
-        log_once(host, LOG_LEVEL_WARN, "refused an action of the membership policy", host->policy->refusal.text);
+        error_set(&host->policy->refusal, ERROR_MEMBERSHIP_DENIED, "%.*s %.*s: %.350s",
+                  (int)verb.size, (const char *)verb.data, length, (const char *)text.data,
+                  action.why);
+        log_once(host, LOG_LEVEL_WARN, "refused an action of the membership policy",
+                 host->policy->refusal.text);
         return false;
     }
-    enum error_code code =
-        verbs[v].edit != NULL ? admin_edit(host, verbs[v].edit, &action.id, NULL) : transfer_leadership(&action);
+    enum error_code code = verbs[v].edit != NULL ? admin_edit(host, verbs[v].edit, &action.id, NULL)
+                                                 : transfer_leadership(&action);
     if (code != ERROR_OK) return false; /* not possible now; the next view follows soon */
     host->counters.policy_done++;
     error_set(&host->policy->done, ERROR_OK, "%s %s", verbs[v].verb, action.id.text);
-    host_log(host, LOG_LEVEL_INFO, "the policy %s %s%s", verbs[v].does, action.id.text, verbs[v].more);
+    host_log(host, LOG_LEVEL_INFO, "the policy %s %s%s", verbs[v].does, action.id.text,
+             verbs[v].more);
     return true;
 }
 
-/* Returns whether the answer would remove or demote more than a minority of the voters. Each voter counts once. */
+/* Returns whether the answer would remove or demote more than a minority of the voters. Each voter
+ * counts once. */
 static bool policy_takes_too_many(const struct host *host, struct slice actions)
 {
     const struct raft_configuration *now = host->status.configuration;
@@ -371,13 +395,16 @@ static bool policy_takes_too_many(const struct host *host, struct slice actions)
 /* Every action must be two texts, the first one a known verb. */
 static bool is_well_formed(struct slice actions, uint32_t *count)
 {
-    static const struct mp_limits limits = {.depth = 2, .elements = 3 * ACTIONS_MAX + 1, .bytes = 1 << 20};
+    static const struct mp_limits limits = {
+        .depth = 2, .elements = 3 * ACTIONS_MAX + 1, .bytes = 1 << 20};
     struct mp_reader reader = mp_reader_of(actions);
     struct slice verb = {0}, text = {0};
-    if (mp_check(actions, &limits, NULL) != ERROR_OK || !mp_read_array(&reader, count)) return false;
+    if (mp_check(actions, &limits, NULL) != ERROR_OK || !mp_read_array(&reader, count))
+        return false;
     for (uint32_t i = 0; i < *count; i++) {
         if (!policy_read_action(&reader, &verb, &text)) return false;
-        bool known = slice_equal(verb, slice_text("admit")) || slice_equal(verb, slice_text("refuse"));
+        bool known =
+            slice_equal(verb, slice_text("admit")) || slice_equal(verb, slice_text("refuse"));
         if (!known && find_verb(verb) == VERBS) return false;
     }
     return true;
@@ -388,7 +415,8 @@ static void fail(struct host *host, const char *text)
 
     host->counters.policy_failed++;
     error_set(&host->policy->problem, ERROR_SCRIPT, "%s", text);
-    log_once(host, LOG_LEVEL_ERROR, "the membership policy has failed, and nothing is changed", text);
+    log_once(host, LOG_LEVEL_ERROR, "the membership policy has failed, and nothing is changed",
+             text);
 }
 
 /* Does the first safe action; its effect is part of the next view. */
@@ -400,7 +428,8 @@ static void on_review(struct host *host, struct slice actions, const struct erro
         return;
     }
     host->policy->problem.code = ERROR_OK;
-    if (!admin_may_edit(host)) return; /* something has changed since the view: wait for the next one */
+    /* something has changed since the view: wait for the next one */
+    if (!admin_may_edit(host)) return;
     bool too_many = policy_takes_too_many(host, actions);
     struct mp_reader reader = mp_reader_of(actions);
     struct slice verb, text;
@@ -410,7 +439,8 @@ static void on_review(struct host *host, struct slice actions, const struct erro
     }
 }
 
-static void on_admission(struct host *host, struct admission *one, struct slice actions, const struct error *problem)
+static void on_admission(struct host *host, struct admission *one, struct slice actions,
+                         const struct error *problem)
 {
     struct mp_reader reader = mp_reader_of(actions);
     struct slice verb = {0}, text = {0};
@@ -424,8 +454,8 @@ static void on_admission(struct host *host, struct admission *one, struct slice 
     bool votes = slice_equal(text, slice_text("voter"));
     if (problem == NULL && refuses) {
         one->decision = POLICY_REFUSED;
-        error_set(&one->error, ERROR_MEMBERSHIP_DENIED, "%.*s", (int)(text.size < 400 ? text.size : 400),
-                  (const char *)text.data);
+        error_set(&one->error, ERROR_MEMBERSHIP_DENIED, "%.*s",
+                  (int)(text.size < 400 ? text.size : 400), (const char *)text.data);
         host->counters.policy_done++;
         host->policy->problem.code = ERROR_OK;
     } else if (problem == NULL && admits && (votes || slice_equal(text, slice_text("learner")))) {
@@ -433,16 +463,19 @@ static void on_admission(struct host *host, struct admission *one, struct slice 
         host->counters.policy_done++;
         host->policy->problem.code = ERROR_OK;
     } else {
-        fail(host, problem != NULL ? problem->text : "it is to admit or to refuse one server, and does neither");
+        fail(host, problem != NULL ? problem->text
+                                   : "it is to admit or to refuse one server, and does neither");
         one->decision = POLICY_FAILED;
         one->error = host->policy->problem;
     }
 }
 
-void policy_on_answer(struct host *host, uint64_t request_id, struct slice actions, const struct error *problem)
+void policy_on_answer(struct host *host, uint64_t request_id, struct slice actions,
+                      const struct error *problem)
 {
     struct policy *policy = host->policy;
-    bool awaited = policy->leads && host->role == RAFT_LEADER && request_id != 0 && host->stop.stage == STOP_NONE;
+    bool awaited = policy->leads && host->role == RAFT_LEADER && request_id != 0 &&
+                   host->stop.stage == STOP_NONE;
     if (!awaited) return;
     if (request_id == policy->request_id) {
         policy->request_id = 0;

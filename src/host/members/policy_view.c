@@ -1,5 +1,6 @@
-/* The view for the membership policy: the cluster as its leader sees it, as one canonical value. README.md lists the
- * keys, and lua/moonclave/meta/policy.lua explains them to authors of policies. */
+/* The view for the membership policy: the cluster as its leader sees it, as one canonical value.
+ * README.md lists the keys, and lua/moonclave/meta/policy.lua explains them to authors of
+ * policies. */
 #include "host/members/members.h"
 
 #include <string.h>
@@ -9,9 +10,10 @@ static void put_seconds(struct mp_map *map, const char *key, uint64_t value_us)
     mp_write_float(mp_put(map, key), (double)value_us / 1e6);
 }
 
-/* Returns how long a server has been silent. If it has never answered this leader, that time begins with the election
- * or with its membership. */
-static uint64_t silent_us(const struct host *host, const struct member *member, const struct raft_peer_status *peer)
+/* Returns how long a server has been silent. If it has never answered this leader, that time begins
+ * with the election or with its membership. */
+static uint64_t silent_us(const struct host *host, const struct member *member,
+                          const struct raft_peer_status *peer)
 {
     uint64_t last_us = host->led_us;
     if (member->since_us > last_us) last_us = member->since_us;
@@ -19,7 +21,8 @@ static uint64_t silent_us(const struct host *host, const struct member *member, 
     return host->now_us - last_us;
 }
 
-static void write_server(const struct host *host, const struct raft_server *server, bool candidate, struct buffer *out)
+static void write_server(const struct host *host, const struct raft_server *server, bool candidate,
+                         struct buffer *out)
 {
     char address[ADDRESS_MAX + 1] = "";
     const struct member *member = candidate ? NULL : member_find(host, server->id.text);
@@ -68,7 +71,8 @@ size_t policy_voters(const struct host *host, const struct raft_server *without,
 }
 
 /* Keys must be sorted. */
-void policy_write_view(const struct host *host, const struct raft_server *candidate, struct buffer *out)
+void policy_write_view(const struct host *host, const struct raft_server *candidate,
+                       struct buffer *out)
 {
     const struct raft_configuration *now = host->status.configuration;
     size_t heard, voters = policy_voters(host, NULL, &heard);
@@ -77,10 +81,12 @@ void policy_write_view(const struct host *host, const struct raft_server *candid
     mp_put_u64(&map, "quorum", voters / 2 + 1);
     if (candidate != NULL) write_server(host, candidate, true, mp_put(&map, "server"));
     mp_write_array(mp_put(&map, "servers"), (uint32_t)now->server_count);
-    for (size_t i = 0; i < now->server_count; i++) write_server(host, &now->servers[i], false, out);
+    for (size_t i = 0; i < now->server_count; i++)
+        write_server(host, &now->servers[i], false, out);
     write_settings(&host->settings, mp_put(&map, "settings"));
     mp_put_u64(&map, "term", host->term);
-    mp_write_float(mp_put(&map, "time"), (double)system_time_ms(host->system, clock_ms(host)) / 1000);
+    mp_write_float(mp_put(&map, "time"),
+                   (double)system_time_ms(host->system, clock_ms(host)) / 1000);
     mp_write_integer(mp_put(&map, "tolerance"), (int64_t)heard - (int64_t)(voters / 2 + 1));
 }
 
@@ -96,7 +102,8 @@ bool policy_heard(const struct host *host, const char *id)
 bool policy_wiped(const struct host *host, const char *id)
 {
     const struct member *member = member_find(host, id);
-    return member->wiped && silent_us(host, member, peer_status(&host->status, id)) >= timeouts_us(host, 1);
+    return member->wiped &&
+           silent_us(host, member, peer_status(&host->status, id)) >= timeouts_us(host, 1);
 }
 
 /* After a broken connection the core stays in `probe` until an append arrives again. */

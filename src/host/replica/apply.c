@@ -1,9 +1,9 @@
 /*
- * Applies committed entries in order, a slice per turn. Entries that are not in the memory of the core (after a
- * restart) are read ahead from the disk.
+ * Applies committed entries in order, a slice per turn. Entries that are not in the memory of the
+ * core (after a restart) are read ahead from the disk.
  *
- * A waiting command gets the reply of its own entry, found by index and term. If an entry of another term was committed
- * at its index, the command was certainly not done.
+ * A waiting command gets the reply of its own entry, found by index and term. If an entry of
+ * another term was committed at its index, the command was certainly not done.
  */
 #include "host/replica/replica.h"
 
@@ -16,11 +16,13 @@
 #include <string.h>
 
 #define READ_AHEAD_BYTES 1048576
-#define TEND_STEPS       16 /* blocks or shards of the keys' index in one turn: about a millisecond */
+/* blocks or shards of the keys' index in one turn: about a millisecond */
+#define TEND_STEPS 16
 
 /* ---- reading entries ahead ---- */
 
-/* Reads the entries after those that are held. If the core loads them meanwhile, its memory is used instead. */
+/* Reads the entries after those that are held. If the core loads them meanwhile, its memory is used
+ * instead. */
 static void ask_log(struct host *host)
 {
     struct apply *apply = host->apply;
@@ -28,7 +30,8 @@ static void ask_log(struct host *host)
     if (first > apply->committed || raft_entry_at(host->raft, first) != NULL) return;
     apply->token = APPLY_TOKEN | ++apply->tokens;
     apply->asked_first = first;
-    host->ports.log_read(host->ports.context, apply->token, first, apply->committed, READ_AHEAD_BYTES);
+    host->ports.log_read(host->ports.context, apply->token, first, apply->committed,
+                         READ_AHEAD_BYTES);
 }
 
 /* Returns the next entry to apply, or null while it is being read. */
@@ -53,8 +56,8 @@ static void hold(struct host *host, const struct raft_entry *entry)
         memmove(apply->held, apply->held + apply->held_at, apply->held_count * sizeof *apply->held);
         apply->held_at = 0;
     }
-    apply->held =
-        memory_grow(apply->held, apply->held_at + apply->held_count, &apply->held_capacity, sizeof *apply->held);
+    apply->held = memory_grow(apply->held, apply->held_at + apply->held_count,
+                              &apply->held_capacity, sizeof *apply->held);
     struct raft_entry *kept = &apply->held[apply->held_at + apply->held_count++];
     *kept = *entry;
     apply->held_bytes += raft_entry_size(entry);
@@ -70,15 +73,18 @@ void apply_log_read(struct host *host, const struct raft_entry *entries, size_t 
         raft_index index = apply->asked_first + i;
         if (index <= apply->applied) continue; /* applied from memory meanwhile */
         if (entries[i].index != index || entries[i].term != raft_log_term(host->raft, index)) {
-            host_fail(host, ERROR_CORRUPT, "the log on the disk holds another entry at %" PRIu64 " than was committed",
+            host_fail(host, ERROR_CORRUPT,
+                      "the log on the disk holds another entry at %" PRIu64 " than was committed",
                       index);
             return;
         }
-        bool needed = index == apply->applied + 1 + apply->held_count; /* else it was applied from memory meanwhile */
+        /* else it was applied from memory meanwhile */
+        bool needed = index == apply->applied + 1 + apply->held_count;
         if (needed) hold(host, &entries[i]);
     }
     if (count > 0) return;
-    host_fail(host, ERROR_CORRUPT, "entry %" PRIu64 " is committed, but the log on the disk does not hold it",
+    host_fail(host, ERROR_CORRUPT,
+              "entry %" PRIu64 " is committed, but the log on the disk does not hold it",
               apply->asked_first);
 }
 
@@ -111,7 +117,8 @@ void report_applying(const struct host *host, raft_index index)
 enum error_code machine_failed(struct host *host, raft_index index)
 {
     return host_fail(host, ERROR_INTERNAL,
-                     "no memory for the state machine at index %" PRIu64 ": this node stops, nothing is "
+                     "no memory for the state machine at index %" PRIu64
+                     ": this node stops, nothing is "
                      "lost: give the machine more memory or the state machine less to do",
                      index);
 }
@@ -125,10 +132,11 @@ enum error_code apply_done(struct host *host, const char *key, uint64_t number)
 
 enum error_code apply_unknown(struct host *host, const struct raft_entry *entry)
 {
-    return host_fail(host, ERROR_VERSION,
-                     "entry %" PRIu64
-                     " is a %s of a kind that this program (moonclave %s) does not know: a newer one does",
-                     entry->index, raft_entry_type_name(entry->type), MOONCLAVE_VERSION);
+    return host_fail(
+        host, ERROR_VERSION,
+        "entry %" PRIu64
+        " is a %s of a kind that this program (moonclave %s) does not know: a newer one does",
+        entry->index, raft_entry_type_name(entry->type), MOONCLAVE_VERSION);
 }
 
 void app_runs(struct host *host)
@@ -137,7 +145,8 @@ void app_runs(struct host *host)
     host->apply->app_loaded = true;
     host->apply->epoch++;
     host->route_again = true;
-    host->ports.loaded(host->ports.context, system_bundle(host->system), system_config(host->system));
+    host->ports.loaded(host->ports.context, system_bundle(host->system),
+                       system_config(host->system));
 }
 
 enum error_code apply_refuse(struct host *host, enum error_code code, const char *format, ...)
@@ -185,7 +194,8 @@ struct machine_figures machine_figures(const struct host *host)
     return (struct machine_figures){
         .hash = machine->hash(machine->context),
         .bytes = machine->bytes != NULL ? machine->bytes(machine->context) : 0,
-        .pending = machine->pending != NULL ? machine->pending(machine->context) : (struct machine_pending){0},
+        .pending = machine->pending != NULL ? machine->pending(machine->context)
+                                            : (struct machine_pending){0},
     };
 }
 
@@ -199,8 +209,8 @@ static void report_applied(struct host *host)
     host_step(host, &(struct raft_event){.type = RAFT_EVENT_APPLIED, .applied = apply->applied});
 }
 
-/* An entry whose call was interrupted is not applied: the node stops, restores a snapshot, or skips the entry. After a
- * timer, the entry itself is still to come. */
+/* An entry whose call was interrupted is not applied: the node stops, restores a snapshot, or skips
+ * the entry. After a timer, the entry itself is still to come. */
 static void call_ended(struct host *host, enum error_code code)
 {
     struct apply *apply = host->apply;
@@ -222,8 +232,10 @@ static void call_ended(struct host *host, enum error_code code)
     raft_entry_drop(&entry);
 }
 
-enum error_code apply_call(struct host *host, const struct raft_entry *entry, enum error_code (*run)(struct host *host),
-                           enum error_code (*then)(struct host *host, const struct raft_entry *entry,
+enum error_code apply_call(struct host *host, const struct raft_entry *entry,
+                           enum error_code (*run)(struct host *host),
+                           enum error_code (*then)(struct host *host,
+                                                   const struct raft_entry *entry,
                                                    enum error_code code))
 {
     struct apply *apply = host->apply;
@@ -249,7 +261,8 @@ enum error_code apply_call(struct host *host, const struct raft_entry *entry, en
 enum error_code apply_load(struct host *host)
 {
     struct apply *apply = host->apply;
-    return host->machine.load(host->machine.context, &apply->stamps, apply->bundle, apply->config, &apply->error);
+    return host->machine.load(host->machine.context, &apply->stamps, apply->bundle, apply->config,
+                              &apply->error);
 }
 
 /* ---- one entry ---- */
@@ -268,7 +281,8 @@ static enum error_code apply_configuration(struct host *host, const struct raft_
     enum error_code code = raft_configuration_decode(entry->payload.bytes, &configuration, NULL);
     for (size_t i = 0; code == ERROR_OK && i < configuration.server_count; i++) {
         const struct raft_server *server = &configuration.servers[i];
-        if (server->role == RAFT_LEARNER) system_note_learner(host->system, server->id.text, server->incarnation);
+        if (server->role == RAFT_LEARNER)
+            system_note_learner(host->system, server->id.text, server->incarnation);
     }
     raft_configuration_deinit(&configuration);
     return apply_done(host, "index", entry->index);
@@ -279,12 +293,14 @@ static void warn_of_another_app(struct host *host)
     uint64_t local = bundle_name(buffer_slice(&host->bundle));
     if (host->bundle.size == 0 || local == host->system->app_hash) return;
     host_log(host, LOG_LEVEL_WARN,
-             "the local app (%016" PRIx64 ") differs from the cluster's (%016" PRIx64 "): this node runs the cluster's",
+             "the local app (%016" PRIx64 ") differs from the cluster's (%016" PRIx64
+             "): this node runs the cluster's",
              local, host->system->app_hash);
 }
 
 /* An app that does not load fails on every node: the nodes stay up and report why. */
-static enum error_code app_loaded(struct host *host, const struct raft_entry *entry, enum error_code code)
+static enum error_code app_loaded(struct host *host, const struct raft_entry *entry,
+                                  enum error_code code)
 {
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     report_applying(host, 0);
@@ -321,20 +337,24 @@ static enum error_code apply_init(struct host *host, const struct raft_entry *en
 static enum error_code run_command(struct host *host)
 {
     struct apply *apply = host->apply;
-    return host->machine.apply(host->machine.context, &apply->stamps, apply->entry.payload.bytes, &apply->reply);
+    return host->machine.apply(host->machine.context, &apply->stamps, apply->entry.payload.bytes,
+                               &apply->reply);
 }
 
-static enum error_code command_ran(struct host *host, const struct raft_entry *entry, enum error_code code)
+static enum error_code command_ran(struct host *host, const struct raft_entry *entry,
+                                   enum error_code code)
 {
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     report_applying(host, 0);
-    sessions_keep(&host->system->sessions, &host->settings, entry, code, buffer_slice(&host->apply->reply));
+    sessions_keep(&host->system->sessions, &host->settings, entry, code,
+                  buffer_slice(&host->apply->reply));
     return code;
 }
 
 static enum error_code apply_command(struct host *host, const struct raft_entry *entry)
 {
-    if (!host->apply->app_loaded) return apply_refuse(host, ERROR_SCRIPT, "%s", error_help(ERROR_SCRIPT));
+    if (!host->apply->app_loaded)
+        return apply_refuse(host, ERROR_SCRIPT, "%s", error_help(ERROR_SCRIPT));
     struct sessions *sessions = &host->system->sessions;
     struct buffer *reply = &host->apply->reply;
     enum error_code code;
@@ -347,16 +367,18 @@ static enum error_code apply_command(struct host *host, const struct raft_entry 
 /* Without an app there are no replicated settings, and no sessions. */
 static enum error_code apply_session(struct host *host, const struct raft_entry *entry)
 {
-    if (!host->apply->app_loaded) return apply_refuse(host, ERROR_SCRIPT, "%s", error_help(ERROR_SCRIPT));
+    if (!host->apply->app_loaded)
+        return apply_refuse(host, ERROR_SCRIPT, "%s", error_help(ERROR_SCRIPT));
     struct system *system = host->system;
-    enum error_code code =
-        sessions_apply(&system->sessions, &host->settings, entry, system->session_offset, &host->apply->reply);
+    enum error_code code = sessions_apply(&system->sessions, &host->settings, entry,
+                                          system->session_offset, &host->apply->reply);
     return code == ERROR_VERSION ? apply_unknown(host, entry) : code;
 }
 
-/* An entry type without a row belongs to a newer program. Not applying it would make this node diverge, so the node
- * stops. */
-static enum error_code (*const type_rows[RAFT_ENTRY_TYPES])(struct host *host, const struct raft_entry *entry) = {
+/* An entry type without a row belongs to a newer program. Not applying it would make this node
+ * diverge, so the node stops. */
+static enum error_code (*const type_rows[RAFT_ENTRY_TYPES])(struct host *host,
+                                                            const struct raft_entry *entry) = {
     [RAFT_NOOP] = apply_nothing,      [RAFT_CONFIGURATION] = apply_configuration,
     [RAFT_INIT] = apply_init,         [RAFT_DEPLOY] = apply_deploy,
     [RAFT_COMMAND] = apply_command,   [RAFT_SESSION] = apply_session,
@@ -367,16 +389,19 @@ static enum error_code (*const type_rows[RAFT_ENTRY_TYPES])(struct host *host, c
 /* Returns whether the current entry needs more steps. */
 static bool unfinished(const struct host *host)
 {
-    return machine_busy(host) || (host->apply->timers.firing && host->apply->timers.due_ms <= host->system->clock_ms);
+    return machine_busy(host) ||
+           (host->apply->timers.firing && host->apply->timers.due_ms <= host->system->clock_ms);
 }
 
 /* While timers are due, each call fires one of them. */
 static enum error_code apply_new(struct host *host, const struct raft_entry *entry)
 {
     struct apply *apply = host->apply;
-    if (entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL) return apply_unknown(host, entry);
+    if (entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL)
+        return apply_unknown(host, entry);
     if (!apply->timers.firing) {
-        if (entry->flags & RAFT_ENTRY_RECOVERY) system_recover(host->system, entry); /* also for its timers */
+        /* also for its timers */
+        if (entry->flags & RAFT_ENTRY_RECOVERY) system_recover(host->system, entry);
         system_advance(host->system, &host->settings, entry->time_ms);
         if (entry->flags & RAFT_ENTRY_FEW_KEYS) keys_forget_old(&host->system->sessions.keys);
         if (restore_is_staged(host)) restore_expire(host);
@@ -390,12 +415,14 @@ static enum error_code apply_new(struct host *host, const struct raft_entry *ent
     return type_rows[entry->type](host, entry);
 }
 
-/* Answers all waiters at this index: the proposer of this entry, and those whose entry it has replaced. */
+/* Answers all waiters at this index: the proposer of this entry, and those whose entry it has
+ * replaced. */
 static void answer_index(struct host *host, const struct raft_entry *entry, enum error_code code)
 {
     if (host->waiters.lists[WAITER_PROPOSED].count == 0) return;
     struct waiter *waiter;
-    while ((waiter = waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, entry->index, WAITER_PROPOSED)) != NULL) {
+    while ((waiter = waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, entry->index,
+                                       WAITER_PROPOSED)) != NULL) {
         if (!state_trusted(host) && waiter->term == entry->term && depends_on_state(entry->type)) {
             answer_unknown(host, waiter);
         } else if (waiter->term == entry->term) {
@@ -426,18 +453,22 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     apply_release(apply, apply->applied);
 }
 
-/* Marks the point in the node's output after which the lines of the state machine are not repetitions. */
+/* Marks the point in the node's output after which the lines of the state machine are not
+ * repetitions. */
 static void report_replayed(struct host *host, raft_index index)
 {
     host->apply->replayed = true;
     if (host->apply->found == 0) return;
-    host_log(host, LOG_LEVEL_INFO, "has replayed its log: the entries from index %" PRIu64 " on are new", index);
+    host_log(host, LOG_LEVEL_INFO,
+             "has replayed its log: the entries from index %" PRIu64 " on are new", index);
 }
 
-/* Starts an entry, or continues one that takes many turns. Returns the code of its reply once it is complete. */
+/* Starts an entry, or continues one that takes many turns. Returns the code of its reply once it is
+ * complete. */
 static enum error_code apply_entry(struct host *host, const struct raft_entry *entry)
 {
-    if (!host->apply->replayed && entry->index > host->apply->found) report_replayed(host, entry->index);
+    if (!host->apply->replayed && entry->index > host->apply->found)
+        report_replayed(host, entry->index);
     enum error_code code = apply_new(host, entry);
     if (!host->dead && !unfinished(host)) applied(host, entry, code);
     return code;
@@ -446,7 +477,8 @@ static enum error_code apply_entry(struct host *host, const struct raft_entry *e
 enum error_code apply_whole(struct host *host, const struct raft_entry *entry)
 {
     enum error_code code = apply_entry(host, entry);
-    while (!host->dead && unfinished(host)) code = apply_entry(host, entry);
+    while (!host->dead && unfinished(host))
+        code = apply_entry(host, entry);
     return code;
 }
 
@@ -455,7 +487,8 @@ enum error_code apply_whole(struct host *host, const struct raft_entry *entry)
 bool apply_tend(struct host *host)
 {
     unsigned steps = 0;
-    while (steps < TEND_STEPS && keys_tend(&host->system->sessions.keys)) steps++;
+    while (steps < TEND_STEPS && keys_tend(&host->system->sessions.keys))
+        steps++;
     return steps > 0;
 }
 
@@ -465,19 +498,23 @@ bool apply_run(struct host *host, uint64_t until_us)
     bool over = false;
     bool timed = until_us > 0;
     bool resumed = apply->timers.firing;
-    if (!keys_indexed(&host->system->sessions.keys)) return false; /* apply_tend goes on with the index */
+    /* apply_tend goes on with the index */
+    if (!keys_indexed(&host->system->sessions.keys)) return false;
     if (timed && apply->applied < apply->committed) host_now(host);
-    while (apply->applied < apply->committed && !over && !host->dead && !restoring(host) && !machine_busy(host) &&
-           host->stop.stage < STOP_DRAINING && apply->applied < host->divergence->apply_limit &&
-           tables_let_apply(host)) {
+    while (apply->applied < apply->committed && !over && !host->dead && !restoring(host) &&
+           !machine_busy(host) && host->stop.stage < STOP_DRAINING &&
+           apply->applied < host->divergence->apply_limit && tables_let_apply(host)) {
         const struct raft_entry *entry = next_entry(host);
         if (entry == NULL || !skip_lets_apply(host, entry)) break;
         uint64_t began_us = host->now_us;
         raft_index index = entry->index;
         apply_entry(host, entry);
-        over = timed ? host_now(host) >= until_us : half_applied(host); /* at least one slice per turn */
-        if (resumed && !half_applied(host)) over = true; /* queries and snapshots have waited for this entry */
-        if (!keys_indexed(&host->system->sessions.keys)) over = true; /* the entry has restored a backup */
+        /* at least one slice per turn */
+        over = timed ? host_now(host) >= until_us : half_applied(host);
+        /* queries and snapshots have waited for this entry */
+        if (resumed && !half_applied(host)) over = true;
+        /* the entry has restored a backup */
+        if (!keys_indexed(&host->system->sessions.keys)) over = true;
         if (timed) host->snapshots->apply_us += host->now_us - began_us;
         if (timed && !machine_busy(host)) monitor_applied(host, index, host->now_us - began_us);
     }
@@ -490,7 +527,8 @@ raft_index host_committed(const struct host *host)
     return host->apply->committed;
 }
 
-/* Before the leader has applied an entry of its own term, a restore or a recovery may still change the offset. */
+/* Before the leader has applied an entry of its own term, a restore or a recovery may still change
+ * the offset. */
 uint64_t host_fence_term(const struct host *host)
 {
     bool leads = host->role == RAFT_LEADER && host->apply->term == host->term;

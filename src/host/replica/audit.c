@@ -1,9 +1,10 @@
 /*
- * Computes the hash of the state again from its contents. The running hash follows only the changes that commands make,
- * so it does not show a byte that failing memory or a debugger has changed.
+ * Computes the hash of the state again from its contents. The running hash follows only the changes
+ * that commands make, so it does not show a byte that failing memory or a debugger has changed.
  *
- * An audit is a snapshot whose bytes are dropped. Writes cost more while a snapshot is open, so an audit runs in one
- * stretch, a slice per turn, and a long pause follows. A real snapshot makes the same check, and goes first.
+ * An audit is a snapshot whose bytes are dropped. Writes cost more while a snapshot is open, so an
+ * audit runs in one stretch, a slice per turn, and a long pause follows. A real snapshot makes the
+ * same check, and goes first.
  */
 #include "host/replica/replica.h"
 
@@ -13,7 +14,8 @@
 
 uint64_t audit_sum(const struct host *host, uint64_t hash)
 {
-    return host->machine.snapshot_sum != NULL ? host->machine.snapshot_sum(host->machine.context) : hash;
+    return host->machine.snapshot_sum != NULL ? host->machine.snapshot_sum(host->machine.context)
+                                              : hash;
 }
 
 void audit_abandon(struct host *host)
@@ -22,8 +24,8 @@ void audit_abandon(struct host *host)
     if (!divergence->auditing) return;
     machine_end_snapshot(host);
     divergence->auditing = false;
-    divergence->audit_us =
-        host->now_us + divergence->audit_slices * PAUSE_US + PAUSE_HEARTBEATS * host->settings.heartbeat_ms * 1000;
+    divergence->audit_us = host->now_us + divergence->audit_slices * PAUSE_US +
+                           PAUSE_HEARTBEATS * host->settings.heartbeat_ms * 1000;
 }
 
 bool audit_turn(struct host *host)
@@ -31,7 +33,8 @@ bool audit_turn(struct host *host)
     struct divergence *divergence = host->divergence;
     if (half_applied(host) || machine_busy(host)) return false;
     if (!divergence->auditing) {
-        bool free = host->apply->app_loaded && snapshots_idle(host) && host->stop.stage == STOP_NONE;
+        bool free =
+            host->apply->app_loaded && snapshots_idle(host) && host->stop.stage == STOP_NONE;
         if (!free || !comparing(host) || host->now_us < divergence->audit_us) return false;
         divergence->audit_hash = host->machine.snapshot_begin(host->machine.context);
         divergence->audit_slices = 0;

@@ -1,16 +1,18 @@
 /*
- * A backup is a snapshot that operators copy from a node. Any node can take one. For a linearizable backup the node
- * first confirms, like a query, that it has applied everything acknowledged before the request. For a stale backup it
- * first applies everything that it has committed, also before its last start. The answer has all data for the head of
- * the backup file; the bytes are read from the snapshot file by the owner of the host.
+ * A backup is a snapshot that operators copy from a node. Any node can take one. For a linearizable
+ * backup the node first confirms, like a query, that it has applied everything acknowledged before
+ * the request. For a stale backup it first applies everything that it has committed, also before
+ * its last start. The answer has all data for the head of the backup file; the bytes are read from
+ * the snapshot file by the owner of the host.
  */
 #include "host/replica/replica.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 
-#define FREEZE_US       4000000 /* another attempt to freeze the SQL tables may take so long */
-#define LEADER_TIMEOUTS 3       /* election timeouts that a stale backup waits for a leader, if it needs one */
+#define FREEZE_US 4000000 /* another attempt to freeze the SQL tables may take so long */
+/* election timeouts that a stale backup waits for a leader, if it needs one */
+#define LEADER_TIMEOUTS 3
 
 bool snapshot_is_asked(const struct waiter *waiter)
 {
@@ -20,24 +22,28 @@ bool snapshot_is_asked(const struct waiter *waiter)
 static void refuse_incomplete(struct host *host, struct waiter *waiter, raft_index needed)
 {
     char text[ERROR_TEXT_MAX];
-    snprintf(text, sizeof text,
-             "a backup of this node would lack entries %" PRIu64 " to %" PRIu64 " of its log, which it %s",
-             host->apply->applied + 1, needed,
-             host->skips->halted ? "cannot apply because it has halted: see `moonclave health`"
-             : host->disk_full   ? "cannot apply while its disk is full: free some space, or back up another node"
-                                 : "cannot apply without a leader since its restart: back up another node, or start a "
-                                   "majority. If the majority is lost, use `moonclave repair recover`");
+    snprintf(
+        text, sizeof text,
+        "a backup of this node would lack entries %" PRIu64 " to %" PRIu64
+        " of its log, which it %s",
+        host->apply->applied + 1, needed,
+        host->skips->halted ? "cannot apply because it has halted: see `moonclave health`"
+        : host->disk_full
+            ? "cannot apply while its disk is full: free some space, or back up another node"
+            : "cannot apply without a leader since its restart: back up another node, or start a "
+              "majority. If the majority is lost, use `moonclave repair recover`");
     answer_error(host, waiter, host->disk_full ? ERROR_DISK_FULL : ERROR_UNAVAILABLE, text);
 }
 
-/* A node that starts does not know exactly how much of its log it had committed. So all entries that it found must be
- * applied, or replaced by a leader. */
+/* A node that starts does not know exactly how much of its log it had committed. So all entries
+ * that it found must be applied, or replaced by a leader. */
 static void route_stale(struct host *host, struct waiter *waiter)
 {
     const struct apply *apply = host->apply;
     raft_status(host->raft, &host->status);
     if (waiter->min_index == 0) waiter->min_index = apply->committed;
-    raft_index needed = apply->found < host->status.last_index ? apply->found : host->status.last_index;
+    raft_index needed =
+        apply->found < host->status.last_index ? apply->found : host->status.last_index;
     if (needed < waiter->min_index) needed = waiter->min_index;
     bool waited = host->now_us >= waiter->arrived_us + timeouts_us(host, LEADER_TIMEOUTS);
     if (apply->applied >= needed || state_diverged(host))
@@ -67,7 +73,8 @@ void snapshot_route(struct host *host, struct waiter *waiter)
 bool backup_needs_rows(const struct host *host, const struct waiter *waiter)
 {
     struct slice arguments, value;
-    if (!host->tables->declared || !host->tables->active || !is_admin_action(waiter, "backup", &arguments))
+    if (!host->tables->declared || !host->tables->active ||
+        !is_admin_action(waiter, "backup", &arguments))
         return false;
     return !mp_map_get(arguments, "tables", &value) || mp_is_true(arguments, "tables");
 }
@@ -81,13 +88,16 @@ void backup_answer(struct host *host, struct waiter *waiter)
     }
     const struct frozen *frozen = &host->tables->frozen;
     bool has_rows = backup_needs_rows(host, waiter);
-    if (has_rows && (frozen->size == 0 || frozen->index != snapshots->index || host->tables->discards)) {
+    if (has_rows &&
+        (frozen->size == 0 || frozen->index != snapshots->index || host->tables->discards)) {
         if (host->apply->applied == snapshots->index) tables_freeze(host);
-        if (waiter->deadline_us > host->now_us + FREEZE_US || host->now_us < waiter->arrived_us + FREEZE_US / 8)
+        if (waiter->deadline_us > host->now_us + FREEZE_US ||
+            host->now_us < waiter->arrived_us + FREEZE_US / 8)
             park(host, waiter, retry_at(host));
         else
             answer_error(host, waiter, ERROR_UNAVAILABLE,
-                         "the SQL tables are in use by a long read, a backup or another node: try again, or back up "
+                         "the SQL tables are in use by a long read, a backup or another node: try "
+                         "again, or back up "
                          "another node");
         return;
     }

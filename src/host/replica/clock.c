@@ -1,27 +1,30 @@
 /*
  * The replicated time, with which the next entry is stamped.
  *
- * Every node advances it by its monotonic clock, from the latest stamp applied (a leader: from the latest stamp in its
- * log). So a new leader continues it, and no wall clock can stop it. Wall clocks only correct it, never backwards, and
- * only by majority. Each answer to an append has the wall clock of its sender. `min` is the latest time that the
- * clocks of a majority of the voters have reached, `max` the earliest time that the clocks of a majority have not
- * passed. If the clocks of a majority are right, the true time is between the two.
+ * Every node advances it by its monotonic clock, from the latest stamp applied (a leader: from the
+ * latest stamp in its log). So a new leader continues it, and no wall clock can stop it. Wall
+ * clocks only correct it, never backwards, and only by majority. Each answer to an append has the
+ * wall clock of its sender. `min` is the latest time that the clocks of a majority of the voters
+ * have reached, `max` the earliest time that the clocks of a majority have not passed. If the
+ * clocks of a majority are right, the true time is between the two.
  *
  * - The time runs a hundredth faster or slower until a difference is gone.
- * - A new leader does not know how long there was no leader, so it moves the time forward to `min` at once. It stamps
- *   no command before it knows the clocks of a majority, unless its own clock agrees with the replicated time.
- * - Later the time jumps forward only if `min` has been far ahead for a while. A clock that jumps and is set right
- *   again has no effect.
- * - If the time is more than a day ahead, because the clocks were once, it runs at normal speed: slowing down would
- *   take years. An operator can set it back (rewind.c). From then on the stamps are ahead of it by a constant.
+ * - A new leader does not know how long there was no leader, so it moves the time forward to `min`
+ *   at once. It stamps no command before it knows the clocks of a majority, unless its own clock
+ *   agrees with the replicated time.
+ * - Later the time jumps forward only if `min` has been far ahead for a while. A clock that jumps
+ *   and is set right again has no effect.
+ * - If the time is more than a day ahead, because the clocks were once, it runs at normal speed:
+ *   slowing down would take years. An operator can set it back (rewind.c). From then on the stamps
+ *   are ahead of it by a constant.
  */
 #include "host/replica/replica.h"
 
 #include <stdlib.h>
 
-#define CORRECTION 100                  /* fraction of the passed time by which a difference is reduced */
+#define CORRECTION 100 /* fraction of the passed time by which a difference is reduced */
 #define SLOWED_US  INT64_C(86400000000) /* a time that is further ahead is not slowed down */
-#define PATIENCE   60                   /* election timeouts until a leader accepts clocks that are far ahead */
+#define PATIENCE   60 /* election timeouts until a leader accepts clocks that are far ahead */
 #define OFF_US     (HOST_CLOCK_OFF_MS * 1000)
 #define LATEST_MS  (INT64_MAX / 4000) /* later times are compared as this one */
 
@@ -110,7 +113,8 @@ void clock_correct(struct host *host)
     bool lasts = host->now_us - clock->far_since_us >= timeouts_us(host, PATIENCE);
     if (behind_us > 0 && (!clock->asked || (far && lasts))) {
         if (clock->asked)
-            host_log(host, LOG_LEVEL_WARN, "the replicated time jumps forward by %.1f s, to the clocks of a majority",
+            host_log(host, LOG_LEVEL_WARN,
+                     "the replicated time jumps forward by %.1f s, to the clocks of a majority",
                      (double)behind_us / 1e6);
         clock->time_ms += (uint64_t)behind_us / 1000;
     } else if (behind_us > 0 && !far) {

@@ -1,22 +1,24 @@
 /*
- * A DEPLOY entry replaces the app with another version, at the same index on all nodes. Its payload is a canonical
- * msgpack map:
+ * A DEPLOY entry replaces the app with another version, at the same index on all nodes. Its payload
+ * is a canonical msgpack map:
  *
  *   {"bundle": bytes, "drop_data"?: true, "replaces": hash}
  *
- * `replaces` is the hash of the bundle that this one follows, as a signed 64-bit integer; null: any. `drop_data` allows
- * a schema that loses rows or columns of SQL tables.
+ * `replaces` is the hash of the bundle that this one follows, as a signed 64-bit integer; null:
+ * any. `drop_data` allows a schema that loses rows or columns of SQL tables.
  *
- * Whether it is valid depends only on what has been applied, so all nodes accept it or all refuse it. The bundle that
- * runs already changes nothing and gets the reply of its first DEPLOY, so a request may be repeated.
+ * Whether it is valid depends only on what has been applied, so all nodes accept it or all refuse
+ * it. The bundle that runs already changes nothing and gets the reply of its first DEPLOY, so a
+ * request may be repeated.
  *
- * Releases of SQLite could disagree about the app's SELECTs. So only the leader checks those, before it proposes.
+ * Releases of SQLite could disagree about the app's SELECTs. So only the leader checks those,
+ * before it proposes.
  *
- * The new code takes over the state of the app, and may migrate it (machine.upgrade), in the background. If the app of
- * INIT did not load, the new one starts as INIT's would have.
+ * The new code takes over the state of the app, and may migrate it (machine.upgrade), in the
+ * background. If the app of INIT did not load, the new one starts as INIT's would have.
  *
- * Sessions and keys stay. The system tree gets the new bundle and the stamps of this entry, by which a snapshot loads
- * it again.
+ * Sessions and keys stay. The system tree gets the new bundle and the stamps of this entry, by
+ * which a snapshot loads it again.
  */
 #include "host/replica/replica.h"
 
@@ -24,7 +26,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define LONG_US 1000000 /* after such a DEPLOY a snapshot is taken, so that a restart need not repeat it */
+/* after such a DEPLOY a snapshot is taken, so that a restart need not repeat it */
+#define LONG_US 1000000
 
 #define LAST_COMMANDS_BYTES (4u << 20)
 
@@ -41,7 +44,8 @@ static bool read_payload(struct slice payload, struct payload *deploy)
     static const struct mp_limits limits = {.depth = 1, .elements = 7, .bytes = SIZE_MAX};
     struct slice replaces;
     struct mp_item item;
-    if (mp_check(payload, &limits, NULL) != ERROR_OK || !mp_get_string(payload, "bundle", &deploy->bundle) ||
+    if (mp_check(payload, &limits, NULL) != ERROR_OK ||
+        !mp_get_string(payload, "bundle", &deploy->bundle) ||
         !mp_map_get(payload, "replaces", &replaces))
         return false;
     mp_read(&(struct mp_reader){replaces.data, replaces.data + replaces.size}, &item);
@@ -75,7 +79,8 @@ static bool read_asked(struct slice arguments, struct payload *deploy)
 {
     struct slice value;
     struct mp_item item = {.type = MP_NIL};
-    if (!mp_get_string(arguments, "bundle", &deploy->bundle) || deploy->bundle.size == 0) return false;
+    if (!mp_get_string(arguments, "bundle", &deploy->bundle) || deploy->bundle.size == 0)
+        return false;
     if (mp_map_get(arguments, "replaces", &value))
         mp_read(&(struct mp_reader){value.data, value.data + value.size}, &item);
     deploy->any = item.type == MP_NIL;
@@ -87,7 +92,8 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
     struct payload deploy;
     if (!read_asked(arguments, &deploy)) {
         answer_error(host, waiter, ERROR_BAD_REQUEST,
-                     "`bundle` is the new version's files as bytes (`moonclave deploy` makes them), and `replaces` the "
+                     "`bundle` is the new version's files as bytes (`moonclave deploy` makes "
+                     "them), and `replaces` the "
                      "hash of the one it follows, 16 hexadecimal digits as in the status");
         return;
     }
@@ -109,23 +115,27 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
 /* ---- commands to try a new version with ---- */
 
 /* Prefers the entry in memory, because it may have replaced one of `previous`. */
-static const struct raft_entry *entry_at(const struct host *host, const struct raft_entry *previous, size_t count,
-                                         raft_index index)
+static const struct raft_entry *entry_at(const struct host *host, const struct raft_entry *previous,
+                                         size_t count, raft_index index)
 {
     const struct raft_entry *entry = raft_entry_at(host->raft, index);
-    if (entry != NULL || count == 0 || index < previous->index || index - previous->index >= count) return entry;
+    if (entry != NULL || count == 0 || index < previous->index || index - previous->index >= count)
+        return entry;
     return &previous[index - previous->index];
 }
 
-void host_last_commands(const struct host *host, const struct raft_entry *previous, size_t previous_count,
-                        struct buffer *out)
+void host_last_commands(const struct host *host, const struct raft_entry *previous,
+                        size_t previous_count, struct buffer *out)
 {
     raft_index first = host->apply->applied + 1;
     const struct raft_entry *entry;
     uint32_t count = 0;
     size_t bytes = 0;
-    while (count < HOST_LAST_COMMANDS && (entry = entry_at(host, previous, previous_count, first - 1)) != NULL) {
-        if (entry->type == RAFT_COMMAND && (bytes += entry->payload.bytes.size) > LAST_COMMANDS_BYTES) break;
+    while (count < HOST_LAST_COMMANDS &&
+           (entry = entry_at(host, previous, previous_count, first - 1)) != NULL) {
+        if (entry->type == RAFT_COMMAND &&
+            (bytes += entry->payload.bytes.size) > LAST_COMMANDS_BYTES)
+            break;
         count += entry->type == RAFT_COMMAND;
         first--;
     }
@@ -150,17 +160,20 @@ static enum error_code end(struct host *host, const struct raft_entry *entry, en
     const struct apply *apply = host->apply;
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     report_applying(host, 0);
-    if (apply->long_us >= LONG_US) host->snapshots->long_deploy = entry->index; /* also if the app is refused */
+    /* also if the app is refused */
+    if (apply->long_us >= LONG_US) host->snapshots->long_deploy = entry->index;
     if (code != ERROR_OK) {
         host_log(host, LOG_LEVEL_INFO,
                  "the app %016" PRIx64 " is refused at index %" PRIu64 ", nothing has changed: %s",
                  bundle_name(apply->bundle), entry->index, apply->error.text);
-        return apply_refuse(host, code, "the app is refused, nothing has changed: %.400s", apply->error.text);
+        return apply_refuse(host, code, "the app is refused, nothing has changed: %.400s",
+                            apply->error.text);
     }
     struct machine_entry stamps = stamps_of(host, entry);
     system_deploy(host->system, &stamps, apply->bundle);
     host_log(host, LOG_LEVEL_INFO,
-             "the app is %016" PRIx64 " from index %" PRIu64 " on (its version %" PRId64 ", before %" PRId64 ")",
+             "the app is %016" PRIx64 " from index %" PRIu64 " on (its version %" PRId64
+             ", before %" PRId64 ")",
              host->system->app_hash, entry->index, apply->versions.to, apply->versions.from);
     app_runs(host);
     write_reply(host, &apply->versions);
@@ -171,10 +184,12 @@ static enum error_code run_upgrade(struct host *host)
 {
     struct apply *apply = host->apply;
     apply->stamps.may_drop = mp_is_true(apply->entry.payload.bytes, "drop_data");
-    return host->machine.upgrade(host->machine.context, &apply->stamps, apply->bundle, &apply->versions, &apply->error);
+    return host->machine.upgrade(host->machine.context, &apply->stamps, apply->bundle,
+                                 &apply->versions, &apply->error);
 }
 
-static enum error_code begin(struct host *host, const struct raft_entry *entry, const struct payload *deploy)
+static enum error_code begin(struct host *host, const struct raft_entry *entry,
+                             const struct payload *deploy)
 {
     struct apply *apply = host->apply;
     apply->bundle = deploy->bundle;
@@ -182,7 +197,8 @@ static enum error_code begin(struct host *host, const struct raft_entry *entry, 
     apply->versions = (struct machine_versions){0};
     if (!apply->app_loaded) return apply_call(host, entry, apply_load, end);
     host_log(host, LOG_LEVEL_INFO,
-             "switches to the app %016" PRIx64 " at index %" PRIu64 ": commands and queries wait until that is done",
+             "switches to the app %016" PRIx64 " at index %" PRIu64
+             ": commands and queries wait until that is done",
              bundle_name(deploy->bundle), entry->index);
     return apply_call(host, entry, run_upgrade, end);
 }
@@ -194,15 +210,17 @@ enum error_code apply_deploy(struct host *host, const struct raft_entry *entry)
     if (!read_payload(entry->payload.bytes, &deploy)) return apply_unknown(host, entry);
     if (skip_due(host, entry->index)) return refuse_skipped(host);
     if (!system->initialised)
-        return apply_refuse(host, ERROR_CONFLICT,
-                            "the cluster has no app yet: its first one comes with the nodes' start");
+        return apply_refuse(
+            host, ERROR_CONFLICT,
+            "the cluster has no app yet: its first one comes with the nodes' start");
     if (host->apply->app_loaded && slice_equal(deploy.bundle, system_bundle(system))) {
         write_reply(host, NULL);
         return ERROR_OK;
     }
     if (!deploy.any && deploy.replaces != system->app_hash)
         return apply_refuse(host, ERROR_CONFLICT,
-                            "it is meant to follow the app %016" PRIx64 ", and the cluster's is %016" PRIx64
+                            "it is meant to follow the app %016" PRIx64
+                            ", and the cluster's is %016" PRIx64
                             ": look at what that changed, and deploy again",
                             deploy.replaces, system->app_hash);
     if (restore_is_staged(host))

@@ -1,4 +1,5 @@
-/* Finds the first key at which two states differ, in their canonical bytes, and describes it for people. */
+/* Finds the first key at which two states differ, in their canonical bytes, and describes it for
+ * people. */
 #include "host/replica/replica.h"
 
 #include <inttypes.h>
@@ -19,16 +20,19 @@ struct side {
 static bool open_side(struct side *side, struct slice bytes) /* Returns true for a table. */
 {
     *side = (struct side){.reader = mp_reader_of(bytes)};
-    if (!mp_read(&side->reader, &side->head)) side->head.type = MP_UNSIGNED; /* no value of a state has this type */
+    /* no value of a state has this type */
+    if (!mp_read(&side->reader, &side->head)) side->head.type = MP_UNSIGNED;
     return side->head.type == MP_ARRAY || side->head.type == MP_MAP;
 }
 
 static bool next(struct side *side)
 {
     struct mp_item key = {.type = MP_INTEGER, .integer = ++side->done};
-    bool there = side->done <= side->head.count && (side->head.type == MP_ARRAY || mp_read(&side->reader, &key)) &&
+    bool there = side->done <= side->head.count &&
+                 (side->head.type == MP_ARRAY || mp_read(&side->reader, &key)) &&
                  mp_skip(&side->reader, &side->value);
-    side->key = key.type == MP_STRING ? state_key_string(key.string) : state_key_integer(key.integer);
+    side->key =
+        key.type == MP_STRING ? state_key_string(key.string) : state_key_integer(key.integer);
     if (!there) side->value = (struct slice){0};
     return there;
 }
@@ -40,7 +44,8 @@ static void add_string(char *text, struct slice string, size_t from, size_t max)
 {
     if (from > 0) ADD(text, "...");
     for (size_t i = from; i < string.size && i < from + max; i++)
-        ADD(text, string.data[i] >= ' ' && string.data[i] <= '~' ? "%c" : "\\x%02x", string.data[i]);
+        ADD(text, string.data[i] >= ' ' && string.data[i] <= '~' ? "%c" : "\\x%02x",
+            string.data[i]);
     if (string.size > from + max) ADD(text, "...");
 }
 
@@ -69,7 +74,8 @@ static void describe(char *text, const struct mp_item *value, const struct mp_it
     }
 }
 
-/* Narrows two tables down to their values at the first key that differs. false: there is no such key. */
+/* Narrows two tables down to their values at the first key that differs. false: there is no such
+ * key. */
 static bool descend(struct side *a, struct side *b, char *path)
 {
     int order;
@@ -106,7 +112,8 @@ static struct slice state_of(struct slice snapshot, struct slice *system_root)
 bool difference_find(struct slice ours, struct slice theirs, struct host_difference *difference)
 {
     struct slice our_system_root = {0}, their_system_root = {0};
-    struct side a = {.value = state_of(ours, &our_system_root)}, b = {.value = state_of(theirs, &their_system_root)};
+    struct side a = {.value = state_of(ours, &our_system_root)},
+                b = {.value = state_of(theirs, &their_system_root)};
     memset(difference, 0, sizeof *difference);
     if (slice_equal(a.value, b.value) && !slice_equal(our_system_root, their_system_root)) {
         ADD(difference->key, "(timers)");
@@ -117,7 +124,8 @@ bool difference_find(struct slice ours, struct slice theirs, struct host_differe
         bool a_is_table = open_side(&a, a.value), b_is_table = open_side(&b, b.value);
         if (!a_is_table || !b_is_table || !descend(&a, &b, difference->key)) break;
     }
-    if (strcmp(difference->key, "(timers).6") == 0) /* script/fsm/timers.c lists the parts of the system root */
+    /* script/fsm/timers.c lists the parts of the system root */
+    if (strcmp(difference->key, "(timers).6") == 0)
         strcpy(difference->key, "(the hash of the SQL rows)");
     describe(difference->ours, &a.head, &b.head);
     describe(difference->theirs, &b.head, &a.head);

@@ -1,20 +1,28 @@
-/* Tracks whether this node trusts its state, and informs clients and operators if it does not: see divergence.h. */
+/* Tracks whether this node trusts its state, and informs clients and operators if it does not: see
+ * divergence.h. */
 #include "host/replica/replica.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 
-#define RELAPSE_TIMEOUTS 600 /* election timeouts: a difference within this time of the last one is a relapse */
-#define RELAPSES_MAX     8   /* each relapse doubles the pause before the repair */
+/* election timeouts: a difference within this time of the last one is a relapse */
+#define RELAPSE_TIMEOUTS 600
+#define RELAPSES_MAX     8 /* each relapse doubles the pause before the repair */
 
 static const struct {
     const char *name, *text;
 } consistencies[] = {
-    [HOST_CONSISTENT] = {"consistent", "no majority disputes this node's state: the node serves again"},
-    [HOST_DISPUTED] = {"disputed", "the nodes have different states, and no majority agrees: start the voters that are "
-                                   "down, or pick a state with `moonclave repair choose ID`"},
-    [HOST_DIVERGED] = {"diverged", "this node's state is wrong and will be replaced: ask another node"},
-    [HOST_REPAIRED] = {"repaired", "this node's state was replaced and is being compared again: ask another node"},
+    [HOST_CONSISTENT] = {"consistent",
+                         "no majority disputes this node's state: the node serves again"},
+    [HOST_DISPUTED] =
+        {"disputed",
+         "the nodes have different states, and no majority agrees: start the voters that are "
+         "down, or pick a state with `moonclave repair choose ID`"},
+    [HOST_DIVERGED] = {"diverged",
+                       "this node's state is wrong and will be replaced: ask another node"},
+    [HOST_REPAIRED] =
+        {"repaired",
+         "this node's state was replaced and is being compared again: ask another node"},
 };
 
 void divergence_init(struct host *host, const struct host_options *options)
@@ -76,14 +84,15 @@ void divergence_set_consistency(struct host *host, enum host_consistency consist
     if (report->consistency == consistency) return;
     report->consistency = consistency;
     if (consistency != HOST_DIVERGED && host->ports.store_consistency != NULL)
-        host->ports.store_consistency(host->ports.context,
-                                      consistency == HOST_DISPUTED ? HOST_DISPUTED : HOST_CONSISTENT);
+        host->ports.store_consistency(
+            host->ports.context, consistency == HOST_DISPUTED ? HOST_DISPUTED : HOST_CONSISTENT);
     host->divergence->dispute_restored = false;
     host->route_again = true;
     host->divergence->round = 0;
     host->divergence->heartbeat_us = host->divergence->wake_us = host_now(host);
     if (consistency == HOST_DIVERGED)
-        host_log(host, LOG_LEVEL_ERROR, "the state diverged %s: this node stops serving for a repair", report->cause);
+        host_log(host, LOG_LEVEL_ERROR,
+                 "the state diverged %s: this node stops serving for a repair", report->cause);
     else if (consistency != HOST_REPAIRED)
         host_log(host, consistency == HOST_CONSISTENT ? LOG_LEVEL_INFO : LOG_LEVEL_ERROR, "%s",
                  consistencies[consistency].text);
@@ -102,30 +111,36 @@ static void leave_service(struct host *host, raft_index index, const char *how)
 {
     struct divergence *divergence = host->divergence;
     struct waiter_list *asked = &host->waiters.lists[WAITER_SNAPSHOT];
-    bool relapse =
-        divergence->report.found++ > 0 && host->now_us - divergence->found_us < timeouts_us(host, RELAPSE_TIMEOUTS);
-    divergence->relapses = relapse ? divergence->relapses + (divergence->relapses < RELAPSES_MAX) : 0;
+    bool relapse = divergence->report.found++ > 0 &&
+                   host->now_us - divergence->found_us < timeouts_us(host, RELAPSE_TIMEOUTS);
+    divergence->relapses =
+        relapse ? divergence->relapses + (divergence->relapses < RELAPSES_MAX) : 0;
     divergence->found_us = host->now_us;
-    divergence->again_us = host->now_us + timeouts_us(host, (UINT64_C(1) << divergence->relapses) - 1);
+    divergence->again_us =
+        host->now_us + timeouts_us(host, (UINT64_C(1) << divergence->relapses) - 1);
     divergence->report.index = index;
     divergence->report.difference.key[0] = 0;
-    snprintf(divergence->report.cause, sizeof divergence->report.cause, "%s entry %" PRIu64, how, index);
+    snprintf(divergence->report.cause, sizeof divergence->report.cause, "%s entry %" PRIu64, how,
+             index);
     buffer_clear(&divergence->commands);
     host_last_commands(host, NULL, 0, &divergence->commands);
     if (host->snapshots->stage != SNAPSHOT_FINISHING) snapshot_abandon(host);
     divergence_set_consistency(host, HOST_DIVERGED);
-    while (asked->first != NULL) divergence_refuse(host, asked->first);
+    while (asked->first != NULL)
+        divergence_refuse(host, asked->first);
 }
 
 /* A snapshot on the disk may have this state, so the next process must know. */
 void divergence_found(struct host *host, raft_index index, bool exact)
 {
-    if (host->ports.store_consistency != NULL) host->ports.store_consistency(host->ports.context, HOST_DIVERGED);
+    if (host->ports.store_consistency != NULL)
+        host->ports.store_consistency(host->ports.context, HOST_DIVERGED);
     leave_service(host, index, exact ? "at" : "at or before");
     undone_report(host, index, exact);
 }
 
-/* No snapshot has the damaged state, so a restart repairs it, too. A sole voter has no other way. */
+/* No snapshot has the damaged state, so a restart repairs it, too. A sole voter has no other
+ * way. */
 void divergence_damaged(struct host *host)
 {
     bool alone = true;
@@ -144,7 +159,8 @@ void divergence_damaged(struct host *host)
 
 void divergence_refuse(struct host *host, struct waiter *waiter)
 {
-    answer_later(host, waiter, ERROR_UNAVAILABLE, consistencies[host->divergence->report.consistency].text);
+    answer_later(host, waiter, ERROR_UNAVAILABLE,
+                 consistencies[host->divergence->report.consistency].text);
 }
 
 /* A copy of a wrong state would be a second vote for it. */

@@ -1,19 +1,22 @@
 /*
- * A state that differs from the others. members/compare.c and audit.c find it, divergence.c takes the node out of
- * service, and repair.c replaces the state. The README of this folder has the rules.
+ * A state that differs from the others. members/compare.c and audit.c find it, divergence.c takes
+ * the node out of service, and repair.c replaces the state. The README of this folder has the
+ * rules.
  *
- * Nodes tell each other about this in notes: msgpack maps, which may be lost. Notes leave through the port
- * send_state_note, and arrive at host_receive_state_note.
+ * Nodes tell each other about this in notes: msgpack maps, which may be lost. Notes leave through
+ * the port send_state_note, and arrive at host_receive_state_note.
  */
 #ifndef MOONCLAVE_HOST_REPLICA_DIVERGENCE_H
 #define MOONCLAVE_HOST_REPLICA_DIVERGENCE_H
 
 #include "host/core/core.h"
 
-#define HASHES_KEPT  4096 /* hashes of the newest entries, and as many of every HASH_STRIDE-th entry */
+/* hashes of the newest entries, and as many of every HASH_STRIDE-th entry */
+#define HASHES_KEPT  4096
 #define HASH_STRIDE  1024
-#define ANSWERS_KEPT HASHES_KEPT         /* as far back as the first entry of a divergence can be found */
-#define REPAIR_TOKEN (UINT64_C(7) << 61) /* the token of snapshot reads for another node's repair */
+#define ANSWERS_KEPT HASHES_KEPT /* as far back as the first entry of a divergence can be found */
+#define REPAIR_TOKEN (UINT64_C(7) << 61) /* the token of snapshot reads for another node's repair \
+                                          */
 
 enum repair_stage {
     REPAIR_NONE,
@@ -41,10 +44,11 @@ struct divergence {
     uint64_t round, round_us; /* the open question, and when it was asked; 0: none */
     raft_index asked;         /* the index that the question is about */
     uint64_t hash;            /* this node's hash at that index */
-    raft_index suspect_index; /* another node has another hash there, so the next question is about it */
-    raft_index undisputed;    /* the newest index at which a question ended without a dispute */
-    bool dispute_restored;    /* the previous process had a dispute, with a voter that is not known */
-    struct raft_id chosen;    /* the state that an operator chose; it is passed on until chosen_us */
+    /* another node has another hash there, so the next question is about it */
+    raft_index suspect_index;
+    raft_index undisputed; /* the newest index at which a question ended without a dispute */
+    bool dispute_restored; /* the previous process had a dispute, with a voter that is not known */
+    struct raft_id chosen; /* the state that an operator chose; it is passed on until chosen_us */
     uint64_t chosen_us;
 
     /* audit.c */
@@ -96,38 +100,48 @@ static inline void hash_keep(struct divergence *divergence, raft_index index, ui
 
 /* ---- divergence.c ---- */
 void divergence_init(struct host *host, const struct host_options *options);
-bool hash_at(const struct host *host, raft_index index, uint64_t *hash); /* Returns false if it is not known. */
-void note_send(struct host *host, const struct raft_id *to);             /* The note is the map in host->scratch. */
-uint64_t note_number(struct slice note, const char *key);                /* Returns 0 if the key is missing. */
-void divergence_set_consistency(struct host *host, enum host_consistency consistency); /* Stores and reports it. */
-/* These two take the node out of service: its state differs since that entry (unless `exact`: or an earlier one), or
- * its contents do not match its hash. */
+/* Returns false if it is not known. */
+bool hash_at(const struct host *host, raft_index index, uint64_t *hash);
+/* The note is the map in host->scratch. */
+void note_send(struct host *host, const struct raft_id *to);
+uint64_t note_number(struct slice note, const char *key); /* Returns 0 if the key is missing. */
+/* Stores and reports it. */
+void divergence_set_consistency(struct host *host, enum host_consistency consistency);
+/* These two take the node out of service: its state differs since that entry (unless `exact`: or an
+ * earlier one), or its contents do not match its hash. */
 void divergence_found(struct host *host, raft_index index, bool exact);
 void divergence_damaged(struct host *host);
 void divergence_refuse(struct host *host, struct waiter *waiter);
-bool divergence_allows_send(const struct host *host, raft_index snapshot); /* Another node may get that snapshot. */
+/* Another node may get that snapshot. */
+bool divergence_allows_send(const struct host *host, raft_index snapshot);
 
 /* ---- undone.c ---- */
-void undone_note(struct host *host, const struct raft_entry *entry, enum error_code code); /* Records a sent reply. */
-void undone_report(struct host *host, raft_index index, bool exact); /* Takes the arguments of divergence_found. */
+/* Records a sent reply. */
+void undone_note(struct host *host, const struct raft_entry *entry, enum error_code code);
+/* Takes the arguments of divergence_found. */
+void undone_report(struct host *host, raft_index index, bool exact);
 
 /* ---- audit.c ---- */
 bool audit_turn(struct host *host);
-void audit_abandon(struct host *host);                      /* Ends the audit, if one is running. */
-uint64_t audit_sum(const struct host *host, uint64_t hash); /* Returns the hash of the encoded contents, or `hash`. */
+void audit_abandon(struct host *host); /* Ends the audit, if one is running. */
+/* Returns the hash of the encoded contents, or `hash`. */
+uint64_t audit_sum(const struct host *host, uint64_t hash);
 
 /* ---- repair.c ---- */
 void repair_arriving(struct host *host, const char *from); /* Data from that node arrives slowly. */
 bool repair_turn(struct host *host);
-/* The leader reads a piece of its snapshot for the node that asks, and sends it when the disk reports. */
+/* The leader reads a piece of its snapshot for the node that asks, and sends it when the disk
+ * reports. */
 void repair_serve(struct host *host, const struct raft_id *to, struct slice note);
 void repair_read(struct host *host, const struct host_snapshot_report *report);
-void repair_on_note(struct host *host, const struct raft_id *from, struct slice note); /* Takes such a piece. */
+/* Takes such a piece. */
+void repair_on_note(struct host *host, const struct raft_id *from, struct slice note);
 void repair_stored(struct host *host); /* Called when the fetched snapshot is durable. */
 void repair_end(struct host *host);    /* Ends the repair, complete or not, if one is running. */
 
 /* ---- difference.c ---- */
-/* Describes the first key at which the app's states in two snapshots differ. Returns false if there is none. */
+/* Describes the first key at which the app's states in two snapshots differ. Returns false if there
+ * is none. */
 bool difference_find(struct slice ours, struct slice theirs, struct host_difference *difference);
 
 #endif

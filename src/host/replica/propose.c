@@ -1,19 +1,23 @@
-/* Proposals: all commands of a turn become one event of the core, stamped with the replicated time and a seed. */
+/* Proposals: all commands of a turn become one event of the core, stamped with the replicated time
+ * and a seed. */
 #include "host/replica/replica.h"
 
 #include "base/memory.h"
 
 #define SMALL_COMMAND_BYTES 1024 /* larger commands are refused when no snapshot fits */
-#define TERMS_PENDING       16   /* a disk is large if it holds the uncommitted entries of so many leaders in a row */
+/* a disk is large if it holds the uncommitted entries of so many leaders in a row */
+#define TERMS_PENDING 16
 
-/* A halted node cannot learn what became of a command, nor reach the index that a query needs. If these requests
- * waited, they would fill the limit and keep out the operator who wants to skip the entry. */
+/* A halted node cannot learn what became of a command, nor reach the index that a query needs. If
+ * these requests waited, they would fill the limit and keep out the operator who wants to skip the
+ * entry. */
 static void refuse_all(struct host *host)
 {
     static const enum waiter_state refused[] = {WAITER_COMMAND, WAITER_QUERY};
     for (size_t i = 0; i < sizeof refused / sizeof *refused; i++) {
         struct waiter_list *list = &host->waiters.lists[refused[i]];
-        while (list->first != NULL) skip_refuse(host, list->first);
+        while (list->first != NULL)
+            skip_refuse(host, list->first);
     }
 }
 
@@ -32,16 +36,19 @@ static void describe(struct raft_entry *entry, const struct waiter *waiter)
     entry->session = waiter->session;
     entry->sequence = waiter->sequence;
     entry->provenance = waiter->provenance;
-    if (entry->provenance.owner != 0 || entry->provenance.inputs_hash != 0) entry->flags |= RAFT_ENTRY_PROVENANCE;
+    if (entry->provenance.owner != 0 || entry->provenance.inputs_hash != 0)
+        entry->flags |= RAFT_ENTRY_PROVENANCE;
     entry->payload = waiter->body;
 }
 
 /* Makes entries for the first waiters, as many as fit into uncommitted_bytes_max. */
 static size_t gather(struct host *host)
 {
-    size_t limit = host->settings.uncommitted_bytes_max, before = raft_uncommitted_bytes(host->raft);
+    size_t limit = host->settings.uncommitted_bytes_max,
+           before = raft_uncommitted_bytes(host->raft);
     size_t count = 0, used = before;
-    for (struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first; waiter != NULL; waiter = waiter->next) {
+    for (struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first; waiter != NULL;
+         waiter = waiter->next) {
         struct raft_entry *entry = batch_entry(host, count);
         describe(entry, waiter);
         used += raft_entry_size(entry);
@@ -51,10 +58,11 @@ static size_t gather(struct host *host)
     return count;
 }
 
-/* Returns how many of these entries the disk has room for. On any node but a leader, the core refuses them.
+/* Returns how many of these entries the disk has room for. On any node but a leader, the core
+ * refuses them.
  *
- * No snapshot frees uncommitted entries, and followers cannot leave them out. So these must fit on the smallest disk.
- * Unless that is large, a new leader first commits what it has inherited. */
+ * No snapshot frees uncommitted entries, and followers cannot leave them out. So these must fit on
+ * the smallest disk. Unless that is large, a new leader first commits what it has inherited. */
 static size_t fit_disk(struct host *host, const struct raft_entry *entries, size_t count)
 {
     struct space *space = &host->space;
@@ -79,8 +87,9 @@ static bool must_wait(struct host *host)
     return fit_disk(host, &first, 1) == 0;
 }
 
-/* Each entry that is not applied yet may add its bytes to the state. Idempotency keys are in snapshots too, and would
- * fill any small disk in the end. So the old ones give way long before the state has to. */
+/* Each entry that is not applied yet may add its bytes to the state. Idempotency keys are in
+ * snapshots too, and would fill any small disk in the end. So the old ones give way long before the
+ * state has to. */
 static void mark_growth(struct host *host, size_t count)
 {
     const struct space *space = &host->space;
@@ -98,28 +107,33 @@ static void mark_growth(struct host *host, size_t count)
 static void refuse_from(struct host *host, size_t bytes_min, const char *text)
 {
     struct waiter *next;
-    for (struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first; waiter != NULL; waiter = next) {
+    for (struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first; waiter != NULL;
+         waiter = next) {
         next = waiter->next;
         if (waiter->body.bytes.size >= bytes_min && !waiter->uncertain)
             answer_later(host, waiter, ERROR_DISK_FULL, text);
     }
 }
 
-/* Without a snapshot the log only grows. During a restore, the space that is left is kept for its end and for the
- * snapshot after that. Otherwise it is kept for deletes, which are small. */
+/* Without a snapshot the log only grows. During a restore, the space that is left is kept for its
+ * end and for the snapshot after that. Otherwise it is kept for deletes, which are small. */
 static void refuse_for_space(struct host *host)
 {
     const struct space *space = &host->space;
     if (host->tables->full && host->role == RAFT_LEADER)
-        refuse_from(host, 0, "the leader's disk has no space for the rows of the SQL tables: free some space");
+        refuse_from(
+            host, 0,
+            "the leader's disk has no space for the rows of the SQL tables: free some space");
     if (!space->known || host->role != RAFT_LEADER) return;
     if (restore_is_staged(host) && (!space->log_fits || space_room(space) < space_log_min(space)))
         refuse_from(host, 0,
-                    "a backup is being restored, and the disks have no space for more commands until that is done: "
+                    "a backup is being restored, and the disks have no space for more commands "
+                    "until that is done: "
                     "wait, or give it up with `moonclave restore --abort`");
     else if (space->stuck)
         refuse_from(host, SMALL_COMMAND_BYTES + 1,
-                    "the disks have no space for the next snapshot, so commands of more than 1 KiB are refused: free "
+                    "the disks have no space for the next snapshot, so commands of more than 1 KiB "
+                    "are refused: free "
                     "some space, or delete data with smaller commands");
 }
 
@@ -127,7 +141,8 @@ static enum error_code propose_batch(struct host *host, size_t count)
 {
     struct raft_event event = {.type = RAFT_EVENT_PROPOSE};
     uint64_t time_ms = clock_ms(host);
-    for (size_t i = 0; i < count; i++) host->batch->entries[i].time_ms = time_ms;
+    for (size_t i = 0; i < count; i++)
+        host->batch->entries[i].time_ms = time_ms;
     mark_growth(host, count);
     event.propose.entries = host->batch->entries;
     event.propose.entry_count = count;
@@ -153,8 +168,8 @@ static void batch_accepted(struct host *host, size_t count)
     }
 }
 
-/* The entries were certainly not appended, so the commands may go to another leader. A command that an earlier attempt
- * may have done cannot be refused, so it is retried. */
+/* The entries were certainly not appended, so the commands may go to another leader. A command that
+ * an earlier attempt may have done cannot be refused, so it is retried. */
 static void batch_refused(struct host *host, size_t count, enum error_code code)
 {
     bool transferring = code == ERROR_NOT_LEADER || code == ERROR_UNAVAILABLE;
@@ -171,17 +186,19 @@ static void batch_refused(struct host *host, size_t count, enum error_code code)
     }
 }
 
-/* One batch, up to the limit of uncommitted bytes. Returns false if the commands must wait for disk space or commits.
+/* One batch, up to the limit of uncommitted bytes. Returns false if the commands must wait for disk
+ * space or commits.
  *
- * If commits have made no room for half an election timeout, all commands are refused. That is sooner than a leader
- * without a majority steps down, so that clients hear of the limit. */
+ * If commits have made no room for half an election timeout, all commands are refused. That is
+ * sooner than a leader without a majority steps down, so that clients hear of the limit. */
 static bool propose_commands(struct host *host)
 {
     host->batch->awaits_commits = false;
     if (must_wait(host)) return false;
     size_t count = gather(host);
     if (count == 0) {
-        host->batch->awaits_commits = host->now_us < host->batch->proposed_us + timeouts_us(host, 1) / 2;
+        host->batch->awaits_commits =
+            host->now_us < host->batch->proposed_us + timeouts_us(host, 1) / 2;
         if (host->batch->awaits_commits) return false;
         batch_refused(host, host->waiters.lists[WAITER_COMMAND].count, ERROR_OVERLOADED);
         return true;
@@ -203,7 +220,8 @@ void propose_turn(struct host *host)
     if (host->skips->halted) refuse_all(host);
     refuse_for_space(host);
     bool more = true;
-    while (more && host->waiters.lists[WAITER_COMMAND].count > 0 && host_runs(host)) more = propose_commands(host);
+    while (more && host->waiters.lists[WAITER_COMMAND].count > 0 && host_runs(host))
+        more = propose_commands(host);
 }
 
 enum error_code propose_one(struct host *host, enum raft_entry_type type, struct slice payload)
@@ -218,7 +236,8 @@ enum error_code propose_one(struct host *host, enum raft_entry_type type, struct
     return code;
 }
 
-void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type type, struct slice payload)
+void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type type,
+                 struct slice payload)
 {
     if (!state_trusted(host) && depends_on_state(type)) {
         divergence_refuse(host, waiter);

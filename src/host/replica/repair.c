@@ -1,19 +1,23 @@
 /*
  * Replaces a wrong state by the leader's.
  *
- * Raft's InstallSnapshot would also replace the log, and with it entries that this node has acknowledged. So the node
- * fetches a snapshot itself and stores it as if it had taken it. The core sees an ordinary snapshot.
+ * Raft's InstallSnapshot would also replace the log, and with it entries that this node has
+ * acknowledged. So the node fetches a snapshot itself and stores it as if it had taken it. The core
+ * sees an ordinary snapshot.
  *
- * The node stops applying and asks for a snapshot that is not older than its state: the note {min_index, offset}. The
- * leader answers {bytes, meta, offset}. The node applies up to that index, so that the two states can be compared key
- * by key, saves its own in a dump, fetches the other, and restores it. After any failure it begins again.
+ * The node stops applying and asks for a snapshot that is not older than its state: the note
+ * {min_index, offset}. The leader answers {bytes, meta, offset}. The node applies up to that index,
+ * so that the two states can be compared key by key, saves its own in a dump, fetches the other,
+ * and restores it. After any failure it begins again.
  */
 #include "host/replica/replica.h"
 
 #include <inttypes.h>
 
-#define PATIENCE_TIMEOUTS 10          /* election timeouts without progress after which a repair begins again */
-#define COMPARED_BYTES    (32u << 20) /* finding the key in larger snapshots would take too long for one turn */
+/* election timeouts without progress after which a repair begins again */
+#define PATIENCE_TIMEOUTS 10
+/* finding the key in larger snapshots would take too long for one turn */
+#define COMPARED_BYTES (32u << 20)
 
 /* ---- the leader ---- */
 
@@ -47,7 +51,9 @@ void repair_read(struct host *host, const struct host_snapshot_report *report)
 {
     struct divergence *divergence = host->divergence;
     divergence->serving.reading = false;
-    if (report->code != ERROR_OK || divergence->serving.index != host->snapshots->index || !state_trusted(host)) return;
+    if (report->code != ERROR_OK || divergence->serving.index != host->snapshots->index ||
+        !state_trusted(host))
+        return;
     struct mp_map note = scratch_map(host);
     mp_write_string(mp_put(&note, "bytes"), report->bytes.bytes);
     mp_write_string(mp_put(&note, "meta"), buffer_slice(&host->snapshots->newest));
@@ -64,12 +70,14 @@ static void advance(struct host *host, enum repair_stage stage)
     divergence->again_us = divergence->moved_us = divergence->wake_us = host->now_us;
 }
 
-/* The store takes only a snapshot that is newer than all before it, and an abandoned one may have been finished. */
+/* The store takes only a snapshot that is newer than all before it, and an abandoned one may have
+ * been finished. */
 static void begin(struct host *host)
 {
     struct divergence *divergence = host->divergence;
     const struct snapshots *snapshots = host->snapshots;
-    raft_index newest = snapshots->index > snapshots->meta.index ? snapshots->index : snapshots->meta.index;
+    raft_index newest =
+        snapshots->index > snapshots->meta.index ? snapshots->index : snapshots->meta.index;
     divergence->apply_limit = host->apply->applied + half_applied(host);
     if (divergence->apply_limit <= newest) divergence->apply_limit = newest + 1;
     divergence->source = host->leader;
@@ -98,19 +106,22 @@ static void ask(struct host *host)
     divergence->again_us = retry_at(host) + (host->now_us - divergence->moved_us) / 8;
 }
 
-/* Each request makes the leader send a chunk, so a request is not repeated while a slow link delivers its answer. */
+/* Each request makes the leader send a chunk, so a request is not repeated while a slow link
+ * delivers its answer. */
 void repair_arriving(struct host *host, const char *from)
 {
     struct divergence *divergence = host->divergence;
     bool asked = divergence->stage != REPAIR_NONE && divergence->again_us > host->now_us;
-    if (asked && strcmp(divergence->source.text, from) == 0 && divergence->again_us < retry_at(host))
+    if (asked && strcmp(divergence->source.text, from) == 0 &&
+        divergence->again_us < retry_at(host))
         divergence->again_us = retry_at(host);
 }
 
 bool repair_turn(struct host *host)
 {
     struct divergence *divergence = host->divergence;
-    bool led = host->role == RAFT_FOLLOWER && !raft_id_none(&host->leader) && host->stop.stage == STOP_NONE;
+    bool led = host->role == RAFT_FOLLOWER && !raft_id_none(&host->leader) &&
+               host->stop.stage == STOP_NONE;
     if (divergence->stage == REPAIR_NONE) {
         if (!led || !snapshots_idle(host) || host->now_us < divergence->again_us) return false;
         begin(host);
@@ -140,20 +151,24 @@ static void record_difference(struct host *host)
 {
     struct divergence *divergence = host->divergence;
     struct host_difference found;
-    if (difference_find(buffer_slice(&divergence->ours), buffer_slice(&divergence->theirs), &found)) {
-        host_log(host, LOG_LEVEL_ERROR, "the state diverged %s: after entry %" PRIu64 ", %s is %s here and %s on %s",
-                 divergence->report.cause, divergence->apply_limit, found.key, found.ours, found.theirs,
-                 divergence->source.text);
+    if (difference_find(buffer_slice(&divergence->ours), buffer_slice(&divergence->theirs),
+                        &found)) {
+        host_log(host, LOG_LEVEL_ERROR,
+                 "the state diverged %s: after entry %" PRIu64 ", %s is %s here and %s on %s",
+                 divergence->report.cause, divergence->apply_limit, found.key, found.ours,
+                 found.theirs, divergence->source.text);
         if (!divergence->redact_state) divergence->report.difference = found;
     } else {
         host_log(host, LOG_LEVEL_WARN, "the key that differed is not known: %s",
-                 divergence->theirs.size > 0 ? "it has the right value again" : "the state is too large to search");
+                 divergence->theirs.size > 0 ? "it has the right value again"
+                                             : "the state is too large to search");
     }
-    struct host_divergence_dump dump = {host->snapshots->meta,       host->identity.cluster,
-                                        system_now_ms(host->system), host->system->app_hash,
-                                        &divergence->ours,           buffer_slice(&divergence->commands)};
+    struct host_divergence_dump dump = {
+        host->snapshots->meta,  host->identity.cluster, system_now_ms(host->system),
+        host->system->app_hash, &divergence->ours,      buffer_slice(&divergence->commands)};
     dump.meta.size = divergence->ours.size;
-    if (host->ports.dump_divergence != NULL) host->ports.dump_divergence(host->ports.context, &dump);
+    if (host->ports.dump_divergence != NULL)
+        host->ports.dump_divergence(host->ports.context, &dump);
 }
 
 void repair_on_note(struct host *host, const struct raft_id *from, struct slice note)
@@ -162,9 +177,11 @@ void repair_on_note(struct host *host, const struct raft_id *from, struct slice 
     struct raft_snapshot_meta meta;
     struct slice bytes, encoded;
     if (!raft_id_equal(from, &divergence->source) || !mp_get_string(note, "bytes", &bytes) ||
-        !mp_get_string(note, "meta", &encoded) || raft_snapshot_meta_decode(encoded, &meta, NULL) != ERROR_OK)
+        !mp_get_string(note, "meta", &encoded) ||
+        raft_snapshot_meta_decode(encoded, &meta, NULL) != ERROR_OK)
         return;
-    if (meta.index < divergence->apply_limit || host->snapshots->stage == SNAPSHOT_FINISHING) return;
+    if (meta.index < divergence->apply_limit || host->snapshots->stage == SNAPSHOT_FINISHING)
+        return;
     meta.configuration = (struct slice){0};
     if (divergence->stage == REPAIR_ASKING) {
         divergence->meta = meta;
@@ -172,11 +189,14 @@ void repair_on_note(struct host *host, const struct raft_id *from, struct slice 
         advance(host, REPAIR_REACHING);
     }
     if (divergence->stage != REPAIR_FETCHING) return;
-    if (!raft_snapshot_meta_equal(&meta, &divergence->meta)) { /* the leader has a newer snapshot by now */
+    if (!raft_snapshot_meta_equal(&meta, &divergence->meta)) {
+        /* the leader has a newer snapshot by now */
         snapshot_abandon(host);
         return;
     }
-    if (note_number(note, "offset") != divergence->offset || bytes.size > meta.size - divergence->offset) return;
+    if (note_number(note, "offset") != divergence->offset ||
+        bytes.size > meta.size - divergence->offset)
+        return;
     if (meta.size <= COMPARED_BYTES) buffer_append_slice(&divergence->theirs, bytes);
     divergence->offset += bytes.size;
     advance(host, REPAIR_FETCHING);

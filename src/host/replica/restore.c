@@ -1,12 +1,13 @@
 /*
- * Restoring a snapshot. Its bytes are three canonical trees in a row, each as state_encode writes it:
+ * Restoring a snapshot. Its bytes are three canonical trees in a row, each as state_encode writes
+ * it:
  *
  *   the system tree   system.h, completed by system_seal; the meta has its hash (system_hash)
  *   the sessions      sessions.c; the system tree has their hash
  *   the app's state   the meta has its hash (state_hash); missing if the app did not load
  *
- * The next piece is read from the disk while one is processed. Meanwhile the core works and the log grows, but
- * committed entries wait. Damaged bytes end the node.
+ * The next piece is read from the disk while one is processed. Meanwhile the core works and the log
+ * grows, but committed entries wait. Damaged bytes end the node.
  */
 #include "host/replica/replica.h"
 
@@ -28,13 +29,14 @@ static void ask(struct host *host)
     host->ports.snapshot(host->ports.context, &job);
 }
 
-/* Deletes the current state, the sessions and the entries waiting to be applied. Applying continues after the snapshot
- * once it is complete. */
+/* Deletes the current state, the sessions and the entries waiting to be applied. Applying continues
+ * after the snapshot once it is complete. */
 void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
 {
     struct restore *restore = host->restore;
     struct apply *apply = host->apply;
-    assert(meta->index > 0 && (meta->index >= apply->committed || meta->index == host->divergence->repaired_index));
+    assert(meta->index > 0 &&
+           (meta->index >= apply->committed || meta->index == host->divergence->repaired_index));
     state_restore_free(restore->intake.tree);
     background_abandon(host);
     timers_end(host);
@@ -65,22 +67,25 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
     ask(host);
 }
 
-/* A machine that cannot load the app means that the bytes are damaged; without memory the error stays as it is. */
+/* A machine that cannot load the app means that the bytes are damaged; without memory the error
+ * stays as it is. */
 static void failed(struct host *host, const struct error *error)
 {
     enum error_code code = error->code == ERROR_SCRIPT ? ERROR_CORRUPT : error->code;
-    host_fail(host, code, "the snapshot at index %" PRIu64 " cannot be restored: %s", host->restore->meta.index,
-              error->text);
+    host_fail(host, code, "the snapshot at index %" PRIu64 " cannot be restored: %s",
+              host->restore->meta.index, error->text);
 }
 
-/* From here on the cluster's settings are in force. An app that did not load does not load on any node. */
+/* From here on the cluster's settings are in force. An app that did not load does not load on any
+ * node. */
 static enum error_code begin_state(struct host *host, struct error *error)
 {
     struct restore *restore = host->restore;
     settings_adopt(host, &restore->intake.restored.settings);
     restore->no_app = restore->intake.restored.app_error.size > 0;
     if (restore->no_app) {
-        error_set(&host->app_error, ERROR_SCRIPT, "%.*s", (int)restore->intake.restored.app_error.size,
+        error_set(&host->app_error, ERROR_SCRIPT, "%.*s",
+                  (int)restore->intake.restored.app_error.size,
                   (const char *)restore->intake.restored.app_error.data);
         return ERROR_OK;
     }
@@ -89,14 +94,16 @@ static enum error_code begin_state(struct host *host, struct error *error)
 }
 
 /* Takes bytes up to the end of the current tree. */
-static enum error_code feed_tree(struct host *host, struct slice bytes, size_t *used, struct error *error)
+static enum error_code feed_tree(struct host *host, struct slice bytes, size_t *used,
+                                 struct error *error)
 {
     struct restore *restore = host->restore;
     if (restore->stage == RESTORE_STATE) {
         if (restore->no_app) return ERROR_OK;
         return host->machine.restore_feed(host->machine.context, bytes, used, error);
     }
-    enum error_code code = system_feed(host->system, &restore->intake, &host->settings, bytes, used, error);
+    enum error_code code =
+        system_feed(host->system, &restore->intake, &host->settings, bytes, used, error);
     if (code != ERROR_OK || restore->intake.tree != NULL) return code;
     restore->stage = RESTORE_STATE;
     return begin_state(host, error);
@@ -105,16 +112,20 @@ static enum error_code feed_tree(struct host *host, struct slice bytes, size_t *
 static enum error_code end_state(struct host *host, struct error *error)
 {
     struct restore *restore = host->restore;
-    if (restore->stage != RESTORE_STATE) return error_set(error, ERROR_CORRUPT, "it ends in the middle");
+    if (restore->stage != RESTORE_STATE)
+        return error_set(error, ERROR_CORRUPT, "it ends in the middle");
     if (restore->no_app) return ERROR_OK;
-    return host->machine.restore_finish(host->machine.context, &host->system->entry, restore->meta.state_hash, error);
+    return host->machine.restore_finish(host->machine.context, &host->system->entry,
+                                        restore->meta.state_hash, error);
 }
 
-/* Commands proposed here at an index within the snapshot may have been done: the snapshot does not tell. */
+/* Commands proposed here at an index within the snapshot may have been done: the snapshot does not
+ * tell. */
 static void settle_waiters(struct host *host, raft_index index)
 {
     struct waiter *next;
-    for (struct waiter *waiter = host->waiters.lists[WAITER_PROPOSED].first; waiter != NULL; waiter = next) {
+    for (struct waiter *waiter = host->waiters.lists[WAITER_PROPOSED].first; waiter != NULL;
+         waiter = next) {
         next = waiter->next;
         if (waiter->number <= index) answer_unknown(host, waiter);
     }
@@ -133,8 +144,10 @@ static void restored(struct host *host)
     host->snapshots->newest_app = host->system->app_hash;
     host->snapshots->newest_ms = system_now_ms(host->system);
     host->route_again = true;
-    host_log(host, LOG_LEVEL_INFO, "starts from the snapshot at index %" PRIu64, restore->meta.index);
-    skip_passed(host, restore->meta.index); /* if this node had halted, the others have applied or skipped that entry */
+    host_log(host, LOG_LEVEL_INFO, "starts from the snapshot at index %" PRIu64,
+             restore->meta.index);
+    /* if this node had halted, the others have applied or skipped that entry */
+    skip_passed(host, restore->meta.index);
     settle_waiters(host, restore->meta.index);
     if (!restore->no_app) app_runs(host);
     timers_update(host);
@@ -167,7 +180,8 @@ void restore_read(struct host *host, const struct host_snapshot_report *report)
     struct error error;
     if (restore->stage == RESTORE_NONE || report->token != restore->token) return;
     struct slice bytes = report->bytes.bytes;
-    if (report->code != ERROR_OK || bytes.size == 0 || bytes.size > restore->meta.size - restore->offset) {
+    if (report->code != ERROR_OK || bytes.size == 0 ||
+        bytes.size > restore->meta.size - restore->offset) {
         error_set(&error, ERROR_CORRUPT, "its file is incomplete");
         failed(host, &error);
         return;

@@ -1,26 +1,29 @@
 /*
- * Restoring a backup into a running cluster, through its log, so that all replicas switch at the same index. The
- * payload of a RESTORE entry is a canonical msgpack array:
+ * Restoring a backup into a running cluster, through its log, so that all replicas switch at the
+ * same index. The payload of a RESTORE entry is a canonical msgpack array:
  *
- *   ["begin", nonce, cluster, meta]   meta: of the backup (raft/snapshot_meta.h); cluster: where it comes from, as a
- *                                     signed 64-bit integer. The index of the entry is the id of the restore. The same
- *                                     nonce again continues the same restore. A fifth element, {name: n}, has the
- *                                     replicated settings that the commit changes
+ *   ["begin", nonce, cluster, meta]   meta: of the backup (raft/snapshot_meta.h); cluster: where it
+ *                                     comes from, as a signed 64-bit integer. The index of the
+ *                                     entry is the id of the restore. The same nonce again
+ *                                     continues the same restore. A fifth element, {name: n}, has
+ *                                     the replicated settings that the commit changes
  *   ["chunk", id, offset, bytes]      the data, in order; repeated bytes are ignored
  *   ["commit", id]                    the data is complete: replace the state by it
  *   ["abort", id]                     end the restore; id 0: any
  *
- * The data is checked as it arrives and grows in separate trees next to the state (the machine has one of them), so the
- * commit is quick. Until then it is in no hash and in no snapshot. No snapshots are taken meanwhile, so a node that
- * restarts or lags finds all entries since "begin" in the log. A restore without progress for RESTORE_TIMEOUT_MS of the
- * replicated time ends on all nodes.
+ * The data is checked as it arrives and grows in separate trees next to the state (the machine has
+ * one of them), so the commit is quick. Until then it is in no hash and in no snapshot. No
+ * snapshots are taken meanwhile, so a node that restarts or lags finds all entries since "begin" in
+ * the log. A restore without progress for RESTORE_TIMEOUT_MS of the replicated time ends on all
+ * nodes.
  *
- * The commit replaces the app's state, the app with its config, and the idempotency keys with their replies: a request
- * under a key that was done before the backup gets its old reply, because its effect is in the state. All sessions end.
- * Their replies would say nothing about the new state, so a command sent again is refused (session_expired) instead of
- * being done twice. The log with its index and chain, the members and the settings that "begin" does not name stay. A
- * cluster without an app takes all settings of the backup. The replicated time becomes the later of both. Fences go on
- * above those of both histories (offsets.h).
+ * The commit replaces the app's state, the app with its config, and the idempotency keys with their
+ * replies: a request under a key that was done before the backup gets its old reply, because its
+ * effect is in the state. All sessions end. Their replies would say nothing about the new state, so
+ * a command sent again is refused (session_expired) instead of being done twice. The log with its
+ * index and chain, the members and the settings that "begin" does not name stay. A cluster without
+ * an app takes all settings of the backup. The replicated time becomes the later of both. Fences go
+ * on above those of both histories (offsets.h).
  */
 #include "host/replica/replica.h"
 
@@ -56,7 +59,8 @@ static bool read_number(struct mp_reader *reader, struct payload *payload)
 static bool read_settings(struct mp_reader *reader, struct settings_change *change)
 {
     struct slice map;
-    return mp_skip(reader, &map) && settings_payload_decode(map, change, &(struct error){0}) == ERROR_OK &&
+    return mp_skip(reader, &map) &&
+           settings_payload_decode(map, change, &(struct error){0}) == ERROR_OK &&
            change->revoked.size == 0;
 }
 
@@ -72,9 +76,11 @@ static bool read_payload(struct slice bytes, struct payload *payload)
         if (slice_equal(name, slice_text(step_names[i]))) payload->step = (enum step)i;
     }
     bool has_settings = payload->step == STEP_BEGIN && count == counts[STEP_BEGIN] + 1;
-    if (payload->step == STEPS || count != counts[payload->step] + has_settings || !mp_read_u64(&reader, &payload->id))
+    if (payload->step == STEPS || count != counts[payload->step] + has_settings ||
+        !mp_read_u64(&reader, &payload->id))
         return false;
-    if (count >= 4 && (!read_number(&reader, payload) || !mp_read_string(&reader, &payload->bytes))) return false;
+    if (count >= 4 && (!read_number(&reader, payload) || !mp_read_string(&reader, &payload->bytes)))
+        return false;
     if (has_settings && !read_settings(&reader, &payload->change)) return false;
     return mp_at_end(&reader);
 }
@@ -91,17 +97,17 @@ static void write_payload(const struct payload *payload, struct buffer *out)
     if (payload->change.count > 0) settings_payload_encode(&payload->change, out);
 }
 
-/* The whole backup is in the log when its first snapshot is written beside the present one. So it needs the space of
- * two snapshots, as any state does, and the present snapshot needs its own. */
+/* The whole backup is in the log when its first snapshot is written beside the present one. So it
+ * needs the space of two snapshots, as any state does, and the present snapshot needs its own. */
 static enum error_code check_space(const struct host *host, uint64_t size, struct error *error)
 {
     const struct space *space = &host->space;
     if (!space->known || size + space->newest / 2 <= space->size_max) return ERROR_OK;
-    return error_set(
-        error, ERROR_DISK_FULL,
-        "a node's disk is too small for this backup: each node needs %" PRIu64
-        " MiB while it is restored. Nothing was changed: free some space, or restore it into a new cluster",
-        (host_disk_needed(size, space->disk.overhead_bytes) + space->newest) >> 20);
+    return error_set(error, ERROR_DISK_FULL,
+                     "a node's disk is too small for this backup: each node needs %" PRIu64
+                     " MiB while it is restored. Nothing was changed: free some space, or restore "
+                     "it into a new cluster",
+                     (host_disk_needed(size, space->disk.overhead_bytes) + space->newest) >> 20);
 }
 
 /* The arguments of the action become the payload, after a check. */
@@ -113,13 +119,15 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
     enum error_code code = ERROR_OK;
     if (!read_payload(arguments, &payload)) {
         code = error_set(&error, ERROR_BAD_REQUEST,
-                         "a restore is asked for as [\"begin\", nonce, cluster, meta, replicated settings or nothing], "
+                         "a restore is asked for as [\"begin\", nonce, cluster, meta, replicated "
+                         "settings or nothing], "
                          "[\"chunk\", id, offset, bytes], [\"commit\", id] or [\"abort\", id]");
     } else if (payload.step == STEP_BEGIN) { /* nothing may enter the log that nodes cannot apply */
         code = raft_snapshot_meta_decode(payload.bytes, &meta, &error);
         if (code == ERROR_CORRUPT) error.code = code = ERROR_BAD_REQUEST;
         if (code == ERROR_OK) code = check_space(host, meta.size, &error);
-        if (code == ERROR_OK && host->staged->nonce != payload.id) code = upload_check(host, &meta, &error);
+        if (code == ERROR_OK && host->staged->nonce != payload.id)
+            code = upload_check(host, &meta, &error);
     }
     if (code == ERROR_OK) {
         write_payload(&payload, scratch_clear(host));
@@ -131,7 +139,8 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
 
 /* ---- ending a restore ---- */
 
-/* Frees replaced state in slices, because freeing millions of items takes longer than a leader may be silent. */
+/* Frees replaced state in slices, because freeing millions of items takes longer than a leader may
+ * be silent. */
 bool restore_sweep(struct host *host)
 {
     if (machine_busy(host)) return false;
@@ -152,19 +161,22 @@ void restore_drop(struct host *host)
 /* The data is damaged or does not fit: deletes all of it. */
 static enum error_code give_up(struct host *host, const struct error *why)
 {
-    bool ours = why->code == ERROR_SCRIPT || why->code == ERROR_STATE_FULL; /* else the backup is damaged */
+    /* else the backup is damaged */
+    bool ours = why->code == ERROR_SCRIPT || why->code == ERROR_STATE_FULL;
     enum error_code code = ours ? why->code : ERROR_BAD_REQUEST;
-    host_log(host, LOG_LEVEL_WARN, "the restore that began at index %" PRIu64 " is given up: %s", host->staged->id,
-             why->text);
+    host_log(host, LOG_LEVEL_WARN, "the restore that began at index %" PRIu64 " is given up: %s",
+             host->staged->id, why->text);
     restore_drop(host);
-    return apply_refuse(host, code, "the backup cannot be restored, nothing has changed: %.400s", why->text);
+    return apply_refuse(host, code, "the backup cannot be restored, nothing has changed: %.400s",
+                        why->text);
 }
 
 static enum error_code unknown_restore(struct host *host)
 {
-    return apply_refuse(host, ERROR_NOT_FOUND,
-                        "no such restore is under way: it was given up, or no data has arrived for too "
-                        "long. Nothing has changed: begin again");
+    return apply_refuse(
+        host, ERROR_NOT_FOUND,
+        "no such restore is under way: it was given up, or no data has arrived for too "
+        "long. Nothing has changed: begin again");
 }
 
 /* ---- receiving data ---- */
@@ -179,7 +191,8 @@ static struct settings coming_settings(const struct host *host)
 }
 
 /* A cluster with an app ignores the settings of the backup, so they may be unknown here. */
-static enum error_code feed_system(struct host *host, struct slice bytes, size_t *used, struct error *error)
+static enum error_code feed_system(struct host *host, struct slice bytes, size_t *used,
+                                   struct error *error)
 {
     struct staged *staged = host->staged;
     const struct system_restored *restored = &staged->intake.restored;
@@ -187,12 +200,12 @@ static enum error_code feed_system(struct host *host, struct slice bytes, size_t
     enum error_code code = system_feed(&staged->system, &staged->intake, own, bytes, used, error);
     if (code != ERROR_OK) return code;
     if (restored->app_error.size > 0)
-        return error_set(error, ERROR_SCRIPT, "its app did not load there either: %.*s", (int)restored->app_error.size,
-                         (const char *)restored->app_error.data);
+        return error_set(error, ERROR_SCRIPT, "its app did not load there either: %.*s",
+                         (int)restored->app_error.size, (const char *)restored->app_error.data);
     if (staged->intake.tree != NULL) return ERROR_OK;
     const struct settings settings = coming_settings(host);
-    return host->machine.stage_begin(host->machine.context, &settings, &restored->init, system_bundle(&staged->system),
-                                     error);
+    return host->machine.stage_begin(host->machine.context, &settings, &restored->init,
+                                     system_bundle(&staged->system), error);
 }
 
 static enum error_code feed(struct host *host, struct slice bytes, struct error *error)
@@ -219,8 +232,8 @@ static enum error_code feed(struct host *host, struct slice bytes, struct error 
 static struct machine_entry commit_stamps(const struct host *host, const struct raft_entry *entry)
 {
     const struct staged *staged = host->staged;
-    const struct history_end end = {staged->system.fence_offset, staged->meta.index, staged->meta.term,
-                                    system_now_ms(&staged->system)};
+    const struct history_end end = {staged->system.fence_offset, staged->meta.index,
+                                    staged->meta.term, system_now_ms(&staged->system)};
     struct machine_entry stamps = stamps_of(host, entry);
     if (end.time_ms > stamps.time_ms) stamps.time_ms = end.time_ms;
     const struct history_end own = {stamps.fence_offset, entry->index, entry->term, stamps.time_ms};
@@ -230,7 +243,8 @@ static struct machine_entry commit_stamps(const struct host *host, const struct 
     return stamps;
 }
 
-static void take_over(struct host *host, const struct raft_entry *entry, const struct machine_entry *stamps)
+static void take_over(struct host *host, const struct raft_entry *entry,
+                      const struct machine_entry *stamps)
 {
     struct staged *staged = host->staged;
     if (!host->system->initialised)
@@ -240,7 +254,8 @@ static void take_over(struct host *host, const struct raft_entry *entry, const s
     host->system->clock_ms = stamps->time_ms + host->system->rewind_ms;
     system_replace(host->system, &staged->system, stamps, staged->id);
     host_log(host, LOG_LEVEL_WARN,
-             "the state of index %" PRIu64 " of cluster %016" PRIx64 " is restored at index %" PRIu64,
+             "the state of index %" PRIu64 " of cluster %016" PRIx64
+             " is restored at index %" PRIu64,
              staged->meta.index, staged->cluster, entry->index);
     tables_take_backup(host, &staged->meta);
     restore_drop(host);
@@ -248,7 +263,8 @@ static void take_over(struct host *host, const struct raft_entry *entry, const s
     app_runs(host);
 }
 
-static enum error_code apply_commit(struct host *host, const struct raft_entry *entry, const struct payload *payload)
+static enum error_code apply_commit(struct host *host, const struct raft_entry *entry,
+                                    const struct payload *payload)
 {
     struct staged *staged = host->staged;
     struct system *system = host->system;
@@ -258,20 +274,22 @@ static enum error_code apply_commit(struct host *host, const struct raft_entry *
     }
     if (staged->id == 0 || staged->id != payload->id) return unknown_restore(host);
     if (staged->offset != staged->meta.size)
-        return apply_refuse(host, ERROR_CONFLICT, "only %" PRIu64 " of its %" PRIu64 " bytes are there", staged->offset,
+        return apply_refuse(host, ERROR_CONFLICT,
+                            "only %" PRIu64 " of its %" PRIu64 " bytes are there", staged->offset,
                             staged->meta.size);
     if (staged->intake.tree != NULL) {
         error_set(&error, ERROR_CORRUPT, "it ends in the middle");
         return give_up(host, &error);
     }
     const struct settings settings = coming_settings(host);
-    if (system->initialised && settings_check_change(&host->settings, &settings, true, &error) != ERROR_OK)
+    if (system->initialised &&
+        settings_check_change(&host->settings, &settings, true, &error) != ERROR_OK)
         return give_up(host, &error);
     snapshot_abandon(host); /* its state is about to be replaced */
     const struct machine_entry stamps = commit_stamps(host, entry);
-    enum error_code code =
-        host->machine.stage_take(host->machine.context, &settings, &staged->intake.restored.init,
-                                 system_bundle(&staged->system), &stamps, staged->meta.state_hash, &error);
+    enum error_code code = host->machine.stage_take(
+        host->machine.context, &settings, &staged->intake.restored.init,
+        system_bundle(&staged->system), &stamps, staged->meta.state_hash, &error);
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     if (code != ERROR_OK) return give_up(host, &error);
     take_over(host, entry, &stamps);
@@ -280,7 +298,8 @@ static enum error_code apply_commit(struct host *host, const struct raft_entry *
 
 /* ---- applying ---- */
 
-static enum error_code apply_begin(struct host *host, const struct raft_entry *entry, const struct payload *payload)
+static enum error_code apply_begin(struct host *host, const struct raft_entry *entry,
+                                   const struct payload *payload)
 {
     struct staged *staged = host->staged;
     struct raft_snapshot_meta meta;
@@ -289,16 +308,19 @@ static enum error_code apply_begin(struct host *host, const struct raft_entry *e
         return apply_done(host, "id", staged->id);
     }
     if (staged->id != 0)
-        return apply_refuse(host, ERROR_CONFLICT,
-                            "another restore is under way, begun at index %" PRIu64 ", with %" PRIu64 " of %" PRIu64
-                            " bytes: wait until it is done, or give it up with `moonclave restore --abort`",
-                            staged->id, staged->offset, staged->meta.size);
+        return apply_refuse(
+            host, ERROR_CONFLICT,
+            "another restore is under way, begun at index %" PRIu64 ", with %" PRIu64 " of %" PRIu64
+            " bytes: wait until it is done, or give it up with `moonclave restore --abort`",
+            staged->id, staged->offset, staged->meta.size);
     enum error_code code = raft_snapshot_meta_decode(payload->bytes, &meta, &error);
     if (code == ERROR_VERSION) { /* the leader that proposed it knew the format */
         host_fatal(host, &error);
         return code;
     }
-    if (code != ERROR_OK) return apply_refuse(host, ERROR_BAD_REQUEST, "the backup's head is damaged: %s", error.text);
+    if (code != ERROR_OK)
+        return apply_refuse(host, ERROR_BAD_REQUEST, "the backup's head is damaged: %s",
+                            error.text);
     *staged = (struct staged){
         .id = entry->index,
         .nonce = payload->id,
@@ -311,7 +333,8 @@ static enum error_code apply_begin(struct host *host, const struct raft_entry *e
     };
     system_init(&staged->system);
     host_log(host, LOG_LEVEL_INFO,
-             "a backup of %" PRIu64 " bytes, of index %" PRIu64 ", is being restored: no snapshots until that is done",
+             "a backup of %" PRIu64 " bytes, of index %" PRIu64
+             ", is being restored: no snapshots until that is done",
              meta.size, meta.index);
     return apply_done(host, "id", staged->id);
 }
@@ -325,10 +348,12 @@ static enum error_code apply_chunk(struct host *host, const struct payload *payl
     if (staged->id == 0 || staged->id != payload->id) return unknown_restore(host);
     staged->active_ms = host->system->clock_ms;
     if (payload->number > staged->offset)
-        return apply_refuse(host, ERROR_CONFLICT, "bytes from %" PRIu64 " on are next, not those from %" PRIu64,
+        return apply_refuse(host, ERROR_CONFLICT,
+                            "bytes from %" PRIu64 " on are next, not those from %" PRIu64,
                             staged->offset, payload->number);
     uint64_t had = staged->offset - payload->number;
-    bytes = had < bytes.size ? slice_of(bytes.data + had, bytes.size - (size_t)had) : slice_of(NULL, 0);
+    bytes =
+        had < bytes.size ? slice_of(bytes.data + had, bytes.size - (size_t)had) : slice_of(NULL, 0);
     enum error_code code = ERROR_OK;
     if (bytes.size > staged->meta.size - staged->offset)
         code = error_set(&error, ERROR_CORRUPT, "there are bytes after its end");
@@ -373,7 +398,8 @@ void restore_expire(struct host *host)
 {
     struct staged *staged = host->staged;
     if (host->system->clock_ms < restore_expires_ms(host)) return;
-    host_log(host, LOG_LEVEL_WARN, "ends the restore that began at index %" PRIu64 ": no data has arrived for %d s",
+    host_log(host, LOG_LEVEL_WARN,
+             "ends the restore that began at index %" PRIu64 ": no data has arrived for %d s",
              staged->id, RESTORE_TIMEOUT_MS / 1000);
     restore_drop(host);
 }

@@ -1,13 +1,14 @@
 /*
  * Sets back a replicated time that is ahead: `moonclave repair time`.
  *
- * The stamps of the log never go back. The replicated time is a stamp minus system->rewind_ms, and a REWIND entry
- * raises that number. So whatever the host measures in stamps is not affected: sessions, idempotency keys, reads that
- * wait for a clock entry. The machine gets the replicated time, and moves its timers and expiries by as much, so that
- * each fires at the moment at which it would have fired anyway.
+ * The stamps of the log never go back. The replicated time is a stamp minus system->rewind_ms, and
+ * a REWIND entry raises that number. So whatever the host measures in stamps is not affected:
+ * sessions, idempotency keys, reads that wait for a clock entry. The machine gets the replicated
+ * time, and moves its timers and expiries by as much, so that each fires at the moment at which it
+ * would have fired anyway.
  *
- * The payload is the map {total_ms}: the new rewind_ms. It does not depend on what the leader has applied, so an entry
- * that is proposed twice sets the time back once.
+ * The payload is the map {total_ms}: the new rewind_ms. It does not depend on what the leader has
+ * applied, so an entry that is proposed twice sets the time back once.
  */
 #include "host/replica/replica.h"
 
@@ -15,8 +16,10 @@
 
 bool rewind_is_pending(const struct host *host)
 {
-    bool catching_up = host->apply->term != host->term && !host->skips->halted && state_trusted(host);
-    return catching_up && (host->restore->stage == RESTORE_SYSTEM || host->apply->applied < host->clock->last_rewind);
+    bool catching_up =
+        host->apply->term != host->term && !host->skips->halted && state_trusted(host);
+    return catching_up && (host->restore->stage == RESTORE_SYSTEM ||
+                           host->apply->applied < host->clock->last_rewind);
 }
 
 void rewind_propose(struct host *host, struct waiter *waiter, struct slice arguments)
@@ -39,11 +42,13 @@ enum error_code apply_rewind(struct host *host, const struct raft_entry *entry)
     struct system *system = host->system;
     uint64_t total_ms;
     if (!mp_get_u64(entry->payload.bytes, "total_ms", &total_ms)) return apply_unknown(host, entry);
-    if (total_ms <= system->rewind_ms || total_ms > system->clock_ms) return apply_done(host, "back_ms", 0);
+    if (total_ms <= system->rewind_ms || total_ms > system->clock_ms)
+        return apply_done(host, "back_ms", 0);
     uint64_t back_ms = total_ms - system->rewind_ms;
     system_rewind(system, total_ms);
     host->clock->asked = false; /* The leader compares the new time with the clocks at once. */
-    if (host->apply->app_loaded && host->machine.rewind != NULL) host->machine.rewind(host->machine.context, back_ms);
+    if (host->apply->app_loaded && host->machine.rewind != NULL)
+        host->machine.rewind(host->machine.context, back_ms);
     host->apply->epoch++; /* live queries may have read times */
     host_log(host, LOG_LEVEL_WARN, "the replicated time is set back by %.1f s, at index %" PRIu64,
              (double)back_ms / 1000, entry->index);

@@ -1,15 +1,17 @@
 /*
  * Settings that change while running (the action `config`), and what a node reports about them.
  *
- * Settings of a node change on that node at once, until it restarts. The replicated ones change by an entry of the log.
- * The leader checks the change and proposes it, and every node checks it again when it applies the entry, because
- * another change may have come first. Only rules between replicated settings count then, so that all nodes decide
- * alike. Conflicts with settings of a node are checked before: by the node that was asked, and by the leader.
+ * Settings of a node change on that node at once, until it restarts. The replicated ones change by
+ * an entry of the log. The leader checks the change and proposes it, and every node checks it again
+ * when it applies the entry, because another change may have come first. Only rules between
+ * replicated settings count then, so that all nodes decide alike. Conflicts with settings of a node
+ * are checked before: by the node that was asked, and by the leader.
  *
- * A refused change has no effect. An accepted one applies from the next entry on: idle sessions above a lowered limit
- * are evicted when another session needs room, a session drops the replies above its window with its next command, and
- * sessions that are idle for longer than a new session_timeout_ms expire with the next entry. host/sessions/keys.h says
- * what lower settings do to idempotency keys.
+ * A refused change has no effect. An accepted one applies from the next entry on: idle sessions
+ * above a lowered limit are evicted when another session needs room, a session drops the replies
+ * above its window with its next command, and sessions that are idle for longer than a new
+ * session_timeout_ms expire with the next entry. host/sessions/keys.h says what lower settings do
+ * to idempotency keys.
  */
 #include "host/replica/replica.h"
 
@@ -22,7 +24,9 @@ void settings_begin(struct host *host, const struct setting_sources *sources)
     const struct setting_row *rows = settings_rows(&count);
     for (unsigned i = 0; i < count; i++) {
         bool given = settings_get(&host->settings, &rows[i]) != rows[i].initial;
-        host->sources.of[i] = sources != NULL ? sources->of[i] : given ? SETTING_FLAG : SETTING_DEFAULT;
+        host->sources.of[i] = sources != NULL ? sources->of[i]
+                              : given         ? SETTING_FLAG
+                                              : SETTING_DEFAULT;
     }
 }
 
@@ -37,12 +41,15 @@ static void log_changes(struct host *host, const struct settings_change *change,
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
     for (unsigned i = 0; i < count; i++) {
-        char before[SETTING_TEXT_MAX], after[SETTING_TEXT_MAX], from[48] = "until this node is restarted";
-        uint64_t was = settings_get(&host->settings, &rows[i]), is = settings_get(&change->values, &rows[i]);
+        char before[SETTING_TEXT_MAX], after[SETTING_TEXT_MAX],
+            from[48] = "until this node is restarted";
+        uint64_t was = settings_get(&host->settings, &rows[i]),
+                 is = settings_get(&change->values, &rows[i]);
         if (!change->named[i] || was == is) continue;
         if (index > 0) snprintf(from, sizeof from, "in the cluster, by index %" PRIu64, index);
-        host_log(host, LOG_LEVEL_INFO, "%s is %s, was %s, %s", rows[i].name, settings_format(&rows[i], is, after),
-                 settings_format(&rows[i], was, before), from);
+        host_log(host, LOG_LEVEL_INFO, "%s is %s, was %s, %s", rows[i].name,
+                 settings_format(&rows[i], is, after), settings_format(&rows[i], was, before),
+                 from);
     }
 }
 
@@ -50,7 +57,8 @@ static void log_changes(struct host *host, const struct settings_change *change,
 static void notify(struct host *host, bool replicated)
 {
     if (replicated) host->apply->epoch++;
-    if (replicated && host->machine.configure != NULL) host->machine.configure(host->machine.context, &host->settings);
+    if (replicated && host->machine.configure != NULL)
+        host->machine.configure(host->machine.context, &host->settings);
     if (host->ports.settings != NULL) host->ports.settings(host->ports.context, &host->settings);
 }
 
@@ -71,7 +79,8 @@ void settings_change_own(struct host *host, const struct settings_change *change
 
 static void warn_of_own(struct host *host, const struct error *error)
 {
-    host_log(host, LOG_LEVEL_WARN, "this node's settings conflict with the cluster's: %s", error->text);
+    host_log(host, LOG_LEVEL_WARN, "this node's settings conflict with the cluster's: %s",
+             error->text);
 }
 
 /* The replies are the same on every node, because they are part of the chain. */
@@ -84,24 +93,28 @@ enum error_code apply_settings(struct host *host, const struct raft_entry *entry
         host_fail(host, error.code, "entry %" PRIu64 ": %s", entry->index, error.text);
         return error.code;
     }
-    if (!host->system->initialised) return apply_refuse(host, ERROR_UNAVAILABLE, "%s", error_help(ERROR_UNAVAILABLE));
+    if (!host->system->initialised)
+        return apply_refuse(host, ERROR_UNAVAILABLE, "%s", error_help(ERROR_UNAVAILABLE));
     settings_change_apply(&change, &after);
     if (settings_check_change(&host->settings, &after, true, &error) != ERROR_OK)
-        return apply_refuse(host, ERROR_CONFLICT, "another change came first, and together they are unsafe");
+        return apply_refuse(host, ERROR_CONFLICT,
+                            "another change came first, and together they are unsafe");
     if (change.revoked.size > 0)
-        host_log(host, LOG_LEVEL_INFO, "tokens of %.*s are revoked, by index %" PRIu64, (int)change.revoked.size,
-                 (const char *)change.revoked.data, entry->index);
+        host_log(host, LOG_LEVEL_INFO, "tokens of %.*s are revoked, by index %" PRIu64,
+                 (int)change.revoked.size, (const char *)change.revoked.data, entry->index);
     settings_change_replicated(host, &change, entry->index);
     return apply_done(host, "index", entry->index);
 }
 
-void settings_change_replicated(struct host *host, const struct settings_change *change, raft_index index)
+void settings_change_replicated(struct host *host, const struct settings_change *change,
+                                raft_index index)
 {
     struct settings after = host->settings;
     struct error error;
     settings_change_apply(change, &after);
     log_changes(host, change, index);
-    if (settings_check_change(&host->settings, &after, false, &error) != ERROR_OK) warn_of_own(host, &error);
+    if (settings_check_change(&host->settings, &after, false, &error) != ERROR_OK)
+        warn_of_own(host, &error);
     system_apply_settings(host->system, change, index);
     host->settings = after;
     notify(host, true);
@@ -113,7 +126,8 @@ void settings_adopt(struct host *host, const struct settings *cluster)
     notify(host, true);
 }
 
-/* The host calls this once the node has caught up, because its view of the cluster may be out of date before. */
+/* The host calls this once the node has caught up, because its view of the cluster may be out of
+ * date before. */
 void settings_compare(struct host *host)
 {
     unsigned count;
@@ -122,14 +136,20 @@ void settings_compare(struct host *host)
     host->settings_compared = true;
     for (unsigned i = 0; i < count; i++) {
         char own[SETTING_TEXT_MAX], cluster[SETTING_TEXT_MAX];
-        uint64_t given = settings_get(&host->started, &rows[i]), value = settings_get(&host->settings, &rows[i]);
-        if (rows[i].scope != SETTING_REPLICATED || host->sources.of[i] == SETTING_DEFAULT || given == value) continue;
+        uint64_t given = settings_get(&host->started, &rows[i]),
+                 value = settings_get(&host->settings, &rows[i]);
+        if (rows[i].scope != SETTING_REPLICATED || host->sources.of[i] == SETTING_DEFAULT ||
+            given == value)
+            continue;
         host_log(host, LOG_LEVEL_WARN,
-                 "this node was started with %s=%s, the cluster has %s: the cluster's counts (`moonclave config set` "
+                 "this node was started with %s=%s, the cluster has %s: the cluster's counts "
+                 "(`moonclave config set` "
                  "changes it)",
-                 rows[i].name, settings_format(&rows[i], given, own), settings_format(&rows[i], value, cluster));
+                 rows[i].name, settings_format(&rows[i], given, own),
+                 settings_format(&rows[i], value, cluster));
     }
-    if (settings_check(&host->started, NULL) == ERROR_OK && settings_check(&host->settings, &error) != ERROR_OK)
+    if (settings_check(&host->started, NULL) == ERROR_OK &&
+        settings_check(&host->settings, &error) != ERROR_OK)
         warn_of_own(host, &error);
 }
 
@@ -141,19 +161,22 @@ bool host_revoked(const struct host *host, const char *name)
 /* ---- the report of a node ---- */
 
 /* Before INIT the replicated settings are those that this node would propose. */
-static enum setting_source source_of(const struct host *host, const struct setting_row *row, raft_index index)
+static enum setting_source source_of(const struct host *host, const struct setting_row *row,
+                                     raft_index index)
 {
     if (row->scope == SETTING_REPLICATED && host->system->initialised)
         return index > 0 ? SETTING_CHANGED : SETTING_CLUSTER;
     return host->sources.of[settings_index(row)];
 }
 
-static void write_setting(const struct host *host, const struct setting_row *row, struct buffer *out)
+static void write_setting(const struct host *host, const struct setting_row *row,
+                          struct buffer *out)
 {
     bool replicated = row->scope == SETTING_REPLICATED;
     unsigned row_index = settings_index(row);
     raft_index index = replicated ? system_setting_index(host->system, row->name) : 0;
-    uint64_t started = settings_get(&host->started, row), value = settings_get(&host->settings, row);
+    uint64_t started = settings_get(&host->started, row),
+             value = settings_get(&host->settings, row);
     bool differs = replicated && host->sources.of[row_index] != SETTING_DEFAULT && started != value;
     const char *why = settings_why_fixed(row);
     const struct {
@@ -192,6 +215,7 @@ void host_config(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "applied_index", host->apply->applied);
     mp_put_text(&map, "id", host->identity.id);
     struct mp_map settings = mp_put_map(&map, "settings");
-    for (const struct setting_row *row = settings_next_by_name(""); row != NULL; row = settings_next_by_name(row->name))
+    for (const struct setting_row *row = settings_next_by_name(""); row != NULL;
+         row = settings_next_by_name(row->name))
         write_setting(host, row, mp_put(&settings, row->name));
 }

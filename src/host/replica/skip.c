@@ -1,26 +1,31 @@
 /*
  * Skipping entries that kill the process.
  *
- * Before each call of the machine the owner is told the index of the entry (ports.applying), so after a crash the next
- * process knows which entry killed the last one. After two crashes in a row at the same entry the node halts before it.
- * It still stores entries, votes, and may lead, but it applies nothing. It refuses commands and all queries except
- * stale ones; a halted follower sends them to the leader.
+ * Before each call of the machine the owner is told the index of the entry (ports.applying), so
+ * after a crash the next process knows which entry killed the last one. After two crashes in a row
+ * at the same entry the node halts before it. It still stores entries, votes, and may lead, but it
+ * applies nothing. It refuses commands and all queries except stale ones; a halted follower sends
+ * them to the leader.
  *
- * An operator may then skip the entry, if it is a command or a DEPLOY. A SKIP entry has the index of the entry to skip.
- * All nodes then refuse that entry with the same reply and leave the state unchanged. Two rules make this safe:
+ * An operator may then skip the entry, if it is a command or a DEPLOY. A SKIP entry has the index
+ * of the entry to skip. All nodes then refuse that entry with the same reply and leave the state
+ * unchanged. Two rules make this safe:
  *
- * - Only a leader that has halted before the entry accepts the request: it has told no client a result of it.
- *   `moonclave repair skip` first asks the other members if one of them has applied it.
- * - A node must know the SKIP before it applies the entry, although SKIP comes later in the log. A node with a SKIP in
- *   its log waits before the entry until the SKIP is committed or removed. SKIPs are found in what is persisted, and at
- *   the start in what is durable.
+ * - Only a leader that has halted before the entry accepts the request: it has told no client a
+ *   result of it. `moonclave repair skip` first asks the other members if one of them has applied
+ *   it.
+ * - A node must know the SKIP before it applies the entry, although SKIP comes later in the log. A
+ *   node with a SKIP in its log waits before the entry until the SKIP is committed or removed.
+ *   SKIPs are found in what is persisted, and at the start in what is durable.
  *
- * The timers that are due at a skipped entry end without running, because one of them may be the cause. With such
- * timers an entry of any type can be skipped; it keeps its own effect unless it is a command or a DEPLOY.
+ * The timers that are due at a skipped entry end without running, because one of them may be the
+ * cause. With such timers an entry of any type can be skipped; it keeps its own effect unless it is
+ * a command or a DEPLOY.
  *
- * A node that has applied the entry before it receives the SKIP (it had more memory, say) has a different state, and
- * stops. If its snapshot is older than the entry, it skips the entry after a restart, because the SKIP is in its log
- * then. The system tree lists the skipped entries, so a snapshot tells whether an entry was skipped.
+ * A node that has applied the entry before it receives the SKIP (it had more memory, say) has a
+ * different state, and stops. If its snapshot is older than the entry, it skips the entry after a
+ * restart, because the SKIP is in its log then. The system tree lists the skipped entries, so a
+ * snapshot tells whether an entry was skipped.
  */
 #include "host/replica/replica.h"
 
@@ -49,7 +54,8 @@ static void note(struct host *host, const struct raft_entry *entry)
 {
     struct skips *skips = host->skips;
     struct skip skip = {.at = entry->index};
-    if (!read_payload(entry->payload.bytes, &skip.index)) return; /* a malformed SKIP is reported when it is applied */
+    /* a malformed SKIP is reported when it is applied */
+    if (!read_payload(entry->payload.bytes, &skip.index)) return;
     skips->list = memory_grow(skips->list, skips->count, &skips->capacity, sizeof *skips->list);
     skips->list[skips->count++] = skip;
 }
@@ -57,16 +63,18 @@ static void note(struct host *host, const struct raft_entry *entry)
 void skips_remember(struct host *host, const struct raft_durable *durable)
 {
     host->skips->count = 0;
-    for (size_t i = 0; i < durable->skip_count; i++) note(host, &durable->skips[i]);
+    for (size_t i = 0; i < durable->skip_count; i++)
+        note(host, &durable->skips[i]);
 }
 
-/* New entries replace everything from their first index on: entries that were truncated, or for which the disk had no
- * space. After a truncation the next entries begin where it did. */
+/* New entries replace everything from their first index on: entries that were truncated, or for
+ * which the disk had no space. After a truncation the next entries begin where it did. */
 void skips_persisted(struct host *host, const struct raft_persist *persist)
 {
     struct skips *skips = host->skips;
     raft_index from = persist->entry_count > 0 ? persist->entries[0].index : persist->truncate_from;
-    while (from > 0 && skips->count > 0 && skips->list[skips->count - 1].at >= from) skips->count--;
+    while (from > 0 && skips->count > 0 && skips->list[skips->count - 1].at >= from)
+        skips->count--;
     for (size_t i = 0; i < persist->entry_count; i++) {
         if (persist->entries[i].type == RAFT_SKIP) note(host, &persist->entries[i]);
     }
@@ -89,11 +97,13 @@ static void halt(struct host *host, const struct raft_entry *entry)
     if (skips->halted) return;
     skips->halted = true;
     skips->crash_type = entry->type;
-    skips->crash_timers =
-        host->apply->timers.due_ms <= entry->time_ms || host->apply->timers.due_ms <= host->system->clock_ms;
+    skips->crash_timers = host->apply->timers.due_ms <= entry->time_ms ||
+                          host->apply->timers.due_ms <= host->system->clock_ms;
     host_log(host, LOG_LEVEL_ERROR,
-             "entry %" PRIu64 ", a %s, crashed this node while it was applied, %d times in a row: it goes on "
-             "without applying. Give it what it lacks (memory?) and restart it, which tries again; or, where every "
+             "entry %" PRIu64
+             ", a %s, crashed this node while it was applied, %d times in a row: it goes on "
+             "without applying. Give it what it lacks (memory?) and restart it, which tries again; "
+             "or, where every "
              "node dies of it, `moonclave repair skip %" PRIu64 "`",
              entry->index, raft_entry_type_name(entry->type), CRASHES_MAX, entry->index);
 }
@@ -117,7 +127,8 @@ raft_index host_halted(const struct host *host)
 
 void skip_refuse(struct host *host, struct waiter *waiter)
 {
-    answer_later(host, waiter, ERROR_UNAVAILABLE, "this node has halted before an entry that crashed it twice");
+    answer_later(host, waiter, ERROR_UNAVAILABLE,
+                 "this node has halted before an entry that crashed it twice");
 }
 
 void skip_passed(struct host *host, raft_index index)
@@ -127,8 +138,11 @@ void skip_passed(struct host *host, raft_index index)
     report_applying(host, skips->crash_index);
     report_applying(host, 0);
     if (skips->halted) {
-        host_log(host, LOG_LEVEL_INFO, "entry %" PRIu64 " is %s: this node applies again", skips->crash_index,
-                 system_has_skipped(host->system, skips->crash_index) ? "skipped" : "in the snapshot that came");
+        host_log(host, LOG_LEVEL_INFO, "entry %" PRIu64 " is %s: this node applies again",
+                 skips->crash_index,
+                 system_has_skipped(host->system, skips->crash_index)
+                     ? "skipped"
+                     : "in the snapshot that came");
         host->route_again = true;
     }
     skips->crash_index = 0;
@@ -152,11 +166,13 @@ void skip_ask(struct host *host, struct waiter *waiter, raft_index index)
     }
     if (!skips->halted || skips->crash_index != index) {
         snprintf(text, sizeof text,
-                 "only a leader that has halted before that entry can have it skipped: this one has applied up to "
+                 "only a leader that has halted before that entry can have it skipped: this one "
+                 "has applied up to "
                  "%" PRIu64 "%s",
                  host->apply->applied, skips->halted ? ", and has halted there" : " and goes on");
         answer_error(host, waiter, ERROR_CONFLICT, text);
-    } else if (skips->crash_type != RAFT_COMMAND && skips->crash_type != RAFT_DEPLOY && !skips->crash_timers) {
+    } else if (skips->crash_type != RAFT_COMMAND && skips->crash_type != RAFT_DEPLOY &&
+               !skips->crash_timers) {
         snprintf(text, sizeof text, "only commands and deploys can be skipped: it is a %s",
                  raft_entry_type_name(skips->crash_type));
         answer_error(host, waiter, ERROR_CONFLICT, text);
@@ -174,7 +190,8 @@ static void diverged(struct host *host, const struct raft_entry *entry, raft_ind
               "the cluster skips entry %" PRIu64 " (entry %" PRIu64
               " says so), and this node has applied it: its state is not the others'. %s",
               index, entry->index,
-              covered ? "Its snapshot holds it too: remove this node, move its data folder away and let it join again"
+              covered ? "Its snapshot holds it too: remove this node, move its data folder away "
+                        "and let it join again"
                       : "Start it again: it goes back to before that entry and skips it");
 }
 
@@ -182,7 +199,8 @@ static void diverged(struct host *host, const struct raft_entry *entry, raft_ind
 enum error_code apply_skip(struct host *host, const struct raft_entry *entry)
 {
     raft_index index = 0;
-    if (!read_payload(entry->payload.bytes, &index) || index >= entry->index) return apply_unknown(host, entry);
+    if (!read_payload(entry->payload.bytes, &index) || index >= entry->index)
+        return apply_unknown(host, entry);
     if (!system_has_skipped(host->system, index)) diverged(host, entry, index);
     return apply_done(host, "skipped", index);
 }

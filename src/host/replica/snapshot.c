@@ -1,13 +1,15 @@
 /*
- * Snapshots: when they are taken, how they are written in the background, and the file operations that the core asks
- * for. restore.c describes their contents.
+ * Snapshots: when they are taken, how they are written in the background, and the file operations
+ * that the core asks for. restore.c describes their contents.
  *
- * A snapshot is due when the log since the last one is longer than a minimum and than the last snapshot. So writing
- * snapshots takes no more than writing the log, however large the state is. A snapshot has the state of one moment; its
- * bytes are made in slices, one per turn, while entries are applied, and only a few writes are pending at a time.
+ * A snapshot is due when the log since the last one is longer than a minimum and than the last
+ * snapshot. So writing snapshots takes no more than writing the log, however large the state is. A
+ * snapshot has the state of one moment; its bytes are made in slices, one per turn, while entries
+ * are applied, and only a few writes are pending at a time.
  *
- * An idle or stopping node has time to spare. It takes a snapshot as soon as that costs less than replaying the log.
- * The disk plan (core/space.h) may ask for a snapshot earlier, or put off one that does not fit.
+ * An idle or stopping node has time to spare. It takes a snapshot as soon as that costs less than
+ * replaying the log. The disk plan (core/space.h) may ask for a snapshot earlier, or put off one
+ * that does not fit.
  */
 #include "host/replica/replica.h"
 
@@ -19,13 +21,15 @@
 #define AHEAD       4     /* the most writes that may be pending */
 
 #define LAST_PIECE_BYTES (2u << 20) /* the size of one write while the node stops */
-#define REPLAY_BYTES     2048       /* writing so much of a snapshot takes about as long as replaying one entry */
-#define SPACE_TIMEOUTS   2          /* election timeouts that a requested snapshot waits for disk space */
-#define IDLE_TIMEOUTS    5          /* election timeouts over which the load is measured */
-#define IDLE_ENTRIES     100        /* the most entries that an idle node applies in that time */
-#define IDLE_BYTES       (1u << 20) /* the most bytes of those entries */
+/* writing so much of a snapshot takes about as long as replaying one entry */
+#define REPLAY_BYTES   2048
+#define SPACE_TIMEOUTS 2   /* election timeouts that a requested snapshot waits for disk space */
+#define IDLE_TIMEOUTS  5   /* election timeouts over which the load is measured */
+#define IDLE_ENTRIES   100 /* the most entries that an idle node applies in that time */
+#define IDLE_BYTES     (1u << 20) /* the most bytes of those entries */
 
-/* Small entries may take long to apply, and a start would repeat that work. So their time counts like bytes of log. */
+/* Small entries may take long to apply, and a start would repeat that work. So their time counts
+ * like bytes of log. */
 #define APPLY_BYTES_PER_US 16
 #define APPLY_US_MIN       4000000
 
@@ -40,13 +44,15 @@ void snapshot_ask(struct host *host, struct waiter *waiter)
         answer_error(host, waiter, ERROR_UNAVAILABLE, "there is nothing to save on this node yet");
     } else if (restore_is_staged(host)) {
         answer_error(host, waiter, ERROR_UNAVAILABLE,
-                     "a backup is being restored: no snapshots and no backups until that is done, or given up with "
+                     "a backup is being restored: no snapshots and no backups until that is done, "
+                     "or given up with "
                      "`moonclave restore --abort`");
     } else if (host->lacks_rows) {
         answer_error(host, waiter, ERROR_UNAVAILABLE,
                      "this node is waiting for a copy of the SQL tables: use another node");
     } else {
-        if (host->waiters.lists[WAITER_SNAPSHOT].count == 0) host->snapshots->asked_us = host->now_us;
+        if (host->waiters.lists[WAITER_SNAPSHOT].count == 0)
+            host->snapshots->asked_us = host->now_us;
         waiter->number = 0;
         waiter->min_index = host->apply->applied;
         waiter_move(&host->waiters, waiter, WAITER_SNAPSHOT);
@@ -82,7 +88,8 @@ static bool may_take(const struct host *host)
 static void answer_all(struct host *host)
 {
     struct waiter_list *asked = &host->waiters.lists[WAITER_SNAPSHOT];
-    while (asked->first != NULL) answer_snapshot(host, asked->first);
+    while (asked->first != NULL)
+        answer_snapshot(host, asked->first);
 }
 
 static bool shortens_start(const struct host *host)
@@ -92,8 +99,8 @@ static bool shortens_start(const struct host *host)
     return host->apply->applied >= host->snapshots->index + min;
 }
 
-/* Measures the load for the disk plan, and while a snapshot would shorten the next start. Returns true if it would, at
- * the end of an idle period. */
+/* Measures the load for the disk plan, and while a snapshot would shorten the next start. Returns
+ * true if it would, at the end of an idle period. */
 static bool check_idle(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
@@ -117,18 +124,21 @@ static bool may_write(const struct host *host)
 {
     if (host->stop.stage == STOP_NONE) return host_runs(host);
     if (state_diverged(host)) return false;
-    return !host->dead && host->now_us < host->stop.save_until_us && shortens_start(host) && !half_applied(host);
+    return !host->dead && host->now_us < host->stop.save_until_us && shortens_start(host) &&
+           !half_applied(host);
 }
 
-/* Another node is fetching the newest snapshot, and would have to begin again. Like backups and followers,
- * it gives way when the log has used up its room. */
+/* Another node is fetching the newest snapshot, and would have to begin again. Like backups and
+ * followers, it gives way when the log has used up its room. */
 static bool serves_repair(const struct host *host)
 {
-    return host->now_us < host->divergence->serving.until_us && host->space.keep != RAFT_KEEP_NOTHING;
+    return host->now_us < host->divergence->serving.until_us &&
+           host->space.keep != RAFT_KEEP_NOTHING;
 }
 
-/* The disk may look full only because the last snapshot's predecessor and log are still being deleted, or because it
- * was not measured since. So a requested snapshot that may not fit waits a little, and for a new measurement. */
+/* The disk may look full only because the last snapshot's predecessor and log are still being
+ * deleted, or because it was not measured since. So a requested snapshot that may not fit waits a
+ * little, and for a new measurement. */
 static bool request_is_due(const struct host *host)
 {
     return space_fits(&host->space, host->space.high, 0) ||
@@ -159,11 +169,13 @@ static bool is_due(const struct host *host, bool idle)
         host->apply->applied >= host->divergence->serving.min_index)
         return true;
     if (snapshots->long_deploy > snapshots->index) return true;
-    if (host->tables->restored.index > snapshots->index) return true; /* the log does not have a backup's rows */
+    /* the log does not have a backup's rows */
+    if (host->tables->restored.index > snapshots->index) return true;
     if (idle || host->stop.stage != STOP_NONE) return true;
     uint64_t min = host->settings.snapshot_log_bytes;
     if (min < snapshots->size) min = snapshots->size;
-    if (snapshots->apply_us >= APPLY_US_MIN && snapshots->apply_us >= min / APPLY_BYTES_PER_US) return true;
+    if (snapshots->apply_us >= APPLY_US_MIN && snapshots->apply_us >= min / APPLY_BYTES_PER_US)
+        return true;
     return snapshots->log_bytes >= min;
 }
 
@@ -173,9 +185,11 @@ void snapshot_begin_parts(struct host *host)
     struct snapshots *snapshots = host->snapshots;
     buffer_clear(&snapshots->piece);
     snapshots->sessions = sessions_snapshot(&host->system->sessions);
-    snapshots->meta.system_hash = system_seal(host->system, state_snapshot_hash(snapshots->sessions));
+    snapshots->meta.system_hash =
+        system_seal(host->system, state_snapshot_hash(snapshots->sessions));
     state_encode(state_root(host->system->tree), &snapshots->piece);
-    snapshots->meta.state_hash = host->apply->app_loaded ? host->machine.snapshot_begin(host->machine.context) : 0;
+    snapshots->meta.state_hash =
+        host->apply->app_loaded ? host->machine.snapshot_begin(host->machine.context) : 0;
     snapshots->machine_open = host->apply->app_loaded;
 }
 
@@ -201,14 +215,16 @@ void snapshot_open(struct host *host)
     host->space.begun_room = space_room(&host->space);
     snapshots->begun_app = host->system->app_hash;
     snapshots->begun_ms = system_now_ms(host->system);
-    for (struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL; waiter = waiter->next)
+    for (struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL;
+         waiter = waiter->next)
         waiter->number = snapshots->meta.index;
     snapshot_begin_parts(host);
-    job(host,
-        &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_BEGIN, .token = snapshots->token, .meta = snapshots->meta});
+    job(host, &(struct host_snapshot_job){
+                  .kind = HOST_SNAPSHOT_BEGIN, .token = snapshots->token, .meta = snapshots->meta});
 }
 
-/* Encodes a slice of the sessions, and after them of the machine's state. Returns true if more is left. */
+/* Encodes a slice of the sessions, and after them of the machine's state. Returns true if more is
+ * left. */
 static bool step_part(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
@@ -231,7 +247,8 @@ static void give_piece(struct host *host)
     snapshots->given++;
     host->space.written += bytes.bytes.size;
     host->space.unmeasured.snapshots += bytes.bytes.size;
-    job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_WRITE, .token = snapshots->token, .bytes = bytes});
+    job(host, &(struct host_snapshot_job){
+                  .kind = HOST_SNAPSHOT_WRITE, .token = snapshots->token, .bytes = bytes});
     blob_unref(bytes.blob);
 }
 
@@ -249,14 +266,15 @@ static void finish(struct host *host)
     struct snapshots *snapshots = host->snapshots;
     end_parts(host);
     snapshots->stage = SNAPSHOT_FINISHING;
-    job(host,
-        &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_FINISH, .token = snapshots->token, .meta = snapshots->meta});
+    job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_FINISH,
+                                          .token = snapshots->token,
+                                          .meta = snapshots->meta});
 }
 
 static void refused(struct host *host, enum error_code code);
 
-/* The snapshot ends before it fills the disk, so that the log can still be written. It is tried again once the part
- * that was encoded would fit. */
+/* The snapshot ends before it fills the disk, so that the log can still be written. It is tried
+ * again once the part that was encoded would fit. */
 static void give_up(struct host *host)
 {
     struct space *space = &host->space;
@@ -275,11 +293,13 @@ static bool write_slice(struct host *host)
         divergence_damaged(host);
         return false;
     }
-    if (!space_fits(&host->space, host->space.written + snapshots->piece.size, host->space.written)) {
+    if (!space_fits(&host->space, host->space.written + snapshots->piece.size,
+                    host->space.written)) {
         give_up(host);
         return false;
     }
-    if (snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES) || !more)
+    if (snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES) ||
+        !more)
         give_piece(host);
     snapshots->encoded = !more;
     return more && snapshots->given < AHEAD;
@@ -289,9 +309,11 @@ bool snapshot_turn(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
     bool idle = check_idle(host);
-    if (state_diverged(host) && host->stop.stage == STOP_NONE) return false; /* repair.c writes the next snapshot */
+    /* repair.c writes the next snapshot */
+    if (state_diverged(host) && host->stop.stage == STOP_NONE) return false;
     if (!may_write(host)) {
-        host->stop.save_until_us = 0; /* never tried again, because the disk may still finish this one */
+        /* never tried again, because the disk may still finish this one */
+        host->stop.save_until_us = 0;
         snapshot_abandon(host);
         return false;
     }
@@ -302,10 +324,11 @@ bool snapshot_turn(struct host *host)
         else if (is_due(host, idle))
             snapshot_open(host);
     }
-    bool more =
-        snapshots->stage == SNAPSHOT_WRITING && !snapshots->encoded && snapshots->given < AHEAD && write_slice(host);
+    bool more = snapshots->stage == SNAPSHOT_WRITING && !snapshots->encoded &&
+                snapshots->given < AHEAD && write_slice(host);
     /* A finished snapshot lets the log go, which is the only other place that has the rows. */
-    if (snapshots->stage == SNAPSHOT_WRITING && tables_sync(host, snapshots->meta.index) && snapshots->encoded)
+    if (snapshots->stage == SNAPSHOT_WRITING && tables_sync(host, snapshots->meta.index) &&
+        snapshots->encoded)
         finish(host);
     return more;
 }
@@ -314,7 +337,8 @@ uint64_t snapshot_weight(const struct host *host)
 {
     const struct sessions *sessions = &host->system->sessions;
     uint64_t weight = sessions->bytes + keys_bytes(&sessions->keys);
-    if (host->apply->app_loaded && host->machine.bytes != NULL) weight += host->machine.bytes(host->machine.context);
+    if (host->apply->app_loaded && host->machine.bytes != NULL)
+        weight += host->machine.bytes(host->machine.context);
     return weight + state_bytes(host->system->tree);
 }
 
@@ -323,7 +347,8 @@ void snapshot_note(struct host *host, const struct raft_entry *entry)
 {
     struct snapshots *snapshots = host->snapshots;
     size_t size = raft_entry_size(entry);
-    const struct log_sample *newest = &snapshots->samples[(snapshots->sample_at + LOG_SAMPLES - 1) % LOG_SAMPLES];
+    const struct log_sample *newest =
+        &snapshots->samples[(snapshots->sample_at + LOG_SAMPLES - 1) % LOG_SAMPLES];
     snapshots->log_bytes += size;
     snapshots->bytes += size;
     if (snapshots->bytes - newest->bytes <= host->settings.trailing_bytes / LOG_SAMPLES) return;
@@ -331,14 +356,16 @@ void snapshot_note(struct host *host, const struct raft_entry *entry)
     snapshots->sample_at = (snapshots->sample_at + 1) % LOG_SAMPLES;
 }
 
-/* Returns the index from which the entries have about trailing_bytes, or 0 if all entries together have less. */
+/* Returns the index from which the entries have about trailing_bytes, or 0 if all entries together
+ * have less. */
 static raft_index keep_from(const struct host *host)
 {
     const struct snapshots *snapshots = host->snapshots;
     raft_index from = 0;
     for (size_t i = 0; i < LOG_SAMPLES; i++) {
         const struct log_sample *sample = &snapshots->samples[i];
-        bool past = sample->index > 0 && snapshots->bytes - sample->bytes >= host->settings.trailing_bytes;
+        bool past =
+            sample->index > 0 && snapshots->bytes - sample->bytes >= host->settings.trailing_bytes;
         if (past && sample->index + 1 > from) from = sample->index + 1;
     }
     return from;
@@ -352,7 +379,8 @@ void snapshot_abandon(struct host *host)
     repair_end(host);
     if (snapshots->stage == SNAPSHOT_NONE) return;
     end_parts(host);
-    if (snapshots->stage == SNAPSHOT_WRITING) job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_ABORT});
+    if (snapshots->stage == SNAPSHOT_WRITING)
+        job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_ABORT});
     snapshots->stage = SNAPSHOT_NONE;
     snapshots->token = 0;
 }
@@ -374,7 +402,8 @@ void snapshot_deinit(struct host *host)
 
 bool snapshots_idle(const struct host *host)
 {
-    return host->snapshots->stage == SNAPSHOT_NONE && host->snapshots->installing == 0 && !restoring(host);
+    return host->snapshots->stage == SNAPSHOT_NONE && host->snapshots->installing == 0 &&
+           !restoring(host);
 }
 
 /* The meta gets the hash of the contents, so that tools can read even a damaged state. */
@@ -385,7 +414,8 @@ bool snapshot_encode(struct host *host, struct buffer *out)
     buffer_append_slice(out, buffer_slice(&snapshots->piece));
     buffer_clear(&snapshots->piece);
     if (more) return true;
-    if (snapshots->machine_open) snapshots->meta.state_hash = audit_sum(host, snapshots->meta.state_hash);
+    if (snapshots->machine_open)
+        snapshots->meta.state_hash = audit_sum(host, snapshots->meta.state_hash);
     end_parts(host);
     return false;
 }
@@ -409,7 +439,8 @@ void snapshot_store(struct host *host, struct slice bytes, const struct raft_sna
 
 /* ---- requests of the core ---- */
 
-/* Reads a piece for a follower, or writes one that the leader has sent. The core sets only the fields of its type. */
+/* Reads a piece for a follower, or writes one that the leader has sent. The core sets only the
+ * fields of its type. */
 void snapshot_chunk(struct host *host, const struct raft_effect *effect)
 {
     bool reads = effect->type == RAFT_EFFECT_CHUNK_READ;
@@ -437,9 +468,11 @@ void snapshot_install(struct host *host, const struct raft_effect *effect)
     buffer_clear(&snapshots->incoming_configuration);
     buffer_append_slice(&snapshots->incoming_configuration, snapshots->incoming.configuration);
     snapshots->incoming.configuration = buffer_slice(&snapshots->incoming_configuration);
-    monitor_snapshot(host, EVENT_SNAPSHOT_INSTALLING, snapshots->incoming.index, snapshots->incoming.size);
-    job(host, &(struct host_snapshot_job){
-                  .kind = HOST_SNAPSHOT_INSTALL, .token = effect->chunk.token, .meta = snapshots->incoming});
+    monitor_snapshot(host, EVENT_SNAPSHOT_INSTALLING, snapshots->incoming.index,
+                     snapshots->incoming.size);
+    job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_INSTALL,
+                                          .token = effect->chunk.token,
+                                          .meta = snapshots->incoming});
 }
 
 void snapshot_compact(struct host *host, const struct raft_effect *effect)
@@ -449,12 +482,14 @@ void snapshot_compact(struct host *host, const struct raft_effect *effect)
                                           .up_to = effect->compact.up_to});
 }
 
-static void chunk_reported(struct host *host, const struct host_snapshot_report *report, enum raft_event_type type)
+static void chunk_reported(struct host *host, const struct host_snapshot_report *report,
+                           enum raft_event_type type)
 {
     if (!host_runs(host)) return;
     struct raft_event event = {.type = type};
     event.chunk.token = report->token;
-    event.chunk.bytes = report->code == ERROR_OK && state_trusted(host) ? report->bytes : (struct raft_payload){0};
+    event.chunk.bytes =
+        report->code == ERROR_OK && state_trusted(host) ? report->bytes : (struct raft_payload){0};
     event.chunk.offset = report->offset;
     host_step(host, &event);
 }
@@ -482,11 +517,13 @@ static void install_reported(struct host *host, const struct host_snapshot_repor
 /* Answers the requests for this snapshot. */
 static void answer_waiters(struct host *host, enum error_code code)
 {
-    static const char full[] = "this node's disk has no space for a snapshot: free some space, or use another node";
+    static const char full[] =
+        "this node's disk has no space for a snapshot: free some space, or use another node";
     static const char busy[] = "too many snapshots are being sent to other nodes: try again later";
     struct snapshots *snapshots = host->snapshots;
     struct waiter *next;
-    for (struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL; waiter = next) {
+    for (struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL;
+         waiter = next) {
         next = waiter->next;
         if (waiter->number != snapshots->meta.index) continue;
         if (code == ERROR_OK)
@@ -500,20 +537,23 @@ static void refused(struct host *host, enum error_code code)
 {
     struct snapshots *snapshots = host->snapshots;
     if (code == ERROR_DISK_FULL)
-        host_log(host, LOG_LEVEL_WARN, "no space for a snapshot at index %" PRIu64 ": retrying", snapshots->meta.index);
+        host_log(host, LOG_LEVEL_WARN, "no space for a snapshot at index %" PRIu64 ": retrying",
+                 snapshots->meta.index);
     snapshot_abandon(host);
     host->stop.save_until_us = 0; /* a stopping node does not try again */
     snapshots->again_us = host_now(host) + host->settings.disk_retry_ms * 1000;
     answer_waiters(host, code);
 }
 
-/* The core gets no more events, but the next start should not read the log that the last snapshot replaces. */
+/* The core gets no more events, but the next start should not read the log that the last snapshot
+ * replaces. */
 static void compact_last(struct host *host)
 {
     raft_index index = host->snapshots->index, trailing = host->settings.trailing_entries;
     raft_index up_to = index > trailing ? index - trailing : 0, from = keep_from(host);
     if (from > up_to + 1) up_to = from <= index ? from - 1 : index;
-    if (up_to > 0 && !host->dead) job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT, .up_to = up_to});
+    if (up_to > 0 && !host->dead)
+        job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT, .up_to = up_to});
 }
 
 static void taken(struct host *host, uint64_t size)
@@ -531,11 +571,13 @@ static void taken(struct host *host, uint64_t size)
     snapshots->newest_ms = snapshots->begun_ms;
     buffer_clear(&snapshots->newest);
     raft_snapshot_meta_encode(&snapshots->meta, &snapshots->newest);
-    host_log(host, LOG_LEVEL_INFO, "has a snapshot at index %" PRIu64 ", %" PRIu64 " bytes", snapshots->index, size);
+    host_log(host, LOG_LEVEL_INFO, "has a snapshot at index %" PRIu64 ", %" PRIu64 " bytes",
+             snapshots->index, size);
     monitor_snapshot(host, EVENT_SNAPSHOT_TAKEN, snapshots->index, size);
     answer_waiters(host, ERROR_OK);
-    struct raft_event event = {
-        .type = RAFT_EVENT_SNAPSHOT_TAKEN, .keep_from = keep_from(host), .snapshot = &snapshots->meta};
+    struct raft_event event = {.type = RAFT_EVENT_SNAPSHOT_TAKEN,
+                               .keep_from = keep_from(host),
+                               .snapshot = &snapshots->meta};
     if (host_runs(host))
         host_step(host, &event);
     else
@@ -577,7 +619,8 @@ void snapshot_reported(struct host *host, const struct host_snapshot_report *rep
             chunk_reported(host, report, RAFT_EVENT_CHUNK_READ);
         break;
     case HOST_SNAPSHOT_RECEIVE:
-        chunk_reported(host, report, refusal ? RAFT_EVENT_SNAPSHOT_FAILED : RAFT_EVENT_CHUNK_WRITTEN);
+        chunk_reported(host, report,
+                       refusal ? RAFT_EVENT_SNAPSHOT_FAILED : RAFT_EVENT_CHUNK_WRITTEN);
         break;
     case HOST_SNAPSHOT_INSTALL: install_reported(host, report); break;
     case HOST_SNAPSHOT_ABORT:

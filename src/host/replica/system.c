@@ -1,5 +1,5 @@
-/* The system tree: see system.h. Time and chain change with every entry, so they are kept beside the tree and written
- * into it only by system_seal. */
+/* The system tree: see system.h. Time and chain change with every entry, so they are kept beside
+ * the tree and written into it only by system_seal. */
 #include "host/replica/system.h"
 
 #include "base/hash.h"
@@ -29,7 +29,8 @@ void init_payload_encode(const struct init_payload *init, struct buffer *out)
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
     struct settings_change written = {.values = init->settings};
-    for (unsigned i = 0; i < count; i++) written.named[i] = rows[i].scope == SETTING_REPLICATED;
+    for (unsigned i = 0; i < count; i++)
+        written.named[i] = rows[i].scope == SETTING_REPLICATED;
     struct mp_map map = mp_map_begin(out);
     mp_write_string(mp_put(&map, "bundle"), init->bundle);
     if (init->config.size > 0)
@@ -40,22 +41,24 @@ void init_payload_encode(const struct init_payload *init, struct buffer *out)
     settings_payload_encode(&written, mp_put(&map, "settings"));
 }
 
-static enum error_code add_setting(struct settings_change *change, struct slice name, uint64_t value,
-                                   struct error *error)
+static enum error_code add_setting(struct settings_change *change, struct slice name,
+                                   uint64_t value, struct error *error)
 {
     char text[64] = "";
     if (name.size < sizeof text) memcpy(text, name.data, name.size);
     const struct setting_row *row = settings_find(text);
     bool known = row != NULL && row->scope == SETTING_REPLICATED;
     if (!known || settings_set(&change->values, text, value, NULL) != ERROR_OK)
-        return error_set(error, ERROR_VERSION, "the cluster has a setting that this program does not know: %.*s",
+        return error_set(error, ERROR_VERSION,
+                         "the cluster has a setting that this program does not know: %.*s",
                          (int)name.size, (const char *)name.data);
     change->count += !change->named[settings_index(row)];
     change->named[settings_index(row)] = true;
     return ERROR_OK;
 }
 
-enum error_code settings_payload_decode(struct slice bytes, struct settings_change *change, struct error *error)
+enum error_code settings_payload_decode(struct slice bytes, struct settings_change *change,
+                                        struct error *error)
 {
     static const struct mp_limits limits = {.depth = 2, .elements = 1024, .bytes = SIZE_MAX};
     struct mp_reader reader = mp_reader_of(bytes);
@@ -67,7 +70,9 @@ enum error_code settings_payload_decode(struct slice bytes, struct settings_chan
         struct slice name;
         uint64_t value;
         bool named = mp_read_string(&reader, &name);
-        if (named && slice_equal(name, slice_text("revoked")) && mp_read_string(&reader, &change->revoked)) continue;
+        if (named && slice_equal(name, slice_text("revoked")) &&
+            mp_read_string(&reader, &change->revoked))
+            continue;
         if (!named || !mp_read_u64(&reader, &value))
             return error_set(error, ERROR_CORRUPT, "the change of settings is not readable");
         if (add_setting(change, name, value, error) != ERROR_OK) return error->code;
@@ -84,17 +89,20 @@ static void take_settings(struct settings *settings, const struct settings_chang
     settings_copy_scope(settings, &cluster, SETTING_REPLICATED);
 }
 
-enum error_code init_payload_decode(struct slice bytes, const struct settings *own, struct init_payload *init,
-                                    struct error *error)
+enum error_code init_payload_decode(struct slice bytes, const struct settings *own,
+                                    struct init_payload *init, struct error *error)
 {
-    static const struct mp_limits limits = {.depth = VALUE_DEPTH_MAX + 2, .elements = UINT32_MAX, .bytes = SIZE_MAX};
+    static const struct mp_limits limits = {
+        .depth = VALUE_DEPTH_MAX + 2, .elements = UINT32_MAX, .bytes = SIZE_MAX};
     struct slice settings = {0};
     struct settings_change given;
     uint64_t format_level = 0;
     init->settings = *own;
-    if (mp_check(bytes, &limits, error) != ERROR_OK || !mp_get_u64(bytes, "format_level", &format_level))
+    if (mp_check(bytes, &limits, error) != ERROR_OK ||
+        !mp_get_u64(bytes, "format_level", &format_level))
         return error_set(error, ERROR_CORRUPT, "the app's first entry is not readable");
-    if (format_check(format_level, "the app's first entry", error) != ERROR_OK) return ERROR_VERSION;
+    if (format_check(format_level, "the app's first entry", error) != ERROR_OK)
+        return ERROR_VERSION;
     init->format_level = (uint32_t)format_level;
     if (!mp_map_get(bytes, "config", &init->config) || !mp_map_get(bytes, "settings", &settings) ||
         !mp_get_string(bytes, "bundle", &init->bundle))
@@ -106,7 +114,8 @@ enum error_code init_payload_decode(struct slice bytes, const struct settings *o
 
 /* ---- the tree ---- */
 
-static void put(struct system *system, struct state_table *table, const char *key, struct state_value value)
+static void put(struct system *system, struct state_table *table, const char *key,
+                struct state_value value)
 {
     bool fits = state_put(system->tree, table, state_key_text(key), value);
     assert(fits); /* two levels deep */
@@ -118,11 +127,14 @@ static struct state_table *find_table(const struct system *system, const char *n
     return state_get_table(state_root(system->tree), state_key_text(name));
 }
 
-/* Returns the table `name` of the root, and makes it if there is none. A transaction must be open. */
+/* Returns the table `name` of the root, and makes it if there is none. A transaction must be
+ * open. */
 static struct state_table *need_table(struct system *system, const char *name)
 {
     struct state_table *table = find_table(system, name);
-    return table != NULL ? table : state_make_table(system->tree, state_root(system->tree), state_key_text(name));
+    return table != NULL
+               ? table
+               : state_make_table(system->tree, state_root(system->tree), state_key_text(name));
 }
 
 static const struct {
@@ -139,7 +151,8 @@ static const struct {
 };
 #define ENTRY_FIELDS (sizeof entry_fields / sizeof *entry_fields)
 
-static void put_entry(struct system *system, struct state_table *table, const struct machine_entry *entry)
+static void put_entry(struct system *system, struct state_table *table,
+                      const struct machine_entry *entry)
 {
     struct state_table *fields = state_make_table(system->tree, table, state_key_text("entry"));
     for (size_t i = 0; i < ENTRY_FIELDS; i++) {
@@ -172,15 +185,15 @@ void system_deinit(struct system *system)
 }
 
 /* Leaves out a setting that is not replicated. */
-static void put_setting(struct system *system, struct state_table *table, const struct settings *settings,
-                        const struct setting_row *row)
+static void put_setting(struct system *system, struct state_table *table,
+                        const struct settings *settings, const struct setting_row *row)
 {
     if (row->scope != SETTING_REPLICATED) return;
     put(system, table, row->name, state_integer((int64_t)settings_get(settings, row)));
 }
 
-static void put_app(struct system *system, struct state_table *app, const struct machine_entry *entry,
-                    struct slice bundle)
+static void put_app(struct system *system, struct state_table *app,
+                    const struct machine_entry *entry, struct slice bundle)
 {
     system->app_hash = bundle_name(bundle);
     system->app_index = entry->index;
@@ -191,7 +204,8 @@ static void put_app(struct system *system, struct state_table *app, const struct
     put_entry(system, app, entry);
 }
 
-bool system_apply_init(struct system *system, const struct machine_entry *entry, const struct init_payload *init)
+bool system_apply_init(struct system *system, const struct machine_entry *entry,
+                       const struct init_payload *init)
 {
     if (system->initialised) return false;
     system->initialised = true;
@@ -205,7 +219,8 @@ bool system_apply_init(struct system *system, const struct machine_entry *entry,
     struct state_table *settings = state_make_table(system->tree, root, state_key_text("settings"));
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
-    for (unsigned i = 0; i < count; i++) put_setting(system, settings, &init->settings, &rows[i]);
+    for (unsigned i = 0; i < count; i++)
+        put_setting(system, settings, &init->settings, &rows[i]);
     state_commit(system->tree);
     return true;
 }
@@ -221,11 +236,13 @@ void system_deploy(struct system *system, const struct machine_entry *entry, str
 
 static void revoke(struct system *system, struct state_key name, raft_index index)
 {
-    bool fits = state_put(system->tree, need_table(system, "revoked"), name, state_integer((int64_t)index));
+    bool fits =
+        state_put(system->tree, need_table(system, "revoked"), name, state_integer((int64_t)index));
     assert(fits); /* two levels deep */
 }
 
-void system_apply_settings(struct system *system, const struct settings_change *change, raft_index index)
+void system_apply_settings(struct system *system, const struct settings_change *change,
+                           raft_index index)
 {
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
@@ -255,7 +272,8 @@ raft_index system_setting_index(const struct system *system, const char *name)
     return changed != NULL && get_u64_of(changed, name, &index) ? index : 0;
 }
 
-void system_replace(struct system *system, struct system *other, const struct machine_entry *entry, uint64_t id)
+void system_replace(struct system *system, struct system *other, const struct machine_entry *entry,
+                    uint64_t id)
 {
     static const char *const first[] = {"format_level", "settings"};
     struct state_table *root = state_root(system->tree), *from = state_root(other->tree);
@@ -265,14 +283,17 @@ void system_replace(struct system *system, struct system *other, const struct ma
         if (value.type == STATE_TABLE) value = state_of_table(state_copy(value.table));
         put(system, root, first[i], value);
     }
-    put(system, root, "app", state_of_table(state_copy(state_get_table(from, state_key_text("app")))));
-    put(system, state_get_table(root, state_key_text("app")), "index", state_integer((int64_t)entry->index));
+    put(system, root, "app",
+        state_of_table(state_copy(state_get_table(from, state_key_text("app")))));
+    put(system, state_get_table(root, state_key_text("app")), "index",
+        state_integer((int64_t)entry->index));
     const struct state_table *revoked = state_get_table(from, state_key_text("revoked"));
     if (revoked != NULL) {
         struct state_cursor cursor;
         struct state_key name;
         state_scan(&cursor, revoked, &(struct state_range){0});
-        while (state_scan_next(&cursor, &name, &(struct state_value){0})) revoke(system, name, entry->index);
+        while (state_scan_next(&cursor, &name, &(struct state_value){0}))
+            revoke(system, name, entry->index);
     }
     struct state_table *restored = state_make_table(system->tree, root, state_key_text("restored"));
     put(system, restored, "id", state_integer((int64_t)id));
@@ -289,7 +310,8 @@ void system_replace(struct system *system, struct system *other, const struct ma
     system->sessions = other->sessions;
     other->sessions = before;
     sessions_end_all(&system->sessions);
-    system->sessions.clock_ms = system_time_ms(other, system->sessions.clock_ms) + system->rewind_ms;
+    system->sessions.clock_ms =
+        system_time_ms(other, system->sessions.clock_ms) + system->rewind_ms;
 }
 
 static struct slice app_string(const struct system *system, const char *key)
@@ -329,7 +351,8 @@ void system_rewind(struct system *system, uint64_t rewind_ms)
 
 void system_recover(struct system *system, const struct raft_entry *entry)
 {
-    const struct history_end end = {system->fence_offset, entry->index, entry->term, system_now_ms(system)};
+    const struct history_end end = {system->fence_offset, entry->index, entry->term,
+                                    system_now_ms(system)};
     uint64_t now_ms = system_time_ms(system, entry->time_ms);
     system->fence_offset = fence_offset_after(&end, now_ms > end.time_ms ? now_ms : end.time_ms);
     system->session_offset = session_offset_of(entry->seed);
@@ -358,7 +381,8 @@ void system_note_skipped(struct system *system, raft_index index)
 {
     state_begin(system->tree);
     struct state_table *skipped = need_table(system, "skipped");
-    bool fits = state_put(system->tree, skipped, state_key_integer((int64_t)index), state_boolean(true));
+    bool fits =
+        state_put(system->tree, skipped, state_key_integer((int64_t)index), state_boolean(true));
     assert(fits); /* two levels deep */
     state_commit(system->tree);
 }
@@ -366,7 +390,8 @@ void system_note_skipped(struct system *system, raft_index index)
 bool system_has_skipped(const struct system *system, raft_index index)
 {
     const struct state_table *skipped = find_table(system, "skipped");
-    return skipped != NULL && state_get(skipped, state_key_integer((int64_t)index)).type == STATE_BOOLEAN;
+    return skipped != NULL &&
+           state_get(skipped, state_key_integer((int64_t)index)).type == STATE_BOOLEAN;
 }
 
 /* Only the newest incarnation of each id is kept, so the table grows with the number of ids. */
@@ -412,7 +437,8 @@ static bool get_entry(const struct state_table *table, struct machine_entry *ent
     return true;
 }
 
-static bool get_app(struct system *system, const struct state_table *app, struct system_restored *restored)
+static bool get_app(struct system *system, const struct state_table *app,
+                    struct system_restored *restored)
 {
     struct state_value error = state_get(app, state_key_text("error"));
     if (state_get(app, state_key_text("bundle")).type != STATE_STRING ||
@@ -420,19 +446,20 @@ static bool get_app(struct system *system, const struct state_table *app, struct
         (error.type != STATE_NIL && error.type != STATE_STRING))
         return false;
     restored->app_error = error.type == STATE_STRING ? error.string : (struct slice){0};
-    return get_u64_of(app, "hash", &system->app_hash) && get_u64_of(app, "index", &system->app_index) &&
-           get_entry(app, &restored->init);
+    return get_u64_of(app, "hash", &system->app_hash) &&
+           get_u64_of(app, "index", &system->app_index) && get_entry(app, &restored->init);
 }
 
 /* The table `restored` is missing if nothing was ever restored. */
 static bool get_restored(struct system *system, const struct state_table *root)
 {
     const struct state_table *table = state_get_table(root, state_key_text("restored"));
-    return table == NULL ||
-           (get_u64_of(table, "id", &system->restored_id) && get_u64_of(table, "index", &system->restored_index));
+    return table == NULL || (get_u64_of(table, "id", &system->restored_id) &&
+                             get_u64_of(table, "index", &system->restored_index));
 }
 
-static enum error_code get_settings(const struct state_table *table, struct settings *settings, struct error *error)
+static enum error_code get_settings(const struct state_table *table, struct settings *settings,
+                                    struct error *error)
 {
     struct state_cursor cursor;
     struct state_key key;
@@ -442,14 +469,15 @@ static enum error_code get_settings(const struct state_table *table, struct sett
     while (state_scan_next(&cursor, &key, &value)) {
         if (!key.is_string || value.type != STATE_INTEGER)
             return error_set(error, ERROR_CORRUPT, "the replicated settings are not readable");
-        if (add_setting(&given, key.string, (uint64_t)value.integer, error) != ERROR_OK) return error->code;
+        if (add_setting(&given, key.string, (uint64_t)value.integer, error) != ERROR_OK)
+            return error->code;
     }
     take_settings(settings, &given);
     return ERROR_OK;
 }
 
-enum error_code system_restored(struct system *system, const struct settings *own, struct system_restored *restored,
-                                struct error *error)
+enum error_code system_restored(struct system *system, const struct settings *own,
+                                struct system_restored *restored, struct error *error)
 {
     const struct state_table *root = state_root(system->tree);
     const struct state_table *app = state_get_table(root, state_key_text("app"));
@@ -459,7 +487,8 @@ enum error_code system_restored(struct system *system, const struct settings *ow
         return error_set(error, ERROR_CORRUPT, "its first tree has no format level");
     if (format_check(level, "its first tree", error) != ERROR_OK) return ERROR_VERSION;
     if (app == NULL || settings == NULL || !get_app(system, app, restored) ||
-        !get_u64_of(root, "clock_ms", &system->clock_ms) || !get_u64_of(root, "chain", &system->chain) ||
+        !get_u64_of(root, "clock_ms", &system->clock_ms) ||
+        !get_u64_of(root, "chain", &system->chain) ||
         !get_u64_of(root, "sessions", &restored->sessions) || !get_entry(root, &system->entry) ||
         !get_u64_of(root, "fence_offset", &system->fence_offset) ||
         !get_u64_of(root, "session_offset", &system->session_offset) || !get_restored(system, root))
@@ -471,8 +500,9 @@ enum error_code system_restored(struct system *system, const struct settings *ow
     return get_settings(settings, &restored->settings, error);
 }
 
-enum error_code system_feed(struct system *system, struct system_intake *intake, const struct settings *own,
-                            struct slice bytes, size_t *used, struct error *error)
+enum error_code system_feed(struct system *system, struct system_intake *intake,
+                            const struct settings *own, struct slice bytes, size_t *used,
+                            struct error *error)
 {
     enum error_code code = state_restore_feed(intake->tree, bytes, used, error);
     if (code != ERROR_OK || !state_restore_whole(intake->tree)) return code;
@@ -493,6 +523,7 @@ uint64_t bundle_name(struct slice bundle)
 {
     static const struct mp_limits limits = {.depth = 4, .elements = 1 << 20, .bytes = SIZE_MAX};
     uint64_t hash = 0;
-    if (mp_check(bundle, &limits, NULL) == ERROR_OK && mp_get_u64(bundle, "hash", &hash)) return hash;
+    if (mp_check(bundle, &limits, NULL) == ERROR_OK && mp_get_u64(bundle, "hash", &hash))
+        return hash;
     return hash_bytes(bundle.data, bundle.size);
 }

@@ -6,13 +6,16 @@
 #include <assert.h>
 #include <inttypes.h>
 
-#define REST_US         20000      /* between two writes that nobody waits for, so that batches are large */
-#define BEHIND_BYTES    (4u << 20) /* with so many bytes of changes unwritten, a leader proposes nothing */
-#define BEHIND_SHARE    16         /* or with this share of uncommitted_bytes_max, if that is less */
-#define STALL_FACTOR    4          /* with so many times BEHIND_BYTES unwritten, a node applies nothing */
-#define LONG_DOUBLINGS  16         /* the most times that the limit for a long write is doubled */
-#define SHARED_TIMEOUTS 2          /* election timeouts without a request before a newer copy may replace one */
-#define BACKUP_IDLE_US  60000000   /* how long a copy is kept for a backup that is not read */
+/* between two writes that nobody waits for, so that batches are large */
+#define REST_US 20000
+/* with so many bytes of changes unwritten, a leader proposes nothing */
+#define BEHIND_BYTES   (4u << 20)
+#define BEHIND_SHARE   16 /* or with this share of uncommitted_bytes_max, if that is less */
+#define STALL_FACTOR   4  /* with so many times BEHIND_BYTES unwritten, a node applies nothing */
+#define LONG_DOUBLINGS 16 /* the most times that the limit for a long write is doubled */
+/* election timeouts without a request before a newer copy may replace one */
+#define SHARED_TIMEOUTS 2
+#define BACKUP_IDLE_US  60000000 /* how long a copy is kept for a backup that is not read */
 
 void tables_submit(struct host *host, const struct tables_job *job)
 {
@@ -48,30 +51,36 @@ static void forget_pending(struct tables *tables, raft_index base)
 /* Returns whether the file is open, and has the rows of all entries up to `base`. */
 static bool is_whole(const struct tables *tables)
 {
-    return tables->open && !tables->discards && !tables->restores && tables->file.index >= tables->base;
+    return tables->open && !tables->discards && !tables->restores &&
+           tables->file.index >= tables->base;
 }
 
 void tables_discard(struct host *host, const char *why)
 {
     struct tables *tables = host->tables;
     if (!tables->active || tables->discards) return;
-    host_log(host, LOG_LEVEL_ERROR, "the file of the SQL tables is set aside as tables.damaged: %s", why);
+    host_log(host, LOG_LEVEL_ERROR, "the file of the SQL tables is set aside as tables.damaged: %s",
+             why);
     tables->discards = true;
     tables->synced = 0;
 }
 
 /* ---- following the state ---- */
 
-/* A file that is ahead of the state may be of another history: its node has diverged, or has applied an entry that the
- * cluster then skipped. The hash of the state covers all changes of rows. A diverged state proves nothing. */
+/* A file that is ahead of the state may be of another history: its node has diverged, or has
+ * applied an entry that the cluster then skipped. The hash of the state covers all changes of rows.
+ * A diverged state proves nothing. */
 static void verify(struct host *host)
 {
     struct tables *tables = host->tables;
-    if (tables->verified || !is_whole(tables) || restoring(host) || host->apply->applied < tables->file.index) return;
+    if (tables->verified || !is_whole(tables) || restoring(host) ||
+        host->apply->applied < tables->file.index)
+        return;
     uint64_t hash;
     bool same = hash_at(host, tables->file.index, &hash) && hash == tables->file.hash;
     tables->verified = same || tables->file.index == 0 || state_diverged(host);
-    if (!tables->verified) tables_discard(host, "its rows are not those that this node's log leads to");
+    if (!tables->verified)
+        tables_discard(host, "its rows are not those that this node's log leads to");
 }
 
 static uint64_t changed_by(struct slice changes)
@@ -80,8 +89,8 @@ static uint64_t changed_by(struct slice changes)
     struct slice change, name;
     for (struct mp_reader all = mp_reader_of(changes); mp_skip(&all, &change);) {
         struct mp_reader one = mp_reader_of(change);
-        bool named = mp_read_array(&one, &(uint32_t){0}) && mp_read_u64(&one, &kind) && kind != ROWS_SCHEMA &&
-                     mp_read_string(&one, &name);
+        bool named = mp_read_array(&one, &(uint32_t){0}) && mp_read_u64(&one, &kind) &&
+                     kind != ROWS_SCHEMA && mp_read_string(&one, &name);
         set |= named ? tables_bit(name) : UINT64_MAX;
     }
     return set;
@@ -147,7 +156,8 @@ bool tables_let_apply(const struct host *host)
 bool tables_let_propose(const struct host *host)
 {
     const struct tables *tables = host->tables;
-    return !host->lacks_rows && (!tables->active || tables->counted + tables->pending.size < behind_bytes(host));
+    return !host->lacks_rows &&
+           (!tables->active || tables->counted + tables->pending.size < behind_bytes(host));
 }
 
 bool tables_sync(struct host *host, raft_index index)
@@ -163,7 +173,8 @@ bool tables_sync(struct host *host, raft_index index)
 static bool may_write(const struct host *host)
 {
     const struct tables *tables = host->tables;
-    return is_whole(tables) && !tables->busy && !tables->queuing && host->now_us >= tables->again_us;
+    return is_whole(tables) && !tables->busy && !tables->queuing &&
+           host->now_us >= tables->again_us;
 }
 
 static bool has_backlog(const struct tables *tables)
@@ -187,11 +198,13 @@ static struct tables_position next_position(const struct host *host)
 
 raft_index tables_offer(const struct host *host)
 {
-    bool offers = host->tables->declared && is_whole(host->tables) && !restoring(host) && state_trusted(host);
+    bool offers =
+        host->tables->declared && is_whole(host->tables) && !restoring(host) && state_trusted(host);
     return offers ? next_position(host).index : 0;
 }
 
-/* The limit for a long write doubles with each one, so a writer that is merely slow does hold up commands. */
+/* The limit for a long write doubles with each one, so a writer that is merely slow does hold up
+ * commands. */
 static void write_next(struct host *host, uint64_t copy)
 {
     struct tables *tables = host->tables;
@@ -202,9 +215,11 @@ static void write_next(struct host *host, uint64_t copy)
         tables->batch_position = next_position(host);
         tables->counted = tables->batch.size;
     }
-    struct tables_job job = {
-        .kind = TABLES_WRITE, .position = tables->batch_position, .bytes = buffer_slice(&tables->batch)};
-    if (tables->batch.size == 0 && tables->queue.size > 0) memcpy(&job, tables->queue.data, sizeof job);
+    struct tables_job job = {.kind = TABLES_WRITE,
+                             .position = tables->batch_position,
+                             .bytes = buffer_slice(&tables->batch)};
+    if (tables->batch.size == 0 && tables->queue.size > 0)
+        memcpy(&job, tables->queue.data, sizeof job);
     job.sync = tables->to_sync > tables->synced;
     job.copy = copy;
     tables->rest_until_us = host->now_us + REST_US;
@@ -212,13 +227,16 @@ static void write_next(struct host *host, uint64_t copy)
     tables_submit(host, &job);
 }
 
-/* SQLite has one writer, and builds an index or deletes a range in one statement. Meanwhile changes go to the disk. */
+/* SQLite has one writer, and builds an index or deletes a range in one statement. Meanwhile changes
+ * go to the disk. */
 static void queue_pending(struct host *host)
 {
     struct tables *tables = host->tables;
     if (write_is_long(host)) tables->counted = 0;
     if (!write_is_long(host) && tables->queue.size == 0) return;
-    if (tables->queuing || tables->pending.size < behind_bytes(host) / 2 || host->now_us < tables->again_us) return;
+    if (tables->queuing || tables->pending.size < behind_bytes(host) / 2 ||
+        host->now_us < tables->again_us)
+        return;
     if (!is_whole(tables) || !tables->verified) return;
     tables->queuing = tables->exists[TABLES_QUEUE] = true;
     tables_submit(host, &(struct tables_job){.kind = TABLES_RECEIVE,
@@ -233,8 +251,8 @@ static bool write_is_due(const struct host *host)
     const struct tables *tables = host->tables;
     if (tables->to_sync > tables->synced && tables->to_sync <= host->apply->applied) return true;
     if (tables->first == 0) return false;
-    return has_backlog(tables) || host->now_us >= tables->rest_until_us || tables->wanted >= tables->first ||
-           tables->pending.size >= behind_bytes(host) / 2;
+    return has_backlog(tables) || host->now_us >= tables->rest_until_us ||
+           tables->wanted >= tables->first || tables->pending.size >= behind_bytes(host) / 2;
 }
 
 static void start_job(struct host *host)
@@ -258,22 +276,26 @@ static void start_job(struct host *host)
 static bool backups_read(const struct host *host)
 {
     const struct frozen *frozen = &host->tables->frozen;
-    bool awaited = host->snapshots->stage != SNAPSHOT_NONE && host->snapshots->meta.index == frozen->index &&
-                   frozen->asked_us == 0;
+    bool awaited = host->snapshots->stage != SNAPSHOT_NONE &&
+                   host->snapshots->meta.index == frozen->index && frozen->asked_us == 0;
     return awaited || (frozen->backups > 0 && host->now_us < frozen->backup_until_us);
 }
 
 static void note_lack(struct host *host)
 {
     const struct tables *tables = host->tables;
-    if (!tables->open || tables->restores || host->lacks_rows == (tables->file.index < tables->base)) return;
+    if (!tables->open || tables->restores ||
+        host->lacks_rows == (tables->file.index < tables->base))
+        return;
     host->lacks_rows = !host->lacks_rows;
     host->route_again = true;
     if (host->lacks_rows)
-        host_log(host, LOG_LEVEL_WARN,
-                 "the SQL tables have the rows up to index %" PRIu64 ", and the state needs them up to %" PRIu64
-                 ": this node applies nothing until another member has sent a copy. " TABLES_LOST_ADVICE,
-                 tables->file.index, tables->base);
+        host_log(
+            host, LOG_LEVEL_WARN,
+            "the SQL tables have the rows up to index %" PRIu64
+            ", and the state needs them up to %" PRIu64
+            ": this node applies nothing until another member has sent a copy. " TABLES_LOST_ADVICE,
+            tables->file.index, tables->base);
 }
 
 bool tables_turn(struct host *host)
@@ -282,7 +304,8 @@ bool tables_turn(struct host *host)
     if (tables->exists[TABLES_OF_BACKUP] && !host->dead) upload_expire(host);
     if (!tables->active || host->dead) return false;
     bool waited = !tables_let_apply(host), refused = !tables_let_propose(host);
-    if (tables->restores && tables->open && !tables->discards && tables->file.index >= tables->restored.index)
+    if (tables->restores && tables->open && !tables->discards &&
+        tables->file.index >= tables->restored.index)
         tables->restores = false; /* an earlier process has done it */
     verify(host);
     if (tables->frozen.size > 0 && host->now_us >= tables->frozen.until_us && !backups_read(host)) {
@@ -305,20 +328,24 @@ uint64_t tables_wakes_us(const struct host *host)
     const struct tables *tables = host->tables;
     if (!tables->active) return 0;
     uint64_t at_us = tables->again_us > host->now_us ? tables->again_us : 0;
-    if (tables->first != 0 && tables->rest_until_us > host->now_us) at_us = sooner(at_us, tables->rest_until_us);
+    if (tables->first != 0 && tables->rest_until_us > host->now_us)
+        at_us = sooner(at_us, tables->rest_until_us);
     if (tables->long_us > host->now_us) at_us = sooner(at_us, tables->long_us);
     return tables->frozen.until_us > host->now_us ? sooner(at_us, tables->frozen.until_us) : at_us;
 }
 
 /* ---- reports ---- */
 
-/* While the queue is written, commands may add half as many bytes as leave it. So it becomes empty. */
-static void written(struct host *host, const struct tables_job *job, const struct tables_report *report)
+/* While the queue is written, commands may add half as many bytes as leave it. So it becomes
+ * empty. */
+static void written(struct host *host, const struct tables_job *job,
+                    const struct tables_report *report)
 {
     struct tables *tables = host->tables;
     buffer_clear(&tables->batch);
     if (job->size > 0 && tables->queue.size > 0) buffer_consume(&tables->queue, sizeof *job);
-    tables->counted -= tables->queue.size > 0 && job->size / 2 < tables->counted ? job->size / 2 : tables->counted;
+    tables->counted -=
+        tables->queue.size > 0 && job->size / 2 < tables->counted ? job->size / 2 : tables->counted;
     if (write_is_long(host))
         tables->long_writes += tables->long_writes < LONG_DOUBLINGS;
     else if (job->size == 0)
@@ -335,8 +362,10 @@ static void written(struct host *host, const struct tables_job *job, const struc
     tables->frozen.until_us = host->now_us + timeouts_us(host, SHARED_TIMEOUTS);
 }
 
-/* No entry begins while the file is closed. So the file has all unwritten changes or none, or another history. */
-static void opened(struct host *host, const struct tables_job *job, const struct tables_report *report)
+/* No entry begins while the file is closed. So the file has all unwritten changes or none, or
+ * another history. */
+static void opened(struct host *host, const struct tables_job *job,
+                   const struct tables_report *report)
 {
     struct tables *tables = host->tables;
     tables->open = true;
@@ -361,14 +390,16 @@ static void refused(struct host *host, const struct tables_job *job, const struc
         tables_discard(host, error->text);
     } else if (error->code == ERROR_DISK_FULL || error->code == ERROR_UNAVAILABLE) {
         if (!tables->full)
-            host_log(host, LOG_LEVEL_WARN, "the SQL tables cannot be written, retrying: %s", error->text);
+            host_log(host, LOG_LEVEL_WARN, "the SQL tables cannot be written, retrying: %s",
+                     error->text);
         tables->again_us = host->now_us + host->settings.disk_retry_ms * 1000;
     } else {
         host_fatal(host, error);
     }
 }
 
-void tables_reported(struct host *host, const struct tables_job *job, const struct tables_report *report)
+void tables_reported(struct host *host, const struct tables_job *job,
+                     const struct tables_report *report)
 {
     struct tables *tables = host->tables;
     tables->busy = false;
@@ -382,12 +413,15 @@ void tables_reported(struct host *host, const struct tables_job *job, const stru
     tables->long_us = 0;
     tables->full = report->error.code == ERROR_DISK_FULL;
     if (report->thawed)
-        host_log(host, LOG_LEVEL_WARN, "stops sending the SQL tables, because their WAL would fill the disk");
-    if (job->kind != TABLES_WRITE || tables->frozen.size == 0 || report->thawed) tables->frozen = (struct frozen){0};
+        host_log(host, LOG_LEVEL_WARN,
+                 "stops sending the SQL tables, because their WAL would fill the disk");
+    if (job->kind != TABLES_WRITE || tables->frozen.size == 0 || report->thawed)
+        tables->frozen = (struct frozen){0};
     verify(host);
 }
 
-void tables_queued(struct host *host, const struct tables_job *job, const struct tables_report *report)
+void tables_queued(struct host *host, const struct tables_job *job,
+                   const struct tables_report *report)
 {
     struct tables *tables = host->tables;
     if (report->error.code != ERROR_OK) {
@@ -412,7 +446,8 @@ void tables_queued(struct host *host, const struct tables_job *job, const struct
 bool tables_may_freeze(const struct host *host)
 {
     const struct frozen *frozen = &host->tables->frozen;
-    bool asked = frozen->asked_us != 0 && host->now_us < frozen->asked_us + timeouts_us(host, SHARED_TIMEOUTS);
+    bool asked = frozen->asked_us != 0 &&
+                 host->now_us < frozen->asked_us + timeouts_us(host, SHARED_TIMEOUTS);
     return may_write(host) && !has_backlog(host->tables) && tables_offer(host) != 0 &&
            (frozen->copy == 0 || (!asked && !backups_read(host)));
 }
@@ -420,8 +455,10 @@ bool tables_may_freeze(const struct host *host)
 void tables_freeze(struct host *host)
 {
     struct frozen *frozen = &host->tables->frozen;
-    if (!tables_may_freeze(host) || (frozen->copy != 0 && frozen->index == tables_offer(host))) return;
-    *frozen = (struct frozen){.copy = random_next(&host->random) >> 1 | 1, .index = tables_offer(host)};
+    if (!tables_may_freeze(host) || (frozen->copy != 0 && frozen->index == tables_offer(host)))
+        return;
+    *frozen =
+        (struct frozen){.copy = random_next(&host->random) >> 1 | 1, .index = tables_offer(host)};
     write_next(host, frozen->copy);
 }
 

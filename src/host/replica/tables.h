@@ -1,6 +1,6 @@
 /*
- * The app's SQL tables on this node. tables.c keeps the file in step with the state, and members/copies.c fetches and
- * serves copies of it. The README of this folder has the rules.
+ * The app's SQL tables on this node. tables.c keeps the file in step with the state, and
+ * members/copies.c fetches and serves copies of it. The README of this folder has the rules.
  */
 #ifndef MOONCLAVE_HOST_REPLICA_TABLES_H
 #define MOONCLAVE_HOST_REPLICA_TABLES_H
@@ -8,8 +8,9 @@
 #include "host/core/core.h"
 
 struct tables {
-    bool declared; /* the app has or has had tables, as of the applied entry: the same on every node */
-    bool active;   /* this node needs the file */
+    /* the app has or has had tables, as of the applied entry: the same on every node */
+    bool declared;
+    bool active; /* this node needs the file */
 
     /* The file. At most one job that changes it is pending. */
     bool open, busy;
@@ -18,13 +19,15 @@ struct tables {
     bool full;     /* the last job has found the disk full */
     struct tables_position file;
     raft_index synced;
-    uint64_t unused_bytes;            /* within the file */
-    uint64_t rest_until_us, again_us; /* no write that can wait begins before the first, and no job before the second */
+    uint64_t unused_bytes; /* within the file */
+    /* no write that can wait begins before the first, and no job before the second */
+    uint64_t rest_until_us, again_us;
     uint64_t generation;
-    bool exists[TABLES_FILES]; /* this other file may exist, and is deleted when it is no longer used */
+    /* this other file may exist, and is deleted when it is no longer used */
+    bool exists[TABLES_FILES];
 
-    /* The file must have the entries up to `base`. The changes of those applied since are, oldest first, in `batch`, in
-     * the queue on the disk, and in `pending`. */
+    /* The file must have the entries up to `base`. The changes of those applied since are, oldest
+     * first, in `batch`, in the queue on the disk, and in `pending`. */
     raft_index base;
     struct buffer batch; /* is being written, or must be written again */
     struct tables_position batch_position;
@@ -42,12 +45,15 @@ struct tables {
 
     uint64_t hold_until_us; /* a follower has asked this node to keep offering the same snapshot */
 
-    uint64_t changed; /* the tables_bit of each table that has changed since the live queries last looked */
+    /* the tables_bit of each table that has changed since the live queries last looked */
+    uint64_t changed;
 
-    /* A restore has replaced the state at `restored`, so the file must be replaced by the backup's. */
+    /* A restore has replaced the state at `restored`, so the file must be replaced by the
+     * backup's. */
     bool restores;
     struct tables_position restored, backup;
-    struct buffer schema; /* the change that creates the app's tables, in case the backup has no file */
+    /* the change that creates the app's tables, in case the backup has no file */
+    struct buffer schema;
 
     /* The copy that this node gives out. */
     struct frozen {
@@ -67,7 +73,7 @@ struct tables {
         uint64_t round, attempts;
         struct raft_id source;
         uint64_t copy, size, offset; /* copy 0: the source has not answered yet */
-        uint64_t end;                /* of the current window; UINT64_MAX: the source has not begun to send it */
+        uint64_t end; /* of the current window; UINT64_MAX: the source has not begun to send it */
         raft_index index;
         unsigned writing; /* pending jobs */
         uint64_t again_us, moved_us;
@@ -86,35 +92,43 @@ struct tables {
 };
 
 /* ---- following the state ---- */
-void tables_applied(struct host *host, raft_index index);                          /* Takes that entry's changes. */
-void tables_start_from(struct host *host, const struct raft_snapshot_meta *meta);  /* That snapshot is restored next. */
-void tables_take_backup(struct host *host, const struct raft_snapshot_meta *meta); /* A restore is committed. */
+void tables_applied(struct host *host, raft_index index); /* Takes that entry's changes. */
+/* That snapshot is restored next. */
+void tables_start_from(struct host *host, const struct raft_snapshot_meta *meta);
+/* A restore is committed. */
+void tables_take_backup(struct host *host, const struct raft_snapshot_meta *meta);
 void tables_discard(struct host *host, const char *why);
 bool tables_turn(struct host *host);
 uint64_t tables_wakes_us(const struct host *host);
-void tables_reported(struct host *host, const struct tables_job *job, const struct tables_report *report);
-void tables_queued(struct host *host, const struct tables_job *job, const struct tables_report *report);
+void tables_reported(struct host *host, const struct tables_job *job,
+                     const struct tables_report *report);
+void tables_queued(struct host *host, const struct tables_job *job,
+                   const struct tables_report *report);
 void tables_free_changes(struct tables *tables);
-void tables_tidy(struct host *host, enum tables_file file, bool is_used); /* Deletes a file once it is not used. */
+/* Deletes a file once it is not used. */
+void tables_tidy(struct host *host, enum tables_file file, bool is_used);
 void tables_submit(struct host *host, const struct tables_job *job);
 
 bool tables_let_apply(const struct host *host);
 bool tables_let_propose(const struct host *host);
-/* Returns whether the file durably has the entries up to `index`, or need not. Otherwise it is synced soon. */
+/* Returns whether the file durably has the entries up to `index`, or need not. Otherwise it is
+ * synced soon. */
 bool tables_sync(struct host *host, raft_index index);
 
 /* ---- copies ---- */
-/* Returns the index of the copy that this node could give out now, or 0. It may be ahead of the state: a leader that
- * has restarted may commit nothing until a follower has that copy. */
+/* Returns the index of the copy that this node could give out now, or 0. It may be ahead of the
+ * state: a leader that has restarted may commit nothing until a follower has that copy. */
 raft_index tables_offer(const struct host *host);
 bool tables_may_freeze(const struct host *host);
 void tables_freeze(struct host *host); /* Freezes the file at that index, if tables_may_freeze. */
 
 /* ---- tables_upload.c ---- */
 void upload_route(struct host *host, struct waiter *waiter, struct slice arguments);
-void upload_reported(struct host *host, const struct tables_job *job, const struct tables_report *report);
+void upload_reported(struct host *host, const struct tables_job *job,
+                     const struct tables_report *report);
 void upload_expire(struct host *host);
 /* Checks that this node has the rows that go with a backup's snapshot. Fails with CONFLICT. */
-enum error_code upload_check(const struct host *host, const struct raft_snapshot_meta *meta, struct error *error);
+enum error_code upload_check(const struct host *host, const struct raft_snapshot_meta *meta,
+                             struct error *error);
 
 #endif

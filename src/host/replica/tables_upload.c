@@ -1,13 +1,16 @@
 /*
- * The rows of a backup do not go through the log. Before a restore begins, the operator sends their file to each node
- * with the admin action `tables`: {bytes, id, offset}, in order. A new id begins a new file, and a piece without bytes
- * ends it. The commit of the restore makes that file the node's. A node that lacks it fetches a copy from the others.
+ * The rows of a backup do not go through the log. Before a restore begins, the operator sends their
+ * file to each node with the admin action `tables`: {bytes, id, offset}, in order. A new id begins
+ * a new file, and a piece without bytes ends it. The commit of the restore makes that file the
+ * node's. A node that lacks it fetches a copy from the others.
  *
- * A request is parked while the disk works, and is then routed again. So a repeated piece is harmless.
+ * A request is parked while the disk works, and is then routed again. So a repeated piece is
+ * harmless.
  */
 #include "host/replica/replica.h"
 
-/* An unused upload is kept this long, because an operator's command waits as long for the other nodes' checks. */
+/* An unused upload is kept this long, because an operator's command waits as long for the other
+ * nodes' checks. */
 #define KEPT_US UINT64_C(3600000000)
 
 void upload_route(struct host *host, struct waiter *waiter, struct slice arguments)
@@ -16,11 +19,14 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
     struct tables_job job = {.kind = TABLES_RECEIVE, .file = TABLES_OF_BACKUP};
     uint64_t id = 0;
     bool valid = mp_get_u64(arguments, "id", &id) && mp_get_u64(arguments, "offset", &job.offset) &&
-                 mp_get_string(arguments, "bytes", &job.bytes) && id != 0 && host->ports.tables != NULL;
+                 mp_get_string(arguments, "bytes", &job.bytes) && id != 0 &&
+                 host->ports.tables != NULL;
     bool in_use = restore_is_staged(host) || host->tables->restores;
-    if (valid && id != upload->id && job.offset == 0 && !upload->busy && !in_use) *upload = (struct upload){.id = id};
+    if (valid && id != upload->id && job.offset == 0 && !upload->busy && !in_use)
+        *upload = (struct upload){.id = id};
     if (!valid) {
-        answer_error(host, waiter, ERROR_BAD_REQUEST, "the tables of a backup are sent as {bytes, id, offset}");
+        answer_error(host, waiter, ERROR_BAD_REQUEST,
+                     "the tables of a backup are sent as {bytes, id, offset}");
     } else if (upload->busy) {
         park(host, waiter, waiter->deadline_us);
     } else if (in_use || id != upload->id || job.offset > upload->size) {
@@ -28,11 +34,15 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
                      "another restore is under way, or this node has restarted: try again");
     } else if (upload->error.code != ERROR_OK) {
         answer_error(host, waiter, upload->error.code, upload->error.text);
-    } else if (job.bytes.size > 0 ? job.offset + job.bytes.size <= upload->size : upload->checked.index != 0) {
+    } else if (job.bytes.size > 0 ? job.offset + job.bytes.size <= upload->size
+                                  : upload->checked.index != 0) {
         answer_number(host, waiter, "bytes", upload->size);
-    } else if (!space_fits(&host->space, job.bytes.size + host->space.high + host->space.disk.overhead_bytes, 0)) {
+    } else if (!space_fits(&host->space,
+                           job.bytes.size + host->space.high + host->space.disk.overhead_bytes,
+                           0)) {
         tables_tidy(host, TABLES_OF_BACKUP, false);
-        error_set(&upload->error, ERROR_DISK_FULL, "this node's disk has no space for the SQL tables of the backup");
+        error_set(&upload->error, ERROR_DISK_FULL,
+                  "this node's disk has no space for the SQL tables of the backup");
         answer_error(host, waiter, upload->error.code, upload->error.text);
     } else {
         if (job.bytes.size == 0) job.kind = TABLES_CHECK;
@@ -43,7 +53,8 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
     }
 }
 
-void upload_reported(struct host *host, const struct tables_job *job, const struct tables_report *report)
+void upload_reported(struct host *host, const struct tables_job *job,
+                     const struct tables_report *report)
 {
     struct upload *upload = &host->tables->upload;
     upload->busy = false;
@@ -53,9 +64,10 @@ void upload_reported(struct host *host, const struct tables_job *job, const stru
     host->route_again = true;
     if (report->error.code != ERROR_OK) upload->error = report->error;
     if (report->error.code == ERROR_CORRUPT ||
-        (job->kind == TABLES_CHECK && report->error.code == ERROR_OK && report->position.index == 0))
-        error_set(&upload->error, ERROR_BAD_REQUEST, "the SQL tables of the backup are damaged: %.400s",
-                  report->error.text);
+        (job->kind == TABLES_CHECK && report->error.code == ERROR_OK &&
+         report->position.index == 0))
+        error_set(&upload->error, ERROR_BAD_REQUEST,
+                  "the SQL tables of the backup are damaged: %.400s", report->error.text);
     if (upload->error.code != ERROR_OK) tables_tidy(host, TABLES_OF_BACKUP, false);
 }
 
@@ -67,15 +79,19 @@ void upload_expire(struct host *host)
     if (host->now_us - upload->active_us < KEPT_US || upload->busy || restore_is_staged(host) ||
         host->tables->restores || !host->ready || host->apply->applied < host->apply->committed)
         return;
-    host_log(host, LOG_LEVEL_INFO, "deletes tables.restore, because no restore has used it for an hour");
+    host_log(host, LOG_LEVEL_INFO,
+             "deletes tables.restore, because no restore has used it for an hour");
     *upload = (struct upload){0};
     tables_tidy(host, TABLES_OF_BACKUP, false);
 }
 
-enum error_code upload_check(const struct host *host, const struct raft_snapshot_meta *meta, struct error *error)
+enum error_code upload_check(const struct host *host, const struct raft_snapshot_meta *meta,
+                             struct error *error)
 {
     const struct tables_position *checked = &host->tables->upload.checked;
-    if (!meta->has_tables || (checked->index == meta->index && checked->hash == meta->state_hash)) return ERROR_OK;
-    return error_set(error, ERROR_CONFLICT,
-                     "the leader was not sent the SQL tables of this backup. Nothing was changed: try again");
+    if (!meta->has_tables || (checked->index == meta->index && checked->hash == meta->state_hash))
+        return ERROR_OK;
+    return error_set(
+        error, ERROR_CONFLICT,
+        "the leader was not sent the SQL tables of this backup. Nothing was changed: try again");
 }

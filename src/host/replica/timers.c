@@ -1,9 +1,11 @@
 /*
- * The app's timers and expiries. The machine keeps them in its state; this file decides when they fire.
+ * The app's timers and expiries. The machine keeps them in its state; this file decides when they
+ * fire.
  *
- * Everything that is due at the time of an entry fires before that entry, whatever its type. That may take many turns.
- * Meanwhile the entry stays the next one to apply, Raft goes on, no query runs, and no snapshot begins. So the
- * outcome depends on the log alone. When no other entry comes, the leader proposes a clock entry: a NOOP with the time.
+ * Everything that is due at the time of an entry fires before that entry, whatever its type. That
+ * may take many turns. Meanwhile the entry stays the next one to apply, Raft goes on, no query
+ * runs, and no snapshot begins. So the outcome depends on the log alone. When no other entry comes,
+ * the leader proposes a clock entry: a NOOP with the time.
  */
 #include "host/replica/replica.h"
 
@@ -28,11 +30,13 @@ static void report_failure(struct host *host, raft_index index, const struct mac
     mp_get_string(buffer_slice(&host->apply->reply), "message", &message);
     code.size = utf8_prefix_size(code, MESSAGE_MAX);
     message.size = utf8_prefix_size(message, MESSAGE_MAX);
-    host_log(host, LOG_LEVEL_WARN, "timer %" PRIu64 " (%.*s) failed at index %" PRIu64 ": %.*s: %.*s", timer->id,
+    host_log(host, LOG_LEVEL_WARN,
+             "timer %" PRIu64 " (%.*s) failed at index %" PRIu64 ": %.*s: %.*s", timer->id,
              (int)timer->command.size, (const char *)timer->command.data, index, (int)code.size,
              (const char *)code.data, (int)message.size, (const char *)message.data);
     if (timers->reports == REPORTS_MAX)
-        host_log(host, LOG_LEVEL_WARN, "more timers that fail in this second are only counted: see the metrics");
+        host_log(host, LOG_LEVEL_WARN,
+                 "more timers that fail in this second are only counted: see the metrics");
     struct mp_map data = scratch_map(host);
     mp_write_string(mp_put(&data, "code"), code);
     mp_write_string(mp_put(&data, "command"), timer->command);
@@ -46,11 +50,12 @@ static void report_failure(struct host *host, raft_index index, const struct mac
 static enum error_code run_timer(struct host *host)
 {
     struct apply *apply = host->apply;
-    return host->machine.fire(host->machine.context, &apply->stamps, apply->timers.skips, &apply->timers.fired,
-                              &apply->reply);
+    return host->machine.fire(host->machine.context, &apply->stamps, apply->timers.skips,
+                              &apply->timers.fired, &apply->reply);
 }
 
-enum error_code timers_fired(struct host *host, const struct raft_entry *entry, enum error_code code)
+enum error_code timers_fired(struct host *host, const struct raft_entry *entry,
+                             enum error_code code)
 {
     const struct machine_timer *timer = &host->apply->timers.fired;
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
@@ -58,7 +63,8 @@ enum error_code timers_fired(struct host *host, const struct raft_entry *entry, 
     host->counters.keys_expired += timer->id == 0 && timer->command.size == 0;
     if (code != ERROR_OK) report_failure(host, entry->index, timer);
     if (timer->id != 0 && host->ports.fired != NULL)
-        host->ports.fired(host->ports.context, timer, &(struct reply){code, buffer_slice(&host->apply->reply)});
+        host->ports.fired(host->ports.context, timer,
+                          &(struct reply){code, buffer_slice(&host->apply->reply)});
     timers_update(host);
     return code;
 }
@@ -73,7 +79,8 @@ void timers_fire(struct host *host, const struct raft_entry *entry)
     apply_call(host, entry, run_timer, timers_fired);
 }
 
-/* The entry counts as being applied until here. Otherwise each timer that succeeds would reset the crash marker. */
+/* The entry counts as being applied until here. Otherwise each timer that succeeds would reset the
+ * crash marker. */
 void timers_end(struct host *host)
 {
     if (host->apply->timers.firing) report_applying(host, 0);
@@ -84,7 +91,8 @@ void timers_update(struct host *host)
 {
     if (host->machine.advance == NULL || !host->apply->app_loaded) return;
     uint64_t due_ms = host->machine.advance(host->machine.context, system_now_ms(host->system));
-    host->apply->timers.due_ms = due_ms == MACHINE_NEVER ? due_ms : due_ms + host->system->rewind_ms;
+    host->apply->timers.due_ms =
+        due_ms == MACHINE_NEVER ? due_ms : due_ms + host->system->rewind_ms;
 }
 
 /* ---- on the leader ---- */
@@ -92,7 +100,8 @@ void timers_update(struct host *host)
 raft_index propose_time(struct host *host, uint64_t min_ms)
 {
     const struct batch *batch = host->batch;
-    bool comes = batch->term == host->term && batch->last > host->apply->applied && batch->time_ms >= min_ms;
+    bool comes =
+        batch->term == host->term && batch->last > host->apply->applied && batch->time_ms >= min_ms;
     if (host->role != RAFT_LEADER || !host_runs(host)) return 0;
     if (comes) return batch->last;
     if (propose_one(host, RAFT_NOOP, slice_text("")) != ERROR_OK) return 0;
@@ -100,7 +109,8 @@ raft_index propose_time(struct host *host, uint64_t min_ms)
     return batch->last;
 }
 
-/* Returns the stamp at which a timer, the idempotency keys or an abandoned restore need an entry, or MACHINE_NEVER. */
+/* Returns the stamp at which a timer, the idempotency keys or an abandoned restore need an entry,
+ * or MACHINE_NEVER. */
 static uint64_t entry_due_ms(const struct host *host, uint64_t now_ms)
 {
     const struct sessions *sessions = &host->system->sessions;

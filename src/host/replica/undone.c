@@ -1,7 +1,8 @@
 /*
- * Answers that a repair takes back. A leader answers a command when it has applied the entry, before the members
- * compare their states. If its state is then outvoted, clients have answers that the cluster does not stand by. Nothing
- * can reach those clients any more, so the node tells the operator: in its log, and in `health`.
+ * Answers that a repair takes back. A leader answers a command when it has applied the entry,
+ * before the members compare their states. If its state is then outvoted, clients have answers that
+ * the cluster does not stand by. Nothing can reach those clients any more, so the node tells the
+ * operator: in its log, and in `health`.
  */
 #include "host/replica/replica.h"
 
@@ -23,7 +24,8 @@ static struct slice name_of(const struct raft_entry *entry)
     if (import_is(entry->payload.bytes)) return slice_text(IMPORT_NAME);
     if (!mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)) return slice_text("?");
     if (!batch_is(entry->payload.bytes)) return name;
-    bool has_call = mp_read_array(&reader, &count) && mp_skip(&reader, NULL) && mp_read_array(&reader, &count);
+    bool has_call =
+        mp_read_array(&reader, &count) && mp_skip(&reader, NULL) && mp_read_array(&reader, &count);
     return has_call && mp_read_string(&reader, &name) ? name : slice_text(BATCH_NAME);
 }
 
@@ -40,27 +42,30 @@ void undone_note(struct host *host, const struct raft_entry *entry, enum error_c
     answer->command[size] = '\0';
 }
 
-/* Without the exact entry, every answer since the last agreement is in doubt. The ring is emptied, so that a relapse
- * does not report the same answers again. */
+/* Without the exact entry, every answer since the last agreement is in doubt. The ring is emptied,
+ * so that a relapse does not report the same answers again. */
 void undone_report(struct host *host, raft_index index, bool exact)
 {
     struct divergence *divergence = host->divergence;
     const raft_index since = exact ? index : divergence->report.agreed + 1;
     const uint64_t end = divergence->answer_count;
     uint64_t first = end;
-    while (first > 0 && end - first < ANSWERS_KEPT && divergence->answers[(first - 1) % ANSWERS_KEPT].index >= since)
+    while (first > 0 && end - first < ANSWERS_KEPT &&
+           divergence->answers[(first - 1) % ANSWERS_KEPT].index >= since)
         first--;
     divergence->answer_count = 0;
     if (first == end) return;
     struct host_undone *undone = &divergence->report.undone;
     char text[HOST_UNDONE_TEXT_MAX];
-    *undone = (struct host_undone){.count = end - first, .first = divergence->answers[first % ANSWERS_KEPT]};
+    *undone = (struct host_undone){.count = end - first,
+                                   .first = divergence->answers[first % ANSWERS_KEPT]};
     undone->certain = exact && undone->first.index == index;
     host_undone_text(undone, text);
     host_log(host, LOG_LEVEL_ERROR, "this node %s", text);
     for (uint64_t i = first + 1; i < end && i <= first + LOGGED_MAX; i++) {
         const struct host_answer *answer = &divergence->answers[i % ANSWERS_KEPT];
-        host_log(host, LOG_LEVEL_WARN, "this node also answered '%s' at entry %" PRIu64 " with %s from the wrong state",
+        host_log(host, LOG_LEVEL_WARN,
+                 "this node also answered '%s' at entry %" PRIu64 " with %s from the wrong state",
                  answer->command, answer->index, error_name(answer->code));
     }
 }
@@ -71,7 +76,8 @@ void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEX
     if (undone->count > 1)
         snprintf(more, sizeof more, "; %s%" PRIu64 " later answers are in doubt",
                  undone->count == ANSWERS_KEPT ? "at least " : "", undone->count - 1);
-    snprintf(out, HOST_UNDONE_TEXT_MAX, "answered '%s' at entry %" PRIu64 " with %s, and the repair %s that outcome%s",
+    snprintf(out, HOST_UNDONE_TEXT_MAX,
+             "answered '%s' at entry %" PRIu64 " with %s, and the repair %s that outcome%s",
              undone->first.command, undone->first.index, error_name(undone->first.code),
              undone->certain ? "undoes" : "may undo", more);
 }

@@ -1,4 +1,5 @@
-/* See debts.h. All open debts shrink at the same rate, so one counter stands for the payments to all of them. */
+/* See debts.h. All open debts shrink at the same rate, so one counter stands for the payments to
+ * all of them. */
 #include "host/requests/debts.h"
 
 #include "base/memory.h"
@@ -29,7 +30,8 @@ void debts_add(struct debts *debts, struct debt *debt, uint64_t cost_us)
 {
     if (cost_us == 0) return;
     if (!debt_is_open(debt)) {
-        debts->heap = memory_grow(debts->heap, debts->count, &debts->capacity, sizeof(struct debt *));
+        debts->heap =
+            memory_grow(debts->heap, debts->count, &debts->capacity, sizeof(struct debt *));
         *debt = (struct debt){.ends_ns = debts->paid_ns, .position = ++debts->count};
     }
     debt->ends_ns += cost_us * 1000;
@@ -39,7 +41,8 @@ void debts_add(struct debts *debts, struct debt *debt, uint64_t cost_us)
 uint64_t debts_next_us(const struct debts *debts)
 {
     if (debts->count == 0) return 0;
-    uint64_t ends_ns = debts->heap[0]->ends_ns, left_ns = ends_ns > debts->paid_ns ? ends_ns - debts->paid_ns : 0;
+    uint64_t ends_ns = debts->heap[0]->ends_ns,
+             left_ns = ends_ns > debts->paid_ns ? ends_ns - debts->paid_ns : 0;
     return debts->paid_until_us + (left_ns * debts->count + PAID_NS_PER_US - 1) / PAID_NS_PER_US;
 }
 

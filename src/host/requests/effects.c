@@ -1,6 +1,6 @@
 /*
- * Carries out the effects of a step of the core, through one table. They live in the memory of the core until the next
- * step, so all of them are done before it.
+ * Carries out the effects of a step of the core, through one table. They live in the memory of the
+ * core until the next step, so all of them are done before it.
  */
 #include "host/requests/requests.h"
 
@@ -26,7 +26,8 @@ static void on_persist(struct host *host, const struct raft_effect *effect)
     host->ports.persist(host->ports.context, &effect->persist);
 }
 
-/* The core knows no wall clock, no replicated time and no live queries, so the host fills in these fields. */
+/* The core knows no wall clock, no replicated time and no live queries, so the host fills in these
+ * fields. */
 static void on_send(struct host *host, const struct raft_effect *effect)
 {
     struct raft_message message = effect->message;
@@ -37,7 +38,8 @@ static void on_send(struct host *host, const struct raft_effect *effect)
     } else if (message.type == RAFT_APPEND_RESULT) {
         message.append_result.clock_ms = host->ports.wall_ms(host->ports.context);
         message.append_result.eager = host->requests->live != NULL;
-        message.append_result.declines |= state_diverged(host) || host->lacks_rows || host->stop.stage != STOP_NONE;
+        message.append_result.declines |=
+            state_diverged(host) || host->lacks_rows || host->stop.stage != STOP_NONE;
     } else if (message.type == RAFT_READ_INDEX_RESULT) {
         message.read_index_result.time_ms = clock_sure_ms(host);
     }
@@ -47,7 +49,8 @@ static void on_send(struct host *host, const struct raft_effect *effect)
 /* The entries are committed and durable here. apply_run applies them in slices. */
 static void on_apply(struct host *host, const struct raft_effect *effect)
 {
-    assert(effect->apply.first == host->apply->committed + 1 && effect->apply.last >= effect->apply.first);
+    assert(effect->apply.first == host->apply->committed + 1 &&
+           effect->apply.last >= effect->apply.first);
     host->apply->committed = effect->apply.last;
     monitor_committed(host, effect->apply.last);
 }
@@ -55,14 +58,15 @@ static void on_apply(struct host *host, const struct raft_effect *effect)
 static void on_read_log(struct host *host, const struct raft_effect *effect)
 {
     assert((effect->read_log.token & APPLY_TOKEN) == 0);
-    host->ports.log_read(host->ports.context, effect->read_log.token, effect->read_log.first, effect->read_log.last,
-                         effect->read_log.max_bytes);
+    host->ports.log_read(host->ports.context, effect->read_log.token, effect->read_log.first,
+                         effect->read_log.last, effect->read_log.max_bytes);
 }
 
 static void on_role(struct host *host, const struct raft_effect *effect)
 {
     bool was_leader = host->role == RAFT_LEADER;
-    bool new_leader = !raft_id_equal(&host->leader, &effect->role.leader) || host->term != effect->role.term;
+    bool new_leader =
+        !raft_id_equal(&host->leader, &effect->role.leader) || host->term != effect->role.term;
     enum raft_role role_before = host->role;
     raft_term term_before = host->term;
     struct raft_id leader_before = host->leader;
@@ -70,7 +74,8 @@ static void on_role(struct host *host, const struct raft_effect *effect)
     host->term = effect->role.term;
     host->leader = effect->role.leader;
     host->route_again = true;
-    if (new_leader && host->now_us >= host->heard_us + timeouts_us(host, 1)) forward_doubt(host, &leader_before);
+    if (new_leader && host->now_us >= host->heard_us + timeouts_us(host, 1))
+        forward_doubt(host, &leader_before);
     if (host->role == RAFT_LEADER && !was_leader) {
         host->led_us = host->now_us;
         host_log(host, LOG_LEVEL_INFO, "leads in term %" PRIu64, host->term);
@@ -78,7 +83,8 @@ static void on_role(struct host *host, const struct raft_effect *effect)
     } else if (was_leader && host->role != RAFT_LEADER) {
         host_log(host, LOG_LEVEL_INFO, "no longer leads; term %" PRIu64, host->term);
     } else if (host->role == RAFT_FOLLOWER && new_leader && !raft_id_none(&host->leader)) {
-        host_log(host, LOG_LEVEL_INFO, "follows %s in term %" PRIu64, host->leader.text, host->term);
+        host_log(host, LOG_LEVEL_INFO, "follows %s in term %" PRIu64, host->leader.text,
+                 host->term);
     }
 
     host->ports.role(host->ports.context, host->role, host->term, &host->leader);
@@ -108,9 +114,11 @@ static void on_transfer_failed(struct host *host, const struct raft_effect *effe
 static void on_forgot(struct host *host, const struct raft_effect *effect)
 {
     host_log(host, LOG_LEVEL_ERROR,
-             "%s has lost acknowledged entries: its log ends at %" PRIu64 ", but it had acknowledged %" PRIu64
-             ". It counts for nothing in term %" PRIu64 "; remove it, and let it join again with an empty folder",
-             effect->forgot.peer.text, effect->forgot.last, effect->forgot.acknowledged, host->term);
+             "%s has lost acknowledged entries: its log ends at %" PRIu64
+             ", but it had acknowledged %" PRIu64 ". It counts for nothing in term %" PRIu64
+             "; remove it, and let it join again with an empty folder",
+             effect->forgot.peer.text, effect->forgot.last, effect->forgot.acknowledged,
+             host->term);
 }
 
 /* ---- the table ---- */

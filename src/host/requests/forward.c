@@ -1,13 +1,15 @@
 /*
  * A follower forwards commands and linearizable queries to the leader, with its own request ids.
  *
- * A plain command or an admin request is sent again only after a definite refusal, and only the node that has it can
- * tell its outcome. If that node's process has ended, the outcome is reported as unknown at once. If the connection
- * breaks, or the node falls silent and loses its leadership, the node has one more election timeout to answer.
+ * A plain command or an admin request is sent again only after a definite refusal, and only the
+ * node that has it can tell its outcome. If that node's process has ended, the outcome is reported
+ * as unknown at once. If the connection breaks, or the node falls silent and loses its leadership,
+ * the node has one more election timeout to answer.
  *
- * A command in a session or under a key is done once even if it is proposed again, and a query has no effect, so these
- * are sent again to the present leader with a new request id. From then on a command is uncertain: a refusal of one
- * attempt is not the answer for all. Nothing is sent again only because a slow link delays the answer.
+ * A command in a session or under a key is done once even if it is proposed again, and a query has
+ * no effect, so these are sent again to the present leader with a new request id. From then on a
+ * command is uncertain: a refusal of one attempt is not the answer for all. Nothing is sent again
+ * only because a slow link delays the answer.
  */
 #include "host/requests/requests.h"
 
@@ -15,8 +17,8 @@
 
 #define ATTEMPTS_COUNTED 8
 
-/* An operator's request may wait at the leader until its deadline. The leader's answer, which has the reason, needs
- * time for the way back. */
+/* An operator's request may wait at the leader until its deadline. The leader's answer, which has
+ * the reason, needs time for the way back. */
 static uint32_t remaining_ms(const struct host *host, const struct waiter *waiter)
 {
     uint64_t left_us = waiter->deadline_us > host->now_us ? waiter->deadline_us - host->now_us : 0;
@@ -26,8 +28,8 @@ static uint32_t remaining_ms(const struct host *host, const struct waiter *waite
     return left_ms > 0 ? (uint32_t)left_ms : 1;
 }
 
-/* A silent leader is asked again after an election timeout, because there may be a new leader by then. Each attempt of
- * a command may cost an entry, so its waiting time doubles. */
+/* A silent leader is asked again after an election timeout, because there may be a new leader by
+ * then. Each attempt of a command may cost an entry, so its waiting time doubles. */
 static void send_request(struct host *host, struct waiter *waiter)
 {
     struct request request = {
@@ -48,7 +50,8 @@ static void send_request(struct host *host, struct waiter *waiter)
     host->ports.forward(host->ports.context, &waiter->peer, waiter->number, &request);
 }
 
-/* The leader takes the deadline of a SELECT that is repeated. So this repeats it with no time left. */
+/* The leader takes the deadline of a SELECT that is repeated. So this repeats it with no time
+ * left. */
 void forward_withdraw(struct host *host, struct waiter *waiter)
 {
     waiter_end_by(&host->waiters, waiter, host->now_us);
@@ -66,10 +69,12 @@ static void send_forward(struct host *host, struct waiter *waiter)
     send_request(host, waiter);
 }
 
-/* Forwards the request, or parks it until there is another leader or, after a broken connection, for a moment. */
+/* Forwards the request, or parks it until there is another leader or, after a broken connection,
+ * for a moment. */
 void forward_or_park(struct host *host, struct waiter *waiter)
 {
-    const struct member *leader = raft_id_none(&host->leader) ? NULL : member_find(host, host->leader.text);
+    const struct member *leader =
+        raft_id_none(&host->leader) ? NULL : member_find(host, host->leader.text);
     bool refused = waiter->term == host->term;
     if (!host_runs(host) || leader == NULL || refused || is_self(host, leader->id.text)) {
         park(host, waiter, waiter->deadline_us);
@@ -80,7 +85,8 @@ void forward_or_park(struct host *host, struct waiter *waiter)
     }
 }
 
-/* Returns whether the leader has lost track of a command, or is too full for one that may have been done before. */
+/* Returns whether the leader has lost track of a command, or is too full for one that may have been
+ * done before. */
 static bool lost(const struct reply *reply, const struct waiter *waiter)
 {
     if (waiter->kind == REQUEST_QUERY) return false;
@@ -89,13 +95,15 @@ static bool lost(const struct reply *reply, const struct waiter *waiter)
 }
 
 /*
- * NOT_LEADER and SHUTTING_DOWN: ask the next leader. waiter->term keeps the request from going to the same leader
- * again. UNAVAILABLE: the leader was not reachable or could not do it now, so retry soon if there is time. Anything
- * else is the answer.
+ * NOT_LEADER and SHUTTING_DOWN: ask the next leader. waiter->term keeps the request from going to
+ * the same leader again. UNAVAILABLE: the leader was not reachable or could not do it now, so retry
+ * soon if there is time. Anything else is the answer.
  */
-void forward_answered(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply)
+void forward_answered(struct host *host, const struct identity *from, uint64_t request_id,
+                      const struct reply *reply)
 {
-    struct waiter *waiter = waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, request_id, WAITER_FORWARDED);
+    struct waiter *waiter =
+        waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, request_id, WAITER_FORWARDED);
     /* An answer to an earlier attempt, or a late one, finds no waiter. */
     if (waiter == NULL || strcmp(waiter->peer.text, from->id) != 0) return;
     if (reply->code == ERROR_NOT_LEADER || reply->code == ERROR_SHUTTING_DOWN) {
@@ -112,12 +120,13 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
     }
 }
 
-/* Sends requests again where that is safe: those that wait for node `id`, or with `of_that` false for any other
- * node. */
+/* Sends requests again where that is safe: those that wait for node `id`, or with `of_that` false
+ * for any other node. */
 static void ask_again(struct host *host, const struct raft_id *id, bool of_that)
 {
     struct waiter *next;
-    for (struct waiter *waiter = host->waiters.lists[WAITER_FORWARDED].first; waiter != NULL; waiter = next) {
+    for (struct waiter *waiter = host->waiters.lists[WAITER_FORWARDED].first; waiter != NULL;
+         waiter = next) {
         next = waiter->next;
         if (!may_ask_again(host, waiter) || raft_id_equal(&waiter->peer, id) != of_that) continue;
         if (waiter->kind != REQUEST_QUERY) waiter->uncertain = true;
@@ -143,14 +152,16 @@ void forward_reconsider(struct host *host)
 static void give_up(struct host *host, struct waiter *waiter)
 {
     answer_later(host, waiter, ERROR_TIMEOUT,
-                 "the leader was lost before it answered, so the request may or may not have been done: send it again "
+                 "the leader was lost before it answered, so the request may or may not have been "
+                 "done: send it again "
                  "if it has an idempotency key, otherwise check the state first");
 }
 
 void forward_gone(struct host *host, const struct raft_id *id)
 {
     struct waiter *next;
-    for (struct waiter *waiter = host->waiters.lists[WAITER_FORWARDED].first; waiter != NULL; waiter = next) {
+    for (struct waiter *waiter = host->waiters.lists[WAITER_FORWARDED].first; waiter != NULL;
+         waiter = next) {
         next = waiter->next;
         if (raft_id_equal(&waiter->peer, id) && !may_ask_again(host, waiter)) give_up(host, waiter);
     }
@@ -158,8 +169,10 @@ void forward_gone(struct host *host, const struct raft_id *id)
 
 void forward_doubt(struct host *host, const struct raft_id *id)
 {
-    for (struct waiter *waiter = host->waiters.lists[WAITER_FORWARDED].first; waiter != NULL; waiter = waiter->next) {
-        if (!raft_id_equal(&waiter->peer, id) || waiter->doubted || may_ask_again(host, waiter)) continue;
+    for (struct waiter *waiter = host->waiters.lists[WAITER_FORWARDED].first; waiter != NULL;
+         waiter = waiter->next) {
+        if (!raft_id_equal(&waiter->peer, id) || waiter->doubted || may_ask_again(host, waiter))
+            continue;
         waiter->doubted = true;
         waiter_wake_at(&host->waiters, waiter, host->now_us + timeouts_us(host, 1));
     }
@@ -176,8 +189,10 @@ void forward_overdue(struct host *host, struct waiter *waiter)
     const struct member *member = member_find(host, waiter->peer.text);
     if (member != NULL && member->slow_until_us > host->now_us) {
         waiter_wake_at(&host->waiters, waiter, member->slow_until_us);
-    } else if (waiter->kind == REQUEST_QUERY && host_runs(host) && raft_id_equal(&waiter->peer, &host->leader)) {
-        send_request(host, waiter); /* under the same id, because the query may be long, and its answer on the way */
+    } else if (waiter->kind == REQUEST_QUERY && host_runs(host) &&
+               raft_id_equal(&waiter->peer, &host->leader)) {
+        /* under the same id, because the query may be long, and its answer on the way */
+        send_request(host, waiter);
     } else if (may_ask_again(host, waiter)) {
         if (waiter->kind != REQUEST_QUERY) waiter->uncertain = true;
         arrive_again(host, waiter);

@@ -25,8 +25,8 @@ struct health_server *health_report_server(struct health_report *report, const c
     return NULL;
 }
 
-void health_report_add(struct health_report *report, const char *code, const char *id, bool disables, bool notes,
-                       const char *format, ...)
+void health_report_add(struct health_report *report, const char *code, const char *id,
+                       bool disables, bool notes, const char *format, ...)
 {
     struct health_server *server = health_report_server(report, id);
     if (server != NULL && disables) server->good = false;
@@ -43,8 +43,8 @@ void health_report_add(struct health_report *report, const char *code, const cha
 
 /* ---- evaluating ---- */
 
-/* Returns the most important problem. Reasons why a server does not count come first, then silence, then other
- * problems, then notes. */
+/* Returns the most important problem. Reasons why a server does not count come first, then silence,
+ * then other problems, then notes. */
 static const struct health_problem *first_reason(const struct health_report *report)
 {
     const struct health_problem *first = NULL;
@@ -64,7 +64,8 @@ static bool leader_has(const struct health_report *report, const char *code)
 {
     for (size_t i = 0; i < report->problem_count; i++) {
         const struct health_problem *problem = &report->problems[i];
-        if (strcmp(problem->code, code) == 0 && strcmp(problem->id, report->leader) == 0) return true;
+        if (strcmp(problem->code, code) == 0 && strcmp(problem->id, report->leader) == 0)
+            return true;
     }
     return false;
 }
@@ -74,12 +75,15 @@ static void write_summary(struct health_report *report, bool inconsistent)
     struct buffer text = {0};
     buffer_append_format(&text, "%s: ", health_name(report->health));
     if (report->health == HEALTH_UNAVAILABLE && report->leader[0] != 0) {
-        buffer_append_text(&text, inconsistent ? "the nodes disagree" : "the leader cannot serve commands");
+        buffer_append_text(&text, inconsistent ? "the nodes disagree"
+                                               : "the leader cannot serve commands");
     } else if (report->health == HEALTH_UNAVAILABLE) {
         buffer_append_text(&text, "no leader");
-        if (report->leaderless_ms > 0) buffer_append_format(&text, " for %.1f s", (double)report->leaderless_ms / 1000);
+        if (report->leaderless_ms > 0)
+            buffer_append_format(&text, " for %.1f s", (double)report->leaderless_ms / 1000);
     } else if (!report->leads) {
-        buffer_append_format(&text, "as far as %s can tell; %s leads and knows more", report->id, report->leader);
+        buffer_append_format(&text, "as far as %s can tell; %s leads and knows more", report->id,
+                             report->leader);
     } else {
         buffer_append_format(&text, "%u of %u voters, ", report->voters_good, report->voters);
         if (report->survives > 0)
@@ -89,8 +93,10 @@ static void write_summary(struct health_report *report, bool inconsistent)
                                  report->voters_good < report->voters ? "further " : "");
     }
     const struct health_problem *reason = first_reason(report);
-    if (reason != NULL) buffer_append_format(&text, ": %s%s%s", reason->id, reason->id[0] ? " " : "", reason->text);
-    if (report->problem_count > 1) buffer_append_format(&text, " (and %zu more)", report->problem_count - 1);
+    if (reason != NULL)
+        buffer_append_format(&text, ": %s%s%s", reason->id, reason->id[0] ? " " : "", reason->text);
+    if (report->problem_count > 1)
+        buffer_append_format(&text, " (and %zu more)", report->problem_count - 1);
     if (reason == NULL && report->leads && report->survives == 0)
         buffer_append_text(&text, ": that takes at least three voters");
     snprintf(report->text, sizeof report->text, "%.*s", (int)text.size, (const char *)text.data);
@@ -110,9 +116,11 @@ void health_report_evaluate(struct health_report *report)
     report->survives = report->voters_good > majority ? report->voters_good - majority : 0;
     bool whole = !report->leads || (report->voters_good == report->voters && report->survives > 0);
     bool reasons = false;
-    for (size_t i = 0; i < report->problem_count; i++) reasons = reasons || !report->problems[i].notes;
+    for (size_t i = 0; i < report->problem_count; i++)
+        reasons = reasons || !report->problems[i].notes;
     bool inconsistent = leader_has(report, "disputed") || leader_has(report, "diverged");
-    bool halted = leader_has(report, "apply_stopped") || (report->leads && report->voters_good == 0);
+    bool halted =
+        leader_has(report, "apply_stopped") || (report->leads && report->voters_good == 0);
     report->health = whole && !reasons ? HEALTH_OK : HEALTH_DEGRADED;
     if (report->leader[0] == 0 || inconsistent || halted) report->health = HEALTH_UNAVAILABLE;
     write_summary(report, inconsistent);
@@ -151,9 +159,11 @@ void health_report_write(const struct health_report *report, struct buffer *out)
     mp_put_boolean(&map, "leads", report->leads);
     mp_put_text(&map, "lua", report->lua);
     mp_write_array(mp_put(&map, "problems"), (uint32_t)report->problem_count);
-    for (size_t i = 0; i < report->problem_count; i++) write_problem(&report->problems[i], out);
+    for (size_t i = 0; i < report->problem_count; i++)
+        write_problem(&report->problems[i], out);
     mp_write_array(mp_put(&map, "servers"), (uint32_t)report->server_count);
-    for (size_t i = 0; i < report->server_count; i++) write_server(&report->servers[i], out);
+    for (size_t i = 0; i < report->server_count; i++)
+        write_server(&report->servers[i], out);
     mp_put_text(&map, "state", health_name(report->health));
     mp_put_optional(&map, "survives", report->leads, report->survives); /* only the leader knows */
     mp_put_text(&map, "text", report->text);
@@ -179,7 +189,8 @@ bool health_report_read(struct slice value, struct health_report *report)
     mp_get_u64(value, "leaderless_ms", &report->leaderless_ms);
     mp_get_u64(value, "wall_ms", &report->wall_ms);
     uint32_t count = mp_get_array(value, "servers", &reader);
-    for (; count > 0 && report->server_count < HEALTH_SERVERS_MAX && mp_skip(&reader, &item); count--) {
+    for (; count > 0 && report->server_count < HEALTH_SERVERS_MAX && mp_skip(&reader, &item);
+         count--) {
         struct health_server *server = &report->servers[report->server_count++];
         mp_get_text(item, "id", server->id, sizeof server->id);
         mp_get_text(item, "address", server->address, sizeof server->address);
@@ -187,7 +198,8 @@ bool health_report_read(struct slice value, struct health_report *report)
         server->votes = mp_is_true(item, "votes");
     }
     count = mp_get_array(value, "problems", &reader);
-    for (; count > 0 && report->problem_count < HEALTH_PROBLEMS_MAX && mp_skip(&reader, &item); count--) {
+    for (; count > 0 && report->problem_count < HEALTH_PROBLEMS_MAX && mp_skip(&reader, &item);
+         count--) {
         struct health_problem *problem = &report->problems[report->problem_count++];
         mp_get_text(item, "code", problem->code, sizeof problem->code);
         mp_get_text(item, "id", problem->id, sizeof problem->id);

@@ -8,8 +8,9 @@
 #include <stdio.h>
 #include <string.h>
 
-#define APPLY_BATCH_MIN 8   /* so many entries take much longer to apply than an extra turn does */
-#define APPLY_LONG_US   100 /* so does a slice of this length, because one entry may hold many calls */
+#define APPLY_BATCH_MIN 8 /* so many entries take much longer to apply than an extra turn does */
+/* so does a slice of this length, because one entry may hold many calls */
+#define APPLY_LONG_US 100
 
 /* The parts that struct host points to. They share one allocation with it. */
 /* clang-format off */
@@ -40,12 +41,13 @@ static void leave(struct host *host)
     host->inside = false;
 }
 
-/* A member is ready once it has applied everything that was committed when it first knew both the leader and the
- * app. */
+/* A member is ready once it has applied everything that was committed when it first knew both the
+ * leader and the app. */
 static void update_ready(struct host *host)
 {
-    bool able = host_runs(host) && !raft_id_none(&host->leader) && host->apply->app_loaded && host->roster->is_member &&
-                host->stop.stage == STOP_NONE && !host->skips->halted && state_trusted(host) && !host->lacks_rows;
+    bool able = host_runs(host) && !raft_id_none(&host->leader) && host->apply->app_loaded &&
+                host->roster->is_member && host->stop.stage == STOP_NONE && !host->skips->halted &&
+                state_trusted(host) && !host->lacks_rows;
     if (able && !host->requests->ready_armed) host->requests->ready_floor = host->apply->committed;
     host->requests->ready_armed = able;
     host->ready = able && host->apply->applied >= host->requests->ready_floor;
@@ -58,7 +60,8 @@ static void arm_timer(struct host *host)
     uint64_t at_us = sooner(bootstrap_wakes_us(host), policy_wakes_us(host));
     at_us = sooner(at_us, sooner(host->roster->hello_again_us, host->stop.deadline_us));
     if (due != NULL) at_us = sooner(at_us, due->wake_us);
-    if (host_runs(host)) at_us = sooner(at_us, sooner(host->raft_deadline_us, monitor_wakes_us(host)));
+    if (host_runs(host))
+        at_us = sooner(at_us, sooner(host->raft_deadline_us, monitor_wakes_us(host)));
     if (host_runs(host)) at_us = sooner(at_us, host->divergence->wake_us);
     at_us = sooner(at_us, host->snapshots->check_us);
     at_us = sooner(at_us, host->requests->due_us);
@@ -73,7 +76,8 @@ static void arm_timer(struct host *host)
 
 /* ---- the disk ---- */
 
-/* Completions reach the core at the end of the turn, so that many of them make one step and one acknowledgement. */
+/* Completions reach the core at the end of the turn, so that many of them make one step and one
+ * acknowledgement. */
 static void report_disk(struct host *host, uint64_t sequence)
 {
     if (sequence <= host->persist_done) return; /* this write was rolled back with an earlier one */
@@ -85,24 +89,30 @@ static void report_disk(struct host *host, uint64_t sequence)
     host_log(host, LOG_LEVEL_INFO, "the disk has free space again");
 }
 
-/* The core must hear of the refusal before any other event, so that no new write follows one that was rolled back.
- * Earlier writes that are durable (persist_noted) are reported at the end of the turn as usual. */
+/* The core must hear of the refusal before any other event, so that no new write follows one that
+ * was rolled back. Earlier writes that are durable (persist_noted) are reported at the end of the
+ * turn as usual. */
 static void refuse_disk(struct host *host, uint64_t sequence)
 {
     if (sequence <= host->persist_done) return;
     if (!host->disk_full) {
-        host_log(host, LOG_LEVEL_WARN, "the disk is full: nothing can be stored until space is freed");
+        host_log(host, LOG_LEVEL_WARN,
+                 "the disk is full: nothing can be stored until space is freed");
         event_send_empty(host, EVENT_DISK_FULL);
     }
-    host->disk_full = host->route_again = true; /* parked requests may have to be refused (submit.c) */
+    /* parked requests may have to be refused (submit.c) */
+    host->disk_full = host->route_again = true;
     host->persist_done = host->persist_given;
     monitor_write_ended(host);
     if (!host_runs(host)) return;
-    host_step(host, &(struct raft_event){.type = RAFT_EVENT_PERSIST_REFUSED, .persisted = sequence});
-    assert(host->persist_done == host->persist_given); /* else a write would overtake those rolled back */
+    host_step(host,
+              &(struct raft_event){.type = RAFT_EVENT_PERSIST_REFUSED, .persisted = sequence});
+    /* else a write would overtake those rolled back */
+    assert(host->persist_done == host->persist_given);
 }
 
-void host_persisted(struct host *host, uint64_t sequence, enum error_code code, const struct error *error)
+void host_persisted(struct host *host, uint64_t sequence, enum error_code code,
+                    const struct error *error)
 {
     if (!enter(host)) return;
     assert(sequence <= host->persist_given);
@@ -123,7 +133,8 @@ void host_bootstrapped(struct host *host, enum error_code code, const struct err
     if (code == ERROR_OK) {
         bootstrap_stored(host);
     } else if (code == ERROR_DISK_FULL) {
-        host_log(host, LOG_LEVEL_WARN, "the disk is full: the first configuration cannot be stored; retrying");
+        host_log(host, LOG_LEVEL_WARN,
+                 "the disk is full: the first configuration cannot be stored; retrying");
         host->bootstrap->stage = BOOTSTRAP_REFUSED;
         host->bootstrap->retry_us = host_now(host) + host->settings.disk_retry_ms * 1000;
     } else {
@@ -132,14 +143,15 @@ void host_bootstrapped(struct host *host, enum error_code code, const struct err
     leave(host);
 }
 
-void host_log_read(struct host *host, uint64_t token, const struct raft_entry *entries, size_t count,
-                   enum error_code code, const struct error *error)
+void host_log_read(struct host *host, uint64_t token, const struct raft_entry *entries,
+                   size_t count, enum error_code code, const struct error *error)
 {
     if (!enter(host)) return;
     if (code != ERROR_OK) {
         host_fatal(host, error);
     } else if (token & APPLY_TOKEN) {
-        bool wanted = token == host->apply->token; /* an old token is from before a snapshot's install */
+        /* an old token is from before a snapshot's install */
+        bool wanted = token == host->apply->token;
         if (wanted) apply_log_read(host, entries, count);
     } else if (host_runs(host)) {
         struct raft_event event = {.type = RAFT_EVENT_LOG_READ};
@@ -158,7 +170,8 @@ void host_snapshot_done(struct host *host, const struct host_snapshot_report *re
     leave(host);
 }
 
-void host_tables_done(struct host *host, const struct tables_job *job, const struct tables_report *report)
+void host_tables_done(struct host *host, const struct tables_job *job,
+                      const struct tables_report *report)
 {
     if (!enter(host)) return;
     host_now(host);
@@ -210,11 +223,13 @@ void host_hello(struct host *host, struct hello *hello)
         .memory_bytes = host->memory_bytes,
     };
     memcpy(hello->address, host->address, sizeof hello->address);
-    if (host->identity.cluster != 0) hello->configuration = buffer_slice(&host->first_configuration);
+    if (host->identity.cluster != 0)
+        hello->configuration = buffer_slice(&host->first_configuration);
     if (host->raft != NULL) loss_fill_hello(host, hello);
 }
 
-enum error_code host_receive_hello(struct host *host, const struct hello *hello, struct error *error)
+enum error_code host_receive_hello(struct host *host, const struct hello *hello,
+                                   struct error *error)
 {
     if (!enter(host)) return error_set(error, ERROR_UNAVAILABLE, "this node is stopping");
     enum error_code code = hello_check(host, hello, error);
@@ -228,7 +243,8 @@ enum error_code host_receive_hello(struct host *host, const struct hello *hello,
     if (known) member->joining = hello->joining;
     if (known && code == ERROR_OK) loss_on_hello(host, member, hello);
     if (code == ERROR_OK && known) address_on_hello(host, member, hello);
-    bool speaks = host->identity.cluster != 0 || hello->identity.cluster != 0; /* at least one of them is a member */
+    /* at least one of them is a member */
+    bool speaks = host->identity.cluster != 0 || hello->identity.cluster != 0;
     if (code == ERROR_OK && !known && speaks) contact_note(host, hello);
     if (code == ERROR_OK) members_store_info(host, hello);
     if (code == ERROR_OK && member == NULL) contact_prove_lead(host, hello);
@@ -236,25 +252,30 @@ enum error_code host_receive_hello(struct host *host, const struct hello *hello,
     return code;
 }
 
-void host_refused(struct host *host, const struct raft_id *by, enum error_code code, const char *text)
+void host_refused(struct host *host, const struct raft_id *by, enum error_code code,
+                  const char *text)
 {
     if (!enter(host)) return;
-    bool uninitialized = host->identity.cluster == 0; /* a member does not believe a peer that refuses it */
+    /* a member does not believe a peer that refuses it */
+    bool uninitialized = host->identity.cluster == 0;
     if (code == ERROR_REMOVED && !uninitialized) host_removed(host, by->text);
     if (code == ERROR_CONFLICT) address_on_conflict(host, text);
-    if (code == ERROR_WIPED && uninitialized) bootstrap_on_wiped(host, raft_id_none(by) ? "another node" : by->text);
+    if (code == ERROR_WIPED && uninitialized)
+        bootstrap_on_wiped(host, raft_id_none(by) ? "another node" : by->text);
     leave(host);
 }
 
-void host_receive(struct host *host, const struct identity *from, const struct raft_message *message)
+void host_receive(struct host *host, const struct identity *from,
+                  const struct raft_message *message)
 {
     if (!enter(host)) return;
     bool for_us = is_self(host, message->to.text) && strcmp(message->from.text, from->id) == 0;
     /* A node with a wrong state, or without its rows, does not take over. */
-    if (message->type == RAFT_TIMEOUT_NOW && (state_diverged(host) || host->lacks_rows)) for_us = false;
+    if (message->type == RAFT_TIMEOUT_NOW && (state_diverged(host) || host->lacks_rows))
+        for_us = false;
     struct raft_message shortened;
-    if (for_us && host_runs(host) && member_may_send(host, from, message->type) && copies_admit(host, message) &&
-        disks_admit(host, &message, &shortened)) {
+    if (for_us && host_runs(host) && member_may_send(host, from, message->type) &&
+        copies_admit(host, message) && disks_admit(host, &message, &shortened)) {
         contact_heard(host, from->id);
         if (message->type == RAFT_READ_INDEX_RESULT)
             host->requests->reads.leader_time_ms = message->read_index_result.time_ms;
@@ -267,26 +288,31 @@ void host_receive(struct host *host, const struct identity *from, const struct r
     leave(host);
 }
 
-void host_forwarded(struct host *host, const struct identity *from, uint64_t request_id, const struct request *request)
+void host_forwarded(struct host *host, const struct identity *from, uint64_t request_id,
+                    const struct request *request)
 {
     if (!enter(host)) return;
     struct raft_id id = raft_id_of(from->id);
     if (member_is_accepted(host, from) || contact_may_ask(host, from, request)) {
         contact_heard(host, from->id);
-        struct waiter *known = request->kind == REQUEST_QUERY ? long_find_forwarded(host, &id, request_id) : NULL;
+        struct waiter *known =
+            request->kind == REQUEST_QUERY ? long_find_forwarded(host, &id, request_id) : NULL;
         if (known == NULL)
             submit_admit(host, request_id, request, &id);
         else if (known->state == WAITER_SELECTING)
-            waiter_end_by(&host->waiters, known, host_now(host) + request->timeout_ms * UINT64_C(1000));
+            waiter_end_by(&host->waiters, known,
+                          host_now(host) + request->timeout_ms * UINT64_C(1000));
     }
     leave(host);
 }
 
-void host_forward_reply(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply)
+void host_forward_reply(struct host *host, const struct identity *from, uint64_t request_id,
+                        const struct reply *reply)
 {
     if (!enter(host)) return;
     host_now(host); /* retries are timed from now, even if this node was idle */
-    if (!bootstrap_answered(host, from, request_id, reply)) forward_answered(host, from, request_id, reply);
+    if (!bootstrap_answered(host, from, request_id, reply))
+        forward_answered(host, from, request_id, reply);
     leave(host);
 }
 
@@ -325,7 +351,8 @@ void host_peer_gone(struct host *host, const struct raft_id *id)
     if (!enter(host)) return;
     forward_gone(host, id);
     if (host_runs(host) && !raft_id_none(id) && raft_id_equal(id, &host->leader)) {
-        host_log(host, LOG_LEVEL_INFO, "the leader, %s, refuses connections: it seems to have ended", id->text);
+        host_log(host, LOG_LEVEL_INFO,
+                 "the leader, %s, refuses connections: it seems to have ended", id->text);
         host_step(host, &(struct raft_event){.type = RAFT_EVENT_GONE, .peer = *id});
     }
     leave(host);
@@ -334,7 +361,8 @@ void host_peer_gone(struct host *host, const struct raft_id *id)
 void host_peer_reached(struct host *host, const struct raft_id *id)
 {
     if (!enter(host)) return;
-    if (host_runs(host)) host_step(host, &(struct raft_event){.type = RAFT_EVENT_REACHED, .peer = *id});
+    if (host_runs(host))
+        host_step(host, &(struct raft_event){.type = RAFT_EVENT_REACHED, .peer = *id});
     leave(host);
 }
 
@@ -342,7 +370,8 @@ void host_peer_arriving(struct host *host, const struct identity *from)
 {
     if (!enter(host)) return;
     if (host_runs(host) && member_is_accepted(host, from)) {
-        host_step(host, &(struct raft_event){.type = RAFT_EVENT_ARRIVING, .peer = raft_id_of(from->id)});
+        host_step(host,
+                  &(struct raft_event){.type = RAFT_EVENT_ARRIVING, .peer = raft_id_of(from->id)});
         forward_slow(host, from->id);
         repair_arriving(host, from->id);
         copies_arriving(host, from->id);
@@ -362,7 +391,8 @@ void host_submit(struct host *host, uint64_t request_id, const struct request *r
 void host_cancel(struct host *host, uint64_t request_id)
 {
     if (!enter(host)) return;
-    struct waiter *waiter = waiter_index_find(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, WAITER_STATES);
+    struct waiter *waiter =
+        waiter_index_find(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, WAITER_STATES);
     if (waiter != NULL && waiter->state == WAITER_SELECTING) selects_cancel(host, waiter->number);
     if (waiter != NULL && waiter->state == WAITER_FORWARDED && selects_desert(host, waiter))
         forward_withdraw(host, waiter);
@@ -376,12 +406,14 @@ void host_cancel(struct host *host, uint64_t request_id)
 void host_client_ended(struct host *host, uint64_t request_id)
 {
     if (!enter(host)) return;
-    struct waiter *waiter = waiter_index_find(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, WAITER_STATES);
+    struct waiter *waiter =
+        waiter_index_find(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, WAITER_STATES);
     if (waiter != NULL) (void)selects_desert(host, waiter);
     leave(host);
 }
 
-void host_policy_decided(struct host *host, uint64_t request_id, struct slice actions, const struct error *problem)
+void host_policy_decided(struct host *host, uint64_t request_id, struct slice actions,
+                         const struct error *problem)
 {
     if (!enter(host)) return;
     host_now(host);
@@ -429,7 +461,8 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->memory_bytes = options->memory_bytes;
     settings_begin(host, options->sources);
     random_init(&host->random, options->seed);
-    host->request_id = random_next(&host->random); /* so that answers to a previous process find no waiter */
+    /* so that answers to a previous process find no waiter */
+    host->request_id = random_next(&host->random);
     host->boot_id = hash_pair(options->seed, options->identity.incarnation) | 1;
     waiters_init(&host->waiters);
     system_init(host->system);
@@ -479,8 +512,10 @@ void host_start(struct host *host, const struct raft_durable *durable)
     assert(host->raft == NULL && host->bootstrap->stage == BOOTSTRAP_NONE);
     if (durable->snapshot.configuration.size == 0) {
         bootstrap_begin(host);
-    } else if (host_cluster_of(buffer_slice(&host->first_configuration)) != host->identity.cluster) {
-        host_fail(host, ERROR_CORRUPT, "the first configuration is not the one this cluster was named after");
+    } else if (host_cluster_of(buffer_slice(&host->first_configuration)) !=
+               host->identity.cluster) {
+        host_fail(host, ERROR_CORRUPT,
+                  "the first configuration is not the one this cluster was named after");
     } else {
         loss_warn_dropped(host, durable);
         core_start(host, durable);
@@ -489,13 +524,14 @@ void host_start(struct host *host, const struct raft_durable *durable)
     leave(host);
 }
 
-/* Messages and writes leave when a turn ends. So a long slice of entries is applied one turn later, while the disk and
- * the other nodes work. */
+/* Messages and writes leave when a turn ends. So a long slice of entries is applied one turn later,
+ * while the disk and the other nodes work. */
 static bool apply_turn(struct host *host, uint64_t until_us)
 {
     struct requests *requests = host->requests;
     if (host->apply->reported >= host->apply->committed) return false;
-    if (machine_busy(host) || host->apply->rest_until_us != 0 || !tables_let_apply(host)) return false;
+    if (machine_busy(host) || host->apply->rest_until_us != 0 || !tables_let_apply(host))
+        return false;
     bool many = host->apply->committed >= host->apply->applied + APPLY_BATCH_MIN;
     requests->deferred = until_us > 0 && (many || requests->applied_long) && !requests->deferred;
     if (requests->deferred) return true;
@@ -505,17 +541,20 @@ static bool apply_turn(struct host *host, uint64_t until_us)
     return more;
 }
 
-/* The order is for speed. Writes and messages go out before the time is spent on applying, and durable writes are
- * reported first, so that messages have the newest commit index. Each step returns at once if it has no work. */
+/* The order is for speed. Writes and messages go out before the time is spent on applying, and
+ * durable writes are reported first, so that messages have the newest commit index. Each step
+ * returns at once if it has no work. */
 bool host_turn(struct host *host)
 {
     if (!enter(host)) return false;
     uint64_t now_us = host_now(host);
-    uint64_t until_us = host->requests->apply_slice_us > 0 ? now_us + host->requests->apply_slice_us : 0;
+    uint64_t until_us =
+        host->requests->apply_slice_us > 0 ? now_us + host->requests->apply_slice_us : 0;
     host->requests->arrivals_us = 0;
     core_persisted(host);
     clock_follow(host);
-    clocks_turn(host); /* before routing, because a leader takes commands only when it knows the time */
+    /* before routing, because a leader takes commands only when it knows the time */
+    clocks_turn(host);
     bootstrap_turn(host);
     disks_turn(host);
 
@@ -553,7 +592,8 @@ bool host_turn(struct host *host)
     arm_timer(host);
     leave(host);
     /* Steps after submit_route may have returned requests for routing. */
-    return (more || host->route_again || host->waiters.lists[WAITER_ARRIVED].count > 0) && !host->dead;
+    return (more || host->route_again || host->waiters.lists[WAITER_ARRIVED].count > 0) &&
+           !host->dead;
 }
 
 void host_timer(struct host *host)

@@ -19,14 +19,18 @@ void host_limits(const struct host *host, struct limits *limits)
     uint64_t now_us = host->ports.now_us(host->ports.context);
     uint64_t uncommitted = host->raft != NULL ? raft_uncommitted_bytes(host->raft) : 0;
     struct limit_use *of = limits->of;
-    of[LIMIT_COMMAND_MEMORY] = (struct limit_use){limit_peak_get(peaks->memory, now_us), settings->command_memory_max};
-    of[LIMIT_COMMAND_SIZE] = (struct limit_use){limit_peak_get(peaks->request, now_us), settings->entry_bytes_max};
-    of[LIMIT_COMMAND_STEPS] = (struct limit_use){limit_peak_get(peaks->steps, now_us), settings->command_steps_max};
+    of[LIMIT_COMMAND_MEMORY] =
+        (struct limit_use){limit_peak_get(peaks->memory, now_us), settings->command_memory_max};
+    of[LIMIT_COMMAND_SIZE] =
+        (struct limit_use){limit_peak_get(peaks->request, now_us), settings->entry_bytes_max};
+    of[LIMIT_COMMAND_STEPS] =
+        (struct limit_use){limit_peak_get(peaks->steps, now_us), settings->command_steps_max};
     of[LIMIT_DISK] = space_limit(&host->space);
-    of[LIMIT_IDEMPOTENCY_KEYS] =
-        (struct limit_use){keys_promised_bytes(&host->system->sessions.keys), settings->idempotency_bytes_max};
+    of[LIMIT_IDEMPOTENCY_KEYS] = (struct limit_use){
+        keys_promised_bytes(&host->system->sessions.keys), settings->idempotency_bytes_max};
     of[LIMIT_LIVE_RESULTS] = (struct limit_use){live_bytes(host), live_bytes_max(host)};
-    of[LIMIT_RESULT_SIZE] = (struct limit_use){limit_peak_get(peaks->result, now_us), settings->block_bytes_max};
+    of[LIMIT_RESULT_SIZE] =
+        (struct limit_use){limit_peak_get(peaks->result, now_us), settings->block_bytes_max};
     of[LIMIT_SESSION_REPLIES] = (struct limit_use){load.session_bytes, settings->session_bytes_max};
     of[LIMIT_SESSIONS] = (struct limit_use){load.sessions, settings->sessions_max};
     of[LIMIT_STATE] = (struct limit_use){load.state_bytes, settings->state_bytes_max};

@@ -1,25 +1,29 @@
 /*
- * Live queries (REQUEST_LIVE): a request waits until the result differs from the one that its tag names. A stream is
- * one such request after another. The node that is asked answers from its own state, whatever its role.
+ * Live queries (REQUEST_LIVE): a request waits until the result differs from the one that its tag
+ * names. A stream is one such request after another. The node that is asked answers from its own
+ * state, whatever its role.
  *
- * All requests for the same query and arguments share a view: the newest result, and what the query has read. A write
- * to any of that makes the view dirty. A dirty view runs at once, unless it has run within PACE_US, or has not
- * paid for its last run yet (debts.h). A batch only pays: a Redis client waits for it in a command that blocks. A
- * request that still lacks its first result after half of its time has the view run in spite of its debt, as a plain
- * query would.
+ * All requests for the same query and arguments share a view: the newest result, and what the query
+ * has read. A write to any of that makes the view dirty. A dirty view runs at once, unless it has
+ * run within PACE_US, or has not paid for its last run yet (debts.h). A batch only pays: a Redis
+ * client waits for it in a command that blocks. A request that still lacks its first result after
+ * half of its time has the view run in spite of its debt, as a plain query would.
  *
- * A query that has not read ctx.user has the same result for every user. So a shared view runs as the user of its first
- * request. If that run reads ctx.user, its result is dropped, and each request moves to a personal view, which only
- * requests with the same user share. They return when the query no longer reads ctx.user.
+ * A query that has not read ctx.user has the same result for every user. So a shared view runs as
+ * the user of its first request. If that run reads ctx.user, its result is dropped, and each
+ * request moves to a personal view, which only requests with the same user share. They return when
+ * the query no longer reads ctx.user.
  *
- * A request first takes part in a read round, so its result is not older than any result that a node has given before.
- * Indexes could not promise that: the tag may come from another cluster. Only a tag of this very process saves the
- * round.
+ * A request first takes part in a read round, so its result is not older than any result that a
+ * node has given before. Indexes could not promise that: the tag may come from another cluster.
+ * Only a tag of this very process saves the round.
  *
- * The view of a SELECT (selects.c) becomes dirty when an entry that changes one of its tables is applied. If that
- * happens while the SELECT runs, the result is recent enough only for the requests that came before the SELECT began.
+ * The view of a SELECT (selects.c) becomes dirty when an entry that changes one of its tables is
+ * applied. If that happens while the SELECT runs, the result is recent enough only for the requests
+ * that came before the SELECT began.
  *
- * The time moves only with entries. While a view depends on it, this node asks the leader for clock entries.
+ * The time moves only with entries. While a view depends on it, this node asks the leader for clock
+ * entries.
  */
 #include "host/requests/requests.h"
 
@@ -31,10 +35,11 @@
 
 #include <string.h>
 
-#define PACE_US   20000
-#define TICK_US   80000   /* how long the time may stand still after that pause */
-#define UNUSED_US 1000000 /* a view outlives its last request, because the next one usually follows */
-#define CHEAP_US  1000    /* a view whose last run took less goes before the others */
+#define PACE_US 20000
+#define TICK_US 80000 /* how long the time may stand still after that pause */
+/* a view outlives its last request, because the next one usually follows */
+#define UNUSED_US 1000000
+#define CHEAP_US  1000 /* a view whose last run took less goes before the others */
 #define SLOTS     16384
 
 enum view_stage {
@@ -47,7 +52,8 @@ enum view_stage {
     VIEW_UNUSED,        /* no request waits */
     VIEW_LONG,          /* dirty, and runs in the background, or waits for that (long.c) */
     VIEW_SELECTING,     /* dirty, and waits for its SELECT */
-    VIEW_SELECTED,      /* dirty, and takes the outcome of its SELECT as soon as the machine is not busy */
+    /* dirty, and takes the outcome of its SELECT as soon as the machine is not busy */
+    VIEW_SELECTED,
     VIEW_STAGES
 };
 
@@ -91,14 +97,15 @@ struct live {
         struct view *first, **end;
     } queues[VIEW_STAGES];
     struct view *running; /* in the background; null: none */
-    struct view *touched; /* by a command in the background, which owns this list and `readers` until it has ended */
+    /* by a command in the background, which owns this list and `readers` until it has ended */
+    struct view *touched;
     size_t count, bytes;
     size_t select_count; /* of the views that have a `select` */
     raft_index applied;  /* the applied index and epoch that the views know */
     uint64_t epoch;
     uint64_t ticked_us; /* when this node last asked for a clock entry */
     bool urgent;        /* a first result waits for a clock entry */
-    bool closing;       /* the views have no requests, and are freed when the machine is no longer busy */
+    bool closing; /* the views have no requests, and are freed when the machine is no longer busy */
     struct view *slots[SLOTS];
 };
 
@@ -126,13 +133,17 @@ static void move(struct host *host, struct view *view, enum view_stage stage)
 static void settle(struct host *host, struct view *view)
 {
     if (view->stage == VIEW_RESTING && host->now_us < view->since_us + PACE_US) return;
-    if (view->stage == VIEW_LONG && (view->waiters.count > 0 || view == host->requests->live->running)) return;
-    if (view->stage == VIEW_SELECTED || (view->stage == VIEW_SELECTING && view->waiters.count > 0)) return;
+    if (view->stage == VIEW_LONG &&
+        (view->waiters.count > 0 || view == host->requests->live->running))
+        return;
+    if (view->stage == VIEW_SELECTED || (view->stage == VIEW_SELECTING && view->waiters.count > 0))
+        return;
     if (view->stage == VIEW_SELECTING) selects_cancel(host, view->select->token);
     enum view_stage stage = view->timed ? VIEW_TIMED : VIEW_IDLE;
     if (view->dirty) stage = view->expensive ? VIEW_DUE_EXPENSIVE : VIEW_DUE;
     if (view->waiters.count == 0) stage = VIEW_UNUSED;
-    if (debt_is_open(&view->debt) && (stage == VIEW_UNUSED || (view->dirty && !view->needed))) stage = VIEW_OWING;
+    if (debt_is_open(&view->debt) && (stage == VIEW_UNUSED || (view->dirty && !view->needed)))
+        stage = VIEW_OWING;
     if (stage != view->stage) move(host, view, stage);
 }
 
@@ -169,8 +180,10 @@ static struct slice key_of(struct slice query, bool personal)
 static struct view **find(struct host *host, struct slice query, bool personal)
 {
     struct slice key = key_of(query, personal);
-    struct view **at = &host->requests->live->slots[hash_seeded(key.data, key.size, host->boot_id) % SLOTS];
-    while (*at != NULL && ((*at)->personal != personal || !slice_equal((*at)->key, key))) at = &(*at)->beside;
+    struct view **at =
+        &host->requests->live->slots[hash_seeded(key.data, key.size, host->boot_id) % SLOTS];
+    while (*at != NULL && ((*at)->personal != personal || !slice_equal((*at)->key, key)))
+        at = &(*at)->beside;
     return at;
 }
 
@@ -222,13 +235,15 @@ static void view_free(struct host *host, struct view *view)
 
 static void observe(struct host *host, const struct state_observer *observer)
 {
-    if (host->machine.state != NULL) state_observe(host->machine.state(host->machine.context), observer);
+    if (host->machine.state != NULL)
+        state_observe(host->machine.state(host->machine.context), observer);
 }
 
 static void live_open(struct host *host)
 {
     struct live *live = host->requests->live = memory_zero(1, sizeof *live);
-    for (int stage = 0; stage < VIEW_STAGES; stage++) live->queues[stage].end = &live->queues[stage].first;
+    for (int stage = 0; stage < VIEW_STAGES; stage++)
+        live->queues[stage].end = &live->queues[stage].first;
     state_readers_init(&live->readers, touched, host);
     live->epoch = host->apply->epoch;
     host->tables->changed = 0;
@@ -241,12 +256,15 @@ static void set_deadline(struct host *host, struct waiter *waiter, uint64_t dead
     waiter_wake_at(&host->waiters, waiter, deadline_us);
 }
 
-/* Routes all requests again. They are refused if this node cannot serve them within the usual time. */
+/* Routes all requests again. They are refused if this node cannot serve them within the usual
+ * time. */
 static void dismiss_requests(struct host *host)
 {
     for (int stage = 0; stage < VIEW_STAGES; stage++) {
-        for (struct view *view = host->requests->live->queues[stage].first; view != NULL; view = view->next) {
-            for (struct waiter *waiter; (waiter = view->waiters.first) != NULL; arrive_again(host, waiter))
+        for (struct view *view = host->requests->live->queues[stage].first; view != NULL;
+             view = view->next) {
+            for (struct waiter *waiter; (waiter = view->waiters.first) != NULL;
+                 arrive_again(host, waiter))
                 waiter->deadline_us = host->now_us + host->settings.request_timeout_ms * 1000;
         }
     }
@@ -261,7 +279,8 @@ void live_close(struct host *host)
     live->closing = machine_busy(host);
     if (live->closing) return;
     for (int stage = 0; stage < VIEW_STAGES; stage++) {
-        while (live->queues[stage].first != NULL) view_free(host, live->queues[stage].first);
+        while (live->queues[stage].first != NULL)
+            view_free(host, live->queues[stage].first);
     }
     observe(host, NULL);
     state_readers_deinit(&live->readers);
@@ -280,7 +299,8 @@ static uint64_t cut_off_us(const struct host *host) /* Returns when this node co
 /* Returns whether this node's state follows the cluster's. */
 static bool follows(const struct host *host)
 {
-    return host->ready && host->stop.stage == STOP_NONE && state_trusted(host) && !restoring(host) &&
+    return host->ready && host->stop.stage == STOP_NONE && state_trusted(host) &&
+           !restoring(host) &&
            (host->role == RAFT_LEADER || (host->now_us < cut_off_us(host) && !disk_blocked(host)));
 }
 
@@ -288,11 +308,13 @@ static bool follows(const struct host *host)
 static void touch_tables(struct host *host, uint64_t tables)
 {
     for (int stage = 0; stage < VIEW_STAGES; stage++) {
-        for (struct view *view = host->requests->live->queues[stage].first, *next; view != NULL; view = next) {
+        for (struct view *view = host->requests->live->queues[stage].first, *next; view != NULL;
+             view = next) {
             next = view->next;
             if (view->select == NULL) continue;
             view->select->written |= tables;
-            if (!view->dirty && (view->select->outcome.tables & tables) != 0) touched(host, &view->reader);
+            if (!view->dirty && (view->select->outcome.tables & tables) != 0)
+                touched(host, &view->reader);
         }
     }
 }
@@ -307,9 +329,11 @@ void live_catch_up(struct host *host)
         return;
     }
     if (machine_busy(host)) return;
-    for (; live->touched != NULL; live->touched = live->touched->next_touched) touched(host, &live->touched->reader);
+    for (; live->touched != NULL; live->touched = live->touched->next_touched)
+        touched(host, &live->touched->reader);
     if (live->applied == host->apply->applied) return;
-    if (live->select_count > 0 && host->tables->changed != 0) touch_tables(host, host->tables->changed);
+    if (live->select_count > 0 && host->tables->changed != 0)
+        touch_tables(host, host->tables->changed);
     host->tables->changed = 0;
     live->applied = host->apply->applied;
     state_readers_advance(&live->readers);
@@ -320,7 +344,8 @@ void live_catch_up(struct host *host)
 void live_propose_clock_entry(struct host *host)
 {
     uint64_t now_ms = clock_sure_ms(host);
-    if (follows(host) && now_ms > host->system->clock_ms + SLACK_MS) propose_time(host, now_ms - SLACK_MS);
+    if (follows(host) && now_ms > host->system->clock_ms + SLACK_MS)
+        propose_time(host, now_ms - SLACK_MS);
 }
 
 static void tick(struct host *host)
@@ -336,14 +361,17 @@ static void tick(struct host *host)
 static uint64_t tick_us(const struct live *live) /* Returns when to ask for the next clock entry. */
 {
     const struct view *view = live->queues[VIEW_TIMED].first;
-    return view == NULL ? 0 : TICK_US + (view->since_us > live->ticked_us ? view->since_us : live->ticked_us);
+    return view == NULL
+               ? 0
+               : TICK_US + (view->since_us > live->ticked_us ? view->since_us : live->ticked_us);
 }
 
-/* As in reads.c, a first result must not be behind the time. Returns true if the view runs again after the next
- * entry. */
+/* As in reads.c, a first result must not be behind the time. Returns true if the view runs again
+ * after the next entry. */
 static bool awaits_time(struct host *host, struct view *view, uint64_t min_ms)
 {
-    if ((host->system->clock_ms >= min_ms || !view->timed) && host->apply->timers.due_ms > min_ms) return false;
+    if ((host->system->clock_ms >= min_ms || !view->timed) && host->apply->timers.due_ms > min_ms)
+        return false;
     state_reading = &view->reader;
     if (!view->timed) state_read_anything();
     state_reading = NULL;
@@ -358,7 +386,8 @@ static uint32_t origin_of(const struct host *host)
     return (uint32_t)(host->boot_id >> 32);
 }
 
-/* The applied index as the app sees it in ctx.index, so that clients can compare it with the app's revisions. */
+/* The applied index as the app sees it in ctx.index, so that clients can compare it with the app's
+ * revisions. */
 static uint64_t shown_index(const struct host *host)
 {
     return host->system->fence_offset + host->apply->applied;
@@ -367,11 +396,13 @@ static uint64_t shown_index(const struct host *host)
 static void send_result(struct host *host, const struct view *view, struct waiter *waiter)
 {
     struct slice result = slice_of(view->result->data, view->result->size);
-    if (view->code != ERROR_OK && view->code != ERROR_REJECTED && view->code != ERROR_COMMAND_FAILED) {
+    if (view->code != ERROR_OK && view->code != ERROR_REJECTED &&
+        view->code != ERROR_COMMAND_FAILED) {
         answer(host, waiter, view->code, result); /* no change of the state would help */
         return;
     }
-    const struct live_tag tag = {view->dirty ? view->index : shown_index(host), view->hash, origin_of(host)};
+    const struct live_tag tag = {view->dirty ? view->index : shown_index(host), view->hash,
+                                 origin_of(host)};
     bool changed = waiter->live_hash != view->hash;
     struct mp_map map = scratch_map(host);
     mp_put_boolean(&map, "changed", changed);
@@ -420,9 +451,11 @@ void live_route(struct host *host, struct waiter *waiter)
     if (host->app_error.code != ERROR_OK) {
         answer_later(host, waiter, ERROR_SCRIPT, NULL);
     } else if (follows(host)) {
-        waiter_move(&host->waiters, waiter, waiter->consistency == CONSISTENCY_STALE ? WAITER_STALE : WAITER_QUERY);
+        waiter_move(&host->waiters, waiter,
+                    waiter->consistency == CONSISTENCY_STALE ? WAITER_STALE : WAITER_QUERY);
     } else {
-        waiter->consistency = CONSISTENCY_LINEARIZABLE; /* a repair takes the state back for a moment */
+        /* a repair takes the state back for a moment */
+        waiter->consistency = CONSISTENCY_LINEARIZABLE;
         park(host, waiter, retry_at(host));
     }
 }
@@ -439,18 +472,21 @@ void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms)
     waiter->live_min_ms = min_ms < MACHINE_NEVER - 1 ? min_ms : host->system->clock_ms + 1;
     waiter->in_select = false;
     waiter_move_to(&host->waiters, waiter, WAITER_WATCHING, &view->waiters);
-    bool goes_on = waiter->consistency == CONSISTENCY_STALE && waiter->live_hash == view->hash && view->hash != 0;
+    bool goes_on = waiter->consistency == CONSISTENCY_STALE && waiter->live_hash == view->hash &&
+                   view->hash != 0;
     if (goes_on && waiter->live_until_us > waiter->deadline_us)
         set_deadline(host, waiter, waiter->live_until_us);
     else if (waiter->deadline_us > host->now_us)
-        waiter_wake_at(&host->waiters, waiter, host->now_us + (waiter->deadline_us - host->now_us) / 2);
+        waiter_wake_at(&host->waiters, waiter,
+                       host->now_us + (waiter->deadline_us - host->now_us) / 2);
     if (!view->dirty) offer(host, view, waiter);
     settle(host, view);
 }
 
 void live_leave(struct host *host, struct waiter *waiter, bool answers)
 {
-    struct view *view = (struct view *)(void *)((char *)waiter->list - offsetof(struct view, waiters));
+    struct view *view =
+        (struct view *)(void *)((char *)waiter->list - offsetof(struct view, waiters));
     if (!answers) {
         waiter_free(&host->waiters, waiter);
     } else if (host->now_us < waiter->deadline_us) { /* half of its time is over */
@@ -459,7 +495,8 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers)
     } else if (view->result != NULL && waiter->live_hash == view->hash) {
         send_result(host, view, waiter);
     } else {
-        answer_error(host, waiter, ERROR_UNAVAILABLE, "this node was too busy to run the query in time: try again");
+        answer_error(host, waiter, ERROR_UNAVAILABLE,
+                     "this node was too busy to run the query in time: try again");
     }
     settle(host, view);
 }
@@ -479,11 +516,14 @@ static void refuse(struct host *host, struct view *view)
     view->result = NULL;
 }
 
-/* Charges the view for the time since began_us. A process that was suspended meanwhile does not pay for all of that. */
+/* Charges the view for the time since began_us. A process that was suspended meanwhile does not pay
+ * for all of that. */
 static void charge(struct host *host, struct view *view, uint64_t began_us)
 {
-    uint64_t cost_us = host_now(host) - began_us, cost_us_max = host->settings.request_timeout_ms * 1000;
-    debts_add(&host->requests->live->debts, &view->debt, cost_us < cost_us_max ? cost_us : cost_us_max);
+    uint64_t cost_us = host_now(host) - began_us,
+             cost_us_max = host->settings.request_timeout_ms * 1000;
+    debts_add(&host->requests->live->debts, &view->debt,
+              cost_us < cost_us_max ? cost_us : cost_us_max);
     view->expensive = cost_us >= CHEAP_US;
     view->needed = false;
     settle(host, view);
@@ -495,7 +535,8 @@ static enum error_code query(struct host *host, struct view *view)
     buffer_clear(&host->apply->reply);
     state_reading = &view->reader;
     if (host->machine.state == NULL) state_read_anything();
-    enum error_code code = host->machine.query(host->machine.context, view->query, &host->apply->reply);
+    enum error_code code =
+        host->machine.query(host->machine.context, view->query, &host->apply->reply);
     state_reading = NULL;
     if (code == ERROR_TIMEOUT) state_reader_forget(&view->reader);
     return code;
@@ -513,13 +554,14 @@ static void split(struct host *host, struct view *shared)
 }
 
 /* Makes the reply the view's result. Returns false if there is no memory for it. */
-static bool keep(struct host *host, struct view *view, enum error_code code, const struct buffer *reply,
-                 bool reads_user)
+static bool keep(struct host *host, struct view *view, enum error_code code,
+                 const struct buffer *reply, bool reads_user)
 {
     struct live *live = host->requests->live;
     view->code = code;
     live->bytes -= view->bytes;
-    view->bytes = sizeof *view + view->query.size + reply->size + view->reader.count * STATE_READ_BYTES;
+    view->bytes =
+        sizeof *view + view->query.size + reply->size + view->reader.count * STATE_READ_BYTES;
     live->bytes += view->bytes;
     if (live->bytes > live_bytes_max(host)) {
         refuse(host, view);
@@ -578,10 +620,12 @@ static void end_select(struct host *host, struct view *view)
     charge(host, view, host->now_us - outcome->took_us);
 }
 
-/* Takes the result of a run. A shared view does not run a SELECT that has a user, because it is split anyway. */
+/* Takes the result of a run. A shared view does not run a SELECT that has a user, because it is
+ * split anyway. */
 static void ran(struct host *host, struct view *view, enum error_code code)
 {
-    bool reads_user = host->machine.saw != NULL && host->machine.saw(host->machine.context, MACHINE_USER);
+    bool reads_user =
+        host->machine.saw != NULL && host->machine.saw(host->machine.context, MACHINE_USER);
     host->counters.live_runs++;
     if (code == ERROR_INTERNAL) {
         machine_failed(host, host->apply->applied);
@@ -592,7 +636,8 @@ static void ran(struct host *host, struct view *view, enum error_code code)
         return;
     }
     if (!keep(host, view, code, &host->apply->reply, reads_user)) return;
-    view->timed = host->machine.saw != NULL && host->machine.saw(host->machine.context, MACHINE_TIME);
+    view->timed =
+        host->machine.saw != NULL && host->machine.saw(host->machine.context, MACHINE_TIME);
     host_now(host);
     if (!batch_is(view->query)) move(host, view, VIEW_RESTING);
     if (view->reads_user && !view->personal) split(host, view);
@@ -646,7 +691,8 @@ bool live_long_wanted(const struct host *host)
     return live != NULL && live->running != NULL && live->running->waiters.count > 0;
 }
 
-/* Returns when the first view of the stage will have been in it for lasts_us, or 0 if there is none. */
+/* Returns when the first view of the stage will have been in it for lasts_us, or 0 if there is
+ * none. */
 static uint64_t ends_us(const struct live *live, enum view_stage stage, uint64_t lasts_us)
 {
     return live->queues[stage].first != NULL ? live->queues[stage].first->since_us + lasts_us : 0;
@@ -660,10 +706,13 @@ bool live_turn(struct host *host, uint64_t until_us)
     if (live == NULL || machine_busy(host)) return false;
     host_now(host);
     pay_debts(host);
-    while ((view = live->queues[VIEW_SELECTED].first) != NULL && reads_may_run(host)) end_select(host, view);
-    while ((view = live->queues[VIEW_RESTING].first) != NULL && host->now_us >= view->since_us + PACE_US)
+    while ((view = live->queues[VIEW_SELECTED].first) != NULL && reads_may_run(host))
+        end_select(host, view);
+    while ((view = live->queues[VIEW_RESTING].first) != NULL &&
+           host->now_us >= view->since_us + PACE_US)
         settle(host, view);
-    while ((view = live->queues[VIEW_UNUSED].first) != NULL && host->now_us >= view->since_us + UNUSED_US)
+    while ((view = live->queues[VIEW_UNUSED].first) != NULL &&
+           host->now_us >= view->since_us + UNUSED_US)
         view_free(host, view);
     while ((view = first_due(live)) != NULL && reads_may_run(host)) {
         uint64_t began_us = host->now_us;
@@ -682,7 +731,8 @@ uint64_t live_wakes_us(const struct host *host)
     const struct live *live = host->requests->live;
     if (live == NULL || machine_busy(host)) return 0;
     if (!host->ready) return host->now_us;
-    uint64_t at_us = sooner(ends_us(live, VIEW_RESTING, PACE_US), ends_us(live, VIEW_UNUSED, UNUSED_US));
+    uint64_t at_us =
+        sooner(ends_us(live, VIEW_RESTING, PACE_US), ends_us(live, VIEW_UNUSED, UNUSED_US));
     if (live->queues[VIEW_OWING].first != NULL) at_us = sooner(at_us, debts_next_us(&live->debts));
     return sooner(at_us, sooner(tick_us(live), cut_off_us(host)));
 }

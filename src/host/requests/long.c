@@ -1,22 +1,25 @@
 /*
  * Shares the machine between long calls (core/background.c) and all other work.
  *
- * Queries that are too long for the foreground queue here, and run one at a time; plain and live ones take turns. A
- * query is interrupted when its request has ended, by its timeout or because it was cancelled.
+ * Queries that are too long for the foreground queue here, and run one at a time; plain and live
+ * ones take turns. A query is interrupted when its request has ended, by its timeout or because it
+ * was cancelled.
  *
- * If other work has waited for a long query, the next one waits until the entries that were committed by then are
- * applied, and for a quarter of that query's duration. After a long entry, the next entry waits for at most as long,
- * while queries or a snapshot have work.
+ * If other work has waited for a long query, the next one waits until the entries that were
+ * committed by then are applied, and for a quarter of that query's duration. After a long entry,
+ * the next entry waits for at most as long, while queries or a snapshot have work.
  */
 #include "host/requests/requests.h"
 
 /* ---- plain queries ---- */
 
-struct waiter *long_find_forwarded(const struct host *host, const struct raft_id *from, uint64_t request_id)
+struct waiter *long_find_forwarded(const struct host *host, const struct raft_id *from,
+                                   uint64_t request_id)
 {
     for (enum waiter_state state = WAITER_LONG; state <= WAITER_RUNNING; state++) {
         for (struct waiter *at = host->waiters.lists[state].first; at != NULL; at = at->next) {
-            if (at->remote && at->request_id == request_id && raft_id_equal(&at->peer, from)) return at;
+            if (at->remote && at->request_id == request_id && raft_id_equal(&at->peer, from))
+                return at;
         }
     }
     return NULL;
@@ -35,7 +38,8 @@ void long_queue(struct host *host, struct waiter *waiter, uint64_t min_ms)
 
 static enum error_code run_query(struct host *host)
 {
-    return host->machine.query(host->machine.context, host->requests->long_queries.body.bytes, &host->apply->reply);
+    return host->machine.query(host->machine.context, host->requests->long_queries.body.bytes,
+                               &host->apply->reply);
 }
 
 static void query_ended(struct host *host, enum error_code code)
@@ -57,9 +61,10 @@ static enum error_code run_check(struct host *host)
 {
     struct mp_reader reader = mp_reader_of(host->requests->long_queries.body.bytes);
     struct slice arguments = {0}, bundle = {0};
-    (void)(mp_read_array(&reader, &(uint32_t){0}) && mp_skip(&reader, NULL) && mp_skip(&reader, &arguments) &&
-           mp_get_string(arguments, "bundle", &bundle));
-    return host->ports.check_selects(host->ports.context, bundle, &host->requests->long_queries.refusal);
+    (void)(mp_read_array(&reader, &(uint32_t){0}) && mp_skip(&reader, NULL) &&
+           mp_skip(&reader, &arguments) && mp_get_string(arguments, "bundle", &bundle));
+    return host->ports.check_selects(host->ports.context, bundle,
+                                     &host->requests->long_queries.refusal);
 }
 
 static void check_ended(struct host *host, enum error_code code)
@@ -84,10 +89,13 @@ static void check_ended(struct host *host, enum error_code code)
 static bool start_plain(struct host *host)
 {
     static const struct machine_call call = {.query = true, .run = run_query, .ended = query_ended};
-    static const struct machine_call check = {.query = true, .run = run_check, .ended = check_ended};
+    static const struct machine_call check = {
+        .query = true, .run = run_check, .ended = check_ended};
     struct waiter *waiter;
-    do waiter = host->waiters.lists[WAITER_LONG].first;
-    while (waiter != NULL && waiter->kind != REQUEST_ADMIN && !reads_admit(host, waiter, waiter->live_min_ms));
+    do
+        waiter = host->waiters.lists[WAITER_LONG].first;
+    while (waiter != NULL && waiter->kind != REQUEST_ADMIN &&
+           !reads_admit(host, waiter, waiter->live_min_ms));
     if (waiter == NULL) return false;
     waiter_move(&host->waiters, waiter, WAITER_RUNNING);
     host->requests->long_queries.body = waiter->body;
@@ -106,10 +114,12 @@ void long_query_ended(struct host *host)
 {
     struct long_queries *queries = &host->requests->long_queries;
     const struct waiter_list *lists = host->waiters.lists;
-    bool others = host->apply->applied < host->apply->committed || host->requests->reads.first != NULL ||
-                  lists[WAITER_STALE].count > 0 || snapshot_has_work(host);
+    bool others = host->apply->applied < host->apply->committed ||
+                  host->requests->reads.first != NULL || lists[WAITER_STALE].count > 0 ||
+                  snapshot_has_work(host);
     queries->floor = host->apply->committed;
-    queries->rest_until_us = others ? host->now_us + (host->now_us - host->background.began_us) / REST_DIVISOR : 0;
+    queries->rest_until_us =
+        others ? host->now_us + (host->now_us - host->background.began_us) / REST_DIVISOR : 0;
 }
 
 static bool query_waits(const struct host *host)
@@ -121,7 +131,8 @@ static void start_query(struct host *host)
 {
     struct long_queries *queries = &host->requests->long_queries;
     bool applies = !host->skips->halted && host->apply->applied < host->divergence->apply_limit;
-    if (host->now_us < queries->rest_until_us || (applies && host->apply->applied < queries->floor)) return;
+    if (host->now_us < queries->rest_until_us || (applies && host->apply->applied < queries->floor))
+        return;
     bool live = queries->live_next && live_start_long(host);
     if (!live && !start_plain(host)) live = live_start_long(host);
     queries->live_next = !live;
@@ -130,14 +141,16 @@ static void start_query(struct host *host)
 static bool is_wanted(const struct host *host)
 {
     if (deploying(host)) return !skip_due(host, host->apply->entry.index);
-    return applying_long(host) || host->waiters.lists[WAITER_RUNNING].count > 0 || live_long_wanted(host);
+    return applying_long(host) || host->waiters.lists[WAITER_RUNNING].count > 0 ||
+           live_long_wanted(host);
 }
 
 bool long_turn(struct host *host, bool more)
 {
     struct apply *apply = host->apply;
     if (machine_busy(host) && !is_wanted(host)) background_interrupt(host);
-    if (query_waits(host) && reads_may_run(host) && host->stop.stage < STOP_DRAINING) start_query(host);
+    if (query_waits(host) && reads_may_run(host) && host->stop.stage < STOP_DRAINING)
+        start_query(host);
     if (apply->rest_until_us == 0) return false;
     if (host->now_us < apply->rest_until_us && (more || snapshot_has_work(host))) return false;
     apply->rest_until_us = 0;
@@ -147,5 +160,6 @@ bool long_turn(struct host *host, bool more)
 uint64_t long_wakes_us(const struct host *host)
 {
     uint64_t query_us = host->requests->long_queries.rest_until_us;
-    return sooner(host->apply->rest_until_us, query_us > host->now_us && query_waits(host) ? query_us : 0);
+    return sooner(host->apply->rest_until_us,
+                  query_us > host->now_us && query_waits(host) ? query_us : 0);
 }

@@ -1,11 +1,13 @@
 /*
- * Queries. All queries of a turn share one READ of the core and one confirmation by a majority. Each of them runs when
- * the state has applied the index that the core has given. A stale query runs on the state as it is. Queries that
- * accept the lease of the leader have their own round, which needs no messages while the lease holds.
+ * Queries. All queries of a turn share one READ of the core and one confirmation by a majority.
+ * Each of them runs when the state has applied the index that the core has given. A stale query
+ * runs on the state as it is. Queries that accept the lease of the leader have their own round,
+ * which needs no messages while the lease holds.
  *
- * A round also has the leader's time, taken after its queries arrived. A query waits for a clock entry on the leader if
- * a timer or an expiry was due SLACK_MS before that time, or if the query looks at the time and the state's is that
- * old. Answers show only committed times, so they never go back.
+ * A round also has the leader's time, taken after its queries arrived. A query waits for a clock
+ * entry on the leader if a timer or an expiry was due SLACK_MS before that time, or if the query
+ * looks at the time and the state's is that old. Answers show only committed times, so they never
+ * go back.
  */
 #include "host/requests/requests.h"
 
@@ -81,7 +83,8 @@ void reads_deinit(struct host *host)
 static struct round *round_find(struct reads *reads, uint64_t context)
 {
     struct round *round = reads->first;
-    while (round != NULL && round->context != context) round = round->next;
+    while (round != NULL && round->context != context)
+        round = round->next;
     assert(round != NULL && !round->answered); /* each context is answered once */
     return round;
 }
@@ -100,26 +103,30 @@ void reads_failed(struct host *host, const struct raft_effect *effect)
 {
     struct round *round = round_find(&host->requests->reads, effect->read.context);
     round->answered = true;
-    while (round->waiters.first != NULL) park(host, round->waiters.first, retry_at(host));
+    while (round->waiters.first != NULL)
+        park(host, round->waiters.first, retry_at(host));
 }
 
 void reads_abandon(struct host *host)
 {
     for (struct round *round = host->requests->reads.first; round != NULL; round = round->next) {
-        while (round->waiters.first != NULL) answer_later(host, round->waiters.first, ERROR_SHUTTING_DOWN, NULL);
+        while (round->waiters.first != NULL)
+            answer_later(host, round->waiters.first, ERROR_SHUTTING_DOWN, NULL);
     }
 }
 
 /* ---- running queries ---- */
 
-/* Returns the time that the state must have reached for this round. If that is not known, no time is late enough. */
+/* Returns the time that the state must have reached for this round. If that is not known, no time
+ * is late enough. */
 static uint64_t min_time(const struct host *host, struct round *round)
 {
     if (round->time_ms == 0) round->time_ms = clock_sure_ms(host);
     return round->time_ms > SLACK_MS ? round->time_ms - SLACK_MS : MACHINE_NEVER - 1;
 }
 
-/* The query joins a round that is confirmed already. If the clock entry gets lost, the query is routed again. */
+/* The query joins a round that is confirmed already. If the clock entry gets lost, the query is
+ * routed again. */
 static void await_time(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
     raft_index index = min_ms <= clock_sure_ms(host) ? propose_time(host, min_ms) : 0;
@@ -141,7 +148,8 @@ static void await_time(struct host *host, struct waiter *waiter, uint64_t min_ms
 
 bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
-    if (snapshot_is_asked(waiter)) /* a backup: this node has applied everything that it must contain */
+    /* a backup: this node has applied everything that it must contain */
+    if (snapshot_is_asked(waiter))
         snapshot_ask(host, waiter);
     else if (!state_trusted(host)) /* another node may answer it */
         arrive_again(host, waiter);
@@ -176,11 +184,13 @@ static void run_query(struct host *host, struct waiter *waiter, uint64_t min_ms)
     struct buffer *reply = &host->apply->reply;
     if (!reads_admit(host, waiter, min_ms)) return;
     buffer_clear(reply);
-    reads_answer(host, waiter, host->machine.query(host->machine.context, waiter->body.bytes, reply), min_ms);
+    reads_answer(host, waiter,
+                 host->machine.query(host->machine.context, waiter->body.bytes, reply), min_ms);
 }
 
 /* Runs at least one query, then more until the time is over. Returns true if some are left. */
-static bool run_list(struct host *host, struct waiter_list *list, uint64_t min_ms, uint64_t until_us)
+static bool run_list(struct host *host, struct waiter_list *list, uint64_t min_ms,
+                     uint64_t until_us)
 {
     while (list->first != NULL) {
         run_query(host, list->first, min_ms);
@@ -190,8 +200,9 @@ static bool run_list(struct host *host, struct waiter_list *list, uint64_t min_m
     return list->first != NULL;
 }
 
-/* This node has halted, or its disk accepts nothing, so it will not reach the index of these rounds. In the latter case
- * the leader can answer the queries; but a backup must be of this node. */
+/* This node has halted, or its disk accepts nothing, so it will not reach the index of these
+ * rounds. In the latter case the leader can answer the queries; but a backup must be of this
+ * node. */
 static void leave_unreachable(struct host *host)
 {
     for (struct round *round = host->requests->reads.first; round != NULL; round = round->next) {

@@ -56,10 +56,12 @@ static inline bool reads_may_run(const struct host *host)
     return !host->dead && !restoring(host) && !half_applied(host) && !machine_busy(host);
 }
 
-/* Returns whether the machine has answered its last query, which ended with `code`, with a SELECT. */
+/* Returns whether the machine has answered its last query, which ended with `code`, with a
+ * SELECT. */
 static inline bool machine_selects(const struct host *host, enum error_code code)
 {
-    return code == ERROR_OK && host->machine.selects != NULL && host->machine.selects(host->machine.context);
+    return code == ERROR_OK && host->machine.selects != NULL &&
+           host->machine.selects(host->machine.context);
 }
 
 /* ---- limits.c ---- */
@@ -69,24 +71,31 @@ void limits_turn(struct host *host); /* Records what the calls of this turn have
 void reads_ask(struct host *host); /* Starts a read round for the queries of this turn. */
 void reads_ready(struct host *host, const struct raft_effect *effect);
 void reads_failed(struct host *host, const struct raft_effect *effect);
-bool reads_run(struct host *host, uint64_t until_us); /* Runs a slice of queries. Returns true if more can run. */
-void reads_abandon(struct host *host);                /* Refuses all queries in rounds, because this node stops. */
+/* Runs a slice of queries. Returns true if more can run. */
+bool reads_run(struct host *host, uint64_t until_us);
+void reads_abandon(struct host *host); /* Refuses all queries in rounds, because this node stops. */
 void reads_deinit(struct host *host);
-bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms); /* false: the query was sent elsewhere. */
+/* false: the query was sent elsewhere. */
+bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms);
 /* Ends a query that the machine has run. Its result is in apply->reply. */
 void reads_answer(struct host *host, struct waiter *waiter, enum error_code code, uint64_t min_ms);
 
 /* ---- long.c ---- */
-void long_queue(struct host *host, struct waiter *waiter, uint64_t min_ms); /* The query has returned TIMEOUT. */
-void long_query_ended(struct host *host);                                   /* Lets other work go first. */
-/* Returns this query of another node if it is queued or running here, or null. That node repeats it while it waits. */
-struct waiter *long_find_forwarded(const struct host *host, const struct raft_id *from, uint64_t request_id);
-/* Starts or interrupts a call in the background. `more`: short queries or a snapshot have work left. */
+/* The query has returned TIMEOUT. */
+void long_queue(struct host *host, struct waiter *waiter, uint64_t min_ms);
+void long_query_ended(struct host *host); /* Lets other work go first. */
+/* Returns this query of another node if it is queued or running here, or null. That node repeats it
+ * while it waits. */
+struct waiter *long_find_forwarded(const struct host *host, const struct raft_id *from,
+                                   uint64_t request_id);
+/* Starts or interrupts a call in the background. `more`: short queries or a snapshot have work
+ * left. */
 bool long_turn(struct host *host, bool more);
 uint64_t long_wakes_us(const struct host *host);
 
 /* ---- selects.c ---- */
-/* These two copy a SELECT of the machine. selects_start returns its token, and later calls live_selected. */
+/* These two copy a SELECT of the machine. selects_start returns its token, and later calls
+ * live_selected. */
 void selects_queue(struct host *host, struct waiter *waiter, struct slice bytes);
 uint64_t selects_start(struct host *host, struct slice bytes, struct view *view);
 /* If the request is a SELECT, in whatever state, lets it end within a second, and returns true. */
@@ -99,30 +108,39 @@ void selects_deinit(struct host *host);
 
 /* ---- live.c ---- */
 void live_selected(struct host *host, struct view *view, const struct select_outcome *outcome);
-void live_admit(struct host *host, struct waiter *waiter); /* Turns a LIVE request into a query with `live` set. */
+/* Turns a LIVE request into a query with `live` set. */
+void live_admit(struct host *host, struct waiter *waiter);
 void live_route(struct host *host, struct waiter *waiter);
-void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms); /* Called where a plain query would run. */
-void live_leave(struct host *host, struct waiter *waiter, bool answers);   /* The request wakes, or is cancelled. */
-void live_propose_clock_entry(struct host *host); /* A leader proposes one unless the replicated time is recent. */
-void live_catch_up(struct host *host);            /* Lets the views know what a call in the background has changed. */
+/* Called where a plain query would run. */
+void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms);
+/* The request wakes, or is cancelled. */
+void live_leave(struct host *host, struct waiter *waiter, bool answers);
+/* A leader proposes one unless the replicated time is recent. */
+void live_propose_clock_entry(struct host *host);
+/* Lets the views know what a call in the background has changed. */
+void live_catch_up(struct host *host);
 void live_close(struct host *host);
 size_t live_views(const struct host *host);
 size_t live_bytes(const struct host *host);     /* Returns the memory of all views. */
 size_t live_bytes_max(const struct host *host); /* Returns their share of client_memory_max. */
-bool live_start_long(struct host *host);        /* Returns false if no view waits for the background. */
+bool live_start_long(struct host *host); /* Returns false if no view waits for the background. */
 bool live_long_waits(const struct host *host);
-bool live_long_wanted(const struct host *host); /* Returns true if a view runs there, and requests wait for it. */
+/* Returns true if a view runs there, and requests wait for it. */
+bool live_long_wanted(const struct host *host);
 bool live_turn(struct host *host, uint64_t until_us);
 uint64_t live_wakes_us(const struct host *host);
 
 /* ---- large.c ---- */
-/* Returns true if the request is a query whose result of this size cannot be sent now. It runs again later. */
+/* Returns true if the request is a query whose result of this size cannot be sent now. It runs
+ * again later. */
 bool large_postpone(struct host *host, struct waiter *waiter, size_t bytes);
 void large_resume(struct host *host); /* Routes the waiting queries again whose results fit now. */
 
 /* ---- submit.c ---- */
-/* Makes a waiter with a copy of the request. `from` is the node that forwarded it, or null for a local client. */
-void submit_admit(struct host *host, uint64_t request_id, const struct request *request, const struct raft_id *from);
+/* Makes a waiter with a copy of the request. `from` is the node that forwarded it, or null for a
+ * local client. */
+void submit_admit(struct host *host, uint64_t request_id, const struct request *request,
+                  const struct raft_id *from);
 void submit_abandon_proposals(struct host *host);
 void submit_end_superseded(struct host *host);
 void submit_route(struct host *host);
@@ -131,15 +149,23 @@ void submit_send_refusals(struct host *host); /* Sends what answer_later has not
 
 /* ---- forward.c ---- */
 void forward_or_park(struct host *host, struct waiter *waiter);
-void forward_answered(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply);
-void forward_withdraw(struct host *host, struct waiter *waiter); /* Lets the leader end a FORWARDED SELECT. */
-void forward_lost(struct host *host, const struct raft_id *id);  /* Called when the connection to that node breaks. */
-void forward_gone(struct host *host, const struct raft_id *id);  /* Called when that node's process has ended. */
-/* Notes that the answers of that node may never come. It only sets times, and so may be used within effects. */
+void forward_answered(struct host *host, const struct identity *from, uint64_t request_id,
+                      const struct reply *reply);
+/* Lets the leader end a FORWARDED SELECT. */
+void forward_withdraw(struct host *host, struct waiter *waiter);
+/* Called when the connection to that node breaks. */
+void forward_lost(struct host *host, const struct raft_id *id);
+/* Called when that node's process has ended. */
+void forward_gone(struct host *host, const struct raft_id *id);
+/* Notes that the answers of that node may never come. It only sets times, and so may be used within
+ * effects. */
 void forward_doubt(struct host *host, const struct raft_id *id);
-void forward_slow(struct host *host, const char *id);           /* Notes that a link to or from that node is slow. */
-void forward_overdue(struct host *host, struct waiter *waiter); /* Handles a request that wakes without an answer. */
-void forward_reconsider(struct host *host); /* Sends again what a previous leader has not answered. */
+/* Notes that a link to or from that node is slow. */
+void forward_slow(struct host *host, const char *id);
+/* Handles a request that wakes without an answer. */
+void forward_overdue(struct host *host, struct waiter *waiter);
+/* Sends again what a previous leader has not answered. */
+void forward_reconsider(struct host *host);
 
 /* ---- effects.c, stop.c ---- */
 void effects_carry_out(struct host *host, const struct raft_effects *effects);

@@ -1,15 +1,18 @@
 /*
- * SELECTs on the SQL tables. A query that the machine answers with a SELECT has passed its read round, so the state has
- * all that the result must show. But the tables' file is written in the background. So the SELECT waits here until the
- * file has the rows of all entries that were applied by then, and only then goes to ports.select.
+ * SELECTs on the SQL tables. A query that the machine answers with a SELECT has passed its read
+ * round, so the state has all that the result must show. But the tables' file is written in the
+ * background. So the SELECT waits here until the file has the rows of all entries that were applied
+ * by then, and only then goes to ports.select.
  *
- * The file may have moved on when the SELECT runs. It has only committed rows, so every later read sees them too.
+ * The file may have moved on when the SELECT runs. It has only committed rows, so every later read
+ * sees them too.
  */
 #include "host/requests/requests.h"
 
 #include "base/memory.h"
 
-#define DESERTED_US 1000000 /* TCP does not tell a client that has left from one that has only stopped sending */
+/* TCP does not tell a client that has left from one that has only stopped sending */
+#define DESERTED_US 1000000
 
 struct select {
     struct select *next, **back;
@@ -18,7 +21,8 @@ struct select {
     uint64_t epoch;         /* of the app that has written the statement */
     uint64_t generation;    /* of the file that it has started on */
     uint64_t started_us;
-    struct view *view; /* the live query that waits for it. Null: a waiter does, with the token as its number */
+    /* the live query that waits for it. Null: a waiter does, with the token as its number */
+    struct view *view;
     bool started;
 };
 
@@ -66,13 +70,15 @@ void selects_queue(struct host *host, struct waiter *waiter, struct slice bytes)
 static struct select *find(const struct host *host, uint64_t token)
 {
     struct select *select = host->requests->selects.first;
-    while (select != NULL && select->job.token != token) select = select->next;
+    while (select != NULL && select->job.token != token)
+        select = select->next;
     return select;
 }
 
 static struct waiter *waiter_of(const struct host *host, const struct select *select)
 {
-    return waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, select->job.token, WAITER_SELECTING);
+    return waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, select->job.token,
+                             WAITER_SELECTING);
 }
 
 static void select_free(struct host *host, struct select *select)
@@ -82,7 +88,8 @@ static void select_free(struct host *host, struct select *select)
     memory_free(select);
 }
 
-static void count(struct host *host, const struct select *select, uint64_t took_us, enum error_code code)
+static void count(struct host *host, const struct select *select, uint64_t took_us,
+                  enum error_code code)
 {
     struct slice name;
     if (host->machine.count_select != NULL && mp_get_string(select->job.bytes, "name", &name))
@@ -97,22 +104,29 @@ void selects_cancel(struct host *host, uint64_t token)
     select_free(host, select);
 }
 
-/* Returns why the request has reached its deadline. `select` is null if the request has not come so far. */
-static const char *why_late(const struct host *host, const struct waiter *waiter, const struct select *select)
+/* Returns why the request has reached its deadline. `select` is null if the request has not come so
+ * far. */
+static const char *why_late(const struct host *host, const struct waiter *waiter,
+                            const struct select *select)
 {
     if (waiter->deserted)
-        return "the SELECT was ended because the client had shut down its side of the connection: keep it open";
+        return "the SELECT was ended because the client had shut down its side of the connection: "
+               "keep it open";
     if (select != NULL && select->started)
-        return "the SELECT did not end within the request's timeout: let it read less, add an index, or raise the "
+        return "the SELECT did not end within the request's timeout: let it read less, add an "
+               "index, or raise the "
                "timeout";
     if (host->tables->full)
-        return "this node's disk is full, so its tables lack the newest rows: free some space, or ask another node";
-    return "this node's tables did not catch up with its log in time: try again, or ask another node";
+        return "this node's disk is full, so its tables lack the newest rows: free some space, or "
+               "ask another node";
+    return "this node's tables did not catch up with its log in time: try again, or ask another "
+           "node";
 }
 
 void selects_expire(struct host *host, struct waiter *waiter)
 {
-    const struct select *select = waiter->state == WAITER_SELECTING ? find(host, waiter->number) : NULL;
+    const struct select *select =
+        waiter->state == WAITER_SELECTING ? find(host, waiter->number) : NULL;
     const char *why = why_late(host, waiter, select);
     if (select != NULL) {
         count(host, select, select->started ? host->now_us - select->started_us : 0, ERROR_TIMEOUT);
@@ -124,7 +138,8 @@ void selects_expire(struct host *host, struct waiter *waiter)
 
 void selects_deinit(struct host *host)
 {
-    while (host->requests->selects.first != NULL) select_free(host, host->requests->selects.first);
+    while (host->requests->selects.first != NULL)
+        select_free(host, host->requests->selects.first);
 }
 
 /* A copy of the tables may take minutes. Meanwhile the leader can answer. */
@@ -132,10 +147,12 @@ static void turn_away(struct host *host, struct select *select)
 {
     struct waiter *waiter = waiter_of(host, select);
     struct select_outcome outcome = {.code = ERROR_UNAVAILABLE};
-    reply_write_error(&outcome.body, outcome.code, "this node is waiting for a copy of the tables: ask another node");
+    reply_write_error(&outcome.body, outcome.code,
+                      "this node is waiting for a copy of the tables: ask another node");
     if (select->view != NULL)
         live_selected(host, select->view, &outcome);
-    else if (waiter != NULL && host->role != RAFT_LEADER && !waiter->remote && waiter->consistency != CONSISTENCY_STALE)
+    else if (waiter != NULL && host->role != RAFT_LEADER && !waiter->remote &&
+             waiter->consistency != CONSISTENCY_STALE)
         forward_or_park(host, waiter);
     else if (waiter != NULL)
         answer(host, waiter, outcome.code, buffer_slice(&outcome.body));
@@ -150,9 +167,11 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
     struct waiter *waiter = waiter_of(host, select);
     struct slice why = slice_text("");
     bool same_file = host->tables->open && host->tables->generation == select->generation;
-    if (outcome->code == ERROR_CORRUPT && same_file && mp_get_string(buffer_slice(&outcome->body), "message", &why)) {
+    if (outcome->code == ERROR_CORRUPT && same_file &&
+        mp_get_string(buffer_slice(&outcome->body), "message", &why)) {
         struct error error;
-        error_set(&error, outcome->code, "a SELECT has failed: %.*s", (int)why.size, (const char *)why.data);
+        error_set(&error, outcome->code, "a SELECT has failed: %.*s", (int)why.size,
+                  (const char *)why.data);
         tables_discard(host, error.text);
     }
     select->started = false;
@@ -165,12 +184,13 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
     select_free(host, select);
 }
 
-/* A query runs again after a deploy, because its statement may no longer fit the tables, and also if the state is no
- * longer trusted. live.c ends the views in both cases. */
+/* A query runs again after a deploy, because its statement may no longer fit the tables, and also
+ * if the state is no longer trusted. live.c ends the views in both cases. */
 bool selects_turn(struct host *host)
 {
     const struct host_tables tables = host_tables(host);
-    for (struct select *select = host->requests->selects.first, *next; select != NULL && !host->dead; select = next) {
+    for (struct select *select = host->requests->selects.first, *next;
+         select != NULL && !host->dead; select = next) {
         bool outdated = select->epoch != host->apply->epoch || !state_trusted(host);
         struct waiter *waiter = outdated ? waiter_of(host, select) : NULL;
         next = select->next;

@@ -22,7 +22,8 @@ static void write_timers(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "expired", host->counters.keys_expired);
     mp_put_u64(&map, "expiring", machine_figures(host).pending.expiries);
     mp_put_u64(&map, "failed", host->counters.timers_failed);
-    if (host->apply->timers.due_ms != MACHINE_NEVER) mp_put_u64(&map, "next_ms", host->apply->timers.due_ms);
+    if (host->apply->timers.due_ms != MACHINE_NEVER)
+        mp_put_u64(&map, "next_ms", host->apply->timers.due_ms);
     mp_put_u64(&map, "pending", machine_figures(host).pending.timers);
     mp_put_u64(&map, "run", host->counters.timers_run);
 }
@@ -47,7 +48,8 @@ static void write_clock(const struct host *host, const char *id, struct buffer *
 
 static void write_configuration(const struct raft_configuration *configuration, struct buffer *out)
 {
-    static const char *const roles[] = {[RAFT_VOTER] = "voter", [RAFT_LEARNER] = "learner", [RAFT_LEAVING] = "leaving"};
+    static const char *const roles[] = {
+        [RAFT_VOTER] = "voter", [RAFT_LEARNER] = "learner", [RAFT_LEAVING] = "leaving"};
     size_t count = configuration != NULL ? configuration->server_count : 0;
     mp_write_array(out, (uint32_t)count);
     for (size_t i = 0; i < count; i++) {
@@ -61,7 +63,8 @@ static void write_configuration(const struct raft_configuration *configuration, 
     }
 }
 
-/* Writes the milliseconds since the last contact with a leader: 0 only on the leader, and nil without any contact. */
+/* Writes the milliseconds since the last contact with a leader: 0 only on the leader, and nil
+ * without any contact. */
 static void write_last_contact(const struct host *host, struct buffer *out)
 {
     uint64_t now_us = host->ports.now_us(host->ports.context);
@@ -94,7 +97,8 @@ static void write_counters(const struct host_counters *counters, struct buffer *
 }
 
 /* Writes the progress of replication to each peer. Only a leader has peers. */
-static void write_peers(const struct host *host, const struct raft_status *status, struct buffer *out)
+static void write_peers(const struct host *host, const struct raft_status *status,
+                        struct buffer *out)
 {
     mp_write_array(out, (uint32_t)status->peer_count);
     for (size_t i = 0; i < status->peer_count; i++) {
@@ -122,7 +126,8 @@ static void write_sessions(const struct sessions *sessions, struct buffer *out)
 }
 
 /* Writes the newest snapshot, the log since then, and snapshots in progress. */
-static void write_snapshot(const struct host *host, const struct raft_status *status, struct buffer *out)
+static void write_snapshot(const struct host *host, const struct raft_status *status,
+                           struct buffer *out)
 {
     const struct snapshots *snapshots = host->snapshots;
     struct mp_map map = mp_map_begin(out);
@@ -141,7 +146,8 @@ static void write_snapshot(const struct host *host, const struct raft_status *st
 static void write_terms(const struct host *host, struct buffer *out)
 {
     struct raft_term_run runs[16];
-    size_t count = host->raft != NULL ? raft_log_terms(host->raft, runs, sizeof runs / sizeof *runs) : 0;
+    size_t count =
+        host->raft != NULL ? raft_log_terms(host->raft, runs, sizeof runs / sizeof *runs) : 0;
     mp_write_array(out, (uint32_t)count);
     for (size_t i = 0; i < count; i++) {
         struct mp_map map = mp_map_begin(out);
@@ -219,8 +225,8 @@ void host_status(const struct host *host, struct buffer *out)
 /* ---- members ---- */
 
 /* Values that only a leader knows are null on other nodes. */
-static void write_member(const struct host *host, const struct raft_status *status, const struct raft_server *server,
-                         struct buffer *out)
+static void write_member(const struct host *host, const struct raft_status *status,
+                         const struct raft_server *server, struct buffer *out)
 {
     char address[ADDRESS_MAX + 1] = "";
     bool own = is_self(host, server->id.text);
@@ -230,7 +236,8 @@ static void write_member(const struct host *host, const struct raft_status *stat
     raft_server_address(server, "node", address);
     bool known = own || !raft_id_none(&peer->id);
     bool heard = peer->contact_us != 0 && now_us >= peer->contact_us, labelled = false;
-    for (size_t i = 0; i < server->label_count; i++) labelled = labelled || !label_is_own(&server->labels[i]);
+    for (size_t i = 0; i < server->label_count; i++)
+        labelled = labelled || !label_is_own(&server->labels[i]);
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", address);
     mp_put_hex(&map, "cluster", host->identity.cluster);
@@ -241,7 +248,8 @@ static void write_member(const struct host *host, const struct raft_status *stat
         mp_write_nil(mp_put(&map, "heard"));
     mp_put_text(&map, "id", server->id.text);
     if (labelled) policy_write_labels(server, mp_put(&map, "labels"));
-    mp_put_optional(&map, "lag", known, status->last_index > match ? status->last_index - match : 0);
+    mp_put_optional(&map, "lag", known,
+                    status->last_index > match ? status->last_index - match : 0);
     mp_put_optional(&map, "match", known, match);
     mp_put_u64(&map, "priority", server->priority);
     mp_put_text(&map, "role", server->role == RAFT_VOTER ? "voter" : "learner");
@@ -261,7 +269,8 @@ void host_members(const struct host *host, struct buffer *out)
     const struct raft_configuration *configuration = status.configuration;
     size_t count = configuration != NULL ? configuration->server_count : 0;
     mp_write_array(out, (uint32_t)count);
-    for (size_t i = 0; i < count; i++) write_member(host, &status, &configuration->servers[i], out);
+    for (size_t i = 0; i < count; i++)
+        write_member(host, &status, &configuration->servers[i], out);
 }
 
 struct host_load host_load(const struct host *host)

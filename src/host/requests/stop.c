@@ -1,11 +1,13 @@
 /*
- * Stopping has stages. New requests are refused at once. Pending requests may still be answered for half of
- * stop_timeout_ms, while this node takes part as usual. Then the core gets no more events, the remaining requests are
- * answered as far as their outcome is known, and the disk finishes its writes.
+ * Stopping has stages. New requests are refused at once. Pending requests may still be answered for
+ * half of stop_timeout_ms, while this node takes part as usual. Then the core gets no more events,
+ * the remaining requests are answered as far as their outcome is known, and the disk finishes its
+ * writes.
  *
  * A leader first transfers leadership. Commands wait meanwhile, and go to the next leader.
  *
- * Within the first half of stop_timeout_ms, the node also writes a snapshot if that shortens its next start.
+ * Within the first half of stop_timeout_ms, the node also writes a snapshot if that shortens its
+ * next start.
  */
 #include "host/requests/requests.h"
 
@@ -19,8 +21,8 @@ static bool left_alone(const struct host *host)
     return true;
 }
 
-/* Tries to transfer leadership for an election timeout, because a new leader, or one whose followers lag, cannot do it
- * at once. If it fails, the others elect a leader without this node. */
+/* Tries to transfer leadership for an election timeout, because a new leader, or one whose
+ * followers lag, cannot do it at once. If it fails, the others elect a leader without this node. */
 static void transfer_leadership(struct host *host)
 {
     struct stop *stop = &host->stop;
@@ -41,7 +43,8 @@ static void answer_the_rest(struct host *host)
         struct waiter_list *list = &host->waiters.lists[state];
         while (list->first != NULL) {
             struct waiter *waiter = list->first;
-            bool may_be_done = (state == WAITER_PROPOSED || state == WAITER_FORWARDED || state == WAITER_TRANSFER) &&
+            bool may_be_done = (state == WAITER_PROPOSED || state == WAITER_FORWARDED ||
+                                state == WAITER_TRANSFER) &&
                                waiter->kind != REQUEST_QUERY;
             answer_later(host, waiter, may_be_done ? ERROR_TIMEOUT : ERROR_SHUTTING_DOWN, NULL);
         }
@@ -54,19 +57,22 @@ void stop_turn(struct host *host)
     struct stop *stop = &host->stop;
     if (host->dead || stop->stage == STOP_NONE) return;
     if (stop->transferring) transfer_leadership(host);
-    bool answered = host->waiters.count == host->waiters.lists[WAITER_ANSWERED].count && !stop->transferring;
+    bool answered =
+        host->waiters.count == host->waiters.lists[WAITER_ANSWERED].count && !stop->transferring;
     if (stop->stage == STOP_ANSWERING && (answered || host->now_us >= stop->deadline_us)) {
         answer_the_rest(host);
 
         stop->transferring = false;
         stop->stage = STOP_DRAINING;
-        if (applying_long(host)) { /* The next process repeats the entry. No snapshot may have a part of it. */
+        if (applying_long(host)) {
+            /* The next process repeats the entry. No snapshot may have a part of it. */
             stop->save_until_us = 0;
             background_abandon(host);
         }
     }
     bool saves = host->snapshots->stage != SNAPSHOT_NONE;
-    if (stop->stage == STOP_DRAINING) stop->deadline_us = saves ? stop->save_until_us : stop->last_us;
+    if (stop->stage == STOP_DRAINING)
+        stop->deadline_us = saves ? stop->save_until_us : stop->last_us;
     bool drained = host->persist_done == host->persist_given && host->apply->token == 0 &&
                    host->bootstrap->stage != BOOTSTRAP_STORING && !saves;
     if (stop->stage == STOP_DRAINING && (drained || host->now_us >= stop->last_us)) {

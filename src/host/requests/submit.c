@@ -1,9 +1,9 @@
 /*
  * Requests: how they are admitted, routed and answered.
  *
- * All requests of a turn are routed together at its end (submit_route). A leader puts commands into one proposal and
- * queries into one read round, a follower forwards them, and without a leader they are parked. Refusals are also sent
- * at the end of the turn, never within the call of the client.
+ * All requests of a turn are routed together at its end (submit_route). A leader puts commands into
+ * one proposal and queries into one read round, a follower forwards them, and without a leader they
+ * are parked. Refusals are also sent at the end of the turn, never within the call of the client.
  */
 #include "host/requests/requests.h"
 
@@ -12,53 +12,65 @@
 
 #define ADMIN_WAITING_EXTRA 64
 
-/* The answer at the deadline, by state. The outcome is unknown only if the request may have reached a log. */
+/* The answer at the deadline, by state. The outcome is unknown only if the request may have reached
+ * a log. */
 static const struct {
     enum error_code code;
     const char *message;
 } overdue_rows[WAITER_STATES] = {
     [WAITER_ARRIVED] = {ERROR_UNAVAILABLE, "no leader could take it in time: it was not done"},
-    [WAITER_PARKED] = {ERROR_UNAVAILABLE, "no leader with the app was found in time: it was not done"},
-    [WAITER_COMMAND] = {ERROR_UNAVAILABLE, "the leader was still waiting for disk space: it was not done"},
+    [WAITER_PARKED] = {ERROR_UNAVAILABLE,
+                       "no leader with the app was found in time: it was not done"},
+    [WAITER_COMMAND] = {ERROR_UNAVAILABLE,
+                        "the leader was still waiting for disk space: it was not done"},
     [WAITER_QUERY] = {ERROR_UNAVAILABLE, "it was not asked in time"},
     [WAITER_STALE] = {ERROR_UNAVAILABLE, "it was not asked in time"},
-    [WAITER_ADMIN] = {ERROR_UNAVAILABLE,
-                      "the server to add did not answer in time: start it with --join, then try again"},
-    [WAITER_TRANSFER] = {ERROR_TIMEOUT, "the leadership transfer has begun, and the new leader is not known yet"},
+    [WAITER_ADMIN] =
+        {ERROR_UNAVAILABLE,
+         "the server to add did not answer in time: start it with --join, then try again"},
+    [WAITER_TRANSFER] = {ERROR_TIMEOUT,
+                         "the leadership transfer has begun, and the new leader is not known yet"},
     [WAITER_SNAPSHOT] = {ERROR_TIMEOUT, "the snapshot is not complete yet: it is being taken"},
     [WAITER_PROPOSED] = {ERROR_TIMEOUT, NULL},
     [WAITER_FORWARDED] = {ERROR_TIMEOUT, NULL},
-    [WAITER_LONG] = {ERROR_TIMEOUT, "other long queries have kept this node busy: try again, or ask another node"},
-    [WAITER_RUNNING] = {ERROR_TIMEOUT, "the query ran until the request's timeout: let it read less, or raise the "
-                                       "timeout (request_timeout_ms)"},
-    [WAITER_READING] = {ERROR_TIMEOUT, "no majority confirmed in time that the answer would be the newest"},
+    [WAITER_LONG] = {ERROR_TIMEOUT,
+                     "other long queries have kept this node busy: try again, or ask another node"},
+    [WAITER_RUNNING] = {ERROR_TIMEOUT,
+                        "the query ran until the request's timeout: let it read less, or raise the "
+                        "timeout (request_timeout_ms)"},
+    [WAITER_READING] = {ERROR_TIMEOUT,
+                        "no majority confirmed in time that the answer would be the newest"},
 };
 
 /* ---- admission ---- */
 
-/* Returns the limit that the request would exceed, or LIMITS_COUNT. Operators' requests are accepted even when commands
- * fill a limit, because then they are needed most. Live queries wait for minutes, so they leave a part to others. */
+/* Returns the limit that the request would exceed, or LIMITS_COUNT. Operators' requests are
+ * accepted even when commands fill a limit, because then they are needed most. Live queries wait
+ * for minutes, so they leave a part to others. */
 static enum limit exceeded_limit(const struct host *host, const struct request *request)
 {
     const struct waiters *waiters = &host->waiters;
     bool admin = request->kind == REQUEST_ADMIN;
     uint64_t count_max = host->settings.waiting_requests_max + (admin ? ADMIN_WAITING_EXTRA : 0);
-    uint64_t bytes_max = host->settings.client_memory_max + (admin ? host->settings.entry_bytes_max : 0);
+    uint64_t bytes_max =
+        host->settings.client_memory_max + (admin ? host->settings.entry_bytes_max : 0);
     if (request->kind == REQUEST_LIVE) count_max -= count_max / 8;
     if (request->body.size > host->settings.entry_bytes_max) return LIMIT_COMMAND_SIZE;
     if (waiters->bytes + request->body.size > bytes_max) return LIMIT_CLIENT_MEMORY;
     return waiters->count >= count_max ? LIMIT_WAITING_REQUESTS : LIMITS_COUNT;
 }
 
-/* Returns until when a command may be sent again. A key expires, and a later retry would be done again, so half of its
- * minimum is a safe limit, even if that is lowered meanwhile (keys.h). Before INIT this node does not know it. */
+/* Returns until when a command may be sent again. A key expires, and a later retry would be done
+ * again, so half of its minimum is a safe limit, even if that is lowered meanwhile (keys.h). Before
+ * INIT this node does not know it. */
 static uint64_t ask_again_until(const struct host *host, const struct waiter *waiter)
 {
     if (!waiter_is_deduplicated(waiter)) return 0;
     if (waiter->kind != REQUEST_KEYED) return waiter->deadline_us;
     if (!host->system->initialised) return 0;
     uint64_t min_ms = host->settings.idempotency_min_ms;
-    uint64_t kept_us = host->requests->arrivals_us + (min_ms < KEYS_GRACE_MS ? min_ms : KEYS_GRACE_MS) * 500;
+    uint64_t kept_us =
+        host->requests->arrivals_us + (min_ms < KEYS_GRACE_MS ? min_ms : KEYS_GRACE_MS) * 500;
     return kept_us < waiter->deadline_us ? kept_us : waiter->deadline_us;
 }
 
@@ -73,7 +85,8 @@ static const char *malformed(const struct request *request)
         return valid ? NULL : "a session is opened without its number, renewed and closed with it";
     }
     if (request->kind != REQUEST_COMMAND) return NULL;
-    if (request->session == 0) return request->sequence == 0 ? NULL : "a sequence is of no use without a session";
+    if (request->session == 0)
+        return request->sequence == 0 ? NULL : "a sequence is of no use without a session";
     bool valid = request->sequence > 0 && request->sequence <= INT64_MAX;
     return valid ? NULL : "a sequence in a session is from 1 to 2^63 - 1";
 }
@@ -87,13 +100,16 @@ static void accept_request(struct host *host, struct waiter *waiter, const struc
     if (request->kind == REQUEST_LIVE) live_admit(host, waiter);
 }
 
-void submit_admit(struct host *host, uint64_t request_id, const struct request *request, const struct raft_id *from)
+void submit_admit(struct host *host, uint64_t request_id, const struct request *request,
+                  const struct raft_id *from)
 {
-    uint64_t timeout_ms = request->timeout_ms != 0 ? request->timeout_ms : host->settings.request_timeout_ms;
+    uint64_t timeout_ms =
+        request->timeout_ms != 0 ? request->timeout_ms : host->settings.request_timeout_ms;
     enum limit limit = exceeded_limit(host, request);
     if (host->requests->arrivals_us == 0)
         host->requests->arrivals_us = host_now(host); /* the clock is read once per turn */
-    struct waiter *waiter = waiter_new(&host->waiters, host->requests->arrivals_us + timeout_ms * 1000);
+    struct waiter *waiter =
+        waiter_new(&host->waiters, host->requests->arrivals_us + timeout_ms * 1000);
     waiter->request_id = request_id;
     waiter->arrived_us = host->requests->arrivals_us;
     waiter->kind = request->kind;
@@ -107,7 +123,8 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
         waiter->peer = *from;
     } else {
         waiter->fence = request->term;
-        assert(waiter_index_find(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, WAITER_STATES) == NULL);
+        assert(waiter_index_find(&host->waiters, WAITERS_BY_REQUEST_ID, request_id,
+                                 WAITER_STATES) == NULL);
         waiter_index_add(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, waiter);
     }
     const char *wrong = malformed(request);
@@ -126,9 +143,9 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
 /* ---- routing ---- */
 
 /*
- * The other servers commit or replace the entries of a previous leader. If the disk of this node is full or stalled, it
- * cannot apply the result. So its clients are told at once that the outcome is unknown, and commands that are done only
- * once go to the next leader.
+ * The other servers commit or replace the entries of a previous leader. If the disk of this node is
+ * full or stalled, it cannot apply the result. So its clients are told at once that the outcome is
+ * unknown, and commands that are done only once go to the next leader.
  */
 void submit_abandon_proposals(struct host *host)
 {
@@ -149,8 +166,9 @@ void submit_abandon_proposals(struct host *host)
     }
 }
 
-/* Terms never decrease along a log. So once an entry of a later term is applied, the proposals after it are lost, even
- * if no entry has taken their index yet. The list is in the order of terms. */
+/* Terms never decrease along a log. So once an entry of a later term is applied, the proposals
+ * after it are lost, even if no entry has taken their index yet. The list is in the order of
+ * terms. */
 void submit_end_superseded(struct host *host)
 {
     struct waiter_list *proposed = &host->waiters.lists[WAITER_PROPOSED];
@@ -162,7 +180,8 @@ void submit_end_superseded(struct host *host)
     }
 }
 
-/* Returns until when a node with a full disk waits for a leader. After that the others seem to have full disks, too. */
+/* Returns until when a node with a full disk waits for a leader. After that the others seem to have
+ * full disks, too. */
 static uint64_t full_until_us(const struct host *host)
 {
     uint64_t since_us = raft_id_none(&host->leader) ? host->monitor.leaderless_us : host->heard_us;
@@ -173,7 +192,8 @@ static void unpark_all(struct host *host)
 {
     struct waiter_list *parked = &host->waiters.lists[WAITER_PARKED];
     host->route_again = false;
-    while (parked->first != NULL) waiter_move(&host->waiters, parked->first, WAITER_ARRIVED);
+    while (parked->first != NULL)
+        waiter_move(&host->waiters, parked->first, WAITER_ARRIVED);
     forward_reconsider(host);
 }
 
@@ -197,7 +217,8 @@ static void route_leading(struct host *host, struct waiter *waiter)
     } else if (!host->apply->app_loaded || (waiter->kind != REQUEST_QUERY && !host->clock->set)) {
         park(host, waiter, waiter->deadline_us);
     } else {
-        waiter_move(&host->waiters, waiter, waiter->kind == REQUEST_QUERY ? WAITER_QUERY : WAITER_COMMAND);
+        waiter_move(&host->waiters, waiter,
+                    waiter->kind == REQUEST_QUERY ? WAITER_QUERY : WAITER_COMMAND);
     }
 }
 
@@ -212,7 +233,8 @@ static void answer_leader_address(struct host *host, struct waiter *waiter)
     answer(host, waiter, ERROR_NOT_LEADER, buffer_slice(&host->scratch));
 }
 
-/* Snapshots, backups and a node's own settings do not go to the leader. Returns false for any other admin request. */
+/* Snapshots, backups and a node's own settings do not go to the leader. Returns false for any other
+ * admin request. */
 static bool route_local_admin(struct host *host, struct waiter *waiter)
 {
     struct slice arguments;
@@ -225,8 +247,8 @@ static bool route_local_admin(struct host *host, struct waiter *waiter)
     return true;
 }
 
-/* Routes a request while this node does not trust its state. A leader soon transfers leadership or is consistent
- * again. */
+/* Routes a request while this node does not trust its state. A leader soon transfers leadership or
+ * is consistent again. */
 static void route_inconsistent(struct host *host, struct waiter *waiter)
 {
     bool stale = waiter->consistency == CONSISTENCY_STALE && waiter->kind == REQUEST_QUERY;
@@ -238,8 +260,9 @@ static void route_inconsistent(struct host *host, struct waiter *waiter)
         forward_or_park(host, waiter);
 }
 
-/* Every attempt is routed. A command is proposed in that turn, or waits for disk space while this node leads, and is
- * routed again in the first turn in which it does not. So its entry has the fence's term. */
+/* Every attempt is routed. A command is proposed in that turn, or waits for disk space while this
+ * node leads, and is routed again in the first turn in which it does not. So its entry has the
+ * fence's term. */
 static bool fenced_off(const struct host *host, const struct waiter *waiter)
 {
     uint64_t fence_term = host->system->fence_offset + host->term;
@@ -252,8 +275,8 @@ static bool follower_may_read(const struct host *host, const struct waiter *wait
     struct mp_reader reader = mp_reader_of(waiter->body.bytes);
     struct slice name;
     return host->settings.follower_reads != 0 ||
-           (host->tables->declared && mp_read_array(&reader, &(uint32_t){0}) && mp_read_string(&reader, &name) &&
-            slice_equal(name, slice_text(SELECT_NAME)));
+           (host->tables->declared && mp_read_array(&reader, &(uint32_t){0}) &&
+            mp_read_string(&reader, &name) && slice_equal(name, slice_text(SELECT_NAME)));
 }
 
 /* Always moves the waiter out of ARRIVED. */
@@ -263,11 +286,13 @@ static void route(struct host *host, struct waiter *waiter)
     if (host->stop.stage != STOP_NONE) {
         answer_later(host, waiter, ERROR_SHUTTING_DOWN, NULL);
     } else if (fenced_off(host, waiter)) {
-        answer_later(host, waiter, ERROR_NOT_LEADER, "this node does not lead in the request's term: it was not done");
+        answer_later(host, waiter, ERROR_NOT_LEADER,
+                     "this node does not lead in the request's term: it was not done");
     } else if (waiter->live) {
         live_route(host, waiter);
     } else if (waiter->uncertain && !may_ask_again(host, waiter)) {
-        answer_later(host, waiter, ERROR_TIMEOUT, NULL); /* no answer to an earlier attempt can reach it any more */
+        /* no answer to an earlier attempt can reach it any more */
+        answer_later(host, waiter, ERROR_TIMEOUT, NULL);
     } else if (!state_trusted(host) && waiter->kind != REQUEST_ADMIN) {
         route_inconsistent(host, waiter);
     } else if (waiter->kind == REQUEST_QUERY && waiter->consistency == CONSISTENCY_STALE) {
@@ -281,14 +306,17 @@ static void route(struct host *host, struct waiter *waiter)
     } else if (waiter->remote && waiter->kind == REQUEST_ADMIN) {
         answer_leader_address(host, waiter);
     } else if (waiter->remote) {
-        answer_later(host, waiter, ERROR_NOT_LEADER, NULL); /* a forwarded request is never forwarded again */
-    } else if (waiter->kind == REQUEST_QUERY && follower_may_read(host, waiter) && host->apply->app_loaded &&
-               !raft_id_none(&host->leader) && host_runs(host) && !host->skips->halted && !disk_blocked(host)) {
+        /* a forwarded request is never forwarded again */
+        answer_later(host, waiter, ERROR_NOT_LEADER, NULL);
+    } else if (waiter->kind == REQUEST_QUERY && follower_may_read(host, waiter) &&
+               host->apply->app_loaded && !raft_id_none(&host->leader) && host_runs(host) &&
+               !host->skips->halted && !disk_blocked(host)) {
         waiter_move(&host->waiters, waiter, WAITER_QUERY);
     } else {
         forward_or_park(host, waiter);
         bool earlier = host->disk_full && full_until_us(host) < waiter->wake_us;
-        if (earlier && waiter->state == WAITER_PARKED) waiter_wake_at(&host->waiters, waiter, full_until_us(host));
+        if (earlier && waiter->state == WAITER_PARKED)
+            waiter_wake_at(&host->waiters, waiter, full_until_us(host));
     }
 }
 
@@ -296,7 +324,8 @@ void submit_route(struct host *host)
 {
     if (host->route_again) unpark_all(host);
     struct waiter_list *arrived = &host->waiters.lists[WAITER_ARRIVED];
-    while (arrived->first != NULL) route(host, arrived->first);
+    while (arrived->first != NULL)
+        route(host, arrived->first);
 }
 
 /* ---- deadlines and refusals ---- */
@@ -309,7 +338,8 @@ static void send_refusal(struct host *host, struct waiter *waiter)
     if (waiter->limit != LIMITS_COUNT) {
         const struct setting_row *row = settings_find(limit_setting(waiter->limit));
         snprintf(text, sizeof text, "%s: %s is %s. %s", error_help(waiter->code), row->name,
-                 settings_format(row, settings_get(&host->settings, row), value), limit_way_out(waiter->limit));
+                 settings_format(row, settings_get(&host->settings, row), value),
+                 limit_way_out(waiter->limit));
         message = text;
     }
     answer_error(host, waiter, waiter->code, message);
@@ -324,36 +354,43 @@ static bool waits_for_machine(const struct host *host, const struct waiter *wait
 void submit_expire(struct host *host)
 {
     struct waiter *waiter;
-    while ((waiter = waiters_first_due(&host->waiters)) != NULL && waiter->wake_us <= host->now_us) {
+    while ((waiter = waiters_first_due(&host->waiters)) != NULL &&
+           waiter->wake_us <= host->now_us) {
         if (waiter->state == WAITER_ANSWERED) {
             send_refusal(host, waiter);
         } else if (waiter->state == WAITER_POSTPONED) {
             answer_at_limit(host, waiter, waiter->live ? LIMIT_LIVE_RESULTS : LIMIT_CLIENT_MEMORY);
         } else if (waiter->state == WAITER_COMMAND && host->batch->awaits_commits) {
             answer_at_limit(host, waiter, LIMIT_UNCOMMITTED);
-        } else if (waiter->state == WAITER_SELECTING || (waiter->deserted && waiter->deadline_us <= host->now_us)) {
+        } else if (waiter->state == WAITER_SELECTING ||
+                   (waiter->deserted && waiter->deadline_us <= host->now_us)) {
             selects_expire(host, waiter);
         } else if (waiter->state == WAITER_COMMAND && !tables_let_propose(host)) {
             answer_error(host, waiter, ERROR_UNAVAILABLE,
                          "the leader's SQL tables were still behind its log: it was not done");
-        } else if (waiter->kind == REQUEST_ADMIN && (waiter->state == WAITER_LONG || waiter->state == WAITER_RUNNING)) {
+        } else if (waiter->kind == REQUEST_ADMIN &&
+                   (waiter->state == WAITER_LONG || waiter->state == WAITER_RUNNING)) {
             answer_error(host, waiter, ERROR_UNAVAILABLE,
                          "the leader could not load the app in time: it was not deployed");
         } else if (waiter->state == WAITER_WATCHING) {
             live_leave(host, waiter, true);
-        } else if (waiter->deadline_us <= host->now_us && waiter->state == WAITER_READING && host->tables->full) {
-            answer_error(
-                host, waiter, ERROR_TIMEOUT,
-                "this node's disk is full, so it cannot write its SQL tables: free some space, or ask another node");
+        } else if (waiter->deadline_us <= host->now_us && waiter->state == WAITER_READING &&
+                   host->tables->full) {
+            answer_error(host, waiter, ERROR_TIMEOUT,
+                         "this node's disk is full, so it cannot write its SQL tables: free some "
+                         "space, or ask another node");
         } else if (waiter->deadline_us <= host->now_us && waits_for_machine(host, waiter)) {
-            answer_error(host, waiter, overdue_rows[waiter->state].code,
-                         "this node was busy with a long command or query: try again, or ask another node");
+            answer_error(
+                host, waiter, overdue_rows[waiter->state].code,
+                "this node was busy with a long command or query: try again, or ask another node");
         } else if (waiter->deadline_us <= host->now_us && waiter->state == WAITER_FORWARDED &&
                    waiter->kind == REQUEST_QUERY) {
             answer_error(host, waiter, ERROR_TIMEOUT,
-                         "the leader did not answer in time: if the query is long, give it a longer timeout");
+                         "the leader did not answer in time: if the query is long, give it a "
+                         "longer timeout");
         } else if (waiter->deadline_us <= host->now_us) {
-            answer_error(host, waiter, overdue_rows[waiter->state].code, overdue_rows[waiter->state].message);
+            answer_error(host, waiter, overdue_rows[waiter->state].code,
+                         overdue_rows[waiter->state].message);
         } else if (waiter->state == WAITER_FORWARDED) {
             forward_overdue(host, waiter);
         } else {
@@ -365,5 +402,6 @@ void submit_expire(struct host *host)
 void submit_send_refusals(struct host *host)
 {
     struct waiter_list *answered = &host->waiters.lists[WAITER_ANSWERED];
-    while (answered->first != NULL) send_refusal(host, answered->first);
+    while (answered->first != NULL)
+        send_refusal(host, answered->first);
 }

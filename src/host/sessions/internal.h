@@ -5,12 +5,14 @@
 #include "host/sessions/sessions.h"
 
 /* Puts a value into a table of the sessions' tree, in a transaction of its own. */
-void sessions_put(struct sessions *sessions, struct state_table *table, struct state_key key, struct state_value value);
+void sessions_put(struct sessions *sessions, struct state_table *table, struct state_key key,
+                  struct state_value value);
 
 /* Takes a slot for a session whose table is in the tree, as the one that was used last. */
 void sessions_attach(struct sessions *sessions, uint64_t id, struct state_table *table);
 
-/* Reads a reply that is kept in a session, and borrows its bytes. Returns false if they are damaged. */
+/* Reads a reply that is kept in a session, and borrows its bytes. Returns false if they are
+ * damaged. */
 bool kept_read(struct slice bytes, struct kept *kept);
 
 #endif

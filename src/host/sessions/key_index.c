@@ -1,5 +1,5 @@
-/* See key_index.h. A slot has 24 bits of the hash, its tag, above the position. The tag alone decides where probing
- * begins, so a shard is rebuilt without reading any key. */
+/* See key_index.h. A slot has 24 bits of the hash, its tag, above the position. The tag alone
+ * decides where probing begins, so a shard is rebuilt without reading any key. */
 #include "host/sessions/key_index.h"
 
 #include "base/memory.h"
@@ -52,7 +52,8 @@ static void insert(struct key_shard *shard, uint32_t tag, uint64_t position)
     assert(position - shard->base <= OFFSET_MAX);
     assert(shard->used + 1 < shard->capacity); /* a free slot ends every search */
     uint32_t at = home_of(shard, tag);
-    while (shard->slots[at] != 0) at = slot_after(shard, at);
+    while (shard->slots[at] != 0)
+        at = slot_after(shard, at);
     shard->slots[at] = (uint64_t)tag << OFFSET_BITS | (position - shard->base);
     shard->used++;
 }
@@ -61,11 +62,13 @@ static void rebuild(struct key_index *index, struct key_shard *shard, uint64_t f
 {
     const struct key_shard old = *shard;
     uint64_t live = 0;
-    for (uint32_t at = 0; at < old.capacity; at++) live += is_live(&old, at, first);
+    for (uint32_t at = 0; at < old.capacity; at++)
+        live += is_live(&old, at, first);
     uint32_t capacity = (uint32_t)(live * 100 / REBUILT_PERCENT + SLOTS_MIN);
     *shard = (struct key_shard){memory_zero(capacity, sizeof *shard->slots), first, capacity, 0};
     for (uint32_t at = 0; at < old.capacity; at++) {
-        if (is_live(&old, at, first)) insert(shard, (uint32_t)(old.slots[at] >> OFFSET_BITS), position_in(&old, at));
+        if (is_live(&old, at, first))
+            insert(shard, (uint32_t)(old.slots[at] >> OFFSET_BITS), position_in(&old, at));
     }
     index->capacity = index->capacity - old.capacity + capacity;
     memory_free(old.slots);
@@ -73,7 +76,8 @@ static void rebuild(struct key_index *index, struct key_shard *shard, uint64_t f
 
 void key_index_deinit(struct key_index *index)
 {
-    for (unsigned i = 0; index->shards != NULL && i < SHARDS; i++) memory_free(index->shards[i].slots);
+    for (unsigned i = 0; index->shards != NULL && i < SHARDS; i++)
+        memory_free(index->shards[i].slots);
     memory_free(index->shards);
     *index = (struct key_index){0};
 }
@@ -87,7 +91,8 @@ void key_index_add(struct key_index *index, uint64_t hash, uint64_t position, ui
     insert(shard, tag_of(hash), position);
 }
 
-/* Rebuilt shards have less than two slots per key beyond their minimum, so one round at most ends the shrinking. */
+/* Rebuilt shards have less than two slots per key beyond their minimum, so one round at most ends
+ * the shrinking. */
 bool key_index_shrink(struct key_index *index, uint64_t count, uint64_t first)
 {
     if (index->capacity <= 2 * count + 2 * SHARDS * SLOTS_MIN) return false;
@@ -109,7 +114,8 @@ bool key_search_next(struct key_search *search, uint64_t *position)
         uint32_t at = search->at;
         search->at = slot_after(shard, at);
         *position = position_in(shard, at);
-        if (shard->slots[at] >> OFFSET_BITS == search->tag && *position >= search->first) return true;
+        if (shard->slots[at] >> OFFSET_BITS == search->tag && *position >= search->first)
+            return true;
     }
     return false;
 }

@@ -1,5 +1,6 @@
 /*
- * See keys.h. A block is the number of its first key (u64), followed by records. Integers are little-endian.
+ * See keys.h. A block is the number of its first key (u64), followed by records. Integers are
+ * little-endian.
  *
  *   16 bytes   the name
  *    5         age_ms when the key was stored, modulo 2^40
@@ -9,7 +10,8 @@
  *    1         the size of the reply; or LONG_REPLY, and then the size as u32
  *              the reply
  *
- * The head is the numbers of `struct keys` (u64 each, in the order of `numbers`), followed by the newest block.
+ * The head is the numbers of `struct keys` (u64 each, in the order of `numbers`), followed by the
+ * newest block.
  */
 #include "host/sessions/keys.h"
 
@@ -34,10 +36,11 @@
 #define LONG_REPLY  0xFF
 
 static const size_t numbers[] = {
-    offsetof(struct keys, first.position), offsetof(struct keys, first.number), offsetof(struct keys, end.position),
-    offsetof(struct keys, end.number),     offsetof(struct keys, age_ms),       offsetof(struct keys, min_ms),
-    offsetof(struct keys, setting_ms),     offsetof(struct keys, lower_ms),     offsetof(struct keys, chain),
-    offsetof(struct keys, seed),
+    offsetof(struct keys, first.position), offsetof(struct keys, first.number),
+    offsetof(struct keys, end.position),   offsetof(struct keys, end.number),
+    offsetof(struct keys, age_ms),         offsetof(struct keys, min_ms),
+    offsetof(struct keys, setting_ms),     offsetof(struct keys, lower_ms),
+    offsetof(struct keys, chain),          offsetof(struct keys, seed),
 };
 #define NUMBERS      (sizeof numbers / sizeof *numbers)
 #define NUMBERS_SIZE (8 * NUMBERS)
@@ -56,7 +59,8 @@ struct record {
 
 /* ---- records and blocks ---- */
 
-static void write_record(struct buffer *out, const uint8_t *name, uint64_t age_ms, const struct kept *kept)
+static void write_record(struct buffer *out, const uint8_t *name, uint64_t age_ms,
+                         const struct kept *kept)
 {
     uint8_t head[RECORD_HEAD + 8 + 5];
     size_t size = RECORD_HEAD;
@@ -78,15 +82,19 @@ static void write_record(struct buffer *out, const uint8_t *name, uint64_t age_m
     buffer_append_slice(out, kept->reply);
 }
 
-/* A restore checks the hash of each block, but has no time to check millions of records. So in a forged backup, bytes
- * that are not a record count as one old key without a name, up to the end of their block. */
-static struct record record_at(const struct keys *keys, const struct block *block, uint64_t position)
+/* A restore checks the hash of each block, but has no time to check millions of records. So in a
+ * forged backup, bytes that are not a record count as one old key without a name, up to the end of
+ * their block. */
+static struct record record_at(const struct keys *keys, const struct block *block,
+                               uint64_t position)
 {
     const uint8_t *bytes = block->records.data + (position - block->start.position);
-    size_t left = block->records.size - (size_t)(position - block->start.position), at = RECORD_HEAD;
+    size_t left = block->records.size - (size_t)(position - block->start.position),
+           at = RECORD_HEAD;
     const struct record invalid = {.age_ms = AGE_MASK, .size = left};
     struct record record = {.name = bytes};
-    if (left <= at || !error_from_number(bytes[CODE_AT] & (HAS_INPUTS - 1), &record.kept.code)) return invalid;
+    if (left <= at || !error_from_number(bytes[CODE_AT] & (HAS_INPUTS - 1), &record.kept.code))
+        return invalid;
     record.age_ms = (keys->age_ms - get_u64(bytes + AGE_AT)) & AGE_MASK;
     record.kept.command_hash = get_u64(bytes + HASH_AT);
     if (bytes[CODE_AT] & HAS_INPUTS) {
@@ -108,7 +116,8 @@ static struct record record_at(const struct keys *keys, const struct block *bloc
 
 static struct block block_of(uint64_t position, struct slice bytes)
 {
-    return (struct block){{position, get_u64(bytes.data)}, slice_of(bytes.data + BLOCK_HEAD, bytes.size - BLOCK_HEAD)};
+    return (struct block){{position, get_u64(bytes.data)},
+                          slice_of(bytes.data + BLOCK_HEAD, bytes.size - BLOCK_HEAD)};
 }
 
 static uint64_t block_end(const struct block *block)
@@ -122,11 +131,13 @@ static uint64_t newest_position(const struct keys *keys)
     return keys->end.position - (keys->newest.size > 0 ? keys->newest.size - BLOCK_HEAD : 0);
 }
 
-/* Returns the block with this position, which is in the queue. Its bytes are borrowed until the keys change. */
+/* Returns the block with this position, which is in the queue. Its bytes are borrowed until the
+ * keys change. */
 static struct block block_at(const struct keys *keys, uint64_t position)
 {
     assert(position >= keys->first.position && position < keys->end.position);
-    if (position >= newest_position(keys)) return block_of(newest_position(keys), buffer_slice(&keys->newest));
+    if (position >= newest_position(keys))
+        return block_of(newest_position(keys), buffer_slice(&keys->newest));
     struct state_key last = state_key_integer((int64_t)position), key;
     struct state_cursor cursor;
     struct state_value value;
@@ -136,7 +147,8 @@ static struct block block_at(const struct keys *keys, uint64_t position)
     return block_of((uint64_t)key.integer, value.string);
 }
 
-static void put(struct keys *keys, struct state_table *table, struct state_key key, struct state_value value)
+static void put(struct keys *keys, struct state_table *table, struct state_key key,
+                struct state_value value)
 {
     state_begin(keys->tree);
     bool fits = state_put(keys->tree, table, key, value);
@@ -191,7 +203,8 @@ uint64_t keys_promised_bytes(const struct keys *keys)
     uint64_t low = keys->first.position, high = keys->end.position;
     while (low < high) {
         struct block block = block_at(keys, low + (high - low) / 2);
-        struct key_mark start = block.start.position > keys->first.position ? block.start : keys->first;
+        struct key_mark start =
+            block.start.position > keys->first.position ? block.start : keys->first;
         if (record_at(keys, &block, start.position).age_ms < keys->min_ms) {
             high = start.position;
         } else {
@@ -213,38 +226,45 @@ uint64_t keys_promised_bytes(const struct keys *keys)
 
 bool keys_full(const struct keys *keys, const struct settings *settings)
 {
-    return keys_bytes(keys) >= settings->idempotency_bytes_max && keys_reach_ms(keys) < keys->min_ms;
+    return keys_bytes(keys) >= settings->idempotency_bytes_max &&
+           keys_reach_ms(keys) < keys->min_ms;
 }
 
 static uint64_t share_used(const struct keys *keys, uint64_t sharer)
 {
     const struct state_table *shares = state_get_table(state_root(keys->tree), KEYS_SHARES);
-    struct state_value bytes = shares != NULL ? state_get(shares, state_key_integer((int64_t)sharer)) : state_nil();
+    struct state_value bytes =
+        shares != NULL ? state_get(shares, state_key_integer((int64_t)sharer)) : state_nil();
     return bytes.type == STATE_INTEGER ? (uint64_t)bytes.integer : 0;
 }
 
 bool keys_share_is_full(const struct keys *keys, const struct settings *settings, uint64_t sharer)
 {
     uint64_t room = settings->idempotency_bytes_max;
-    uint64_t needed = sharer == 0 ? 0 : share_used(keys, sharer) * (sharer == OWNER_ANONYMOUS ? 1 : USER_PARTS);
-    return needed > 0 && needed + keys_bytes(keys) > room && needed + keys_promised_bytes(keys) > room;
+    uint64_t needed =
+        sharer == 0 ? 0 : share_used(keys, sharer) * (sharer == OWNER_ANONYMOUS ? 1 : USER_PARTS);
+    return needed > 0 && needed + keys_bytes(keys) > room &&
+           needed + keys_promised_bytes(keys) > room;
 }
 
 bool keys_overdue(const struct keys *keys, const struct settings *settings)
 {
     uint64_t age_ms = keys_reach_ms(keys);
     if (is_empty(keys) || age_ms < keys->min_ms) return false;
-    return age_ms >= settings->idempotency_max_ms || keys_bytes(keys) >= settings->idempotency_bytes_max;
+    return age_ms >= settings->idempotency_max_ms ||
+           keys_bytes(keys) >= settings->idempotency_bytes_max;
 }
 
 /* The young keys are counted last, because that takes some microseconds. */
-uint64_t keys_entry_due_ms(const struct keys *keys, const struct settings *settings, uint64_t passed_ms)
+uint64_t keys_entry_due_ms(const struct keys *keys, const struct settings *settings,
+                           uint64_t passed_ms)
 {
     uint64_t bytes_max = settings->idempotency_bytes_max, gap_ms_max = keys->min_ms / GAP_PARTS;
     if (keys_overdue(keys, settings)) return 0;
     if (!limit_is_near((struct limit_use){keys_bytes(keys), bytes_max})) return KEYS_NEVER;
     if (passed_ms < gap_ms_max) return gap_ms_max;
-    return limit_is_near((struct limit_use){keys_promised_bytes(keys), bytes_max}) ? gap_ms_max : KEYS_NEVER;
+    return limit_is_near((struct limit_use){keys_promised_bytes(keys), bytes_max}) ? gap_ms_max
+                                                                                   : KEYS_NEVER;
 }
 
 /* Returns the bytes of the record. */
@@ -258,14 +278,16 @@ static size_t forget_oldest(struct keys *keys)
         put(keys, keys->blocks, state_key_integer((int64_t)block.start.position), state_nil());
     else
         buffer_deinit(&keys->newest);
-    keys->first.number = is_empty(keys) ? keys->end.number : block_at(keys, keys->first.position).start.number;
+    keys->first.number =
+        is_empty(keys) ? keys->end.number : block_at(keys, keys->first.position).start.number;
     return size;
 }
 
 static void forget_slice(struct keys *keys, const struct settings *settings)
 {
     size_t bytes = 0;
-    while (bytes < KEYS_SLICE_BYTES && keys_overdue(keys, settings)) bytes += forget_oldest(keys);
+    while (bytes < KEYS_SLICE_BYTES && keys_overdue(keys, settings))
+        bytes += forget_oldest(keys);
 }
 
 void keys_forget_old(struct keys *keys)
@@ -281,9 +303,11 @@ void keys_advance(struct keys *keys, const struct settings *settings, uint64_t p
     keys->setting_ms = settings->idempotency_min_ms;
     if (lowered && keys->min_ms > KEYS_GRACE_MS) keys->min_ms = KEYS_GRACE_MS;
     if (keys->min_ms < keys->setting_ms) keys->min_ms = keys->setting_ms;
-    uint64_t gap_ms_max = keys->min_ms / GAP_PARTS, gap_ms = passed_ms < gap_ms_max ? passed_ms : gap_ms_max;
+    uint64_t gap_ms_max = keys->min_ms / GAP_PARTS,
+             gap_ms = passed_ms < gap_ms_max ? passed_ms : gap_ms_max;
     keys->age_ms += gap_ms;
-    if (keys->age_ms % keys->min_ms < gap_ms) put(keys, state_root(keys->tree), KEYS_SHARES, state_nil());
+    if (keys->age_ms % keys->min_ms < gap_ms)
+        put(keys, state_root(keys->tree), KEYS_SHARES, state_nil());
     if (lowered) keys->lower_ms = keys->age_ms + keys->min_ms;
     if (keys->age_ms >= keys->lower_ms) keys->min_ms = keys->setting_ms;
     forget_slice(keys, settings);
@@ -303,7 +327,8 @@ static void index_block(struct keys *keys)
     while (keys->indexed < block_end(&block)) {
         struct record record = record_at(keys, &block, keys->indexed);
         if (record.name != NULL)
-            key_index_add(&keys->index, hash_name(keys, record.name), keys->indexed, keys->first.position);
+            key_index_add(&keys->index, hash_name(keys, record.name), keys->indexed,
+                          keys->first.position);
         keys->indexed += record.size;
     }
 }
@@ -311,15 +336,18 @@ static void index_block(struct keys *keys)
 bool keys_tend(struct keys *keys)
 {
     if (keys->indexed < keys->first.position) keys->indexed = keys->first.position;
-    if (keys_indexed(keys)) return key_index_shrink(&keys->index, keys_count(keys), keys->first.position);
+    if (keys_indexed(keys))
+        return key_index_shrink(&keys->index, keys_count(keys), keys->first.position);
     index_block(keys);
     return true;
 }
 
 bool keys_find(struct keys *keys, const uint8_t name[KEY_NAME_SIZE], struct kept *kept)
 {
-    while (!keys_indexed(keys)) keys_tend(keys);
-    struct key_search search = key_index_search(&keys->index, hash_name(keys, name), keys->first.position);
+    while (!keys_indexed(keys))
+        keys_tend(keys);
+    struct key_search search =
+        key_index_search(&keys->index, hash_name(keys, name), keys->first.position);
     uint64_t position;
     while (key_search_next(&search, &position)) {
         struct block block = block_at(keys, position);
@@ -349,8 +377,10 @@ void keys_add(struct keys *keys, const struct settings *settings, const uint8_t 
     if (sharer != 0) {
         uint64_t used = share_used(keys, sharer) + size + KEY_INDEX_COST;
         state_begin(keys->tree);
-        struct state_table *shares = state_make_table(keys->tree, state_root(keys->tree), KEYS_SHARES);
-        state_put(keys->tree, shares, state_key_integer((int64_t)sharer), state_integer((int64_t)used));
+        struct state_table *shares =
+            state_make_table(keys->tree, state_root(keys->tree), KEYS_SHARES);
+        state_put(keys->tree, shares, state_key_integer((int64_t)sharer),
+                  state_integer((int64_t)used));
         state_commit(keys->tree);
     }
     if (keys->newest.size >= BLOCK_BYTES) {
@@ -387,7 +417,8 @@ void keys_write_head(const struct keys *keys, struct buffer *out)
     buffer_append_slice(out, buffer_slice(&keys->newest));
 }
 
-/* The blocks must follow each other up to the newest one, and the first of all blocks must have the oldest key. */
+/* The blocks must follow each other up to the newest one, and the first of all blocks must have the
+ * oldest key. */
 static bool blocks_fit(const struct keys *keys)
 {
     struct state_cursor cursor;
@@ -396,13 +427,15 @@ static bool blocks_fit(const struct keys *keys)
     uint64_t start = newest_position(keys), end = keys->end.position;
     state_scan(&cursor, keys->blocks, &(struct state_range){.reverse = true});
     while (state_scan_next(&cursor, &key, &value)) {
-        if (key.is_string || key.integer < 0 || value.type != STATE_STRING || value.string.size <= BLOCK_HEAD)
+        if (key.is_string || key.integer < 0 || value.type != STATE_STRING ||
+            value.string.size <= BLOCK_HEAD)
             return false;
         if ((uint64_t)key.integer + value.string.size - BLOCK_HEAD != start) return false;
         end = start;
         start = (uint64_t)key.integer;
     }
-    return start == end ? keys->first.position == end : keys->first.position >= start && keys->first.position < end;
+    return start == end ? keys->first.position == end
+                        : keys->first.position >= start && keys->first.position < end;
 }
 
 bool keys_restored(struct keys *keys, struct slice head, struct state_table *blocks)
@@ -413,15 +446,19 @@ bool keys_restored(struct keys *keys, struct slice head, struct state_table *blo
         memcpy((char *)keys + numbers[i], &number, sizeof number);
     }
     struct slice newest = slice_of(head.data + NUMBERS_SIZE, head.size - NUMBERS_SIZE);
-    if (newest.size > 0 && (newest.size <= BLOCK_HEAD || newest.size - BLOCK_HEAD > keys->end.position)) return false;
+    if (newest.size > 0 &&
+        (newest.size <= BLOCK_HEAD || newest.size - BLOCK_HEAD > keys->end.position))
+        return false;
     if (keys->end.position > INT64_MAX / 2 || keys->first.number > keys->end.number) return false;
     buffer_append_slice(&keys->newest, newest);
     keys->blocks = blocks;
     keys->indexed = keys->first.position;
     if (!blocks_fit(keys)) return false;
     if (newest.size == 0) return true;
-    const struct block block = block_of(newest_position(keys), newest); /* more records will follow these */
-    uint64_t position = keys->first.position > block.start.position ? keys->first.position : block.start.position;
+    /* more records will follow these */
+    const struct block block = block_of(newest_position(keys), newest);
+    uint64_t position =
+        keys->first.position > block.start.position ? keys->first.position : block.start.position;
     for (struct record record; position < keys->end.position; position += record.size) {
         record = record_at(keys, &block, position);
         if (record.name == NULL) return false;

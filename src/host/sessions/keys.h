@@ -1,24 +1,28 @@
 /*
- * The idempotency keys with their replies: a queue, oldest first. Everything here but the index depends only on the
- * entries applied and the replicated settings.
+ * The idempotency keys with their replies: a queue, oldest first. Everything here but the index
+ * depends only on the entries applied and the replicated settings.
  *
- * A key is kept for at least idempotency_min_ms. After that it is forgotten when the keys fill idempotency_bytes_max,
- * or when it is older than idempotency_max_ms. A new key is refused only if the keys that are younger than the minimum
- * fill idempotency_bytes_max.
+ * A key is kept for at least idempotency_min_ms. After that it is forgotten when the keys fill
+ * idempotency_bytes_max, or when it is older than idempotency_max_ms. A new key is refused only if
+ * the keys that are younger than the minimum fill idempotency_bytes_max.
  *
- * A user has only a share: in each period of the minimum, a sixteenth of the room that young keys leave free. Anonymous
- * clients together may take as much as stays free. The table KEYS_SHARES has the bytes of this period, by owner.
+ * A user has only a share: in each period of the minimum, a sixteenth of the room that young keys
+ * leave free. Anonymous clients together may take as much as stays free. The table KEYS_SHARES has
+ * the bytes of this period, by owner.
  *
- * Keys age by a clock of their own, on which a gap between two entries counts as at most a sixteenth of the minimum. So
- * a leader whose clock is far ahead cannot make all keys expire at once. One entry forgets only about KEYS_SLICE_BYTES.
- * Keys may therefore be forgotten late, but never early.
+ * Keys age by a clock of their own, on which a gap between two entries counts as at most a
+ * sixteenth of the minimum. So a leader whose clock is far ahead cannot make all keys expire at
+ * once. One entry forgets only about KEYS_SLICE_BYTES. Keys may therefore be forgotten late, but
+ * never early.
  *
- * Retries that are under way rely on the minimum. So a lowered minimum comes into force only after the old one has
- * passed, or after KEYS_GRACE_MS if that is shorter. Nodes and clients retry by themselves for at most half of that.
+ * Retries that are under way rely on the minimum. So a lowered minimum comes into force only after
+ * the old one has passed, or after KEYS_GRACE_MS if that is shorter. Nodes and clients retry by
+ * themselves for at most half of that.
  *
- * The keys are packed into blocks. A full block is a string in a table of the sessions' tree, under the position of its
- * first key, and never changes. So the tree hashes, saves, restores and frees hundreds of keys at a time. The newest
- * block and the numbers below are the head, which is in the tree only while a snapshot begins.
+ * The keys are packed into blocks. A full block is a string in a table of the sessions' tree, under
+ * the position of its first key, and never changes. So the tree hashes, saves, restores and frees
+ * hundreds of keys at a time. The newest block and the numbers below are the head, which is in the
+ * tree only while a snapshot begins.
  */
 #ifndef MOONCLAVE_HOST_SESSIONS_KEYS_H
 #define MOONCLAVE_HOST_SESSIONS_KEYS_H
@@ -29,12 +33,14 @@
 #include "host/sessions/key_index.h"
 #include "state/state.h"
 
-#define KEY_NAME_SIZE    16
-#define KEY_INDEX_COST   16 /* bytes of the index that count for each key, in addition to its record */
+#define KEY_NAME_SIZE 16
+/* bytes of the index that count for each key, in addition to its record */
+#define KEY_INDEX_COST   16
 #define KEYS_SLICE_BYTES 262144
 #define KEYS_GRACE_MS    300000
-#define KEYS_SHARES      state_key_text("shares") /* in the root of the tree, unless it would be empty */
-#define KEYS_NEVER       UINT64_MAX
+/* in the root of the tree, unless it would be empty */
+#define KEYS_SHARES state_key_text("shares")
+#define KEYS_NEVER  UINT64_MAX
 
 /* The outcome of a command, which is kept for its retries. */
 struct kept {
@@ -58,37 +64,46 @@ struct keys {
     uint64_t min_ms;     /* the minimum in force */
     uint64_t setting_ms; /* idempotency_min_ms at the last entry */
     uint64_t lower_ms;   /* the age_ms from which a lowered setting is in force */
-    uint64_t seed;       /* of the index, so that a client cannot choose keys that crowd one part of it */
-    uint64_t chain;      /* the hash of all keys that were ever stored */
+    uint64_t seed; /* of the index, so that a client cannot choose keys that crowd one part of it */
+    uint64_t chain; /* the hash of all keys that were ever stored */
 
     struct key_index index;
-    uint64_t indexed; /* the index has the keys before this position; after a restore it lags behind `end` */
+    /* the index has the keys before this position; after a restore it lags behind `end` */
+    uint64_t indexed;
 };
 
-void keys_init(struct keys *keys, struct state *tree, struct state_table *blocks); /* `blocks` is empty */
+/* `blocks` is empty */
+void keys_init(struct keys *keys, struct state *tree, struct state_table *blocks);
 void keys_deinit(struct keys *keys);
 
-/* These two change the tree, which must not be in a transaction. keys_advance is called before each entry, with the
- * replicated time since the entry before. keys_add copies the reply to a key that is not kept yet; `seed` is random;
- * the key counts against the share of `sharer`, which is a user's owner, OWNER_ANONYMOUS, or 0 for none. */
+/* These two change the tree, which must not be in a transaction. keys_advance is called before each
+ * entry, with the replicated time since the entry before. keys_add copies the reply to a key that
+ * is not kept yet; `seed` is random; the key counts against the share of `sharer`, which is a
+ * user's owner, OWNER_ANONYMOUS, or 0 for none. */
 void keys_advance(struct keys *keys, const struct settings *settings, uint64_t passed_ms);
 void keys_add(struct keys *keys, const struct settings *settings, const uint8_t name[KEY_NAME_SIZE],
               const struct kept *kept, uint64_t seed, uint64_t sharer);
 
-/* Returns whether the key is kept. Its reply is borrowed until the keys change. Completes the index first. */
+/* Returns whether the key is kept. Its reply is borrowed until the keys change. Completes the index
+ * first. */
 bool keys_find(struct keys *keys, const uint8_t name[KEY_NAME_SIZE], struct kept *kept);
-bool keys_full(const struct keys *keys, const struct settings *settings); /* A new key must be refused. */
-bool keys_share_is_full(const struct keys *keys, const struct settings *settings, uint64_t sharer); /* Likewise. */
-void keys_forget_old(struct keys *keys); /* Forgets a slice of the keys that have reached the minimum age. */
+/* A new key must be refused. */
+bool keys_full(const struct keys *keys, const struct settings *settings);
+/* Likewise. */
+bool keys_share_is_full(const struct keys *keys, const struct settings *settings, uint64_t sharer);
+/* Forgets a slice of the keys that have reached the minimum age. */
+void keys_forget_old(struct keys *keys);
 /* Returns whether keys are due to be forgotten, which only another entry can do. */
 bool keys_overdue(const struct keys *keys, const struct settings *settings);
-/* Returns how long after the last entry the keys need another one, or KEYS_NEVER. They need it at once if some are
- * overdue. While the young keys are near the limit, they need entries to age by. `passed_ms` is the replicated time
- * since the last entry; call this again when the returned time has come. */
-uint64_t keys_entry_due_ms(const struct keys *keys, const struct settings *settings, uint64_t passed_ms);
+/* Returns how long after the last entry the keys need another one, or KEYS_NEVER. They need it at
+ * once if some are overdue. While the young keys are near the limit, they need entries to age by.
+ * `passed_ms` is the replicated time since the last entry; call this again when the returned time
+ * has come. */
+uint64_t keys_entry_due_ms(const struct keys *keys, const struct settings *settings,
+                           uint64_t passed_ms);
 
-/* Does a slice of the work on the index: filling it after a restore, or shrinking it. Returns false if there was
- * none. */
+/* Does a slice of the work on the index: filling it after a restore, or shrinking it. Returns false
+ * if there was none. */
 bool keys_tend(struct keys *keys);
 static inline bool keys_indexed(const struct keys *keys) /* keys_find would be quick */
 {
@@ -96,13 +111,15 @@ static inline bool keys_indexed(const struct keys *keys) /* keys_find would be q
 }
 
 uint64_t keys_count(const struct keys *keys);
-uint64_t keys_bytes(const struct keys *keys);          /* as they count against idempotency_bytes_max */
-uint64_t keys_promised_bytes(const struct keys *keys); /* of the keys that are younger than the minimum */
-uint64_t keys_reach_ms(const struct keys *keys);       /* the age of the oldest key; 0: there is none */
+uint64_t keys_bytes(const struct keys *keys); /* as they count against idempotency_bytes_max */
+/* of the keys that are younger than the minimum */
+uint64_t keys_promised_bytes(const struct keys *keys);
+uint64_t keys_reach_ms(const struct keys *keys); /* the age of the oldest key; 0: there is none */
 
 uint64_t keys_hash(const struct keys *keys); /* of the head, cheaply */
 void keys_write_head(const struct keys *keys, struct buffer *out);
-/* Takes the head, and the blocks of a restored tree, into fresh `keys`. Returns false if they do not fit together. */
+/* Takes the head, and the blocks of a restored tree, into fresh `keys`. Returns false if they do
+ * not fit together. */
 bool keys_restored(struct keys *keys, struct slice head, struct state_table *blocks);
 
 #endif

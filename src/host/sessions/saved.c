@@ -1,4 +1,5 @@
-/* Sessions and keys in a snapshot: a canonical msgpack map {clock_ms, key_head, keys, open, shares, version}. */
+/* Sessions and keys in a snapshot: a canonical msgpack map {clock_ms, key_head, keys, open, shares,
+ * version}. */
 #include "host/sessions/internal.h"
 
 #include "base/format.h"
@@ -22,11 +23,14 @@ struct state_snapshot *sessions_snapshot(struct sessions *sessions)
     struct buffer head = {0};
     keys_write_head(&sessions->keys, &head);
     const struct state_value values[PASSING] = {state_integer((int64_t)sessions->clock_ms),
-                                                state_string(buffer_slice(&head)), state_integer(FORMAT_LEVEL)};
+                                                state_string(buffer_slice(&head)),
+                                                state_integer(FORMAT_LEVEL)};
     struct state_table *root = state_root(sessions->tree);
-    for (size_t i = 0; i < PASSING; i++) sessions_put(sessions, root, state_key_text(passing[i]), values[i]);
+    for (size_t i = 0; i < PASSING; i++)
+        sessions_put(sessions, root, state_key_text(passing[i]), values[i]);
     struct state_snapshot *snapshot = state_snapshot_begin(sessions->tree);
-    for (size_t i = 0; i < PASSING; i++) sessions_put(sessions, root, state_key_text(passing[i]), state_nil());
+    for (size_t i = 0; i < PASSING; i++)
+        sessions_put(sessions, root, state_key_text(passing[i]), state_nil());
     buffer_deinit(&head);
     return snapshot;
 }
@@ -35,7 +39,8 @@ static enum error_code corrupt(struct sessions *sessions, struct error *error)
 {
     sessions_deinit(sessions);
     sessions_init(sessions);
-    return error_set(error, ERROR_CORRUPT, "the sessions are not readable: their bytes are damaged");
+    return error_set(error, ERROR_CORRUPT,
+                     "the sessions are not readable: their bytes are damaged");
 }
 
 /* Reads the root, which then has only its tables. */
@@ -46,17 +51,18 @@ static bool take_root(struct sessions *sessions)
     struct state_value head = state_get(root, state_key_text("key_head"));
     struct state_table *blocks = state_get_table(root, state_key_text("keys"));
     sessions->open = state_get_table(root, state_key_text("open"));
-    if (state_count(root) != 5u + (state_get_table(root, KEYS_SHARES) != NULL) || clock.type != STATE_INTEGER ||
-        head.type != STATE_STRING || blocks == NULL || sessions->open == NULL ||
-        !keys_restored(&sessions->keys, head.string, blocks))
+    if (state_count(root) != 5u + (state_get_table(root, KEYS_SHARES) != NULL) ||
+        clock.type != STATE_INTEGER || head.type != STATE_STRING || blocks == NULL ||
+        sessions->open == NULL || !keys_restored(&sessions->keys, head.string, blocks))
         return false;
     sessions->clock_ms = (uint64_t)clock.integer;
-    for (size_t i = 0; i < PASSING; i++) sessions_put(sessions, root, state_key_text(passing[i]), state_nil());
+    for (size_t i = 0; i < PASSING; i++)
+        sessions_put(sessions, root, state_key_text(passing[i]), state_nil());
     return true;
 }
 
-static bool read_session(const struct sessions *sessions, struct state_key key, struct state_value value,
-                         struct found *found)
+static bool read_session(const struct sessions *sessions, struct state_key key,
+                         struct state_value value, struct found *found)
 {
     if (key.is_string || key.integer < 1 || value.type != STATE_TABLE) return false;
     struct state_table *table = value.table;
@@ -65,9 +71,9 @@ static bool read_session(const struct sessions *sessions, struct state_key key, 
     struct state_value owner = state_get(table, state_key_text("owner"));
     struct state_value rank = state_get(table, state_key_text("rank"));
     struct state_table *replies = state_get_table(table, state_key_text("replies"));
-    if (state_count(table) != 5 || active.type != STATE_INTEGER || floor.type != STATE_INTEGER || floor.integer < 0 ||
-        owner.type != STATE_INTEGER || rank.type != STATE_INTEGER || replies == NULL ||
-        (uint64_t)active.integer > sessions->clock_ms)
+    if (state_count(table) != 5 || active.type != STATE_INTEGER || floor.type != STATE_INTEGER ||
+        floor.integer < 0 || owner.type != STATE_INTEGER || rank.type != STATE_INTEGER ||
+        replies == NULL || (uint64_t)active.integer > sessions->clock_ms)
         return false;
     struct state_cursor cursor;
     struct state_key sequence;
@@ -79,7 +85,8 @@ static bool read_session(const struct sessions *sessions, struct state_key key, 
             !kept_read(reply.string, &kept))
             return false;
     }
-    *found = (struct found){(uint64_t)active.integer, (uint64_t)rank.integer, (uint64_t)key.integer, table};
+    *found = (struct found){(uint64_t)active.integer, (uint64_t)rank.integer, (uint64_t)key.integer,
+                            table};
     return true;
 }
 
@@ -100,10 +107,12 @@ static bool take_open(struct sessions *sessions)
     size_t count = 0;
     bool valid = true;
     state_scan(&cursor, sessions->open, &(struct state_range){0});
-    while (valid && state_scan_next(&cursor, &key, &value)) valid = read_session(sessions, key, value, &list[count++]);
+    while (valid && state_scan_next(&cursor, &key, &value))
+        valid = read_session(sessions, key, value, &list[count++]);
     if (valid) {
         qsort(list, count, sizeof *list, by_use);
-        for (size_t i = 0; i < count; i++) sessions_attach(sessions, list[i].id, list[i].table);
+        for (size_t i = 0; i < count; i++)
+            sessions_attach(sessions, list[i].id, list[i].table);
     }
     memory_free(list);
     return valid;

@@ -1,5 +1,5 @@
-/* The rules of sessions and keys: see sessions.h. The sessions are listed by their last use, so the first one is the
- * next to expire or to be evicted. */
+/* The rules of sessions and keys: see sessions.h. The sessions are listed by their last use, so the
+ * first one is the next to expire or to be evicted. */
 #include "host/sessions/internal.h"
 
 #include "base/hash.h"
@@ -16,13 +16,15 @@
 
 #define TEXT_MAX 512
 
-static void put(struct sessions *sessions, struct state_table *table, struct state_key key, struct state_value value)
+static void put(struct sessions *sessions, struct state_table *table, struct state_key key,
+                struct state_value value)
 {
     bool fits = state_put(sessions->tree, table, key, value);
     assert(fits); /* four levels deep */
 }
 
-void sessions_put(struct sessions *sessions, struct state_table *table, struct state_key key, struct state_value value)
+void sessions_put(struct sessions *sessions, struct state_table *table, struct state_key key,
+                  struct state_value value)
 {
     state_begin(sessions->tree);
     put(sessions, table, key, value);
@@ -30,8 +32,9 @@ void sessions_put(struct sessions *sessions, struct state_table *table, struct s
 }
 
 /* Replies with an error whose text is the same on every node. */
-__attribute__((format(printf, 4, 5))) static bool refuse(enum error_code *code, struct buffer *reply,
-                                                         enum error_code why, const char *format, ...)
+__attribute__((format(printf, 4, 5))) static bool refuse(enum error_code *code,
+                                                         struct buffer *reply, enum error_code why,
+                                                         const char *format, ...)
 {
     char text[TEXT_MAX];
     va_list arguments;
@@ -49,7 +52,8 @@ void sessions_init(struct sessions *sessions)
     sessions->tree = state_new();
     state_begin(sessions->tree);
     struct state_table *root = state_root(sessions->tree);
-    keys_init(&sessions->keys, sessions->tree, state_make_table(sessions->tree, root, state_key_text("keys")));
+    keys_init(&sessions->keys, sessions->tree,
+              state_make_table(sessions->tree, root, state_key_text("keys")));
     sessions->open = state_make_table(sessions->tree, root, state_key_text("open"));
     state_commit(sessions->tree);
 }
@@ -88,7 +92,8 @@ static void kept_write(const struct kept *kept, struct buffer *out)
 
 bool kept_read(struct slice bytes, struct kept *kept)
 {
-    if (bytes.size < KEPT_HEAD || !error_from_number(get_u16(bytes.data + 16), &kept->code)) return false;
+    if (bytes.size < KEPT_HEAD || !error_from_number(get_u16(bytes.data + 16), &kept->code))
+        return false;
     kept->command_hash = get_u64(bytes.data);
     kept->inputs_hash = get_u64(bytes.data + 8);
     kept->reply = slice_of(bytes.data + KEPT_HEAD, bytes.size - KEPT_HEAD);
@@ -99,7 +104,8 @@ bool kept_read(struct slice bytes, struct kept *kept)
 
 static struct session *find(const struct sessions *sessions, uint64_t id)
 {
-    const struct state_table *table = state_get_table(sessions->open, state_key_integer((int64_t)id));
+    const struct state_table *table =
+        state_get_table(sessions->open, state_key_integer((int64_t)id));
     return table != NULL ? &sessions->slots[state_table_tag(table) - 1] : NULL;
 }
 
@@ -140,27 +146,32 @@ static void link_newest(struct sessions *sessions, struct session *session)
 /* Returns the rank of a session that is about to join the end of the list. */
 static uint64_t next_rank(const struct sessions *sessions)
 {
-    const struct session *newest = sessions->newest != 0 ? &sessions->slots[sessions->newest - 1] : NULL;
+    const struct session *newest =
+        sessions->newest != 0 ? &sessions->slots[sessions->newest - 1] : NULL;
     return newest != NULL && newest->active_ms == sessions->clock_ms ? newest->rank + 1 : 0;
 }
 
-/* Moves the session to the end of the list. Its time and rank let a restored node list the sessions in this order. */
+/* Moves the session to the end of the list. Its time and rank let a restored node list the sessions
+ * in this order. */
 static void touch(struct sessions *sessions, struct session *session)
 {
     if (session->active_ms == sessions->clock_ms) return;
     unlink_session(sessions, session);
     uint64_t rank = next_rank(sessions);
     if (rank != session->rank)
-        sessions_put(sessions, session->table, state_key_text("rank"), state_integer((int64_t)rank));
+        sessions_put(sessions, session->table, state_key_text("rank"),
+                     state_integer((int64_t)rank));
     session->rank = rank;
     session->active_ms = sessions->clock_ms;
     link_newest(sessions, session);
-    sessions_put(sessions, session->table, state_key_text("active"), state_integer((int64_t)session->active_ms));
+    sessions_put(sessions, session->table, state_key_text("active"),
+                 state_integer((int64_t)session->active_ms));
 }
 
-/* Finds and renews the entry's session. If its owner has no such session, writes the refusal and returns null. */
-static struct session *use(struct sessions *sessions, const struct raft_entry *entry, enum error_code *code,
-                           struct buffer *reply)
+/* Finds and renews the entry's session. If its owner has no such session, writes the refusal and
+ * returns null. */
+static struct session *use(struct sessions *sessions, const struct raft_entry *entry,
+                           enum error_code *code, struct buffer *reply)
 {
     struct session *session = find_own(sessions, entry);
     if (session != NULL)
@@ -181,7 +192,8 @@ static size_t bytes_below(const struct session *session, uint64_t floor)
     struct state_value value;
     size_t bytes = 0;
     state_scan(&cursor, session->replies, &(struct state_range){.to = &last});
-    while (state_scan_next(&cursor, &key, &value)) bytes += REPLY_COST + value.string.size - KEPT_HEAD;
+    while (state_scan_next(&cursor, &key, &value))
+        bytes += REPLY_COST + value.string.size - KEPT_HEAD;
     return bytes;
 }
 
@@ -191,8 +203,8 @@ void sessions_attach(struct sessions *sessions, uint64_t id, struct state_table 
     if (slot != 0) {
         sessions->free = sessions->slots[slot - 1].next;
     } else {
-        sessions->slots =
-            memory_grow(sessions->slots, sessions->slot_count, &sessions->slot_capacity, sizeof *sessions->slots);
+        sessions->slots = memory_grow(sessions->slots, sessions->slot_count,
+                                      &sessions->slot_capacity, sizeof *sessions->slots);
         slot = ++sessions->slot_count;
     }
     struct session *session = &sessions->slots[slot - 1];
@@ -239,12 +251,14 @@ static void raise_floor(struct sessions *sessions, struct session *session, uint
     struct state_cursor cursor;
     struct state_value value;
     state_scan(&cursor, session->replies, &(struct state_range){.to = &last});
-    while (state_scan_next(&cursor, &key, &value)) put(sessions, session->replies, key, state_nil());
+    while (state_scan_next(&cursor, &key, &value))
+        put(sessions, session->replies, key, state_nil());
 }
 
 /* ---- ending sessions ---- */
 
-/* Closes the least recently used session if it has been idle for so long. Returns whether it did. */
+/* Closes the least recently used session if it has been idle for so long. Returns whether it
+ * did. */
 static bool close_idle(struct sessions *sessions, uint64_t idle_ms_min)
 {
     if (sessions->oldest == 0) return false;
@@ -267,18 +281,21 @@ void sessions_advance(struct sessions *sessions, const struct settings *settings
 {
     uint64_t passed_ms = clock_ms > sessions->clock_ms ? clock_ms - sessions->clock_ms : 0;
     sessions->clock_ms += passed_ms;
-    while (close_idle(sessions, settings->session_timeout_ms)) continue;
+    while (close_idle(sessions, settings->session_timeout_ms))
+        continue;
     keys_advance(&sessions->keys, settings, passed_ms);
 }
 
 void sessions_end_all(struct sessions *sessions)
 {
-    while (sessions->oldest != 0) close_session(sessions, &sessions->slots[sessions->oldest - 1]);
+    while (sessions->oldest != 0)
+        close_session(sessions, &sessions->slots[sessions->oldest - 1]);
 }
 
 /* ---- commands ---- */
 
-/* The digest of a key is cryptographic, so no client can find a key whose name equals that of another key or owner. */
+/* The digest of a key is cryptographic, so no client can find a key whose name equals that of
+ * another key or owner. */
 static void name_of(const struct raft_entry *entry, uint8_t name[KEY_NAME_SIZE])
 {
     put_u64(name, entry->session ^ hash_pair(entry->provenance.owner, 0));
@@ -290,8 +307,10 @@ static uint64_t command_hash(const struct raft_entry *entry)
 {
     struct slice user, call = call_split(entry->payload.bytes, &user);
     if (user.size > 0)
-        return hash_seeded(call.data, call.size, entry->provenance.request_hash ^ access_user_owner(user));
-    return hash_seeded(entry->payload.bytes.data, entry->payload.bytes.size, entry->provenance.request_hash);
+        return hash_seeded(call.data, call.size,
+                           entry->provenance.request_hash ^ access_user_owner(user));
+    return hash_seeded(entry->payload.bytes.data, entry->payload.bytes.size,
+                       entry->provenance.request_hash);
 }
 
 static bool is_retry(const struct raft_entry *entry, const struct kept *kept)
@@ -300,14 +319,18 @@ static bool is_retry(const struct raft_entry *entry, const struct kept *kept)
     return same_inputs || kept->command_hash == command_hash(entry);
 }
 
-static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code, struct buffer *reply)
+static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code,
+                         struct buffer *reply)
 {
     if (entry->provenance.inputs_hash != 0)
         return refuse(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
                       "this idempotency key was used for another request, or the handler "
-                      "sent another command in an earlier attempt: what was done then stands, and this command was "
-                      "not done. A retry must have the same URL, headers and body. If the handler queries what its "
-                      "command changes, make random values and times in the command, with ctx.random() and ctx.time");
+                      "sent another command in an earlier attempt: what was done then stands, and "
+                      "this command was "
+                      "not done. A retry must have the same URL, headers and body. If the handler "
+                      "queries what its "
+                      "command changes, make random values and times in the command, with "
+                      "ctx.random() and ctx.time");
     return refuse(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
                   "this %s was used for another command: that one stands, and this one was "
                   "not done",
@@ -315,7 +338,8 @@ static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code, 
 }
 
 /* The sequence or key has a kept reply: a retry gets it, and any other command is refused. */
-static bool replay(const struct raft_entry *entry, const struct kept *kept, enum error_code *code, struct buffer *reply)
+static bool replay(const struct raft_entry *entry, const struct kept *kept, enum error_code *code,
+                   struct buffer *reply)
 {
     if (!is_retry(entry, kept)) return refuse_reuse(entry, code, reply);
     *code = kept->code;
@@ -331,8 +355,8 @@ static uint64_t sharer_of(const struct raft_entry *entry)
     return entry->provenance.owner == OWNER_ANONYMOUS ? OWNER_ANONYMOUS : access_user_owner(user);
 }
 
-static bool admit_keyed(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
-                        enum error_code *code, struct buffer *reply)
+static bool admit_keyed(struct sessions *sessions, const struct settings *settings,
+                        const struct raft_entry *entry, enum error_code *code, struct buffer *reply)
 {
     uint8_t name[KEY_NAME_SIZE];
     struct kept kept;
@@ -340,30 +364,36 @@ static bool admit_keyed(struct sessions *sessions, const struct settings *settin
     if (keys_find(&sessions->keys, name, &kept)) return replay(entry, &kept, code, reply);
     if (keys_share_is_full(&sessions->keys, settings, sharer_of(entry)))
         return refuse(code, reply, ERROR_OVERLOADED,
-                      "this client's recent idempotency keys fill its share of idempotency_bytes_max: the command was "
+                      "this client's recent idempotency keys fill its share of "
+                      "idempotency_bytes_max: the command was "
                       "not done. Send fewer commands");
     if (!keys_full(&sessions->keys, settings)) return true;
     return refuse(code, reply, ERROR_OVERLOADED,
-                  "the idempotency keys of the last %" PRIu64 " s fill idempotency_bytes_max, %" PRIu64
-                  " bytes: the command was not done. %s",
-                  sessions->keys.min_ms / 1000, settings->idempotency_bytes_max, limit_way_out(LIMIT_IDEMPOTENCY_KEYS));
+                  "the idempotency keys of the last %" PRIu64
+                  " s fill idempotency_bytes_max, %" PRIu64 " bytes: the command was not done. %s",
+                  sessions->keys.min_ms / 1000, settings->idempotency_bytes_max,
+                  limit_way_out(LIMIT_IDEMPOTENCY_KEYS));
 }
 
-static bool refuse_bytes(const struct settings *settings, enum error_code *code, struct buffer *reply)
+static bool refuse_bytes(const struct settings *settings, enum error_code *code,
+                         struct buffer *reply)
 {
     return refuse(code, reply, ERROR_OVERLOADED,
-                  "the replies kept in busy sessions fill session_bytes_max, %" PRIu64 " bytes: it was not done. %s",
+                  "the replies kept in busy sessions fill session_bytes_max, %" PRIu64
+                  " bytes: it was not done. %s",
                   settings->session_bytes_max, limit_way_out(LIMIT_SESSION_REPLIES));
 }
 
-static bool admit_in_session(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
-                             enum error_code *code, struct buffer *reply)
+static bool admit_in_session(struct sessions *sessions, const struct settings *settings,
+                             const struct raft_entry *entry, enum error_code *code,
+                             struct buffer *reply)
 {
     uint64_t sequence = entry->sequence;
     struct session *session = use(sessions, entry, code, reply);
     if (session == NULL) return false;
     if (sequence == 0 || sequence > INT64_MAX)
-        return refuse(code, reply, ERROR_BAD_REQUEST, "a sequence in a session is from 1 to 2^63 - 1");
+        return refuse(code, reply, ERROR_BAD_REQUEST,
+                      "a sequence in a session is from 1 to 2^63 - 1");
     struct state_value value = state_get(session->replies, state_key_integer((int64_t)sequence));
     if (value.type == STATE_STRING) {
         struct kept kept;
@@ -373,29 +403,32 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
     }
     if (sequence <= session->floor)
         return refuse(code, reply, ERROR_SEQUENCE_TOO_OLD,
-                      "session %" PRIu64 " keeps no replies up to sequence %" PRIu64 ": %" PRIu64 " was not done now",
+                      "session %" PRIu64 " keeps no replies up to sequence %" PRIu64 ": %" PRIu64
+                      " was not done now",
                       entry->session, session->floor, sequence);
     if (sessions->bytes < settings->session_bytes_max) return true;
     uint64_t highest = sequence > session->highest ? sequence : session->highest;
     uint64_t window = settings->session_window;
     size_t freed = highest > window ? bytes_below(session, highest - window) : 0;
-    return make_room(sessions, settings->session_bytes_max + freed) || refuse_bytes(settings, code, reply);
+    return make_room(sessions, settings->session_bytes_max + freed) ||
+           refuse_bytes(settings, code, reply);
 }
 
-bool sessions_admit(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
-                    enum error_code *code, struct buffer *reply)
+bool sessions_admit(struct sessions *sessions, const struct settings *settings,
+                    const struct raft_entry *entry, enum error_code *code, struct buffer *reply)
 {
     if (entry->flags & RAFT_ENTRY_KEYED) return admit_keyed(sessions, settings, entry, code, reply);
     if (entry->session == 0) return true;
     return admit_in_session(sessions, settings, entry, code, reply);
 }
 
-static void keep_in_session(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
-                            struct slice bytes)
+static void keep_in_session(struct sessions *sessions, const struct settings *settings,
+                            const struct raft_entry *entry, struct slice bytes)
 {
     struct session *session = find(sessions, entry->session);
     assert(session != NULL && entry->sequence > session->floor);
-    put(sessions, session->replies, state_key_integer((int64_t)entry->sequence), state_string(bytes));
+    put(sessions, session->replies, state_key_integer((int64_t)entry->sequence),
+        state_string(bytes));
     size_t cost = REPLY_COST + bytes.size - KEPT_HEAD;
     session->bytes += cost;
     sessions->bytes += cost;
@@ -404,8 +437,8 @@ static void keep_in_session(struct sessions *sessions, const struct settings *se
         raise_floor(sessions, session, session->highest - settings->session_window);
 }
 
-void sessions_keep(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
-                   enum error_code code, struct slice reply)
+void sessions_keep(struct sessions *sessions, const struct settings *settings,
+                   const struct raft_entry *entry, enum error_code code, struct slice reply)
 {
     bool keyed = entry->flags & RAFT_ENTRY_KEYED;
     if (!keyed && entry->session == 0) return;
@@ -432,29 +465,35 @@ void sessions_keep(struct sessions *sessions, const struct settings *settings, c
 
 /* ---- SESSION entries ---- */
 
-static void write_session(const struct sessions *sessions, const struct settings *settings, uint64_t id,
-                          struct buffer *reply)
+static void write_session(const struct sessions *sessions, const struct settings *settings,
+                          uint64_t id, struct buffer *reply)
 {
     struct mp_map map = mp_map_begin(reply);
-    mp_put_u64(&map, "expires_ms", sessions->clock_ms - sessions->rewind_ms + settings->session_timeout_ms);
+    mp_put_u64(&map, "expires_ms",
+               sessions->clock_ms - sessions->rewind_ms + settings->session_timeout_ms);
     mp_put_u64(&map, "session", id);
     mp_put_u64(&map, "timeout_ms", settings->session_timeout_ms);
     mp_put_u64(&map, "window", settings->session_window);
 }
 
-static bool open_session(struct sessions *sessions, const struct settings *settings, uint64_t id, uint64_t owner,
-                         enum error_code *code, struct buffer *reply)
+static bool open_session(struct sessions *sessions, const struct settings *settings, uint64_t id,
+                         uint64_t owner, enum error_code *code, struct buffer *reply)
 {
     while (sessions->count >= settings->sessions_max) {
         if (close_idle(sessions, SESSION_IDLE_MS)) continue;
         return refuse(code, reply, ERROR_OVERLOADED,
-                      "%zu sessions were used within the last second, and sessions_max is %" PRIu64 ". %s",
+                      "%zu sessions were used within the last second, and sessions_max is %" PRIu64
+                      ". %s",
                       sessions->count, settings->sessions_max, limit_way_out(LIMIT_SESSIONS));
     }
-    if (!make_room(sessions, settings->session_bytes_max)) return refuse_bytes(settings, code, reply);
-    while (find(sessions, id) != NULL) id++; /* a session from before a recovery has another offset */
+    if (!make_room(sessions, settings->session_bytes_max))
+        return refuse_bytes(settings, code, reply);
+    /* a session from before a recovery has another offset */
+    while (find(sessions, id) != NULL)
+        id++;
     state_begin(sessions->tree);
-    struct state_table *table = state_make_table(sessions->tree, sessions->open, state_key_integer((int64_t)id));
+    struct state_table *table =
+        state_make_table(sessions->tree, sessions->open, state_key_integer((int64_t)id));
     put(sessions, table, state_key_text("active"), state_integer((int64_t)sessions->clock_ms));
     put(sessions, table, state_key_text("floor"), state_integer(0));
     put(sessions, table, state_key_text("owner"), state_integer((int64_t)owner));
@@ -467,8 +506,9 @@ static bool open_session(struct sessions *sessions, const struct settings *setti
 }
 
 /* The client will not ask again for replies up to `acknowledged`. */
-static bool renew_session(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
-                          uint64_t acknowledged, enum error_code *code, struct buffer *reply)
+static bool renew_session(struct sessions *sessions, const struct settings *settings,
+                          const struct raft_entry *entry, uint64_t acknowledged,
+                          enum error_code *code, struct buffer *reply)
 {
     struct session *session = use(sessions, entry, code, reply);
     if (session == NULL) return false;
@@ -483,14 +523,16 @@ static bool renew_session(struct sessions *sessions, const struct settings *sett
 }
 
 enum error_code sessions_apply(struct sessions *sessions, const struct settings *settings,
-                               const struct raft_entry *entry, uint64_t id_offset, struct buffer *reply)
+                               const struct raft_entry *entry, uint64_t id_offset,
+                               struct buffer *reply)
 {
     enum session_action action;
     enum error_code code = ERROR_OK;
     uint64_t acknowledged;
     if (!session_body_read(entry->payload.bytes, &action, &acknowledged)) return ERROR_VERSION;
     if (action == SESSION_OPEN) {
-        open_session(sessions, settings, id_offset + entry->index, entry->provenance.owner, &code, reply);
+        open_session(sessions, settings, id_offset + entry->index, entry->provenance.owner, &code,
+                     reply);
     } else if (action == SESSION_RENEW) {
         renew_session(sessions, settings, entry, acknowledged, &code, reply);
     } else {

@@ -1,33 +1,39 @@
 /*
- * Exactly-once commands: the sessions of clients and the idempotency keys of requests, with the replies that a retry
- * gets. Everything here depends only on the entries applied and the replicated settings.
+ * Exactly-once commands: the sessions of clients and the idempotency keys of requests, with the
+ * replies that a retry gets. Everything here depends only on the entries applied and the replicated
+ * settings.
  *
- * A SESSION entry opens a session, whose id is the entry's index plus a random offset of the cluster (offsets.h). A
- * command with (session, sequence) is run once: the same sequence again gets the first reply and code. The replies of
- * the newest `session_window` sequences are kept, so a client may have that many commands in flight, in any order. An
- * older sequence is refused (SEQUENCE_TOO_OLD), because nobody knows whether it was done. A session that is not used
- * for session_timeout_ms of the replicated time expires. Its id is never used again, so later commands with it are
- * refused (SESSION_EXPIRED). While no entry is applied, no time passes and nothing expires.
+ * A SESSION entry opens a session, whose id is the entry's index plus a random offset of the
+ * cluster (offsets.h). A command with (session, sequence) is run once: the same sequence again gets
+ * the first reply and code. The replies of the newest `session_window` sequences are kept, so a
+ * client may have that many commands in flight, in any order. An older sequence is refused
+ * (SEQUENCE_TOO_OLD), because nobody knows whether it was done. A session that is not used for
+ * session_timeout_ms of the replicated time expires. Its id is never used again, so later commands
+ * with it are refused (SESSION_EXPIRED). While no entry is applied, no time passes and nothing
+ * expires.
  *
- * Sessions and keys belong to the owner in the entry's provenance (base/types/provenance.h). For any other owner a
- * session does not exist, and an equal key is another key.
+ * Sessions and keys belong to the owner in the entry's provenance (base/types/provenance.h). For
+ * any other owner a session does not exist, and an equal key is another key.
  *
- * Only final replies are kept (reply_is_final). After a refusal that means "try again", the sequence or key is as free
- * as before.
+ * Only final replies are kept (reply_is_final). After a refusal that means "try again", the
+ * sequence or key is as free as before.
  *
- * A command gets a kept reply if it comes from the same request, and either has the same bytes or was made by a handler
- * from the same inputs (script/api/retries.c). Any other command is refused (IDEMPOTENCY_CONFLICT).
+ * A command gets a kept reply if it comes from the same request, and either has the same bytes or
+ * was made by a handler from the same inputs (script/api/retries.c). Any other command is refused
+ * (IDEMPOTENCY_CONFLICT).
  *
- * A command with RAFT_ENTRY_KEYED has the 128-bit digest of a client's key in (session, sequence). keys.h says how long
- * its reply is kept.
+ * A command with RAFT_ENTRY_KEYED has the 128-bit digest of a client's key in (session, sequence).
+ * keys.h says how long its reply is kept.
  *
- * The limits are checked before a command is run or a session is opened, so the last reply may exceed a limit of bytes
- * by its own size. At sessions_max or session_bytes_max the least recently used sessions are evicted, which ends them
- * as if they had expired. A session that was used within SESSION_IDLE_MS is never evicted, so that too many busy
- * clients do not evict each other for ever. The new command or session is then refused (OVERLOADED).
+ * The limits are checked before a command is run or a session is opened, so the last reply may
+ * exceed a limit of bytes by its own size. At sessions_max or session_bytes_max the least recently
+ * used sessions are evicted, which ends them as if they had expired. A session that was used within
+ * SESSION_IDLE_MS is never evicted, so that too many busy clients do not evict each other for ever.
+ * The new command or session is then refused (OVERLOADED).
  *
- * The replicated part is a state tree {keys = {position -> block}, open = {id -> {active, floor, owner, rank,
- * replies}}, shares}, with an incremental hash and canonical bytes. The list of sessions beside it is rebuilt from it.
+ * The replicated part is a state tree {keys = {position -> block}, open = {id -> {active, floor,
+ * owner, rank, replies}}, shares}, with an incremental hash and canonical bytes. The list of
+ * sessions beside it is rebuilt from it.
  */
 #ifndef MOONCLAVE_HOST_SESSIONS_SESSIONS_H
 #define MOONCLAVE_HOST_SESSIONS_SESSIONS_H
@@ -61,8 +67,9 @@ struct sessions {
     struct state *tree;
     struct state_table *open;
     struct keys keys;
-    uint64_t clock_ms;  /* of the last entry */
-    uint64_t rewind_ms; /* the replicated time is so far behind clock_ms; set by the owner, and not saved */
+    uint64_t clock_ms; /* of the last entry */
+    /* the replicated time is so far behind clock_ms; set by the owner, and not saved */
+    uint64_t rewind_ms;
 
     struct session *slots; /* the tag of a session's table is its slot + 1 */
     uint32_t slot_count, free, oldest, newest;
@@ -74,31 +81,35 @@ void sessions_init(struct sessions *sessions);
 void sessions_deinit(struct sessions *sessions);
 
 /* Moves the time forward before an entry is applied, and removes what has expired. */
-void sessions_advance(struct sessions *sessions, const struct settings *settings, uint64_t clock_ms);
+void sessions_advance(struct sessions *sessions, const struct settings *settings,
+                      uint64_t clock_ms);
 
-/* Returns true if the COMMAND may run: run it, then pass its reply to sessions_keep at once. Otherwise *code and what
- * was appended to `reply` are the answer. A command without a session or a key may always run. */
-bool sessions_admit(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
-                    enum error_code *code, struct buffer *reply);
-void sessions_keep(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
-                   enum error_code code, struct slice reply);
+/* Returns true if the COMMAND may run: run it, then pass its reply to sessions_keep at once.
+ * Otherwise *code and what was appended to `reply` are the answer. A command without a session or a
+ * key may always run. */
+bool sessions_admit(struct sessions *sessions, const struct settings *settings,
+                    const struct raft_entry *entry, enum error_code *code, struct buffer *reply);
+void sessions_keep(struct sessions *sessions, const struct settings *settings,
+                   const struct raft_entry *entry, enum error_code code, struct slice reply);
 
-/* Applies a SESSION entry: opens, renews or closes (base/types/request.h), and appends the answer. VERSION: an action
- * of a newer program; nothing was done. */
+/* Applies a SESSION entry: opens, renews or closes (base/types/request.h), and appends the answer.
+ * VERSION: an action of a newer program; nothing was done. */
 enum error_code sessions_apply(struct sessions *sessions, const struct settings *settings,
-                               const struct raft_entry *entry, uint64_t id_offset, struct buffer *reply);
+                               const struct raft_entry *entry, uint64_t id_offset,
+                               struct buffer *reply);
 
 /* Closes all sessions; keys stay. */
 void sessions_end_all(struct sessions *sessions);
 
-uint64_t sessions_hash(const struct sessions *sessions); /* Hashes everything replicated, cheaply. */
+/* Hashes everything replicated, cheaply. */
+uint64_t sessions_hash(const struct sessions *sessions);
 
-/* Begins a snapshot of all sessions and keys, which state_snapshot_step writes while entries are applied. End it with
- * state_snapshot_end. */
+/* Begins a snapshot of all sessions and keys, which state_snapshot_step writes while entries are
+ * applied. End it with state_snapshot_end. */
 struct state_snapshot *sessions_snapshot(struct sessions *sessions);
 
-/* Rebuilds the sessions after state_restore_finish has filled the tree of a fresh `sessions`. Fails with VERSION or
- * CORRUPT, and then `sessions` is fresh again. */
+/* Rebuilds the sessions after state_restore_finish has filled the tree of a fresh `sessions`. Fails
+ * with VERSION or CORRUPT, and then `sessions` is fresh again. */
 enum error_code sessions_restored(struct sessions *sessions, struct error *error);
 
 #endif

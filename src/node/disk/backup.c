@@ -1,15 +1,16 @@
 /*
- * Backups for clients. The host takes a snapshot; its file is pinned, and the snapshot thread reads it piece by
- * piece, whenever the client asks for the next one. What the client gets are a backup's bytes
- * (store/snapshot/backup.h). Commands and later snapshots do not wait for a backup. If the app has SQL tables, the host
- * has frozen their file at the same index, and its bytes follow.
+ * Backups for clients. The host takes a snapshot; its file is pinned, and the snapshot thread reads
+ * it piece by piece, whenever the client asks for the next one. What the client gets are a backup's
+ * bytes (store/snapshot/backup.h). Commands and later snapshots do not wait for a backup. If the
+ * app has SQL tables, the host has frozen their file at the same index, and its bytes follow.
  *
- * The history (retention.h) is read in the same way: the base's bytes, then the encoded entries up to the last one
- * applied. It takes no snapshot and pins nothing, so a slow client cannot make the log grow.
+ * The history (retention.h) is read in the same way: the base's bytes, then the encoded entries up
+ * to the last one applied. It takes no snapshot and pins nothing, so a slow client cannot make the
+ * log grow.
  *
- * An archiver (`moonclave backup --follow`) reads committed entries, one piece for each request, and tells all nodes
- * how far it has come. While it makes progress they keep the entries that it still needs, if their disks have the
- * space.
+ * An archiver (`moonclave backup --follow`) reads committed entries, one piece for each request,
+ * and tells all nodes how far it has come. While it makes progress they keep the entries that it
+ * still needs, if their disks have the space.
  */
 #include "node/internal.h"
 
@@ -20,12 +21,13 @@
 
 #include <assert.h>
 
-#define BACKUPS_MAX 2                   /* open at once; each pins a snapshot */
-#define PIECE_BYTES (4 * BACKUP_BLOCK)  /* of one read */
-#define LOG_BYTES   (1u << 20)          /* of one read for an archive */
-#define HOLD_MS     60000               /* how long entries are kept for an archiver that has stopped */
-#define IDLE_MS     60000               /* a backup that is not read for this long may be closed for another */
-#define OWN_TOKEN   (UINT64_C(1) << 62) /* marks reads for backups; the host uses bit 63, the core neither */
+#define BACKUPS_MAX 2                  /* open at once; each pins a snapshot */
+#define PIECE_BYTES (4 * BACKUP_BLOCK) /* of one read */
+#define LOG_BYTES   (1u << 20)         /* of one read for an archive */
+#define HOLD_MS     60000 /* how long entries are kept for an archiver that has stopped */
+#define IDLE_MS     60000 /* a backup that is not read for this long may be closed for another */
+/* marks reads for backups; the host uses bit 63, the core neither */
+#define OWN_TOKEN (UINT64_C(1) << 62)
 
 enum stage { WAITING, READY, READING, DONE, FAILED };
 
@@ -38,8 +40,9 @@ struct backup {
     enum stage stage;
     bool pinned, history, log;
     raft_index index;
-    raft_index entry, last; /* of a history: the entries still to be read; entry 0: the base is not known yet */
-    uint64_t token;         /* of the read under way */
+    /* of a history: the entries still to be read; entry 0: the base is not known yet */
+    raft_index entry, last;
+    uint64_t token; /* of the read under way */
     uint64_t idle_since_ms;
     struct backup_writer writer;
     uint64_t copy; /* of the SQL tables, while the host keeps it for this backup; 0: none */
@@ -52,7 +55,8 @@ static void set_stage(struct backup *backup, enum stage stage)
 {
     backup->stage = stage;
     backup->idle_since_ms = net_turn_ms(backup->node->net);
-    if (backup->copy != 0) host_tables_hold(backup->node->host, backup->copy, stage < DONE ? 0 : -1);
+    if (backup->copy != 0)
+        host_tables_hold(backup->node->host, backup->copy, stage < DONE ? 0 : -1);
     if (stage >= DONE) backup->copy = 0;
     if (stage < DONE || !backup->pinned) return;
     snapshot_thread_unpin(backup->node->snapshot_thread, backup->index);
@@ -78,16 +82,18 @@ static uint64_t begin_read(struct backup *backup)
 
 static void snapshot_taken(const struct pending *pending, const struct reply *reply);
 
-struct backup *backup_begin(void *owner, const struct request *options, backup_answer *answer, void *context,
-                            struct error *error)
+struct backup *backup_begin(void *owner, const struct request *options, backup_answer *answer,
+                            void *context, struct error *error)
 {
     struct node *node = owner;
     if (!can_open_another(node)) {
-        error_set(error, ERROR_OVERLOADED, "two backups of this node are being made already: try again later");
+        error_set(error, ERROR_OVERLOADED,
+                  "two backups of this node are being made already: try again later");
         return NULL;
     }
     struct backup *backup = memory_zero(1, sizeof *backup);
-    *backup = (struct backup){.node = node, .answer = answer, .context = context, .history = options == NULL};
+    *backup = (struct backup){
+        .node = node, .answer = answer, .context = context, .history = options == NULL};
     LIST_INSERT_HEAD(&node->backups, backup, link);
     if (backup->history) {
         snapshot_thread_read_base(node->snapshot_thread, begin_read(backup));
@@ -101,7 +107,8 @@ struct backup *backup_begin(void *owner, const struct request *options, backup_a
                               .consistency = options->consistency,
                               .timeout_ms = options->timeout_ms,
                               .body = buffer_slice(&body)};
-    pending_submit(node->server, &backup->pending, (struct pending){snapshot_taken, .owner = backup}, &request);
+    pending_submit(node->server, &backup->pending,
+                   (struct pending){snapshot_taken, .owner = backup}, &request);
     buffer_deinit(&body);
     return backup;
 }
@@ -135,12 +142,15 @@ static bool read_number(struct slice body, const char *key, uint64_t *number)
 static bool read_head(struct slice body, struct backup_head *head)
 {
     struct slice meta;
-    return mp_get_string(body, "meta", &meta) && raft_snapshot_meta_decode(meta, &head->meta, NULL) == ERROR_OK &&
-           read_number(body, "app", &head->app_hash) && read_number(body, "cluster", &head->cluster) &&
+    return mp_get_string(body, "meta", &meta) &&
+           raft_snapshot_meta_decode(meta, &head->meta, NULL) == ERROR_OK &&
+           read_number(body, "app", &head->app_hash) &&
+           read_number(body, "cluster", &head->cluster) &&
            read_number(body, "time_ms", &head->time_ms);
 }
 
-/* Called from within the host. The snapshot is the newest: only jobs submitted from now on can delete it. */
+/* Called from within the host. The snapshot is the newest: only jobs submitted from now on can
+ * delete it. */
 static void snapshot_taken(const struct pending *pending, const struct reply *reply)
 {
     struct backup *backup = pending->owner;
@@ -164,7 +174,8 @@ static void snapshot_taken(const struct pending *pending, const struct reply *re
         backup_write_begin(&backup->tables, &tables, &backup->tables_head);
     }
     struct mp_map map = mp_map_begin(&body);
-    mp_put_u64(&map, "bytes", backup_file_size(&head) + (backup->copy != 0 ? backup_file_size(&tables) : 0));
+    mp_put_u64(&map, "bytes",
+               backup_file_size(&head) + (backup->copy != 0 ? backup_file_size(&tables) : 0));
     mp_put_hex(&map, "checksum", head.checksum);
     mp_put_u64(&map, "index", backup->index);
     set_stage(backup, READY);
@@ -175,7 +186,8 @@ static void snapshot_taken(const struct pending *pending, const struct reply *re
 /* ---- the pieces after the head ---- */
 
 /* Answers with all bytes that are written, or with an error where `failure` is not null. */
-static void answer_bytes(struct backup *backup, enum stage next, enum error_code code, const char *failure)
+static void answer_bytes(struct backup *backup, enum stage next, enum error_code code,
+                         const char *failure)
 {
     struct buffer body = {0};
     if (code == ERROR_OK)
@@ -198,7 +210,8 @@ void backup_next(struct backup *backup)
     else if (backup->stage == FAILED)
         answer_bytes(backup, FAILED, ERROR_UNAVAILABLE, "this backup has failed: open another one");
     else if (backup->history && backup->writer.offset == backup->writer.size)
-        snapshot_thread_read_log(node->snapshot_thread, begin_read(backup), backup->entry, backup->last, PIECE_BYTES);
+        snapshot_thread_read_log(node->snapshot_thread, begin_read(backup), backup->entry,
+                                 backup->last, PIECE_BYTES);
     else if (backup->writer.offset == backup->writer.size)
         tables_thread_submit(node, &(struct tables_job){.kind = TABLES_READ,
                                                         .token = begin_read(backup),
@@ -206,11 +219,12 @@ void backup_next(struct backup *backup)
                                                         .offset = backup->tables.offset,
                                                         .size = PIECE_BYTES});
     else
-        snapshot_thread_submit(node->snapshot_thread, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ,
-                                                                                  .token = begin_read(backup),
-                                                                                  .meta = {.index = backup->index},
-                                                                                  .offset = backup->writer.offset,
-                                                                                  .max_bytes = PIECE_BYTES});
+        snapshot_thread_submit(node->snapshot_thread,
+                               &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ,
+                                                           .token = begin_read(backup),
+                                                           .meta = {.index = backup->index},
+                                                           .offset = backup->writer.offset,
+                                                           .max_bytes = PIECE_BYTES});
 }
 
 static void open_history(struct backup *backup, struct slice meta)
@@ -220,7 +234,8 @@ static void open_history(struct backup *backup, struct slice meta)
     struct buffer body = {0};
     if (meta.size > 0) raft_snapshot_meta_decode(meta, &base, NULL);
     if (applied.index == 0 || applied.index < base.index) {
-        answer_bytes(backup, FAILED, ERROR_UNAVAILABLE, "this node has not loaded its state yet: try again later");
+        answer_bytes(backup, FAILED, ERROR_UNAVAILABLE,
+                     "this node has not loaded its state yet: try again later");
         return;
     }
     backup->index = base.index;
@@ -267,7 +282,8 @@ static void history_read(struct backup *backup, const struct host_snapshot_repor
 {
     struct backup_writer *base = &backup->writer;
     if (report->code != ERROR_OK) {
-        answer_bytes(backup, FAILED, ERROR_NOT_FOUND, "the node has dropped this history while it was read: try again");
+        answer_bytes(backup, FAILED, ERROR_NOT_FOUND,
+                     "the node has dropped this history while it was read: try again");
     } else if (backup->entry == 0) {
         open_history(backup, report->bytes.bytes);
     } else {
@@ -276,13 +292,16 @@ static void history_read(struct backup *backup, const struct host_snapshot_repor
             base->offset += backup->bytes.size;
         else
             backup->entry = report->offset;
-        answer_bytes(backup, base->offset == base->size && backup->entry > backup->last ? DONE : READY, ERROR_OK, NULL);
+        answer_bytes(backup,
+                     base->offset == base->size && backup->entry > backup->last ? DONE : READY,
+                     ERROR_OK, NULL);
     }
 }
 
 void backups_unpin(struct node *node, raft_index before)
 {
-    for (struct backup *backup = LIST_FIRST(&node->backups); backup != NULL; backup = LIST_NEXT(backup, link)) {
+    for (struct backup *backup = LIST_FIRST(&node->backups); backup != NULL;
+         backup = LIST_NEXT(backup, link)) {
         if (!backup->pinned || backup->index >= before) continue;
         snapshot_thread_unpin(node->snapshot_thread, backup->index);
         backup->pinned = false;
@@ -298,7 +317,8 @@ bool backups_own(uint64_t token)
 static struct backup *reader_of(struct node *node, uint64_t token)
 {
     struct backup *backup = LIST_FIRST(&node->backups);
-    while (backup != NULL && (backup->stage != READING || backup->token != token)) backup = LIST_NEXT(backup, link);
+    while (backup != NULL && (backup->stage != READING || backup->token != token))
+        backup = LIST_NEXT(backup, link);
     return backup;
 }
 
@@ -311,9 +331,11 @@ void backups_read_tables(struct node *node, uint64_t token, const struct tables_
         answer_bytes(backup, FAILED, report->error.code, report->error.text);
         return;
     }
-    if (backup->tables.offset == 0) buffer_append_slice(&backup->bytes, buffer_slice(&backup->tables_head));
+    if (backup->tables.offset == 0)
+        buffer_append_slice(&backup->bytes, buffer_slice(&backup->tables_head));
     backup_write(&backup->tables, buffer_slice(&report->bytes), &backup->bytes);
-    answer_bytes(backup, backup->tables.offset == backup->tables.size ? DONE : READY, ERROR_OK, NULL);
+    answer_bytes(backup, backup->tables.offset == backup->tables.size ? DONE : READY, ERROR_OK,
+                 NULL);
 }
 
 void backups_read(struct node *node, const struct host_snapshot_report *report)
@@ -331,10 +353,12 @@ void backups_read(struct node *node, const struct host_snapshot_report *report)
         return;
     }
     if (report->code != ERROR_OK) {
-        answer_bytes(backup, FAILED, report->code,
-                     backup->pinned ? report->error->text
-                                    : "the node needed the disk space of this backup's snapshot for new writes: read "
-                                      "the backup faster or while less is written, or give the node a larger disk");
+        answer_bytes(
+            backup, FAILED, report->code,
+            backup->pinned
+                ? report->error->text
+                : "the node needed the disk space of this backup's snapshot for new writes: read "
+                  "the backup faster or while less is written, or give the node a larger disk");
         return;
     }
     backup_write(&backup->writer, report->bytes.bytes, &backup->bytes);

@@ -1,16 +1,19 @@
 /*
- * Finds the entry that crashes the process: one page in the data folder says which entry is being applied.
+ * Finds the entry that crashes the process: one page in the data folder says which entry is being
+ * applied.
  *
- * Recording an entry is a store into mapped memory, not a system call. The page survives the process, however it ends.
- * After a power loss the page may be older or missing. That is harmless: a node that wrongly blames an entry only halts
- * before it, and tries it once more after a graceful stop.
+ * Recording an entry is a store into mapped memory, not a system call. The page survives the
+ * process, however it ends. After a power loss the page may be older or missing. That is harmless:
+ * a node that wrongly blames an entry only halts before it, and tries it once more after a graceful
+ * stop.
  *
- * The page's blocks are written when it is created, because on a full disk a store into a page without blocks would
- * kill the process.
+ * The page's blocks are written when it is created, because on a full disk a store into a page
+ * without blocks would kill the process.
  *
  * FOLDER/applying, little-endian, 4096 bytes:
  *
- *    0  u64  "mcD1" and version 1      16  u64  suspect: the entry that earlier processes crashed on
+ *    0  u64  "mcD1" and version 1      16  u64  suspect: the entry that earlier processes crashed
+ *                                               on
  *    8  u64  being applied; 0: none    24  u64  how many of them crashed in a row
  */
 #include "node/internal.h"
@@ -36,7 +39,8 @@ static void *map_page(const char *path)
     struct stat info;
     int file = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0666);
     if (file < 0) return MAP_FAILED;
-    bool whole = fstat(file, &info) == 0 && (info.st_size >= PAGE || pwrite(file, zeros, PAGE, 0) == PAGE);
+    bool whole =
+        fstat(file, &info) == 0 && (info.st_size >= PAGE || pwrite(file, zeros, PAGE, 0) == PAGE);
     void *page = whole ? mmap(NULL, PAGE, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0) : MAP_FAILED;
     close(file); /* leaves errno alone when it succeeds */
     return page;
@@ -49,11 +53,13 @@ struct host_crash_marker crash_marker_open(struct node *node)
     void *page = map_page(path);
     if (page == MAP_FAILED) {
         log_write(LOG_LEVEL_WARN, "node",
-                  "%s: cannot be created: %s: if an entry crashes this process, the next one will not know which", path,
-                  strerror(errno));
+                  "%s: cannot be created: %s: if an entry crashes this process, the next one will "
+                  "not know which",
+                  path, strerror(errno));
         return (struct host_crash_marker){0};
     }
-    volatile uint64_t *at = node->crash_marker = page; /* each field is stored whole, and in the order written */
+    /* each field is stored whole, and in the order written */
+    volatile uint64_t *at = node->crash_marker = page;
     if (at[AT_MAGIC] != MAGIC) {
         at[AT_APPLYING] = at[AT_SUSPECT] = at[AT_COUNT] = 0;
         at[AT_MAGIC] = MAGIC;
@@ -75,7 +81,8 @@ void crash_marker_set(void *node, raft_index index)
 {
     volatile uint64_t *at = ((struct node *)node)->crash_marker;
     if (at == NULL) return;
-    if (index == 0 && at[AT_SUSPECT] != 0 && at[AT_APPLYING] >= at[AT_SUSPECT]) at[AT_SUSPECT] = at[AT_COUNT] = 0;
+    if (index == 0 && at[AT_SUSPECT] != 0 && at[AT_APPLYING] >= at[AT_SUSPECT])
+        at[AT_SUSPECT] = at[AT_COUNT] = 0;
     at[AT_APPLYING] = index;
 }
 

@@ -1,7 +1,8 @@
 /*
  * What a node keeps in its data folder about a state that differed (host/replica/divergence.h):
  *
- *   disputed, diverged             an empty marker file, so that the next process knows the state's consistency
+ *   disputed, diverged             an empty marker file, so that the next process knows the state's
+ *                                  consistency
  *   divergence-first.backup        the wrong state, as a backup; stays until an operator deletes it
  *   divergence-first.json          the last commands in the log when the difference was found
  *   divergence-last.backup, .json  the state and the commands of the newest later divergence
@@ -28,7 +29,8 @@ struct divergence_dump {
     struct buffer out, state, commands;
 };
 
-static const char *path_in(char path[PATH_MAX], const char *folder, const char *name, const char *ending)
+static const char *path_in(char path[PATH_MAX], const char *folder, const char *name,
+                           const char *ending)
 {
     snprintf(path, PATH_MAX, "%s/%s%s", folder, name, ending);
     return path;
@@ -38,7 +40,8 @@ enum host_consistency divergence_marker_read(const struct node *node)
 {
     char path[PATH_MAX];
     if (access(path_in(path, node->options->data, "diverged", ""), F_OK) == 0) return HOST_DIVERGED;
-    return access(path_in(path, node->options->data, "disputed", ""), F_OK) == 0 ? HOST_DISPUTED : HOST_CONSISTENT;
+    return access(path_in(path, node->options->data, "disputed", ""), F_OK) == 0 ? HOST_DISPUTED
+                                                                                 : HOST_CONSISTENT;
 }
 
 static bool sync_path(const char *path, int flags)
@@ -55,12 +58,14 @@ void divergence_marker_write(void *context, enum host_consistency consistency)
     const char *folder = ((struct node *)context)->options->data;
     char path[PATH_MAX];
     path_in(path, folder, host_consistency_name(consistency), "");
-    if (consistency != HOST_CONSISTENT && !(sync_path(path, O_WRONLY | O_CREAT) && sync_path(folder, O_RDONLY))) {
+    if (consistency != HOST_CONSISTENT &&
+        !(sync_path(path, O_WRONLY | O_CREAT) && sync_path(folder, O_RDONLY))) {
         struct error error;
-        error_set(&error, ERROR_IO,
-                  "its state differs from another node's, and the file `%s` cannot be written (%s): "
-                  "repair the disk, and create that file in the data folder before the next start",
-                  host_consistency_name(consistency), strerror(errno));
+        error_set(
+            &error, ERROR_IO,
+            "its state differs from another node's, and the file `%s` cannot be written (%s): "
+            "repair the disk, and create that file in the data folder before the next start",
+            host_consistency_name(consistency), strerror(errno));
         node_fatal(context, &error);
     }
     if (consistency != HOST_DIVERGED) unlink(path_in(path, folder, "diverged", ""));
@@ -68,7 +73,8 @@ void divergence_marker_write(void *context, enum host_consistency consistency)
 }
 
 /* Writes `out`, then `state` as the blocks of a backup. */
-static void write_file(struct divergence_dump *dump, const char *ending, struct buffer *out, struct slice state)
+static void write_file(struct divergence_dump *dump, const char *ending, struct buffer *out,
+                       struct slice state)
 {
     char path[PATH_MAX];
     path_in(path, dump->folder, dump->name, ending);

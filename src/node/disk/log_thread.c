@@ -1,4 +1,5 @@
-/* The log thread: see log_thread.h. The fields of `struct log_thread` below `mutex` are shared under it. */
+/* The log thread: see log_thread.h. The fields of `struct log_thread` below `mutex` are shared
+ * under it. */
 #include "node/disk/log_thread.h"
 
 #include "base/memory.h"
@@ -8,20 +9,28 @@
 #include <sys/queue.h>
 #include <uv.h>
 
-/* How often the watermark is synced, the files are checked, and maintenance is retried after a full disk. */
+/* How often the watermark is synced, the files are checked, and maintenance is retried after a full
+ * disk. */
 #define CHECK_INTERVAL_NS UINT64_C(500000000)
-/* The most bytes of payloads that one commit gathers. A larger commit is no cheaper per byte, and may not fit in the
- * journal: SQLite would write it twice. */
+/* The most bytes of payloads that one commit gathers. A larger commit is no cheaper per byte, and
+ * may not fit in the journal: SQLite would write it twice. */
 #define GROUP_BYTES (4u << 20)
 
-enum job_kind { JOB_PERSIST, JOB_BOOTSTRAP, JOB_READ, JOB_TASK, JOB_MAINTAIN /* a result, never a job */ };
+enum job_kind {
+    JOB_PERSIST,
+    JOB_BOOTSTRAP,
+    JOB_READ,
+    JOB_TASK,
+    JOB_MAINTAIN /* a result, never a job */
+};
 
 /* A job for the thread, or a result for the loop. */
 struct job {
     STAILQ_ENTRY(job) link;
     enum job_kind kind;
-    uint64_t epoch;  /* how many refusals were collected before the job was submitted */
-    uint64_t number; /* PERSIST: the sequence, in a result; BOOTSTRAP: the cluster; READ: the token */
+    uint64_t epoch; /* how many refusals were collected before the job was submitted */
+    /* PERSIST: the sequence, in a result; BOOTSTRAP: the cluster; READ: the token */
+    uint64_t number;
     struct raft_persist persist;
     size_t payload_bytes;        /* PERSIST */
     struct buffer configuration; /* BOOTSTRAP */
@@ -54,8 +63,9 @@ struct log_thread {
     uv_cond_t work;
     struct jobs queue, done;
     struct log_thread_counters counters;
-    bool refused;   /* a refusal is not collected yet, so writes are dropped */
-    uint64_t epoch; /* refusals collected; writes of an earlier epoch are dropped, even if already taken */
+    bool refused; /* a refusal is not collected yet, so writes are dropped */
+    /* refusals collected; writes of an earlier epoch are dropped, even if already taken */
+    uint64_t epoch;
     bool stopping;
 };
 
@@ -88,7 +98,8 @@ static void submit(struct log_thread *thread, const struct job *given)
 void log_thread_persist(struct log_thread *thread, const struct raft_persist *persist)
 {
     size_t bytes = 0;
-    for (size_t i = 0; i < persist->entry_count; i++) bytes += persist->entries[i].payload.bytes.size;
+    for (size_t i = 0; i < persist->entry_count; i++)
+        bytes += persist->entries[i].payload.bytes.size;
     submit(thread, &(struct job){.kind = JOB_PERSIST, .persist = *persist, .payload_bytes = bytes});
 }
 
@@ -99,13 +110,18 @@ void log_thread_bootstrap(struct log_thread *thread, struct slice configuration,
     submit(thread, &job);
 }
 
-void log_thread_read(struct log_thread *thread, uint64_t token, raft_index first, raft_index last, size_t max_bytes)
+void log_thread_read(struct log_thread *thread, uint64_t token, raft_index first, raft_index last,
+                     size_t max_bytes)
 {
-    submit(thread,
-           &(struct job){.kind = JOB_READ, .number = token, .first = first, .last = last, .max_bytes = max_bytes});
+    submit(thread, &(struct job){.kind = JOB_READ,
+                                 .number = token,
+                                 .first = first,
+                                 .last = last,
+                                 .max_bytes = max_bytes});
 }
 
-/* A task does not wait for log_thread_flush, because the loop may be asleep or waiting for the task. */
+/* A task does not wait for log_thread_flush, because the loop may be asleep or waiting for the
+ * task. */
 void log_thread_run(struct log_thread *thread, log_thread_task *run, void *context)
 {
     submit(thread, &(struct job){.kind = JOB_TASK, .task = run, .context = context});
@@ -120,7 +136,8 @@ void log_thread_flush(struct log_thread *thread)
     if (has_work) uv_cond_signal(&thread->work);
 }
 
-/* The loop is about to learn of the refusal. Writes submitted until now are dropped, and later ones count. */
+/* The loop is about to learn of the refusal. Writes submitted until now are dropped, and later ones
+ * count. */
 static void accept_writes_again(struct log_thread *thread)
 {
     uv_mutex_lock(&thread->mutex);
@@ -140,8 +157,8 @@ static void deliver(struct log_thread *thread, const struct job *result)
         break;
     case JOB_BOOTSTRAP: events->bootstrapped(events->context, result->code, &result->error); break;
     case JOB_READ:
-        events->log_read(events->context, result->number, result->entries.entries, result->entries.count, result->code,
-                         &result->error);
+        events->log_read(events->context, result->number, result->entries.entries,
+                         result->entries.count, result->code, &result->error);
         break;
     case JOB_TASK:
     case JOB_MAINTAIN: events->failed(events->context, &result->error); break;
@@ -154,7 +171,8 @@ void log_thread_collect(struct log_thread *thread)
     uv_mutex_lock(&thread->mutex);
     STAILQ_CONCAT(&done, &thread->done);
     uv_mutex_unlock(&thread->mutex);
-    for (struct job *result = STAILQ_FIRST(&done); result != NULL; result = STAILQ_NEXT(result, link))
+    for (struct job *result = STAILQ_FIRST(&done); result != NULL;
+         result = STAILQ_NEXT(result, link))
         deliver(thread, result);
     jobs_free(&done);
 }
@@ -186,17 +204,19 @@ static void complete(struct log_thread *thread, const struct job *given)
     if (first) thread->wake(thread->wake_context);
 }
 
-/* Runs after the results are on their way, so only the next write may have to wait for it. A failure ends the node,
- * but takes back nothing that was reported. */
+/* Runs after the results are on their way, so only the next write may have to wait for it. A
+ * failure ends the node, but takes back nothing that was reported. */
 static void maintain(struct log_thread *thread)
 {
     struct job result = {.kind = JOB_MAINTAIN};
     uint64_t refusals = store_counters(thread->store).refusals, now_ns = uv_hrtime();
     result.code = store_maintain(thread->store, &result.error);
-    thread->maintenance_failed = result.code != ERROR_OK || store_counters(thread->store).refusals > refusals;
+    thread->maintenance_failed =
+        result.code != ERROR_OK || store_counters(thread->store).refusals > refusals;
     if (now_ns >= thread->next_check_ns) {
         thread->next_check_ns = now_ns + CHECK_INTERVAL_NS;
-        result.code = store_sync_watermark(thread->store, atomic_load(&thread->committed), &result.error);
+        result.code =
+            store_sync_watermark(thread->store, atomic_load(&thread->committed), &result.error);
         if (result.code == ERROR_OK) result.code = store_check_files(thread->store, &result.error);
     }
     uv_mutex_lock(&thread->mutex);
@@ -205,16 +225,18 @@ static void maintain(struct log_thread *thread)
     if (result.code != ERROR_OK) complete(thread, &result);
 }
 
-/* Waits for jobs, and moves them to `taken`, up to GROUP_BYTES. Takes none if maintenance is due. false: the thread is
- * to end. */
+/* Waits for jobs, and moves them to `taken`, up to GROUP_BYTES. Takes none if maintenance is due.
+ * false: the thread is to end. */
 static bool take_queue(struct log_thread *thread, struct jobs *taken)
 {
     uv_mutex_lock(&thread->mutex);
     while (STAILQ_EMPTY(&thread->queue) && !thread->stopping) {
         uint64_t now_ns = uv_hrtime();
-        if (now_ns >= thread->next_check_ns || (!store_is_maintained(thread->store) && !thread->maintenance_failed))
+        if (now_ns >= thread->next_check_ns ||
+            (!store_is_maintained(thread->store) && !thread->maintenance_failed))
             break;
-        if (uv_cond_timedwait(&thread->work, &thread->mutex, thread->next_check_ns - now_ns) != 0) break;
+        if (uv_cond_timedwait(&thread->work, &thread->mutex, thread->next_check_ns - now_ns) != 0)
+            break;
     }
     size_t bytes = 0;
     for (struct job *job; (job = STAILQ_FIRST(&thread->queue)) != NULL;) {
@@ -240,14 +262,16 @@ static struct job *persist_group(struct log_thread *thread, struct job *job)
     uv_mutex_unlock(&thread->mutex);
     for (; job != NULL && job->kind == JOB_PERSIST; job = STAILQ_NEXT(job, link)) {
         if (refused || job->epoch != epoch) continue;
-        thread->writes = memory_grow(thread->writes, count, &thread->writes_capacity, sizeof *thread->writes);
+        thread->writes =
+            memory_grow(thread->writes, count, &thread->writes_capacity, sizeof *thread->writes);
         thread->writes[count++] = &job->persist;
         entries += job->persist.entry_count;
     }
     if (count == 0) return job;
     uint64_t began_ns = uv_hrtime();
     result.code = store_persist(thread->store, thread->writes, count, &result.error);
-    /* A success covers all writes up to the last. A refusal names the first, and so covers every later one. */
+    /* A success covers all writes up to the last. A refusal names the first, and so covers every
+     * later one. */
     result.number = thread->writes[result.code == ERROR_DISK_FULL ? 0 : count - 1]->sequence;
     uv_mutex_lock(&thread->mutex);
     histogram_observe(&thread->counters.persist, (uv_hrtime() - began_ns) / 1000);
@@ -263,9 +287,11 @@ static struct job *run_job(struct log_thread *thread, struct job *job)
     if (job->kind == JOB_PERSIST) return persist_group(thread, job);
     struct job result = {.kind = job->kind, .number = job->number};
     if (job->kind == JOB_BOOTSTRAP)
-        result.code = store_bootstrap(thread->store, buffer_slice(&job->configuration), job->number, &result.error);
+        result.code = store_bootstrap(thread->store, buffer_slice(&job->configuration), job->number,
+                                      &result.error);
     else if (job->kind == JOB_READ)
-        result.code = store_read(thread->store, job->first, job->last, job->max_bytes, &result.entries, &result.error);
+        result.code = store_read(thread->store, job->first, job->last, job->max_bytes,
+                                 &result.entries, &result.error);
     else
         job->task(job->context, thread->store);
     if (job->kind != JOB_TASK) complete(thread, &result);
@@ -277,7 +303,8 @@ static void thread_main(void *argument)
     struct log_thread *thread = argument;
     struct jobs taken = STAILQ_HEAD_INITIALIZER(taken);
     while (take_queue(thread, &taken)) {
-        for (struct job *job = STAILQ_FIRST(&taken); job != NULL;) job = run_job(thread, job);
+        for (struct job *job = STAILQ_FIRST(&taken); job != NULL;)
+            job = run_job(thread, job);
         jobs_free(&taken);
         maintain(thread);
     }
@@ -290,7 +317,8 @@ struct log_thread *log_thread_start(struct store *store, const struct log_thread
                                     void (*wake)(void *context), void *wake_context)
 {
     struct log_thread *thread = memory_alloc(sizeof *thread);
-    *thread = (struct log_thread){.store = store, .events = *events, .wake = wake, .wake_context = wake_context};
+    *thread = (struct log_thread){
+        .store = store, .events = *events, .wake = wake, .wake_context = wake_context};
     STAILQ_INIT(&thread->queue);
     STAILQ_INIT(&thread->done);
     int status = uv_mutex_init(&thread->mutex);

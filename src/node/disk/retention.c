@@ -1,10 +1,13 @@
 /* Which snapshots and entries stay as the history. See retention.h. */
 #include "node/disk/retention.h"
 
-#define FREE_BYTES     (512u << 20) /* twice what the journal leaves free, so that the history goes first */
-#define SNAPSHOT_BYTES (256u << 20) /* with larger snapshots, the log between three would outgrow the journal */
+/* twice what the journal leaves free, so that the history goes first */
+#define FREE_BYTES (512u << 20)
+/* with larger snapshots, the log between three would outgrow the journal */
+#define SNAPSHOT_BYTES (256u << 20)
 
-void history_check_space(struct history *history, raft_index newest, uint64_t refusals, uint64_t free_bytes)
+void history_check_space(struct history *history, raft_index newest, uint64_t refusals,
+                         uint64_t free_bytes)
 {
     const struct raft_snapshot_meta *meta = store_snapshot_from(history->snapshots, newest);
     if (history->folder == NULL || meta == NULL) return;
@@ -38,7 +41,8 @@ size_t history_kept(const struct history *history, raft_index *indexes)
 {
     size_t count = 0, max = history->has_space ? HISTORY_KEPT - (history->cut == 0) : 0;
     const struct raft_snapshot_meta *meta = store_snapshot_from(history->snapshots, history->cut);
-    for (; meta != NULL && count < max; meta = store_snapshot_from(history->snapshots, meta->index + 1))
+    for (; meta != NULL && count < max;
+         meta = store_snapshot_from(history->snapshots, meta->index + 1))
         indexes[count++] = meta->index;
     return count;
 }

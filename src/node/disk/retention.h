@@ -1,7 +1,8 @@
 /*
- * The history that `inspect replay` needs: an older snapshot, called the base, and the log after it. When Raft
- * releases the log up to some index, the store deletes it only up to the last snapshot at or before that index. Raft
- * does not know about the extra entries. All of this runs on the snapshot thread.
+ * The history that `inspect replay` needs: an older snapshot, called the base, and the log after
+ * it. When Raft releases the log up to some index, the store deletes it only up to the last
+ * snapshot at or before that index. Raft does not know about the extra entries. All of this runs on
+ * the snapshot thread.
  */
 #ifndef MOONCLAVE_NODE_DISK_RETENTION_H
 #define MOONCLAVE_NODE_DISK_RETENTION_H
@@ -17,13 +18,17 @@ struct history {
     raft_index cut;      /* the history has no entry up to here */
     uint64_t refusals;   /* the count at the last check */
     bool has_space;      /* for the history */
-    bool may_hold;       /* there is space for the entries that an archive lacks, also before the cut */
+    bool may_hold; /* there is space for the entries that an archive lacks, also before the cut */
 };
 
 /* Updates `has_space` and `may_hold`. `refusals` counts all writes that a full disk has refused. */
-void history_check_space(struct history *history, raft_index newest, uint64_t refusals, uint64_t free_bytes);
-void history_shorten(struct history *history); /* Gives up the entries that Raft has released, and their snapshots. */
-raft_index history_cut(struct history *history, raft_index released);    /* returns up to where to delete the log */
-size_t history_kept(const struct history *history, raft_index *indexes); /* the snapshots to keep; returns how many */
+void history_check_space(struct history *history, raft_index newest, uint64_t refusals,
+                         uint64_t free_bytes);
+/* Gives up the entries that Raft has released, and their snapshots. */
+void history_shorten(struct history *history);
+/* returns up to where to delete the log */
+raft_index history_cut(struct history *history, raft_index released);
+/* the snapshots to keep; returns how many */
+size_t history_kept(const struct history *history, raft_index *indexes);
 
 #endif

@@ -1,12 +1,15 @@
 /*
- * See select_threads.h. Each thread has its own read-only connection. A timer watches the SELECTs that run.
+ * See select_threads.h. Each thread has its own read-only connection. A timer watches the SELECTs
+ * that run.
  *
- * Reports must not keep short SELECTs waiting. So only LONG_MAX_RUNNING of them may run for longer than SHORT_US. Any
- * other that takes so long is interrupted, and begins again when it is its turn among the long ones.
+ * Reports must not keep short SELECTs waiting. So only LONG_MAX_RUNNING of them may run for longer
+ * than SHORT_US. Any other that takes so long is interrupted, and begins again when it is its turn
+ * among the long ones.
  *
- * SQLite cannot reuse the WAL while a reader needs a part of it. Long SELECTs that overlap would let it grow without
- * end. So once they are in the writer's way, those that join them are guests. When only guests are left, they are
- * interrupted, and begin again after a pause in which the writer empties the WAL.
+ * SQLite cannot reuse the WAL while a reader needs a part of it. Long SELECTs that overlap would
+ * let it grow without end. So once they are in the writer's way, those that join them are guests.
+ * When only guests are left, they are interrupted, and begin again after a pause in which the
+ * writer empties the WAL.
  */
 #include "node/disk/select_threads.h"
 
@@ -80,13 +83,15 @@ static void end_long(struct select_threads *all, const struct job *job)
 {
     all->long_running--;
     all->guests -= job->is_guest;
-    if (all->crowded && all->long_running == all->guests) all->pause_until_us = net_now_us() + PAUSE_US;
+    if (all->crowded && all->long_running == all->guests)
+        all->pause_until_us = net_now_us() + PAUSE_US;
 }
 
 static struct job *take(struct select_threads *all)
 {
     if (all->excluded) return NULL;
-    struct jobs *jobs = !TAILQ_EMPTY(&all->long_ones) && admits_long(all) ? &all->long_ones : &all->fresh;
+    struct jobs *jobs =
+        !TAILQ_EMPTY(&all->long_ones) && admits_long(all) ? &all->long_ones : &all->fresh;
     struct job *job = TAILQ_FIRST(jobs);
     if (job != NULL) TAILQ_REMOVE(jobs, job, link);
     return job;
@@ -142,7 +147,8 @@ static void watch(struct select_threads *all, const struct thread *thread)
         if (!job->yields) begin_long(all, job);
     }
     if (job->is_guest && all->long_running == all->guests) job->yields = true;
-    if (job->cancelled || job->yields || ran_us >= job->select.ms_max * 1000) tables_reader_interrupt(thread->reader);
+    if (job->cancelled || job->yields || ran_us >= job->select.ms_max * 1000)
+        tables_reader_interrupt(thread->reader);
 }
 
 static void tick(uv_timer_t *timer)
@@ -172,7 +178,8 @@ struct select_threads *select_threads_new(uv_loop_t *loop, struct net *net, cons
     if (status == 0) status = uv_mutex_init(&all->mutex);
     if (status == 0) status = uv_cond_init(&all->changed);
     if (status == 0) status = uv_cond_init(&all->ran);
-    for (struct thread *thread = all->threads; status == 0 && thread < all->threads + THREADS; thread++) {
+    for (struct thread *thread = all->threads; status == 0 && thread < all->threads + THREADS;
+         thread++) {
         *thread = (struct thread){.all = all, .reader = tables_reader_new(folder)};
         status = uv_thread_create_ex(&thread->id, &options, thread_main, thread);
     }
@@ -185,7 +192,8 @@ void select_threads_submit(struct select_threads *all, const struct host_select 
     struct job *job = memory_zero(1, sizeof *job + select->bytes.size);
     job->select = *select;
     job->select.bytes.data = memcpy(job + 1, select->bytes.data, select->bytes.size);
-    if (!uv_is_active((uv_handle_t *)&all->timer)) uv_timer_start(&all->timer, tick, TICK_MS, TICK_MS);
+    if (!uv_is_active((uv_handle_t *)&all->timer))
+        uv_timer_start(&all->timer, tick, TICK_MS, TICK_MS);
     uv_mutex_lock(&all->mutex);
     TAILQ_INSERT_TAIL(&all->fresh, job, link);
     uv_cond_signal(&all->changed);
@@ -236,7 +244,8 @@ void select_threads_exclude(struct select_threads *all, bool excluded)
 {
     uv_mutex_lock(&all->mutex);
     all->excluded = excluded;
-    for (struct thread *thread = all->threads; excluded && thread < all->threads + THREADS; thread++) {
+    for (struct thread *thread = all->threads; excluded && thread < all->threads + THREADS;
+         thread++) {
         while (thread->job != NULL) {
             thread->job->yields = true;
             tables_reader_interrupt(thread->reader);

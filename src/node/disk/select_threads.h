@@ -1,6 +1,6 @@
 /*
- * The threads that run SELECTs on the tables' file (host_ports.select). Only the event loop's thread calls these
- * functions, except for the two that the file's writer calls.
+ * The threads that run SELECTs on the tables' file (host_ports.select). Only the event loop's
+ * thread calls these functions, except for the two that the file's writer calls.
  */
 #ifndef MOONCLAVE_NODE_DISK_SELECT_THREADS_H
 #define MOONCLAVE_NODE_DISK_SELECT_THREADS_H
@@ -12,7 +12,8 @@ struct select_threads;
 
 /* `folder` has the tables' file. The threads call net_wake when a SELECT has ended. */
 struct select_threads *select_threads_new(uv_loop_t *loop, struct net *net, const char *folder);
-/* Ends all SELECTs without a report, and closes their connections. The memory is freed when the loop next runs. */
+/* Ends all SELECTs without a report, and closes their connections. The memory is freed when the
+ * loop next runs. */
 void select_threads_close(struct select_threads *threads);
 /* For the writer: see exclude_readers and make_way in store/tables/tables.h. */
 void select_threads_exclude(struct select_threads *threads, bool excluded);

@@ -1,8 +1,10 @@
 /*
- * The snapshot thread: see snapshot_thread.h. The fields of `struct snapshot_thread` below `mutex` are shared under it.
+ * The snapshot thread: see snapshot_thread.h. The fields of `struct snapshot_thread` below `mutex`
+ * are shared under it.
  *
- * A `struct work` has one owner at a time: the loop that creates it, the queue, this thread, for some kinds the log
- * thread and the queue again, the list of finished work, and the loop, which frees it.
+ * A `struct work` has one owner at a time: the loop that creates it, the queue, this thread, for
+ * some kinds the log thread and the queue again, the list of finished work, and the loop, which
+ * frees it.
  */
 #include "node/disk/snapshot_thread.h"
 
@@ -17,8 +19,8 @@
 #include <sys/queue.h>
 #include <uv.h>
 
-/* After each write of a snapshot that this node takes, the thread pauses, so that the log gets the disk. The pause is
- * PAUSE_FACTOR times as long as the write took. */
+/* After each write of a snapshot that this node takes, the thread pauses, so that the log gets the
+ * disk. The pause is PAUSE_FACTOR times as long as the write took. */
 #define PAUSE_FACTOR 4
 #define PAUSE_NS_MAX 200000000u
 
@@ -56,9 +58,10 @@ struct snapshot_thread {
 
     /* Only the thread uses these. */
     bool taking;
-    struct error take_error; /* why `taking` is false: the answer to further work of that snapshot */
-    raft_index newest;       /* the snapshot that the node would start from */
-    raft_index needed;       /* Raft needs no snapshot before this one */
+    /* why `taking` is false: the answer to further work of that snapshot */
+    struct error take_error;
+    raft_index newest; /* the snapshot that the node would start from */
+    raft_index needed; /* Raft needs no snapshot before this one */
     struct history history;
     uint64_t refusals;
     uint64_t free_bytes; /* as last measured; UINT64_MAX: not known */
@@ -89,7 +92,8 @@ static void reset_take(struct snapshot_thread *thread)
 }
 
 /* After a failure, further work of that snapshot fails with the same error. */
-static enum error_code record_take_result(struct snapshot_thread *thread, const struct work *work, enum error_code code)
+static enum error_code record_take_result(struct snapshot_thread *thread, const struct work *work,
+                                          enum error_code code)
 {
     thread->taking = code == ERROR_OK;
     if (code != ERROR_OK) thread->take_error = work->error;
@@ -99,7 +103,8 @@ static enum error_code record_take_result(struct snapshot_thread *thread, const 
 static enum error_code begin_own(struct snapshot_thread *thread, struct work *work)
 {
     if (thread->taking) store_snapshot_abort(thread->snapshots);
-    return record_take_result(thread, work, store_snapshot_begin(thread->snapshots, &work->job.meta, &work->error));
+    return record_take_result(
+        thread, work, store_snapshot_begin(thread->snapshots, &work->job.meta, &work->error));
 }
 
 static enum error_code write_own(struct snapshot_thread *thread, struct work *work)
@@ -107,7 +112,8 @@ static enum error_code write_own(struct snapshot_thread *thread, struct work *wo
     work->error = thread->take_error;
     if (!thread->taking) return work->error.code;
     uint64_t began_ns = uv_hrtime();
-    enum error_code code = store_snapshot_write(thread->snapshots, work->job.bytes.bytes, &work->error);
+    enum error_code code =
+        store_snapshot_write(thread->snapshots, work->job.bytes.bytes, &work->error);
     uint64_t now_ns = uv_hrtime(), pause_ns = (now_ns - began_ns) * PAUSE_FACTOR;
     thread->paused_until_ns = now_ns + (pause_ns < PAUSE_NS_MAX ? pause_ns : PAUSE_NS_MAX);
     return record_take_result(thread, work, code);
@@ -139,7 +145,8 @@ static enum error_code after_adopt(struct snapshot_thread *thread, struct work *
 {
     struct error failure;
     if (set_newest(thread, work) == ERROR_OK) return ERROR_OK;
-    enum error_code code = store_snapshot_discard(thread->snapshots, work->job.meta.index, &failure);
+    enum error_code code =
+        store_snapshot_discard(thread->snapshots, work->job.meta.index, &failure);
     if (code != ERROR_OK) work->error = failure;
     return code != ERROR_OK ? code : work->code;
 }
@@ -155,7 +162,8 @@ static enum error_code abort_own(struct snapshot_thread *thread, struct work *wo
 /* ---- a snapshot that this node receives ---- */
 
 /* The snapshot must be newer than the one in use, whose file would be overwritten otherwise. */
-static enum error_code begin_incoming(struct snapshot_thread *thread, struct work *work, uint64_t *have)
+static enum error_code begin_incoming(struct snapshot_thread *thread, struct work *work,
+                                      uint64_t *have)
 {
     assert(work->job.meta.index > thread->newest);
     return store_incoming_begin(thread->snapshots, &work->job.meta, have, &work->error);
@@ -167,7 +175,8 @@ static enum error_code receive(struct snapshot_thread *thread, struct work *work
     uint64_t have;
     enum error_code code = begin_incoming(thread, work, &have);
     if (code == ERROR_OK && bytes.size > 0)
-        code = store_incoming_write(thread->snapshots, work->job.offset, bytes, &have, &work->error);
+        code =
+            store_incoming_write(thread->snapshots, work->job.offset, bytes, &have, &work->error);
     work->offset = code == ERROR_OK ? have : 0;
     return code;
 }
@@ -180,7 +189,8 @@ static enum error_code finish_incoming(struct snapshot_thread *thread, struct wo
     if (code != ERROR_OK) return code;
     if (have == size) return store_incoming_finish(thread->snapshots, &work->error);
     return error_set(&work->error, ERROR_UNAVAILABLE,
-                     "the snapshot at %" PRIu64 " is not all here: %" PRIu64 " of %" PRIu64 " bytes",
+                     "the snapshot at %" PRIu64 " is not all here: %" PRIu64 " of %" PRIu64
+                     " bytes",
                      work->job.meta.index, have, size);
 }
 
@@ -201,12 +211,13 @@ static enum error_code read_bytes(struct snapshot_thread *thread, struct work *w
 {
     const struct host_snapshot_job *job = &work->job;
     buffer_clear(&thread->scratch);
-    enum error_code code = store_snapshot_read(thread->snapshots, job->meta.index, job->offset, job->max_bytes,
-                                               &thread->scratch, &work->error);
+    enum error_code code = store_snapshot_read(thread->snapshots, job->meta.index, job->offset,
+                                               job->max_bytes, &thread->scratch, &work->error);
     if (code == ERROR_NOT_FOUND) return ERROR_UNAVAILABLE;
     if (code == ERROR_OK && thread->scratch.size == 0)
-        return error_set(&work->error, ERROR_UNAVAILABLE, "the snapshot at %" PRIu64 " has no bytes at %" PRIu64,
-                         job->meta.index, job->offset);
+        return error_set(&work->error, ERROR_UNAVAILABLE,
+                         "the snapshot at %" PRIu64 " has no bytes at %" PRIu64, job->meta.index,
+                         job->offset);
     if (code == ERROR_OK) work->found = blob_new(thread->scratch.data, thread->scratch.size);
     return code;
 }
@@ -215,7 +226,8 @@ static enum error_code read_base(struct snapshot_thread *thread, struct work *wo
 {
     if (thread->history.cut == 0) return ERROR_OK;
     buffer_clear(&thread->scratch);
-    raft_snapshot_meta_encode(store_snapshot_from(thread->snapshots, thread->history.cut), &thread->scratch);
+    raft_snapshot_meta_encode(store_snapshot_from(thread->snapshots, thread->history.cut),
+                              &thread->scratch);
     work->found = blob_new(thread->scratch.data, thread->scratch.size);
     return ERROR_OK;
 }
@@ -225,10 +237,13 @@ static enum error_code read_log(struct store *store, struct work *work)
     const struct host_snapshot_job *job = &work->job;
     struct store_entries read;
     struct buffer bytes = {0};
-    enum error_code code = store_read(store, job->offset, job->up_to, job->max_bytes, &read, &work->error);
+    enum error_code code =
+        store_read(store, job->offset, job->up_to, job->max_bytes, &read, &work->error);
     if (code != ERROR_OK) return code;
-    if (read.count == 0) return error_set(&work->error, ERROR_UNAVAILABLE, "the log no longer has those entries");
-    for (size_t i = 0; i < read.count; i++) raft_entry_encode(&read.entries[i], &bytes);
+    if (read.count == 0)
+        return error_set(&work->error, ERROR_UNAVAILABLE, "the log no longer has those entries");
+    for (size_t i = 0; i < read.count; i++)
+        raft_entry_encode(&read.entries[i], &bytes);
     work->found = blob_new(bytes.data, bytes.size);
     work->offset = job->offset + read.count;
     buffer_deinit(&bytes);
@@ -252,7 +267,8 @@ static enum error_code compact(struct store *store, struct work *work)
     return store_compact(store, work->job.up_to, &work->error);
 }
 
-/* Runs also after a full disk has refused the compaction, because deleting snapshots frees space. */
+/* Runs also after a full disk has refused the compaction, because deleting snapshots frees
+ * space. */
 static enum error_code delete_older(struct snapshot_thread *thread, struct work *work)
 {
     raft_index pins[SNAPSHOT_PINS_MAX + HISTORY_KEPT];
@@ -261,33 +277,38 @@ static enum error_code delete_older(struct snapshot_thread *thread, struct work 
     memcpy(pins, thread->pins, sizeof thread->pins);
     uv_mutex_unlock(&thread->mutex);
     count += history_kept(&thread->history, pins + count);
-    return store_snapshots_forget(thread->snapshots, work->job.meta.index, pins, count, &work->error);
+    return store_snapshots_forget(thread->snapshots, work->job.meta.index, pins, count,
+                                  &work->error);
 }
 
 /* ---- measuring ---- */
 
-/* A measurement is also a compaction, so it deletes the snapshots that backups have finished with, and repeats what a
- * full disk has refused. */
+/* A measurement is also a compaction, so it deletes the snapshots that backups have finished with,
+ * and repeats what a full disk has refused. */
 static enum error_code release_files(struct snapshot_thread *thread, struct work *work)
 {
     uint64_t refusals = thread->refusals + log_thread_counters(thread->log_thread).store.refusals;
-    history_check_space(&thread->history, thread->newest, refusals, work->release.spare ? 0 : thread->free_bytes);
+    history_check_space(&thread->history, thread->newest, refusals,
+                        work->release.spare ? 0 : thread->free_bytes);
     if (work->release.history) history_shorten(&thread->history);
     thread->hurried = work->release.spare;
     work->written_before = thread->counters.written_bytes;
     work->job.meta.index = thread->needed;
     choose_cut(thread, work);
-    return work->release.incoming ? store_incoming_discard(thread->snapshots, &work->error) : ERROR_OK;
+    return work->release.incoming ? store_incoming_discard(thread->snapshots, &work->error)
+                                  : ERROR_OK;
 }
 
 static enum error_code release_log(struct store *store, struct work *work)
 {
-    enum error_code code = work->release.spare ? store_release_space(store, &work->error) : ERROR_OK;
+    enum error_code code =
+        work->release.spare ? store_release_space(store, &work->error) : ERROR_OK;
     return code != ERROR_OK ? code : compact(store, work);
 }
 
-/* Later writes of snapshots overtake a measurement while it is on the log thread. The host counts those itself, so they
- * are left out. Counted twice, they would make it give up a snapshot that fits. */
+/* Later writes of snapshots overtake a measurement while it is on the log thread. The host counts
+ * those itself, so they are left out. Counted twice, they would make it give up a snapshot that
+ * fits. */
 static enum error_code measure(struct snapshot_thread *thread, struct work *work)
 {
     enum error_code code = delete_older(thread, work);
@@ -295,8 +316,8 @@ static enum error_code measure(struct snapshot_thread *thread, struct work *work
     work->disk_known = store_measure(thread->history.folder, &space);
     uint64_t later = thread->counters.written_bytes - work->written_before;
     if (later > space.snapshot_bytes) later = space.snapshot_bytes;
-    work->disk = (struct host_disk){space.free_bytes + later, space.log_bytes, space.snapshot_bytes - later,
-                                    STORE_OVERHEAD_BYTES};
+    work->disk = (struct host_disk){space.free_bytes + later, space.log_bytes,
+                                    space.snapshot_bytes - later, STORE_OVERHEAD_BYTES};
     thread->free_bytes = work->disk_known ? work->disk.free_bytes : UINT64_MAX;
     return code;
 }
@@ -355,8 +376,8 @@ static struct work *take(struct snapshot_thread *thread)
     return work;
 }
 
-/* A job runs `first` on this thread. If that succeeds, `in_log` runs on the log thread, and then `after` on this one.
- */
+/* A job runs `first` on this thread. If that succeeds, `in_log` runs on the log thread, and then
+ * `after` on this one. */
 static const struct steps {
     step_here *first;
     step_in_log *in_log;
@@ -378,7 +399,8 @@ static void set_result(struct work *work, enum error_code code)
     work->fatal = code != ERROR_OK && code != ERROR_DISK_FULL && code != ERROR_UNAVAILABLE;
 }
 
-/* Runs on the log thread. If the snapshot thread has ended meanwhile, the work stays in the queue until it is freed. */
+/* Runs on the log thread. If the snapshot thread has ended meanwhile, the work stays in the queue
+ * until it is freed. */
 static void run_in_log(void *context, struct store *store)
 {
     struct work *work = context;
@@ -428,14 +450,16 @@ static void run_work(struct snapshot_thread *thread, struct work *work)
 static void thread_main(void *argument)
 {
     struct snapshot_thread *thread = argument;
-    for (struct work *work; (work = take(thread)) != NULL;) run_work(thread, work);
+    for (struct work *work; (work = take(thread)) != NULL;)
+        run_work(thread, work);
 }
 
 /* ---- the loop's side ---- */
 
-struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_thread *log_thread, const char *folder,
-                                              const struct snapshot_thread_events *events, void (*wake)(void *context),
-                                              void *wake_context)
+struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_thread *log_thread,
+                                              const char *folder,
+                                              const struct snapshot_thread_events *events,
+                                              void (*wake)(void *context), void *wake_context)
 {
     struct snapshot_thread *thread = memory_zero(1, sizeof *thread);
     thread->snapshots = store_snapshots(store);
@@ -484,7 +508,8 @@ void snapshot_thread_free(struct snapshot_thread *thread)
     assert(thread->stopping);
     struct work_list *const lists[] = {&thread->queue, &thread->done, &thread->gathered};
     for (size_t i = 0; i < sizeof lists / sizeof *lists; i++) {
-        for (struct work *work; (work = take_first(lists[i])) != NULL;) work_free(work);
+        for (struct work *work; (work = take_first(lists[i])) != NULL;)
+            work_free(work);
     }
     uv_mutex_destroy(&thread->mutex);
     uv_cond_destroy(&thread->has_work);
@@ -502,7 +527,8 @@ static void enqueue(struct snapshot_thread *thread, const struct steps *what, st
     uv_mutex_unlock(&thread->mutex);
 }
 
-static void submit(struct snapshot_thread *thread, const struct steps *what, const struct host_snapshot_job *job)
+static void submit(struct snapshot_thread *thread, const struct steps *what,
+                   const struct host_snapshot_job *job)
 {
     enqueue(thread, what, work_new(thread, job));
 }
@@ -511,7 +537,8 @@ void snapshot_thread_measure(struct snapshot_thread *thread, const struct host_r
                              snapshot_thread_measured *measured)
 {
     static const struct steps what = {release_files, release_log, measure};
-    struct work *work = work_new(thread, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT});
+    struct work *work =
+        work_new(thread, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT});
     work->release = *release;
     work->measured = measured;
     enqueue(thread, &what, work);
@@ -528,13 +555,16 @@ void snapshot_thread_read_base(struct snapshot_thread *thread, uint64_t token)
     submit(thread, &what, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ, .token = token});
 }
 
-void snapshot_thread_read_log(struct snapshot_thread *thread, uint64_t token, raft_index first, raft_index last,
-                              size_t max_bytes)
+void snapshot_thread_read_log(struct snapshot_thread *thread, uint64_t token, raft_index first,
+                              raft_index last, size_t max_bytes)
 {
     static const struct steps what = {.in_log = read_log};
     submit(thread, &what,
-           &(struct host_snapshot_job){
-               .kind = HOST_SNAPSHOT_READ, .token = token, .offset = first, .up_to = last, .max_bytes = max_bytes});
+           &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ,
+                                       .token = token,
+                                       .offset = first,
+                                       .up_to = last,
+                                       .max_bytes = max_bytes});
 }
 
 void snapshot_thread_pin(struct snapshot_thread *thread, raft_index index)
@@ -549,7 +579,8 @@ void snapshot_thread_unpin(struct snapshot_thread *thread, raft_index index)
 {
     uv_mutex_lock(&thread->mutex);
     size_t at = 0;
-    while (at < thread->pin_count && thread->pins[at] != index) at++;
+    while (at < thread->pin_count && thread->pins[at] != index)
+        at++;
     assert(at < thread->pin_count);
     thread->pins[at] = thread->pins[--thread->pin_count];
     uv_mutex_unlock(&thread->mutex);

@@ -1,10 +1,12 @@
 /*
- * The thread for snapshot files, so that gigabytes can be written, read and synced while the log thread keeps writing
- * the log. Jobs run in the order in which they are submitted. The step that makes a snapshot the current one changes
- * the log, so it is passed to the log thread, and runs after the writes that were submitted there before.
+ * The thread for snapshot files, so that gigabytes can be written, read and synced while the log
+ * thread keeps writing the log. Jobs run in the order in which they are submitted. The step that
+ * makes a snapshot the current one changes the log, so it is passed to the log thread, and runs
+ * after the writes that were submitted there before.
  *
- * Reports are kept until the loop collects them. Only the loop's thread changes the reference counts of blobs. Bytes
- * that this thread reads go into a new blob, which the `done` event receives.
+ * Reports are kept until the loop collects them. Only the loop's thread changes the reference
+ * counts of blobs. Bytes that this thread reads go into a new blob, which the `done` event
+ * receives.
  */
 #ifndef MOONCLAVE_NODE_DISK_SNAPSHOT_THREAD_H
 #define MOONCLAVE_NODE_DISK_SNAPSHOT_THREAD_H
@@ -21,43 +23,52 @@ struct snapshot_thread_events {
     void (*failed)(void *context, const struct error *error); /* the node must stop */
 };
 
-/* Owns the store's snapshots until snapshot_thread_stop. The thread calls `wake` when there are reports to gather.
- * `folder` is the data folder; null: no history is kept (retention.h), and the disk must not be measured. */
-struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_thread *log_thread, const char *folder,
-                                              const struct snapshot_thread_events *events, void (*wake)(void *context),
-                                              void *wake_context);
-void snapshot_thread_unthrottle(struct snapshot_thread *thread); /* ends the pauses between writes, for a stop */
-/* Completes all jobs and ends the thread. Call it before log_thread_stop, which completes the steps handed to the disk
- * thread. Older snapshots that would be deleted after that are left for the next start. */
+/* Owns the store's snapshots until snapshot_thread_stop. The thread calls `wake` when there are
+ * reports to gather. `folder` is the data folder; null: no history is kept (retention.h), and the
+ * disk must not be measured. */
+struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_thread *log_thread,
+                                              const char *folder,
+                                              const struct snapshot_thread_events *events,
+                                              void (*wake)(void *context), void *wake_context);
+/* ends the pauses between writes, for a stop */
+void snapshot_thread_unthrottle(struct snapshot_thread *thread);
+/* Completes all jobs and ends the thread. Call it before log_thread_stop, which completes the steps
+ * handed to the disk thread. Older snapshots that would be deleted after that are left for the next
+ * start. */
 void snapshot_thread_stop(struct snapshot_thread *thread);
-void snapshot_thread_free(struct snapshot_thread *thread); /* after log_thread_stop; drops what was not reported */
+/* after log_thread_stop; drops what was not reported */
+void snapshot_thread_free(struct snapshot_thread *thread);
 
 /* Copies the job, and takes a reference to its bytes. */
 void snapshot_thread_submit(struct snapshot_thread *thread, const struct host_snapshot_job *job);
 
-/* Deletes what `release` names, except that the caller must unpin the snapshots of backups. Then measures the disk.
- * snapshot_thread_report calls `measured` with the context of the events; `disk` is null if its size is not known. */
+/* Deletes what `release` names, except that the caller must unpin the snapshots of backups. Then
+ * measures the disk. snapshot_thread_report calls `measured` with the context of the events; `disk`
+ * is null if its size is not known. */
 typedef void snapshot_thread_measured(void *context, const struct host_disk *disk);
 void snapshot_thread_measure(struct snapshot_thread *thread, const struct host_release *release,
                              snapshot_thread_measured *measured);
 
-/* These two are reported like a READ. The first gives the encoded meta of the history's base, or no bytes if the log
- * begins at entry 1. The second gives encoded entries, and in `offset` the index after them; UNAVAILABLE: gone. */
+/* These two are reported like a READ. The first gives the encoded meta of the history's base, or no
+ * bytes if the log begins at entry 1. The second gives encoded entries, and in `offset` the index
+ * after them; UNAVAILABLE: gone. */
 void snapshot_thread_read_base(struct snapshot_thread *thread, uint64_t token);
-void snapshot_thread_read_log(struct snapshot_thread *thread, uint64_t token, raft_index first, raft_index last,
-                              size_t max_bytes);
+void snapshot_thread_read_log(struct snapshot_thread *thread, uint64_t token, raft_index first,
+                              raft_index last, size_t max_bytes);
 
-/* Keeps the snapshot at this index readable, however many newer ones are taken, until it is unpinned as often; the
- * next measurement then deletes it. At most SNAPSHOT_PINS_MAX at once. Call it on the loop's thread, for a snapshot
- * that exists: jobs that could delete it were given before. */
+/* Keeps the snapshot at this index readable, however many newer ones are taken, until it is
+ * unpinned as often; the next measurement then deletes it. At most SNAPSHOT_PINS_MAX at once. Call
+ * it on the loop's thread, for a snapshot that exists: jobs that could delete it were given
+ * before. */
 #define SNAPSHOT_PINS_MAX 4
 void snapshot_thread_pin(struct snapshot_thread *thread, raft_index index);
 void snapshot_thread_unpin(struct snapshot_thread *thread, raft_index index);
-/* Keeps the entries after this index for so long, or until the next call, unless disk space is short. */
+/* Keeps the entries after this index for so long, or until the next call, unless disk space is
+ * short. */
 void snapshot_thread_hold(struct snapshot_thread *thread, raft_index index, uint64_t for_ms);
 
-/* Call log_thread_collect between the two: so the owner learns of a write before it learns of an install that was given
- * later. */
+/* Call log_thread_collect between the two: so the owner learns of a write before it learns of an
+ * install that was given later. */
 void snapshot_thread_gather(struct snapshot_thread *thread);
 void snapshot_thread_report(struct snapshot_thread *thread);
 

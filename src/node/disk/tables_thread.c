@@ -1,6 +1,7 @@
 /*
- * The threads that write the SQL tables (host_ports.tables): one does the jobs on the queue of changes, and one all
- * others. They start with the first job, so a node whose app has no tables has none. The loop collects their reports.
+ * The threads that write the SQL tables (host_ports.tables): one does the jobs on the queue of
+ * changes, and one all others. They start with the first job, so a node whose app has no tables has
+ * none. The loop collects their reports.
  */
 #include "node/internal.h"
 
@@ -72,11 +73,12 @@ static struct tables_thread *start(struct node *node)
     struct tables_thread *thread = memory_zero(1, sizeof *thread);
     thread->net = node->net;
     thread->readers = select_threads_new(&node->loop, node->net, node->options->data);
-    thread->tables = store_tables_new(&(struct store_tables_options){.folder = node->options->data,
-                                                                     .context = thread->readers,
-                                                                     .exclude_readers = exclude_readers,
-                                                                     .make_way = make_way,
-                                                                     .stopping = &thread->stopping});
+    thread->tables =
+        store_tables_new(&(struct store_tables_options){.folder = node->options->data,
+                                                        .context = thread->readers,
+                                                        .exclude_readers = exclude_readers,
+                                                        .make_way = make_way,
+                                                        .stopping = &thread->stopping});
     STAILQ_INIT(&thread->done);
     int status = uv_mutex_init(&thread->mutex);
     for (struct lane *lane = thread->lanes; status == 0 && lane < thread->lanes + 2; lane++) {
@@ -97,7 +99,8 @@ void tables_thread_submit(void *context, const struct tables_job *job)
     struct lane *lane = &thread->lanes[job->file == TABLES_QUEUE];
     struct work *work = memory_alloc(sizeof *work + job->bytes.size);
     *work = (struct work){.job = *job};
-    if (job->bytes.size > 0) work->job.bytes.data = memcpy(work + 1, job->bytes.data, job->bytes.size);
+    if (job->bytes.size > 0)
+        work->job.bytes.data = memcpy(work + 1, job->bytes.data, job->bytes.size);
     uv_mutex_lock(&thread->mutex);
     STAILQ_INSERT_TAIL(&lane->queue, work, link);
     uv_cond_signal(&lane->has_work);
@@ -152,11 +155,13 @@ void tables_thread_close(struct node *node)
         uv_mutex_unlock(&thread->mutex);
         uv_thread_join(&lane->id);
         uv_cond_destroy(&lane->has_work);
-        while (!STAILQ_EMPTY(&lane->queue)) free_first(&lane->queue);
+        while (!STAILQ_EMPTY(&lane->queue))
+            free_first(&lane->queue);
     }
     select_threads_close(thread->readers);
     store_tables_free(thread->tables);
-    while (!STAILQ_EMPTY(&thread->done)) free_first(&thread->done);
+    while (!STAILQ_EMPTY(&thread->done))
+        free_first(&thread->done);
     uv_mutex_destroy(&thread->mutex);
     memory_free(thread);
     node->tables_thread = NULL;

@@ -1,6 +1,7 @@
 /*
- * GET /metrics, in the text format of Prometheus (0.0.4). Names begin with moonclave_, times are in seconds, sizes in
- * bytes, and counters end in _total. There is one function for each subject, and one row for each metric.
+ * GET /metrics, in the text format of Prometheus (0.0.4). Names begin with moonclave_, times are in
+ * seconds, sizes in bytes, and counters end in _total. There is one function for each subject, and
+ * one row for each metric.
  */
 #include "node/monitor/monitor.h"
 
@@ -32,14 +33,19 @@ static void family(struct buffer *out, const char *name, const char *help)
     const char *type = strcmp(end != NULL ? end : "", "_total") == 0 ? "counter"
                        : strstr(name, "_duration_seconds") != NULL ? "histogram"
                                                                    : "gauge";
-    buffer_append_format(out, "# HELP moonclave_%s %s\n# TYPE moonclave_%s %s\n", name, help, name, type);
+    buffer_append_format(out, "# HELP moonclave_%s %s\n# TYPE moonclave_%s %s\n", name, help, name,
+                         type);
 }
 
-/* Writes one sample. `labels` is like `peer="n2"`, or "". A value in seconds is given in microseconds. */
-static void sample(struct buffer *out, const char *name, const char *end, const char *labels, uint64_t value)
+/* Writes one sample. `labels` is like `peer="n2"`, or "". A value in seconds is given in
+ * microseconds. */
+static void sample(struct buffer *out, const char *name, const char *end, const char *labels,
+                   uint64_t value)
 {
-    buffer_append_format(out, *labels != 0 ? "moonclave_%s%s{%s} " : "moonclave_%s%s%s ", name, end, labels);
-    bool is_time = strstr(name, "_seconds") != NULL && strcmp(end, "_bucket") != 0 && strcmp(end, "_count") != 0;
+    buffer_append_format(out, *labels != 0 ? "moonclave_%s%s{%s} " : "moonclave_%s%s%s ", name, end,
+                         labels);
+    bool is_time = strstr(name, "_seconds") != NULL && strcmp(end, "_bucket") != 0 &&
+                   strcmp(end, "_count") != 0;
     if (is_time)
         buffer_append_format(out, "%" PRIu64 ".%06" PRIu64 "\n", value / 1000000, value % 1000000);
     else
@@ -55,7 +61,8 @@ static void write_rows(struct buffer *out, const struct row *rows, size_t count)
 }
 
 /* The buckets of the format are cumulative. */
-static void write_histogram(struct buffer *out, const char *name, const char *label, const struct histogram *histogram)
+static void write_histogram(struct buffer *out, const char *name, const char *label,
+                            const struct histogram *histogram)
 {
     const char *comma = *label != 0 ? "," : "";
     char labels[96];
@@ -66,8 +73,8 @@ static void write_histogram(struct buffer *out, const char *name, const char *la
         if (bound_us == UINT64_MAX)
             snprintf(labels, sizeof labels, "%s%sle=\"+Inf\"", label, comma);
         else
-            snprintf(labels, sizeof labels, "%s%sle=\"%" PRIu64 ".%06" PRIu64 "\"", label, comma, bound_us / 1000000,
-                     bound_us % 1000000);
+            snprintf(labels, sizeof labels, "%s%sle=\"%" PRIu64 ".%06" PRIu64 "\"", label, comma,
+                     bound_us / 1000000, bound_us % 1000000);
         sample(out, name, "_bucket", labels, count);
     }
     sample(out, name, "_sum", label, histogram->sum_us);
@@ -93,7 +100,8 @@ static void write_peers(const struct raft_status *status, struct buffer *out)
         for (size_t i = 0; i < status->peer_count; i++) {
             const struct raft_peer_status *peer = &status->peers[i];
             uint64_t silent_us = now_us > peer->contact_us ? now_us - peer->contact_us : 0;
-            const uint64_t values[] = {status->last_index - peer->match, peer->match, peer->in_flight, silent_us};
+            const uint64_t values[] = {status->last_index - peer->match, peer->match,
+                                       peer->in_flight, silent_us};
             char label[96];
             bool known = row < 3 || peer->contact_us != 0;
             if (peer->membership == RAFT_MEMBERSHIP_DEPARTED || !known) continue;
@@ -104,7 +112,8 @@ static void write_peers(const struct raft_status *status, struct buffer *out)
 }
 
 /* The clocks of all servers, as the leader knows them. */
-static void write_clocks(const struct node *node, const struct raft_status *status, struct buffer *out)
+static void write_clocks(const struct node *node, const struct raft_status *status,
+                         struct buffer *out)
 {
     static const char name[] = "peer_clock_off_seconds";
     const struct raft_configuration *configuration = status->configuration;
@@ -113,13 +122,15 @@ static void write_clocks(const struct node *node, const struct raft_status *stat
         int64_t off_ms;
         const char *id = configuration->servers[i].id.text;
         if (host_clock_off(node->host, id, &off_ms))
-            buffer_append_format(out, "moonclave_%s{peer=\"%s\"} %.3f\n", name, id, (double)off_ms / 1000);
+            buffer_append_format(out, "moonclave_%s{peer=\"%s\"} %.3f\n", name, id,
+                                 (double)off_ms / 1000);
     }
 }
 
 static void write_raft(struct node *node, struct buffer *out)
 {
-    static const enum raft_role roles[] = {RAFT_FOLLOWER, RAFT_PRE_CANDIDATE, RAFT_CANDIDATE, RAFT_LEADER};
+    static const enum raft_role roles[] = {RAFT_FOLLOWER, RAFT_PRE_CANDIDATE, RAFT_CANDIDATE,
+                                           RAFT_LEADER};
     const struct raft *raft = host_raft(node->host);
     const struct raft_status status = node_raft_status(node);
     /* One series per role, of which one is 1: graphs and alerts need no numbers. */
@@ -130,7 +141,8 @@ static void write_raft(struct node *node, struct buffer *out)
     }
     const struct raft_configuration *configuration = status.configuration;
     uint64_t voters = 0, members = configuration != NULL ? configuration->server_count : 0;
-    for (uint64_t i = 0; i < members; i++) voters += configuration->servers[i].role == RAFT_VOTER;
+    for (uint64_t i = 0; i < members; i++)
+        voters += configuration->servers[i].role == RAFT_VOTER;
     const struct row rows[] = {
         {"term", "the newest term that this node knows", status.term},
         {"leader_known", "1 if this node knows the leader", !raft_id_none(&status.leader)},
@@ -139,13 +151,17 @@ static void write_raft(struct node *node, struct buffer *out)
         {"log_last_term", "term of the last entry in the log", status.last_term},
         {"commit_index", "the last entry known to be committed", status.commit_index},
         {"durable_index", "the last entry that is on this node's disk", status.durable_index},
-        {"applied_index", "the last entry that the state machine has applied", host_applied(node->host).index},
+        {"applied_index", "the last entry that the state machine has applied",
+         host_applied(node->host).index},
         {"snapshot_index", "the last entry in the newest snapshot; 0: none", status.snapshot_index},
-        {"snapshot_installing", "1 while this node receives a snapshot", status.installing_index != 0},
-        {"configuration_index", "log index of the configuration in effect", status.configuration_index},
+        {"snapshot_installing", "1 while this node receives a snapshot",
+         status.installing_index != 0},
+        {"configuration_index", "log index of the configuration in effect",
+         status.configuration_index},
         {"voters", "servers that vote", voters},
         {"learners", "servers that do not vote", members - voters},
-        {"uncommitted_bytes", "size of the proposed entries that are not committed", status.uncommitted_bytes},
+        {"uncommitted_bytes", "size of the proposed entries that are not committed",
+         status.uncommitted_bytes},
         {"log_tail_bytes", "size of the entries cached in memory", status.tail_bytes},
         {"disk_full", "1 while the disk refuses writes", status.disk_full},
     };
@@ -164,12 +180,15 @@ static void write_host(struct node *node, struct buffer *out)
         {"ready", "1 if this node can serve requests", server_ready(node->server)},
         {"api_workers", "processes that serve api.lua", workers.serving},
         {"api_requests", "requests that wait for a handler of api.lua", workers.requests},
-        {"api_worker_faults_total", "workers that stalled, crashed or did not start", workers.faults},
-        {"log_lines_dropped_total", "lines of stderr and stdout that were not read in time", output_dropped_lines()},
+        {"api_worker_faults_total", "workers that stalled, crashed or did not start",
+         workers.faults},
+        {"log_lines_dropped_total", "lines of stderr and stdout that were not read in time",
+         output_dropped_lines()},
         {"waiting_requests", "requests that are not answered yet", load.waiting},
         {"live_queries", "distinct live queries that clients follow", load.live_views},
         {"waiting_bytes", "size of the requests that are not answered yet", load.waiting_bytes},
-        {"apply_pending_entries", "committed and durable entries that are not applied yet", load.apply_pending},
+        {"apply_pending_entries", "committed and durable entries that are not applied yet",
+         load.apply_pending},
         {"timers_pending", "timers that the app has set", load.pending.timers},
         {"expiries_pending", "keys of the state that will expire", load.pending.expiries},
         {"sessions", "open sessions", load.sessions},
@@ -177,35 +196,47 @@ static void write_host(struct node *node, struct buffer *out)
         {"idempotency_keys", "idempotency keys that are kept", load.keys},
         {"idempotency_bytes", "size of the idempotency keys and their replies", load.key_bytes},
         {"snapshot_bytes", "size of the newest snapshot", load.snapshot_bytes},
-        {"snapshot_log_bytes", "size of the entries applied since the newest snapshot", load.log_bytes},
+        {"snapshot_log_bytes", "size of the entries applied since the newest snapshot",
+         load.log_bytes},
         {"snapshot_taking", "1 while a snapshot is being taken", load.snapshot_taking},
-        {"archive_index", "the last entry that `backup --follow` has archived; 0: none is known", node->archive.index},
-        {"archive_age_seconds", "age of the newest moment that the archive can restore; without one, the uptime",
-         (node->archive.age_ms + uv_now(&node->loop) - node->started_ms - node->archive.noted_ms) * 1000},
+        {"archive_index", "the last entry that `backup --follow` has archived; 0: none is known",
+         node->archive.index},
+        {"archive_age_seconds",
+         "age of the newest moment that the archive can restore; without one, the uptime",
+         (node->archive.age_ms + uv_now(&node->loop) - node->started_ms - node->archive.noted_ms) *
+             1000},
         {"proposals_total", "entries proposed here", host.proposals},
         {"proposal_batches_total", "batches of proposed entries", host.propose_steps},
         {"reads_total", "queries for which leadership was confirmed", host.reads},
         {"read_rounds_total", "rounds that confirmed leadership for queries", host.read_rounds},
         {"live_runs_total", "runs of live queries", host.live_runs},
-        {"long_calls_total", "commands, queries and deploys that ran in the background", host.long_calls},
+        {"long_calls_total", "commands, queries and deploys that ran in the background",
+         host.long_calls},
         {"entries_applied_total", "entries applied to the state machine", host.applied},
         {"append_messages_total", "append messages sent to followers", host.append_messages},
         {"append_entries_total", "entries sent to followers", host.append_entries},
         {"forwards_total", "requests passed on to the leader", host.forwards},
         {"steps_total", "steps of the Raft core", host.steps},
-        {"leadership_transfers_total", "leadership transfers because of a slow disk", host.transfers},
+        {"leadership_transfers_total", "leadership transfers because of a slow disk",
+         host.transfers},
         {"slow_writes_total", "writes that took slow_disk_ms or longer", host.slow_writes},
         {"timers_run_total", "commands that timers have run here", host.timers_run},
         {"timers_failed_total", "commands of timers that failed or refused", host.timers_failed},
         {"keys_expired_total", "keys of the state that have expired here", host.keys_expired},
         {"clock_entries_total", "entries proposed here only for their time", host.clock_entries},
         {"slow_applies_total", "entries that took slow_apply_ms or longer", host.slow_applies},
-        {"state_trusted", "1 while this node answers from its state", divergence->consistency == HOST_CONSISTENT},
-        {"state_agreed_index", "the last index at which a majority had this node's state", divergence->agreed},
-        {"state_audits_total", "checks of the state's contents against its hash", divergence->audits},
-        {"state_divergences_total", "times that this node's state was found wrong", divergence->found},
-        {"state_repairs_total", "times that the state was replaced by the leader's", divergence->repairs},
-        {"disk_waits_seconds", "how long the disk has completed nothing while a write waits", load.disk_waits_us},
+        {"state_trusted", "1 while this node answers from its state",
+         divergence->consistency == HOST_CONSISTENT},
+        {"state_agreed_index", "the last index at which a majority had this node's state",
+         divergence->agreed},
+        {"state_audits_total", "checks of the state's contents against its hash",
+         divergence->audits},
+        {"state_divergences_total", "times that this node's state was found wrong",
+         divergence->found},
+        {"state_repairs_total", "times that the state was replaced by the leader's",
+         divergence->repairs},
+        {"disk_waits_seconds", "how long the disk has completed nothing while a write waits",
+         load.disk_waits_us},
         {"leaderless_seconds", "how long this node has known no leader", load.leaderless_us},
         {"replicated_clock_seconds", "the clock that state machines see", load.clock_ms * 1000},
     };
@@ -222,37 +253,53 @@ void metrics_write_io(struct node *node, struct mp_map *status, struct buffer *o
         const char *key; /* in the status */
         struct row row;  /* without a name: only there */
     } rows[] = {
-        {"accepts_failed", {"net_accept_failures_total", "connections that could not be accepted", net.accepts_failed}},
+        {"accepts_failed",
+         {"net_accept_failures_total", "connections that could not be accepted",
+          net.accepts_failed}},
         {"clients", {"clients", "connections of clients", server->clients}},
         {"clients_closed",
          {"clients_closed_total", "clients that were closed for their memory or for a higher role",
           server->clients_closed}},
         {"disk_batches", {.value = disk.batches}},
-        {"disk_bytes", {"disk_written_bytes_total", "bytes of log entries written", disk.store.bytes}},
-        {"disk_checkpoints", {"disk_checkpoints_total", "checkpoints of SQLite's WAL", disk.store.checkpoints}},
-        {"disk_commits", {"disk_commits_total", "transactions and batches of the journal", disk.store.commits}},
+        {"disk_bytes",
+         {"disk_written_bytes_total", "bytes of log entries written", disk.store.bytes}},
+        {"disk_checkpoints",
+         {"disk_checkpoints_total", "checkpoints of SQLite's WAL", disk.store.checkpoints}},
+        {"disk_commits",
+         {"disk_commits_total", "transactions and batches of the journal", disk.store.commits}},
         {"disk_entries", {"disk_entries_total", "log entries written", disk.store.entries}},
         {"disk_entries_per_commit_max", {.value = disk.entries_max}},
-        {"disk_refusals", {"disk_refusals_total", "writes refused by a full disk", disk.store.refusals}},
-        {"disk_rows_inserted", {"disk_rows_inserted_total", "entries written to SQLite", disk.store.inserted}},
-        {"disk_rows_trimmed", {"disk_rows_trimmed_total", "entries deleted after a snapshot", disk.store.trimmed}},
+        {"disk_refusals",
+         {"disk_refusals_total", "writes refused by a full disk", disk.store.refusals}},
+        {"disk_rows_inserted",
+         {"disk_rows_inserted_total", "entries written to SQLite", disk.store.inserted}},
+        {"disk_rows_trimmed",
+         {"disk_rows_trimmed_total", "entries deleted after a snapshot", disk.store.trimmed}},
         {"disk_writes", {.value = disk.store.writes}},
         {"net_read_bytes", {"net_read_bytes_total", "bytes read from sockets", net.read_bytes}},
         {"net_reads", {"net_reads_total", "socket reads that returned bytes", net.reads}},
         {"net_streams", {"streams", "connections of any kind", net.streams}},
         {"net_turns", {"turns_total", "turns of the event loop", net.turns}},
-        {"net_write_bytes", {"net_written_bytes_total", "bytes written to sockets", net.write_bytes}},
+        {"net_write_bytes",
+         {"net_written_bytes_total", "bytes written to sockets", net.write_bytes}},
         {"net_writes", {"net_writes_total", "write calls", net.writes}},
         {"pending_requests", {.value = server->pending}},
-        {"redis_commands", {"redis_commands_total", "commands read on the Redis port", server->redis_commands}},
-        {"snapshot_jobs", {"snapshot_jobs", "jobs that wait for the snapshot thread", files.waiting}},
-        {"snapshot_read_bytes", {"snapshot_read_bytes_total", "bytes read from snapshots", files.read_bytes}},
-        {"snapshot_refusals", {"snapshot_refusals_total", "snapshot jobs refused by a full disk", files.refusals}},
-        {"snapshot_written_bytes", {"snapshot_written_bytes_total", "bytes written to snapshots", files.written_bytes}},
-        {"snapshots_installed", {"snapshots_installed_total", "snapshots received from a leader", files.installed}},
+        {"redis_commands",
+         {"redis_commands_total", "commands read on the Redis port", server->redis_commands}},
+        {"snapshot_jobs",
+         {"snapshot_jobs", "jobs that wait for the snapshot thread", files.waiting}},
+        {"snapshot_read_bytes",
+         {"snapshot_read_bytes_total", "bytes read from snapshots", files.read_bytes}},
+        {"snapshot_refusals",
+         {"snapshot_refusals_total", "snapshot jobs refused by a full disk", files.refusals}},
+        {"snapshot_written_bytes",
+         {"snapshot_written_bytes_total", "bytes written to snapshots", files.written_bytes}},
+        {"snapshots_installed",
+         {"snapshots_installed_total", "snapshots received from a leader", files.installed}},
         {"snapshots_taken", {"snapshots_taken_total", "snapshots taken by this node", files.taken}},
         {"turn_us_max",
-         {"turn_longest_seconds", "the longest turn of the last ten to twenty seconds", net.turn_us_max}},
+         {"turn_longest_seconds", "the longest turn of the last ten to twenty seconds",
+          net.turn_us_max}},
         {"writes_per_turn_max", {.value = net.writes_per_turn_max}},
     };
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
@@ -275,7 +322,9 @@ static void write_limits(const struct node *node, struct buffer *out)
     char label[64];
     for (int max = 0; max <= 1; max++) {
         const char *name = max ? "limit_max" : "limit_used";
-        family(out, name, max ? "the limit, in bytes or as a count; 0: none" : "how much of the limit is used");
+        family(out, name,
+               max ? "the limit, in bytes or as a count; 0: none"
+                   : "how much of the limit is used");
         for (enum limit limit = 0; limit < LIMITS_COUNT; limit++) {
             snprintf(label, sizeof label, "limit=\"%s\"", limit_name(limit));
             sample(out, name, "", label, max ? limits.of[limit].max : limits.of[limit].used);
@@ -289,7 +338,8 @@ static uint64_t open_descriptors(void)
     DIR *folder = opendir("/proc/self/fd");
     if (folder == NULL) folder = opendir("/dev/fd");
     if (folder == NULL) return 0;
-    for (struct dirent *entry; (entry = readdir(folder)) != NULL;) count += entry->d_name[0] != '.';
+    for (struct dirent *entry; (entry = readdir(folder)) != NULL;)
+        count += entry->d_name[0] != '.';
     closedir(folder);
     return count > 0 ? count - 1 : 0; /* without the descriptor of this listing */
 }
@@ -327,9 +377,12 @@ static void write_series(struct node *node, struct buffer *out)
     }
     for (int rpc = 0; rpc <= 1; rpc++) {
         const char *name = rpc ? "rpc_request_duration_seconds" : "http_request_duration_seconds";
-        family(out, name, rpc ? "time from a request to its answer" : "time from a whole request to its answer");
+        family(out, name,
+               rpc ? "time from a request to its answer"
+                   : "time from a whole request to its answer");
         for (int route = 0; route < METRICS_ROUTES; route++) {
-            if (rpc && (route == METRICS_APP || route == METRICS_NODE)) continue; /* these are answered at once */
+            /* these are answered at once */
+            if (rpc && (route == METRICS_APP || route == METRICS_NODE)) continue;
             snprintf(label, sizeof label, "route=\"%s\"", route_names[route]);
             write_histogram(out, name, label, rpc ? &metrics->rpc[route] : &metrics->http[route]);
         }
@@ -344,11 +397,15 @@ static void write_timings(struct node *node, struct buffer *out)
         const char *name, *help;
         const struct histogram *histogram;
     } rows[] = {
-        {"proposal_duration_seconds", "time from a command's arrival to its successful answer", &timings->proposal},
-        {"commit_duration_seconds", "time until a proposed batch is committed and durable here", &timings->commit},
+        {"proposal_duration_seconds", "time from a command's arrival to its successful answer",
+         &timings->proposal},
+        {"commit_duration_seconds", "time until a proposed batch is committed and durable here",
+         &timings->commit},
         {"apply_duration_seconds", "time to apply one entry", &timings->apply},
-        {"read_round_duration_seconds", "time until a majority has confirmed a read", &timings->read_round},
-        {"disk_persist_duration_seconds", "time of one transaction, including its sync", &disk.persist},
+        {"read_round_duration_seconds", "time until a majority has confirmed a read",
+         &timings->read_round},
+        {"disk_persist_duration_seconds", "time of one transaction, including its sync",
+         &disk.persist},
     };
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
         family(out, rows[i].name, rows[i].help);
@@ -356,7 +413,8 @@ static void write_timings(struct node *node, struct buffer *out)
     }
 }
 
-/* Appends a name of the app as a label's value. Bytes that the format does not allow become %XX, and so does '%'. */
+/* Appends a name of the app as a label's value. Bytes that the format does not allow become %XX,
+ * and so does '%'. */
 static void append_escaped(struct buffer *out, struct slice name)
 {
     bool is_text = utf8_valid(name);
@@ -373,11 +431,15 @@ static void write_app(struct node *node, struct buffer *out)
         const char *list, *field, *name, *help;
     } families[] = {
         {"calls", "calls", "app_calls_total", "calls of a command, query or route on this node"},
-        {"calls", "errors", "app_errors_total", "calls that failed; for a route, answers with a status from 500 on"},
-        {"calls", "refusals", "app_refusals_total", "calls that were refused; for a route, a status from 400 to 499"},
+        {"calls", "errors", "app_errors_total",
+         "calls that failed; for a route, answers with a status from 500 on"},
+        {"calls", "refusals", "app_refusals_total",
+         "calls that were refused; for a route, a status from 400 to 499"},
         {"calls", "time_us", "app_seconds_total", "time of all calls"},
-        {"calls", "longest_us", "app_longest_seconds", "time of the longest call since the app was loaded"},
-        {"tables", "bytes", "app_table_bytes", "size of a table at the top of the state, with all that is in it"},
+        {"calls", "longest_us", "app_longest_seconds",
+         "time of the longest call since the app was loaded"},
+        {"tables", "bytes", "app_table_bytes",
+         "size of a table at the top of the state, with all that is in it"},
         {"tables", "keys", "app_table_keys", "keys of a table at the top of the state"},
     };
     struct buffer stats = {0}, labels = {0};
@@ -387,7 +449,8 @@ static void write_app(struct node *node, struct buffer *out)
         struct slice row, kind, name;
         uint64_t value;
         family(out, families[i].name, families[i].help);
-        for (uint32_t left = mp_get_array(buffer_slice(&stats), families[i].list, &rows); left > 0; left--) {
+        for (uint32_t left = mp_get_array(buffer_slice(&stats), families[i].list, &rows); left > 0;
+             left--) {
             if (!mp_skip(&rows, &row) || !mp_get_string(row, "name", &name) ||
                 !mp_get_u64(row, families[i].field, &value))
                 break;
@@ -408,8 +471,8 @@ bool metrics_write(void *context, struct buffer *out)
 {
     struct node *node = context;
     family(out, "info", "the node and its versions");
-    buffer_append_format(out, "moonclave_info{id=\"%s\",lua=\"%s\",version=\"%s\"} 1\n", node->options->id,
-                         library_lua_release(), MOONCLAVE_VERSION);
+    buffer_append_format(out, "moonclave_info{id=\"%s\",lua=\"%s\",version=\"%s\"} 1\n",
+                         node->options->id, library_lua_release(), MOONCLAVE_VERSION);
     const struct row uptime = {"uptime_seconds", "time since the process started",
                                (uv_now(&node->loop) - node->started_ms) * 1000};
     write_rows(out, &uptime, 1);

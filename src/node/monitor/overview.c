@@ -1,8 +1,9 @@
 /*
  * GET /v1/overview: health, members and the last minutes, as this node and as its leader see them.
  *
- * Only the leader knows lag and commit latency, and a web page may talk to its own node only. So a follower asks the
- * leader with an OVERVIEW_REQUEST frame, and the leader answers with an OVERVIEW_REPLY.
+ * Only the leader knows lag and commit latency, and a web page may talk to its own node only. So a
+ * follower asks the leader with an OVERVIEW_REQUEST frame, and the leader answers with an
+ * OVERVIEW_REPLY.
  */
 #include "node/monitor/monitor.h"
 
@@ -37,14 +38,16 @@ static void take_sample(uv_timer_t *timer)
 {
     struct node *node = timer->data;
     struct overview *overview = node->overview;
-    if (overview->last_ms == 0 && !host_ready(node->host)) return; /* the old log would count as new commits */
+    /* the old log would count as new commits */
+    if (overview->last_ms == 0 && !host_ready(node->host)) return;
     uint64_t now_ms = uv_now(&node->loop), index = node_raft_status(node).commit_index;
     struct histogram since = host_timings(node->host)->commit;
-    for (size_t i = 0; i < HISTOGRAM_BUCKETS; i++) since.counts[i] -= overview->latency.counts[i];
+    for (size_t i = 0; i < HISTOGRAM_BUCKETS; i++)
+        since.counts[i] -= overview->latency.counts[i];
     if (overview->last_ms != 0)
-        overview->samples[overview->taken++ % SAMPLES] =
-            (struct sample){net_wall_ms(), now_ms - overview->last_ms, index - overview->commit_index,
-                            histogram_quantile_us(&since, 500), histogram_quantile_us(&since, 990)};
+        overview->samples[overview->taken++ % SAMPLES] = (struct sample){
+            net_wall_ms(), now_ms - overview->last_ms, index - overview->commit_index,
+            histogram_quantile_us(&since, 500), histogram_quantile_us(&since, 990)};
     overview->last_ms = now_ms;
     overview->commit_index = index;
     overview->latency = host_timings(node->host)->commit;
@@ -105,7 +108,9 @@ void overview_begin(void *context, uint64_t request_id)
     buffer_append(&overview->waiting, &request_id, sizeof request_id);
     if (overview->waiting.size > sizeof request_id) return; /* the leader has been asked already */
     bool follows = status.role != RAFT_LEADER && !raft_id_none(&status.leader);
-    if (follows) (void)peers_send_frame(node, &status.leader, &(struct wire_frame){.type = WIRE_OVERVIEW_REQUEST});
+    if (follows)
+        (void)peers_send_frame(node, &status.leader,
+                               &(struct wire_frame){.type = WIRE_OVERVIEW_REQUEST});
     uv_timer_start(&overview->timeout, timed_out, follows ? TIMEOUT_MS : 0, 0);
 }
 

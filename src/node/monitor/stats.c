@@ -1,8 +1,9 @@
 /*
- * GET /v1/app/stats: the calls of each command, query and route on this node, and the sizes of the state's tables.
+ * GET /v1/app/stats: the calls of each command, query and route on this node, and the sizes of the
+ * state's tables.
  *
- * These names become labels of metrics, and the role `read` sees them. So each of them comes from the app's source. A
- * key of the state that a client has made up is not listed.
+ * These names become labels of metrics, and the role `read` sees them. So each of them comes from
+ * the app's source. A key of the state that a client has made up is not listed.
  */
 #include "node/monitor/monitor.h"
 
@@ -42,11 +43,14 @@ static void add_calls(void *context, const char *kind, struct slice name, const 
 
 static bool has_name(struct slice text, struct slice word)
 {
-    if (text.size == 0 || word.size == 0 || !(isalpha(*word.data) || *word.data == '_')) return false;
+    if (text.size == 0 || word.size == 0 || !(isalpha(*word.data) || *word.data == '_'))
+        return false;
     const uint8_t *end = text.data + text.size;
-    for (const uint8_t *at = text.data; (at = memmem(at, (size_t)(end - at), word.data, word.size)) != NULL; at++) {
+    for (const uint8_t *at = text.data;
+         (at = memmem(at, (size_t)(end - at), word.data, word.size)) != NULL; at++) {
         bool begins = at == text.data || !(isalnum(at[-1]) || at[-1] == '_');
-        if (begins && (at + word.size == end || !(isalnum(at[word.size]) || at[word.size] == '_'))) return true;
+        if (begins && (at + word.size == end || !(isalnum(at[word.size]) || at[word.size] == '_')))
+            return true;
     }
     return false;
 }
@@ -60,7 +64,8 @@ static void read_tables(struct node *node)
     struct state_key key;
     struct state_value value;
     state_scan(&cursor, state_root(state), NULL);
-    while (state_count(state_root(state)) <= ROOT_KEYS_MAX && state_scan_next(&cursor, &key, &value)) {
+    while (state_count(state_root(state)) <= ROOT_KEYS_MAX &&
+           state_scan_next(&cursor, &key, &value)) {
         if (value.type != STATE_TABLE || !key.is_string || !has_name(source, key.string)) continue;
         struct mp_map map = mp_map_begin(&rows.bytes);
         rows.count++;
@@ -82,6 +87,7 @@ bool stats_write(void *context, struct buffer *out)
     outline_each_stats(server_app(node->server)->outline, add_calls, &calls);
     move_rows(&calls, mp_put(&map, "calls"));
     if (!host_machine_busy(node->host)) read_tables(node);
-    mp_write_raw(mp_put(&map, "tables"), node->tables.size > 0 ? buffer_slice(&node->tables) : slice_text("\x90"));
+    mp_write_raw(mp_put(&map, "tables"),
+                 node->tables.size > 0 ? buffer_slice(&node->tables) : slice_text("\x90"));
     return true;
 }

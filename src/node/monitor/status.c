@@ -1,6 +1,6 @@
 /*
- * GET /v1/status: the host's status map, merged with the node's own keys in sorted order, so that the result is one
- * canonical value.
+ * GET /v1/status: the host's status map, merged with the node's own keys in sorted order, so that
+ * the result is one canonical value.
  */
 #include "node/monitor/monitor.h"
 

@@ -1,7 +1,8 @@
 /*
- * Frames out of a stream. An APPEND is copied into a blob, which its entries share: they stay in the tail of the log
- * after the memory of the stream is reused. A frame that arrives in pieces is gathered in a blob too, so that the
- * stream's buffer does not have to grow. All other frames are read in place.
+ * Frames out of a stream. An APPEND is copied into a blob, which its entries share: they stay in
+ * the tail of the log after the memory of the stream is reused. A frame that arrives in pieces is
+ * gathered in a blob too, so that the stream's buffer does not have to grow. All other frames are
+ * read in place.
  */
 #include "node/peer/peers.h"
 
@@ -12,7 +13,8 @@
 #define AT_TYPE        4    /* in a frame's header */
 #define REPLY_OVERHEAD 4096 /* for what a frame and a batch add to a reply */
 
-/* The app decides how large a reply is. A node that refused one would ask again, and break the connection again. */
+/* The app decides how large a reply is. A node that refused one would ask again, and break the
+ * connection again. */
 static size_t frame_bytes_max(const struct node *node, struct slice input)
 {
     const struct settings *settings = &node->options->settings;
@@ -22,12 +24,14 @@ static size_t frame_bytes_max(const struct node *node, struct slice input)
     return replies && reply > settings->frame_bytes_max ? reply : settings->frame_bytes_max;
 }
 
-/* Moves the stream's input into the partial frame. Returns the frame's blob once it is complete, or else null. */
+/* Moves the stream's input into the partial frame. Returns the frame's blob once it is complete, or
+ * else null. */
 static struct blob *gather(struct net_stream *stream, struct frames *frames)
 {
     struct blob *blob = frames->partial;
     struct slice input = net_stream_input(stream);
-    size_t missing = blob->size - frames->arrived, size = input.size < missing ? input.size : missing;
+    size_t missing = blob->size - frames->arrived,
+           size = input.size < missing ? input.size : missing;
     if (size > 0) memcpy(blob->data + frames->arrived, input.data, size);
     net_stream_consume(stream, size);
     frames->arrived += size;
@@ -37,10 +41,11 @@ static struct blob *gather(struct net_stream *stream, struct frames *frames)
     return blob;
 }
 
-/* Finds the next frame. *bytes is empty if more input is needed. The bytes are in *blob, which the caller owns, or if
- * that is null they are the beginning of the stream's input. */
-static enum error_code next_frame(struct node *node, struct net_stream *stream, struct frames *frames,
-                                  struct slice *bytes, struct blob **blob, struct error *error)
+/* Finds the next frame. *bytes is empty if more input is needed. The bytes are in *blob, which the
+ * caller owns, or if that is null they are the beginning of the stream's input. */
+static enum error_code next_frame(struct node *node, struct net_stream *stream,
+                                  struct frames *frames, struct slice *bytes, struct blob **blob,
+                                  struct error *error)
 {
     struct slice input = net_stream_input(stream);
     *bytes = slice_of(NULL, 0);
@@ -68,8 +73,8 @@ static enum error_code next_frame(struct node *node, struct net_stream *stream, 
     return ERROR_OK;
 }
 
-bool frames_read(struct node *node, struct net_stream **stream, struct frames *frames, frames_take *take, void *context,
-                 struct error *error)
+bool frames_read(struct node *node, struct net_stream **stream, struct frames *frames,
+                 frames_take *take, void *context, struct error *error)
 {
     for (;;) {
         struct wire_frame frame;
@@ -77,8 +82,8 @@ bool frames_read(struct node *node, struct net_stream **stream, struct frames *f
         struct blob *blob;
         if (next_frame(node, *stream, frames, &bytes, &blob, error) != ERROR_OK) return false;
         if (bytes.size == 0) return true;
-        bool ok =
-            wire_decode(blob, bytes, &node->peers->entries, &frame, error) == ERROR_OK && take(context, &frame, error);
+        bool ok = wire_decode(blob, bytes, &node->peers->entries, &frame, error) == ERROR_OK &&
+                  take(context, &frame, error);
         if (ok && *stream != NULL && blob == NULL) net_stream_consume(*stream, bytes.size);
         blob_unref(blob);
         if (!ok || *stream == NULL) return ok;

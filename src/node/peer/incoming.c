@@ -22,14 +22,16 @@ struct incoming {
     struct frames frames;
     bool reading;
     bool after_large; /* the last frame was a large request or reply */
-    uint64_t busy_ms; /* since when every read has ended within data, or when that was last reported; 0: it has not */
+    /* since when every read has ended within data, or when that was last reported; 0: it has not */
+    uint64_t busy_ms;
     LIST_ENTRY(incoming) link;
 };
 
 static struct incoming *newest_from(const struct node *node, const struct raft_id *id)
 {
     struct incoming *at = LIST_FIRST(&node->peers->incoming);
-    while (at != NULL && !(at->accepted && raft_id_equal(&at->id, id))) at = LIST_NEXT(at, link);
+    while (at != NULL && !(at->accepted && raft_id_equal(&at->id, id)))
+        at = LIST_NEXT(at, link);
     return at;
 }
 
@@ -55,14 +57,17 @@ static void refuse(struct incoming *incoming, enum error_code code, const char *
     incoming_close(incoming);
 }
 
-/* A node that connects again has lost its previous connection, even if this node has not noticed. The exception is a
- * change of secret: then the node closes its newest previous connection itself, after it has sent everything on it. */
+/* A node that connects again has lost its previous connection, even if this node has not noticed.
+ * The exception is a change of secret: then the node closes its newest previous connection itself,
+ * after it has sent everything on it. */
 static void replace_older(struct incoming *incoming)
 {
     bool renews = auth_required(incoming->node->server);
-    for (struct incoming *at = LIST_FIRST(&incoming->node->peers->incoming), *next; at != NULL; at = next) {
+    for (struct incoming *at = LIST_FIRST(&incoming->node->peers->incoming), *next; at != NULL;
+         at = next) {
         next = LIST_NEXT(at, link);
-        if (at == incoming || !at->accepted || strcmp(at->from.id, incoming->from.id) != 0) continue;
+        if (at == incoming || !at->accepted || strcmp(at->from.id, incoming->from.id) != 0)
+            continue;
         if (!renews) incoming_close(at);
         renews = false;
     }
@@ -71,11 +76,13 @@ static void replace_older(struct incoming *incoming)
 /* Tells a node where the other nodes have connected from, unless they advertise just that. */
 static void write_seen(struct incoming *to)
 {
-    for (const struct incoming *at = LIST_FIRST(&to->node->peers->incoming); at != NULL; at = LIST_NEXT(at, link)) {
+    for (const struct incoming *at = LIST_FIRST(&to->node->peers->incoming); at != NULL;
+         at = LIST_NEXT(at, link)) {
         struct wire_frame frame = {.type = WIRE_SEEN};
         char host[ADDRESS_MAX + 1];
         if (at == to || at != newest_from(to->node, &at->id)) continue;
-        if (!raft_address_split(at->address, host, &(uint16_t){0}) || strcmp(host, at->ip) == 0) continue;
+        if (!raft_address_split(at->address, host, &(uint16_t){0}) || strcmp(host, at->ip) == 0)
+            continue;
         memcpy(frame.seen.address, at->address, sizeof at->address);
         memcpy(frame.seen.ip, at->ip, sizeof at->ip);
         wire_encode(&frame, net_stream_output(to->stream));
@@ -89,10 +96,11 @@ static bool hello_received(struct incoming *incoming, const struct hello *hello)
     enum error_code code = host_receive_hello(node->host, hello, &error);
     if (code != ERROR_OK) {
         bool temporary = code == ERROR_UNAVAILABLE;
-        struct log_gate *gate = &node->peers->refusals[hash_bytes(error.text, strlen(error.text)) % 8];
+        struct log_gate *gate =
+            &node->peers->refusals[hash_bytes(error.text, strlen(error.text)) % 8];
         if (temporary || net_may_log(node->net, gate, error.text))
-            log_write(temporary ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, "net", "refused %s at %s: %s", hello->identity.id,
-                      hello->address, error.text);
+            log_write(temporary ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, "net", "refused %s at %s: %s",
+                      hello->identity.id, hello->address, error.text);
         refuse(incoming, code, error.text);
         return false;
     }
@@ -114,15 +122,18 @@ static bool hello_received(struct incoming *incoming, const struct hello *hello)
     return true;
 }
 
-bool peers_receive(struct node *node, const struct identity *from, const struct wire_frame *frame, struct error *error)
+bool peers_receive(struct node *node, const struct identity *from, const struct wire_frame *frame,
+                   struct error *error)
 {
     if (!wire_is_message(frame->type)) {
         error_set(error, ERROR_BAD_REQUEST, "it may not send %s here", wire_type_name(frame->type));
         return false;
     }
     const struct raft_message *message = &frame->message;
-    if (strcmp(message->from.text, from->id) != 0 || strcmp(message->to.text, node->options->id) != 0) {
-        error_set(error, ERROR_BAD_REQUEST, "its message is from %s to %s", message->from.text, message->to.text);
+    if (strcmp(message->from.text, from->id) != 0 ||
+        strcmp(message->to.text, node->options->id) != 0) {
+        error_set(error, ERROR_BAD_REQUEST, "its message is from %s to %s", message->from.text,
+                  message->to.text);
         return false;
     }
     host_receive(node->host, from, message);
@@ -151,29 +162,37 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
         host_forwarded(host, &incoming->from, frame->forward.request_id, &frame->forward.request);
         return true;
     case WIRE_FORWARD_REPLY:
-        host_forward_reply(host, &incoming->from, frame->forward_reply.request_id, &frame->forward_reply.reply);
+        host_forward_reply(host, &incoming->from, frame->forward_reply.request_id,
+                           &frame->forward_reply.reply);
         return true;
     case WIRE_CLOCK_REQUEST: host_receive_clock_request(host, &incoming->from); return true;
-    case WIRE_STATE_NOTE: host_receive_state_note(host, &incoming->from, frame->state_note.note); return true;
-    case WIRE_OVERVIEW_REQUEST: overview_receive_request(incoming->node, &incoming->id); return true;
+    case WIRE_STATE_NOTE:
+        host_receive_state_note(host, &incoming->from, frame->state_note.note);
+        return true;
+    case WIRE_OVERVIEW_REQUEST:
+        overview_receive_request(incoming->node, &incoming->id);
+        return true;
     case WIRE_OVERVIEW_REPLY:
         overview_receive_reply(incoming->node, &incoming->id, frame->overview_reply.view);
         return true;
     case WIRE_SUBSCRIPTIONS:
-    case WIRE_SUBSCRIPTIONS_ACK: server_peer_frame(incoming->node->server, &incoming->id, frame); return true;
+    case WIRE_SUBSCRIPTIONS_ACK:
+        server_peer_frame(incoming->node->server, &incoming->id, frame);
+        return true;
     default: break;
     }
     return peers_receive(incoming->node, &incoming->from, frame, error);
 }
 
-/* On a slow link, one read after the other ends within a frame. With TLS it may also end after a large frame, because
- * only whole records are seen. Small complete frames do not count: a node that no longer leads still sends those. */
+/* On a slow link, one read after the other ends within a frame. With TLS it may also end after a
+ * large frame, because only whole records are seen. Small complete frames do not count: a node that
+ * no longer leads still sends those. */
 static void report_slow_link(struct incoming *incoming)
 {
     struct node *node = incoming->node;
     uint64_t now_ms = net_turn_ms(node->net);
-    bool within_data =
-        incoming->frames.partial != NULL || net_stream_input(incoming->stream).size > 0 || incoming->after_large;
+    bool within_data = incoming->frames.partial != NULL ||
+                       net_stream_input(incoming->stream).size > 0 || incoming->after_large;
     if (!incoming->accepted || !within_data) {
         incoming->busy_ms = 0;
     } else if (incoming->busy_ms == 0) {
@@ -190,7 +209,8 @@ static void received(void *context)
     struct node *node = incoming->node;
     struct error error;
     incoming->reading = true;
-    bool ok = frames_read(node, &incoming->stream, &incoming->frames, frame_received, incoming, &error);
+    bool ok =
+        frames_read(node, &incoming->stream, &incoming->frames, frame_received, incoming, &error);
     incoming->reading = false;
     if (incoming->stream == NULL) { /* refused, or replaced from within */
         memory_free(incoming);
@@ -201,8 +221,9 @@ static void received(void *context)
         return;
     }
     if (net_may_log(node->net, &node->peers->gate, NULL))
-        log_write(LOG_LEVEL_WARN, "net", "closed the connection of a node, %s%s%s: %s", incoming->from.id,
-                  incoming->accepted ? " at " : "", net_stream_name(incoming->stream), error.text);
+        log_write(LOG_LEVEL_WARN, "net", "closed the connection of a node, %s%s%s: %s",
+                  incoming->from.id, incoming->accepted ? " at " : "",
+                  net_stream_name(incoming->stream), error.text);
     incoming_close(incoming);
 }
 
@@ -210,18 +231,21 @@ static void closed(void *context, const char *why)
 {
     struct incoming *incoming = context;
     if (incoming->accepted)
-        log_write(LOG_LEVEL_DEBUG, "net", "%s has closed its connection to this node: %s", incoming->from.id, why);
+        log_write(LOG_LEVEL_DEBUG, "net", "%s has closed its connection to this node: %s",
+                  incoming->from.id, why);
     incoming_close(incoming);
 }
 
 static const struct net_stream_events stream_events = {.received = received, .closed = closed};
 
-/* Closes the oldest connection without a hello when there are too many: they must not use up the descriptors. */
+/* Closes the oldest connection without a hello when there are too many: they must not use up the
+ * descriptors. */
 static void limit_unidentified(struct node *node)
 {
     struct incoming *oldest = NULL;
     size_t count = 0;
-    for (struct incoming *at = LIST_FIRST(&node->peers->incoming); at != NULL; at = LIST_NEXT(at, link)) {
+    for (struct incoming *at = LIST_FIRST(&node->peers->incoming); at != NULL;
+         at = LIST_NEXT(at, link)) {
         if (at->accepted) continue;
         oldest = at;
         count++;
@@ -256,12 +280,14 @@ bool incoming_send(struct node *node, const struct raft_id *id, const struct wir
 
 void incoming_close_all(struct node *node)
 {
-    while (!LIST_EMPTY(&node->peers->incoming)) incoming_close(LIST_FIRST(&node->peers->incoming));
+    while (!LIST_EMPTY(&node->peers->incoming))
+        incoming_close(LIST_FIRST(&node->peers->incoming));
 }
 
 void incoming_resend_hello(struct node *node)
 {
-    for (struct incoming *at = LIST_FIRST(&node->peers->incoming); at != NULL; at = LIST_NEXT(at, link)) {
+    for (struct incoming *at = LIST_FIRST(&node->peers->incoming); at != NULL;
+         at = LIST_NEXT(at, link)) {
         if (at->accepted) peers_write_hello(node, net_stream_output(at->stream));
     }
 }

@@ -1,7 +1,8 @@
 /*
- * The node's listening sockets. Other nodes and RPC clients connect to the same port, and their first byte tells them
- * apart. Until that byte arrives, a connection is unidentified. When there are too many of those, the oldest is closed,
- * so that idle connections cannot keep the other nodes out.
+ * The node's listening sockets. Other nodes and RPC clients connect to the same port, and their
+ * first byte tells them apart. Until that byte arrives, a connection is unidentified. When there
+ * are too many of those, the oldest is closed, so that idle connections cannot keep the other nodes
+ * out.
  */
 #include "node/internal.h"
 
@@ -32,17 +33,21 @@ struct listeners {
 static void report_closed(struct node *node, const struct net_stream *stream, const char *why)
 {
     if (auth_required(node->server))
-        events_audit(node->server, EVENT_DENIED, "", slice_text("connect"), net_stream_name(stream));
+        events_audit(node->server, EVENT_DENIED, "", slice_text("connect"),
+                     net_stream_name(stream));
     if (net_may_log(node->net, &node->listeners->log_gate, NULL))
-        log_write(LOG_LEVEL_WARN, "net", "closed a connection from %s: %s", net_stream_name(stream), why);
+        log_write(LOG_LEVEL_WARN, "net", "closed a connection from %s: %s", net_stream_name(stream),
+                  why);
 }
 
-static void refuse_protocol(struct node *node, struct net_stream *stream, uint8_t first, enum wire_protocol protocol)
+static void refuse_protocol(struct node *node, struct net_stream *stream, uint8_t first,
+                            enum wire_protocol protocol)
 {
     char why[128];
-    const char *what = protocol == WIRE_PROTOCOL_TLS  ? "TLS, and this node has no --secret-file"
-                       : first >= 'A' && first <= 'Z' ? "perhaps HTTP, which has its own port (--http-port)"
-                                                      : "not a protocol of this port";
+    const char *what = protocol == WIRE_PROTOCOL_TLS ? "TLS, and this node has no --secret-file"
+                       : first >= 'A' && first <= 'Z'
+                           ? "perhaps HTTP, which has its own port (--http-port)"
+                           : "not a protocol of this port";
     snprintf(why, sizeof why, "its first byte, 0x%02x, is %s", first, what);
     report_closed(node, stream, why);
     net_stream_close(stream);
@@ -52,7 +57,8 @@ static void refuse_protocol(struct node *node, struct net_stream *stream, uint8_
 static void refuse_node(struct node *node, struct net_stream *stream)
 {
     static const char why[] = "the cluster has a secret: start the node with --secret-file";
-    struct wire_frame frame = {.type = WIRE_HELLO_REFUSED, .refused = {ERROR_UNAUTHORIZED, slice_text(why)}};
+    struct wire_frame frame = {.type = WIRE_HELLO_REFUSED,
+                               .refused = {ERROR_UNAUTHORIZED, slice_text(why)}};
     report_closed(node, stream, "it is a node without this cluster's secret");
     buffer_append_text(net_stream_output(stream), WIRE_MAGIC);
     wire_encode(&frame, net_stream_output(stream));
@@ -75,12 +81,13 @@ static void received(void *context)
     enum wire_protocol protocol = wire_protocol_of(first);
     const struct credential *credential = net_stream_credential(stream);
     if (protocol == WIRE_PROTOCOL_TLS && credential == NULL && auth_required(node->server)) {
-        net_stream_secure(stream, auth_accept(node->server)); /* called again with the decrypted bytes */
+        /* called again with the decrypted bytes */
+        net_stream_secure(stream, auth_accept(node->server));
         return;
     }
     unidentified_free(connection);
-    bool is_node =
-        credential != NULL && strcmp(credential->identity, "node") == 0 && auth_accepts(node->server, credential);
+    bool is_node = credential != NULL && strcmp(credential->identity, "node") == 0 &&
+                   auth_accepts(node->server, credential);
     if (protocol == WIRE_PROTOCOL_NODE && auth_required(node->server) && !is_node)
         refuse_node(node, stream);
     else if (protocol == WIRE_PROTOCOL_NODE)
@@ -94,7 +101,8 @@ static void received(void *context)
 static void closed(void *context, const char *why)
 {
     const struct unidentified *connection = context;
-    if (net_stream_tls_failed(connection->stream)) report_closed(connection->node, connection->stream, why);
+    if (net_stream_tls_failed(connection->stream))
+        report_closed(connection->node, connection->stream, why);
     unidentified_free(context);
 }
 
@@ -107,8 +115,8 @@ static void close_oldest(struct listeners *listeners)
     unidentified_free(oldest);
 }
 
-/* Unidentified connections, and those that are being closed, do not count as clients. Closes one of them if there are
- * too many, because they must not use up the descriptors that the store needs. */
+/* Unidentified connections, and those that are being closed, do not count as clients. Closes one of
+ * them if there are too many, because they must not use up the descriptors that the store needs. */
 static void shed_connection(struct node *node)
 {
     if (net_counters(node->net).streams <= server_sockets_max(node->server)) return;
@@ -123,7 +131,8 @@ static void accepted(void *context, struct net_stream *stream)
     struct node *node = context;
     struct listeners *listeners = node->listeners;
     if (listeners->waiting >= WAITING_MIN &&
-        server_metrics(node->server)->clients + listeners->waiting >= server_clients_max(node->server))
+        server_metrics(node->server)->clients + listeners->waiting >=
+            server_clients_max(node->server))
         close_oldest(listeners);
     else
         shed_connection(node);
@@ -155,9 +164,11 @@ static void accepted_local(void *node, struct net_stream *stream)
     server_accept(((struct node *)node)->server, SERVER_LOCAL, stream);
 }
 
-/* Listens on "host:port", unless the address is null. An error names the flag that the address came from. */
-static enum error_code listen_on(struct node *node, const char *address, const char *flag, net_accept accept,
-                                 struct net_listener **listener, struct error *error)
+/* Listens on "host:port", unless the address is null. An error names the flag that the address came
+ * from. */
+static enum error_code listen_on(struct node *node, const char *address, const char *flag,
+                                 net_accept accept, struct net_listener **listener,
+                                 struct error *error)
 {
     char host[ADDRESS_MAX + 1];
     uint16_t port;
@@ -172,13 +183,18 @@ enum error_code listener_open(struct node *node, struct error *error)
     const struct node_options *options = node->options;
     struct listeners *listeners = node->listeners = memory_zero(1, sizeof *listeners);
     TAILQ_INIT(&listeners->unidentified);
-    if (listen_on(node, options->address, "--addr", accepted, &listeners->listener, error) != ERROR_OK ||
-        listen_on(node, options->http, "--http", accepted_http, &listeners->http, error) != ERROR_OK ||
-        listen_on(node, options->redis, "--redis", accepted_redis, &listeners->redis, error) != ERROR_OK)
+    if (listen_on(node, options->address, "--addr", accepted, &listeners->listener, error) !=
+            ERROR_OK ||
+        listen_on(node, options->http, "--http", accepted_http, &listeners->http, error) !=
+            ERROR_OK ||
+        listen_on(node, options->redis, "--redis", accepted_redis, &listeners->redis, error) !=
+            ERROR_OK)
         return error->code;
     snprintf(listeners->local_path, sizeof listeners->local_path, "%s/control.sock", options->data);
-    if (net_listen_local(node->net, listeners->local_path, accepted_local, node, &listeners->local, error) != ERROR_OK)
-        log_write(LOG_LEVEL_WARN, "node", "%s: `moonclave repl` cannot run Lua on this node", error->text);
+    if (net_listen_local(node->net, listeners->local_path, accepted_local, node, &listeners->local,
+                         error) != ERROR_OK)
+        log_write(LOG_LEVEL_WARN, "node", "%s: `moonclave repl` cannot run Lua on this node",
+                  error->text);
     return ERROR_OK;
 }
 
@@ -197,5 +213,6 @@ void listener_close(struct node *node)
     listener_stop_accepting(node);
     if (listeners->local != NULL) (void)unlink(listeners->local_path);
     net_listener_close(listeners->local);
-    while (listeners->waiting > 0) close_oldest(listeners);
+    while (listeners->waiting > 0)
+        close_oldest(listeners);
 }

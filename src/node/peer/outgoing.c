@@ -1,11 +1,12 @@
 /*
- * The other nodes. Each pair of nodes has two connections: each node sends its messages on the one it opened;
- * only hellos, SEEN frames and urgent messages go the other way. So losing it means one thing: messages to that node
- * may be lost. An urgent message is small, and Raft soon sends a newer one.
+ * The other nodes. Each pair of nodes has two connections: each node sends its messages on the one
+ * it opened; only hellos, SEEN frames and urgent messages go the other way. So losing it means one
+ * thing: messages to that node may be lost. An urgent message is small, and Raft soon sends a newer
+ * one.
  *
- * A connection begins with WIRE_MAGIC and a HELLO from the node that opened it, answered with the same or with
- * HELLO_REFUSED. Nothing else is sent before the answer is accepted: Raft sends again. incoming.c has the other
- * direction.
+ * A connection begins with WIRE_MAGIC and a HELLO from the node that opened it, answered with the
+ * same or with HELLO_REFUSED. Nothing else is sent before the answer is accepted: Raft sends again.
+ * incoming.c has the other direction.
  */
 #include "node/peer/peers.h"
 
@@ -25,14 +26,16 @@ static struct outgoing *peers_find(struct peers *peers, const struct raft_id *id
     return NULL;
 }
 
-/* Messages to a node that does not read them are dropped instead of using up memory: Raft sends them again. */
+/* Messages to a node that does not read them are dropped instead of using up memory: Raft sends
+ * them again. */
 static bool can_queue(struct outgoing *peer)
 {
     struct node *node = peer->node;
-    if (net_stream_queued(peer->stream) <= node->options->settings.peer_queue_bytes_max) return true;
+    if (net_stream_queued(peer->stream) <= node->options->settings.peer_queue_bytes_max)
+        return true;
     if (net_may_log(node->net, &peer->gate, NULL))
-        log_write(LOG_LEVEL_WARN, "net", "%s at %s does not read: messages to it are dropped", peer->id.text,
-                  peer->address);
+        log_write(LOG_LEVEL_WARN, "net", "%s at %s does not read: messages to it are dropped",
+                  peer->id.text, peer->address);
     net_defer(node->net, &peer->report);
     return false;
 }
@@ -77,23 +80,28 @@ static void return_forward(void *context)
     struct identity to = {0};
     struct buffer body = {0};
     memcpy(to.id, unsent->bytes.data, unsent->bytes.size);
-    reply_write_error(&body, ERROR_UNAVAILABLE, "the leader cannot be reached from this node: try again");
+    reply_write_error(&body, ERROR_UNAVAILABLE,
+                      "the leader cannot be reached from this node: try again");
     const struct reply reply = {ERROR_UNAVAILABLE, buffer_slice(&body)};
     if (node->peers != NULL) host_forward_reply(node->host, &to, unsent->request_id, &reply);
     buffer_deinit(&body);
     memory_free(unsent);
 }
 
-void peers_forward(void *node, const struct raft_id *to, uint64_t request_id, const struct request *request)
+void peers_forward(void *node, const struct raft_id *to, uint64_t request_id,
+                   const struct request *request)
 {
     const struct wire_frame frame = {.type = WIRE_FORWARD, .forward = {request_id, *request}};
-    if (!peers_send_frame(node, to, &frame)) node_defer_bytes(node, return_forward, request_id, slice_text(to->text));
+    if (!peers_send_frame(node, to, &frame))
+        node_defer_bytes(node, return_forward, request_id, slice_text(to->text));
 }
 
 /* If the reply is not sent, the client will be told that the outcome is unknown. */
-void peers_forward_reply(void *node, const struct raft_id *to, uint64_t request_id, const struct reply *reply)
+void peers_forward_reply(void *node, const struct raft_id *to, uint64_t request_id,
+                         const struct reply *reply)
 {
-    (void)peers_send_frame(node, to, &(struct wire_frame){WIRE_FORWARD_REPLY, .forward_reply = {request_id, *reply}});
+    (void)peers_send_frame(
+        node, to, &(struct wire_frame){WIRE_FORWARD_REPLY, .forward_reply = {request_id, *reply}});
 }
 
 void peers_send_clock_request(void *node, const struct raft_id *to)
@@ -110,7 +118,8 @@ void peers_resend_hello(struct node *node)
 {
     struct peers *peers = node->peers;
     for (size_t i = 0; i < peers->count; i++) {
-        /* A peer that has not answered the first hello yet gets the new one too: the first is out of date. */
+        /* A peer that has not answered the first hello yet gets the new one too: the first is out
+         * of date. */
         struct outgoing *peer = peers->outgoing[i];
         if (peer->stream != NULL) peers_write_hello(node, net_stream_output(peer->stream));
     }
@@ -120,7 +129,8 @@ void peers_resend_hello(struct node *node)
 void peers_trim(struct node *node)
 {
     for (size_t i = 0; node->peers != NULL && i < node->peers->count; i++) {
-        if (node->peers->outgoing[i]->stream != NULL) net_stream_trim(node->peers->outgoing[i]->stream);
+        if (node->peers->outgoing[i]->stream != NULL)
+            net_stream_trim(node->peers->outgoing[i]->stream);
     }
 }
 
@@ -136,7 +146,8 @@ void peers_retry_now(struct node *node, const struct hello *hello, const char *i
     struct peers *peers = node->peers;
     for (size_t i = 0; i < peers->count; i++) {
         struct outgoing *peer = peers->outgoing[i];
-        bool is = strcmp(peer->id.text, hello->identity.id) == 0 || strcmp(peer->address, hello->address) == 0;
+        bool is = strcmp(peer->id.text, hello->identity.id) == 0 ||
+                  strcmp(peer->address, hello->address) == 0;
         if (!is || peer->connection == NULL) continue;
         net_peer_retry_now(peer->connection);
         net_peer_seen(peer->connection, ip);
@@ -159,8 +170,8 @@ static void disconnect(struct outgoing *peer)
     peer->ready = false;
 }
 
-/* Gives up a hint that has led to a node that is already connected: there a second connection would replace the first.
- */
+/* Gives up a hint that has led to a node that is already connected: there a second connection would
+ * replace the first. */
 static bool retire(struct outgoing *peer)
 {
     if (!peer->hint || peer->connection == NULL || raft_id_none(&peer->id) ||
@@ -181,13 +192,14 @@ static void attempt_failed(void *context, const char *why)
               raft_id_none(&peer->id) ? "" : " at ", peer->address, why);
 }
 
-/* The connection is useless: closes it, to try again later, and logs the reason from time to time. */
+/* The connection is useless: closes it, to try again later, and logs the reason from time to
+ * time. */
 static void drop_connection(struct outgoing *peer, enum log_level level, const char *why)
 {
     bool was_ready = peer->ready;
     if (level == LOG_LEVEL_DEBUG || net_may_log(peer->node->net, &peer->gate, why))
-        log_write(level, "net", "no connection to %s%s%s: %s", peer->id.text, raft_id_none(&peer->id) ? "" : " at ",
-                  peer->address, why);
+        log_write(level, "net", "no connection to %s%s%s: %s", peer->id.text,
+                  raft_id_none(&peer->id) ? "" : " at ", peer->address, why);
     disconnect(peer);
     net_peer_lost(peer->connection);
     if (was_ready) host_peer_lost(peer->node->host, &peer->id);
@@ -195,10 +207,12 @@ static void drop_connection(struct outgoing *peer, enum log_level level, const c
 
 static void silent(void *context)
 {
-    drop_connection(context, LOG_LEVEL_WARN, "a program accepts connections there, but does not answer as a node");
+    drop_connection(context, LOG_LEVEL_WARN,
+                    "a program accepts connections there, but does not answer as a node");
 }
 
-/* A node that still has its own connection to this one is alive: it may have another address, or be stopping. */
+/* A node that still has its own connection to this one is alive: it may have another address, or be
+ * stopping. */
 static void connection_refused(void *context)
 {
     struct outgoing *peer = context;
@@ -221,7 +235,8 @@ static void replace_previous(struct outgoing *peer)
     struct outgoing *previous = peer->previous, **at = peer->node->peers->outgoing;
     peer->previous = previous->next = NULL;
     peer->hint = previous->hint;
-    while (*at != previous) at++;
+    while (*at != previous)
+        at++;
     *at = peer;
     if (previous->stream != NULL) net_stream_finish(previous->stream);
     previous->stream = NULL;
@@ -234,23 +249,28 @@ static void hello_received(struct outgoing *peer, const struct hello *hello)
     struct error error = {.text = ""};
     if (strcmp(hello->identity.id, node->options->id) == 0) {
         drop_connection(peer, LOG_LEVEL_WARN,
-                        "it has this node's id: either the address leads back here, or two nodes have the same id");
+                        "it has this node's id: either the address leads back here, or two nodes "
+                        "have the same id");
         return;
     }
     enum error_code code = host_receive_hello(node->host, hello, &error);
     if (code != ERROR_OK) {
-        drop_connection(peer, code == ERROR_UNAVAILABLE ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, error.text);
+        drop_connection(peer, code == ERROR_UNAVAILABLE ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN,
+                        error.text);
         return;
     }
     if (!raft_id_none(&peer->id) && strcmp(hello->identity.id, peer->id.text) != 0) {
-        error_set(&error, ERROR_ID_MISMATCH, "another node answers at this address: %s", hello->identity.id);
-        drop_connection(peer, LOG_LEVEL_WARN, error.text); /* the host has noted where that node is */
+        error_set(&error, ERROR_ID_MISMATCH, "another node answers at this address: %s",
+                  hello->identity.id);
+        /* the host has noted where that node is */
+        drop_connection(peer, LOG_LEVEL_WARN, error.text);
         return;
     }
     if (raft_id_none(&peer->id)) peer->id = raft_id_of(hello->identity.id);
     if (retire(peer)) return;
     bool first = !peer->ready;
-    if (first) log_write(LOG_LEVEL_INFO, "net", "connected to %s at %s", peer->id.text, peer->address);
+    if (first)
+        log_write(LOG_LEVEL_INFO, "net", "connected to %s at %s", peer->id.text, peer->address);
     peer->ready = true;
     peer->from = hello->identity;
     peer->failed_before = false;
@@ -265,7 +285,8 @@ static void refused(struct outgoing *peer, const struct wire_frame *frame)
 {
     struct error why, reason;
     enum error_code code = frame->refused.code;
-    int size = (int)(frame->refused.text.size < ERROR_TEXT_MAX ? frame->refused.text.size : ERROR_TEXT_MAX);
+    int size = (int)(frame->refused.text.size < ERROR_TEXT_MAX ? frame->refused.text.size
+                                                               : ERROR_TEXT_MAX);
     error_set(&reason, code, "%.*s", size, (const char *)frame->refused.text.data);
     error_set(&why, code, "it refuses this node: %s", reason.text);
     drop_connection(peer, code == ERROR_UNAVAILABLE ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, why.text);
@@ -277,7 +298,9 @@ static void seen_received(struct node *node, const struct wire_frame *frame)
 {
     for (size_t i = 0; i < node->peers->count; i++) {
         struct outgoing *peer = node->peers->outgoing[i];
-        if (peer->connection == NULL || peer->ready || strcmp(peer->address, frame->seen.address) != 0) continue;
+        if (peer->connection == NULL || peer->ready ||
+            strcmp(peer->address, frame->seen.address) != 0)
+            continue;
         if (incoming_from(node, &peer->id) != NULL) continue;
         net_peer_retry_now(peer->connection);
         net_peer_seen(peer->connection, frame->seen.ip);
@@ -287,7 +310,8 @@ static void seen_received(struct node *node, const struct wire_frame *frame)
 static bool frame_received(void *context, const struct wire_frame *frame, struct error *error)
 {
     struct outgoing *peer = context;
-    if (peer->ready && wire_is_message(frame->type)) return peers_receive(peer->node, &peer->from, frame, error);
+    if (peer->ready && wire_is_message(frame->type))
+        return peers_receive(peer->node, &peer->from, frame, error);
     if (frame->type == WIRE_HELLO)
         hello_received(context, &frame->hello);
     else if (frame->type == WIRE_HELLO_REFUSED)
@@ -295,7 +319,8 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
     else if (frame->type == WIRE_SEEN && peer->ready)
         seen_received(peer->node, frame);
     else
-        drop_connection(context, LOG_LEVEL_WARN, "it sent a message on a connection that only this node may use");
+        drop_connection(context, LOG_LEVEL_WARN,
+                        "it sent a message on a connection that only this node may use");
     return true;
 }
 
@@ -334,12 +359,14 @@ static void connected(void *context, struct net_stream *stream)
     net_stream_bind(stream, &stream_events, peer);
     struct tls *tls = auth_connect(node->server);
     if (tls != NULL) net_stream_secure(stream, tls);
-    net_stream_set_ack_timeout(stream, timeout_ms < ACK_TIMEOUT_MS_MIN ? ACK_TIMEOUT_MS_MIN : (unsigned)timeout_ms);
+    net_stream_set_ack_timeout(stream, timeout_ms < ACK_TIMEOUT_MS_MIN ? ACK_TIMEOUT_MS_MIN
+                                                                       : (unsigned)timeout_ms);
     buffer_append_text(net_stream_output(stream), WIRE_MAGIC);
     peers_write_hello(node, net_stream_output(stream));
 }
 
-static const struct net_peer_events peer_events = {connected, attempt_failed, silent, connection_refused};
+static const struct net_peer_events peer_events = {connected, attempt_failed, silent,
+                                                   connection_refused};
 
 static struct outgoing *outgoing_new(struct node *node, const struct host_peer *wanted)
 {
@@ -396,11 +423,13 @@ static void set_peers(struct node *node, const struct host_peer *list, size_t co
         peer->hint = raft_id_none(&list[i].id);
         kept[kept_count++] = peer;
     }
-    for (size_t i = 0; i < peers->count; i++) outgoing_free(peers->outgoing[i]);
+    for (size_t i = 0; i < peers->count; i++)
+        outgoing_free(peers->outgoing[i]);
     memory_free(peers->outgoing);
     peers->outgoing = kept;
     peers->count = kept_count;
-    for (size_t i = 0; i < kept_count; i++) retire(kept[i]);
+    for (size_t i = 0; i < kept_count; i++)
+        retire(kept[i]);
 }
 
 /* ---- a new secret ---- */
@@ -411,7 +440,8 @@ void peers_renew(void *context)
     struct peers *peers = node->peers;
     for (size_t i = 0; i < peers->count; i++) {
         struct outgoing *peer = peers->outgoing[i];
-        if (!peer->ready || peer->next != NULL || auth_prefers(node->server, net_stream_credential(peer->stream)))
+        if (!peer->ready || peer->next != NULL ||
+            auth_prefers(node->server, net_stream_credential(peer->stream)))
             continue;
         struct host_peer same = {.id = peer->id};
         snprintf(same.address, sizeof same.address, "%s", peer->address);
@@ -426,7 +456,8 @@ void peers_close_revoked(void *context)
     struct peers *peers = node->peers;
     for (size_t i = 0; i < peers->count; i++) {
         struct outgoing *peer = peers->outgoing[i];
-        if (peer->stream != NULL && !auth_accepts(node->server, net_stream_credential(peer->stream)))
+        if (peer->stream != NULL &&
+            !auth_accepts(node->server, net_stream_credential(peer->stream)))
             drop_connection(peer, LOG_LEVEL_WARN, "its secret is no longer accepted here");
     }
     incoming_close_revoked(node);

@@ -1,6 +1,6 @@
 /*
- * HTTP/1.1: bytes to requests, responses to bytes. Keep-alive, pipelining, chunked request bodies. No sockets.
- * URLs are decoded by base/uri.h.
+ * HTTP/1.1: bytes to requests, responses to bytes. Keep-alive, pipelining, chunked request bodies.
+ * No sockets. URLs are decoded by base/uri.h.
  */
 #ifndef MOONCLAVE_PROTOCOL_HTTP_HTTP_H
 #define MOONCLAVE_PROTOCOL_HTTP_HTTP_H
@@ -20,12 +20,14 @@ struct http_connection *http_connection_new(const struct http_parser_limits *lim
 void http_connection_free(struct http_connection *connection);
 
 /*
- * Takes received bytes, up to the end of the next complete request; *consumed says how many. OK with *request
- * null: more bytes are needed. OK with *request: valid until the next call, which follows when that request is
- * answered (so pipelined requests keep their order). A body is already decompressed.
+ * Takes received bytes, up to the end of the next complete request; *consumed says how many. OK
+ * with *request null: more bytes are needed. OK with *request: valid until the next call, which
+ * follows when that request is answered (so pipelined requests keep their order). A body is already
+ * decompressed.
  *
- * BAD_REQUEST (415 for a body compressed other than with gzip), TOO_LARGE (413 for the body, 431 for the head: see
- * http_error_status), with a text: answer with the status and close the connection.
+ * BAD_REQUEST (415 for a body compressed other than with gzip), TOO_LARGE (413 for the body, 431
+ * for the head: see http_error_status), with a text: answer with the status and close the
+ * connection.
  */
 enum error_code http_feed(struct http_connection *connection, struct slice bytes, size_t *consumed,
                           const struct http_request **request, struct error *error);
@@ -48,15 +50,19 @@ int http_error_status(const struct http_connection *connection, enum error_code 
 
 #define HTTP_CONTINUE "HTTP/1.1 100 Continue\r\n\r\n"
 
-/* Appends the whole response. A VALUE body becomes JSON; content-type is added unless given (application/json for
- * values; for bytes text/plain or application/octet-stream, by their content), content-length always,
- * connection: close when !keep_alive. Header values with control characters are dropped with the header. */
-void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive, bool head_only);
-/* Appends only the head of such a response, whose encoded body has `body_bytes`. Returns whether the body follows. */
-bool http_write_head(struct buffer *out, const struct http_response *response, size_t body_bytes, bool keep_alive,
-                     bool head_only);
-/* Appends a response with the body {"error": {"code", "message"}}. `cors` is as in http_response. */
-void http_write_error(struct buffer *out, enum error_code code, int status, const char *message, const char *cors,
-                      bool keep_alive, bool head_only);
+/* Appends the whole response. A VALUE body becomes JSON; content-type is added unless given
+ * (application/json for values; for bytes text/plain or application/octet-stream, by their
+ * content), content-length always, connection: close when !keep_alive. Header values with control
+ * characters are dropped with the header. */
+void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive,
+                         bool head_only);
+/* Appends only the head of such a response, whose encoded body has `body_bytes`. Returns whether
+ * the body follows. */
+bool http_write_head(struct buffer *out, const struct http_response *response, size_t body_bytes,
+                     bool keep_alive, bool head_only);
+/* Appends a response with the body {"error": {"code", "message"}}. `cors` is as in
+ * http_response. */
+void http_write_error(struct buffer *out, enum error_code code, int status, const char *message,
+                      const char *cors, bool keep_alive, bool head_only);
 
 #endif

@@ -1,6 +1,7 @@
 /*
- * JSON to msgpack and back. Reading walks the tree of jansson once; writing goes straight from msgpack to text.
- * Before jansson reads a text, its depth and its number of containers are checked, while they are still cheap.
+ * JSON to msgpack and back. Reading walks the tree of jansson once; writing goes straight from
+ * msgpack to text. Before jansson reads a text, its depth and its number of containers are checked,
+ * while they are still cheap.
  */
 #include "protocol/http/json.h"
 
@@ -17,13 +18,14 @@
 
 static const char bytes_name[] = "$bytes", float_name[] = "$float";
 
-static enum error_code pack_value(json_t *json, bool nulls, struct buffer *out, struct error *error);
+static enum error_code pack_value(json_t *json, bool nulls, struct buffer *out,
+                                  struct error *error);
 static bool print_value(struct mp_reader *reader, struct buffer *out, int depth);
 
 /* ---- text to jansson's tree ---- */
 
-/* Returns the position of the quote that ends the string which begins at `start`, or the size of the text. A quote
- * after an odd number of backslashes is escaped. */
+/* Returns the position of the quote that ends the string which begins at `start`, or the size of
+ * the text. A quote after an odd number of backslashes is escaped. */
 static size_t string_end(struct slice json, size_t start)
 {
     for (size_t at = start;;) {
@@ -31,14 +33,15 @@ static size_t string_end(struct slice json, size_t start)
         if (quote == NULL) return json.size;
         at = (size_t)(quote - json.data);
         size_t backslashes = 0;
-        while (json.data[at - backslashes - 1] == '\\') backslashes++;
+        while (json.data[at - backslashes - 1] == '\\')
+            backslashes++;
         if (backslashes % 2 == 0) return at;
     }
 }
 
-/* Makes 10000000000000000000 "10000000000000000e3 ": 17 digits are enough for any float, and with the exponent never
- * longer than the integer, so that everything else keeps its line and column. Numbers that begin with 0 are left for
- * jansson to refuse. */
+/* Makes 10000000000000000000 "10000000000000000e3 ": 17 digits are enough for any float, and with
+ * the exponent never longer than the integer, so that everything else keeps its line and column.
+ * Numbers that begin with 0 are left for jansson to refuse. */
 static void shorten_integers(uint8_t *json, size_t size)
 {
     for (size_t i = 0; i < size; i++) {
@@ -61,8 +64,9 @@ static void shorten_integers(uint8_t *json, size_t size)
     }
 }
 
-/* An integer of more than 64 bits is a float: JavaScript writes 1e19 with all its digits. jansson refuses such an
- * integer, so it is written as a float and read again; other integers stay exact. */
+/* An integer of more than 64 bits is a float: JavaScript writes 1e19 with all its digits. jansson
+ * refuses such an integer, so it is written as a float and read again; other integers stay
+ * exact. */
 static json_t *load(struct slice json, json_error_t *failure)
 {
     const size_t flags = JSON_DECODE_ANY | JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES;
@@ -93,7 +97,8 @@ static enum error_code check_shape(struct slice json, struct error *error)
         } else if (byte == '[' || byte == '{') {
             if (++depth > VALUE_DEPTH_MAX || ++containers > JSON_CONTAINERS_MAX) {
                 bool deep = depth > VALUE_DEPTH_MAX;
-                return error_set(error, ERROR_BAD_REQUEST, "line %u column %zu: %s: %d at most", line, i + 1 - line_at,
+                return error_set(error, ERROR_BAD_REQUEST, "line %u column %zu: %s: %d at most",
+                                 line, i + 1 - line_at,
                                  deep ? "nested too deep" : "too many arrays and objects",
                                  deep ? VALUE_DEPTH_MAX : JSON_CONTAINERS_MAX);
             }
@@ -106,7 +111,8 @@ static enum error_code check_shape(struct slice json, struct error *error)
 
 struct json_cost json_decoding_cost(struct slice json)
 {
-    /* What jansson allocates for a value, for the key of an object, and for an empty array or object. */
+    /* What jansson allocates for a value, for the key of an object, and for an empty array or
+     * object. */
     static const uint8_t costs[256] = {[','] = 48, [':'] = 128, ['['] = 128, ['{'] = 240};
     struct json_cost cost = {.values = 1};
     for (size_t i = 0; i < json.size; i++) {
@@ -117,20 +123,24 @@ struct json_cost json_decoding_cost(struct slice json)
     return cost;
 }
 
-/* jansson quotes the text at the error (" near 'abc'"), which may be any bytes: line and column are enough. */
+/* jansson quotes the text at the error (" near 'abc'"), which may be any bytes: line and column are
+ * enough. */
 static enum error_code parse_error(const json_error_t *failure, struct error *error)
 {
     const char *quote = strstr(failure->text, " near ");
     int size = quote ? (int)(quote - failure->text) : (int)strlen(failure->text);
-    return error_set(error, ERROR_BAD_REQUEST, "line %d column %d: %.*s", failure->line, failure->column, size,
-                     failure->text);
+    return error_set(error, ERROR_BAD_REQUEST, "line %d column %d: %.*s", failure->line,
+                     failure->column, size, failure->text);
 }
 
 /* `nulls`: a null in an object stays as nil, instead of being left out with its key. */
-static enum error_code read_json(struct slice json, bool nulls, struct buffer *out, struct error *error)
+static enum error_code read_json(struct slice json, bool nulls, struct buffer *out,
+                                 struct error *error)
 {
-    static const char byte_order_mark[] = "\xef\xbb\xbf"; /* a byte order mark may be ignored (RFC 8259) */
-    if (json.size >= 3 && memcmp(json.data, byte_order_mark, 3) == 0) json = slice_of(json.data + 3, json.size - 3);
+    /* a byte order mark may be ignored (RFC 8259) */
+    static const char byte_order_mark[] = "\xef\xbb\xbf";
+    if (json.size >= 3 && memcmp(json.data, byte_order_mark, 3) == 0)
+        json = slice_of(json.data + 3, json.size - 3);
     enum error_code code = check_shape(json, error);
     if (code) return code;
     json_set_alloc_funcs(memory_alloc, memory_free);
@@ -161,7 +171,8 @@ struct member {
     json_t *value;
 };
 
-static enum error_code pack_array(const json_t *json, bool nulls, struct buffer *out, struct error *error)
+static enum error_code pack_array(const json_t *json, bool nulls, struct buffer *out,
+                                  struct error *error)
 {
     size_t count = json_array_size(json);
     mp_write_array(out, (uint32_t)count);
@@ -177,7 +188,8 @@ static int compare_members(const void *a, const void *b)
     return slice_compare(((const struct member *)a)->key, ((const struct member *)b)->key);
 }
 
-static enum error_code pack_object(json_t *json, bool nulls, struct buffer *out, struct error *error)
+static enum error_code pack_object(json_t *json, bool nulls, struct buffer *out,
+                                   struct error *error)
 {
     struct member *members = memory_resize(NULL, json_object_size(json), sizeof *members);
     size_t count = 0;
@@ -185,7 +197,8 @@ static enum error_code pack_object(json_t *json, bool nulls, struct buffer *out,
     json_t *value;
     json_object_foreach(json, key, value)
     {
-        if (nulls || !json_is_null(value)) members[count++] = (struct member){slice_text(key), value};
+        if (nulls || !json_is_null(value))
+            members[count++] = (struct member){slice_text(key), value};
     }
     if (count > 1) qsort(members, count, sizeof *members, compare_members);
     mp_write_map(out, (uint32_t)count);
@@ -209,7 +222,8 @@ static enum error_code pack_float(const json_t *text, struct buffer *out, struct
 {
     struct slice name = slice_of(json_string_value(text), json_string_length(text));
     if (!slice_is_listed(name, "inf, -inf, nan"))
-        return error_set(error, ERROR_BAD_REQUEST, "the string of \"%s\" must be inf, -inf or nan", float_name);
+        return error_set(error, ERROR_BAD_REQUEST, "the string of \"%s\" must be inf, -inf or nan",
+                         float_name);
     mp_write_float(out, strtod(json_string_value(text), NULL));
     return ERROR_OK;
 }
@@ -221,7 +235,8 @@ static enum error_code pack_bytes(const json_t *text, struct buffer *out, struct
     if (base64_decode(slice_of(json_string_value(text), json_string_length(text)), &bytes))
         mp_write_string(out, buffer_slice(&bytes));
     else
-        code = error_set(error, ERROR_BAD_REQUEST, "the string of \"%s\" is not base64", bytes_name);
+        code =
+            error_set(error, ERROR_BAD_REQUEST, "the string of \"%s\" is not base64", bytes_name);
     buffer_deinit(&bytes);
     return code;
 }
@@ -235,7 +250,9 @@ static enum error_code pack_value(json_t *json, bool nulls, struct buffer *out, 
         if ((text = tagged_text(json, float_name))) return pack_float(text, out, error);
         return pack_object(json, nulls, out, error);
     case JSON_ARRAY: return pack_array(json, nulls, out, error);
-    case JSON_STRING: mp_write_string(out, slice_of(json_string_value(json), json_string_length(json))); break;
+    case JSON_STRING:
+        mp_write_string(out, slice_of(json_string_value(json), json_string_length(json)));
+        break;
     case JSON_INTEGER: mp_write_integer(out, json_integer_value(json)); break;
     case JSON_REAL: mp_write_float(out, json_real_value(json)); break;
     case JSON_TRUE:
@@ -247,17 +264,20 @@ static enum error_code pack_value(json_t *json, bool nulls, struct buffer *out, 
 
 /* ---- msgpack to text ---- */
 
-/* Returns the position of the first byte from `at` on that needs an escape, or the size. Eight bytes are tested at a
- * time: subtracting n from each sets a high bit that was clear only if some byte is below n. */
+/* Returns the position of the first byte from `at` on that needs an escape, or the size. Eight
+ * bytes are tested at a time: subtracting n from each sets a high bit that was clear only if some
+ * byte is below n. */
 static size_t next_escape(struct slice text, size_t at)
 {
     const uint64_t each = UINT64_C(0x0101010101010101);
     for (; text.size - at >= 8; at += 8) {
         uint64_t word = get_u64(text.data + at);
-        uint64_t below = (word - each * ' ') | ((word ^ each * '"') - each) | ((word ^ each * '\\') - each);
+        uint64_t below =
+            (word - each * ' ') | ((word ^ each * '"') - each) | ((word ^ each * '\\') - each);
         if (below & ~word & each * 0x80) break;
     }
-    while (at < text.size && text.data[at] >= ' ' && text.data[at] != '"' && text.data[at] != '\\') at++;
+    while (at < text.size && text.data[at] >= ' ' && text.data[at] != '"' && text.data[at] != '\\')
+        at++;
     return at;
 }
 
@@ -271,7 +291,9 @@ static void append_string(struct buffer *out, struct slice text)
         uint8_t byte = text.data[i];
         if (i > plain) buffer_append(out, text.data + plain, i - plain);
         plain = i + 1;
-        char letter = byte >= 0x20 ? (char)byte : byte >= 8 && byte <= 13 ? short_escapes[byte - 8] : '\0';
+        char letter = byte >= 0x20              ? (char)byte
+                      : byte >= 8 && byte <= 13 ? short_escapes[byte - 8]
+                                                : '\0';
         if (letter) {
             buffer_append_byte(out, '\\');
             buffer_append_byte(out, (uint8_t)letter);
@@ -288,7 +310,8 @@ static void append_string(struct buffer *out, struct slice text)
     buffer_append_byte(out, '"');
 }
 
-static void append_bytes(struct buffer *out, const char *before, struct slice bytes, const char *after)
+static void append_bytes(struct buffer *out, const char *before, struct slice bytes,
+                         const char *after)
 {
     buffer_append_text(out, before);
     base64_encode(bytes, out);
@@ -300,7 +323,8 @@ static bool is_at_string(struct mp_reader reader)
     return mp_read_string(&reader, &(struct slice){0});
 }
 
-/* A map that only looks like a tag has its $ escaped. That is the same JSON, but a reader can tell the two apart. */
+/* A map that only looks like a tag has its $ escaped. That is the same JSON, but a reader can tell
+ * the two apart. */
 static bool print_key(struct mp_reader *reader, bool is_alone, struct buffer *out)
 {
     struct mp_item item;
@@ -319,24 +343,30 @@ static bool print_key(struct mp_reader *reader, bool is_alone, struct buffer *ou
     return true;
 }
 
-static bool print_container(struct mp_reader *reader, const struct mp_item *head, struct buffer *out, int depth)
+static bool print_container(struct mp_reader *reader, const struct mp_item *head,
+                            struct buffer *out, int depth)
 {
     bool map = head->type == MP_MAP;
     buffer_append_byte(out, map ? '{' : '[');
     for (uint32_t i = 0; i < head->count; i++) {
         if (i > 0) buffer_append_byte(out, ',');
-        if ((map && !print_key(reader, head->count == 1, out)) || !print_value(reader, out, depth)) return false;
+        if ((map && !print_key(reader, head->count == 1, out)) || !print_value(reader, out, depth))
+            return false;
     }
     buffer_append_byte(out, map ? '}' : ']');
     return true;
 }
 
-/* Appends the fewest digits that give the same number when read, always recognisable as a float: 1.0, not 1. */
+/* Appends the fewest digits that give the same number when read, always recognisable as a float:
+ * 1.0, not 1. */
 static void append_number(struct buffer *out, double number)
 {
     char text[32];
     if (!isfinite(number)) {
-        buffer_append_format(out, "{\"%s\":\"%s\"}", float_name, isnan(number) ? "nan" : number > 0 ? "inf" : "-inf");
+        buffer_append_format(out, "{\"%s\":\"%s\"}", float_name,
+                             isnan(number) ? "nan"
+                             : number > 0  ? "inf"
+                                           : "-inf");
         return;
     }
     for (int digits = 15; digits <= 17; digits++) {
@@ -375,7 +405,8 @@ bool json_has_too_many_floats(struct slice value)
     struct mp_item item;
     size_t floats = 0;
     if (value.size <= JSON_FLOATS_MAX) return false;
-    while (floats <= JSON_FLOATS_MAX && mp_read(&reader, &item)) floats += item.type == MP_FLOAT;
+    while (floats <= JSON_FLOATS_MAX && mp_read(&reader, &item))
+        floats += item.type == MP_FLOAT;
     return floats > JSON_FLOATS_MAX;
 }
 

@@ -1,8 +1,9 @@
 /*
- * JSON text to msgpack values and back, on jansson. Integers of up to 64 bits stay exact, larger ones become
- * floats. Depth is limited; errors have line and column. Bytes that are not UTF-8 are {"$bytes": base64} both
- * ways; as the key of a map "$bytes:base64" (out only). The floats that JSON lacks are {"$float": "inf"}, "-inf" and
- * "nan", both ways. null is nil, but in a map its key is left out.
+ * JSON text to msgpack values and back, on jansson. Integers of up to 64 bits stay exact, larger
+ * ones become floats. Depth is limited; errors have line and column. Bytes that are not UTF-8 are
+ * {"$bytes": base64} both ways; as the key of a map "$bytes:base64" (out only). The floats that
+ * JSON lacks are {"$float": "inf"}, "-inf" and "nan", both ways. null is nil, but in a map its key
+ * is left out.
  */
 #ifndef MOONCLAVE_PROTOCOL_HTTP_JSON_H
 #define MOONCLAVE_PROTOCOL_HTTP_JSON_H
@@ -10,7 +11,8 @@
 #include "base/buffer.h"
 #include "base/error.h"
 
-/* The limit on arrays and objects in one text, because a byte of text can cost a hundred bytes of memory. */
+/* The limit on arrays and objects in one text, because a byte of text can cost a hundred bytes of
+ * memory. */
 #define JSON_CONTAINERS_MAX 262144
 
 /* Appends one canonical msgpack value. BAD_REQUEST "line 3 column 7: ..." (also numbers beyond a
@@ -26,10 +28,12 @@ struct json_cost {
 /* Estimates what it takes to decode the text, in one cheap pass. */
 struct json_cost json_decoding_cost(struct slice json);
 
-/* Printing a float takes over a microsecond, so an answer with more of them would hold the event loop for too long. */
+/* Printing a float takes over a microsecond, so an answer with more of them would hold the event
+ * loop for too long. */
 #define JSON_FLOATS_MAX 262144
 #define JSON_FLOATS_TEXT \
-    "the request was done, but its result has more than 262144 floats, which is too many for JSON: " \
+    "the request was done, but its result has more than 262144 floats, which is too many for " \
+    "JSON: " \
     "fetch it in pages, or over msgpack-RPC"
 bool json_has_too_many_floats(struct slice value);
 /* Appends compact JSON. Map keys that are integers become strings. BAD_REQUEST: the bytes are not a

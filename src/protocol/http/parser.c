@@ -1,17 +1,18 @@
 /*
- * HTTP/1.1 requests out of bytes. llhttp, or its predecessor http-parser, finds where things begin and end; this file
- * decides what is acceptable, and holds one request at a time. No other file knows which library is used.
+ * HTTP/1.1 requests out of bytes. llhttp, or its predecessor http-parser, finds where things begin
+ * and end; this file decides what is acceptable, and holds one request at a time. No other file
+ * knows which library is used.
  *
- * The texts of the head are in one buffer, the body in another; both are reused for the next request of the
- * connection. The parser is paused after each complete message, so pipelined bytes stay with the caller until the
- * answer is sent.
+ * The texts of the head are in one buffer, the body in another; both are reused for the next
+ * request of the connection. The parser is paused after each complete message, so pipelined bytes
+ * stay with the caller until the answer is sent.
  *
- * A request is refused if two readers could disagree about its end (RFC 9112, sections 6.1 and 6.3): both lengths
- * given, two lengths, an encoding that is not exactly "chunked", a chunked HTTP/1.0 request. Limits do not depend
- * on how the bytes were split.
+ * A request is refused if two readers could disagree about its end (RFC 9112, sections 6.1 and
+ * 6.3): both lengths given, two lengths, an encoding that is not exactly "chunked", a chunked
+ * HTTP/1.0 request. Limits do not depend on how the bytes were split.
  *
- * A gzip body is decompressed here; the limit applies to both sizes. Other encodings are refused at the
- * head.
+ * A gzip body is decompressed here; the limit applies to both sizes. Other encodings are refused at
+ * the head.
  */
 #include "protocol/http/http.h"
 
@@ -21,7 +22,8 @@
 #include <string.h>
 #include <zlib.h>
 
-#ifdef MOONCLAVE_LLHTTP /* This file uses the names of http-parser for what both libraries have. */
+#ifdef MOONCLAVE_LLHTTP /* This file uses the names of http-parser for what both libraries have. \
+                         */
 #include <llhttp.h>
 typedef llhttp_t http_parser;
 typedef llhttp_settings_t http_parser_settings;
@@ -36,12 +38,13 @@ typedef llhttp_settings_t http_parser_settings;
 #endif
 
 #define HEADERS_MAX      100
-#define HEADER_COST      4                 /* ": " and the line end */
-#define BODY_RESERVE_MAX (256 * 1024)      /* the most memory that a Content-Length can reserve */
-#define KEEP_BYTES_MAX   (16 * 1024)       /* larger buffers are not kept for the next request */
-#define GAP_BYTES_MAX    (4 * 1024 * 1024) /* of a request, in a row, that are not body; white space counts too */
-#define GZIP_PIECE       (64 * 1024)
-#define GZIP_WINDOW      (MAX_WBITS + 16) /* accepts only the header and checksum of gzip */
+#define HEADER_COST      4            /* ": " and the line end */
+#define BODY_RESERVE_MAX (256 * 1024) /* the most memory that a Content-Length can reserve */
+#define KEEP_BYTES_MAX   (16 * 1024)  /* larger buffers are not kept for the next request */
+/* of a request, in a row, that are not body; white space counts too */
+#define GAP_BYTES_MAX (4 * 1024 * 1024)
+#define GZIP_PIECE    (64 * 1024)
+#define GZIP_WINDOW   (MAX_WBITS + 16) /* accepts only the header and checksum of gzip */
 
 /* Offsets into the head, which still moves while it grows. */
 struct span {
@@ -67,7 +70,8 @@ struct http_connection {
     struct http_header headers[HEADERS_MAX];
     struct buffer body;
     size_t announced; /* its Content-Length; 0: none */
-    size_t gap;       /* the bytes since the request began, or since its last byte of body, up to `mark` */
+    /* the bytes since the request began, or since its last byte of body, up to `mark` */
+    size_t gap;
     const char *mark; /* in the bytes that are being fed */
     struct http_request request;
 };
@@ -84,7 +88,8 @@ static bool fill_target(struct http_connection *connection)
         if (!scheme) return false;
         const uint8_t *end = target.data + target.size;
         const uint8_t *path = scheme + 3;
-        while (path < end && *path != '/' && *path != '?' && *path != '#') path++;
+        while (path < end && *path != '/' && *path != '?' && *path != '#')
+            path++;
         target = slice_of(path, (size_t)(end - path));
     }
     struct http_request *request = &connection->request;
@@ -104,9 +109,11 @@ static const char *fill_headers(struct http_connection *connection)
         header->name = slice_of(head + span->name_at, span->value_at - span->name_at);
         header->value = slice_of(head + span->value_at, span->end - span->value_at);
         /* The library skips spaces before a value, not after it. */
-        while (header->value.size > 0 && strchr(" \t", header->value.data[header->value.size - 1]) != NULL)
+        while (header->value.size > 0 &&
+               strchr(" \t", header->value.data[header->value.size - 1]) != NULL)
             header->value.size--;
-        if (!http_header_is_valid(header)) return "a header's name or value has characters that are not allowed";
+        if (!http_header_is_valid(header))
+            return "a header's name or value has characters that are not allowed";
         for (size_t at = span->name_at; at < span->value_at; at++) {
             if (head[at] >= 'A' && head[at] <= 'Z') head[at] |= 0x20;
         }
@@ -120,7 +127,8 @@ static const char *fill_headers(struct http_connection *connection)
 static const char *check_encoding(struct http_connection *connection, struct slice encoding)
 {
     if (slice_is_word(encoding, "identity")) return NULL;
-    if (!connection->gzipped && (slice_is_word(encoding, "gzip") || slice_is_word(encoding, "x-gzip"))) {
+    if (!connection->gzipped &&
+        (slice_is_word(encoding, "gzip") || slice_is_word(encoding, "x-gzip"))) {
         connection->gzipped = true;
         return NULL;
     }
@@ -142,20 +150,24 @@ static const char *check_head(struct http_connection *connection)
         } else if (slice_is_word(header->name, "content-length")) {
             lengths++;
         } else if (slice_is_word(header->name, "transfer-encoding")) {
-            if (!slice_is_word(header->value, "chunked")) return "only the transfer encoding \"chunked\" is understood";
+            if (!slice_is_word(header->value, "chunked"))
+                return "only the transfer encoding \"chunked\" is understood";
             encodings++;
         } else if (slice_is_word(header->name, "content-encoding")) {
             const char *wrong = check_encoding(connection, header->value);
             if (wrong) return wrong;
-        } else if (slice_is_word(header->name, "expect") && slice_is_word(header->value, "100-continue")) {
+        } else if (slice_is_word(header->name, "expect") &&
+                   slice_is_word(header->value, "100-continue")) {
             connection->expects_continue = parser->http_minor >= 1;
         }
     }
     if (hosts > 1) return "more than one Host header";
     if (lengths > 1) return "more than one Content-Length header";
-    if (encodings > 1 || (encodings && lengths)) return "more than one header says where the body ends";
+    if (encodings > 1 || (encodings && lengths))
+        return "more than one header says where the body ends";
     if (encodings && parser->http_minor == 0) return "HTTP/1.0 has no transfer encodings";
-    if ((encodings == 1) != ((parser->flags & F_CHUNKED) != 0)) return "the transfer encoding is malformed";
+    if ((encodings == 1) != ((parser->flags & F_CHUNKED) != 0))
+        return "the transfer encoding is malformed";
     return NULL;
 }
 
@@ -187,14 +199,16 @@ static int append_to_head(struct http_connection *connection, const char *at, si
     return 0;
 }
 
-/* Limits what the library reads without reporting it: white space, the extensions of chunks, and trailers. */
+/* Limits what the library reads without reporting it: white space, the extensions of chunks, and
+ * trailers. */
 static int count_gap(struct http_connection *connection, const char *end)
 {
     connection->gap += (size_t)(end - connection->mark);
     if (connection->gap <= GAP_BYTES_MAX) return 0;
     connection->status = 431;
     error_set(&connection->failure, ERROR_TOO_LARGE,
-              "the request's head, its trailers or a line of a chunk has more than %d bytes", GAP_BYTES_MAX);
+              "the request's head, its trailers or a line of a chunk has more than %d bytes",
+              GAP_BYTES_MAX);
     return STOP;
 }
 
@@ -212,7 +226,8 @@ static int on_target(http_parser *parser, const char *at, size_t size)
     return 0;
 }
 
-/* After the body, names and values are trailers: the library checks their form, and they are dropped. */
+/* After the body, names and values are trailers: the library checks their form, and they are
+ * dropped. */
 static int on_name(http_parser *parser, const char *at, size_t size)
 {
     struct http_connection *connection = parser->data;
@@ -257,7 +272,8 @@ static int on_head(http_parser *parser)
     connection->head_only = parser->method == HTTP_HEAD;
     connection->progress = PROGRESS_BODY;
     bool has_length = parser->flags & F_CONTENTLENGTH;
-    if (has_length && parser->content_length > connection->limits.body_bytes_max) return body_too_large(connection);
+    if (has_length && parser->content_length > connection->limits.body_bytes_max)
+        return body_too_large(connection);
     size_t length = has_length ? (size_t)parser->content_length : 0;
     connection->announced = length;
     buffer_reserve(&connection->body, length < BODY_RESERVE_MAX ? length : BODY_RESERVE_MAX);
@@ -278,13 +294,15 @@ static int on_body(http_parser *parser, const char *at, size_t size)
     if (count_gap(connection, at)) return STOP;
     connection->gap = 0;
     connection->mark = at + size;
-    if (size > connection->limits.body_bytes_max - connection->body.size) return body_too_large(connection);
+    if (size > connection->limits.body_bytes_max - connection->body.size)
+        return body_too_large(connection);
     buffer_append(&connection->body, at, size);
     return 0;
 }
 
-/* Appends at most bytes_max bytes to the empty `out`. The limit is checked after every piece, because a kilobyte can
- * expand to a megabyte. TOO_LARGE: there would be more. BAD_REQUEST: the bytes are not gzip, or are incomplete. */
+/* Appends at most bytes_max bytes to the empty `out`. The limit is checked after every piece,
+ * because a kilobyte can expand to a megabyte. TOO_LARGE: there would be more. BAD_REQUEST: the
+ * bytes are not gzip, or are incomplete. */
 static enum error_code gunzip(const struct buffer *compressed, size_t bytes_max, struct buffer *out)
 {
     z_stream stream = {.next_in = compressed->data, .avail_in = (uInt)compressed->size};
@@ -304,7 +322,8 @@ static enum error_code gunzip(const struct buffer *compressed, size_t bytes_max,
     return status == Z_STREAM_END ? ERROR_OK : ERROR_BAD_REQUEST;
 }
 
-/* Decompresses the body, and removes the headers that describe the compressed bytes. Returns 0 or STOP. */
+/* Decompresses the body, and removes the headers that describe the compressed bytes. Returns 0 or
+ * STOP. */
 static int decompress_body(struct http_connection *connection)
 {
     struct buffer plain = {0};
@@ -312,7 +331,9 @@ static int decompress_body(struct http_connection *connection)
     buffer_deinit(&connection->body);
     connection->body = plain;
     if (code == ERROR_TOO_LARGE) return body_too_large(connection);
-    if (code) return refuse(connection, "the body is not gzip, or is incomplete, though content-encoding says so");
+    if (code)
+        return refuse(connection,
+                      "the body is not gzip, or is incomplete, though content-encoding says so");
     size_t kept = 0;
     for (size_t i = 0; i < connection->request.header_count; i++) {
         struct slice name = connection->headers[i].name;
@@ -327,7 +348,8 @@ static int on_complete(http_parser *parser)
 {
     struct http_connection *connection = parser->data;
     connection->expects_continue = false;
-    if (connection->gzipped && connection->body.size > 0 && decompress_body(connection) != 0) return STOP;
+    if (connection->gzipped && connection->body.size > 0 && decompress_body(connection) != 0)
+        return STOP;
     connection->request.body = buffer_slice(&connection->body);
     connection->keep_alive = http_should_keep_alive(parser);
     connection->progress = PROGRESS_DONE;
@@ -347,16 +369,19 @@ static const http_parser_settings callbacks = {
     .on_message_complete = on_complete,
 };
 
-/* `execute` parses up to the end of a request, sets *consumed, and returns the library's last error as a text, or null.
- * The pause after a request counts as an error. */
+/* `execute` parses up to the end of a request, sets *consumed, and returns the library's last error
+ * as a text, or null. The pause after a request counts as an error. */
 #ifdef MOONCLAVE_LLHTTP
-/* curl sends UTF-8 in a target as it is, and llhttp has no setting that accepts it. So before the first header, llhttp
- * is given "<" for each byte above 127: it accepts that in a path or a query, and nowhere else up to there. */
-static const char *execute(struct http_connection *connection, const char *bytes, size_t size, size_t *consumed)
+/* curl sends UTF-8 in a target as it is, and llhttp has no setting that accepts it. So before the
+ * first header, llhttp is given "<" for each byte above 127: it accepts that in a path or a query,
+ * and nowhere else up to there. */
+static const char *execute(struct http_connection *connection, const char *bytes, size_t size,
+                           size_t *consumed)
 {
     for (size_t at = 0, end = 0; at < size; *consumed = at = end) {
         if (connection->span_count > 0 || connection->progress == PROGRESS_BODY) end = size;
-        while (end < size && (uint8_t)bytes[end] < 128 && bytes[end++] != '\n') continue;
+        while (end < size && (uint8_t)bytes[end] < 128 && bytes[end++] != '\n')
+            continue;
         bool replaced = end == at;
         const char *piece = replaced ? "<" : bytes + at;
         if (replaced) end++;
@@ -369,7 +394,8 @@ static const char *execute(struct http_connection *connection, const char *bytes
     return NULL;
 }
 #else
-static const char *execute(struct http_connection *connection, const char *bytes, size_t size, size_t *consumed)
+static const char *execute(struct http_connection *connection, const char *bytes, size_t size,
+                           size_t *consumed)
 {
     http_parser_set_max_header_size(2 * GAP_BYTES_MAX); /* count_gap refuses first */
     *consumed = http_parser_execute(&connection->parser, &callbacks, bytes, size);
@@ -435,7 +461,8 @@ enum error_code http_feed(struct http_connection *connection, struct slice bytes
             if (connection->progress == PROGRESS_DONE)
                 *request = &connection->request;
             else if (wrong)
-                error_set(&connection->failure, ERROR_BAD_REQUEST, "not a valid HTTP request: %s", wrong);
+                error_set(&connection->failure, ERROR_BAD_REQUEST, "not a valid HTTP request: %s",
+                          wrong);
         }
     }
     if (connection->failure.code) connection->expects_continue = false;

@@ -1,6 +1,6 @@
 /*
- * Responses as bytes. Scripts may set any header except those that say where the body ends: so no script can
- * confuse a client about where the next response begins.
+ * Responses as bytes. Scripts may set any header except those that say where the body ends: so no
+ * script can confuse a client about where the next response begins.
  */
 #include "protocol/http/http.h"
 
@@ -9,32 +9,52 @@
 
 #include <string.h>
 
-void http_write_error(struct buffer *out, enum error_code code, int status, const char *message, const char *cors,
-                      bool keep_alive, bool head_only)
+void http_write_error(struct buffer *out, enum error_code code, int status, const char *message,
+                      const char *cors, bool keep_alive, bool head_only)
 {
     struct buffer value = {0};
     struct mp_map map = mp_map_begin(&value);
     reply_write_error(mp_put(&map, "error"), code, message);
     /* A 415 names the encodings that are accepted (RFC 9110, section 12.5.3) */
     const struct http_header accepted = {slice_text("accept-encoding"), slice_text("gzip")};
-    const struct http_response response = {status, &accepted, status == 415, HTTP_BODY_VALUE, buffer_slice(&value),
-                                           cors,   false};
+    const struct http_response response = {
+        status, &accepted, status == 415, HTTP_BODY_VALUE, buffer_slice(&value), cors, false};
     http_write_response(out, &response, keep_alive, head_only);
     buffer_deinit(&value);
 }
 
 /* Other statuses are sent with an empty reason, which RFC 9112 allows (section 4). */
 static const char *const reasons[] = {
-    // clang-format off
-    [200] = "OK", "Created", "Accepted", [204] = "No Content", [206] = "Partial Content",
-    [301] = "Moved Permanently", "Found", "See Other", "Not Modified",
-    [307] = "Temporary Redirect", "Permanent Redirect",
-    [400] = "Bad Request", "Unauthorized", [403] = "Forbidden", "Not Found", "Method Not Allowed",
-    [408] = "Request Timeout", "Conflict", "Gone", [412] = "Precondition Failed", "Content Too Large",
-    [415] = "Unsupported Media Type", [429] = "Too Many Requests", [431] = "Request Header Fields Too Large",
-    [500] = "Internal Server Error", "Not Implemented", "Bad Gateway", "Service Unavailable", "Gateway Timeout",
+    [200] = "OK",
+    [201] = "Created",
+    [202] = "Accepted",
+    [204] = "No Content",
+    [206] = "Partial Content",
+    [301] = "Moved Permanently",
+    [302] = "Found",
+    [303] = "See Other",
+    [304] = "Not Modified",
+    [307] = "Temporary Redirect",
+    [308] = "Permanent Redirect",
+    [400] = "Bad Request",
+    [401] = "Unauthorized",
+    [403] = "Forbidden",
+    [404] = "Not Found",
+    [405] = "Method Not Allowed",
+    [408] = "Request Timeout",
+    [409] = "Conflict",
+    [410] = "Gone",
+    [412] = "Precondition Failed",
+    [413] = "Content Too Large",
+    [415] = "Unsupported Media Type",
+    [429] = "Too Many Requests",
+    [431] = "Request Header Fields Too Large",
+    [500] = "Internal Server Error",
+    [501] = "Not Implemented",
+    [502] = "Bad Gateway",
+    [503] = "Service Unavailable",
+    [504] = "Gateway Timeout",
     [507] = "Insufficient Storage",
-    // clang-format on
 };
 
 static void write_status(struct buffer *out, int status)
@@ -42,17 +62,19 @@ static void write_status(struct buffer *out, int status)
     buffer_append_text(out, "HTTP/1.1 ");
     buffer_append_integer(out, status);
     buffer_append_byte(out, ' ');
-    if ((size_t)status < sizeof reasons / sizeof *reasons && reasons[status]) buffer_append_text(out, reasons[status]);
+    if ((size_t)status < sizeof reasons / sizeof *reasons && reasons[status])
+        buffer_append_text(out, reasons[status]);
     buffer_append_text(out, "\r\n");
 }
 
-/* Guesses the content type of a body that has none. It is never HTML: a client may have written the body, and a browser
- * would run its scripts with the rights of the reader. */
+/* Guesses the content type of a body that has none. It is never HTML: a client may have written the
+ * body, and a browser would run its scripts with the rights of the reader. */
 static const char *type_of(struct slice body)
 {
     for (size_t i = 0; i < body.size; i++) {
         uint8_t byte = body.data[i];
-        if ((byte < ' ' && !(byte >= '\t' && byte <= '\r')) || byte == 0x7f) return "application/octet-stream";
+        if ((byte < ' ' && !(byte >= '\t' && byte <= '\r')) || byte == 0x7f)
+            return "application/octet-stream";
     }
     return utf8_valid(body) ? "text/plain; charset=utf-8" : "application/octet-stream";
 }
@@ -71,7 +93,8 @@ static void write_headers(struct buffer *out, const struct http_response *respon
         const struct http_header *header = &response->headers[i];
         if (!http_header_is_valid(header) || is_framing_header(header->name)) continue;
         has_type = has_type || slice_is_word(header->name, "content-type");
-        adds_cors = adds_cors && !slice_is_word(header->name, "access-control-allow-origin"); /* two are not valid */
+        /* two are not valid */
+        adds_cors = adds_cors && !slice_is_word(header->name, "access-control-allow-origin");
         is_private = is_private && !slice_is_word(header->name, "cache-control");
         buffer_append_slice(out, header->name);
         buffer_append_text(out, ": ");
@@ -82,7 +105,8 @@ static void write_headers(struct buffer *out, const struct http_response *respon
     if (is_private) buffer_append_text(out, "cache-control: private, no-cache\r\n");
     if (has_type) return;
     buffer_append_text(out, "content-type: ");
-    buffer_append_text(out, response->kind == HTTP_BODY_VALUE ? "application/json" : type_of(response->body));
+    buffer_append_text(out, response->kind == HTTP_BODY_VALUE ? "application/json"
+                                                              : type_of(response->body));
     buffer_append_text(out, "\r\n");
 }
 
@@ -92,8 +116,8 @@ static bool may_have_body(int status)
     return status >= 200 && status != 204 && status != 304;
 }
 
-bool http_write_head(struct buffer *out, const struct http_response *response, size_t body_bytes, bool keep_alive,
-                     bool head_only)
+bool http_write_head(struct buffer *out, const struct http_response *response, size_t body_bytes,
+                     bool keep_alive, bool head_only)
 {
     write_status(out, response->status);
     write_headers(out, response);
@@ -107,7 +131,8 @@ bool http_write_head(struct buffer *out, const struct http_response *response, s
     return !head_only && may_have_body(response->status);
 }
 
-void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive, bool head_only)
+void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive,
+                         bool head_only)
 {
     struct buffer json = {0};
     struct slice body = response->kind == HTTP_BODY_BYTES ? response->body : (struct slice){0};
@@ -115,11 +140,13 @@ void http_write_response(struct buffer *out, const struct http_response *respons
     if (response->kind == HTTP_BODY_VALUE) {
         if (json_from_value(response->body, &json, &error)) {
             buffer_deinit(&json);
-            http_write_error(out, ERROR_INTERNAL, 500, error.text, response->cors, keep_alive, head_only);
+            http_write_error(out, ERROR_INTERNAL, 500, error.text, response->cors, keep_alive,
+                             head_only);
             return;
         }
         body = buffer_slice(&json);
     }
-    if (http_write_head(out, response, body.size, keep_alive, head_only)) buffer_append_slice(out, body);
+    if (http_write_head(out, response, body.size, keep_alive, head_only))
+        buffer_append_slice(out, body);
     buffer_deinit(&json);
 }

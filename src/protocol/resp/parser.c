@@ -1,6 +1,7 @@
 /*
- * Bytes to commands. Nothing is reserved for a length that a client announces, and a command that arrives in many
- * pieces is scanned twice in all. The limits and the texts of errors are those of Redis 7.0.
+ * Bytes to commands. Nothing is reserved for a length that a client announces, and a command that
+ * arrives in many pieces is scanned twice in all. The limits and the texts of errors are those of
+ * Redis 7.0.
  */
 #include "protocol/resp/resp.h"
 
@@ -10,10 +11,11 @@
 #include <ctype.h>
 #include <stdlib.h>
 
-#define LINE_MAX_BYTES   65536
-#define BULK_MAX         (INT64_C(512) << 20)
-#define BULK_IMPLAUSIBLE (INT64_C(1) << 32) /* no client will send so many bytes: they are not waited for */
-#define WORD_BYTES_MIN   6                  /* of an empty bulk string */
+#define LINE_MAX_BYTES 65536
+#define BULK_MAX       (INT64_C(512) << 20)
+/* no client will send so many bytes: they are not waited for */
+#define BULK_IMPLAUSIBLE (INT64_C(1) << 32)
+#define WORD_BYTES_MIN   6 /* of an empty bulk string */
 
 void resp_command_deinit(struct resp_command *command)
 {
@@ -24,7 +26,8 @@ void resp_command_deinit(struct resp_command *command)
 static void add_word(struct resp_command *command, const uint8_t *data, size_t size)
 {
     if (command->count == command->capacity)
-        command->words = memory_grow(command->words, command->count, &command->capacity, sizeof *command->words);
+        command->words =
+            memory_grow(command->words, command->count, &command->capacity, sizeof *command->words);
     command->words[command->count++] = slice_of(data, size);
 }
 
@@ -64,8 +67,8 @@ static const uint8_t *read_word(const uint8_t *at, const uint8_t *end, struct bu
     return at;
 }
 
-static enum error_code parse_line(struct resp_parser *parser, struct slice input, struct resp_command *command,
-                                  size_t *used, struct error *error)
+static enum error_code parse_line(struct resp_parser *parser, struct slice input,
+                                  struct resp_command *command, size_t *used, struct error *error)
 {
     struct buffer *out = &command->unquoted;
     const uint8_t *end = memchr(input.data + parser->scanned, '\n', input.size - parser->scanned);
@@ -74,7 +77,8 @@ static enum error_code parse_line(struct resp_parser *parser, struct slice input
     parser->scanned = end != NULL ? 0 : size;
     if (end == NULL) return ERROR_OK;
     /* A web page can make a browser send a request here, with commands in its body. */
-    if (size > 10 && memcmp(end - 10, " HTTP/1.", 8) == 0) return violation(error, "this port does not speak HTTP");
+    if (size > 10 && memcmp(end - 10, " HTTP/1.", 8) == 0)
+        return violation(error, "this port does not speak HTTP");
     *used = size + 1;
     buffer_clear(out);
     buffer_reserve(out, *used); /* so the words do not move */
@@ -98,7 +102,8 @@ static inline enum length read_length(struct slice input, size_t *at, int64_t *l
     size_t first = *at + 1, i = first;
     bool negative = i < input.size && input.data[i] == '-';
     first = i += negative;
-    for (*length = 0; i < input.size && i - first < 18 && input.data[i] >= '0' && input.data[i] <= '9'; i++)
+    for (*length = 0;
+         i < input.size && i - first < 18 && input.data[i] >= '0' && input.data[i] <= '9'; i++)
         *length = *length * 10 + (input.data[i] - '0');
     if (i < input.size && (input.data[i] != '\r' || i == first)) return LENGTH_INVALID;
     if (i + 2 > input.size) return LENGTH_INCOMPLETE;
@@ -109,13 +114,16 @@ static inline enum length read_length(struct slice input, size_t *at, int64_t *l
 }
 
 /* Begins to skip an argument that is too large. Only the first error of a command is reported. */
-static enum error_code refuse(struct resp_parser *parser, int64_t length, size_t bytes_max, struct error *error)
+static enum error_code refuse(struct resp_parser *parser, int64_t length, size_t bytes_max,
+                              struct error *error)
 {
     bool reported = parser->refused;
-    *parser = (struct resp_parser){.missing = parser->missing - 1, .skipping = (uint64_t)length + 2, .refused = true};
+    *parser = (struct resp_parser){
+        .missing = parser->missing - 1, .skipping = (uint64_t)length + 2, .refused = true};
     if (length >= BULK_IMPLAUSIBLE) *parser = (struct resp_parser){0};
     if (reported) return ERROR_OK;
-    if (length > BULK_MAX) return error_set(error, ERROR_TOO_LARGE, "Protocol error: invalid bulk length");
+    if (length > BULK_MAX)
+        return error_set(error, ERROR_TOO_LARGE, "Protocol error: invalid bulk length");
     return error_set(error, ERROR_TOO_LARGE, "the command has more than %zu bytes. %s", bytes_max,
                      limit_way_out(LIMIT_COMMAND_SIZE));
 }
@@ -128,11 +136,13 @@ static enum error_code parse_words(struct resp_parser *parser, struct slice inpu
         int64_t length;
         if (at == input.size) return ERROR_OK;
         if (input.data[at] != '$')
-            return error_set(error, ERROR_BAD_REQUEST, "Protocol error: expected '$', got '%c'", input.data[at]);
+            return error_set(error, ERROR_BAD_REQUEST, "Protocol error: expected '$', got '%c'",
+                             input.data[at]);
         enum length read = read_length(input, &at, &length);
         if (read == LENGTH_INCOMPLETE) return ERROR_OK;
         if (read == LENGTH_INVALID || length < 0) return violation(error, "invalid bulk length");
-        if (parser->refused || at + (uint64_t)length + 2 + (parser->missing - 1) * WORD_BYTES_MIN > bytes_max) {
+        if (parser->refused ||
+            at + (uint64_t)length + 2 + (parser->missing - 1) * WORD_BYTES_MIN > bytes_max) {
             *used = length >= BULK_IMPLAUSIBLE ? input.size : at;
             return refuse(parser, length, bytes_max, error);
         }
@@ -159,12 +169,14 @@ enum error_code resp_parse(struct resp_parser *parser, struct slice input, size_
         if (input.data[0] != '*') return parse_line(parser, input, command, used, error);
         enum length read = read_length(input, &parser->scanned, &count);
         if (read == LENGTH_INCOMPLETE) return ERROR_OK;
-        if (read == LENGTH_INVALID || count > INT32_MAX) return violation(error, "invalid multibulk length");
+        if (read == LENGTH_INVALID || count > INT32_MAX)
+            return violation(error, "invalid multibulk length");
         parser->missing = count > 0 ? (uint64_t)count : 0;
     }
     enum error_code code = parse_words(parser, input, bytes_max, command, used, error);
     bool complete = code == ERROR_OK && *used > 0 && command->count > 0;
-    if (complete && resumed) return resp_parse(parser, input, bytes_max, command, used, error); /* collects all words */
+    /* collects all words */
+    if (complete && resumed) return resp_parse(parser, input, bytes_max, command, used, error);
     if (!complete) command->count = 0;
     return code;
 }

@@ -17,7 +17,8 @@ struct resp_parser {
     bool refused;      /* the rest of the command is skipped */
 };
 
-/* The name and the arguments; they borrow from the input and from this struct. Zero-initialise, and use it again. */
+/* The name and the arguments; they borrow from the input and from this struct. Zero-initialise, and
+ * use it again. */
 struct resp_command {
     struct slice *words;
     size_t count, capacity;
@@ -25,10 +26,11 @@ struct resp_command {
 };
 void resp_command_deinit(struct resp_command *command);
 
-/* Reads the next command, as an array of bulk strings or as a line of words. *used bytes of the input are done with,
- * whatever the result; pass the others again.
+/* Reads the next command, as an array of bulk strings or as a line of words. *used bytes of the
+ * input are done with, whatever the result; pass the others again.
  *   OK           command->count words. 0: no command yet; more input is needed if *used is 0, too
- *   TOO_LARGE    the command has more than bytes_max bytes. It is skipped as it arrives, and the next one is read
+ *   TOO_LARGE    the command has more than bytes_max bytes. It is skipped as it arrives, and the
+ *                next one is read
  *   BAD_REQUEST  this is not the protocol: close the connection
  * The error's text is for the client. */
 enum error_code resp_parse(struct resp_parser *parser, struct slice input, size_t bytes_max,
@@ -45,7 +47,8 @@ struct resp_writer {
 
 enum resp_aggregate { RESP_ARRAY = '*', RESP_MAP = '%', RESP_SET = '~', RESP_PUSH = '>' };
 
-void resp_head(const struct resp_writer *writer, enum resp_aggregate kind, uint64_t count); /* of a map: its pairs */
+/* of a map: its pairs */
+void resp_head(const struct resp_writer *writer, enum resp_aggregate kind, uint64_t count);
 void resp_integer(const struct resp_writer *writer, int64_t value);
 void resp_string(const struct resp_writer *writer, struct slice value);
 void resp_text(const struct resp_writer *writer, const char *value);
@@ -53,7 +56,8 @@ void resp_verbatim(const struct resp_writer *writer, struct slice value);
 void resp_null(const struct resp_writer *writer);
 void resp_status(const struct resp_writer *writer, const char *text);
 /* Writes an error. The text begins with a code such as ERR. Line ends become spaces. */
-void resp_error(const struct resp_writer *writer, const char *format, ...) __attribute__((format(printf, 2, 3)));
+void resp_error(const struct resp_writer *writer, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
 /* Writes an error of Moonclave under the code that Redis has for its kind. */
 void resp_failure(const struct resp_writer *writer, enum error_code code, struct slice message);
 /* Writes a reply of base/types/request.h. guide/redis.md says what becomes of each value. */

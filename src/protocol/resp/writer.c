@@ -1,6 +1,6 @@
 /*
- * Values to replies. An app gives one value for both protocols; a map with a single key such as `ok` or `set` names a
- * type that msgpack lacks.
+ * Values to replies. An app gives one value for both protocols; a map with a single key such as
+ * `ok` or `set` names a type that msgpack lacks.
  */
 #include "protocol/resp/resp.h"
 
@@ -18,7 +18,8 @@ static void write_number(struct buffer *out, char kind, int64_t value)
     uint64_t rest = value < 0 ? -(uint64_t)value : (uint64_t)value;
     *--at = '\n';
     *--at = '\r';
-    do *--at = (uint8_t)('0' + rest % 10);
+    do
+        *--at = (uint8_t)('0' + rest % 10);
     while ((rest /= 10) > 0);
     if (value < 0) *--at = '-';
     *--at = (uint8_t)kind;
@@ -30,7 +31,8 @@ static void write_line(struct buffer *out, char kind, struct slice text)
     buffer_reserve(out, text.size + 3);
     uint8_t *to = out->data + out->size;
     *to++ = (uint8_t)kind;
-    for (size_t i = 0; i < text.size; i++) *to++ = text.data[i] == '\r' || text.data[i] == '\n' ? ' ' : text.data[i];
+    for (size_t i = 0; i < text.size; i++)
+        *to++ = text.data[i] == '\r' || text.data[i] == '\n' ? ' ' : text.data[i];
     memcpy(to, "\r\n", 2);
     out->size += text.size + 3;
 }
@@ -116,7 +118,8 @@ static const char *redis_code(enum error_code code)
 static void write_error(struct buffer *out, struct slice code, struct slice message)
 {
     struct buffer text = {0};
-    for (size_t i = 0; i < code.size; i++) buffer_append_byte(&text, (uint8_t)toupper(code.data[i]));
+    for (size_t i = 0; i < code.size; i++)
+        buffer_append_byte(&text, (uint8_t)toupper(code.data[i]));
     buffer_append_byte(&text, ' ');
     buffer_append_slice(&text, message);
     write_line(out, '-', buffer_slice(&text));
@@ -134,7 +137,8 @@ static void write_value(const struct resp_writer *writer, struct mp_reader *read
 
 static void write_values(const struct resp_writer *writer, struct mp_reader *reader, uint64_t count)
 {
-    while (count-- > 0) write_value(writer, reader);
+    while (count-- > 0)
+        write_value(writer, reader);
 }
 
 static void write_nested(const struct resp_writer *writer, struct mp_reader *reader, uint32_t pairs)
@@ -151,8 +155,8 @@ static bool is(struct slice name, const char *text)
     return slice_equal(name, slice_text(text));
 }
 
-static bool write_tagged_list(const struct resp_writer *writer, struct mp_reader *reader, struct slice tag,
-                              uint32_t count)
+static bool write_tagged_list(const struct resp_writer *writer, struct mp_reader *reader,
+                              struct slice tag, uint32_t count)
 {
     bool set = is(tag, "set"), pairs = is(tag, "pairs"), keyed = is(tag, "keyed");
     if (!set && (count % 2 != 0 || !(pairs || keyed || is(tag, "map")))) return false;
@@ -236,6 +240,7 @@ void resp_reply(const struct resp_writer *writer, enum error_code code, struct s
     }
     struct slice message = slice_text(error_help(code)), own;
     (void)mp_get_string(body, "message", &message);
-    bool has_code = code == ERROR_REJECTED && mp_get_string(body, "code", &own) && !slice_equal(own, message);
+    bool has_code =
+        code == ERROR_REJECTED && mp_get_string(body, "code", &own) && !slice_equal(own, message);
     write_error(writer->out, has_code ? own : slice_text(redis_code(code)), message);
 }

@@ -1,19 +1,22 @@
 /* msgpack-RPC: finding messages in a stream, and writing them. rpc.h has the formats. */
 #include "protocol/wire/rpc.h"
 
-#define ELEMENTS_MAX (1u << 20) /* one byte of msgpack can become a table slot of 16 bytes in Lua */
+#define ELEMENTS_MAX (1u << 20) /* one byte of msgpack can become a table slot of 16 bytes in Lua \
+                                 */
 
 struct mp_limits rpc_limits(size_t bytes_max)
 {
     /* The message itself and its params are two containers around the values. */
-    return (struct mp_limits){.depth = VALUE_DEPTH_MAX + 2, .elements = ELEMENTS_MAX, .bytes = bytes_max};
+    return (struct mp_limits){
+        .depth = VALUE_DEPTH_MAX + 2, .elements = ELEMENTS_MAX, .bytes = bytes_max};
 }
 
 static bool read_call(struct mp_reader *reader, struct rpc_message *message)
 {
     if (!mp_read_string(reader, &message->method)) return false;
     uint32_t count;
-    message->params = slice_of(reader->at, (size_t)(reader->end - reader->at)); /* the last element */
+    /* the last element */
+    message->params = slice_of(reader->at, (size_t)(reader->end - reader->at));
     return mp_read_array(reader, &count);
 }
 
@@ -37,20 +40,24 @@ static bool read_message(struct mp_reader *reader, struct rpc_message *message)
     switch (message->type) {
     case RPC_REQUEST: return read_id(reader, &message->id) && read_call(reader, message);
     case RPC_RESPONSE:
-        return read_id(reader, &message->id) && mp_skip(reader, &message->error) && mp_skip(reader, &message->result);
+        return read_id(reader, &message->id) && mp_skip(reader, &message->error) &&
+               mp_skip(reader, &message->result);
     case RPC_NOTIFICATION: return read_call(reader, message);
     }
     return false;
 }
 
-enum error_code rpc_next(struct rpc_parser *parser, struct slice bytes, const struct mp_limits *limits,
-                         struct rpc_message *message, size_t *size, struct error *error)
+enum error_code rpc_next(struct rpc_parser *parser, struct slice bytes,
+                         const struct mp_limits *limits, struct rpc_message *message, size_t *size,
+                         struct error *error)
 {
     *size = 0;
     if (bytes.size == 0) return ERROR_OK;
-    /* A message is an array of 3 or 4. Other bytes are refused at once, so that the parser does not wait for more. */
+    /* A message is an array of 3 or 4. Other bytes are refused at once, so that the parser does not
+     * wait for more. */
     if (bytes.data[0] != 0x93 && bytes.data[0] != 0x94)
-        return error_set(error, ERROR_BAD_REQUEST, "rpc: 0x%02x does not begin a msgpack-RPC message", bytes.data[0]);
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "rpc: 0x%02x does not begin a msgpack-RPC message", bytes.data[0]);
     enum error_code code = mp_scan(&parser->scan, bytes, limits, size, error);
     if (code == ERROR_OK && *size == 0) return ERROR_OK;
     if (parser->scan.offset > 0) parser->scan = (struct mp_scan){0};

@@ -5,7 +5,8 @@
  *   response      [1, msgid, error, result]
  *   notification  [2, method, params]
  *
- * Messages form a stream without frames; the parser finds their ends. Nothing is copied or allocated.
+ * Messages form a stream without frames; the parser finds their ends. Nothing is copied or
+ * allocated.
  */
 #ifndef MOONCLAVE_PROTOCOL_WIRE_RPC_H
 #define MOONCLAVE_PROTOCOL_WIRE_RPC_H
@@ -16,7 +17,8 @@
 
 enum rpc_type { RPC_REQUEST = 0, RPC_RESPONSE = 1, RPC_NOTIFICATION = 2 };
 
-/* Slices point into the bytes parsed; params, error and result are each one well-formed msgpack value. */
+/* Slices point into the bytes parsed; params, error and result are each one well-formed msgpack
+ * value. */
 struct rpc_message {
     enum rpc_type type;
     uint32_t id;         /* request, response */
@@ -26,7 +28,8 @@ struct rpc_message {
     struct slice result; /* response: nil where it failed */
 };
 
-/* Zero-initialise. Stores how much of an incomplete message was scanned, so that no byte is scanned twice. */
+/* Zero-initialise. Stores how much of an incomplete message was scanned, so that no byte is scanned
+ * twice. */
 struct rpc_parser {
     struct mp_scan scan;
 };
@@ -34,13 +37,16 @@ struct rpc_parser {
 /* The limits for messages from outside, of at most this many bytes. */
 struct mp_limits rpc_limits(size_t bytes_max);
 
-/* Reads the message at the start of `bytes`, which must be all unconsumed bytes of the stream. OK with *size: a
- * message, and how many bytes to consume; OK with *size 0: more bytes are needed. BAD_REQUEST, TOO_LARGE: not
- * msgpack-RPC, or above the limits: log the text and close the connection. */
-enum error_code rpc_next(struct rpc_parser *parser, struct slice bytes, const struct mp_limits *limits,
-                         struct rpc_message *message, size_t *size, struct error *error);
+/* Reads the message at the start of `bytes`, which must be all unconsumed bytes of the stream. OK
+ * with *size: a message, and how many bytes to consume; OK with *size 0: more bytes are needed.
+ * BAD_REQUEST, TOO_LARGE: not msgpack-RPC, or above the limits: log the text and close the
+ * connection. */
+enum error_code rpc_next(struct rpc_parser *parser, struct slice bytes,
+                         const struct mp_limits *limits, struct rpc_message *message, size_t *size,
+                         struct error *error);
 
-/* Each appends one message. params (an array), result and error (reply_write_error) are one msgpack value each. */
+/* Each appends one message. params (an array), result and error (reply_write_error) are one msgpack
+ * value each. */
 void rpc_write_request(struct buffer *out, uint32_t id, const char *method, struct slice params);
 void rpc_write_result(struct buffer *out, uint32_t id, struct slice result);
 void rpc_write_error(struct buffer *out, uint32_t id, struct slice error);

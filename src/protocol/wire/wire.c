@@ -1,4 +1,5 @@
-/* Frames: the header, the fields of the body, and the entries of an APPEND. wire.h has the format. */
+/* Frames: the header, the fields of the body, and the entries of an APPEND. wire.h has the
+ * format. */
 #include "protocol/wire/wire.h"
 
 #include "base/hash.h"
@@ -134,7 +135,8 @@ static void write_part(const struct raft_message *message, struct buffer *out)
     buffer_deinit(&meta);
 }
 
-static void write_field(const struct field *field, const struct wire_frame *frame, struct buffer *out)
+static void write_field(const struct field *field, const struct wire_frame *frame,
+                        struct buffer *out)
 {
     const void *at = (const char *)&frame->message + field->offset;
     switch (field->kind) {
@@ -153,14 +155,17 @@ static void body_write(const struct wire_frame *frame, struct buffer *out)
 {
     const struct field *fields = wire_fields(frame->type), *field;
     uint32_t count = 0;
-    for (field = fields; field->name != NULL; field++) count += field->kind != FIELD_REST;
+    for (field = fields; field->name != NULL; field++)
+        count += field->kind != FIELD_REST;
     mp_write_array(out, count);
-    for (field = fields; field->name != NULL; field++) write_field(field, frame, out);
+    for (field = fields; field->name != NULL; field++)
+        write_field(field, frame, out);
 }
 
 /* ---- decoding a body ---- */
 
-static bool read_field(struct mp_reader *reader, const struct field *field, struct wire_frame *frame)
+static bool read_field(struct mp_reader *reader, const struct field *field,
+                       struct wire_frame *frame)
 {
     void *at = (char *)&frame->message + field->offset;
     uint64_t number;
@@ -190,7 +195,8 @@ static bool read_field(struct mp_reader *reader, const struct field *field, stru
 /* Other layers read these bytes without checking: they must be one value of limited depth. */
 static bool is_value(struct slice bytes)
 {
-    struct mp_limits limits = {.depth = MP_SCAN_DEPTH_MAX, .elements = bytes.size, .bytes = bytes.size};
+    struct mp_limits limits = {
+        .depth = MP_SCAN_DEPTH_MAX, .elements = bytes.size, .bytes = bytes.size};
     return mp_check(bytes, &limits, NULL) == ERROR_OK;
 }
 
@@ -208,15 +214,18 @@ static bool check_fields(struct wire_frame *frame)
     case WIRE_HELLO: return frame->hello.identity.incarnation != 0 && frame->hello.boot_id != 0;
     case WIRE_HELLO_REFUSED: normalize_code(&frame->refused.code); return true;
     case WIRE_FORWARD: return is_value(frame->forward.request.body);
-    case WIRE_FORWARD_REPLY: normalize_code(&reply->code); return reply->body.size == 0 || is_value(reply->body);
+    case WIRE_FORWARD_REPLY:
+        normalize_code(&reply->code);
+        return reply->body.size == 0 || is_value(reply->body);
     case WIRE_STATE_NOTE: return is_value(frame->state_note.note);
     case WIRE_OVERVIEW_REPLY: return is_value(frame->overview_reply.view);
     default: return true;
     }
 }
 
-/* `frame` is zero except for its type. false: element `*element`, counted from 1, is missing or invalid. The caller
- * reads an APPEND's entries, and a snapshot's meta, whose bytes are in meta.configuration. */
+/* `frame` is zero except for its type. false: element `*element`, counted from 1, is missing or
+ * invalid. The caller reads an APPEND's entries, and a snapshot's meta, whose bytes are in
+ * meta.configuration. */
 static bool body_read(struct slice body, struct wire_frame *frame, unsigned *element)
 {
     struct mp_reader reader = mp_reader_of(body);
@@ -240,14 +249,17 @@ static bool body_read(struct slice body, struct wire_frame *frame, unsigned *ele
 
 /* ---- encoding a frame ---- */
 
-/* Returns the size of the array before the entries. Reserves once: a large append must not be moved. */
+/* Returns the size of the array before the entries. Reserves once: a large append must not be
+ * moved. */
 static size_t write_entries(const struct raft_append *append, size_t start, struct buffer *out)
 {
     size_t covered = out->size - start - WIRE_HEADER_SIZE;
     size_t size = 0;
-    for (size_t i = 0; i < append->entry_count; i++) size += raft_entry_size(&append->entries[i]);
+    for (size_t i = 0; i < append->entry_count; i++)
+        size += raft_entry_size(&append->entries[i]);
     buffer_reserve(out, size);
-    for (size_t i = 0; i < append->entry_count; i++) raft_entry_encode(&append->entries[i], out);
+    for (size_t i = 0; i < append->entry_count; i++)
+        raft_entry_encode(&append->entries[i], out);
     return covered;
 }
 
@@ -272,25 +284,29 @@ void wire_encode(const struct wire_frame *frame, struct buffer *out)
 
 /* ---- decoding a frame ---- */
 
-enum error_code wire_frame_size(struct slice bytes, size_t frame_bytes_max, size_t *size, struct error *error)
+enum error_code wire_frame_size(struct slice bytes, size_t frame_bytes_max, size_t *size,
+                                struct error *error)
 {
     *size = 0;
     if (bytes.size < WIRE_HEADER_SIZE) return ERROR_OK;
     unsigned type = bytes.data[AT_TYPE];
     if (wire_fields(type) == NULL) {
-        return error_set(error, ERROR_VERSION, "frame: type %u is not known to this program (moonclave %s)", type,
+        return error_set(error, ERROR_VERSION,
+                         "frame: type %u is not known to this program (moonclave %s)", type,
                          MOONCLAVE_VERSION);
     }
     size_t whole = WIRE_HEADER_SIZE + (size_t)get_u32(bytes.data + AT_SIZE);
     if (whole > frame_bytes_max) {
-        return error_set(error, ERROR_TOO_LARGE, "%s frame: %zu bytes; the limit (frame_bytes_max) is %zu",
+        return error_set(error, ERROR_TOO_LARGE,
+                         "%s frame: %zu bytes; the limit (frame_bytes_max) is %zu",
                          wire_type_name(type), whole, frame_bytes_max);
     }
     *size = whole;
     return ERROR_OK;
 }
 
-/* Only an APPEND may leave a part of its body to other checksums, and must say where that part begins. */
+/* Only an APPEND may leave a part of its body to other checksums, and must say where that part
+ * begins. */
 static enum error_code check_header(struct slice bytes, size_t *covered, struct error *error)
 {
     size_t size;
@@ -298,7 +314,8 @@ static enum error_code check_header(struct slice bytes, size_t *covered, struct 
     if (code) return code;
     const char *name = size ? wire_type_name(bytes.data[AT_TYPE]) : "?";
     if (size == 0 || size != bytes.size)
-        return error_set(error, ERROR_BAD_REQUEST, "%s frame: %zu bytes is not its declared size", name, bytes.size);
+        return error_set(error, ERROR_BAD_REQUEST, "%s frame: %zu bytes is not its declared size",
+                         name, bytes.size);
     *covered = get_u16(bytes.data + AT_COVERED);
     bool append = bytes.data[AT_TYPE] == WIRE_APPEND;
     if (bytes.data[AT_ZERO] != 0 || append != (*covered != 0) || *covered > size - WIRE_HEADER_SIZE)
@@ -310,13 +327,14 @@ static enum error_code check_header(struct slice bytes, size_t *covered, struct 
 }
 
 /* The count is checked against the number of entries that the bytes could hold. */
-static enum error_code read_entries(struct blob *blob, struct slice bytes, struct wire_entries *entries,
-                                    struct raft_append *append, struct error *error)
+static enum error_code read_entries(struct blob *blob, struct slice bytes,
+                                    struct wire_entries *entries, struct raft_append *append,
+                                    struct error *error)
 {
     size_t count = append->entry_count;
     if (count > bytes.size / RAFT_ENTRY_HEADER_SIZE) {
-        return error_set(error, ERROR_BAD_REQUEST, "append frame: %zu bytes cannot hold %zu entries", bytes.size,
-                         count);
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "append frame: %zu bytes cannot hold %zu entries", bytes.size, count);
     }
     if (count > entries->capacity) {
         entries->entries = memory_resize(entries->entries, count, sizeof *entries->entries);
@@ -328,31 +346,38 @@ static enum error_code read_entries(struct blob *blob, struct slice bytes, struc
         enum error_code code = raft_entry_decode(bytes, entry, &size, error);
         if (code) return code;
         if (entry->index != append->prev_index + 1 + i) {
-            return error_set(error, ERROR_BAD_REQUEST, "append frame: entry %llu is where %llu was expected",
-                             (unsigned long long)entry->index, (unsigned long long)(append->prev_index + 1 + i));
+            return error_set(
+                error, ERROR_BAD_REQUEST, "append frame: entry %llu is where %llu was expected",
+                (unsigned long long)entry->index, (unsigned long long)(append->prev_index + 1 + i));
         }
         if (entry->payload.bytes.size) entry->payload.blob = blob;
         bytes = slice_of(bytes.data + size, bytes.size - size);
     }
-    if (bytes.size) return error_set(error, ERROR_BAD_REQUEST, "append frame: %zu bytes after its entries", bytes.size);
+    if (bytes.size)
+        return error_set(error, ERROR_BAD_REQUEST, "append frame: %zu bytes after its entries",
+                         bytes.size);
     append->entries = entries->entries;
     return ERROR_OK;
 }
 
 /* The meta has its own version and checksum; the chunk must be within its size. */
-static enum error_code read_snapshot(struct blob *blob, struct raft_install_snapshot *install, struct error *error)
+static enum error_code read_snapshot(struct blob *blob, struct raft_install_snapshot *install,
+                                     struct error *error)
 {
     struct slice chunk = install->chunk.bytes;
-    enum error_code code = raft_snapshot_meta_decode(install->meta.configuration, &install->meta, error);
+    enum error_code code =
+        raft_snapshot_meta_decode(install->meta.configuration, &install->meta, error);
     if (code) return code;
     uint64_t size = install->meta.size;
     if (install->offset > size || chunk.size > size - install->offset ||
         install->last != (install->offset + chunk.size == size)) {
-        return error_set(error, ERROR_BAD_REQUEST, "install_snapshot frame: %zu bytes at %llu are not a chunk of %llu",
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "install_snapshot frame: %zu bytes at %llu are not a chunk of %llu",
                          chunk.size, (unsigned long long)install->offset, (unsigned long long)size);
     }
     if (raft_chunk_checksum(install->offset, chunk) != install->checksum)
-        return error_set(error, ERROR_CORRUPT, "install_snapshot frame: the chunk's checksum does not match");
+        return error_set(error, ERROR_CORRUPT,
+                         "install_snapshot frame: the chunk's checksum does not match");
     if (chunk.size) install->chunk.blob = blob;
     return ERROR_OK;
 }
@@ -367,10 +392,11 @@ enum error_code wire_decode(struct blob *blob, struct slice bytes, struct wire_e
     struct slice body = slice_of(bytes.data + WIRE_HEADER_SIZE, bytes.size - WIRE_HEADER_SIZE);
     unsigned element;
     if (!body_read(slice_of(body.data, covered), frame, &element)) {
-        return error_set(error, ERROR_BAD_REQUEST, "%s frame: malformed (element %u)", wire_type_name(frame->type),
-                         element);
+        return error_set(error, ERROR_BAD_REQUEST, "%s frame: malformed (element %u)",
+                         wire_type_name(frame->type), element);
     }
-    if (frame->type == WIRE_INSTALL_SNAPSHOT) return read_snapshot(blob, &frame->message.install_snapshot, error);
+    if (frame->type == WIRE_INSTALL_SNAPSHOT)
+        return read_snapshot(blob, &frame->message.install_snapshot, error);
     if (frame->type != WIRE_APPEND) return ERROR_OK;
     struct slice rest = slice_of(body.data + covered, body.size - covered);
     return read_entries(blob, rest, entries, &frame->message.append, error);

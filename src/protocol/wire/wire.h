@@ -1,8 +1,9 @@
 /*
  * Frames: the messages between nodes, as bytes. No sockets here.
  *
- * In both directions a connection begins with WIRE_MAGIC and a HELLO frame. A node that refuses the other's hello
- * answers HELLO_REFUSED and closes. After an accepted hello other frames follow, in any order.
+ * In both directions a connection begins with WIRE_MAGIC and a HELLO frame. A node that refuses the
+ * other's hello answers HELLO_REFUSED and closes. After an accepted hello other frames follow, in
+ * any order.
  *
  * A frame, little-endian:
  *
@@ -13,17 +14,20 @@
  *    8  u64  checksum = XXH3(bytes 0..7, XXH3(covered part of the body))
  *   16  body: a msgpack array, then raw bytes
  *
- * The array's elements are the fields of wire_fields, in their order: raft/types.c has them for Raft's messages, wire.c
- * for the others. Raw bytes are HELLO's encoded configuration, the body of a FORWARD or a FORWARD_REPLY, the entries of
- * an APPEND (raft/entry.h), whose last element is their count, and the chunk of an INSTALL_SNAPSHOT.
+ * The array's elements are the fields of wire_fields, in their order: raft/types.c has them for
+ * Raft's messages, wire.c for the others. Raw bytes are HELLO's encoded configuration, the body of
+ * a FORWARD or a FORWARD_REPLY, the entries of an APPEND (raft/entry.h), whose last element is
+ * their count, and the chunk of an INSTALL_SNAPSHOT.
  *
- * A later release may add elements at the end of an array: readers skip the elements that they do not know. A HELLO
- * keeps its first elements in every format level, so that a node of another level can be refused by name.
+ * A later release may add elements at the end of an array: readers skip the elements that they do
+ * not know. A HELLO keeps its first elements in every format level, so that a node of another level
+ * can be refused by name.
  *
- * An APPEND's checksum covers its array only (`covered`). Its entries each carry a checksum over all their bytes, which
- * decoding verifies: so exactly one checksum covers every byte on the wire and is checked on arrival, and a payload is
- * hashed once, not three times. The entries' count, their indexes (contiguous from prev_index + 1) and the log's chain
- * tie them to each other and to the array.
+ * An APPEND's checksum covers its array only (`covered`). Its entries each carry a checksum over
+ * all their bytes, which decoding verifies: so exactly one checksum covers every byte on the wire
+ * and is checked on arrival, and a payload is hashed once, not three times. The entries' count,
+ * their indexes (contiguous from prev_index + 1) and the log's chain tie them to each other and to
+ * the array.
  */
 #ifndef MOONCLAVE_PROTOCOL_WIRE_WIRE_H
 #define MOONCLAVE_PROTOCOL_WIRE_WIRE_H
@@ -47,8 +51,8 @@ enum wire_protocol {
 };
 enum wire_protocol wire_protocol_of(uint8_t first);
 
-/* One row per frame that is not a Raft message: name, number (frozen), text. Raft's messages use the numbers of
- * RAFT_MESSAGE_TABLE; 1 to 31 are reserved for them. */
+/* One row per frame that is not a Raft message: name, number (frozen), text. Raft's messages use
+ * the numbers of RAFT_MESSAGE_TABLE; 1 to 31 are reserved for them. */
 /* clang-format off */
 #define WIRE_TABLE(X) \
     X(HELLO,             64, "hello") \
@@ -70,8 +74,8 @@ enum wire_type {
 #undef X
 };
 
-/* A frame in memory. Everything pointed to is borrowed: from the caller when encoding; from the frame's bytes after
- * decoding (an APPEND's entries from the given struct wire_entries). */
+/* A frame in memory. Everything pointed to is borrowed: from the caller when encoding; from the
+ * frame's bytes after decoding (an APPEND's entries from the given struct wire_entries). */
 struct wire_frame {
     enum wire_type type;
     union {
@@ -88,20 +92,25 @@ struct wire_frame {
             uint64_t request_id;
             struct reply reply; /* body: one msgpack value, checked to be one, or empty */
         } forward_reply;
-        /* Which channels the Redis clients of the sender subscribe to (server/redis/pubsub_remote.c). */
+        /* Which channels the Redis clients of the sender subscribe to
+         * (server/redis/pubsub_remote.c). */
         struct wire_subscriptions {
-            uint64_t previous; /* the sequence of the frame before it; 0: the list begins again, empty */
+            /* the sequence of the frame before it; 0: the list begins again, empty */
+            uint64_t previous;
             uint64_t sequence;
-            struct slice changes; /* msgpack; for each change: was it added?, is it a pattern?, the name */
+            /* msgpack; for each change: was it added?, is it a pattern?, the name */
+            struct slice changes;
         } subscriptions;
         struct {
-            uint64_t sequence; /* of the last frame that was applied; 0: one is missing, send the whole list */
+            /* of the last frame that was applied; 0: one is missing, send the whole list */
+            uint64_t sequence;
         } subscriptions_ack;
         /* Compares or repairs the states of two nodes (host/replica/divergence.h). */
         struct {
             struct slice note; /* one msgpack value, checked to be one */
         } state_note;
-        /* The leader's answer to an OVERVIEW_REQUEST, which has no fields (node/monitor/overview.c). */
+        /* The leader's answer to an OVERVIEW_REQUEST, which has no fields
+         * (node/monitor/overview.c). */
         struct {
             struct slice view; /* one msgpack value, checked to be one */
         } overview_reply;
@@ -116,17 +125,22 @@ struct wire_frame {
 
 const char *wire_type_name(unsigned type); /* "append"; "?" if unknown */
 bool wire_is_message(unsigned type);       /* one of RAFT_MESSAGE_TABLE */
-/* A frame's fields, in the order of its array. Offsets count from the union in struct wire_frame. Null if unknown. */
+/* A frame's fields, in the order of its array. Offsets count from the union in struct wire_frame.
+ * Null if unknown. */
 const struct field *wire_fields(unsigned type);
 
-/* Appends the whole frame. For a Raft message `type` and message.type must be equal. Copies the entries once. */
+/* Appends the whole frame. For a Raft message `type` and message.type must be equal. Copies the
+ * entries once. */
 void wire_encode(const struct wire_frame *frame, struct buffer *out);
 
-/* The size of the frame that begins here. OK with *size, including the header; OK with *size 0: the header is
- * incomplete. TOO_LARGE: above frame_bytes_max; VERSION: an unknown type. After an error close the connection. */
-enum error_code wire_frame_size(struct slice bytes, size_t frame_bytes_max, size_t *size, struct error *error);
+/* The size of the frame that begins here. OK with *size, including the header; OK with *size 0: the
+ * header is incomplete. TOO_LARGE: above frame_bytes_max; VERSION: an unknown type. After an error
+ * close the connection. */
+enum error_code wire_frame_size(struct slice bytes, size_t frame_bytes_max, size_t *size,
+                                struct error *error);
 
-/* Memory for decoded entries, reused for every frame: zero-initialise, pass to every decode, deinit at the end. */
+/* Memory for decoded entries, reused for every frame: zero-initialise, pass to every decode, deinit
+ * at the end. */
 struct wire_entries {
     struct raft_entry *entries;
     size_t capacity;
@@ -134,13 +148,15 @@ struct wire_entries {
 void wire_entries_deinit(struct wire_entries *entries);
 
 /*
- * Decodes one frame; `bytes` must be exactly the frame (wire_frame_size). `blob` contains the bytes (at any offset) and
- * keeps them alive. The entries' payloads point to it WITHOUT taking a reference: hold the blob until the frame is
- * processed, and take a reference for an entry that is kept longer (raft_entry_take). With a null blob payloads are
- * only borrowed. A payload without bytes never points to a blob.
+ * Decodes one frame; `bytes` must be exactly the frame (wire_frame_size). `blob` contains the bytes
+ * (at any offset) and keeps them alive. The entries' payloads point to it WITHOUT taking a
+ * reference: hold the blob until the frame is processed, and take a reference for an entry that is
+ * kept longer (raft_entry_take). With a null blob payloads are only borrowed. A payload without
+ * bytes never points to a blob.
  *
- * OK; CORRUPT: a checksum does not match; VERSION: an entry's version or type is not known; BAD_REQUEST: malformed, or
- * a field is out of its range. The text names the frame. Allocates only *entries, limited by the bytes received.
+ * OK; CORRUPT: a checksum does not match; VERSION: an entry's version or type is not known;
+ * BAD_REQUEST: malformed, or a field is out of its range. The text names the frame. Allocates only
+ * *entries, limited by the bytes received.
  */
 enum error_code wire_decode(struct blob *blob, struct slice bytes, struct wire_entries *entries,
                             struct wire_frame *frame, struct error *error);

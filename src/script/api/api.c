@@ -1,6 +1,7 @@
 /*
- * Serves requests: a request that matches a route becomes a coroutine, which runs until it returns, fails, or waits for
- * a request id. The reply to the request id resumes it. Each exchange is answered once, or cancelled.
+ * Serves requests: a request that matches a route becomes a coroutine, which runs until it returns,
+ * fails, or waits for a request id. The reply to the request id resumes it. Each exchange is
+ * answered once, or cancelled.
  */
 #include "script/api/internal.h"
 
@@ -12,7 +13,8 @@
 #include <assert.h>
 #include <lauxlib.h>
 
-/* A request id consists of the exchange's slot and a count that is never used again, so a late reply finds nothing. */
+/* A request id consists of the exchange's slot and a count that is never used again, so a late
+ * reply finds nothing. */
 #define SLOT_BITS 24
 
 /* ---- old versions of the app ---- */
@@ -46,7 +48,8 @@ static struct exchange *exchange_add(struct vm *vm, uint64_t id, const struct ro
         api->free = exchange->next_free;
     } else {
         assert(api->slot_count < 1u << SLOT_BITS);
-        api->slots = memory_grow(api->slots, api->slot_count, &api->slot_capacity, sizeof *api->slots);
+        api->slots =
+            memory_grow(api->slots, api->slot_count, &api->slot_capacity, sizeof *api->slots);
         exchange = memory_zero(1, sizeof *exchange);
         exchange->slot = (uint32_t)api->slot_count;
         api->slots[api->slot_count++] = exchange;
@@ -60,7 +63,8 @@ static struct exchange *exchange_add(struct vm *vm, uint64_t id, const struct ro
     return exchange;
 }
 
-/* Frees the exchange's slot, and returns a copy of the exchange. The caller disposes of its thread, and calls leave. */
+/* Frees the exchange's slot, and returns a copy of the exchange. The caller disposes of its thread,
+ * and calls leave. */
 static struct exchange exchange_remove(struct api *api, struct exchange *exchange)
 {
     blob_unref(exchange->user);
@@ -111,21 +115,23 @@ static void finish(struct api *api, struct exchange *exchange)
     api->scratch = body;
 }
 
-/* Logs one line: "id ...: GET /kv/:key failed: api.lua:12: ... | stack traceback: | api.lua:12: in ...". The error is
- * on top of the exchange's thread. */
+/* Logs one line: "id ...: GET /kv/:key failed: api.lua:12: ... | stack traceback: | api.lua:12: in
+ * ...". The error is on top of the exchange's thread. */
 static void log_failure(struct exchange *exchange, bool interrupted, const char *log_id)
 {
     struct vm *vm = exchange->vm;
     lua_State *L = vm->L;
-    const char *text = interrupted ? lua_pushfstring(L, VM_INTERRUPTED, (int)vm->api->ports.budget_ms)
-                                   : vm_error_text(vm, exchange->thread.L);
+    const char *text = interrupted
+                           ? lua_pushfstring(L, VM_INTERRUPTED, (int)vm->api->ports.budget_ms)
+                           : vm_error_text(vm, exchange->thread.L);
     const char *what = lua_pushfstring(L, "id %s: %s", log_id, exchange->route->pattern);
     luaL_traceback(L, exchange->thread.L, text, 0);
     api_log_failure(L, what);
     lua_settop(L, 0);
 }
 
-static void respond_error(struct api *api, uint64_t id, enum error_code code, const char *log_id, const char *message)
+static void respond_error(struct api *api, uint64_t id, enum error_code code, const char *log_id,
+                          const char *message)
 {
     struct buffer body = {0};
     struct mp_map map = mp_map_begin(&body);
@@ -143,14 +149,16 @@ static void respond_error(struct api *api, uint64_t id, enum error_code code, co
 static uint64_t abandon(struct api *api, struct exchange *exchange, bool interrupted)
 {
     const struct exchange ended = exchange_remove(api, exchange);
-    if (ended.request_id && api->ports.forget) api->ports.forget(api->ports.context, ended.request_id);
+    if (ended.request_id && api->ports.forget)
+        api->ports.forget(api->ports.context, ended.request_id);
     vm_close_thread(ended.vm, ended.thread, interrupted);
     leave(ended.vm);
     return ended.id;
 }
 
-/* The client gets error{ code = ..., status = ..., message = ... }, also from assert(cluster.query ...). After any
- * other error the client learns only that the handler failed: paths and code are for the log. */
+/* The client gets error{ code = ..., status = ..., message = ... }, also from assert(cluster.query
+ * ...). After any other error the client learns only that the handler failed: paths and code are
+ * for the log. */
 static void fail(struct api *api, struct exchange *exchange)
 {
     bool interrupted = exchange->vm->exhausted;
@@ -164,7 +172,8 @@ static void fail(struct api *api, struct exchange *exchange)
     if (refused)
         api->ports.respond(api->ports.context, id, &refusal);
     else
-        respond_error(api, id, ERROR_INTERNAL, log_id, "the handler failed: find this id in the node's log");
+        respond_error(api, id, ERROR_INTERNAL, log_id,
+                      "the handler failed: find this id in the node's log");
     buffer_deinit(&body);
 }
 
@@ -187,13 +196,15 @@ static void run(struct api *api, struct exchange *exchange, int values)
     lua_State *L = exchange->thread.L;
     int results;
     api->running = exchange;
-    if (api->ports.runs) api->ports.runs(api->ports.context, exchange->id, exchange->route->pattern);
+    if (api->ports.runs)
+        api->ports.runs(api->ports.context, exchange->id, exchange->route->pattern);
     vm_enter(vm, api->ports.budget_ms);
     int status = lua_resume(L, vm->L, values, &results);
     vm_leave(vm);
     if (status == LUA_ERRMEM && api->ports.fault) {
         char text[ERROR_TEXT_MAX];
-        snprintf(text, sizeof text, "api.lua has no memory left. %s", limit_way_out(LIMIT_WORKER_MEMORY));
+        snprintf(text, sizeof text, "api.lua has no memory left. %s",
+                 limit_way_out(LIMIT_WORKER_MEMORY));
         api->ports.log(api->ports.context, LOG_LEVEL_ERROR, text);
         vm_fault(L, "ran out of memory (api_memory_max)");
     }
@@ -210,7 +221,8 @@ static void run(struct api *api, struct exchange *exchange, int values)
         api->running = NULL;
         if (yielded) {
             lua_pop(L, results);
-            lua_pushliteral(L, "a handler waits in cluster.propose and cluster.query, not by yielding");
+            lua_pushliteral(
+                L, "a handler waits in cluster.propose and cluster.query, not by yielding");
         }
         if (status != LUA_OK || vm->exhausted)
             fail(api, exchange);
@@ -232,8 +244,10 @@ int exchange_unpark(lua_State *L)
     lua_rawget(L, -2);
     struct exchange *exchange = lua_touserdata(L, -1);
     lua_pop(L, 2);
-    if (L != vm->L || vm->api->running) return luaL_error(L, "only a callback of luv can resume a handler");
-    if (vm->retired || exchange->thread.L != thread || !exchange->parked || !lua_checkstack(thread, values)) {
+    if (L != vm->L || vm->api->running)
+        return luaL_error(L, "only a callback of luv can resume a handler");
+    if (vm->retired || exchange->thread.L != thread || !exchange->parked ||
+        !lua_checkstack(thread, values)) {
         lua_pushboolean(L, false);
         lua_pushliteral(L, "the handler does not wait in coroutine.yield");
         return 2;
@@ -275,8 +289,8 @@ bool api_is_needed(struct slice bundle, struct slice names)
            (mp_map_get(names, "modules", &found) && mp_is_true(found, "needs_api"));
 }
 
-enum error_code api_load(struct api *api, struct slice bundle, struct slice config, struct slice names,
-                         struct error *error)
+enum error_code api_load(struct api *api, struct slice bundle, struct slice config,
+                         struct slice names, struct error *error)
 {
     assert(!api->running);
     struct vm *vm = NULL, *previous = api->vm;
@@ -290,13 +304,14 @@ enum error_code api_load(struct api *api, struct slice bundle, struct slice conf
 }
 
 /* The commands of api.authenticate are the app's own, so they are not under the request's key. */
-static void begin(struct api *api, uint64_t id, const struct route *route, const struct http_request *request,
-                  const struct slice *params)
+static void begin(struct api *api, uint64_t id, const struct route *route,
+                  const struct http_request *request, const struct slice *params)
 {
     struct exchange *exchange = exchange_add(api->vm, id, route);
     struct error error = {.text = "the path or the query has a broken escape (%XX)"};
     const struct access *access = request->access;
-    if (access != NULL && access->user.size > 0) exchange->user = blob_new(access->user.data, access->user.size);
+    if (access != NULL && access->user.size > 0)
+        exchange->user = blob_new(access->user.data, access->user.size);
     exchange->is_head = slice_equal(request->method, slice_text("HEAD"));
     if (request_push(exchange->thread.L, route, request, params) ||
         (route != api->vm->authenticate.list && retries_init(&exchange->retries, request, &error)))
@@ -305,14 +320,16 @@ static void begin(struct api *api, uint64_t id, const struct route *route, const
         run(api, exchange, 2);
 }
 
-bool api_serve(struct api *api, uint64_t id, const struct http_request *request, size_t literals, bool *path_known)
+bool api_serve(struct api *api, uint64_t id, const struct http_request *request, size_t literals,
+               bool *path_known)
 {
     assert(!api->running);
     struct vm *vm = api->vm;
     struct slice params[ROUTE_SEGMENTS_MAX];
     *path_known = false;
     if (!vm) return false;
-    const struct route *route = routes_match(&vm->routes, request->method, request->path, literals, params, path_known);
+    const struct route *route =
+        routes_match(&vm->routes, request->method, request->path, literals, params, path_known);
     if (route) begin(api, id, route, request, params);
     return route != NULL;
 }
@@ -329,7 +346,8 @@ void api_reply(struct api *api, uint64_t request_id, const struct reply *reply)
 {
     assert(!api->running);
     uint64_t slot = request_id % (1u << SLOT_BITS);
-    if (slot >= api->slot_count || api->slots[slot]->request_id != request_id) return; /* request cancelled */
+    /* request cancelled */
+    if (slot >= api->slot_count || api->slots[slot]->request_id != request_id) return;
     struct exchange *exchange = api->slots[slot];
     exchange->request_id = 0;
     retries_reply(&exchange->retries, reply);
@@ -348,7 +366,8 @@ void api_cancel(struct api *api, uint64_t id)
 void api_lead(struct api *api, uint64_t term)
 {
     size_t count = api->vm != NULL ? api->vm->tasks.count : 0;
-    for (size_t i = 0; i < count; i++) api_cancel(api, UINT64_MAX - i);
+    for (size_t i = 0; i < count; i++)
+        api_cancel(api, UINT64_MAX - i);
     for (size_t i = 0; i < count && term != 0; i++) {
         struct exchange *exchange = exchange_add(api->vm, UINT64_MAX - i, &api->vm->tasks.list[i]);
         exchange->term = term;
@@ -361,7 +380,8 @@ void api_lead(struct api *api, uint64_t term)
 void api_event(struct api *api, struct slice event)
 {
     assert(!api->running);
-    if (api->vm != NULL) vm_call(api->vm, "on_event", api->vm->on_event, event, api->ports.budget_ms);
+    if (api->vm != NULL)
+        vm_call(api->vm, "on_event", api->vm->on_event, event, api->ports.budget_ms);
 }
 
 /* ---- the log ---- */

@@ -1,12 +1,13 @@
 /*
- * The API VM: ordinary Lua with coroutines, for api.lua. Each HTTP request that matches a route runs as a
- * coroutine. cluster.propose and cluster.query submit a request through the ports and yield; the reply resumes the
- * coroutine.
+ * The API VM: ordinary Lua with coroutines, for api.lua. Each HTTP request that matches a route
+ * runs as a coroutine. cluster.propose and cluster.query submit a request through the ports and
+ * yield; the reply resumes the coroutine.
  *
- * A node runs it in a worker process (worker/main.c). After an error in a handler the client gets status 500, and the
- * log the message. A pcall cannot catch an interruption.
+ * A node runs it in a worker process (worker/main.c). After an error in a handler the client gets
+ * status 500, and the log the message. A pcall cannot catch an interruption.
  *
- * Ports must not call functions of this file, except respond: it may call api_serve, api_reply, api_cancel.
+ * Ports must not call functions of this file, except respond: it may call api_serve, api_reply,
+ * api_cancel.
  */
 #ifndef MOONCLAVE_SCRIPT_API_API_H
 #define MOONCLAVE_SCRIPT_API_API_H
@@ -27,85 +28,101 @@ struct api_ports {
     void *context;
     /* Passes a request to the host, which answers later through api_reply with this request id. */
     void (*submit)(void *context, uint64_t request_id, const struct request *request);
-    /* Delivers the one answer to an exchange that api_serve began. The response is borrowed for the call. */
+    /* Delivers the one answer to an exchange that api_serve began. The response is borrowed for the
+     * call. */
     void (*respond)(void *context, uint64_t exchange, const struct http_response *response);
-    /* Appends the node's "status", "members" or "config" as one msgpack value. For "secret/NAME" it appends a string,
-     * or false if the node lacks that secret. If it appends nothing, api.lua gets a stand-in for the secret. */
+    /* Appends the node's "status", "members" or "config" as one msgpack value. For "secret/NAME" it
+     * appends a string, or false if the node lacks that secret. If it appends nothing, api.lua gets
+     * a stand-in for the secret. */
     void (*get_report)(void *context, const char *what, struct buffer *out);
     void (*log)(void *context, enum log_level level, const char *text);
-    size_t memory_max;  /* bytes of the Lua state */
-    unsigned budget_ms; /* A handler is interrupted after this much processor time without a wait; 0: never. */
+    size_t memory_max; /* bytes of the Lua state */
+    /* A handler is interrupted after this much processor time without a wait; 0: never. */
+    unsigned budget_ms;
 
     /* The other ports may be null. */
 
-    /* Replaces submit and respond for `return cluster.relay(...)`: the host's reply answers the running exchange. A
-     * query is run live, and answers it with a stream. */
+    /* Replaces submit and respond for `return cluster.relay(...)`: the host's reply answers the
+     * running exchange. A query is run live, and answers it with a stream. */
     void (*relay)(void *context, const struct request *request);
-    /* Appends to the running exchange's stream of events, and calls api_reply with the exchange's number when the text
-     * has been sent. */
+    /* Appends to the running exchange's stream of events, and calls api_reply with the exchange's
+     * number when the text has been sent. */
     void (*write)(void *context, uint64_t request_id, struct slice text);
     /* Calls api_reply with nil after this time. */
     void (*sleep)(void *context, uint64_t request_id, uint64_t ms);
-    /* Reports which handler or task runs from now on. `name` is its route, or "task NAME". 0 and "" mean none. */
+    /* Reports which handler or task runs from now on. `name` is its route, or "task NAME". 0 and ""
+     * mean none. */
     void (*runs)(void *context, uint64_t exchange, const char *name);
-    /* Starts an HTTP request (worker/http_client.h). If it returns OK, the answer comes through api_reply. */
-    enum error_code (*fetch)(void *context, uint64_t request_id, struct slice options, struct error *error);
+    /* Starts an HTTP request (worker/http_client.h). If it returns OK, the answer comes through
+     * api_reply. */
+    enum error_code (*fetch)(void *context, uint64_t request_id, struct slice options,
+                             struct error *error);
     /* Copies the input, and runs the work on another thread. Its value comes through api_reply. */
     void (*compute)(void *context, uint64_t request_id, api_work *work, struct slice input);
     /* Reports that the handler or task that waited for this request id was cancelled. */
     void (*forget)(void *context, uint64_t request_id);
     /* Reports `tasks` of the node's status, as one msgpack value. */
     void (*tasks)(void *context, struct slice state);
-    /* Reports that a script was stopped by api_interrupt, or has run out of memory: "stalled | stack traceback: ...".
-     * This port must not return, because the script may have left its data half changed. */
+    /* Reports that a script was stopped by api_interrupt, or has run out of memory: "stalled |
+     * stack traceback: ...". This port must not return, because the script may have left its data
+     * half changed. */
     void (*fault)(void *context, const char *text);
-    bool is_simulated; /* The time is virtual: get_report also knows "clock" (lua/moonclave/api/simulated.lua). */
+    /* The time is virtual: get_report also knows "clock" (lua/moonclave/api/simulated.lua). */
+    bool is_simulated;
 };
 
 struct api *api_new(const struct api_ports *ports); /* Copies the ports. */
 /* Cancels all exchanges and calls api.stop(). Null is allowed. */
 void api_free(struct api *api);
-size_t api_memory_used(const struct api *api); /* Returns the bytes that count against ports.memory_max. */
+/* Returns the bytes that count against ports.memory_max. */
+size_t api_memory_used(const struct api *api);
 
-/* Does the app have an api.lua, or a module with `api` or `access`? If not, it counts as "without api.lua" here. */
+/* Does the app have an api.lua, or a module with `api` or `access`? If not, it counts as "without
+ * api.lua" here. */
 bool api_is_needed(struct slice bundle, struct slice names);
-/* Loads api.lua from the bundle into a new Lua state, calls its start(config), and then calls stop() of the previous
- * app. Handlers finish in the state that they began in. An app without api.lua has no routes. `config` is one msgpack
- * value. `names` comes from fsm_names, and api.access may list only those names; if it is empty, they are not checked.
- * Fails with SCRIPT and the file, line and reason. The previous routes then stay. */
-enum error_code api_load(struct api *api, struct slice bundle, struct slice config, struct slice names,
-                         struct error *error);
+/* Loads api.lua from the bundle into a new Lua state, calls its start(config), and then calls
+ * stop() of the previous app. Handlers finish in the state that they began in. An app without
+ * api.lua has no routes. `config` is one msgpack value. `names` comes from fsm_names, and
+ * api.access may list only those names; if it is empty, they are not checked. Fails with SCRIPT and
+ * the file, line and reason. The previous routes then stay. */
+enum error_code api_load(struct api *api, struct slice bundle, struct slice config,
+                         struct slice names, struct error *error);
 
-/* Runs the handler of the route that matches, and answers through ports.respond, possibly before it returns. Returns
- * false if no route matches; *path_known is then true if one matches with another method (405). `exchange` is the
- * caller's number, unique until the answer. The first `literals` segments of the path must be literals of the route, so
- * that a route for any path does not hide /metrics, which the node answers itself. */
-bool api_serve(struct api *api, uint64_t exchange, const struct http_request *request, size_t literals,
-               bool *path_known);
-/* Runs api.authenticate like a handler. server/users.h describes its answer. Returns false if the app has none. */
+/* Runs the handler of the route that matches, and answers through ports.respond, possibly before it
+ * returns. Returns false if no route matches; *path_known is then true if one matches with another
+ * method (405). `exchange` is the caller's number, unique until the answer. The first `literals`
+ * segments of the path must be literals of the route, so that a route for any path does not hide
+ * /metrics, which the node answers itself. */
+bool api_serve(struct api *api, uint64_t exchange, const struct http_request *request,
+               size_t literals, bool *path_known);
+/* Runs api.authenticate like a handler. server/users.h describes its answer. Returns false if the
+ * app has none. */
 bool api_authenticate(struct api *api, uint64_t exchange, const struct http_request *request);
-/* Resumes the handler that waits for this request id. Does nothing if its exchange was cancelled. */
+/* Resumes the handler that waits for this request id. Does nothing if its exchange was
+ * cancelled. */
 void api_reply(struct api *api, uint64_t request_id, const struct reply *reply);
 /* Ends a handler without an answer, because its client has disconnected. */
 void api_cancel(struct api *api, uint64_t exchange);
 
-/* Cancels the tasks that run. Unless `term` is 0, starts api.tasks with that term as the fence of their commands. They
- * are exchanges with the highest numbers. Needs ports.sleep and ports.tasks. */
+/* Cancels the tasks that run. Unless `term` is 0, starts api.tasks with that term as the fence of
+ * their commands. They are exchanges with the highest numbers. Needs ports.sleep and
+ * ports.tasks. */
 void api_lead(struct api *api, uint64_t term);
 
-/* Calls api.on_event(event), if the app has it, with one msgpack value. It has a handler's budget and cannot wait. Its
- * errors are logged. */
+/* Calls api.on_event(event), if the app has it, with one msgpack value. It has a handler's budget
+ * and cannot wait. Its errors are logged. */
 void api_event(struct api *api, struct slice event);
 
-/* Runs the callbacks of luv that are due. Call it again after the returned milliseconds, or when *descriptor is
- * readable. Either may be -1, which means none. */
+/* Runs the callbacks of luv that are due. Call it again after the returned milliseconds, or when
+ * *descriptor is readable. Either may be -1, which means none. */
 int api_turn(struct api *api, int *descriptor);
 
-/* Calls ports.fault at the next Lua instruction of the running script. A signal handler may call this function, which
- * only sets a hook. `what` must stay valid. */
+/* Calls ports.fault at the next Lua instruction of the running script. A signal handler may call
+ * this function, which only sets a hook. `what` must stay valid. */
 void api_interrupt(struct api *api, const char *what);
 
-/* ---- outlines: what a node knows of an api.lua without running it; null stands for an app without one ---- */
+/* ---- outlines: what a node knows of an api.lua without running it; null stands for an app without
+ * one ---- */
 
 struct outline;
 /* Appends the outline of the loaded api.lua, which must exist. */
@@ -113,26 +130,32 @@ void api_outline(const struct api *api, struct buffer *out);
 /* Copies the bytes from api_outline. Returns null if they are not valid. */
 struct outline *outline_new(struct slice bytes);
 void outline_free(struct outline *outline);
-/* Finds the route that api_serve would run, and returns its stats, which the outline owns. Null: no route matches. */
-struct stats *outline_serves(const struct outline *outline, const struct http_request *request, size_t literals,
-                             bool *path_known);
-void outline_each_stats(const struct outline *outline, stats_visit *visit, void *context); /* Visits each route. */
-/* Returns the role that the app requires of a client that calls a command or query by its name, or UNSET. For a
- * user it is above USER, unless api.access opens the name. */
+/* Finds the route that api_serve would run, and returns its stats, which the outline owns. Null: no
+ * route matches. */
+struct stats *outline_serves(const struct outline *outline, const struct http_request *request,
+                             size_t literals, bool *path_known);
+/* Visits each route. */
+void outline_each_stats(const struct outline *outline, stats_visit *visit, void *context);
+/* Returns the role that the app requires of a client that calls a command or query by its name, or
+ * UNSET. For a user it is above USER, unless api.access opens the name. */
 enum role outline_access(const struct outline *outline, struct slice name, bool is_user);
 /* Does api.require_key cover this command? */
 bool outline_requires_key(const struct outline *outline, struct slice name);
-/* Counts the names in api.access that need more than `role`. Unless `out` is null, appends them as {NAME: true}. */
+/* Counts the names in api.access that need more than `role`. Unless `out` is null, appends them as
+ * {NAME: true}. */
 uint32_t outline_denied(const struct outline *outline, enum role role, struct buffer *out);
-enum role outline_access_max(const struct outline *outline); /* Returns the highest role in api.access, or UNSET. */
-bool outline_is_public(const struct outline *outline);       /* Do the handlers decide who may call them? */
-bool outline_authenticates(const struct outline *outline);   /* Does the app have api.authenticate? */
-bool outline_hears_events(const struct outline *outline);    /* Does the app have api.on_event? */
-struct slice outline_cors(const struct outline *outline);    /* Returns the map from api/cors.lua, or no bytes. */
+/* Returns the highest role in api.access, or UNSET. */
+enum role outline_access_max(const struct outline *outline);
+/* Do the handlers decide who may call them? */
+bool outline_is_public(const struct outline *outline);
+bool outline_authenticates(const struct outline *outline); /* Does the app have api.authenticate? */
+bool outline_hears_events(const struct outline *outline);  /* Does the app have api.on_event? */
+/* Returns the map from api/cors.lua, or no bytes. */
+struct slice outline_cors(const struct outline *outline);
 /* Returns what api/load.lua has reported, as one msgpack value: nil for an app without api.lua. */
 struct slice outline_report(const struct outline *outline);
 /* Appends the OpenAPI description of an app as one msgpack value. SCRIPT: nothing is appended. */
-enum error_code openapi_write(struct fsm *fsm, struct slice bundle, const struct outline *outline, struct buffer *out,
-                              struct error *error);
+enum error_code openapi_write(struct fsm *fsm, struct slice bundle, const struct outline *outline,
+                              struct buffer *out, struct error *error);
 
 #endif

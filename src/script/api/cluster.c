@@ -1,7 +1,8 @@
 /*
- * moonclave.cluster: the cluster for api.lua. propose and query pass a request to the host and yield; the reply resumes
- * them (cluster_push_reply). Misuse raises an error. Failures at run time return nil and an error value: a table with
- * code and message. lua/moonclave/meta/cluster.lua documents every function for scripts.
+ * moonclave.cluster: the cluster for api.lua. propose and query pass a request to the host and
+ * yield; the reply resumes them (cluster_push_reply). Misuse raises an error. Failures at run time
+ * return nil and an error value: a table with code and message. lua/moonclave/meta/cluster.lua
+ * documents every function for scripts.
  */
 #include "script/api/internal.h"
 
@@ -20,8 +21,9 @@ static const struct verb {
     const char *name;
     enum request_kind kind;
     const char *options;
-    bool relays;      /* It returns an HTTP response. */
-    bool app_session; /* Its session comes from cluster.session(), and so belongs to the app and not to a client. */
+    bool relays; /* It returns an HTTP response. */
+    /* Its session comes from cluster.session(), and so belongs to the app and not to a client. */
+    bool app_session;
 } verbs[] = {
     {"propose", REQUEST_COMMAND, "timeout, key, session, sequence, term", false, false},
     {"relay", REQUEST_COMMAND, "timeout, key, session, sequence, term", true, false},
@@ -34,7 +36,9 @@ static const struct verb {
 static void check_waiting(lua_State *L, const char *name)
 {
     if (exchange_can_wait(L)) return;
-    luaL_error(L, "cluster.%s waits: it can only be called while a request is handled or a task runs", name);
+    luaL_error(L,
+               "cluster.%s waits: it can only be called while a request is handled or a task runs",
+               name);
 }
 
 /* Raises an error for an unknown option, which would otherwise have no effect. */
@@ -44,14 +48,15 @@ static void check_names(lua_State *L, const struct verb *verb)
     for (lua_pushnil(L); lua_next(L, 3); lua_pop(L, 1)) {
         const char *option = lua_type(L, -2) == LUA_TSTRING ? lua_tostring(L, -2) : "";
         if (!slice_is_listed(slice_text(option), verb->options))
-            luaL_error(L, "cluster.%s has no option %s: it has %s", verb->name, luaL_tolstring(L, -2, NULL),
-                       verb->options);
+            luaL_error(L, "cluster.%s has no option %s: it has %s", verb->name,
+                       luaL_tolstring(L, -2, NULL), verb->options);
     }
 }
 
 static bool consistency_option(lua_State *L, struct request *request)
 {
-    static const char *const levels[] = {"linearizable", "lease", "stale"}; /* as in enum consistency */
+    /* as in enum consistency */
+    static const char *const levels[] = {"linearizable", "lease", "stale"};
     if (lua_getfield(L, 3, "consistency") == LUA_TNIL) return true;
     if (lua_type(L, -1) != LUA_TSTRING) luaL_error(L, "consistency is a string");
     struct slice name = value_text(L, -1);
@@ -60,11 +65,13 @@ static bool consistency_option(lua_State *L, struct request *request)
         request->consistency = (enum consistency)i;
         return true;
     }
-    cluster_push_failure(L, ERROR_BAD_REQUEST, "consistency is \"linearizable\", \"lease\" or \"stale\"");
+    cluster_push_failure(L, ERROR_BAD_REQUEST,
+                         "consistency is \"linearizable\", \"lease\" or \"stale\"");
     return false;
 }
 
-/* Returns false, and pushes nil and an error, for a wrong value that may have come from a client. */
+/* Returns false, and pushes nil and an error, for a wrong value that may have come from a
+ * client. */
 static bool read_options(lua_State *L, struct request *request)
 {
     if (lua_isnil(L, 3)) return true;
@@ -85,11 +92,13 @@ static uint64_t integer_option(lua_State *L, const char *name)
 }
 
 /*
- * Lets the cluster apply the command once: in a session, under a key that the app has chosen, or under the key of the
- * HTTP request. `key = false` applies it every time. The request's body is set.
+ * Lets the cluster apply the command once: in a session, under a key that the app has chosen, or
+ * under the key of the HTTP request. `key = false` applies it every time. The request's body is
+ * set.
  *
- * A key that the app chooses is the app's, so that it is the same in all handlers and tasks. A session that a handler
- * names by its number is its client's: a handler that passes on what it is sent gives nobody access to other sessions.
+ * A key that the app chooses is the app's, so that it is the same in all handlers and tasks. A
+ * session that a handler names by its number is its client's: a handler that passes on what it is
+ * sent gives nobody access to other sessions.
  */
 static bool read_idempotency(lua_State *L, const struct verb *verb, struct request *request)
 {
@@ -103,26 +112,31 @@ static bool read_idempotency(lua_State *L, const struct verb *verb, struct reque
         type = lua_getfield(L, 3, "key");
     }
     bool never = type == LUA_TBOOLEAN && !lua_toboolean(L, -1);
-    if (type != LUA_TNIL && type != LUA_TSTRING && !never) luaL_error(L, "key is a string, or false");
+    if (type != LUA_TNIL && type != LUA_TSTRING && !never)
+        luaL_error(L, "key is a string, or false");
     bool in_session = request->session != 0 || request->sequence != 0;
-    if (in_session && type == LUA_TSTRING) luaL_error(L, "a command is in a session or under a key, not both");
+    if (in_session && type == LUA_TSTRING)
+        luaL_error(L, "a command is in a session or under a key, not both");
     if (in_session && !verb->app_session) request->provenance.owner = retries->owner;
-    if (!in_session && type == LUA_TNIL && retries->key_size > 0) retries_number(retries, value_text(L, 1), request);
+    if (!in_session && type == LUA_TNIL && retries->key_size > 0)
+        retries_number(retries, value_text(L, 1), request);
     struct error error;
-    if (type != LUA_TSTRING || request_key(request, value_text(L, -1), 0, &error) == ERROR_OK) return true;
+    if (type != LUA_TSTRING || request_key(request, value_text(L, -1), 0, &error) == ERROR_OK)
+        return true;
     cluster_push_failure(L, ERROR_BAD_REQUEST, error.text);
     return false;
 }
 
-/* After `return cluster.relay(...)` three frames are left: this function, its wrapper in api/cluster.lua, and the
- * caller of the handler. */
+/* After `return cluster.relay(...)` three frames are left: this function, its wrapper in
+ * api/cluster.lua, and the caller of the handler. */
 static bool ends_handler(lua_State *L)
 {
     lua_Debug frame;
     return L == vm_of(L)->api->running->thread.L && !lua_getstack(L, 3, &frame);
 }
 
-/* Passes the request to the host and yields. The values of the reply become the results of the function. */
+/* Passes the request to the host and yields. The values of the reply become the results of the
+ * function. */
 static int submit(lua_State *L, struct request *request, const char *name, bool relays)
 {
     struct api *api = vm_of(L)->api;
@@ -152,9 +166,9 @@ static int failed(lua_State *L, bool relays)
     return 2;
 }
 
-/* Writes [name, arguments], from the stack indexes 1 and 2, to the scratch buffer, and returns that. A call of the app
- * also gets the user of the running handler. Handlers often pass on a name that a client has chosen, so only
- * cluster.sql may name the query for ad hoc statements. */
+/* Writes [name, arguments], from the stack indexes 1 and 2, to the scratch buffer, and returns
+ * that. A call of the app also gets the user of the running handler. Handlers often pass on a name
+ * that a client has chosen, so only cluster.sql may name the query for ad hoc statements. */
 static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
 {
     if (slice_equal(value_text(L, 1), slice_text(SELECT_NAME)) && strcmp(verb, "sql") != 0)
@@ -173,9 +187,9 @@ static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
     return body;
 }
 
-/* propose(name, arguments [, {timeout=, key=, session=, sequence=}]), query(name, arguments [, {consistency=,
- * timeout=}]) and admin(action, arguments [, {timeout=}]) -> result; or nil, err. relay, like propose -> status, body.
- * The upvalue is the verb. */
+/* propose(name, arguments [, {timeout=, key=, session=, sequence=}]), query(name, arguments [,
+ * {consistency=, timeout=}]) and admin(action, arguments [, {timeout=}]) -> result; or nil, err.
+ * relay, like propose -> status, body. The upvalue is the verb. */
 static int call_cluster(lua_State *L)
 {
     const struct verb *verb = lua_touserdata(L, lua_upvalueindex(1));
@@ -186,7 +200,8 @@ static int call_cluster(lua_State *L)
     if (!lua_isnil(L, 3)) check_names(L, verb);
     if (!read_options(L, &request)) return failed(L, verb->relays);
     request.body = buffer_slice(write_call(L, verb->name, request.kind != REQUEST_ADMIN));
-    if (request.kind == REQUEST_COMMAND && !read_idempotency(L, verb, &request)) return failed(L, verb->relays);
+    if (request.kind == REQUEST_COMMAND && !read_idempotency(L, verb, &request))
+        return failed(L, verb->relays);
     return submit(L, &request, verb->name, verb->relays);
 }
 
@@ -235,8 +250,8 @@ int cluster_push_failure(lua_State *L, enum error_code code, const char *message
     return 2;
 }
 
-/* An app's own error has the status that it names. Otherwise its code means 409, unless it is the name of one of the
- * cluster's errors that blame the request: "not_found" is 404. */
+/* An app's own error has the status that it names. Otherwise its code means 409, unless it is the
+ * name of one of the cluster's errors that blame the request: "not_found" is 404. */
 int cluster_error_status(lua_State *L, int index)
 {
     int top = lua_gettop(L);
@@ -249,7 +264,8 @@ int cluster_error_status(lua_State *L, int index)
     size_t size = 0;
     const char *name = lua_type(L, -1) == LUA_TSTRING ? lua_tolstring(L, -1, &size) : "";
     enum error_code code;
-    bool ours = !has_metatable(L, index, REJECTION_METATABLE) && error_from_name(name, size, &code) && code != ERROR_OK;
+    bool ours = !has_metatable(L, index, REJECTION_METATABLE) &&
+                error_from_name(name, size, &code) && code != ERROR_OK;
     int answer = ours ? error_http_status(code) : request_rejection_status(slice_of(name, size));
     lua_settop(L, top);
     return request_is_error_status(status) ? (int)status : answer;
@@ -271,7 +287,9 @@ static int get_report(lua_State *L)
     struct api *api = vm_of(L)->api;
     buffer_clear(&api->scratch);
     api->ports.get_report(api->ports.context, lua_tostring(L, 1), &api->scratch);
-    return value_push_bytes(L, buffer_slice(&api->scratch)) ? 1 : luaL_error(L, "the node gave no answer");
+    return value_push_bytes(L, buffer_slice(&api->scratch))
+               ? 1
+               : luaL_error(L, "the node gave no answer");
 }
 
 /* log(level, ...): writes one line to the node's log, with spaces between the values */
@@ -317,32 +335,37 @@ static int poll_live(lua_State *L)
 {
     struct buffer *body = write_call(L, "live", true);
     live_body_end(body, value_text(L, 3), (uint64_t)lua_tointeger(L, 4));
-    struct request request = {.kind = REQUEST_LIVE, .body = buffer_slice(body), .provenance.owner = OWNER_APP};
+    struct request request = {
+        .kind = REQUEST_LIVE, .body = buffer_slice(body), .provenance.owner = OWNER_APP};
     return submit(L, &request, "live", false);
 }
 
 /* ---- what streams need of the node (lua/moonclave/api/stream.lua) ---- */
 
-/* relay_live(name, arguments): lets the node answer the running handler's request with this live query */
+/* relay_live(name, arguments): lets the node answer the running handler's request with this live
+ * query */
 static int relay_live(lua_State *L)
 {
     struct api *api = vm_of(L)->api;
     if (api->ports.relay == NULL) return luaL_error(L, "only a node can send a stream");
     struct buffer *body = write_call(L, "live", true);
-    const struct request request = {.kind = REQUEST_QUERY, .body = buffer_slice(body), .provenance.owner = OWNER_APP};
+    const struct request request = {
+        .kind = REQUEST_QUERY, .body = buffer_slice(body), .provenance.owner = OWNER_APP};
     api->running->relayed = true;
     api->ports.relay(api->ports.context, &request);
     return 0;
 }
 
-/* write(text, exchange) -> exchange. Waits until the text is sent. `exchange` is nil for the first text of a stream,
- * and makes sure that the others do not go to the client of another handler. */
+/* write(text, exchange) -> exchange. Waits until the text is sent. `exchange` is nil for the first
+ * text of a stream, and makes sure that the others do not go to the client of another handler. */
 static int write_events(lua_State *L)
 {
     struct api *api = vm_of(L)->api;
     if (api->ports.write == NULL) return luaL_error(L, "only a node can send a stream");
-    if (!exchange_can_wait(L) || (!lua_isnil(L, 2) && (uint64_t)lua_tointeger(L, 2) != api->running->id))
-        return luaL_error(L, "only the function that a handler has returned can call its `send`, while it runs");
+    if (!exchange_can_wait(L) ||
+        (!lua_isnil(L, 2) && (uint64_t)lua_tointeger(L, 2) != api->running->id))
+        return luaL_error(
+            L, "only the function that a handler has returned can call its `send`, while it runs");
     api->ports.write(api->ports.context, exchange_wait(api, false), value_text(L, 1));
     return vm_wait(L);
 }

@@ -38,20 +38,23 @@ static void run_scrypt(struct slice input, struct buffer *out)
     struct slice password, salt;
     uint64_t cost[3];
     uint8_t hash[CRYPTO_HASH_SIZE];
-    bool made = mp_get_string(input, "password", &password) && mp_get_string(input, "salt", &salt) &&
-                mp_get_u64(input, "n", &cost[0]) && mp_get_u64(input, "r", &cost[1]) &&
-                mp_get_u64(input, "p", &cost[2]) && crypto_scrypt(password, salt, cost, hash);
+    bool made = mp_get_string(input, "password", &password) &&
+                mp_get_string(input, "salt", &salt) && mp_get_u64(input, "n", &cost[0]) &&
+                mp_get_u64(input, "r", &cost[1]) && mp_get_u64(input, "p", &cost[2]) &&
+                crypto_scrypt(password, salt, cost, hash);
     mp_write_string(out, slice_of(hash, made ? sizeof hash : 0));
 }
 
-/* scrypt { password, salt, n, r, p } -> bytes, which are empty after a failure. It blocks only if it cannot wait. */
+/* scrypt { password, salt, n, r, p } -> bytes, which are empty after a failure. It blocks only if
+ * it cannot wait. */
 static int scrypt(lua_State *L)
 {
     struct api *api = vm_of(L)->api;
     value_encode(L, 1, empty_scratch(L));
     value_push_text(L, buffer_slice(&api->scratch));
     if (exchange_can_wait(L) && api->ports.compute != NULL) {
-        api->ports.compute(api->ports.context, exchange_wait(api, false), run_scrypt, value_text(L, -1));
+        api->ports.compute(api->ports.context, exchange_wait(api, false), run_scrypt,
+                           value_text(L, -1));
         return vm_wait(L);
     }
     run_scrypt(value_text(L, -1), empty_scratch(L));

@@ -1,8 +1,8 @@
 /*
  * What the files of the API VM share. README.md lists them.
  *
- * Each api_load makes a new Lua state, so that nothing of an older version is left in a newer one. Handlers finish in
- * the state that they began in, which is closed after the last of them.
+ * Each api_load makes a new Lua state, so that nothing of an older version is left in a newer one.
+ * Handlers finish in the state that they began in, which is closed after the last of them.
  */
 #ifndef MOONCLAVE_SCRIPT_API_INTERNAL_H
 #define MOONCLAVE_SCRIPT_API_INTERNAL_H
@@ -20,18 +20,22 @@
 #define VM_INTERRUPTED     "interrupted: it computed for more than %d ms without waiting"
 
 /* Keys in the registry. lua/moonclave/api/prelude.lua and cluster.lua set their values. */
-#define PARKED              "moonclave.parked"  /* maps parked threads to their exchanges */
-#define TO_TEXT             "moonclave.to_text" /* converts any value that a script may raise to text */
-#define STREAM              "moonclave.stream"  /* sends the function that a handler has returned as its body */
-#define REQUEST_METATABLE   "moonclave.request"
-#define RESULT_METATABLE    "result of cluster.relay" /* of a userdata that holds one msgpack value */
+#define PARKED "moonclave.parked" /* maps parked threads to their exchanges */
+/* converts any value that a script may raise to text */
+#define TO_TEXT "moonclave.to_text"
+/* sends the function that a handler has returned as its body */
+#define STREAM            "moonclave.stream"
+#define REQUEST_METATABLE "moonclave.request"
+/* of a userdata that holds one msgpack value */
+#define RESULT_METATABLE    "result of cluster.relay"
 #define ERROR_METATABLE     "moonclave.error"
 #define REJECTION_METATABLE "moonclave.rejection"
 
 /*
- * The routes of an api.lua: "GET /kv/:key", "PUT /files/:owner/:name". A last segment that begins with an asterisk
- * stands for the rest of the path. If several routes match, the first segment that differs decides: a literal wins over
- * a parameter, a parameter over the rest. The order in api.lua does not matter.
+ * The routes of an api.lua: "GET /kv/:key", "PUT /files/:owner/:name". A last segment that begins
+ * with an asterisk stands for the rest of the path. If several routes match, the first segment that
+ * differs decides: a literal wins over a parameter, a parameter over the rest. The order in api.lua
+ * does not matter.
  */
 #define ROUTE_SEGMENTS_MAX 16 /* as in lua/moonclave/api/load.lua */
 
@@ -68,10 +72,11 @@ struct vm {
     struct routes tasks;        /* each has only a pattern, "task NAME", and a handler */
     struct routes authenticate; /* one route like those, or none */
     struct buffer bundle;       /* where require looks first */
-    struct buffer access;       /* {"commands": {NAME: ROLE}, "public": boolean, "routes": ...}, from api/load.lua */
-    int stop, on_event;         /* references to the api's functions; LUA_REFNIL: it has none */
-    int turn;                   /* a reference to the function that runs the callbacks of luv */
-    size_t exchanges;           /* handlers under way */
+    /* {"commands": {NAME: ROLE}, "public": boolean, "routes": ...}, from api/load.lua */
+    struct buffer access;
+    int stop, on_event; /* references to the api's functions; LUA_REFNIL: it has none */
+    int turn;           /* a reference to the function that runs the callbacks of luv */
+    size_t exchanges;   /* handlers under way */
     bool has_luv;
     bool retired; /* a newer app is loaded: to be freed after the last handler */
     struct thread idle[IDLE_THREADS_MAX];
@@ -91,10 +96,12 @@ struct retries {
     char key[REQUEST_KEY_MAX]; /* the request's Idempotency-Key */
     size_t key_size;           /* 0: there is none, and the fields below are not used */
     uint64_t request_hash, inputs_hash;
-    uint64_t number;         /* of the next command under the key */
-    uint64_t unsettled_hash; /* of the last command with that number, which has no final reply; 0: there was none */
-    uint64_t abandoned;      /* how often the handler has gone on to another command with that number */
-    enum awaits { AWAITS_NOTHING, AWAITS_NUMBERED, AWAITS_INPUT } awaits; /* what the next reply answers */
+    uint64_t number; /* of the next command under the key */
+    /* of the last command with that number, which has no final reply; 0: there was none */
+    uint64_t unsettled_hash;
+    uint64_t abandoned; /* how often the handler has gone on to another command with that number */
+    /* what the next reply answers */
+    enum awaits { AWAITS_NOTHING, AWAITS_NUMBERED, AWAITS_INPUT } awaits;
 };
 
 /* One run of a handler or of a task. */
@@ -134,33 +141,41 @@ static inline struct vm *vm_of(lua_State *L)
 }
 
 /* ---- api.c ---- */
-void exchange_spawn(lua_State *L); /* Pops a function, which soon runs in an exchange that no client can cancel. */
+/* Pops a function, which soon runs in an exchange that no client can cancel. */
+void exchange_spawn(lua_State *L);
 /* Can this thread wait for a reply? Only a handler or a task can, and only where Lua can yield. */
 bool exchange_can_wait(lua_State *L);
-/* Gives the running exchange a new request id to wait for, and returns it. `relays`: see cluster_push_reply. */
+/* Gives the running exchange a new request id to wait for, and returns it. `relays`: see
+ * cluster_push_reply. */
 uint64_t exchange_wait(struct api *api, bool relays);
 /* unpark(thread, ...) resumes a parked handler, like coroutine.resume. */
 int exchange_unpark(lua_State *L);
 void api_log(lua_State *L, enum log_level level, const char *text);
-/* Logs "WHAT failed: " and the traceback on top of the stack in one line. Leaves values on the stack. */
+/* Logs "WHAT failed: " and the traceback on top of the stack in one line. Leaves values on the
+ * stack. */
 void api_log_failure(lua_State *L, const char *what);
-const char *api_one_line(lua_State *L); /* Pushes and returns the traceback on top, with " | " between its lines. */
+/* Pushes and returns the traceback on top, with " | " between its lines. */
+const char *api_one_line(lua_State *L);
 
 /* ---- vm.c ---- */
 /* Loads api.lua and calls its start(config). Returns null after the error SCRIPT. */
-struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, struct slice names, struct error *error);
-/* Calls api.NAME with one msgpack value, or with nil if the bytes are empty. `function` is its reference, or LUA_REFNIL
- * if the app has no such function. Logs its errors. */
-void vm_call(struct vm *vm, const char *name, int function, struct slice argument, unsigned budget_ms);
+struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, struct slice names,
+                  struct error *error);
+/* Calls api.NAME with one msgpack value, or with nil if the bytes are empty. `function` is its
+ * reference, or LUA_REFNIL if the app has no such function. Logs its errors. */
+void vm_call(struct vm *vm, const char *name, int function, struct slice argument,
+             unsigned budget_ms);
 void vm_free(struct vm *vm);
 void vm_enter(struct vm *vm, unsigned budget_ms); /* Starts a budget. Call it before scripts run. */
 void vm_leave(struct vm *vm);
-void vm_fault(lua_State *L, const char *what); /* Calls ports.fault with this thread's traceback, and never returns. */
+/* Calls ports.fault with this thread's traceback, and never returns. */
+void vm_fault(lua_State *L, const char *what);
 struct thread vm_take_thread(struct vm *vm);
-void vm_give_thread(struct vm *vm, struct thread thread); /* Keeps a thread that has returned, to be used again. */
+/* Keeps a thread that has returned, to be used again. */
+void vm_give_thread(struct vm *vm, struct thread thread);
 /* Closes a thread that has failed or was cancelled. */
 void vm_close_thread(struct vm *vm, struct thread thread, bool interrupted);
-int vm_wait(lua_State *L);                /* Yields to the host, through the script's own coroutines. */
+int vm_wait(lua_State *L); /* Yields to the host, through the script's own coroutines. */
 bool vm_is_wait(lua_State *L, int index); /* Is it the value that vm_wait yields? */
 /* Takes the error from the top of `from` and pushes it on the VM's stack as text. */
 const char *vm_error_text(struct vm *vm, lua_State *from);
@@ -170,17 +185,21 @@ extern const luaL_Reg modules_functions[];
 
 /* ---- routes.c ---- */
 void routes_deinit(struct routes *routes);
-/* Adds a route after the others. Copies the pattern, such as "GET /kv/:key", which api/load.lua has checked. */
+/* Adds a route after the others. Copies the pattern, such as "GET /kv/:key", which api/load.lua has
+ * checked. */
 void routes_add(struct routes *routes, const char *pattern, int handler);
 
-/* Returns the route for a request, or null. GET routes also serve HEAD, unless a HEAD route matches. params[i] is the
- * part of the path for the route's i-th parameter (or rest), not decoded. *path_known, `literals`: see api_serve. */
-const struct route *routes_match(const struct routes *routes, struct slice method, struct slice path, size_t literals,
+/* Returns the route for a request, or null. GET routes also serve HEAD, unless a HEAD route
+ * matches. params[i] is the part of the path for the route's i-th parameter (or rest), not decoded.
+ * *path_known, `literals`: see api_serve. */
+const struct route *routes_match(const struct routes *routes, struct slice method,
+                                 struct slice path, size_t literals,
                                  struct slice params[ROUTE_SEGMENTS_MAX], bool *path_known);
 
 /* ---- retries.c ---- */
 /* `retries` must be zero. Fails with BAD_REQUEST if the request's Idempotency-Key is not valid. */
-enum error_code retries_init(struct retries *retries, const struct http_request *request, struct error *error);
+enum error_code retries_init(struct retries *retries, const struct http_request *request,
+                             struct error *error);
 /* Puts a command, whose body is set, under the request's key. The request must have a key. */
 void retries_number(struct retries *retries, struct slice name, struct request *command);
 /* Notes that the handler begins to wait for the cluster's reply to this request. */
@@ -196,21 +215,27 @@ extern const luaL_Reg crypto_functions[];
 
 /* ---- request.c ---- */
 int request_json(lua_State *L); /* request:json() */
-/* Pushes a function and its two arguments for a thread to run. Fails with BAD_REQUEST for a broken escape. */
-enum error_code request_push(lua_State *L, const struct route *route, const struct http_request *request,
-                             const struct slice *params);
-/* If the error on top of a thread is meant for the client (a table with a code), makes a response of it, whose body is
- * in `body`. Returns false for any other error, and leaves the stack unchanged. */
-bool refusal_read(struct vm *vm, lua_State *from, struct buffer *body, struct http_response *response);
-/* Reads the values that a handler returned. The response borrows from the thread, `body` and `headers`. */
-void response_read(lua_State *L, const struct buffer *body, struct http_header headers[API_HEADERS_MAX],
-                   struct http_response *response);
+/* Pushes a function and its two arguments for a thread to run. Fails with BAD_REQUEST for a broken
+ * escape. */
+enum error_code request_push(lua_State *L, const struct route *route,
+                             const struct http_request *request, const struct slice *params);
+/* If the error on top of a thread is meant for the client (a table with a code), makes a response
+ * of it, whose body is in `body`. Returns false for any other error, and leaves the stack
+ * unchanged. */
+bool refusal_read(struct vm *vm, lua_State *from, struct buffer *body,
+                  struct http_response *response);
+/* Reads the values that a handler returned. The response borrows from the thread, `body` and
+ * `headers`. */
+void response_read(lua_State *L, const struct buffer *body,
+                   struct http_header headers[API_HEADERS_MAX], struct http_response *response);
 
 /* ---- cluster.c ---- */
 void cluster_add_functions(lua_State *L); /* Adds what api/cluster.lua needs to the table on top. */
-/* Pushes the results of propose or query for this reply, or those of relay if `relays` is true. Returns how many. */
+/* Pushes the results of propose or query for this reply, or those of relay if `relays` is true.
+ * Returns how many. */
 int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays);
-/* Pushes nil and one of the cluster's errors, and returns 2. A null message stands for the code's help text. */
+/* Pushes nil and one of the cluster's errors, and returns 2. A null message stands for the code's
+ * help text. */
 int cluster_push_failure(lua_State *L, enum error_code code, const char *message);
 int cluster_error_status(lua_State *L, int index); /* Returns the HTTP status for an error. */
 

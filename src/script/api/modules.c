@@ -1,10 +1,11 @@
 /*
- * Modules in C for api.lua. Some, such as luv, keep the Lua thread that opened them and call functions on it until the
- * Lua state is closed. A handler's thread may be collected after its request, so every module is opened on the main
- * thread. Modules also stay loaded in the process, because their own threads may run code after the Lua state is
- * closed.
+ * Modules in C for api.lua. Some, such as luv, keep the Lua thread that opened them and call
+ * functions on it until the Lua state is closed. A handler's thread may be collected after its
+ * request, so every module is opened on the main thread. Modules also stay loaded in the process,
+ * because their own threads may run code after the Lua state is closed.
  *
- * By default luv ends the process when a callback raises an error, so the callbacks are called here.
+ * By default luv ends the process when a callback raises an error, so the callbacks are called
+ * here.
  */
 #include "script/api/internal.h"
 
@@ -25,7 +26,8 @@ static int call_on_main(lua_State *L)
     return status == LUA_OK ? 1 : lua_error(L);
 }
 
-/* luv calls every callback through this function. Returns the number of results, or a negative status. */
+/* luv calls every callback through this function. Returns the number of results, or a negative
+ * status. */
 static int call_back(lua_State *L, int arguments, int results, int flags)
 {
     (void)flags;
@@ -42,7 +44,8 @@ static int call_back(lua_State *L, int arguments, int results, int flags)
     return -status;
 }
 
-/* keep_module(path) keeps a loaded module in the process. If the module is luv, it also takes over its callbacks. */
+/* keep_module(path) keeps a loaded module in the process. If the module is luv, it also takes over
+ * its callbacks. */
 static int keep_module(lua_State *L)
 {
     void *module = dlopen(luaL_checkstring(L, 1), RTLD_LAZY | RTLD_NOLOAD | RTLD_NODELETE);
@@ -54,7 +57,8 @@ static int keep_module(lua_State *L)
     return 0;
 }
 
-const luaL_Reg modules_functions[] = {{"call_on_main", call_on_main}, {"keep_module", keep_module}, {NULL, NULL}};
+const luaL_Reg modules_functions[] = {
+    {"call_on_main", call_on_main}, {"keep_module", keep_module}, {NULL, NULL}};
 
 int api_turn(struct api *api, int *descriptor)
 {

@@ -1,4 +1,5 @@
-/* Collects the facts for lua/moonclave/api/openapi.lua. The call is protected: the outline comes from a worker. */
+/* Collects the facts for lua/moonclave/api/openapi.lua. The call is protected: the outline comes
+ * from a worker. */
 #include "script/api/internal.h"
 
 #include "script/bundle.h"
@@ -43,15 +44,16 @@ static int describe(lua_State *L)
     library_push(L, "moonclave/api/openapi.lua");
     value_push_object_function(L);
     library_push(L, "moonclave/api/about.lua");
-    for (int i = 0; i < 6; i++) value_push(L, &facts);
+    for (int i = 0; i < 6; i++)
+        value_push(L, &facts);
     lua_call(L, lua_gettop(L) - 2, 1);
     buffer_clear(bytes);
     value_encode(L, -1, bytes);
     return 0;
 }
 
-enum error_code openapi_write(struct fsm *fsm, struct slice bundle, const struct outline *outline, struct buffer *out,
-                              struct error *error)
+enum error_code openapi_write(struct fsm *fsm, struct slice bundle, const struct outline *outline,
+                              struct buffer *out, struct error *error)
 {
     struct buffer bytes = {0};
     struct slice files = {0};

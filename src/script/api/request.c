@@ -1,9 +1,9 @@
 /*
  * The request that a handler gets, and the response that it returns.
  *
- * A thread runs `handle`, which calls the script's handler and checks the results while errors still count as the
- * handler's own. So a body that is not plain data, or an invalid header, is reported like any other mistake, with a
- * traceback.
+ * A thread runs `handle`, which calls the script's handler and checks the results while errors
+ * still count as the handler's own. So a body that is not plain data, or an invalid header, is
+ * reported like any other mistake, with a traceback.
  */
 #include "script/api/internal.h"
 
@@ -20,7 +20,8 @@ static void add_header(lua_State *L, int flat, int name, int value)
 {
     static const char *const own[] = {"connection", "transfer-encoding"};
     if (!lua_isstring(L, value))
-        luaL_error(L, "the header %s must be a string, not a %s", lua_tostring(L, name), luaL_typename(L, value));
+        luaL_error(L, "the header %s must be a string, not a %s", lua_tostring(L, name),
+                   luaL_typename(L, value));
     lua_Integer count = (lua_Integer)lua_rawlen(L, flat);
     if (count >= API_HEADERS_MAX * 2) luaL_error(L, "more than %d headers", API_HEADERS_MAX);
     lua_pushvalue(L, name);
@@ -29,11 +30,13 @@ static void add_header(lua_State *L, int flat, int name, int value)
     struct http_header header = {.name = value_text(L, name), .value = value_text(L, -1)};
     if (!http_header_is_valid(&header))
         luaL_error(L,
-                   "the header %s cannot be sent: its name is invalid, or its value has a line end or another "
+                   "the header %s cannot be sent: its name is invalid, or its value has a line end "
+                   "or another "
                    "control character",
                    lua_tostring(L, name));
     for (size_t i = 0; i < sizeof own / sizeof own[0]; i++) {
-        if (slice_is_word(header.name, own[i])) luaL_error(L, "the header %s is set by the node: leave it out", own[i]);
+        if (slice_is_word(header.name, own[i]))
+            luaL_error(L, "the header %s is set by the node: leave it out", own[i]);
     }
     lua_rawseti(L, flat, count + 2);
 }
@@ -42,13 +45,15 @@ static void add_header(lua_State *L, int flat, int name, int value)
 static void flatten_headers(lua_State *L)
 {
     if (lua_isnil(L, 3)) return;
-    if (!lua_istable(L, 3)) luaL_error(L, "a handler's headers must be a table, not a %s", luaL_typename(L, 3));
+    if (!lua_istable(L, 3))
+        luaL_error(L, "a handler's headers must be a table, not a %s", luaL_typename(L, 3));
     lua_newtable(L);
     for (lua_pushnil(L); lua_next(L, 3); lua_settop(L, 5)) {
         if (lua_type(L, 5) != LUA_TSTRING)
             luaL_error(L, "a header's name must be a string, not a %s", luaL_typename(L, 5));
         if (lua_istable(L, 6)) {
-            for (lua_Integer i = 1; lua_geti(L, 6, i) != LUA_TNIL; i++, lua_settop(L, 6)) add_header(L, 4, 5, 7);
+            for (lua_Integer i = 1; lua_geti(L, 6, i) != LUA_TNIL; i++, lua_settop(L, 6))
+                add_header(L, 4, 5, 7);
         } else {
             add_header(L, 4, 5, 6);
         }
@@ -57,14 +62,16 @@ static void flatten_headers(lua_State *L)
     lua_replace(L, 3);
 }
 
-/* Checks the results: status, body, headers. A body that is not a string is encoded to the scratch buffer. */
+/* Checks the results: status, body, headers. A body that is not a string is encoded to the scratch
+ * buffer. */
 static int handled(lua_State *L, int status, lua_KContext context)
 {
     (void)status;
     (void)context;
     struct buffer *scratch = &vm_of(L)->api->scratch;
     for (int i = lua_gettop(L); i > 3; i--) {
-        if (!lua_isnil(L, i)) return luaL_error(L, "a handler returns status, body, headers, and not %d values", i);
+        if (!lua_isnil(L, i))
+            return luaL_error(L, "a handler returns status, body, headers, and not %d values", i);
     }
     lua_settop(L, 3);
     if (lua_type(L, 2) == LUA_TFUNCTION) {
@@ -75,7 +82,9 @@ static int handled(lua_State *L, int status, lua_KContext context)
     }
     lua_Integer answer = lua_isinteger(L, 1) ? lua_tointeger(L, 1) : 0;
     if (answer < 200 || answer > 599) {
-        return luaL_error(L, "a handler returns status, body, headers: its status is a number from 200 to 599, not %s",
+        return luaL_error(L,
+                          "a handler returns status, body, headers: its status is a number from "
+                          "200 to 599, not %s",
                           lua_istable(L, 1) ? "a table" : luaL_tolstring(L, 1, NULL));
     }
     /* A failed call in `return 200, cluster.query(...)` puts its error where the headers belong. */
@@ -95,7 +104,8 @@ static int handle(lua_State *L)
     return handled(L, LUA_OK, 0);
 }
 
-/* Runs in protected mode: (error, buffer) -> status. Writes {"error": the table, with a message} to the buffer. */
+/* Runs in protected mode: (error, buffer) -> status. Writes {"error": the table, with a message} to
+ * the buffer. */
 static int encode_refusal(lua_State *L)
 {
     struct buffer *body = lua_touserdata(L, 2);
@@ -107,7 +117,8 @@ static int encode_refusal(lua_State *L)
     return 1;
 }
 
-bool refusal_read(struct vm *vm, lua_State *from, struct buffer *body, struct http_response *response)
+bool refusal_read(struct vm *vm, lua_State *from, struct buffer *body,
+                  struct http_response *response)
 {
     lua_State *L = vm->L;
     if (!value_is_refusal(from, -1)) return false;
@@ -130,8 +141,8 @@ static struct slice string_at(lua_State *L, int table, lua_Integer i)
     return text;
 }
 
-void response_read(lua_State *L, const struct buffer *body, struct http_header headers[API_HEADERS_MAX],
-                   struct http_response *response)
+void response_read(lua_State *L, const struct buffer *body,
+                   struct http_header headers[API_HEADERS_MAX], struct http_response *response)
 {
     *response = (struct http_response){.status = (int)lua_tointeger(L, 1), .headers = headers};
     if (lua_type(L, 2) == LUA_TSTRING) {
@@ -156,18 +167,21 @@ int request_json(lua_State *L)
 {
     struct api *api = vm_of(L)->api;
     luaL_checktype(L, 1, LUA_TTABLE);
-    if (lua_getfield(L, 1, "body") != LUA_TSTRING) return luaL_error(L, "request.body is not a string");
+    if (lua_getfield(L, 1, "body") != LUA_TSTRING)
+        return luaL_error(L, "request.body is not a string");
     struct slice body = value_text(L, -1);
     struct error error = {.text = "null"};
     struct slice type = {0};
-    if (lua_getfield(L, 1, "headers") == LUA_TTABLE && lua_getfield(L, -1, "content-type") == LUA_TSTRING)
+    if (lua_getfield(L, 1, "headers") == LUA_TTABLE &&
+        lua_getfield(L, -1, "content-type") == LUA_TSTRING)
         type = value_text(L, -1);
     buffer_clear(&api->scratch);
     enum error_code code = http_check_charset(type, &error);
     if (code == ERROR_OK) code = json_to_data(body, &api->scratch, &error);
     struct mp_reader reader = mp_reader_of(buffer_slice(&api->scratch));
     if (code == ERROR_OK && value_push_arguments(L, &reader) && !lua_isnil(L, -1)) return 1;
-    const char *text = lua_pushfstring(L, "the body is not the JSON that was expected: %s", error.text);
+    const char *text =
+        lua_pushfstring(L, "the body is not the JSON that was expected: %s", error.text);
     return cluster_push_failure(L, ERROR_BAD_REQUEST, text);
 }
 
@@ -177,7 +191,8 @@ static void set_string(lua_State *L, const char *name, struct slice value)
     lua_setfield(L, -2, name);
 }
 
-static enum error_code push_params(lua_State *L, const struct route *route, const struct slice *params)
+static enum error_code push_params(lua_State *L, const struct route *route,
+                                   const struct slice *params)
 {
     struct buffer *decoded = &vm_of(L)->api->scratch;
     lua_newtable(L);
@@ -205,7 +220,8 @@ static enum error_code push_query(lua_State *L, struct slice query)
     return value_push_bytes(L, buffer_slice(decoded)) ? ERROR_OK : ERROR_INTERNAL;
 }
 
-/* Joins the values of equal names: RFC 9110, section 5.3, and for cookies RFC 9113, section 8.2.3. */
+/* Joins the values of equal names: RFC 9110, section 5.3, and for cookies RFC 9113, section
+ * 8.2.3. */
 static void push_headers(lua_State *L, const struct http_request *request)
 {
     lua_createtable(L, 0, (int)request->header_count);
@@ -224,8 +240,8 @@ static void push_headers(lua_State *L, const struct http_request *request)
     }
 }
 
-enum error_code request_push(lua_State *L, const struct route *route, const struct http_request *request,
-                             const struct slice *params)
+enum error_code request_push(lua_State *L, const struct route *route,
+                             const struct http_request *request, const struct slice *params)
 {
     lua_pushcfunction(L, handle);
     lua_rawgeti(L, LUA_REGISTRYINDEX, route->handler);
@@ -236,9 +252,12 @@ enum error_code request_push(lua_State *L, const struct route *route, const stru
     set_string(L, "address", request->address);
     lua_createtable(L, 0, 2);
     set_string(L, "name", slice_text(request->access != NULL ? request->access->name : ""));
-    set_string(L, "role", slice_text(role_name(request->access != NULL ? request->access->role : ROLE_ANYBODY)));
+    set_string(
+        L, "role",
+        slice_text(role_name(request->access != NULL ? request->access->role : ROLE_ANYBODY)));
     lua_setfield(L, -2, "identity");
-    struct mp_reader user = mp_reader_of(request->access != NULL ? request->access->user : (struct slice){0});
+    struct mp_reader user =
+        mp_reader_of(request->access != NULL ? request->access->user : (struct slice){0});
     if (!mp_at_end(&user) && value_push_arguments(L, &user)) lua_setfield(L, -2, "user");
     enum error_code code = push_params(L, route, params);
     if (code) return code;

@@ -1,17 +1,20 @@
 /*
- * The commands of a handler whose HTTP request has an Idempotency-Key. A retry of the request runs the handler again,
- * so each command must find the reply that it got the first time, and never the reply to another command.
+ * The commands of a handler whose HTTP request has an Idempotency-Key. A retry of the request runs
+ * the handler again, so each command must find the reply that it got the first time, and never the
+ * reply to another command.
  *
- * Each command has a number under the key, from 0. The number advances only after a reply that the cluster keeps. So a
- * command that the handler sends again after a timeout or a 429 has the same number, and is done once. If the handler
- * sends another command instead, the two compete for the number: the first to be done takes it, and the other is
- * refused (`idempotency_conflict`) in every attempt. No combination of attempts does both.
+ * Each command has a number under the key, from 0. The number advances only after a reply that the
+ * cluster keeps. So a command that the handler sends again after a timeout or a 429 has the same
+ * number, and is done once. If the handler sends another command instead, the two compete for the
+ * number: the first to be done takes it, and the other is refused (`idempotency_conflict`) in every
+ * attempt. No combination of attempts does both.
  *
- * The arguments may differ between attempts, because the handler makes a salt or reads the clock. The cluster accepts
- * that if the handler's inputs were equal: the request with its headers, and the replies to the handler's queries and
- * to its commands outside the key. If these differ too, the command may be meant for another user or another record,
- * and is refused. That includes a handler that queries what its own command changes and also makes a salt: from the
- * outside, its retry looks like one whose query has found another record.
+ * The arguments may differ between attempts, because the handler makes a salt or reads the clock.
+ * The cluster accepts that if the handler's inputs were equal: the request with its headers, and
+ * the replies to the handler's queries and to its commands outside the key. If these differ too,
+ * the command may be meant for another user or another record, and is refused. That includes a
+ * handler that queries what its own command changes and also makes a salt: from the outside, its
+ * retry looks like one whose query has found another record.
  */
 #include "script/api/internal.h"
 
@@ -19,14 +22,18 @@
 
 #include <string.h>
 
-/* Clients without a token share their keys, so a key that they could choose by accident is refused. */
+/* Clients without a token share their keys, so a key that they could choose by accident is
+ * refused. */
 #define ANONYMOUS_KEY_MIN 16
 
 /* Clients and proxies change these headers from one attempt to the next. */
 static const char varying_headers[] =
-    "host, connection, keep-alive, content-length, content-encoding, transfer-encoding, expect, date, user-agent, "
-    "idempotency-key, via, forwarded, x-forwarded-for, x-forwarded-host, x-forwarded-port, x-forwarded-proto, "
-    "x-forwarded-server, x-real-ip, x-request-id, x-correlation-id, traceparent, tracestate, baggage, b3, "
+    "host, connection, keep-alive, content-length, content-encoding, transfer-encoding, expect, "
+    "date, user-agent, "
+    "idempotency-key, via, forwarded, x-forwarded-for, x-forwarded-host, x-forwarded-port, "
+    "x-forwarded-proto, "
+    "x-forwarded-server, x-real-ip, x-request-id, x-correlation-id, traceparent, tracestate, "
+    "baggage, b3, "
     "x-b3-traceid, x-b3-spanid, x-b3-parentspanid, x-b3-sampled, sentry-trace, x-amzn-trace-id, "
     "x-cloud-trace-context, cf-ray, x-envoy-attempt-count, x-envoy-expected-rq-timeout-ms";
 
@@ -35,7 +42,8 @@ static uint64_t mix(uint64_t hash, struct slice bytes)
     return hash_pair(hash, hash_bytes(bytes.data, bytes.size));
 }
 
-/* The order of the headers does not matter. Credentials are left out, because renewed ones have the same owner. */
+/* The order of the headers does not matter. Credentials are left out, because renewed ones have the
+ * same owner. */
 static uint64_t hash_headers(const struct http_request *request, uint64_t seed)
 {
     bool has_token = request->access != NULL && request->access->name[0] != 0;
@@ -43,7 +51,8 @@ static uint64_t hash_headers(const struct http_request *request, uint64_t seed)
     uint64_t sum = 0;
     for (size_t i = 0; i < request->header_count; i++) {
         const struct http_header *header = &request->headers[i];
-        bool is_token = (has_token || has_user) && slice_equal(header->name, slice_text("authorization"));
+        bool is_token =
+            (has_token || has_user) && slice_equal(header->name, slice_text("authorization"));
         bool is_cookie = has_user && slice_equal(header->name, slice_text("cookie"));
         if (!is_token && !is_cookie && !slice_is_listed(header->name, varying_headers))
             sum += mix(mix(seed, header->name), header->value);
@@ -51,7 +60,8 @@ static uint64_t hash_headers(const struct http_request *request, uint64_t seed)
     return sum;
 }
 
-enum error_code retries_init(struct retries *retries, const struct http_request *request, struct error *error)
+enum error_code retries_init(struct retries *retries, const struct http_request *request,
+                             struct error *error)
 {
     struct slice key;
     retries->owner = request->access != NULL ? access_owner(request->access) : OWNER_OPERATOR;
@@ -64,8 +74,10 @@ enum error_code retries_init(struct retries *retries, const struct http_request 
                          ANONYMOUS_KEY_MIN);
     memcpy(retries->key, key.data, key.size);
     retries->key_size = key.size;
-    /* The log gets the hashes, and the body may have a password. The key, which the log does not get, salts them. */
-    uint64_t hash = mix(mix(mix(mix(mix(0, key), request->method), request->path), request->query), request->body);
+    /* The log gets the hashes, and the body may have a password. The key, which the log does not
+     * get, salts them. */
+    uint64_t hash = mix(mix(mix(mix(mix(0, key), request->method), request->path), request->query),
+                        request->body);
     retries->request_hash = hash;
     retries->inputs_hash = hash_pair(hash, hash_headers(request, hash));
     return ERROR_OK;

@@ -1,6 +1,7 @@
 /*
- * Matches a request by trying all routes in order; api/load.lua has put the most literal first. Apps have about a
- * dozen routes, which costs less than creating the handler's first table. internal.h has the rules.
+ * Matches a request by trying all routes in order; api/load.lua has put the most literal first.
+ * Apps have about a dozen routes, which costs less than creating the handler's first table.
+ * internal.h has the rules.
  */
 #include "script/api/internal.h"
 
@@ -20,8 +21,8 @@ static bool literal_matches(struct slice literal, struct slice piece)
     if (slice_equal(literal, piece)) return true;
     if (piece.size == 0 || !memchr(piece.data, '%', piece.size)) return false;
     struct buffer decoded = {0};
-    bool matches =
-        uri_percent_decode(piece, false, &decoded) == ERROR_OK && slice_equal(literal, buffer_slice(&decoded));
+    bool matches = uri_percent_decode(piece, false, &decoded) == ERROR_OK &&
+                   slice_equal(literal, buffer_slice(&decoded));
     buffer_deinit(&decoded);
     return matches;
 }
@@ -39,7 +40,8 @@ static bool path_matches(const struct route *route, struct slice path, struct sl
         }
         const uint8_t *stop = memchr(at, '/', (size_t)(end - at));
         struct slice piece = slice_of(at, (size_t)((stop ? stop : end) - at));
-        if (segment->kind == SEGMENT_LITERAL && !literal_matches(segment->text, piece)) return false;
+        if (segment->kind == SEGMENT_LITERAL && !literal_matches(segment->text, piece))
+            return false;
         if (segment->kind == SEGMENT_PARAMETER) {
             if (piece.size == 0) return false;
             *params++ = piece;
@@ -61,14 +63,16 @@ static bool names_literally(const struct route *route, size_t segments)
 
 void routes_deinit(struct routes *routes)
 {
-    for (size_t i = 0; i < routes->count; i++) memory_free(routes->list[i].pattern);
+    for (size_t i = 0; i < routes->count; i++)
+        memory_free(routes->list[i].pattern);
     memory_free(routes->list);
     *routes = (struct routes){0};
 }
 
 void routes_add(struct routes *routes, const char *pattern, int handler)
 {
-    routes->list = memory_grow(routes->list, routes->count, &routes->capacity, sizeof *routes->list);
+    routes->list =
+        memory_grow(routes->list, routes->count, &routes->capacity, sizeof *routes->list);
     struct route *route = &routes->list[routes->count++];
     *route = (struct route){.pattern = memory_copy_text(pattern), .handler = handler};
     const char *at = strchr(route->pattern, ' ');
@@ -78,13 +82,16 @@ void routes_add(struct routes *routes, const char *pattern, int handler)
         struct segment *segment = &route->segments[route->segment_count++];
         const char *start = ++at;
         at += strcspn(at, "/");
-        segment->kind = *start == ':' ? SEGMENT_PARAMETER : *start == '*' ? SEGMENT_REST : SEGMENT_LITERAL;
+        segment->kind = *start == ':'   ? SEGMENT_PARAMETER
+                        : *start == '*' ? SEGMENT_REST
+                                        : SEGMENT_LITERAL;
         if (segment->kind != SEGMENT_LITERAL) start++;
         segment->text = slice_of(start, (size_t)(at - start));
     }
 }
 
-const struct route *routes_match(const struct routes *routes, struct slice method, struct slice path, size_t literals,
+const struct route *routes_match(const struct routes *routes, struct slice method,
+                                 struct slice path, size_t literals,
                                  struct slice params[ROUTE_SEGMENTS_MAX], bool *path_known)
 {
     bool head = slice_equal(method, slice_text("HEAD"));
@@ -101,7 +108,8 @@ const struct route *routes_match(const struct routes *routes, struct slice metho
     return get;
 }
 
-/* ---- outlines: their bytes are vm->access, a boolean for on_event, and the patterns in their order ---- */
+/* ---- outlines: their bytes are vm->access, a boolean for on_event, and the patterns in their
+ * order ---- */
 
 struct outline {
     struct buffer access;
@@ -125,7 +133,8 @@ void api_outline(const struct api *api, struct buffer *out)
 static bool can_parse(struct slice pattern)
 {
     size_t segments = 0;
-    for (size_t i = 0; i < pattern.size; i++) segments += pattern.data[i] == '/';
+    for (size_t i = 0; i < pattern.size; i++)
+        segments += pattern.data[i] == '/';
     return segments <= ROUTE_SEGMENTS_MAX && memchr(pattern.data, 0, pattern.size) != NULL &&
            strchr((const char *)pattern.data, ' ') != NULL;
 }
@@ -135,9 +144,11 @@ struct outline *outline_new(struct slice bytes)
     struct outline *outline = memory_zero(1, sizeof *outline);
     struct mp_reader reader = mp_reader_of(bytes);
     struct slice part;
-    bool valid = bytes.size <= 1 << 20 && mp_skip(&reader, &part) && mp_read_boolean(&reader, &outline->hears_events);
+    bool valid = bytes.size <= 1 << 20 && mp_skip(&reader, &part) &&
+                 mp_read_boolean(&reader, &outline->hears_events);
     if (valid) buffer_append_slice(&outline->access, part);
-    if (mp_map_get(buffer_slice(&outline->access), "commands", &part)) outline->pairs = mp_reader_of(part);
+    if (mp_map_get(buffer_slice(&outline->access), "commands", &part))
+        outline->pairs = mp_reader_of(part);
     if (!mp_read_map(&outline->pairs, &(uint32_t){0})) outline->pairs = (struct mp_reader){0};
     outline->authenticates = mp_is_true(buffer_slice(&outline->access), "authenticates");
     while (valid && !mp_at_end(&reader)) {
@@ -159,14 +170,14 @@ void outline_free(struct outline *outline)
     memory_free(outline);
 }
 
-struct stats *outline_serves(const struct outline *outline, const struct http_request *request, size_t literals,
-                             bool *path_known)
+struct stats *outline_serves(const struct outline *outline, const struct http_request *request,
+                             size_t literals, bool *path_known)
 {
     struct slice params[ROUTE_SEGMENTS_MAX];
     *path_known = false;
     if (outline == NULL) return NULL;
-    const struct route *route =
-        routes_match(&outline->routes, request->method, request->path, literals, params, path_known);
+    const struct route *route = routes_match(&outline->routes, request->method, request->path,
+                                             literals, params, path_known);
     return route != NULL ? &outline->stats[route - outline->routes.list] : NULL;
 }
 
@@ -176,7 +187,8 @@ void outline_each_stats(const struct outline *outline, stats_visit *visit, void 
         visit(context, "route", slice_text(outline->routes.list[i].pattern), &outline->stats[i]);
 }
 
-/* Returns a reader of the pairs of names and roles. The empty name stands for all names (api.generic). */
+/* Returns a reader of the pairs of names and roles. The empty name stands for all names
+ * (api.generic). */
 static struct mp_reader access_pairs(const struct outline *outline)
 {
     return outline != NULL ? outline->pairs : (struct mp_reader){0};
@@ -185,7 +197,8 @@ static struct mp_reader access_pairs(const struct outline *outline)
 static bool next_pair(struct mp_reader *pairs, struct slice *name, enum role *role)
 {
     struct slice text;
-    if (mp_at_end(pairs) || !mp_read_string(pairs, name) || !mp_read_string(pairs, &text)) return false;
+    if (mp_at_end(pairs) || !mp_read_string(pairs, name) || !mp_read_string(pairs, &text))
+        return false;
     if (!role_from_name(text, role))
         *role = slice_equal(text, slice_text(role_name(ROLE_USER))) ? ROLE_USER : ROLE_INTERNAL;
     return true;
@@ -231,9 +244,11 @@ uint32_t outline_denied(const struct outline *outline, enum role role, struct bu
 bool outline_requires_key(const struct outline *outline, struct slice name)
 {
     struct slice keyed, listed;
-    if (outline == NULL || !mp_map_get(buffer_slice(&outline->access), "keyed", &keyed)) return false;
+    if (outline == NULL || !mp_map_get(buffer_slice(&outline->access), "keyed", &keyed))
+        return false;
     struct mp_reader pairs = mp_reader_of(keyed);
-    for (mp_read_map(&pairs, &(uint32_t){0}); mp_read_string(&pairs, &listed); mp_skip(&pairs, NULL)) {
+    for (mp_read_map(&pairs, &(uint32_t){0}); mp_read_string(&pairs, &listed);
+         mp_skip(&pairs, NULL)) {
         if (listed.size == 0 || slice_equal(listed, name)) return true;
     }
     return false;
@@ -247,7 +262,9 @@ bool outline_is_public(const struct outline *outline)
 struct slice outline_cors(const struct outline *outline)
 {
     struct slice cors;
-    return outline != NULL && mp_map_get(buffer_slice(&outline->access), "cors", &cors) ? cors : (struct slice){0};
+    return outline != NULL && mp_map_get(buffer_slice(&outline->access), "cors", &cors)
+               ? cors
+               : (struct slice){0};
 }
 
 struct slice outline_report(const struct outline *outline)

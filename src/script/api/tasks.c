@@ -1,4 +1,5 @@
-/* What api.tasks, sleep, moonclave.http and moonclave.jwt need of the ports. The rest is in lua/moonclave/api. */
+/* What api.tasks, sleep, moonclave.http and moonclave.jwt need of the ports. The rest is in
+ * lua/moonclave/api. */
 #include "script/api/internal.h"
 
 #include "script/values.h"
@@ -41,11 +42,12 @@ static int sleep_ms(lua_State *L)
     return vm_wait(L);
 }
 
-/* suspend(list, work): appends an id to the list, and waits for wake(id). `work` is nil, or a function that runs
- * meanwhile, and goes on if the caller is cancelled. */
+/* suspend(list, work): appends an id to the list, and waits for wake(id). `work` is nil, or a
+ * function that runs meanwhile, and goes on if the caller is cancelled. */
 static int suspend(lua_State *L)
 {
-    if (!exchange_can_wait(L)) return luaL_error(L, "this waits: it can only be called in a handler or a task");
+    if (!exchange_can_wait(L))
+        return luaL_error(L, "this waits: it can only be called in a handler or a task");
     if (lua_isfunction(L, 2)) exchange_spawn(L);
     lua_pushinteger(L, (lua_Integer)exchange_wait(vm_of(L)->api, false));
     lua_rawseti(L, 1, (lua_Integer)lua_rawlen(L, 1) + 1);
@@ -66,11 +68,14 @@ static int fetch(lua_State *L)
     struct error error;
     if (!exchange_can_wait(L) || !api->ports.fetch) {
         luaL_where(L, 2);
-        lua_pushfstring(L, "%shttp.request waits: it can only be called in a handler or a task", lua_tostring(L, -1));
+        lua_pushfstring(L, "%shttp.request waits: it can only be called in a handler or a task",
+                        lua_tostring(L, -1));
         return lua_error(L);
     }
     struct slice options = encode_argument(L);
-    if (api->ports.fetch(api->ports.context, exchange_wait(api, false), options, &error) == ERROR_OK) return vm_wait(L);
+    if (api->ports.fetch(api->ports.context, exchange_wait(api, false), options, &error) ==
+        ERROR_OK)
+        return vm_wait(L);
     api->running->request_id = 0;
     lua_pushnil(L);
     lua_pushstring(L, error.text);

@@ -1,13 +1,14 @@
 /*
  * One loaded app: a Lua state with the standard libraries, within budgets.
  *
- * Time: a hook reads the thread's processor time every HOOK_STEPS instructions. When the budget is spent, it yields and
- * the thread is given up, so that a pcall cannot catch it. Where a thread cannot yield (in the comparison of a sort, or
- * while the app loads) it raises an error instead, again at every instruction until it can. Processor time is used
- * because a node that was suspended must not blame the script.
+ * Time: a hook reads the thread's processor time every HOOK_STEPS instructions. When the budget is
+ * spent, it yields and the thread is given up, so that a pcall cannot catch it. Where a thread
+ * cannot yield (in the comparison of a sort, or while the app loads) it raises an error instead,
+ * again at every instruction until it can. Processor time is used because a node that was suspended
+ * must not blame the script.
  *
- * Memory: above ports.memory_max the allocations of scripts fail, and Lua raises an error. Allocations of the host
- * itself succeed or stop the node.
+ * Memory: above ports.memory_max the allocations of scripts fail, and Lua raises an error.
+ * Allocations of the host itself succeed or stop the node.
  */
 #include "script/api/internal.h"
 
@@ -80,7 +81,8 @@ void api_interrupt(struct api *api, const char *what)
     struct vm *vm = api->entered;
     if (vm == NULL) return;
     vm->fault = what;
-    lua_sethook(api->running != NULL ? api->running->thread.L : vm->L, check_budget, LUA_MASKCOUNT, 1);
+    lua_sethook(api->running != NULL ? api->running->thread.L : vm->L, check_budget, LUA_MASKCOUNT,
+                1);
 }
 
 size_t api_memory_used(const struct api *api)
@@ -94,7 +96,8 @@ struct thread vm_take_thread(struct vm *vm)
 {
     if (vm->idle_count > 0) return vm->idle[--vm->idle_count];
     struct thread thread = {.L = lua_newthread(vm->L)};
-    if (vm->api->ports.budget_ms == 0) lua_sethook(thread.L, NULL, 0, 0); /* a hook slows every instruction */
+    /* a hook slows every instruction */
+    if (vm->api->ports.budget_ms == 0) lua_sethook(thread.L, NULL, 0, 0);
     thread.reference = luaL_ref(vm->L, LUA_REGISTRYINDEX);
     return thread;
 }
@@ -102,14 +105,16 @@ struct thread vm_take_thread(struct vm *vm)
 void vm_give_thread(struct vm *vm, struct thread thread)
 {
     lua_settop(thread.L, 0);
-    if (vm->idle_count == IDLE_THREADS_MAX || vm->has_luv) /* a late callback must not resume another request */
+    /* a late callback must not resume another request */
+    if (vm->idle_count == IDLE_THREADS_MAX || vm->has_luv)
         luaL_unref(vm->L, LUA_REGISTRYINDEX, thread.reference);
     else
         vm->idle[vm->idle_count++] = thread;
 }
 
-/* Closes the thread's to-be-closed variables, which runs functions of the script; except after an interruption, because
- * an error in a hook leaves the thread without hooks and so without a budget. */
+/* Closes the thread's to-be-closed variables, which runs functions of the script; except after an
+ * interruption, because an error in a hook leaves the thread without hooks and so without a
+ * budget. */
 void vm_close_thread(struct vm *vm, struct thread thread, bool interrupted)
 {
     if (!interrupted) {
@@ -150,7 +155,8 @@ const char *vm_error_text(struct vm *vm, lua_State *from)
 /* distance(a, b) -> the number of characters that differ */
 static int distance(lua_State *L)
 {
-    lua_pushinteger(L, (lua_Integer)suggest_distance(luaL_checkstring(L, 1), luaL_checkstring(L, 2)));
+    lua_pushinteger(L,
+                    (lua_Integer)suggest_distance(luaL_checkstring(L, 1), luaL_checkstring(L, 2)));
     return 1;
 }
 
@@ -159,11 +165,13 @@ static int add(lua_State *L)
 {
     static const char *const names[] = {"routes", "tasks", "authenticate", NULL};
     struct routes *const lists[] = {&vm_of(L)->routes, &vm_of(L)->tasks, &vm_of(L)->authenticate};
-    routes_add(lists[luaL_checkoption(L, 1, NULL, names)], lua_tostring(L, 2), luaL_ref(L, LUA_REGISTRYINDEX));
+    routes_add(lists[luaL_checkoption(L, 1, NULL, names)], lua_tostring(L, 2),
+               luaL_ref(L, LUA_REGISTRYINDEX));
     return 0;
 }
 
-/* watch(coroutine) -> coroutine. api_interrupt does not know the script's own coroutines, so they keep the hook. */
+/* watch(coroutine) -> coroutine. api_interrupt does not know the script's own coroutines, so they
+ * keep the hook. */
 static int watch(lua_State *L)
 {
     lua_sethook(lua_tothread(L, 1), check_budget, LUA_MASKCOUNT, HOOK_STEPS);
@@ -221,7 +229,8 @@ static void open_libraries(lua_State *L)
 
 /* ---- creating, calling and freeing ---- */
 
-struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, struct slice names, struct error *error)
+struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, struct slice names,
+                  struct error *error)
 {
     struct vm *vm = memory_zero(1, sizeof *vm);
     vm->api = api;
@@ -250,7 +259,8 @@ struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, str
     return vm;
 }
 
-void vm_call(struct vm *vm, const char *name, int function, struct slice argument, unsigned budget_ms)
+void vm_call(struct vm *vm, const char *name, int function, struct slice argument,
+             unsigned budget_ms)
 {
     lua_State *L = vm->L;
     if (function == LUA_REFNIL) return;
@@ -261,7 +271,8 @@ void vm_call(struct vm *vm, const char *name, int function, struct slice argumen
     int status = lua_pcall(L, 1, 0, -3);
     vm_leave(vm);
     if (status != LUA_OK)
-        api_log(L, LOG_LEVEL_ERROR, lua_pushfstring(L, "api.%s() failed: %s", name, lua_tostring(L, -1)));
+        api_log(L, LOG_LEVEL_ERROR,
+                lua_pushfstring(L, "api.%s() failed: %s", name, lua_tostring(L, -1)));
     lua_settop(L, 0);
 }
 

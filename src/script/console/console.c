@@ -14,9 +14,10 @@
 #include <string.h>
 #include <time.h>
 
-#define HOOK_EVENTS    (LUA_MASKCOUNT | LUA_MASKCALL)
-#define HOOK_STEPS     8               /* The hook runs often, because one instruction can copy or compare megabytes. */
-#define CHECK_NS       UINT64_C(50000) /* The budget is checked at this interval. */
+#define HOOK_EVENTS (LUA_MASKCOUNT | LUA_MASKCALL)
+/* The hook runs often, because one instruction can copy or compare megabytes. */
+#define HOOK_STEPS     8
+#define CHECK_NS       UINT64_C(50000)    /* The budget is checked at this interval. */
 #define STUCK_NS       UINT64_C(20000000) /* An evaluation may run so long where it cannot yield. */
 #define OUTPUT_MAX     (64 * 1024)
 #define NANOSECONDS_MS UINT64_C(1000000)
@@ -32,7 +33,8 @@ struct console {
     bool paused;       /* it yielded because its slice was over */
     bool cancelled, exhausted;
     uint64_t slice_began_ns, slice_ns, spent_ns;
-    uint64_t overdue_ns;  /* The processor time since which it should have yielded but could not; 0: none. */
+    /* The processor time since which it should have yielded but could not; 0: none. */
+    uint64_t overdue_ns;
     uint64_t checked_ns;  /* The monotonic time of the last check. */
     struct heap heap;     /* limited while scripts run */
     struct buffer output; /* printed */
@@ -47,7 +49,8 @@ static struct console *console_of(lua_State *L)
 
 /* ---- budgets ---- */
 
-/* Reading the processor time takes a system call, so the cheaper monotonic clock decides when to do that. */
+/* Reading the processor time takes a system call, so the cheaper monotonic clock decides when to do
+ * that. */
 static bool is_check_due(struct console *console)
 {
     struct timespec now;
@@ -63,14 +66,16 @@ static void check_budget(lua_State *L, lua_Debug *where);
 static void raise_stuck(lua_State *L)
 {
     lua_sethook(L, check_budget, HOOK_EVENTS, 1);
-    luaL_error(L, console_of(L)->cancelled ? "cancelled"
-                                           : "it ran for too long where it cannot be interrupted, such as in a pattern "
-                                             "or a coroutine: do the work in smaller pieces");
+    luaL_error(L, console_of(L)->cancelled
+                      ? "cancelled"
+                      : "it ran for too long where it cannot be interrupted, such as in a pattern "
+                        "or a coroutine: do the work in smaller pieces");
 }
 
 /*
- * Has an evaluation that cannot yield now failed to yield for STUCK_NS? The time counts from the first check after the
- * end of the slice, so that a slow C function which has already finished its work keeps its result.
+ * Has an evaluation that cannot yield now failed to yield for STUCK_NS? The time counts from the
+ * first check after the end of the slice, so that a slow C function which has already finished its
+ * work keeps its result.
  */
 static bool is_stuck(struct console *console, uint64_t now_ns)
 {
@@ -79,23 +84,26 @@ static bool is_stuck(struct console *console, uint64_t now_ns)
     return now_ns - console->overdue_ns > STUCK_NS;
 }
 
-/* Ends an evaluation that is stuck in a C function. Patterns call it as they work, and the hook for each callback. */
+/* Ends an evaluation that is stuck in a C function. Patterns call it as they work, and the hook for
+ * each callback. */
 static void check_stuck(lua_State *L, uint64_t steps)
 {
     struct console *console = console_of(L);
     (void)steps;
-    if (!is_check_due(console) || !is_stuck(console, budget_clock_ns(CLOCK_THREAD_CPUTIME_ID))) return;
+    if (!is_check_due(console) || !is_stuck(console, budget_clock_ns(CLOCK_THREAD_CPUTIME_ID)))
+        return;
     console->exhausted = true;
     raise_stuck(L);
 }
 
 /*
- * At the end of a slice the evaluation yields. Only its own thread can yield, and only outside of C functions;
- * elsewhere it continues for up to STUCK_NS. When the budget is spent, the evaluation yields for the last time. Where
- * it cannot yield it raises an error, again at every instruction until it can, so that a pcall cannot catch it.
+ * At the end of a slice the evaluation yields. Only its own thread can yield, and only outside of C
+ * functions; elsewhere it continues for up to STUCK_NS. When the budget is spent, the evaluation
+ * yields for the last time. Where it cannot yield it raises an error, again at every instruction
+ * until it can, so that a pcall cannot catch it.
  *
- * Nested calls are limited here, because Lua's own limit starts again with each slice: the stack could grow until every
- * error moved megabytes of it, and a slice would not end.
+ * Nested calls are limited here, because Lua's own limit starts again with each slice: the stack
+ * could grow until every error moved megabytes of it, and a slice would not end.
  */
 static void check_budget(lua_State *L, lua_Debug *where)
 {
@@ -103,15 +111,19 @@ static void check_budget(lua_State *L, lua_Debug *where)
     bool can_yield = L == console->thread && lua_isyieldable(L);
     if (can_yield) console->overdue_ns = 0;
     if (where->event != LUA_HOOKCOUNT) {
-        if (!can_yield && lua_getstack(L, 1, where)) check_stuck(L, 0); /* The console's own calls have no caller. */
+        /* The console's own calls have no caller. */
+        if (!can_yield && lua_getstack(L, 1, where)) check_stuck(L, 0);
         return;
     }
     if (!console->exhausted && !console->cancelled && !is_check_due(console)) return;
     uint64_t in_slice = budget_clock_ns(CLOCK_THREAD_CPUTIME_ID) - console->slice_began_ns;
     if (lua_getstack(L, CALLS_MAX, where)) console->exhausted = true;
-    if (console->spent_ns + in_slice > CONSOLE_BUDGET_MS * NANOSECONDS_MS) console->exhausted = true;
-    if (!can_yield && is_stuck(console, console->slice_began_ns + in_slice)) console->exhausted = true;
-    if (!console->exhausted && !console->cancelled && (in_slice < console->slice_ns || !can_yield)) return;
+    if (console->spent_ns + in_slice > CONSOLE_BUDGET_MS * NANOSECONDS_MS)
+        console->exhausted = true;
+    if (!can_yield && is_stuck(console, console->slice_began_ns + in_slice))
+        console->exhausted = true;
+    if (!console->exhausted && !console->cancelled && (in_slice < console->slice_ns || !can_yield))
+        return;
     if (can_yield) {
         console->paused = true;
         lua_yield(L, 0);
@@ -123,9 +135,9 @@ static void check_budget(lua_State *L, lua_Debug *where)
 /* ---- handles ---- */
 
 /*
- * `state` consists of read-only handles. A handle is a userdata that holds the path of its table: all keys from the
- * root on, as msgpack. Each use follows that path again, because the state may change between slices. So a handle keeps
- * no memory of the tree alive, and never shows old data.
+ * `state` consists of read-only handles. A handle is a userdata that holds the path of its table:
+ * all keys from the root on, as msgpack. Each use follows that path again, because the state may
+ * change between slices. So a handle keeps no memory of the tree alive, and never shows old data.
  */
 
 static bool is_handle(lua_State *L, int at)
@@ -157,7 +169,8 @@ static const struct state_table *table_of(lua_State *L, int at)
     const struct state_table *table = state_root(state);
     for (struct mp_reader keys = mp_reader_of(path); table != NULL && !mp_at_end(&keys);)
         table = state_get_table(table, tree_read_key(&keys));
-    if (table == NULL) luaL_error(L, "%s no longer exists: the state has changed", push_name(L, path));
+    if (table == NULL)
+        luaL_error(L, "%s no longer exists: the state has changed", push_name(L, path));
     return table;
 }
 
@@ -169,7 +182,8 @@ static void push_value(lua_State *L, struct state_key key, struct state_value va
     buffer_clear(path);
     buffer_append_slice(path, check_path(L, 1));
     tree_write_key(key, path);
-    value_push_text(L, buffer_slice(path)); /* A finalizer that runs in the next line may use the buffer. */
+    /* A finalizer that runs in the next line may use the buffer. */
+    value_push_text(L, buffer_slice(path));
     void *handle = lua_newuserdatauv(L, lua_rawlen(L, -1), 0);
     memcpy(handle, lua_tostring(L, -2), lua_rawlen(L, -2));
     luaL_setmetatable(L, HANDLE);
@@ -197,8 +211,8 @@ static int handle_equal(lua_State *L)
     return 1;
 }
 
-/* Pushes the next key in a range of the handle at 1, and its value. The last key is on top; nil asks for the first key.
- * Each step searches again, because the state may have changed. */
+/* Pushes the next key in a range of the handle at 1, and its value. The last key is on top; nil
+ * asks for the first key. Each step searches again, because the state may have changed. */
 static int push_next(lua_State *L, struct state_range range)
 {
     const struct state_table *table = table_of(L, 1);
@@ -258,8 +272,8 @@ static const struct state_table *ranked_table(lua_State *L, int at)
     return lua_type(L, at) == LUA_TUSERDATA ? table_of(L, at) : NULL;
 }
 
-/* Sets the global `state` and the functions of ranges.h. Pushes what lua/moonclave/console.lua needs to complete the
- * handles, and returns the number of these values. */
+/* Sets the global `state` and the functions of ranges.h. Pushes what lua/moonclave/console.lua
+ * needs to complete the handles, and returns the number of these values. */
 static int open_state(lua_State *L)
 {
     static const luaL_Reg methods[] = {
@@ -298,7 +312,8 @@ static int get_report(lua_State *L)
     struct console *console = console_of(L);
     buffer_clear(&console->scratch);
     console->ports.get_report(console->ports.context, lua_tostring(L, 1), &console->scratch);
-    value_push_text(L, buffer_slice(&console->scratch)); /* A finalizer may use the buffer during the next line. */
+    /* A finalizer may use the buffer during the next line. */
+    value_push_text(L, buffer_slice(&console->scratch));
     value_push_bytes(L, value_text(L, -1));
     return 1;
 }
@@ -326,7 +341,8 @@ static int open_libraries(lua_State *L)
 struct console *console_new(const struct console_ports *ports)
 {
     struct console *console = memory_zero(1, sizeof *console);
-    console->budget = (struct budget){.steps_left = -1, .block_max = SIZE_MAX, .overdraw = check_stuck};
+    console->budget =
+        (struct budget){.steps_left = -1, .block_max = SIZE_MAX, .overdraw = check_stuck};
     console->ports = *ports;
     console->heap.max = CONSOLE_MEMORY_MAX;
     console->L = lua_newstate(heap_allocate, &console->heap);
@@ -349,9 +365,9 @@ void console_free(struct console *console)
 /* ---- values as bytes, within limits ---- */
 
 /*
- * The result of an evaluation as bytes. A table of the state is copied up to the limits below; the result says whether
- * something was left out. A value that is not plain data, such as a function or a table that contains itself, is
- * replaced by its text.
+ * The result of an evaluation as bytes. A table of the state is copied up to the limits below; the
+ * result says whether something was left out. A value that is not plain data, such as a function or
+ * a table that contains itself, is replaced by its text.
  */
 
 #define DEPTH_MAX 8
@@ -365,13 +381,15 @@ struct result {
     bool cut;
 };
 
-static struct result *current; /* A value_foreign has no context, and results are written one at a time. */
+/* A value_foreign has no context, and results are written one at a time. */
+static struct result *current;
 
 /* Returns how many of the table's keys fit into the result. */
 static uint32_t admit(struct result *result, const struct state_table *table, int depth)
 {
     uint64_t count = state_count(table);
-    size_t capacity = depth >= DEPTH_MAX || result->out->size > BYTES_MAX ? 0 : ITEMS_MAX - result->items;
+    size_t capacity =
+        depth >= DEPTH_MAX || result->out->size > BYTES_MAX ? 0 : ITEMS_MAX - result->items;
     if (count > capacity) {
         result->cut = true;
         count = capacity;
@@ -429,7 +447,8 @@ static int write_one(lua_State *L)
     return 0;
 }
 
-/* If the text stands for the contents of a table, or for a string that is too long, the result counts as cut. */
+/* If the text stands for the contents of a table, or for a string that is too long, the result
+ * counts as cut. */
 static int write_as_text(lua_State *L)
 {
     bool shows_itself = lua_istable(L, 1) && luaL_getmetafield(L, 1, "__tostring") != LUA_TNIL;
@@ -439,7 +458,8 @@ static int write_as_text(lua_State *L)
         return 0;
     }
     if (!shows_itself && (lua_istable(L, 1) || is_handle(L, 1))) current->cut = true;
-    bool has_address = lua_isfunction(L, 1) || lua_isthread(L, 1); /* An address is of no use to people. */
+    /* An address is of no use to people. */
+    bool has_address = lua_isfunction(L, 1) || lua_isthread(L, 1);
     if (has_address)
         lua_pushstring(L, luaL_typename(L, 1));
     else
@@ -448,7 +468,8 @@ static int write_as_text(lua_State *L)
     return 0;
 }
 
-/* Calls `how` with the value on top. Returns false, and removes what it has written, if it raises. */
+/* Calls `how` with the value on top. Returns false, and removes what it has written, if it
+ * raises. */
 static bool attempt(lua_State *L, lua_CFunction how)
 {
     size_t before = current->out->size;
@@ -460,7 +481,8 @@ static bool attempt(lua_State *L, lua_CFunction how)
     return false;
 }
 
-/* Writes the values from `first` to the top, and the printed output. Runs no code of a script except __tostring. */
+/* Writes the values from `first` to the top, and the printed output. Runs no code of a script
+ * except __tostring. */
 static void write_result(struct console *console, lua_State *from, int first, struct buffer *out)
 {
     struct buffer values = {0};
@@ -484,7 +506,8 @@ static void write_result(struct console *console, lua_State *from, int first, st
     mp_put_u64(&map, "count", (uint64_t)count);
     mp_put_boolean(&map, "cut", result.cut || console->output_cut);
     mp_write_array(mp_put(&map, "nils"), (uint32_t)count);
-    for (int i = 0; i < count; i++) mp_write_boolean(out, lua_isnil(from, first + i));
+    for (int i = 0; i < count; i++)
+        mp_write_boolean(out, lua_isnil(from, first + i));
     mp_write_string(mp_put(&map, "output"), buffer_slice(&console->output));
     mp_write_raw(mp_put(&map, "values"), buffer_slice(&values));
     buffer_deinit(&values);
@@ -545,14 +568,17 @@ static int to_text(lua_State *L)
     return 1;
 }
 
-static enum error_code finish(struct console *console, int status, int count, struct buffer *out, struct error *error)
+static enum error_code finish(struct console *console, int status, int count, struct buffer *out,
+                              struct error *error)
 {
     lua_State *thread = console->thread;
     if (console->cancelled) return error_set(error, ERROR_SCRIPT, "cancelled");
     if (console->exhausted && status == LUA_YIELD)
-        return error_set(error, ERROR_SCRIPT, "ended: it ran for more than %d ms, or nested more than %d calls",
+        return error_set(error, ERROR_SCRIPT,
+                         "ended: it ran for more than %d ms, or nested more than %d calls",
                          CONSOLE_BUDGET_MS, CALLS_MAX);
-    if (status == LUA_YIELD) return error_set(error, ERROR_SCRIPT, "attempt to yield from outside a coroutine");
+    if (status == LUA_YIELD)
+        return error_set(error, ERROR_SCRIPT, "attempt to yield from outside a coroutine");
     if (status == LUA_OK) {
         write_result(console, thread, lua_gettop(thread) - count + 1, out);
         return ERROR_OK;
@@ -563,8 +589,8 @@ static enum error_code finish(struct console *console, int status, int count, st
     return ERROR_SCRIPT;
 }
 
-bool console_step(struct console *console, unsigned slice_us, struct buffer *out, enum error_code *code,
-                  struct error *error)
+bool console_step(struct console *console, unsigned slice_us, struct buffer *out,
+                  enum error_code *code, struct error *error)
 {
     int count = 0, status = LUA_YIELD;
     console->paused = false;
@@ -575,7 +601,8 @@ bool console_step(struct console *console, unsigned slice_us, struct buffer *out
     if (!console->cancelled) status = lua_resume(console->thread, console->L, 0, &count);
     console->heap.limited = false;
     console->spent_ns += budget_clock_ns(CLOCK_THREAD_CPUTIME_ID) - console->slice_began_ns;
-    if (status == LUA_YIELD && console->paused && !console->exhausted && !console->cancelled) return true;
+    if (status == LUA_YIELD && console->paused && !console->exhausted && !console->cancelled)
+        return true;
     console->slice_began_ns = budget_clock_ns(CLOCK_THREAD_CPUTIME_ID);
     console->overdue_ns = 0;
     *code = finish(console, status, count, out, error);

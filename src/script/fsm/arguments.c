@@ -1,14 +1,16 @@
 /*
  * The arguments that an app declares for its commands and queries:
  *
- *   fsm.arguments = { range = { owner = "string", limit = { type = "integer", default = 10, min = 1 } } }
+ *   fsm.arguments = { range = { owner = "string", limit = { type = "integer", default = 10, min = 1
+ *   } } }
  *
- * lua/moonclave/arguments.lua checks the declarations and makes rules of them. This file applies the rules to each
- * call, whatever interface it comes from. URLs and forms contain only text, so text in the form of the declared number
- * or boolean is converted. Null means missing, except for the type "any". Commands without a declaration take anything.
+ * lua/moonclave/arguments.lua checks the declarations and makes rules of them. This file applies
+ * the rules to each call, whatever interface it comes from. URLs and forms contain only text, so
+ * text in the form of the declared number or boolean is converted. Null means missing, except for
+ * the type "any". Commands without a declaration take anything.
  *
- * Of several mistakes in a table, every node reports the same: a wrong value before an unknown name, and that before a
- * missing one; of each kind, the first by name.
+ * Of several mistakes in a table, every node reports the same: a wrong value before an unknown
+ * name, and that before a missing one; of each kind, the first by name.
  */
 #include "script/fsm/internal.h"
 
@@ -21,8 +23,8 @@
 
 #define TEXT_SHOWN 40 /* An error shows so many bytes of a wrong value. */
 
-/* ---- types: each conversion pushes what the value on top stands for, or returns false. `text` is that value if it is
- * a string, and empty otherwise. ---- */
+/* ---- types: each conversion pushes what the value on top stands for, or returns false. `text` is
+ * that value if it is a string, and empty otherwise. ---- */
 
 static bool to_boolean(lua_State *L, struct slice text)
 {
@@ -42,7 +44,8 @@ static bool to_integer(lua_State *L, struct slice text)
     return true;
 }
 
-/* Only decimal text is accepted, although Lua would also read "0x10" and " 1 ". 1e999 is refused, as in JSON. */
+/* Only decimal text is accepted, although Lua would also read "0x10" and " 1 ". 1e999 is refused,
+ * as in JSON. */
 static bool to_number(lua_State *L, struct slice text)
 {
     const char *digits = (const char *)text.data;
@@ -56,7 +59,8 @@ static bool to_list(lua_State *L, struct slice text)
     const int list = lua_gettop(L);
     if (!lua_istable(L, list) || value_tag_of(L, list) == VALUE_OBJECT) return false;
     lua_Integer left = value_count_keys(L, list);
-    for (; left > 0 && lua_rawgeti(L, list, left) != LUA_TNIL; left--) lua_pop(L, 1);
+    for (; left > 0 && lua_rawgeti(L, list, left) != LUA_TNIL; left--)
+        lua_pop(L, 1);
     lua_settop(L, list);
     if (left == 0) lua_pushvalue(L, list);
     return left == 0;
@@ -67,13 +71,18 @@ static const struct type {
     int accepted; /* the Lua type whose values need no conversion */
     bool (*convert)(lua_State *L, struct slice text);
 } types[] = {
-    {"any", LUA_TNONE, NULL},           {"list", LUA_TNONE, to_list},       {"boolean", LUA_TBOOLEAN, to_boolean},
-    {"integer", LUA_TNONE, to_integer}, {"number", LUA_TNUMBER, to_number}, {"string", LUA_TSTRING, NULL},
+    {"any", LUA_TNONE, NULL},
+    {"list", LUA_TNONE, to_list},
+    {"boolean", LUA_TBOOLEAN, to_boolean},
+    {"integer", LUA_TNONE, to_integer},
+    {"number", LUA_TNUMBER, to_number},
+    {"string", LUA_TSTRING, NULL},
     {"table", LUA_TTABLE, NULL},
 };
 static const struct type *const any = &types[0], *const list = &types[1];
 
-/* An element of fsm->arguments, as arguments.lua describes it. Slices are borrowed from fsm->types; empty: absent. */
+/* An element of fsm->arguments, as arguments.lua describes it. Slices are borrowed from fsm->types;
+ * empty: absent. */
 struct fsm_rule {
     const struct type *type;
     struct slice name, text, takes, place;
@@ -98,9 +107,12 @@ static const struct fsm_rule *rule_at(lua_State *L, uint64_t position)
 
 static const char *push_path(lua_State *L, const struct place *place)
 {
-    if (place->position > 0) return lua_pushfstring(L, "%s[%I]", push_path(L, place->outer), place->position);
+    if (place->position > 0)
+        return lua_pushfstring(L, "%s[%I]", push_path(L, place->outer), place->position);
     const char *name = value_push_text(L, place->name);
-    return place->outer && place->outer->outer ? lua_pushfstring(L, "%s.%s", push_path(L, place->outer), name) : name;
+    return place->outer && place->outer->outer
+               ? lua_pushfstring(L, "%s.%s", push_path(L, place->outer), name)
+               : name;
 }
 
 static const char *push_function(lua_State *L, const struct place *place)
@@ -119,28 +131,38 @@ static const char *push_shown(lua_State *L)
     if (lua_type(L, -1) != LUA_TSTRING) return lua_pushfstring(L, "a %s", luaL_typename(L, -1));
     struct slice text = value_text(L, -1), shown = {text.data, utf8_prefix_size(text, TEXT_SHOWN)};
     if (!utf8_valid(text)) return "these bytes";
-    return lua_pushfstring(L, "the text \"%s\"%s", value_push_text(L, shown), shown.size < text.size ? "..." : "");
+    return lua_pushfstring(L, "the text \"%s\"%s", value_push_text(L, shown),
+                           shown.size < text.size ? "..." : "");
 }
 
 /* `shown` describes the wrong value; null: the value is missing. */
-static const char *explain(lua_State *L, const struct fsm_rule *rule, const struct place *place, const char *shown)
+static const char *explain(lua_State *L, const struct fsm_rule *rule, const struct place *place,
+                           const char *shown)
 {
     luaL_checkstack(L, 100, NULL); /* for the path */
-    const char *function = push_function(L, place), *path = push_path(L, place), *text = value_push_text(L, rule->text);
-    if (!shown) return lua_pushfstring(L, "%s: the argument '%s' is missing: give %s", function, path, text);
-    return lua_pushfstring(L, "%s: the argument '%s' must be %s, not %s", function, path, text, shown);
+    const char *function = push_function(L, place), *path = push_path(L, place),
+               *text = value_push_text(L, rule->text);
+    if (!shown)
+        return lua_pushfstring(L, "%s: the argument '%s' is missing: give %s", function, path,
+                               text);
+    return lua_pushfstring(L, "%s: the argument '%s' must be %s, not %s", function, path, text,
+                           shown);
 }
 
-/* The table on top has a key that the rule does not have. The order of the walk differs between nodes. */
-static const char *explain_unknown(lua_State *L, const struct fsm_rule *rule, const struct place *place)
+/* The table on top has a key that the rule does not have. The order of the walk differs between
+ * nodes. */
+static const char *explain_unknown(lua_State *L, const struct fsm_rule *rule,
+                                   const struct place *place)
 {
     struct place unknown = {.outer = place};
     for (lua_pushnil(L); lua_next(L, -2); lua_pop(L, 1)) {
         const bool named = lua_type(L, -2) == LUA_TSTRING;
         const struct slice name = named ? value_text(L, -2) : slice_text("without a name");
         uint64_t i = 0;
-        while (i < rule->count && !(named && slice_equal(rule_at(L, rule->first + i)->name, name))) i++;
-        if (i == rule->count && (!unknown.name.data || slice_compare(name, unknown.name) < 0)) unknown.name = name;
+        while (i < rule->count && !(named && slice_equal(rule_at(L, rule->first + i)->name, name)))
+            i++;
+        if (i == rule->count && (!unknown.name.data || slice_compare(name, unknown.name) < 0))
+            unknown.name = name;
     }
     luaL_checkstack(L, 200, NULL); /* for two paths */
     const char *function = push_function(L, place), *path = push_path(L, &unknown);
@@ -149,7 +171,8 @@ static const char *explain_unknown(lua_State *L, const struct fsm_rule *rule, co
                            value_push_text(L, rule->takes));
 }
 
-/* ---- checks: each takes the value on top, and leaves it there in its declared form; or returns what is wrong ---- */
+/* ---- checks: each takes the value on top, and leaves it there in its declared form; or returns
+ * what is wrong ---- */
 
 static const char *check(lua_State *L, const struct fsm_rule *rule, const struct place *place);
 
@@ -160,13 +183,15 @@ static void push_declared(lua_State *L, struct slice value)
     value_push_data(L, &reader);
 }
 
-static const char *check_fields(lua_State *L, const struct fsm_rule *rule, const struct place *place)
+static const char *check_fields(lua_State *L, const struct fsm_rule *rule,
+                                const struct place *place)
 {
     const int table = lua_gettop(L);
     const struct fsm_rule *missing = NULL, *first = rule_at(L, rule->first);
     lua_Integer unknown = value_count_keys(L, table);
     budget_charge(L, (uint64_t)unknown + rule->count);
-    for (const struct fsm_rule *field = first; field < first + rule->count; field++, lua_settop(L, table)) {
+    for (const struct fsm_rule *field = first; field < first + rule->count;
+         field++, lua_settop(L, table)) {
         value_push_text(L, field->name);
         lua_pushvalue(L, -1);
         const int given = lua_rawget(L, table);
@@ -174,12 +199,15 @@ static const char *check_fields(lua_State *L, const struct fsm_rule *rule, const
         if (given == LUA_TNIL || (field->type != any && value_is_null(L, -1))) {
             lua_pop(L, 1);
             if (field->required && !missing) missing = field;
-            if (field->initial.size > 0) value_set_tag(L, table, VALUE_OBJECT); /* An empty table is a list. */
+            /* An empty table is a list. */
+            if (field->initial.size > 0) value_set_tag(L, table, VALUE_OBJECT);
             field->initial.size > 0 ? push_declared(L, field->initial) : lua_pushnil(L);
         }
-        const char *wrong = lua_isnil(L, -1) ? NULL : check(L, field, &(struct place){place, field->name, 0});
+        const char *wrong =
+            lua_isnil(L, -1) ? NULL : check(L, field, &(struct place){place, field->name, 0});
         if (wrong) return wrong;
-        if (given != field->type->accepted && (given != LUA_TNIL || !lua_isnil(L, -1))) lua_rawset(L, table);
+        if (given != field->type->accepted && (given != LUA_TNIL || !lua_isnil(L, -1)))
+            lua_rawset(L, table);
     }
     if (unknown > 0) return explain_unknown(L, rule, place);
     return missing ? explain(L, missing, &(struct place){place, missing->name, 0}, NULL) : NULL;
@@ -191,21 +219,24 @@ static const char *check_items(lua_State *L, const struct fsm_rule *rule, const 
     budget_charge(L, (uint64_t)count);
     for (lua_Integer i = 1; i <= count; i++) {
         lua_rawgeti(L, -1, i);
-        const char *wrong = check(L, rule_at(L, rule->first), &(struct place){.outer = place, .position = i});
+        const char *wrong =
+            check(L, rule_at(L, rule->first), &(struct place){.outer = place, .position = i});
         if (wrong) return wrong;
         lua_rawseti(L, -2, i);
     }
     return NULL;
 }
 
-/* Counts the characters of the string on top, or its bytes if it is not UTF-8; or the items of a list. */
+/* Counts the characters of the string on top, or its bytes if it is not UTF-8; or the items of a
+ * list. */
 static lua_Integer length_of(lua_State *L)
 {
     if (lua_istable(L, -1)) return (lua_Integer)lua_rawlen(L, -1);
     const struct slice text = value_text(L, -1);
     size_t length = text.size;
     budget_charge_bytes(L, text.size);
-    for (size_t i = utf8_valid(text) ? 0 : text.size; i < text.size; i++) length -= (text.data[i] & 0xc0) == 0x80;
+    for (size_t i = utf8_valid(text) ? 0 : text.size; i < text.size; i++)
+        length -= (text.data[i] & 0xc0) == 0x80;
     return (lua_Integer)length;
 }
 
@@ -219,7 +250,9 @@ static const char *check_range(lua_State *L, const struct fsm_rule *rule, const 
     fits = fits && (!value_push_bytes(L, rule->max) || lua_compare(L, measure, -1, LUA_OPLE));
     lua_settop(L, fits ? value : measure);
     if (fits) return NULL;
-    return explain(L, rule, place, has_length ? lua_pushfstring(L, "one of %I", lua_tointeger(L, -1)) : push_shown(L));
+    return explain(L, rule, place,
+                   has_length ? lua_pushfstring(L, "one of %I", lua_tointeger(L, -1))
+                              : push_shown(L));
 }
 
 static bool is_choice(lua_State *L, struct slice choices)
@@ -239,11 +272,13 @@ static const char *check(lua_State *L, const struct fsm_rule *rule, const struct
     const struct type *type = rule->type;
     const int given = lua_type(L, -1);
     if (type != any && given != type->accepted) {
-        if (!type->convert || !type->convert(L, given == LUA_TSTRING ? value_text(L, -1) : slice_text("")))
+        if (!type->convert ||
+            !type->convert(L, given == LUA_TSTRING ? value_text(L, -1) : slice_text("")))
             return explain(L, rule, place, push_shown(L));
         lua_replace(L, -2);
     }
-    if (rule->one_of.size > 0 && !is_choice(L, rule->one_of)) return explain(L, rule, place, push_shown(L));
+    if (rule->one_of.size > 0 && !is_choice(L, rule->one_of))
+        return explain(L, rule, place, push_shown(L));
     const char *wrong = rule->min.size + rule->max.size > 0 ? check_range(L, rule, place) : NULL;
     if (wrong || (type != list && rule->takes.size == 0)) return wrong;
     luaL_checkstack(L, LUA_MINSTACK, NULL);
@@ -254,7 +289,9 @@ bool fsm_push_arguments(lua_State *L, struct slice bytes, bool keep_nulls)
 {
     struct mp_reader reader = mp_reader_of(bytes);
     if (bytes.size > 0) {
-        if (!(keep_nulls ? value_push_data : value_push_arguments)(L, &reader) || !mp_at_end(&reader)) return false;
+        if (!(keep_nulls ? value_push_data : value_push_arguments)(L, &reader) ||
+            !mp_at_end(&reader))
+            return false;
         if (!lua_isnil(L, -1)) return true;
         lua_pop(L, 1);
     }
@@ -262,15 +299,18 @@ bool fsm_push_arguments(lua_State *L, struct slice bytes, bool keep_nulls)
     return true;
 }
 
-const char *fsm_push_declared_arguments(lua_State *L, const struct fsm_function *function, struct slice bytes)
+const char *fsm_push_declared_arguments(lua_State *L, const struct fsm_function *function,
+                                        struct slice bytes)
 {
     if (!fsm_push_arguments(L, bytes, function->rule != NULL))
-        return "the arguments are malformed or nested too deep, or a key is not a string or an integer";
+        return "the arguments are malformed or nested too deep, or a key is not a string or an "
+               "integer";
     if (!function->rule) return NULL;
-    if (lua_istable(L, -1)) return check_fields(L, function->rule, &(struct place){.name = function->name});
+    if (lua_istable(L, -1))
+        return check_fields(L, function->rule, &(struct place){.name = function->name});
     const char *type = luaL_typename(L, -1);
-    return lua_pushfstring(L, "%s takes named arguments, in a table, not a %s", value_push_text(L, function->name),
-                           type);
+    return lua_pushfstring(L, "%s takes named arguments, in a table, not a %s",
+                           value_push_text(L, function->name), type);
 }
 
 /* ---- while the app loads ---- */
@@ -280,7 +320,8 @@ static void add_rule(struct fsm *fsm, struct slice row)
     struct fsm_rule rule = {.type = types, .required = mp_is_true(row, "required")};
     struct slice type;
     (void)mp_get_string(row, "type", &type);
-    while (!slice_equal(type, slice_text(rule.type->name))) rule.type++;
+    while (!slice_equal(type, slice_text(rule.type->name)))
+        rule.type++;
     (void)mp_get_string(row, "name", &rule.name);
     (void)mp_get_string(row, "place", &rule.place);
     (void)mp_get_string(row, "text", &rule.text);
@@ -302,7 +343,8 @@ static void assign_rule(lua_State *L, const struct fsm_rule *rule)
     if (command) command->rule = rule;
     if (query) query->rule = rule;
     if (command || query) return;
-    luaL_error(L, "fsm.lua: %s: there is no command and no query of that name", value_push_text(L, rule->place));
+    luaL_error(L, "fsm.lua: %s: there is no command and no query of that name",
+               value_push_text(L, rule->place));
 }
 
 static void check_default(lua_State *L, const struct fsm_rule *rule)
@@ -322,9 +364,11 @@ void fsm_take_arguments(lua_State *L, int module)
     fsm_encode_plain(L, lua_gettop(L), &fsm->types);
     struct mp_reader rows;
     struct slice row;
-    if (!fsm_convert("moonclave/arguments.lua", NULL, &fsm->types, &row)) luaL_error(L, "%s", value_push_text(L, row));
+    if (!fsm_convert("moonclave/arguments.lua", NULL, &fsm->types, &row))
+        luaL_error(L, "%s", value_push_text(L, row));
     const uint32_t count = mp_get_array(buffer_slice(&fsm->types), "rules", &rows);
-    for (uint32_t i = 0; i < count && mp_skip(&rows, &row); i++) add_rule(fsm, row);
+    for (uint32_t i = 0; i < count && mp_skip(&rows, &row); i++)
+        add_rule(fsm, row);
     for (uint32_t i = 0; i < count; i++) {
         if (i < rule_at(L, 0)->first) assign_rule(L, rule_at(L, i));
         if (rule_at(L, i)->initial.size > 0) check_default(L, rule_at(L, i));

@@ -1,14 +1,15 @@
 /*
- * Assigns Lua values to the state tree. A table is first built outside the tree and then put into it as a whole, so
- * that a refused table changes nothing. Building walks a Lua table in no particular order. If it fails,
- * value_encode_with walks the table again in the order of its keys to find the reason, so that the error is the same on
- * every node.
+ * Assigns Lua values to the state tree. A table is first built outside the tree and then put into
+ * it as a whole, so that a refused table changes nothing. Building walks a Lua table in no
+ * particular order. If it fails, value_encode_with walks the table again in the order of its keys
+ * to find the reason, so that the error is the same on every node.
  *
  * Afterwards the Lua table becomes the handle of what was built (fsm_adopt).
  *
- * The kind of a table decides whether clients get a JSON array or an object. A table that is stored with the keys 1..n
- * is an array, and any other is an object. A tag (values.h) overrides that. Lua writes an empty list as {} too, so an
- * empty table without a tag is undecided: it is an object, but becomes an array if its first key is appended.
+ * The kind of a table decides whether clients get a JSON array or an object. A table that is stored
+ * with the keys 1..n is an array, and any other is an object. A tag (values.h) overrides that. Lua
+ * writes an empty list as {} too, so an empty table without a tag is undecided: it is an object,
+ * but becomes an array if its first key is appended.
  */
 #include "script/fsm/internal.h"
 
@@ -27,8 +28,8 @@ struct builder {
 
 /* ---- building, without ever raising ---- */
 
-/* Counts steps, and returns false above the limit. A table that contains one table many times is small in Lua and large
- * in the tree. */
+/* Counts steps, and returns false above the limit. A table that contains one table many times is
+ * small in Lua and large in the tree. */
 static bool spend(struct builder *builder, size_t bytes)
 {
     builder->steps += FSM_ITEM_STEPS + bytes / BYTES_PER_STEP;
@@ -51,8 +52,8 @@ static bool add_bytes(struct builder *builder, uint64_t bytes)
     return builder->bytes <= builder->bytes_max;
 }
 
-/* Builds a small table without nested tables in its packed form, for the same steps as build_keys. Returns null, and
- * spends nothing, for any other table or if the steps run out. */
+/* Builds a small table without nested tables in its packed form, for the same steps as build_keys.
+ * Returns null, and spends nothing, for any other table or if the steps run out. */
 static struct state_table *build_record(struct builder *builder, int at, enum value_tag tag)
 {
     lua_State *L = builder->L;
@@ -64,7 +65,8 @@ static struct state_table *build_record(struct builder *builder, int at, enum va
         bool good = count++ < STATE_FIELDS_MAX && tree_to_key(L, -2, &field->key) &&
                     spend(&trial, field->key.is_string ? field->key.string.size : 0);
         if (good) field->value = tree_value(L, -1);
-        if (good && field->value.type == STATE_STRING) good = spend(&trial, field->value.string.size);
+        if (good && field->value.type == STATE_STRING)
+            good = spend(&trial, field->value.string.size);
         if (good && field->value.type != STATE_TABLE) continue;
         lua_pop(L, 2);
         return NULL;
@@ -75,7 +77,8 @@ static struct state_table *build_record(struct builder *builder, int at, enum va
     return record;
 }
 
-static struct state_table *build_keys(struct builder *builder, int at, enum value_tag tag, unsigned levels)
+static struct state_table *build_keys(struct builder *builder, int at, enum value_tag tag,
+                                      unsigned levels)
 {
     lua_State *L = builder->L;
     struct state_table *table = state_build(tag == VALUE_OBJECT);
@@ -124,8 +127,9 @@ static bool is_storable(lua_State *L, int at)
     return value_is_storable(L, at);
 }
 
-/* The builder has stopped at the first problem that it met, and another node may have met another one first. So this
- * function looks for each kind in turn: a mistake in the value, too many bytes, too many steps. */
+/* The builder has stopped at the first problem that it met, and another node may have met another
+ * one first. So this function looks for each kind in turn: a mistake in the value, too many bytes,
+ * too many steps. */
 static _Noreturn void raise_build_error(lua_State *L, int at, unsigned depth)
 {
     struct fsm *fsm = fsm_of(L);
@@ -139,7 +143,8 @@ static _Noreturn void raise_build_error(lua_State *L, int at, unsigned depth)
     buffer_clear(&fsm->scratch);
     value_encode_with(L, at, &fsm->scratch, &rules);
     struct builder builder = {.L = L, .steps_max = UINT64_MAX, .bytes_max = fsm_growth_max(fsm)};
-    struct state_table *built = builder.bytes_max < UINT64_MAX ? build(&builder, at, VALUE_DEPTH_MAX) : NULL;
+    struct state_table *built =
+        builder.bytes_max < UINT64_MAX ? build(&builder, at, VALUE_DEPTH_MAX) : NULL;
     if (built) state_discard(built);
     fsm_check_growth(L, builder.bytes);
     budget_end(L, BUDGET_STEPS);
@@ -174,17 +179,21 @@ void fsm_charge_written(lua_State *L, uint64_t before)
 }
 
 /* Returns true for the first table.insert(t, x) or t[#t + 1] = x on an undecided table. */
-static bool starts_list(const struct fsm *fsm, const struct state_table *table, struct state_key key)
+static bool starts_list(const struct fsm *fsm, const struct state_table *table,
+                        struct state_key key)
 {
-    return state_is_undecided(table) && !key.is_string && key.integer == 1 && fsm_handle_of(fsm, table)->was_measured;
+    return state_is_undecided(table) && !key.is_string && key.integer == 1 &&
+           fsm_handle_of(fsm, table)->was_measured;
 }
 
 /* A table is never too deep here, because fsm_build has checked. */
-static void put(lua_State *L, struct state_table *table, struct state_key key, struct state_value value)
+static void put(lua_State *L, struct state_table *table, struct state_key key,
+                struct state_value value)
 {
     struct fsm *fsm = fsm_of(L);
     uint64_t before = state_written(fsm->state);
-    if (value.type != STATE_NIL && starts_list(fsm, table, key)) state_make_array(fsm->state, table);
+    if (value.type != STATE_NIL && starts_list(fsm, table, key))
+        state_make_array(fsm->state, table);
     expiry_detach(fsm, table, key);
     state_put(fsm->state, table, key, value);
     fsm_charge_written(L, before);
@@ -212,7 +221,8 @@ void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, i
     if (there && fsm_follow_link(fsm_of(L), there) == fsm_table_of(L, at)) return;
     refuse_duplicate(L, table, key);
     struct state_table *built = fsm_build(L, at, state_depth(table) + 1);
-    if (!is_handle) fsm_keep_handle(fsm_of(L), built); /* Without a reference, a record would be packed at once. */
+    /* Without a reference, a record would be packed at once. */
+    if (!is_handle) fsm_keep_handle(fsm_of(L), built);
     put(L, table, key, state_of_table(built));
     fsm_adopt(L, at, built);
 }

@@ -1,5 +1,6 @@
 /*
- * What the Redis port needs of the state machine: batches (base/types/batch.h), the table fsm.redis, and ctx.publish.
+ * What the Redis port needs of the state machine: batches (base/types/batch.h), the table
+ * fsm.redis, and ctx.publish.
  */
 #include "script/fsm/internal.h"
 
@@ -9,8 +10,9 @@
 
 #include <stdlib.h>
 
-/* A batch ends after a call that reaches one of these limits, or BATCH_REPLY_BYTES. Changing one changes the outcome of
- * entries. Releases of Lua may count steps differently, so an ordinary batch must reach BATCH_READS first. */
+/* A batch ends after a call that reaches one of these limits, or BATCH_REPLY_BYTES. Changing one
+ * changes the outcome of entries. Releases of Lua may count steps differently, so an ordinary batch
+ * must reach BATCH_READS first. */
 #define BATCH_READS 50000
 #define BATCH_STEPS 10000000
 #define BATCH_CALLS 8192
@@ -22,12 +24,14 @@
 static bool read_call(struct mp_reader *reader, struct fsm_call *call, bool *query)
 {
     uint32_t count;
-    return mp_read_array(reader, &count) && (count == 4 || count == 5) && mp_read_string(reader, &call->name) &&
-           mp_read_boolean(reader, query) && mp_read_integer(reader, &call->database) &&
-           mp_skip(reader, &call->arguments) && (count == 4 || mp_skip(reader, &call->denied));
+    return mp_read_array(reader, &count) && (count == 4 || count == 5) &&
+           mp_read_string(reader, &call->name) && mp_read_boolean(reader, query) &&
+           mp_read_integer(reader, &call->database) && mp_skip(reader, &call->arguments) &&
+           (count == 4 || mp_skip(reader, &call->denied));
 }
 
-/* Replaces the reply of a call that has run out of steps by BUSY, Redis' code for a script that does not end. */
+/* Replaces the reply of a call that has run out of steps by BUSY, Redis' code for a script that
+ * does not end. */
 static enum error_code write_busy(struct fsm *fsm, struct buffer *reply, size_t reply_start)
 {
     char text[FSM_MESSAGE_MAX];
@@ -42,7 +46,8 @@ static enum error_code write_busy(struct fsm *fsm, struct buffer *reply, size_t 
 static enum error_code run_calls(struct fsm *fsm, struct slice body, uint32_t count, bool writes,
                                  struct fsm_postponed *at, struct buffer *reply)
 {
-    struct mp_reader reader = mp_reader_of(slice_of(body.data + at->body_at, body.size - at->body_at));
+    struct mp_reader reader =
+        mp_reader_of(slice_of(body.data + at->body_at, body.size - at->body_at));
     fsm->reads = at->reads;
     fsm->random = at->random;
     for (; at->call < count && at->call <= BATCH_CALLS; at->call++) {
@@ -54,15 +59,16 @@ static enum error_code run_calls(struct fsm *fsm, struct slice body, uint32_t co
         if (!read_call(&reader, &call, &query) || !(query || writes)) break;
         buffer_append_byte(reply, 0);
         size_t reply_start = reply->size;
-        enum error_code code = query ? fsm_call_query(&call) : fsm_call_command(&call, state_bytes(fsm->state));
+        enum error_code code =
+            query ? fsm_call_query(&call) : fsm_call_command(&call, state_bytes(fsm->state));
         if (code == ERROR_TIMEOUT) reply->size = reply_start - 1;
         if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
         if (code == ERROR_COMMAND_FAILED && fsm->budget.stop == BUDGET_STEPS)
             code = write_busy(fsm, reply, reply_start);
         reply->data[reply_start - 1] = (uint8_t)code;
         at->steps += fsm->budget.steps_max - (uint64_t)fsm->budget.steps_left;
-        if (fsm->budget.stop != BUDGET_RUNS || fsm->reads >= BATCH_READS || at->steps >= BATCH_STEPS ||
-            reply->size - at->reply_at >= BATCH_REPLY_BYTES)
+        if (fsm->budget.stop != BUDGET_RUNS || fsm->reads >= BATCH_READS ||
+            at->steps >= BATCH_STEPS || reply->size - at->reply_at >= BATCH_REPLY_BYTES)
             break;
     }
     size_t size = reply->size - at->reply_at - STRING_HEAD;
@@ -70,21 +76,23 @@ static enum error_code run_calls(struct fsm *fsm, struct slice body, uint32_t co
     return ERROR_OK;
 }
 
-/* The commands before an interrupted one are committed, so a batch that writes continues where it was. */
+/* The commands before an interrupted one are committed, so a batch that writes continues where it
+ * was. */
 enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struct buffer *reply)
 {
     struct mp_reader reader = mp_reader_of(body);
     uint64_t seed;
     uint32_t count;
-    bool valid = mp_read_array(&reader, &count) && mp_skip(&reader, NULL) && mp_read_array(&reader, &count) &&
-                 count > 0 && mp_read_u64(&reader, &seed);
+    bool valid = mp_read_array(&reader, &count) && mp_skip(&reader, NULL) &&
+                 mp_read_array(&reader, &count) && count > 0 && mp_read_u64(&reader, &seed);
     if (!valid) {
         reply_write_error(reply, ERROR_BAD_REQUEST, "a batch is the array [seed, call, call ...]");
         return ERROR_BAD_REQUEST;
     }
     struct fsm_postponed *at = &fsm->postponed;
     if (!at->batch) {
-        *at = (struct fsm_postponed){.call = 1, .body_at = (size_t)(reader.at - body.data), .reply_at = reply->size};
+        *at = (struct fsm_postponed){
+            .call = 1, .body_at = (size_t)(reader.at - body.data), .reply_at = reply->size};
         random_init(&at->random, fsm->entry.seed ^ seed);
         buffer_append(reply, (uint8_t[STRING_HEAD]){0xc6}, STRING_HEAD);
     }
@@ -106,13 +114,15 @@ static bool has_known_keys(lua_State *L, int row)
 {
     bool known = true;
     for (lua_pushnil(L); lua_next(L, row); lua_pop(L, 1)) {
-        known &= lua_type(L, -2) == LUA_TSTRING ? slice_is_listed(value_text(L, -2), "arity, blocks, dispatches")
-                                                : lua_isinteger(L, -2) && lua_tointeger(L, -2) == 1;
+        known &= lua_type(L, -2) == LUA_TSTRING
+                     ? slice_is_listed(value_text(L, -2), "arity, blocks, dispatches")
+                     : lua_isinteger(L, -2) && lua_tointeger(L, -2) == 1;
     }
     return known;
 }
 
-/* Pops a value of fsm.redis into `row`, and returns whether it is valid. Runs no code of the app. */
+/* Pops a value of fsm.redis into `row`, and returns whether it is valid. Runs no code of the
+ * app. */
 static bool read_row(lua_State *L, struct slice name, struct fsm_redis *row)
 {
     int value = lua_gettop(L);
@@ -123,7 +133,8 @@ static bool read_row(lua_State *L, struct slice name, struct fsm_redis *row)
     }
     if (lua_istable(L, value)) {
         lua_pushliteral(L, "arity");
-        if (lua_rawget(L, value) != LUA_TNIL) row->arity = lua_isinteger(L, -1) ? lua_tointeger(L, -1) : 0;
+        if (lua_rawget(L, value) != LUA_TNIL)
+            row->arity = lua_isinteger(L, -1) ? lua_tointeger(L, -1) : 0;
         lua_pushliteral(L, "blocks");
         lua_rawget(L, value);
         row->blocks = lua_toboolean(L, -1);
@@ -158,11 +169,13 @@ void fsm_take_redis(lua_State *L, int module)
             wrong = (const char *)name.data;
     }
     if (wrong) {
-        luaL_error(L,
-                   "fsm.lua: redis['%s'] is not valid: the key is the name of a command or query, in upper case, "
-                   "and the value is \"command\", \"query\", or a table such as { \"query\", arity = 2 }, "
-                   "which may also have either `blocks` or `dispatches`",
-                   wrong);
+        luaL_error(
+            L,
+            "fsm.lua: redis['%s'] is not valid: the key is the name of a command or query, in "
+            "upper case, "
+            "and the value is \"command\", \"query\", or a table such as { \"query\", arity = 2 }, "
+            "which may also have either `blocks` or `dispatches`",
+            wrong);
     }
     size_t size = sizeof(struct fsm_redis);
     if (rows->size > 0) qsort(rows->data, rows->size / size, size, compare_rows);
@@ -192,7 +205,9 @@ int fsm_push_denied(lua_State *L)
     struct slice denied = fsm_of(L)->denied;
     if (denied.size == 0) return 0;
     budget_charge(L, denied.size);
-    return value_push_bytes(L, denied) ? 1 : sandbox_raise(L, "the denied names of this call are not valid");
+    return value_push_bytes(L, denied)
+               ? 1
+               : sandbox_raise(L, "the denied names of this call are not valid");
 }
 
 /* ---- ctx.publish ---- */
@@ -201,9 +216,11 @@ int fsm_publish(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     struct slice channel = sandbox_check_text(L, 1), message = sandbox_check_text(L, 2);
-    if (fsm->mode != FSM_COMMAND || fsm->migrating) return sandbox_raise(L, "only a command can publish");
+    if (fsm->mode != FSM_COMMAND || fsm->migrating)
+        return sandbox_raise(L, "only a command can publish");
     budget_charge_bytes(L, channel.size + message.size);
-    if (fsm->published.size + channel.size + message.size > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
+    if (fsm->published.size + channel.size + message.size > fsm->budget.memory_max)
+        budget_end(L, BUDGET_MEMORY);
     mp_write_string(&fsm->published, channel);
     mp_write_string(&fsm->published, message);
     return 0;
@@ -218,7 +235,8 @@ void fsm_send_published(struct fsm *fsm, struct buffer *messages)
 {
     struct mp_reader reader = mp_reader_of(buffer_slice(messages));
     struct slice channel, message;
-    while (fsm->subscriber && mp_read_string(&reader, &channel) && mp_read_string(&reader, &message))
+    while (fsm->subscriber && mp_read_string(&reader, &channel) &&
+           mp_read_string(&reader, &message))
         fsm->subscriber->message(fsm->subscriber->context, channel, message);
     buffer_deinit(messages);
 }

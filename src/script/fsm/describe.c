@@ -1,6 +1,7 @@
 /*
- * What an app's source says about its commands and queries, for the people who call them. Nothing is run: functions
- * know where they are defined, and lua/moonclave/api/about.lua reads the source there.
+ * What an app's source says about its commands and queries, for the people who call them. Nothing
+ * is run: functions know where they are defined, and lua/moonclave/api/about.lua reads the source
+ * there.
  */
 #include "script/fsm/internal.h"
 
@@ -10,8 +11,8 @@
 
 #define PARAMETER_TAKES_ARGUMENTS 2 /* f(state, command, ctx) */
 
-/* Appends six values for each Lua function of a table in the registry: kind, name, file, first and last line, and the
- * name of its arguments parameter. */
+/* Appends six values for each Lua function of a table in the registry: kind, name, file, first and
+ * last line, and the name of its arguments parameter. */
 static void note_functions(lua_State *L, int functions, const char *kind, int wrapped)
 {
     struct buffer *out = &fsm_of(L)->places;
@@ -41,17 +42,20 @@ void fsm_note_places(lua_State *L, int wrapped)
     note_functions(L, fsm_of(L)->query_table, "queries", wrapped);
 }
 
-/* find("commands" or "queries", name) -> the path of the function's file, its first and last line, the name of its
- * arguments parameter; nothing if the function is not known. The upvalue is the struct fsm. */
+/* find("commands" or "queries", name) -> the path of the function's file, its first and last line,
+ * the name of its arguments parameter; nothing if the function is not known. The upvalue is the
+ * struct fsm. */
 static int find(lua_State *reader)
 {
     const struct fsm *fsm = lua_touserdata(reader, lua_upvalueindex(1));
     struct mp_reader places = mp_reader_of(buffer_slice(&fsm->places));
     struct slice kind, name, file, parameter;
     int64_t first, last;
-    while (mp_read_string(&places, &kind) && mp_read_string(&places, &name) && mp_read_string(&places, &file) &&
-           mp_read_integer(&places, &first) && mp_read_integer(&places, &last) && mp_read_string(&places, &parameter)) {
-        if (!slice_equal(kind, value_text(reader, 1)) || !slice_equal(name, value_text(reader, 2))) continue;
+    while (mp_read_string(&places, &kind) && mp_read_string(&places, &name) &&
+           mp_read_string(&places, &file) && mp_read_integer(&places, &first) &&
+           mp_read_integer(&places, &last) && mp_read_string(&places, &parameter)) {
+        if (!slice_equal(kind, value_text(reader, 1)) || !slice_equal(name, value_text(reader, 2)))
+            continue;
         if (first <= 0) return 0;
         value_push_text(reader, file);
         lua_pushinteger(reader, first);

@@ -1,9 +1,11 @@
 /*
- * The globals of a state machine: those of the sandbox, and the functions that need the app or its state. Using one of
- * Lua's functions that the sandbox lacks raises an error that names the alternative.
+ * The globals of a state machine: those of the sandbox, and the functions that need the app or its
+ * state. Using one of Lua's functions that the sandbox lacks raises an error that names the
+ * alternative.
  *
- * The environment is an empty proxy table over the real globals. Reads go through. Writes go through while the app
- * loads, and raise afterwards. Each library is a proxy too, and its functions cannot be replaced.
+ * The environment is an empty proxy table over the real globals. Reads go through. Writes go
+ * through while the app loads, and raise afterwards. Each library is a proxy too, and its functions
+ * cannot be replaced.
  */
 #include "script/fsm/internal.h"
 
@@ -51,7 +53,8 @@ static int base_log(lua_State *L)
 
 struct random *fsm_generator(lua_State *L)
 {
-    if (fsm_of(L)->is_pure) sandbox_raise(L, "math.random would differ in each replay: use flow:random");
+    if (fsm_of(L)->is_pure)
+        sandbox_raise(L, "math.random would differ in each replay: use flow:random");
     if (state_reading) state_read_anything(); /* Each entry has another seed. */
     return &fsm_of(L)->random;
 }
@@ -99,7 +102,8 @@ static struct buffer *scratch_of(lua_State *L)
     return &fsm_of(L)->scratch;
 }
 
-/* Modules run once, while the app loads: later they would run at different times on different nodes. */
+/* Modules run once, while the app loads: later they would run at different times on different
+ * nodes. */
 static int base_require(lua_State *L)
 {
     const struct fsm *fsm = fsm_of(L);
@@ -108,21 +112,24 @@ static int base_require(lua_State *L)
     if (loads && strcmp(name, "moonclave.lua51") == 0) lua51_provide(L, name);
     lua_settop(L, 1);
     return sandbox_require(L, fsm->bundle, fsm->modules,
-                           loads ? NULL : "was not loaded with the app: require it at the top of fsm.lua");
+                           loads ? NULL
+                                 : "was not loaded with the app: require it at the top of fsm.lua");
 }
 
 /* A module that is missing or fails here is an error only for a command that requires it. */
 void fsm_require_ahead(lua_State *L)
 {
     const struct buffer *names = budget_of(L)->required;
-    for (size_t at = 0; at < names->size; at += strlen((const char *)names->data + at) + 1, lua_pop(L, 1)) {
+    for (size_t at = 0; at < names->size;
+         at += strlen((const char *)names->data + at) + 1, lua_pop(L, 1)) {
         lua_pushcfunction(L, base_require);
         lua_pushfstring(L, "%s", (const char *)names->data + at);
         budget_rethrow(L, lua_pcall(L, 1, 1, 0));
     }
 }
 
-/* Is a module of the app being loaded? This searches the stack: a counter would be wrong after pcall(require, ...). */
+/* Is a module of the app being loaded? This searches the stack: a counter would be wrong after
+ * pcall(require, ...). */
 static bool in_module(lua_State *L)
 {
     lua_Debug frame;
@@ -140,8 +147,9 @@ static bool in_module(lua_State *L)
 
 /* ---- missing and read-only names ---- */
 
-/* The __index of a library, whose name is the upvalue, or of the globals. It raises for a function in `hints`. A
- * module that is being loaded gets nil instead, so that it can test for the function: "unpack or table.unpack". */
+/* The __index of a library, whose name is the upvalue, or of the globals. It raises for a function
+ * in `hints`. A module that is being loaded gets nil instead, so that it can test for the function:
+ * "unpack or table.unpack". */
 static int explain_missing(lua_State *L)
 {
     if (in_module(L)) return 0;
@@ -153,19 +161,21 @@ static int explain_missing(lua_State *L)
         if ((row->library == NULL) != (library == NULL)) continue;
         if (library && strcmp(row->library, library) != 0) continue;
         if (row->names && !slice_is_listed(slice_text(name), row->names)) continue;
-        return luaL_error(L, "%s%s%s is not available in a state machine: %s", library ? library : "",
-                          library ? "." : "", name, row->instead);
+        return luaL_error(L, "%s%s%s is not available in a state machine: %s",
+                          library ? library : "", library ? "." : "", name, row->instead);
     }
     return 0;
 }
 
-/* The __newindex of a library, which is the upvalue. A module that is being loaded may add what the library lacks. */
+/* The __newindex of a library, which is the upvalue. A module that is being loaded may add what the
+ * library lacks. */
 static int change_library(lua_State *L)
 {
     lua_settop(L, 3);
     lua_pushvalue(L, 2);
     bool there = lua_rawget(L, lua_upvalueindex(1)) != LUA_TNIL;
-    if (there || !in_module(L)) return luaL_error(L, "the libraries of a state machine cannot be changed");
+    if (there || !in_module(L))
+        return luaL_error(L, "the libraries of a state machine cannot be changed");
     lua_pop(L, 1);
     lua_rawset(L, lua_upvalueindex(1));
     return 0;
@@ -174,12 +184,14 @@ static int change_library(lua_State *L)
 static int refuse_global(lua_State *L)
 {
     const char *name = lua_type(L, 2) == LUA_TSTRING ? lua_tostring(L, 2) : luaL_typename(L, 2);
-    return luaL_error(L, "the global '%s' cannot be set: a state machine keeps what it knows in its state", name);
+    return luaL_error(
+        L, "the global '%s' cannot be set: a state machine keeps what it knows in its state", name);
 }
 
 /* ---- the environment ---- */
 
-/* Pushes a proxy for the table on top, which is the library of this name, or the globals for null. */
+/* Pushes a proxy for the table on top, which is the library of this name, or the globals for
+ * null. */
 static void push_proxy(lua_State *L, const char *library)
 {
     lua_createtable(L, 0, 1);
@@ -235,7 +247,8 @@ static void add_globals(lua_State *L)
 
 void fsm_open_environment(lua_State *L)
 {
-    static const struct pure_host host = {.scratch = scratch_of, .encode = fsm_encode_charged, .is_replicated = true};
+    static const struct pure_host host = {
+        .scratch = scratch_of, .encode = fsm_encode_charged, .is_replicated = true};
     value_name_null(L);
     sandbox_push_globals(L);
     add_globals(L);
@@ -251,7 +264,8 @@ void fsm_open_environment(lua_State *L)
         push_proxy(L, *name);
         lua_pushvalue(L, -1);
         lua_setfield(L, globals, *name);
-        lua_setfield(L, globals + 1, *name); /* As in Lua, the libraries are modules that have been loaded. */
+        /* As in Lua, the libraries are modules that have been loaded. */
+        lua_setfield(L, globals + 1, *name);
     }
     fsm_of(L)->modules = luaL_ref(L, LUA_REGISTRYINDEX);
     push_proxy(L, NULL);

@@ -1,7 +1,7 @@
 /*
- * The reply of a failed command: code, message, traceback. It must be the same on every node, so it has no addresses
- * and nothing in the order of a Lua table. When memory runs out it names no line, because the line at which the census
- * happens may have nothing to do with the cause.
+ * The reply of a failed command: code, message, traceback. It must be the same on every node, so it
+ * has no addresses and nothing in the order of a Lua table. When memory runs out it names no line,
+ * because the line at which the census happens may have nothing to do with the cause.
  */
 #include "script/fsm/internal.h"
 
@@ -17,8 +17,8 @@
 #define TRACE_LEVELS_MAX 20
 #define FRAME_STEPS      50
 
-/* Writes a frame as luaL_traceback does, but does not search the loaded modules for function names: their order differs
- * between nodes. */
+/* Writes a frame as luaL_traceback does, but does not search the loaded modules for function names:
+ * their order differs between nodes. */
 static void trace_frame(struct buffer *out, lua_State *L, lua_Debug *frame)
 {
     lua_getinfo(L, "Snlf", frame);
@@ -45,7 +45,8 @@ static void trace_frames(struct buffer *out, lua_State *L, int first)
 {
     lua_Debug frame, outer;
     buffer_clear(out);
-    for (int level = first; level < first + TRACE_LEVELS_MAX && lua_getstack(L, level + 1, &outer); level++) {
+    for (int level = first; level < first + TRACE_LEVELS_MAX && lua_getstack(L, level + 1, &outer);
+         level++) {
         if (lua_getstack(L, level, &frame)) trace_frame(out, L, &frame);
     }
 }
@@ -67,7 +68,8 @@ static int charge_level(lua_State *L, lua_Integer level, uint64_t walks)
 
 static int debug_traceback(lua_State *L)
 {
-    trace_frames(&fsm_of(L)->scratch, L, charge_level(L, luaL_optinteger(L, 2, 1), 2 * TRACE_LEVELS_MAX));
+    trace_frames(&fsm_of(L)->scratch, L,
+                 charge_level(L, luaL_optinteger(L, 2, 1), 2 * TRACE_LEVELS_MAX));
     lua_settop(L, 1);
     if (lua_type(L, 1) != LUA_TSTRING && !lua_isnil(L, 1)) return 1;
     lua_pushstring(L, lua_isnil(L, 1) ? "stack traceback:" : "\nstack traceback:");
@@ -92,7 +94,8 @@ static int debug_getinfo(lua_State *L)
     return 1;
 }
 
-const luaL_Reg fsm_debug_functions[] = {{"getinfo", debug_getinfo}, {"traceback", debug_traceback}, {NULL, NULL}};
+const luaL_Reg fsm_debug_functions[] = {
+    {"getinfo", debug_getinfo}, {"traceback", debug_traceback}, {NULL, NULL}};
 
 static const char *error_field(lua_State *L, int at, const char *name)
 {
@@ -106,7 +109,9 @@ static const char *error_field(lua_State *L, int at, const char *name)
 static const char *hint_for(const struct fsm *fsm, const char *message)
 {
     bool lacks_use = !fsm->loaded && strstr(message, "attempt to call a nil value (field 'use')");
-    return lacks_use ? ". For fsm.use, begin with: local fsm = require \"moonclave.app\" { version = 1 }" : "";
+    return lacks_use
+               ? ". For fsm.use, begin with: local fsm = require \"moonclave.app\" { version = 1 }"
+               : "";
 }
 
 /* This calls no Lua function, because the VM may be at its limits. */
@@ -121,15 +126,18 @@ const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
     case BUDGET_STACK:
         if (!message && lua_istable(L, -1)) message = error_field(L, lua_gettop(L), "message");
         if (!message && lua_istable(L, -1)) message = error_field(L, lua_gettop(L), "code");
-        if (!message) message = lua_istable(L, -1) ? "(error object is a table)" : "(error object is not a string)";
+        if (!message)
+            message =
+                lua_istable(L, -1) ? "(error object is a table)" : "(error object is not a string)";
         snprintf(text, FSM_MESSAGE_MAX, "%s%s", message, hint_for(fsm, message));
         break;
     case BUDGET_MEMORY:
-        snprintf(text, FSM_MESSAGE_MAX, "more than %" PRIu64 " bytes of memory (%s_memory_max)", budget->memory_max,
-                 budget->setting_prefix);
+        snprintf(text, FSM_MESSAGE_MAX, "more than %" PRIu64 " bytes of memory (%s_memory_max)",
+                 budget->memory_max, budget->setting_prefix);
         break;
     case BUDGET_BLOCK:
-        snprintf(text, FSM_MESSAGE_MAX, "a string of more than %" PRIu64 " bytes (block_bytes_max)", budget->block_max);
+        snprintf(text, FSM_MESSAGE_MAX, "a string of more than %" PRIu64 " bytes (block_bytes_max)",
+                 budget->block_max);
         break;
     case BUDGET_STATE: fsm_full_text(fsm, text); break;
     case BUDGET_INTERRUPTED: snprintf(text, FSM_MESSAGE_MAX, "it was interrupted"); break;
@@ -144,7 +152,8 @@ const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
 struct slice fsm_traceback(const struct fsm *fsm)
 {
     if (fsm->traceback.size == 0) return (struct slice){0};
-    return slice_of(fsm->traceback.data + 1, fsm->traceback.size - 1); /* The first byte is a newline. */
+    /* The first byte is a newline. */
+    return slice_of(fsm->traceback.data + 1, fsm->traceback.size - 1);
 }
 
 /* Returns the way out of the budget that has stopped the call, or null. */
@@ -152,11 +161,13 @@ static const char *way_out(const struct fsm *fsm)
 {
     switch (fsm->budget.stop) {
     case BUDGET_STEPS:
-        return fsm->migrating ? "Leave a part of the work to later commands" OR_RAISE(migrate_steps_max)
-                              : limit_way_out(LIMIT_COMMAND_STEPS);
+        return fsm->migrating
+                   ? "Leave a part of the work to later commands" OR_RAISE(migrate_steps_max)
+                   : limit_way_out(LIMIT_COMMAND_STEPS);
     case BUDGET_MEMORY:
-        return fsm->migrating ? "Leave a part of the work to later commands" OR_RAISE(migrate_memory_max)
-                              : limit_way_out(LIMIT_COMMAND_MEMORY);
+        return fsm->migrating
+                   ? "Leave a part of the work to later commands" OR_RAISE(migrate_memory_max)
+                   : limit_way_out(LIMIT_COMMAND_MEMORY);
     case BUDGET_BLOCK: return limit_way_out(LIMIT_RESULT_SIZE);
     default: return NULL;
     }
@@ -165,8 +176,10 @@ static const char *way_out(const struct fsm *fsm)
 const char *fsm_failure_with_way_out(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
 {
     size_t size = strlen(fsm_failure_text(fsm, text));
-    const char *period = fsm->budget.stop == BUDGET_STEPS ? "" : "."; /* that message ends with a question */
-    if (way_out(fsm) != NULL) snprintf(text + size, FSM_MESSAGE_MAX - size, "%s %s", period, way_out(fsm));
+    /* that message ends with a question */
+    const char *period = fsm->budget.stop == BUDGET_STEPS ? "" : ".";
+    if (way_out(fsm) != NULL)
+        snprintf(text + size, FSM_MESSAGE_MAX - size, "%s %s", period, way_out(fsm));
     return text;
 }
 
@@ -178,7 +191,8 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
     bool traced = fsm->budget.stop <= BUDGET_STACK && fsm->traceback.size > 0;
     struct mp_map map = mp_map_begin(reply);
     mp_put_text(&map, "code", error_name(ERROR_COMMAND_FAILED));
-    mp_write_string(mp_put(&map, "message"), slice_of(text, utf8_prefix_size(slice_text(text), FSM_MESSAGE_MAX - 8)));
+    mp_write_string(mp_put(&map, "message"),
+                    slice_of(text, utf8_prefix_size(slice_text(text), FSM_MESSAGE_MAX - 8)));
     if (!traced) return;
     mp_write_string(mp_put(&map, "traceback"), fsm_traceback(fsm));
 }
@@ -188,14 +202,16 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
 /*
  * The limit of the state's size, state_bytes_max.
  *
- * It is checked after a command, a migrate or an init, because only then the size is final. If the state is above the
- * limit and larger than before, the transaction is rolled back. So commands that delete, or replace a value by one of
- * the same size, still work, also after the limit was lowered below the size of the state. An entry with no_growth
- * is treated as if the state were above the limit, unless its command overdraws and the disks still allow that. Such an
- * entry cannot put rows into SQL tables either.
+ * It is checked after a command, a migrate or an init, because only then the size is final. If the
+ * state is above the limit and larger than before, the transaction is rolled back. So commands that
+ * delete, or replace a value by one of the same size, still work, also after the limit was lowered
+ * below the size of the state. An entry with no_growth is treated as if the state were above the
+ * limit, unless its command overdraws and the disks still allow that. Such an entry cannot put rows
+ * into SQL tables either.
  *
- * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may add at most
- * state_bytes_max, and at most its own memory limit, whatever it deletes. This rule applies only if there is a limit.
+ * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may
+ * add at most state_bytes_max, and at most its own memory limit, whatever it deletes. This rule
+ * applies only if there is a limit.
  */
 
 static bool exceeds_limit(const struct fsm *fsm)
@@ -204,8 +220,8 @@ static bool exceeds_limit(const struct fsm *fsm)
     return max > 0 && bytes > max && bytes - max > max / 100 * fsm->overdraft_percent;
 }
 
-/* The keys after a gap in a list count more. A full state allows those bytes to a command that only deletes. In return,
- * a command that closes the gap cannot spend them on other data. */
+/* The keys after a gap in a list count more. A full state allows those bytes to a command that only
+ * deletes. In return, a command that closes the gap cannot spend them on other data. */
 static bool has_grown(const struct state *state, uint64_t before)
 {
     const int64_t growth = (int64_t)(state_bytes(state) - before);
@@ -225,7 +241,8 @@ int fsm_overdraw(lua_State *L)
     struct fsm *fsm = fsm_of(L);
     lua_Integer percent = luaL_checkinteger(L, 1);
     luaL_argcheck(L, percent >= 0 && percent <= 100, 1, "a percentage from 0 to 100 expected");
-    if (fsm->mode != FSM_COMMAND || fsm->migrating) return sandbox_raise(L, "only a command can overdraw");
+    if (fsm->mode != FSM_COMMAND || fsm->migrating)
+        return sandbox_raise(L, "only a command can overdraw");
     fsm->overdraft_percent = (uint64_t)percent;
     return 0;
 }
@@ -236,18 +253,22 @@ const char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX])
     uint64_t bytes_max = fsm->settings.state_bytes_max;
     if (fsm->budget.stop == BUDGET_STATE)
         snprintf(text, FSM_MESSAGE_MAX,
-                 "more than state_bytes_max, %" PRIu64 " bytes, would be added at once: nothing was changed. %s",
+                 "more than state_bytes_max, %" PRIu64
+                 " bytes, would be added at once: nothing was changed. %s",
                  bytes_max, advice);
     else if (fsm->rows.puts > 0 && fsm->entry.no_growth)
-        snprintf(text, FSM_MESSAGE_MAX, "a node's disk has no space for more rows: nothing was changed. %s",
+        snprintf(text, FSM_MESSAGE_MAX,
+                 "a node's disk has no space for more rows: nothing was changed. %s",
                  limit_way_out(LIMIT_DISK));
     else if (!exceeds_limit(fsm))
         snprintf(text, FSM_MESSAGE_MAX,
-                 "the state would grow, and a node's disk has no space for a larger snapshot: nothing was changed. %s",
+                 "the state would grow, and a node's disk has no space for a larger snapshot: "
+                 "nothing was changed. %s",
                  limit_way_out(LIMIT_DISK));
     else
         snprintf(text, FSM_MESSAGE_MAX,
-                 "the state would take %" PRIu64 " bytes, and state_bytes_max is %" PRIu64 ": nothing was changed. %s",
+                 "the state would take %" PRIu64 " bytes, and state_bytes_max is %" PRIu64
+                 ": nothing was changed. %s",
                  state_bytes(fsm->state), bytes_max, advice);
     return text;
 }
@@ -263,5 +284,6 @@ void fsm_check_growth(lua_State *L, uint64_t grown)
 {
     const struct fsm *fsm = fsm_of(L);
     if (grown <= fsm_growth_max(fsm)) return;
-    budget_end(L, fsm->settings.state_bytes_max < fsm->budget.memory_max ? BUDGET_STATE : BUDGET_MEMORY);
+    budget_end(L, fsm->settings.state_bytes_max < fsm->budget.memory_max ? BUDGET_STATE
+                                                                         : BUDGET_MEMORY);
 }

@@ -1,12 +1,13 @@
 /*
  * Keys that expire: expire(t, key, time) and expires(t, key).
  *
- * The system root (timers.c) has each expiry under the path of its key: all keys from the root on, as msgpack. So the
- * expiries within a table are those whose paths begin with the table's path. When a table moves or is copied, they are
- * copied to fsm->carried, and then set under the new path.
+ * The system root (timers.c) has each expiry under the path of its key: all keys from the root on,
+ * as msgpack. So the expiries within a table are those whose paths begin with the table's path.
+ * When a table moves or is copied, they are copied to fsm->carried, and then set under the new
+ * path.
  *
- * A table that a command has taken out of the state may come back. Meanwhile its expiries are in fsm->detached, under a
- * path that begins with the table's address.
+ * A table that a command has taken out of the state may come back. Meanwhile its expiries are in
+ * fsm->detached, under a path that begins with the table's address.
  */
 #include "script/fsm/internal.h"
 
@@ -18,7 +19,8 @@
 #define DETACHED     0xc1 /* Such a path begins with this byte, which msgpack never uses. */
 #define EXPIRY_BYTES 64   /* Each expiry that moves is charged as so many bytes, plus its path. */
 
-/* How the elements of a list have moved: to `positions` if that is not null, or else by the rotation. */
+/* How the elements of a list have moved: to `positions` if that is not null, or else by the
+ * rotation. */
 struct reordering {
     struct state_rotation range;
     const uint32_t *positions;
@@ -44,8 +46,10 @@ static void write_path(const struct state_table *table, struct buffer *out)
     }
 }
 
-/* Sets fsm->path to the path of a key, or of the table itself if the key is null, and returns it. */
-static struct slice find_path(struct fsm *fsm, const struct state_table *table, const struct state_key *key)
+/* Sets fsm->path to the path of a key, or of the table itself if the key is null, and returns
+ * it. */
+static struct slice find_path(struct fsm *fsm, const struct state_table *table,
+                              const struct state_key *key)
 {
     buffer_clear(&fsm->path);
     write_path(table, &fsm->path);
@@ -60,13 +64,15 @@ static bool is_detached(struct slice path)
     return path.size > 0 && *path.data == DETACHED;
 }
 
-/* Returns the table that holds the expiry of this path, or null if that table does not exist yet. */
+/* Returns the table that holds the expiry of this path, or null if that table does not exist
+ * yet. */
 static struct state_table *expiries_of(const struct fsm *fsm, struct slice path)
 {
     return is_detached(path) ? fsm->detached : timers_part(fsm, PART_EXPIRIES);
 }
 
-static void enqueue(struct fsm *fsm, struct slice path, struct state_value time, struct state_value value)
+static void enqueue(struct fsm *fsm, struct slice path, struct state_value time,
+                    struct state_value value)
 {
     uint8_t head[9] = {[8] = 'K'};
     if (time.type == STATE_NIL || is_detached(path)) return;
@@ -74,7 +80,8 @@ static void enqueue(struct fsm *fsm, struct slice path, struct state_value time,
     buffer_clear(&fsm->scratch);
     buffer_append(&fsm->scratch, head, sizeof head);
     buffer_append_slice(&fsm->scratch, path);
-    state_put(fsm->state, timers_part(fsm, PART_QUEUE), state_key_string(buffer_slice(&fsm->scratch)), value);
+    state_put(fsm->state, timers_part(fsm, PART_QUEUE),
+              state_key_string(buffer_slice(&fsm->scratch)), value);
 }
 
 /* Sets the expiry of a path. A nil time removes it. */
@@ -102,7 +109,8 @@ static void copy_below(struct fsm *fsm)
     while (state_scan_next(&cursor, &key, &time)) {
         if (key.string.size == path.size) continue;
         mp_write_integer(&fsm->carried, time.integer);
-        mp_write_string(&fsm->carried, slice_of(key.string.data + path.size, key.string.size - path.size));
+        mp_write_string(&fsm->carried,
+                        slice_of(key.string.data + path.size, key.string.size - path.size));
     }
 }
 
@@ -111,16 +119,18 @@ static struct state_key moved_key(const struct reordering *moved, struct state_k
     const int64_t first = moved->range.first, count = moved->range.count;
     if (key.is_string || key.integer <= first || key.integer > first + count) return key;
     if (moved->positions) return state_key_integer(moved->positions[key.integer - 1]);
-    return state_key_integer(first + 1 + (key.integer - first - 1 + count - moved->range.by) % count);
+    return state_key_integer(first + 1 +
+                             (key.integer - first - 1 + count - moved->range.by) % count);
 }
 
-/* Sets or removes the carried expiries from byte `from` on, below fsm->path. `moved` may be null. Returns the bytes to
- * charge, and stops when they exceed `bytes_max`. */
-static uint64_t write_carried(struct fsm *fsm, size_t from, bool removes, const struct reordering *moved,
-                              uint64_t bytes_max)
+/* Sets or removes the carried expiries from byte `from` on, below fsm->path. `moved` may be null.
+ * Returns the bytes to charge, and stops when they exceed `bytes_max`. */
+static uint64_t write_carried(struct fsm *fsm, size_t from, bool removes,
+                              const struct reordering *moved, uint64_t bytes_max)
 {
     if (fsm->carried.size == from) return 0;
-    struct mp_reader reader = mp_reader_of(slice_of(fsm->carried.data + from, fsm->carried.size - from));
+    struct mp_reader reader =
+        mp_reader_of(slice_of(fsm->carried.data + from, fsm->carried.size - from));
     const size_t size = fsm->path.size;
     struct slice rest;
     struct mp_item time;
@@ -138,7 +148,8 @@ static uint64_t write_carried(struct fsm *fsm, size_t from, bool removes, const 
     return written;
 }
 
-/* Removes the expiries below fsm->path, and adds them to fsm->carried. Returns where they begin there. */
+/* Removes the expiries below fsm->path, and adds them to fsm->carried. Returns where they begin
+ * there. */
 static size_t take_below(struct fsm *fsm)
 {
     size_t from = fsm->carried.size;
@@ -151,10 +162,12 @@ static size_t take_below(struct fsm *fsm)
 
 static bool expiry_exists(const struct fsm *fsm)
 {
-    return state_system_root(fsm->state) && (fsm->detached || state_count(timers_part(fsm, PART_EXPIRIES)) > 0);
+    return state_system_root(fsm->state) &&
+           (fsm->detached || state_count(timers_part(fsm, PART_EXPIRIES)) > 0);
 }
 
-/* Moves the expiries below fsm->path, which is the path of `table`, to the path that the table has outside the tree. */
+/* Moves the expiries below fsm->path, which is the path of `table`, to the path that the table has
+ * outside the tree. */
 static void detach_below(struct fsm *fsm, const struct state_table *table)
 {
     size_t from = take_below(fsm);
@@ -193,7 +206,8 @@ static void write_carried_charged(lua_State *L, const struct reordering *moved)
 {
     struct fsm *fsm = fsm_of(L);
     if (fsm->carried.size > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
-    uint64_t before = state_written(fsm->state), written = write_carried(fsm, 0, false, moved, fsm->budget.memory_max);
+    uint64_t before = state_written(fsm->state),
+             written = write_carried(fsm, 0, false, moved, fsm->budget.memory_max);
     if (written > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
     buffer_clear(&fsm->carried);
     budget_charge_bytes(L, written);
@@ -228,11 +242,13 @@ struct fsm_key_counts fsm_count_keys(struct fsm *fsm, const char *name)
     struct state_key last;
     state_scan(&cursor, expiries, &(struct state_range){.prefix = path, .reverse = true});
     state_scan_next(&cursor, &last, &(struct state_value){0});
-    counts.expiries = state_keys_below(expiries, last, true) - state_keys_below(expiries, state_key_string(path), true);
+    counts.expiries = state_keys_below(expiries, last, true) -
+                      state_keys_below(expiries, state_key_string(path), true);
     return counts;
 }
 
-static void move_with_elements(lua_State *L, const struct state_table *table, struct reordering moved)
+static void move_with_elements(lua_State *L, const struct state_table *table,
+                               struct reordering moved)
 {
     struct fsm *fsm = fsm_of(L);
     find_path(fsm, table, NULL);
@@ -241,18 +257,21 @@ static void move_with_elements(lua_State *L, const struct state_table *table, st
     write_carried_charged(L, &moved);
 }
 
-void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from, uint32_t count)
+void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from,
+                    uint32_t count)
 {
     if (!expiry_is_within(fsm_of(L), table)) return;
     uint32_t *positions = lua_newuserdatauv(L, count * sizeof *positions, 0);
-    for (uint32_t i = 0; i < count; i++) positions[from[i]] = i + 1;
+    for (uint32_t i = 0; i < count; i++)
+        positions[from[i]] = i + 1;
     move_with_elements(L, table, (struct reordering){{.count = count}, positions});
     lua_pop(L, 1);
 }
 
 void expiry_rotate(lua_State *L, const struct state_table *table, struct state_rotation rotation)
 {
-    if (expiry_is_within(fsm_of(L), table)) move_with_elements(L, table, (struct reordering){.range = rotation});
+    if (expiry_is_within(fsm_of(L), table))
+        move_with_elements(L, table, (struct reordering){.range = rotation});
 }
 
 /* An expiry ends with its key, so the key exists. */
@@ -261,7 +280,8 @@ bool expiry_fire(struct fsm *fsm, struct slice path)
     struct mp_reader keys = mp_reader_of(path);
     struct state_table *table = state_root(fsm->state);
     struct state_key key = tree_read_key(&keys);
-    for (; !mp_at_end(&keys); key = tree_read_key(&keys)) table = state_get_table(table, key);
+    for (; !mp_at_end(&keys); key = tree_read_key(&keys))
+        table = state_get_table(table, key);
     assert(state_get(table, key).type != STATE_NIL);
     uint64_t keys_max = fsm->budget.work_max / FSM_KEY_STEPS;
     if (fsm_in_foreground(fsm) && state_count_below(table, key, keys_max) > keys_max) return false;
@@ -287,13 +307,15 @@ int fsm_expire(lua_State *L)
     struct state_table *table = fsm_check_writable(L, 1);
     struct state_key key = check_key(L);
     luaL_argexpected(L, !lua_isnone(L, 3), 3, "a time in milliseconds since 1970, or nil,");
-    struct state_value time = lua_isnil(L, 3) ? state_nil() : state_integer((int64_t)timers_check_ms(L, 3));
+    struct state_value time =
+        lua_isnil(L, 3) ? state_nil() : state_integer((int64_t)timers_check_ms(L, 3));
     bool there = state_get(table, key).type != STATE_NIL;
     uint64_t before = state_written(fsm->state);
     if (there && time.type != STATE_NIL && (uint64_t)time.integer <= fsm->entry.time_ms) {
         fsm_delete(L, table, key);
     } else if (there) {
-        if (time.type != STATE_NIL) time.integer = (int64_t)timers_stored_ms(fsm, (uint64_t)time.integer);
+        if (time.type != STATE_NIL)
+            time.integer = (int64_t)timers_stored_ms(fsm, (uint64_t)time.integer);
         state_readers_touch(fsm->state, table, key);
         set(fsm, find_path(fsm, table, &key), time);
         budget_charge_bytes(L, fsm->path.size);
@@ -313,7 +335,8 @@ int fsm_expires(lua_State *L)
     budget_charge_bytes(L, path.size);
     const struct state_table *expiries = expiries_of(fsm, path);
     struct state_value time = expiries ? state_get(expiries, state_key_string(path)) : state_nil();
-    if (time.type != STATE_NIL) time.integer = (int64_t)timers_shown_ms(fsm, (uint64_t)time.integer);
+    if (time.type != STATE_NIL)
+        time.integer = (int64_t)timers_shown_ms(fsm, (uint64_t)time.integer);
     tree_push_plain(L, time);
     return 1;
 }

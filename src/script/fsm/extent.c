@@ -1,7 +1,7 @@
 /*
- * Measures values before they are made in Lua. No tick falls within a C function, and two of them can make a huge value
- * from a small one: unpacking the arguments, and copy(t). So these are checked before they begin. This file also
- * computes the steps that a refused value costs.
+ * Measures values before they are made in Lua. No tick falls within a C function, and two of them
+ * can make a huge value from a small one: unpacking the arguments, and copy(t). So these are
+ * checked before they begin. This file also computes the steps that a refused value costs.
  */
 #include "script/fsm/internal.h"
 
@@ -92,7 +92,8 @@ static void price_table(struct price *price, int at, int depth)
     int top = lua_gettop(L);
     price->steps += fsm_class_steps(L, at);
     for (lua_pushnil(L); price->steps <= price->steps_max && lua_next(L, at); lua_pop(L, 1)) {
-        price->steps += FSM_ITEM_STEPS + (lua_type(L, -2) == LUA_TSTRING ? lua_rawlen(L, -2) / BYTES_PER_STEP : 0);
+        price->steps += FSM_ITEM_STEPS +
+                        (lua_type(L, -2) == LUA_TSTRING ? lua_rawlen(L, -2) / BYTES_PER_STEP : 0);
         price_value(price, top + 2, depth + 1);
     }
     lua_settop(L, top);
@@ -113,8 +114,9 @@ static void price_value(struct price *price, int at, int depth)
     (sandbox_is_handle(L, at) ? price_handle : price_table)(price, at, depth);
 }
 
-/* A walk that fails stops at a key that differs between nodes. So the price is that of the whole value, which is a sum
- * and does not depend on the order. A walk may go round a cycle once for each level. */
+/* A walk that fails stops at a key that differs between nodes. So the price is that of the whole
+ * value, which is a sum and does not depend on the order. A walk may go round a cycle once for each
+ * level. */
 void fsm_charge_refused(lua_State *L, int at)
 {
     struct budget *budget = budget_of(L);
@@ -152,8 +154,9 @@ struct extent {
     int height; /* levels of tables */
 };
 
-/* `known` is the stack index of a cache of extents by table, because one table may occur very often in a value. The
- * cache is nil until a nested table is met. The whole value is just below it on the stack. */
+/* `known` is the stack index of a cache of extents by table, because one table may occur very often
+ * in a value. The cache is nil until a nested table is met. The whole value is just below it on the
+ * stack. */
 static struct extent measure(lua_State *L, int at, int known, int depth);
 
 static void add(struct extent *extent, struct extent inner, bool has_integer_key)
@@ -200,7 +203,8 @@ static struct extent measure_handle(lua_State *L, int at, int known, int depth)
     return extent;
 }
 
-/* Lua may collect a handle during the walk and use its address again. Its table stays, because no sweep happens. */
+/* Lua may collect a handle during the walk and use its address again. Its table stays, because no
+ * sweep happens. */
 static const void *identity_of(lua_State *L, int at)
 {
     return sandbox_is_handle(L, at) ? fsm_table_of(L, at) : lua_topointer(L, at);
@@ -237,13 +241,15 @@ static struct extent measure(lua_State *L, int at, int known, int depth)
     return extent;
 }
 
-/* A copy walks Lua's tables in an order that differs between nodes, and charges as it goes. If it could fail halfway,
- * nodes would have charged different steps. So this walk finds every error first, and charges only if it does. */
+/* A copy walks Lua's tables in an order that differs between nodes, and charges as it goes. If it
+ * could fail halfway, nodes would have charged different steps. So this walk finds every error
+ * first, and charges only if it does. */
 void fsm_check_copy(lua_State *L, int at)
 {
     lua_pushvalue(L, at);
     lua_pushnil(L);
     int known = lua_gettop(L);
-    if (measure(L, known - 1, known, 0).bytes > budget_of(L)->memory_max) budget_end(L, BUDGET_MEMORY);
+    if (measure(L, known - 1, known, 0).bytes > budget_of(L)->memory_max)
+        budget_end(L, BUDGET_MEMORY);
     lua_pop(L, 2);
 }

@@ -1,9 +1,10 @@
 /*
  * The fsm VM as a machine (base/types/machine.h): loads an app, applies commands, answers queries.
  *
- * A command runs in one protected call, from its bytes to the bytes of its result. Its transaction on the state tree is
- * committed only if all of that succeeds. A command that raises an error, exceeds its budget, returns something that is
- * not plain data, or refuses (nil or false and an error, or error{ code = ... }) changes nothing.
+ * A command runs in one protected call, from its bytes to the bytes of its result. Its transaction
+ * on the state tree is committed only if all of that succeeds. A command that raises an error,
+ * exceeds its budget, returns something that is not plain data, or refuses (nil or false and an
+ * error, or error{ code = ... }) changes nothing.
  */
 #include "script/fsm/internal.h"
 
@@ -38,7 +39,9 @@ static int push_user(lua_State *L)
     fsm->seen |= MACHINE_USER;
     if (fsm->user.size == 0) return 0;
     budget_charge(L, fsm->user.size);
-    return fsm_push_arguments(L, fsm->user, false) ? 1 : sandbox_raise(L, "the user of this call is not valid");
+    return fsm_push_arguments(L, fsm->user, false)
+               ? 1
+               : sandbox_raise(L, "the user of this call is not valid");
 }
 
 static int context_index(lua_State *L)
@@ -82,7 +85,8 @@ void fsm_push_context(lua_State *L)
 
 static int open_vm(lua_State *L)
 {
-    static const luaL_Reg events[] = {{"__index", context_index}, {"__newindex", context_newindex}, {NULL, NULL}};
+    static const luaL_Reg events[] = {
+        {"__index", context_index}, {"__newindex", context_newindex}, {NULL, NULL}};
     struct fsm *fsm = fsm_of(L);
     fsm_open_environment(L);
     fsm_handles_open(fsm);
@@ -108,10 +112,13 @@ static void open_fsm(struct fsm *fsm)
     assert(status == LUA_OK);
 }
 
-struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, const char *text), void *log_context)
+struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, const char *text),
+                    void *log_context)
 {
-    static const int categories[] = {LC_COLLATE, LC_CTYPE, LC_NUMERIC, LC_TIME}; /* Scripts depend on these. */
-    for (size_t i = 0; i < 4; i++) assert(strcmp(setlocale(categories[i], NULL), "C") == 0);
+    /* Scripts depend on these. */
+    static const int categories[] = {LC_COLLATE, LC_CTYPE, LC_NUMERIC, LC_TIME};
+    for (size_t i = 0; i < 4; i++)
+        assert(strcmp(setlocale(categories[i], NULL), "C") == 0);
     struct fsm *fsm = memory_zero(1, sizeof *fsm);
     fsm->log = log;
     fsm->log_context = log_context;
@@ -224,13 +231,14 @@ static void encode_refusal(lua_State *L, int at, struct buffer *out)
 {
     fsm_make_plain(L, at);
     if (lua_type(L, at) != LUA_TSTRING && !lua_istable(L, at))
-        luaL_error(L, "the error of a refused command is a string or a plain table, not a %s", luaL_typename(L, at));
+        luaL_error(L, "the error of a refused command is a string or a plain table, not a %s",
+                   luaL_typename(L, at));
     value_push_refusal(L, at, error_help(ERROR_REJECTED));
     fsm_encode_plain(L, lua_gettop(L), out);
 }
 
-/* Runs in protected mode, with an error and the call as its arguments. A raised table with a code or an HTTP status
- * becomes a refusal, like `return nil, err`. */
+/* Runs in protected mode, with an error and the call as its arguments. A raised table with a code
+ * or an HTTP status becomes a refusal, like `return nil, err`. */
 static int refuse_raised(lua_State *L)
 {
     struct fsm_call *call = lua_touserdata(L, 2);
@@ -242,7 +250,8 @@ static int refuse_raised(lua_State *L)
     return 0;
 }
 
-enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call *call, enum fsm_mode mode)
+enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call *call,
+                        enum fsm_mode mode)
 {
     lua_State *L = fsm->L;
     lua_settop(L, 0);
@@ -260,7 +269,8 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
         lua_pushcfunction(L, refuse_raised);
         lua_insert(L, -2);
         lua_pushlightuserdata(L, call);
-        status = lua_pcall(L, 2, 0, 0); /* The message handler would replace the script's traceback. */
+        /* The message handler would replace the script's traceback. */
+        status = lua_pcall(L, 2, 0, 0);
     }
     numbers_use(outer);
     if (fsm->budget.until_tick > 0) fsm_watch_end(fsm);
@@ -290,13 +300,15 @@ static int run_named(lua_State *L)
     bool query = fsm->mode == FSM_QUERY;
     fsm->denied = call->denied;
     fsm->user = call->user;
-    const struct fsm_function *function = call->function = fsm_find(query ? &fsm->queries : &fsm->commands, call->name);
+    const struct fsm_function *function = call->function =
+        fsm_find(query ? &fsm->queries : &fsm->commands, call->name);
     if (!fsm->loaded || !function) {
         if (query && !call->has_database && slice_equal(call->name, slice_text(SELECT_NAME))) {
             const char *wrong = fsm_select_ad_hoc(L, call);
             return wrong ? refuse(call, ERROR_BAD_REQUEST, wrong) : 0;
         }
-        lua_pushfstring(L, "the app has no %s '%s'", query ? "query" : "command", value_push_text(L, call->name));
+        lua_pushfstring(L, "the app has no %s '%s'", query ? "query" : "command",
+                        value_push_text(L, call->name));
         return refuse(call, ERROR_NO_SUCH_COMMAND, lua_tostring(L, -1));
     }
     lua_rawgeti(L, LUA_REGISTRYINDEX, function->reference);
@@ -350,7 +362,8 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     fsm->budget.required = &(struct buffer){0};
     struct fsm_call call = {.fsm = fsm, .config = config};
     const uint64_t work_max = fsm->budget.work_max;
-    fsm->budget.work_max = 0; /* Restoring a snapshot loads the code in the foreground, and cannot be repeated. */
+    /* Restoring a snapshot loads the code in the foreground, and cannot be repeated. */
+    fsm->budget.work_max = 0;
     state_begin(fsm->state);
     code = fsm_run(fsm, fsm_load_app, &call, FSM_LOADING);
     fsm->budget.work_max = work_max;
@@ -360,13 +373,15 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     fsm_end_transaction(fsm, code == ERROR_OK);
     if (code) {
         char text[FSM_MESSAGE_MAX];
-        return error_set(error, code == ERROR_COMMAND_FAILED ? ERROR_SCRIPT : code, "%s", fsm_failure_text(fsm, text));
+        return error_set(error, code == ERROR_COMMAND_FAILED ? ERROR_SCRIPT : code, "%s",
+                         fsm_failure_text(fsm, text));
     }
     fsm->loaded = true;
     return ERROR_OK;
 }
 
-/* Reads the msgpack array [name, arguments, user], or returns false. fsm_push_arguments checks the values' bytes. */
+/* Reads the msgpack array [name, arguments, user], or returns false. fsm_push_arguments checks the
+ * values' bytes. */
 static bool read_body(struct slice body, struct fsm_call *call)
 {
     struct mp_reader reader = mp_reader_of(body);
@@ -404,15 +419,17 @@ static void record_peaks(struct fsm *fsm, uint64_t result_bytes)
     if (result_bytes > peaks->result_bytes) peaks->result_bytes = result_bytes;
 }
 
-/* An interrupted call has taken time, but has no outcome. It is counted when its repetition ends. */
+/* An interrupted call has taken time, but has no outcome. It is counted when its repetition
+ * ends. */
 static void count_call(const struct fsm_call *call, uint64_t began_ns, enum error_code code)
 {
     const bool refused = code == ERROR_REJECTED || code == ERROR_BAD_REQUEST;
     if (call->function && code == ERROR_TIMEOUT)
-        stats_add(&call->function->stats, STAT_TIME_NS, budget_clock_ns(CLOCK_MONOTONIC) - began_ns);
+        stats_add(&call->function->stats, STAT_TIME_NS,
+                  budget_clock_ns(CLOCK_MONOTONIC) - began_ns);
     else if (call->function)
-        stats_count(&call->function->stats, budget_clock_ns(CLOCK_MONOTONIC) - began_ns, code != ERROR_OK && !refused,
-                    refused);
+        stats_count(&call->function->stats, budget_clock_ns(CLOCK_MONOTONIC) - began_ns,
+                    code != ERROR_OK && !refused, refused);
 }
 
 static enum error_code run_call(struct fsm_call *call, enum fsm_mode mode)
@@ -465,7 +482,8 @@ enum error_code fsm_call_query(struct fsm_call *call)
 }
 
 /* Runs a command, or a query if `before` is null. */
-static enum error_code call_body(struct fsm *fsm, struct slice body, const uint64_t *before, struct buffer *reply)
+static enum error_code call_body(struct fsm *fsm, struct slice body, const uint64_t *before,
+                                 struct buffer *reply)
 {
     struct fsm_call call = {.fsm = fsm, .reply = reply};
     enum error_code code = ERROR_BAD_REQUEST;
@@ -478,25 +496,27 @@ static enum error_code call_body(struct fsm *fsm, struct slice body, const uint6
         code = fsm_import(fsm, body, *before, reply);
     else
         reply_write_error(reply, code, "a request is the msgpack array [name, arguments]");
-    if (fsm_in_background(fsm)) budget_collect(&fsm->budget); /* or the next call would, in the foreground */
+    /* or the next call would, in the foreground */
+    if (fsm_in_background(fsm)) budget_collect(&fsm->budget);
     return code;
 }
 
-enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, struct slice body, uint64_t before,
-                          struct buffer *reply)
+enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, struct slice body,
+                          uint64_t before, struct buffer *reply)
 {
     begin_entry(fsm, entry);
     return call_body(fsm, body, &before, reply);
 }
 
-static enum error_code machine_apply(void *context, const struct machine_entry *entry, struct slice body,
-                                     struct buffer *reply)
+static enum error_code machine_apply(void *context, const struct machine_entry *entry,
+                                     struct slice body, struct buffer *reply)
 {
     struct fsm *fsm = context;
     return fsm_apply(fsm, entry, body, state_bytes(fsm->state), reply);
 }
 
-/* Random numbers in a query have the seed of the last applied entry: the same query gives the same answer. */
+/* Random numbers in a query have the seed of the last applied entry: the same query gives the same
+ * answer. */
 static enum error_code machine_query(void *context, struct slice body, struct buffer *reply)
 {
     struct fsm *fsm = context;

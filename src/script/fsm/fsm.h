@@ -1,6 +1,6 @@
 /*
- * The state machine: runs an app's fsm.lua, sandboxed and deterministic, over the state tree. The host calls it through
- * base/types/machine.h.
+ * The state machine: runs an app's fsm.lua, sandboxed and deterministic, over the state tree. The
+ * host calls it through base/types/machine.h.
  */
 #ifndef MOONCLAVE_SCRIPT_FSM_FSM_H
 #define MOONCLAVE_SCRIPT_FSM_FSM_H
@@ -14,36 +14,42 @@ struct fsm;
 struct lua_State;
 struct state;
 
-/* `log` receives the lines of the script's log(...); may be null. Settings used: command_steps_max, command_memory_max,
- * block_bytes_max. Free it with fsm_free. */
-struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, const char *text), void *log_context);
+/* `log` receives the lines of the script's log(...); may be null. Settings used: command_steps_max,
+ * command_memory_max, block_bytes_max. Free it with fsm_free. */
+struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, const char *text),
+                    void *log_context);
 void fsm_free(struct fsm *fsm);
-/* Frees what a large command or query has left in Lua's heap, which would otherwise stay until the next one. */
+/* Frees what a large command or query has left in Lua's heap, which would otherwise stay until the
+ * next one. */
 void fsm_collect(struct fsm *fsm);
-void fsm_machine(struct fsm *fsm, struct machine *machine); /* Fills the table; its context is the fsm. */
+/* Fills the table; its context is the fsm. */
+void fsm_machine(struct fsm *fsm, struct machine *machine);
 
 void fsm_end_thread(void); /* A thread that has run calls of a machine calls this before it ends. */
 
-/* The functions from here to fsm_dispatches may be called while another thread runs a call of the machine. */
+/* The functions from here to fsm_dispatches may be called while another thread runs a call of the
+ * machine. */
 
 /* Does the app have a command, or a query, of this name? false for both before it is loaded. */
 bool fsm_has_command(const struct fsm *fsm, struct slice name);
 bool fsm_has_query(const struct fsm *fsm, struct slice name);
-/* Returns the sorted names as one msgpack map {"commands": [...], "queries": [...]}, borrowed until the next call. */
+/* Returns the sorted names as one msgpack map {"commands": [...], "queries": [...]}, borrowed until
+ * the next call. */
 struct slice fsm_names(const struct fsm *fsm);
-/* Returns the declared arguments as {NAME: {ARGUMENT: {"type": ...}}}. A command that is not listed takes any. */
+/* Returns the declared arguments as {NAME: {ARGUMENT: {"type": ...}}}. A command that is not listed
+ * takes any. */
 struct slice fsm_types(const struct fsm *fsm);
-/* Returns fsm.sql as {"queries": {NAME: its SELECT}, "tables": the schema of base/types/rows.h}, or nothing if the app
- * has none. */
+/* Returns fsm.sql as {"queries": {NAME: its SELECT}, "tables": the schema of base/types/rows.h}, or
+ * nothing if the app has none. */
 struct slice fsm_sql(const struct fsm *fsm);
 /* Visits each command and query, with its calls since the app was loaded. */
 void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context);
 
-/* Appends the names, the types, and what the source in `bundle` says about them, as {"about": {"command": {NAME: its
- * comment}, "query": ...}, "arguments": {"command": {NAME: [the fields it reads]}, "query": ...}, "commands": [...],
- * "queries": [...], "sql"?: as fsm_sql, "types": as fsm_types, "workflows"?: {"modules": [NAME], "lines":
- * {"FILE:LINE": text}}}. Leaves out the names that are internal by `api`, which is from outline_report. Runs no code
- * of the app. */
+/* Appends the names, the types, and what the source in `bundle` says about them, as {"about":
+ * {"command": {NAME: its comment}, "query": ...}, "arguments": {"command": {NAME: [the fields it
+ * reads]}, "query": ...}, "commands": [...], "queries": [...], "sql"?: as fsm_sql, "types": as
+ * fsm_types, "workflows"?: {"modules": [NAME], "lines": {"FILE:LINE": text}}}. Leaves out the names
+ * that are internal by `api`, which is from outline_report. Runs no code of the app. */
 void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct buffer *out);
 
 #define FSM_REDIS_NAME_MAX 32 /* with the final zero */
@@ -53,46 +59,54 @@ struct fsm_redis {
     bool query, blocks;
     bool dispatches; /* runs other commands or queries that the client names, as EXEC and EVAL do */
 };
-/* Returns the app's table fsm.redis, sorted by name. It is borrowed until the next call of the machine. */
+/* Returns the app's table fsm.redis, sorted by name. It is borrowed until the next call of the
+ * machine. */
 const struct fsm_redis *fsm_redis_rows(const struct fsm *fsm, size_t *count);
-bool fsm_dispatches(const struct fsm *fsm, struct slice name); /* Has this name a row with `dispatches`? */
+/* Has this name a row with `dispatches`? */
+bool fsm_dispatches(const struct fsm *fsm, struct slice name);
 
-/* `message` gets what a command has given to ctx.publish, when the command commits. `skipped` reports that the state
- * was restored from a snapshot, so messages may be missing or repeated. Both run within a call of the machine, never in
- * the background. */
+/* `message` gets what a command has given to ctx.publish, when the command commits. `skipped`
+ * reports that the state was restored from a snapshot, so messages may be missing or repeated. Both
+ * run within a call of the machine, never in the background. */
 struct fsm_subscriber {
     void *context;
     void (*message)(void *context, struct slice channel, struct slice message);
     void (*skipped)(void *context);
 };
-void fsm_subscribe(struct fsm *fsm, const struct fsm_subscriber *subscriber); /* borrowed; null: none */
+/* borrowed; null: none */
+void fsm_subscribe(struct fsm *fsm, const struct fsm_subscriber *subscriber);
 
-/* Returns the state, which is valid until the next call of the machine: a snapshot or an upgrade may replace it. */
+/* Returns the state, which is valid until the next call of the machine: a snapshot or an upgrade
+ * may replace it. */
 const struct state *fsm_state(const struct fsm *fsm);
-/* Counts the keys of the table with this name in the state's root, and the expiries within it. O(log n). */
+/* Counts the keys of the table with this name in the state's root, and the expiries within it.
+ * O(log n). */
 struct fsm_key_counts {
     uint64_t keys, expiries;
 };
 struct fsm_key_counts fsm_count_keys(struct fsm *fsm, const char *name);
 
-/* Returns the traceback of the last call's error (load, upgrade, apply, query): a line for each frame, the innermost
- * first. It is borrowed until the next call, and empty if no script raised the error. */
+/* Returns the traceback of the last call's error (load, upgrade, apply, query): a line for each
+ * frame, the innermost first. It is borrowed until the next call, and empty if no script raised the
+ * error. */
 struct slice fsm_traceback(const struct fsm *fsm);
 
-/* Adds `watch`, `inside` and `lines` (lua/moonclave/watch/README.md) to the table on top of a tool's Lua state. */
+/* Adds `watch`, `inside` and `lines` (lua/moonclave/watch/README.md) to the table on top of a
+ * tool's Lua state. */
 void fsm_watch_functions(struct lua_State *L);
 
-/* For tests: from the VM's nth allocation on (1: the next; 0: never) the system has no memory for it. */
+/* For tests: from the VM's nth allocation on (1: the next; 0: never) the system has no memory for
+ * it. */
 void fsm_fail_allocation(struct fsm *fsm, uint64_t nth);
 /* Has the system refused memory to the VM? Every call since then answers INTERNAL. */
 bool fsm_exhausted(const struct fsm *fsm);
 
-/* Loads another app in a temporary VM, with the settings and the pace of `fsm`, and appends what fsm_sql gives for it.
- * SCRIPT: it does not load. TIMEOUT: it was interrupted. */
+/* Loads another app in a temporary VM, with the settings and the pace of `fsm`, and appends what
+ * fsm_sql gives for it. SCRIPT: it does not load. TIMEOUT: it was interrupted. */
 enum error_code fsm_sql_of(const struct fsm *fsm, struct slice bundle, struct buffer *out);
 
-/* Loads the app in a temporary VM and makes its first state from config: `start` does this before it opens anything.
- * SCRIPT with file, line and reason. */
+/* Loads the app in a temporary VM and makes its first state from config: `start` does this before
+ * it opens anything. SCRIPT with file, line and reason. */
 enum error_code fsm_check(struct slice bundle, struct slice config, const struct settings *settings,
                           struct error *error);
 

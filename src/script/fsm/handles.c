@@ -1,18 +1,19 @@
 /*
- * Handles: the Lua values that stand for tables of the state while a command or query runs. Each table has one such
- * value, so `==` works. All handles end with the command.
+ * Handles: the Lua values that stand for tables of the state while a command or query runs. Each
+ * table has one such value, so `==` works. All handles end with the command.
  *
- * A table that the script reads from the state gets a userdata. A Lua table that the script assigns into the state is
- * adopted: it is emptied and gets the metatable of handles, so that every variable that refers to it now refers to the
- * table of the state.
+ * A table that the script reads from the state gets a userdata. A Lua table that the script assigns
+ * into the state is adopted: it is emptied and gets the metatable of handles, so that every
+ * variable that refers to it now refers to the table of the state.
  *
- * Handles are numbered from 1. The number is stored in the Lua value, and as the tag of the table. The anchors, a Lua
- * table with weak values, map the number back to the Lua value.
+ * Handles are numbered from 1. The number is stored in the Lua value, and as the tag of the table.
+ * The anchors, a Lua table with weak values, map the number back to the Lua value.
  *
- * When Lua has collected that value, no script can tell the handle from a new one. So a sweep ends such handles, packs
- * their records, and frees their numbers. When that happens differs between nodes, so nothing that a script can observe
- * may depend on numbers, or on whether a table has a handle. A handle that holds more than its table is kept until the
- * command ends, and counts as memory so long. Only its Lua value is made again.
+ * When Lua has collected that value, no script can tell the handle from a new one. So a sweep ends
+ * such handles, packs their records, and frees their numbers. When that happens differs between
+ * nodes, so nothing that a script can observe may depend on numbers, or on whether a table has a
+ * handle. A handle that holds more than its table is kept until the command ends, and counts as
+ * memory so long. Only its Lua value is made again.
  */
 #include "script/fsm/internal.h"
 
@@ -20,8 +21,9 @@
 #include "script/sandbox/write_guards/census.h"
 #include "script/tree.h"
 
-#define ANCHORS_KEPT 64  /* After a command with more handles, the anchors are not kept for reuse. */
-#define SWEEP_MIN    128 /* Fewer handles are not worth a sweep. */
+#define ANCHORS_KEPT 64 /* After a command with more handles, the anchors are not kept for reuse. \
+                         */
+#define SWEEP_MIN 128   /* Fewer handles are not worth a sweep. */
 
 static void push_new_anchors(lua_State *L, uint32_t size)
 {
@@ -59,14 +61,17 @@ struct fsm_handle *fsm_check_handle(lua_State *L, int at)
     const struct fsm *fsm = fsm_of(L);
     uint32_t number = sandbox_handle_number(L, at);
     if (number == 0) luaL_typeerror(L, at, "a table of the state");
-    if (number > fsm->handle_count) sandbox_raise(L, "a table of the state was kept after its command had ended");
+    if (number > fsm->handle_count)
+        sandbox_raise(L, "a table of the state was kept after its command had ended");
     return &fsm->handles[number - 1];
 }
 
 struct fsm_handle *fsm_handle_of(const struct fsm *fsm, const struct state_table *table)
 {
     uint32_t tag = state_table_tag(table);
-    return tag > 0 && tag <= fsm->handle_count && fsm->handles[tag - 1].table == table ? &fsm->handles[tag - 1] : NULL;
+    return tag > 0 && tag <= fsm->handle_count && fsm->handles[tag - 1].table == table
+               ? &fsm->handles[tag - 1]
+               : NULL;
 }
 
 struct state_table *fsm_follow_link(const struct fsm *fsm, struct state_table *table)
@@ -83,7 +88,8 @@ static struct fsm_handle *add_handle(struct fsm *fsm, struct state_table *table)
     if (number > 0) {
         fsm->free_handle = fsm->handles[number - 1].next;
     } else {
-        fsm->handles = memory_grow(fsm->handles, fsm->handle_count, &fsm->handle_capacity, sizeof *fsm->handles);
+        fsm->handles = memory_grow(fsm->handles, fsm->handle_count, &fsm->handle_capacity,
+                                   sizeof *fsm->handles);
         number = ++fsm->handle_count;
     }
     fsm->handles[number - 1] = (struct fsm_handle){.table = state_table_take(table)};
@@ -100,8 +106,9 @@ struct fsm_handle *fsm_keep_handle(struct fsm *fsm, struct state_table *table)
     return handle;
 }
 
-/* Replaces the anchors on top of the stack by a copy whose array has `size` slots. By itself Lua would keep them in
- * the table's hash part, and resize that again and again, because the collector empties most slots. */
+/* Replaces the anchors on top of the stack by a copy whose array has `size` slots. By itself Lua
+ * would keep them in the table's hash part, and resize that again and again, because the collector
+ * empties most slots. */
 static void resize_anchors(struct fsm *fsm, uint32_t size)
 {
     lua_State *L = fsm->L;
@@ -114,8 +121,9 @@ static void resize_anchors(struct fsm *fsm, uint32_t size)
     lua_rawseti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
 }
 
-/* Ends the handles whose Lua values were collected. The anchors are on top of the stack. If few numbers become free,
- * their count may grow by a half before the next sweep, so that each new handle pays for a few looks. */
+/* Ends the handles whose Lua values were collected. The anchors are on top of the stack. If few
+ * numbers become free, their count may grow by a half before the next sweep, so that each new
+ * handle pays for a few looks. */
 static void sweep(struct fsm *fsm)
 {
     uint32_t ended = 0;
@@ -131,7 +139,8 @@ static void sweep(struct fsm *fsm)
         fsm->free_handle = number;
         ended++;
     }
-    const uint32_t sweep_at = fsm->handle_count + (ended < fsm->handle_count / 4 ? fsm->handle_count / 2 : 0);
+    const uint32_t sweep_at =
+        fsm->handle_count + (ended < fsm->handle_count / 4 ? fsm->handle_count / 2 : 0);
     if (sweep_at > fsm->sweep_at) resize_anchors(fsm, sweep_at);
     fsm->sweep_at = sweep_at;
 }
@@ -145,7 +154,8 @@ static void mark_as_handle(const struct fsm *fsm, int at, uint32_t number)
     lua_setmetatable(L, at);
 }
 
-/* Pushes a Lua value for the handle. An adopted table stays a Lua table, because steps differ between the two types. */
+/* Pushes a Lua value for the handle. An adopted table stays a Lua table, because steps differ
+ * between the two types. */
 static void push_new_value(const struct fsm *fsm, uint32_t number)
 {
     lua_State *L = fsm->L;
@@ -159,14 +169,17 @@ static void push_new_value(const struct fsm *fsm, uint32_t number)
     lua_setmetatable(L, -2);
 }
 
-/* The userdata of an earlier command is used again, because no script can have kept it (frozen.c). */
+/* The userdata of an earlier command is used again, because no script can have kept it
+ * (frozen.c). */
 void fsm_push_table(struct fsm *fsm, struct state_table *table)
 {
     lua_State *L = fsm->L;
     const struct fsm_handle *handle = fsm_handle_of(fsm, table);
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
     if (!handle) {
-        if (fsm->handle_count >= SWEEP_MIN && fsm->handle_count >= fsm->sweep_at && fsm->free_handle == 0) sweep(fsm);
+        if (fsm->handle_count >= SWEEP_MIN && fsm->handle_count >= fsm->sweep_at &&
+            fsm->free_handle == 0)
+            sweep(fsm);
         handle = add_handle(fsm, table);
     }
     uint32_t number = state_table_tag(handle->target ? handle->target : table);
@@ -181,8 +194,8 @@ void fsm_push_table(struct fsm *fsm, struct state_table *table)
 
 /* ---- adopting Lua tables ---- */
 
-/* Adopts the tables within the Lua table at `at`. It goes by the order of the copy's keys: where a table occurs twice,
- * all nodes must agree which of the two becomes the link. */
+/* Adopts the tables within the Lua table at `at`. It goes by the order of the copy's keys: where a
+ * table occurs twice, all nodes must agree which of the two becomes the link. */
 static void adopt_nested(lua_State *L, int at, const struct state_table *copy)
 {
     struct state_cursor cursor;
@@ -197,7 +210,8 @@ static void adopt_nested(lua_State *L, int at, const struct state_table *copy)
     }
 }
 
-/* A frozen table must keep its contents. It stands for its copy all the same, and a write to it raises. */
+/* A frozen table must keep its contents. It stands for its copy all the same, and a write to it
+ * raises. */
 void fsm_adopt(lua_State *L, int at, struct state_table *copy)
 {
     struct fsm *fsm = fsm_of(L);
@@ -222,7 +236,8 @@ void fsm_adopt(lua_State *L, int at, struct state_table *copy)
 
 /* ---- the end of a command ---- */
 
-/* This function runs outside of protected calls. Storing nil at an existing key allocates nothing. */
+/* This function runs outside of protected calls. Storing nil at an existing key allocates
+ * nothing. */
 static void drop_anchor(const struct fsm *fsm, uint32_t number)
 {
     lua_State *L = fsm->L;

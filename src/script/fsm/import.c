@@ -1,6 +1,7 @@
 /*
- * Writes to the state that come from `moonclave import` instead of the app. They run as one command, so they have its
- * transaction, its limits and its retries. The writes (base/types/import.h) are a string with a msgpack list of maps:
+ * Writes to the state that come from `moonclave import` instead of the app. They run as one
+ * command, so they have its transaction, its limits and its retries. The writes
+ * (base/types/import.h) are a string with a msgpack list of maps:
  *
  *   {path, value}     assigns the value to the key at that path, which is a list of keys
  *   {path}            assigns an undecided table (assign.c), which msgpack cannot express
@@ -24,7 +25,8 @@ static int import_line(lua_State *L)
         return 0;
     }
     luaL_checktype(L, PATH, LUA_TTABLE);
-    bool has_value = lua_getfield(L, LINE, "value") != LUA_TNIL, expires = lua_getfield(L, LINE, "expires") != LUA_TNIL;
+    bool has_value = lua_getfield(L, LINE, "value") != LUA_TNIL,
+         expires = lua_getfield(L, LINE, "expires") != LUA_TNIL;
     lua_Integer depth = luaL_len(L, PATH);
     if (!has_value) {
         lua_newtable(L);
@@ -35,7 +37,9 @@ static int import_line(lua_State *L)
         lua_gettable(L, TABLE);
         lua_replace(L, TABLE);
         if (sandbox_is_handle(L, TABLE)) continue;
-        return expires && !has_value ? 0 : luaL_error(L, "the state has no table at key %I of the path", i);
+        return expires && !has_value
+                   ? 0
+                   : luaL_error(L, "the state has no table at key %I of the path", i);
     }
     if (has_value || !expires) {
         lua_pushvalue(L, KEY);
@@ -54,9 +58,11 @@ static int import_lines(lua_State *L)
 {
     const struct fsm_call *call = lua_touserdata(L, 1);
     struct slice lines;
-    if (!mp_get_string(call->arguments, IMPORT_NAME, &lines)) return luaL_error(L, "the writes are not a string");
+    if (!mp_get_string(call->arguments, IMPORT_NAME, &lines))
+        return luaL_error(L, "the writes are not a string");
     fsm_check_unpacked(L, lines);
-    if (!fsm_push_arguments(L, lines, true) || !lua_istable(L, 2)) return luaL_error(L, "the lines are malformed");
+    if (!fsm_push_arguments(L, lines, true) || !lua_istable(L, 2))
+        return luaL_error(L, "the lines are malformed");
     for (lua_Integer i = 1; lua_geti(L, 2, i) != LUA_TNIL; i++) {
         lua_pushcfunction(L, import_line);
         lua_insert(L, -2);
@@ -66,8 +72,10 @@ static int import_lines(lua_State *L)
     return 0;
 }
 
-enum error_code fsm_import(struct fsm *fsm, struct slice body, uint64_t before, struct buffer *reply)
+enum error_code fsm_import(struct fsm *fsm, struct slice body, uint64_t before,
+                           struct buffer *reply)
 {
-    struct fsm_call call = {fsm, slice_text(IMPORT_NAME), body, .run = import_lines, .reply = reply};
+    struct fsm_call call = {fsm, slice_text(IMPORT_NAME), body, .run = import_lines,
+                            .reply = reply};
     return fsm_call_command(&call, before);
 }

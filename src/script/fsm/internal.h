@@ -9,16 +9,18 @@
 
 enum fsm_mode { FSM_IDLE, FSM_LOADING, FSM_COMMAND, FSM_QUERY };
 
-/* What the running command knows about a table of the state. It holds a reference to the table. A pointer to this
- * struct is valid until the next handle is made. The handle may end when no Lua value refers to it (handles.c). */
+/* What the running command knows about a table of the state. It holds a reference to the table. A
+ * pointer to this struct is valid until the next handle is made. The handle may end when no Lua
+ * value refers to it (handles.c). */
 struct fsm_handle {
-    struct state_table *table;  /* null: the number is free */
-    struct state_table *target; /* If not null, `table` is the placeholder of a link to this table. */
-    bool has_links;             /* The table may have links in it, at any depth. */
-    bool is_adopted;            /* the handle is a Lua table, not a userdata */
-    bool was_measured;          /* The script has asked for its length while it was undecided. */
-    bool is_kept;               /* The handle lasts until the command ends. */
-    uint32_t next;              /* The number of the next link, or of the next free handle; 0: none. */
+    struct state_table *table; /* null: the number is free */
+    /* If not null, `table` is the placeholder of a link to this table. */
+    struct state_table *target;
+    bool has_links;    /* The table may have links in it, at any depth. */
+    bool is_adopted;   /* the handle is a Lua table, not a userdata */
+    bool was_measured; /* The script has asked for its length while it was undecided. */
+    bool is_kept;      /* The handle lasts until the command ends. */
+    uint32_t next;     /* The number of the next link, or of the next free handle; 0: none. */
 };
 
 /* How far a batch or a timer had come when a command in it was too long for the foreground. */
@@ -36,15 +38,17 @@ struct fsm_postponed {
 struct fsm_rows {
     uint64_t index;
     struct buffer changes;
-    size_t committed_size;         /* The changes after so many bytes belong to the open transaction. */
-    uint64_t committed_puts, puts; /* The rows of the entry's earlier transactions, and of the open one. */
+    size_t committed_size; /* The changes after so many bytes belong to the open transaction. */
+    /* The rows of the entry's earlier transactions, and of the open one. */
+    uint64_t committed_puts, puts;
 };
 
 /* A command or a query of the app. */
 struct fsm_function {
-    struct slice name;           /* borrowed from fsm->names; must be the first field, for fsm_find */
-    int reference;               /* in the registry */
-    const struct fsm_rule *rule; /* for its arguments, within fsm->arguments; null: none are declared */
+    struct slice name; /* borrowed from fsm->names; must be the first field, for fsm_find */
+    int reference;     /* in the registry */
+    /* for its arguments, within fsm->arguments; null: none are declared */
+    const struct fsm_rule *rule;
     struct stats stats;
 };
 
@@ -62,7 +66,8 @@ struct fsm {
     struct state_restore *restore;   /* The snapshot that is being restored, or null. */
     struct state_restore *stage;     /* The restore in the background, or null. */
     uint64_t stage_bytes_max;        /* The state_bytes_max of that restore. */
-    struct fsm *successor;           /* The VM that takes over when the call in the background has ended, or null. */
+    /* The VM that takes over when the call in the background has ended, or null. */
+    struct fsm *successor;
     struct fsm_postponed postponed;
     struct fsm_rows rows;
     bool migrating;
@@ -89,9 +94,11 @@ struct fsm {
     struct buffer tables;    /* The SQL tables, as rows.c keeps them. */
     struct buffer redis;     /* What fsm_redis_rows returns. */
     struct buffer published; /* The channels and messages of the running command, as msgpack. */
-    struct buffer unsent;    /* The same of committed commands, until the call in the background has ended. */
-    struct buffer logged;    /* The lines of a command that may be interrupted. Each ends with a zero. */
-    struct buffer places;    /* Where the commands and queries are defined (describe.c). */
+    /* The same of committed commands, until the call in the background has ended. */
+    struct buffer unsent;
+    /* The lines of a command that may be interrupted. Each ends with a zero. */
+    struct buffer logged;
+    struct buffer places; /* Where the commands and queries are defined (describe.c). */
     const struct fsm_subscriber *subscriber;
     struct slice denied; /* The running call's ctx.denied. */
     struct slice user;   /* The running call's ctx.user. */
@@ -99,14 +106,16 @@ struct fsm {
     uint32_t handle_count;
     size_t handle_capacity;
     uint32_t free_handle, first_link, last_link; /* The numbers of handles; 0: none. */
-    uint32_t sweep_at;           /* From this handle_count on, unused handles are ended before a new number is taken. */
-    uint64_t timer, due_ms;      /* The id and the due time of the timer whose command runs; id 0: none. */
-    struct buffer fired;         /* The stored bytes of that timer. */
-    uint64_t reads;              /* The values that were read from the state since the last batch began. */
-    uint64_t overdraft_percent;  /* What the running command has given to ctx.overdraw, or 0. */
-    unsigned seen;               /* The fields of ctx that were read since the last query began (machine_seen). */
-    bool selects;                /* The reply of the last query is a SELECT. */
-    struct buffer path, carried; /* Temporary buffers of expiry.c. */
+    /* From this handle_count on, unused handles are ended before a new number is taken. */
+    uint32_t sweep_at;
+    /* The id and the due time of the timer whose command runs; id 0: none. */
+    uint64_t timer, due_ms;
+    struct buffer fired; /* The stored bytes of that timer. */
+    uint64_t reads;      /* The values that were read from the state since the last batch began. */
+    uint64_t overdraft_percent; /* What the running command has given to ctx.overdraw, or 0. */
+    unsigned seen; /* The fields of ctx that were read since the last query began (machine_seen). */
+    bool selects;  /* The reply of the last query is a SELECT. */
+    struct buffer path, carried;  /* Temporary buffers of expiry.c. */
     struct state_table *detached; /* The expiries of tables that are outside the tree, or null. */
     /* References in the registry; 0: none. */
     int handle_anchors, handle_metatable, context, command_table, query_table, migrate, modules;
@@ -121,14 +130,15 @@ static inline struct fsm *fsm_of(lua_State *L)
     return (struct fsm *)budget_of(L);
 }
 
-/* The arguments and the result of the function in a protected call, which gets this as a light userdata. */
+/* The arguments and the result of the function in a protected call, which gets this as a light
+ * userdata. */
 struct fsm_call {
     struct fsm *fsm;
     struct slice name;
     struct slice arguments;     /* one msgpack value, or empty */
     const struct slice *config; /* For loading; null: init is not called. */
-    lua_CFunction run;          /* If not null, this runs instead of the app's function of that name. */
-    bool has_database;          /* In a batch, the function gets `database` as a fourth parameter. */
+    lua_CFunction run; /* If not null, this runs instead of the app's function of that name. */
+    bool has_database; /* In a batch, the function gets `database` as a fourth parameter. */
     int64_t database;
     struct slice denied; /* for ctx.denied: one msgpack value, or empty */
     struct slice user;   /* for ctx.user: the same */
@@ -138,22 +148,27 @@ struct fsm_call {
 };
 
 /* ---- fsm.c ---- */
-/* Makes a protected call, and returns call->code if the function returns. Otherwise returns COMMAND_FAILED, or INTERNAL
- * if the system has no memory, and leaves the error on top of the Lua stack for fsm_failure_text. TIMEOUT: the call was
- * interrupted. */
-enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call *call, enum fsm_mode mode);
-void fsm_set_limits(struct fsm *fsm, const struct settings *settings); /* Sets the budget of commands. */
-#define RECORDS_UNPACKED 64 /* state_pack skips the latest records, which may soon change again. */
-/* These two run a command in its own transaction. `before` is the state's size, for fsm_is_full. fsm_apply also makes
- * `entry` the current entry. */
-enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, struct slice body, uint64_t before,
-                          struct buffer *reply);
+/* Makes a protected call, and returns call->code if the function returns. Otherwise returns
+ * COMMAND_FAILED, or INTERNAL if the system has no memory, and leaves the error on top of the Lua
+ * stack for fsm_failure_text. TIMEOUT: the call was interrupted. */
+enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call *call,
+                        enum fsm_mode mode);
+/* Sets the budget of commands. */
+void fsm_set_limits(struct fsm *fsm, const struct settings *settings);
+#define RECORDS_UNPACKED 64 /* state_pack skips the latest records, which may soon change again. \
+                             */
+/* These two run a command in its own transaction. `before` is the state's size, for fsm_is_full.
+ * fsm_apply also makes `entry` the current entry. */
+enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, struct slice body,
+                          uint64_t before, struct buffer *reply);
 enum error_code fsm_call_command(struct fsm_call *call, uint64_t before);
 enum error_code fsm_call_query(struct fsm_call *call);
-void fsm_encode_plain(lua_State *L, int at, struct buffer *out); /* Raises unless the value is plain data. */
-void fsm_end_transaction(struct fsm *fsm, bool commits);         /* Commits or rolls back the state and the rows. */
-void fsm_push_context(lua_State *L);                             /* Pushes ctx. */
-void fsm_reset(struct fsm *fsm);                                 /* Makes a new VM and an empty state. */
+/* Raises unless the value is plain data. */
+void fsm_encode_plain(lua_State *L, int at, struct buffer *out);
+/* Commits or rolls back the state and the rows. */
+void fsm_end_transaction(struct fsm *fsm, bool commits);
+void fsm_push_context(lua_State *L); /* Pushes ctx. */
+void fsm_reset(struct fsm *fsm);     /* Makes a new VM and an empty state. */
 /* Loads an app, and calls its init unless `config` is null. SCRIPT or INTERNAL, with the reason. */
 enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
                          const struct slice *config, struct error *error);
@@ -162,10 +177,12 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
 /* Runs the calls of a batch. Commands need `writes`. Replies like the machine's apply. */
 enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struct buffer *reply);
 void fsm_take_redis(lua_State *L, int module); /* Checks and keeps module.redis. Raises. */
-int fsm_push_denied(lua_State *L);             /* Pushes ctx.denied and returns 1, or returns 0 if nothing is denied. */
+/* Pushes ctx.denied and returns 1, or returns 0 if nothing is denied. */
+int fsm_push_denied(lua_State *L);
 int fsm_publish(lua_State *L);
 void fsm_end_published(struct fsm *fsm, bool committed);
-void fsm_send_published(struct fsm *fsm, struct buffer *messages); /* Gives them to the subscriber, and frees them. */
+/* Gives them to the subscriber, and frees them. */
+void fsm_send_published(struct fsm *fsm, struct buffer *messages);
 
 /* ---- rows.c ---- */
 void fsm_take_sql(lua_State *L, int module); /* Checks and keeps module.sql. Raises. */
@@ -176,30 +193,37 @@ static inline bool rows_are_pending(const struct fsm *fsm)
 {
     return fsm->rows.changes.size > fsm->rows.committed_size;
 }
-void rows_end(struct fsm *fsm, bool commits); /* Commits or drops the pending changes, in the open transaction. */
+/* Commits or drops the pending changes, in the open transaction. */
+void rows_end(struct fsm *fsm, bool commits);
 bool rows_schema_differs(struct fsm *fsm, struct fsm *next);
 /* May the schema of `next` follow that of `fsm`? OK, or SCRIPT with the reason. */
 enum error_code rows_admit_schema(struct fsm *fsm, struct fsm *next, struct error *error);
 /* Makes the VM's schema a pending change. `before` has the previous schema, or is null. */
 void rows_change_schema(struct fsm *fsm, const struct fsm *before);
-void rows_declare(struct fsm *fsm);          /* Makes the schema the only change of an entry that restores a backup. */
-uint64_t rows_due_ms(const struct fsm *fsm); /* Returns the time at which the next rows expire, or MACHINE_NEVER. */
+/* Makes the schema the only change of an entry that restores a backup. */
+void rows_declare(struct fsm *fsm);
+/* Returns the time at which the next rows expire, or MACHINE_NEVER. */
+uint64_t rows_due_ms(const struct fsm *fsm);
 /* Deletes the rows that expire next, as a change of the entry `index`. */
 void rows_expire(struct fsm *fsm, uint64_t index, struct machine_timer *timer);
 
 /* ---- selects.c ---- */
-void fsm_check_parameters(lua_State *L); /* Raises if a SELECT's parameters do not fit the declared arguments. */
-void fsm_add_selects(lua_State *L, int queries); /* Adds a function for each query of fsm_sql to that table. */
+/* Raises if a SELECT's parameters do not fit the declared arguments. */
+void fsm_check_parameters(lua_State *L);
+/* Adds a function for each query of fsm_sql to that table. */
+void fsm_add_selects(lua_State *L, int queries);
 /* Writes the reply to the query SELECT_NAME. Returns null, or what is wrong with its arguments. */
 const char *fsm_select_ad_hoc(lua_State *L, const struct fsm_call *call);
 
 /* ---- import.c ---- */
 /* Runs a body for which import_is is true as a command. Works like fsm_call_command. */
-enum error_code fsm_import(struct fsm *fsm, struct slice body, uint64_t before, struct buffer *reply);
+enum error_code fsm_import(struct fsm *fsm, struct slice body, uint64_t before,
+                           struct buffer *reply);
 
 /* ---- pace.c ---- */
 void fsm_pace(void *context, struct machine_pace pace);
-static inline bool fsm_in_foreground(const struct fsm *fsm) /* Returns true if a long call would be interrupted. */
+/* Returns true if a long call would be interrupted. */
+static inline bool fsm_in_foreground(const struct fsm *fsm)
 {
     return fsm->budget.work_max > 0;
 }
@@ -207,31 +231,38 @@ static inline bool fsm_in_background(const struct fsm *fsm)
 {
     return fsm->budget.interrupt != NULL;
 }
-#define FSM_KEY_STEPS 4 /* Walking over one key of the state takes about as long as so many steps. */
-/* Call these before a walk in C over a table, or over the value of one of its keys. They raise if it is too large for
- * the foreground. */
+/* Walking over one key of the state takes about as long as so many steps. */
+#define FSM_KEY_STEPS 4
+/* Call these before a walk in C over a table, or over the value of one of its keys. They raise if
+ * it is too large for the foreground. */
 void fsm_expect_table(lua_State *L, const struct state_table *table);
 void fsm_expect_value(lua_State *L, const struct state_table *table, struct state_key key);
 void fsm_log(struct fsm *fsm, const char *text);
-void fsm_end_log(struct fsm *fsm, bool kept); /* Writes or drops the lines that fsm_log has held back. */
+/* Writes or drops the lines that fsm_log has held back. */
+void fsm_end_log(struct fsm *fsm, bool kept);
 
 /* ---- watch.c: a call is being watched while budget.until_tick is not 0 ---- */
 extern struct fsm_watcher *fsm_watcher; /* null, except in tools, which have one thread */
 void fsm_watch_begin(struct fsm *fsm, const struct fsm_call *call);
-void fsm_watch_error(struct fsm *fsm); /* The message handler calls this, with only the error on its stack. */
+/* The message handler calls this, with only the error on its stack. */
+void fsm_watch_error(struct fsm *fsm);
 void fsm_watch_end(struct fsm *fsm);
 
 /* ---- describe.c ---- */
-/* Keeps what fsm_about needs to know of the VM. The table at `wrapped` maps wrappers to the functions in them. */
+/* Keeps what fsm_about needs to know of the VM. The table at `wrapped` maps wrappers to the
+ * functions in them. */
 void fsm_note_places(lua_State *L, int wrapped);
 
 /* ---- modules.c ---- */
-extern const luaL_Reg fsm_control_functions[]; /* savepoint, limited, stoppable, stop and pure of `moonclave` */
-/* Pushes a table, and returns its index. If lua/moonclave/app.lua has made the app, it adds the modules to the app, and
- * to that table: init(config, ctx, state), migrate, the `modules` of fsm_names, and what fsm_note_places needs. */
+/* savepoint, limited, stoppable, stop and pure of `moonclave` */
+extern const luaL_Reg fsm_control_functions[];
+/* Pushes a table, and returns its index. If lua/moonclave/app.lua has made the app, it adds the
+ * modules to the app, and to that table: init(config, ctx, state), migrate, the `modules` of
+ * fsm_names, and what fsm_note_places needs. */
 int fsm_assemble(lua_State *L, int app);
 
-/* ---- snapshot.c, upgrade.c, timers.c, rows.c, selects.c: each fills its part of the machine's table ---- */
+/* ---- snapshot.c, upgrade.c, timers.c, rows.c, selects.c: each fills its part of the machine's
+ * table ---- */
 void fsm_machine_snapshots(struct machine *machine);
 void fsm_machine_upgrade(struct machine *machine);
 void fsm_machine_timers(struct machine *machine);
@@ -242,74 +273,88 @@ void fsm_take_successor(struct fsm *fsm); /* Replaces the VM by its successor, i
 /* ---- load.c ---- */
 int fsm_load_app(lua_State *L);
 void fsm_clear_names(struct fsm *fsm); /* Empties the lists of commands, queries and types. */
-/* Replaces the msgpack value in `bytes` by what a function of a file of the Lua library returns for it, in a Lua state
- * of its own. A null `name` calls what the file returns. false: it has raised *why, which is borrowed from `bytes`. */
+/* Replaces the msgpack value in `bytes` by what a function of a file of the Lua library returns for
+ * it, in a Lua state of its own. A null `name` calls what the file returns. false: it has raised
+ * *why, which is borrowed from `bytes`. */
 bool fsm_convert(const char *file, const char *name, struct buffer *bytes, struct slice *why);
-struct fsm_function *fsm_find(const struct fsm_functions *functions, struct slice name); /* null: there is none. */
+/* null: there is none. */
+struct fsm_function *fsm_find(const struct fsm_functions *functions, struct slice name);
 
 /* ---- arguments.c ---- */
 void fsm_take_arguments(lua_State *L, int module); /* Checks and keeps module.arguments. Raises. */
-/* Pushes one msgpack value as arguments; nothing and nil become an empty table. false: the bytes are not exactly one
- * value, or Lua cannot hold it. */
+/* Pushes one msgpack value as arguments; nothing and nil become an empty table. false: the bytes
+ * are not exactly one value, or Lua cannot hold it. */
 bool fsm_push_arguments(lua_State *L, struct slice bytes, bool keep_nulls);
-/* Pushes the arguments of a command or query, as its declaration wants them. Returns null, or what is wrong. */
-const char *fsm_push_declared_arguments(lua_State *L, const struct fsm_function *function, struct slice bytes);
+/* Pushes the arguments of a command or query, as its declaration wants them. Returns null, or what
+ * is wrong. */
+const char *fsm_push_declared_arguments(lua_State *L, const struct fsm_function *function,
+                                        struct slice bytes);
 
 /* ---- errors.c ---- */
 #define FSM_MESSAGE_MAX 4096 /* bytes of an error's text in a reply */
-int fsm_trace(lua_State *L); /* The message handler. It writes the traceback, and returns the error unchanged. */
+/* The message handler. It writes the traceback, and returns the error unchanged. */
+int fsm_trace(lua_State *L);
 extern const luaL_Reg fsm_debug_functions[]; /* debug.getinfo and debug.traceback */
 /* Writes the text of the error on top of the Lua stack, and returns `text`. */
 const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
 /* Returns the same text. If the call has exceeded a budget, the way out follows it. */
 const char *fsm_failure_with_way_out(struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
 void fsm_write_failure(struct fsm *fsm, struct buffer *reply);
-/* Has the open transaction grown the state, which had `before` bytes, to more than state_bytes_max? */
+/* Has the open transaction grown the state, which had `before` bytes, to more than
+ * state_bytes_max? */
 bool fsm_is_full(const struct fsm *fsm, uint64_t before);
 int fsm_overdraw(lua_State *L); /* ctx.overdraw */
 /* Writes the error for a full state, and returns `text`. Call it while the transaction is open. */
 const char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
 /* Returns the most bytes that a transaction may add, as state_grown counts them. */
 uint64_t fsm_growth_max(const struct fsm *fsm);
-void fsm_check_growth(lua_State *L, uint64_t grown); /* Ends the command if `grown` is above that. */
+/* Ends the command if `grown` is above that. */
+void fsm_check_growth(lua_State *L, uint64_t grown);
 
 /* ---- handles.c ---- */
 void fsm_handles_open(struct fsm *fsm);
-struct fsm_handle *fsm_check_handle(lua_State *L, int at); /* Raises if the value is not a handle. */
+/* Raises if the value is not a handle. */
+struct fsm_handle *fsm_check_handle(lua_State *L, int at);
 /* Returns null if the table has no handle in this command. */
 struct fsm_handle *fsm_handle_of(const struct fsm *fsm, const struct state_table *table);
 /* Returns the target if the table is the placeholder of a link, and otherwise the table itself. */
 struct state_table *fsm_follow_link(const struct fsm *fsm, struct state_table *table);
 /* Returns the table's handle, which is made if necessary, and keeps it until the command ends. */
 struct fsm_handle *fsm_keep_handle(struct fsm *fsm, struct state_table *table);
-/* Pushes the table's handle. This may end other handles, and so invalidate pointers to records that have none. */
+/* Pushes the table's handle. This may end other handles, and so invalidate pointers to records that
+ * have none. */
 void fsm_push_table(struct fsm *fsm, struct state_table *table);
-/* Makes the Lua table at `at`, and every table within it, the handle of its copy. `copy` is what fsm_build has made of
- * it, after it was put into the state. Where a table is a handle already, its copy becomes a link. */
+/* Makes the Lua table at `at`, and every table within it, the handle of its copy. `copy` is what
+ * fsm_build has made of it, after it was put into the state. Where a table is a handle already, its
+ * copy becomes a link. */
 void fsm_adopt(lua_State *L, int at, struct state_table *copy);
 void fsm_end_handles(struct fsm *fsm); /* Ends all handles, after a command or query. */
 
 /* ---- links.c ---- */
-/* Makes a table that was just put into the state, and has no handle, a link to a table that has one. */
+/* Makes a table that was just put into the state, and has no handle, a link to a table that has
+ * one. */
 void fsm_add_link(struct fsm *fsm, struct state_table *placeholder, struct state_table *target);
-/* Replaces all links in the state by tables, when the script has returned. Raises if a table is within itself. */
+/* Replaces all links in the state by tables, when the script has returned. Raises if a table is
+ * within itself. */
 void fsm_resolve_links(lua_State *L);
-/* Makes the Lua table or handle at `at` the whole state. Raises. Call fsm_resolve_links afterwards. */
+/* Makes the Lua table or handle at `at` the whole state. Raises. Call fsm_resolve_links
+ * afterwards. */
 void fsm_replace_root(lua_State *L, int at);
 
 /* ---- state.c ---- */
 extern const struct sandbox_handles fsm_handle_operations;
-/* These three return the table of a handle, and raise for other values. fsm_check_table also records that a live query
- * reads all of the table. fsm_check_writable also raises in a query. */
+/* These three return the table of a handle, and raise for other values. fsm_check_table also
+ * records that a live query reads all of the table. fsm_check_writable also raises in a query. */
 struct state_table *fsm_table_of(lua_State *L, int at);
 struct state_table *fsm_check_table(lua_State *L, int at);
 struct state_table *fsm_check_writable(lua_State *L, int at);
 bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth); /* a value_foreign */
-void fsm_make_plain(lua_State *L, int at); /* Replaces a handle by a plain copy, and leaves other values alone. */
-int fsm_handle_index(lua_State *L);        /* handle, key -> value */
-int fsm_handle_newindex(lua_State *L);     /* handle, key, value */
-int fsm_handle_length(lua_State *L);       /* handle -> the n of 1..n */
-int fsm_copy(lua_State *L);                /* copy(value) */
+/* Replaces a handle by a plain copy, and leaves other values alone. */
+void fsm_make_plain(lua_State *L, int at);
+int fsm_handle_index(lua_State *L);    /* handle, key -> value */
+int fsm_handle_newindex(lua_State *L); /* handle, key, value */
+int fsm_handle_length(lua_State *L);   /* handle -> the n of 1..n */
+int fsm_copy(lua_State *L);            /* copy(value) */
 
 /* ---- assign.c ---- */
 /* Assigns the Lua value at `at` to table[key]. Raises if the value is not plain data. */
@@ -317,31 +362,46 @@ void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, i
 /* Charges for what was written since state_written was `before`. Raises. */
 void fsm_charge_written(lua_State *L, uint64_t before);
 void fsm_delete(lua_State *L, struct state_table *table, struct state_key key);
-/* Copies the table at `at` to one that is not in the tree yet, to be put at `depth`; raises. A handle is not copied:
- * it yields an empty table, which fsm_adopt turns into a link. */
+/* Copies the table at `at` to one that is not in the tree yet, to be put at `depth`; raises. A
+ * handle is not copied: it yields an empty table, which fsm_adopt turns into a link. */
 struct state_table *fsm_build(lua_State *L, int at, unsigned depth);
 
 /* ---- extent.c: each ends the command if the value would take more than its memory limit ---- */
 void fsm_check_unpacked(lua_State *L, struct slice bytes); /* Checks one msgpack value. */
-void fsm_check_copy(lua_State *L, int at); /* Checks a copy of the value. Also raises if it is nested too deep. */
-#define FSM_ITEM_STEPS 8 /* Each element that is stored or refused costs this, in addition to its bytes. */
-/* Returns the steps for reading a table's class, which value_is_plain and value_is_storable do; 0: it has none. */
+/* Checks a copy of the value. Also raises if it is nested too deep. */
+void fsm_check_copy(lua_State *L, int at);
+/* Each element that is stored or refused costs this, in addition to its bytes. */
+#define FSM_ITEM_STEPS 8
+/* Returns the steps for reading a table's class, which value_is_plain and value_is_storable do; 0:
+ * it has none. */
 uint64_t fsm_class_steps(lua_State *L, int at);
-/* Charges for the walks over a value that is refused; `at` is an absolute index. If too few steps are left, the caller
- * can still raise its own error, but a script that catches the error ends at its next instruction. */
+/* Charges for the walks over a value that is refused; `at` is an absolute index. If too few steps
+ * are left, the caller can still raise its own error, but a script that catches the error ends at
+ * its next instruction. */
 void fsm_charge_refused(lua_State *L, int at);
 /* Works like fsm_encode_plain, but a failure is charged, because the script can catch it. */
 void fsm_encode_charged(lua_State *L, int at, struct buffer *out);
 
 /* ---- timers.c ---- */
-enum timers_part { PART_QUEUE = 1, PART_TIMERS, PART_EXPIRIES, PART_LAST_ID, PART_SHIFT, PART_ROWS_HASH, PART_MARKS };
+enum timers_part {
+    PART_QUEUE = 1,
+    PART_TIMERS,
+    PART_EXPIRIES,
+    PART_LAST_ID,
+    PART_SHIFT,
+    PART_ROWS_HASH,
+    PART_MARKS
+};
 /* These two convert between the replicated time and the times in the system root. */
 uint64_t timers_stored_ms(const struct fsm *fsm, uint64_t time_ms);
 uint64_t timers_shown_ms(const struct fsm *fsm, uint64_t stored_ms);
 void timers_prepare(struct fsm *fsm); /* Makes the system root, if there is none. */
-struct state_table *timers_part(const struct fsm *fsm, enum timers_part part); /* null: there is no system root. */
-uint64_t timers_check_ms(lua_State *L, int at);             /* Returns an argument in ms, rounded up and at least 0. */
-int timers_context_field(lua_State *L, const char *name);   /* Pushes a field of ctx and returns 1, or returns 0. */
+/* null: there is no system root. */
+struct state_table *timers_part(const struct fsm *fsm, enum timers_part part);
+/* Returns an argument in ms, rounded up and at least 0. */
+uint64_t timers_check_ms(lua_State *L, int at);
+/* Pushes a field of ctx and returns 1, or returns 0. */
+int timers_context_field(lua_State *L, const char *name);
 static inline void put_sorted(uint8_t *at, uint64_t number) /* big-endian */
 {
     put_u64(at, __builtin_bswap64(number));
@@ -350,25 +410,33 @@ static inline void put_sorted(uint8_t *at, uint64_t number) /* big-endian */
 /* ---- expiry.c ---- */
 int fsm_expire(lua_State *L);
 int fsm_expires(lua_State *L);
-/* Call these before a key changes, or before the root is replaced. The key's own expiry ends. Expiries within a table
- * stay with that table. */
+/* Call these before a key changes, or before the root is replaced. The key's own expiry ends.
+ * Expiries within a table stay with that table. */
 void expiry_detach(struct fsm *fsm, const struct state_table *table, struct state_key key);
 void expiry_detach_root(struct fsm *fsm);
-/* These two pass on the expiries within a table. Call expiry_copy_from before the table is moved or copied, and
- * expiry_copy_to with the table or its copy under the new key. expiry_copy_to raises. */
+/* These two pass on the expiries within a table. Call expiry_copy_from before the table is moved or
+ * copied, and expiry_copy_to with the table or its copy under the new key. expiry_copy_to
+ * raises. */
 void expiry_copy_from(struct fsm *fsm, const struct state_table *table);
 void expiry_copy_to(lua_State *L, const struct state_table *table);
-/* Moves the expiries of a list with its elements. `from` lists their old positions, from 0. Raises. */
-void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from, uint32_t count);
-void expiry_rotate(lua_State *L, const struct state_table *table, struct state_rotation rotation); /* The same. */
-bool expiry_is_within(struct fsm *fsm, const struct state_table *table); /* Does any key expire, at any depth? */
-/* Removes an expired key. A transaction must be open. false: its value is too large for the foreground. */
+/* Moves the expiries of a list with its elements. `from` lists their old positions, from 0.
+ * Raises. */
+void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from,
+                    uint32_t count);
+/* The same. */
+void expiry_rotate(lua_State *L, const struct state_table *table, struct state_rotation rotation);
+/* Does any key expire, at any depth? */
+bool expiry_is_within(struct fsm *fsm, const struct state_table *table);
+/* Removes an expired key. A transaction must be open. false: its value is too large for the
+ * foreground. */
 bool expiry_fire(struct fsm *fsm, struct slice path);
 
 /* ---- environment.c ---- */
-void fsm_open_environment(lua_State *L);   /* Sets up the globals and libraries. */
-void fsm_freeze_environment(lua_State *L); /* Makes the globals read-only, when the app has loaded. */
-/* Loads the modules that functions of the app would require later, when no module can run any more. Raises. */
+void fsm_open_environment(lua_State *L); /* Sets up the globals and libraries. */
+/* Makes the globals read-only, when the app has loaded. */
+void fsm_freeze_environment(lua_State *L);
+/* Loads the modules that functions of the app would require later, when no module can run any more.
+ * Raises. */
 void fsm_require_ahead(lua_State *L);
 int fsm_random(lua_State *L); /* math.random and ctx.random */
 /* Returns the entry's random number generator, for a draw. Raises while moonclave.pure is on. */

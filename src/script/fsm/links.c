@@ -1,12 +1,12 @@
 /*
  * Links: one table under several keys of the state, while a command runs.
  *
- * The state is a tree, so a table has one parent. When a script assigns a table of the state to another key, that key
- * gets a link: a placeholder table that scripts never see, because reading it gives the target. So a write shows under
- * all keys, as in Lua, and a swap copies nothing.
+ * The state is a tree, so a table has one parent. When a script assigns a table of the state to
+ * another key, that key gets a link: a placeholder table that scripts never see, because reading it
+ * gives the target. So a write shows under all keys, as in Lua, and a swap copies nothing.
  *
- * When the command has succeeded, each link that is still in the tree is resolved. If the target has been taken out of
- * the tree, it replaces the link. Otherwise a copy replaces the link.
+ * When the command has succeeded, each link that is still in the tree is resolved. If the target
+ * has been taken out of the tree, it replaces the link. Otherwise a copy replaces the link.
  */
 #include "script/fsm/internal.h"
 
@@ -32,7 +32,8 @@ static struct state_table *copy_within_limits(lua_State *L, const struct state_t
     return state_copy(table);
 }
 
-/* Replaces a link by its target or a copy. Returns false if the tables would be nested too deep, as in every cycle. */
+/* Replaces a link by its target or a copy. Returns false if the tables would be nested too deep, as
+ * in every cycle. */
 static bool resolve(lua_State *L, const struct fsm_handle *link, unsigned depth)
 {
     struct fsm *fsm = fsm_of(L);
@@ -44,7 +45,8 @@ static bool resolve(lua_State *L, const struct fsm_handle *link, unsigned depth)
     if (state_depth(parent) + state_height(table) > VALUE_DEPTH_MAX) return false;
     uint64_t before = state_written(fsm->state);
     expiry_copy_from(fsm, table);
-    if (!state_table_alive(parent) || !state_table_may_return(table)) table = copy_within_limits(L, table);
+    if (!state_table_alive(parent) || !state_table_may_return(table))
+        table = copy_within_limits(L, table);
     state_put(fsm->state, parent, key, state_of_table(table));
     fsm_charge_written(L, before);
     expiry_copy_to(L, table);
@@ -61,9 +63,11 @@ static bool resolve_within(lua_State *L, struct fsm_handle *handle, unsigned dep
     struct state_key key;
     struct state_value value;
     for (state_scan(&cursor, handle->table, NULL); state_scan_next(&cursor, &key, &value);) {
-        struct fsm_handle *inner = value.type == STATE_TABLE ? fsm_handle_of(fsm_of(L), value.table) : NULL;
+        struct fsm_handle *inner =
+            value.type == STATE_TABLE ? fsm_handle_of(fsm_of(L), value.table) : NULL;
         if (!inner) continue;
-        if (!(inner->target ? resolve(L, inner, depth + 1) : resolve_within(L, inner, depth + 1))) return false;
+        if (!(inner->target ? resolve(L, inner, depth + 1) : resolve_within(L, inner, depth + 1)))
+            return false;
     }
     handle->has_links = false;
     return true;
@@ -95,7 +99,8 @@ void fsm_resolve_links(lua_State *L)
                    lua_tostring(L, -1));
     }
     for (uint32_t i = 0; i < fsm->handle_count; i++) {
-        if (fsm->handles[i].has_links && state_table_alive(fsm->handles[i].table)) fsm->handles[i].has_links = false;
+        if (fsm->handles[i].has_links && state_table_alive(fsm->handles[i].table))
+            fsm->handles[i].has_links = false;
     }
 }
 

@@ -1,6 +1,7 @@
 /*
- * Loads an app: runs fsm.lua and the modules that it requires, takes the commands, queries, version and migrate from
- * the table that it returns, freezes the globals, and makes the first state with init(config).
+ * Loads an app: runs fsm.lua and the modules that it requires, takes the commands, queries, version
+ * and migrate from the table that it returns, freezes the globals, and makes the first state with
+ * init(config).
  */
 #include "script/fsm/internal.h"
 
@@ -110,7 +111,8 @@ bool fsm_convert(const char *file, const char *name, struct buffer *bytes, struc
 {
     struct heap heap = {0};
     struct mp_reader reader = mp_reader_of(buffer_slice(bytes));
-    lua_State *L = lua_newstate(heap_allocate, &heap); /* no limit: only a mistake in the value raises */
+    /* no limit: only a mistake in the value raises */
+    lua_State *L = lua_newstate(heap_allocate, &heap);
     library_open_pure(L, true);
     lua_register(L, "require", require_library);
     library_push(L, file);
@@ -126,25 +128,31 @@ bool fsm_convert(const char *file, const char *name, struct buffer *bytes, struc
     return !mp_read_string(&reader, why);
 }
 
-/* Raises if the module has a key that looks like a typo for this field, because nothing would read it. Other keys may
- * be the app's own. Of several typos it names the first in sorted order, so that all nodes agree. */
+/* Raises if the module has a key that looks like a typo for this field, because nothing would read
+ * it. Other keys may be the app's own. Of several typos it names the first in sorted order, so that
+ * all nodes agree. */
 static void refuse_mistyped(lua_State *L, int module, const struct field *field)
 {
     const char *first = NULL;
     for (lua_pushnil(L); lua_next(L, module); lua_pop(L, 1)) {
         const char *key = lua_type(L, -2) == LUA_TSTRING ? lua_tostring(L, -2) : NULL;
-        if (!key || lua_type(L, -1) != field->type || lua_rawlen(L, -2) >= SUGGEST_NAME_MAX) continue;
+        if (!key || lua_type(L, -1) != field->type || lua_rawlen(L, -2) >= SUGGEST_NAME_MAX)
+            continue;
         if (suggest_distance(key, field->name) > strlen(field->name) / 3) continue;
         if (!first || strcmp(key, first) < 0) first = key;
     }
-    if (first) luaL_error(L, "fsm.lua: nothing reads `%s`: write `%s`, or make it a local", first, field->name);
+    if (first)
+        luaL_error(L, "fsm.lua: nothing reads `%s`: write `%s`, or make it a local", first,
+                   field->name);
 }
 
-/* Raises for a field of api.lua. Access rules that are declared in fsm.lua would protect nothing. */
+/* Raises for a field of api.lua. Access rules that are declared in fsm.lua would protect
+ * nothing. */
 static void refuse_misplaced(lua_State *L, int module, const char *name, int type)
 {
     if (lua_getfield(L, module, name) == type)
-        luaL_error(L, "fsm.lua: nothing reads `%s`: move it to the table that api.lua returns", name);
+        luaL_error(L, "fsm.lua: nothing reads `%s`: move it to the table that api.lua returns",
+                   name);
     lua_pop(L, 1);
 }
 
@@ -154,19 +162,22 @@ static int push_fields(lua_State *L, int module)
     refuse_misplaced(L, module, "access", LUA_TTABLE);
     refuse_misplaced(L, module, "generic", LUA_TBOOLEAN);
     lua_newtable(L);
-    for (const struct field *field = fields; field < fields + sizeof fields / sizeof *fields; field++) {
+    for (const struct field *field = fields; field < fields + sizeof fields / sizeof *fields;
+         field++) {
         int type = lua_getfield(L, module, field->name);
         if (type == LUA_TNIL)
             refuse_mistyped(L, module, field);
-        else if (field->wanted && (type != field->type || (type == LUA_TNUMBER && !lua_isinteger(L, -1))))
-            luaL_error(L, "fsm.lua: `%s` must be %s, it is a %s", field->name, field->wanted, lua_typename(L, type));
+        else if (field->wanted &&
+                 (type != field->type || (type == LUA_TNUMBER && !lua_isinteger(L, -1))))
+            luaL_error(L, "fsm.lua: `%s` must be %s, it is a %s", field->name, field->wanted,
+                       lua_typename(L, type));
         lua_setfield(L, -2, field->name);
     }
     return lua_gettop(L);
 }
 
-/* Copies the commands or the queries into a private table, and puts their sorted names into `map`. Returns the
- * registry's reference to that table. */
+/* Copies the commands or the queries into a private table, and puts their sorted names into `map`.
+ * Returns the registry's reference to that table. */
 static int take_functions(lua_State *L, int module, const char *name, struct mp_map *map)
 {
     struct buffer *names = mp_put(map, name);
@@ -187,8 +198,10 @@ static int take_functions(lua_State *L, int module, const char *name, struct mp_
     return luaL_ref(L, LUA_REGISTRYINDEX);
 }
 
-/* Lists the functions of a table from take_functions, whose names are under `kind` in fsm->names. */
-static void list_functions(lua_State *L, int table, const char *kind, struct fsm_functions *functions)
+/* Lists the functions of a table from take_functions, whose names are under `kind` in
+ * fsm->names. */
+static void list_functions(lua_State *L, int table, const char *kind,
+                           struct fsm_functions *functions)
 {
     struct mp_reader names;
     uint32_t count = mp_get_array(fsm_names(fsm_of(L)), kind, &names);
@@ -199,15 +212,16 @@ static void list_functions(lua_State *L, int table, const char *kind, struct fsm
         mp_read_string(&names, &name);
         value_push_text(L, name);
         lua_rawget(L, -2);
-        functions->all[i] = (struct fsm_function){.name = name, .reference = luaL_ref(L, LUA_REGISTRYINDEX)};
+        functions->all[i] =
+            (struct fsm_function){.name = name, .reference = luaL_ref(L, LUA_REGISTRYINDEX)};
     }
     lua_pop(L, 1);
     qsort(functions->all, count, sizeof *functions->all, compare_names);
     functions->count = count;
 }
 
-/* Freezes all that the app can reach. Only commands and queries are certain to run later, so only they are searched
- * for assignments that would fail then. */
+/* Freezes all that the app can reach. Only commands and queries are certain to run later, so only
+ * they are searched for assignments that would fail then. */
 static void freeze(lua_State *L, int module)
 {
     const struct fsm *fsm = fsm_of(L);
@@ -241,7 +255,8 @@ static void make_first_state(lua_State *L, int module, struct slice config)
     }
     lua_call(L, 2, 1);
     if (!lua_istable(L, -1))
-        luaL_error(L, "fsm.init must return a table, the first state; it returned %s", luaL_typename(L, -1));
+        luaL_error(L, "fsm.init must return a table, the first state; it returned %s",
+                   luaL_typename(L, -1));
     state_put_root(fsm->state, fsm_build(L, lua_gettop(L), 1));
 }
 
@@ -260,13 +275,16 @@ int fsm_load_app(lua_State *L)
     const int assembly = fsm_assemble(L, module), checked = push_fields(L, module);
     const int hooks = fsm->is_assembled ? assembly : checked; /* This table has init and migrate. */
     if (!fsm->is_assembled && lua_getfield(L, checked, "on_deploy") != LUA_TNIL)
-        return luaL_error(L, "fsm.lua: `on_deploy` needs this beginning: local fsm = require \"moonclave.app\" {}");
+        return luaL_error(
+            L,
+            "fsm.lua: `on_deploy` needs this beginning: local fsm = require \"moonclave.app\" {}");
     fsm_take_sql(L, checked);
     buffer_clear(&fsm->names);
     struct mp_map map = mp_map_begin(&fsm->names);
     fsm->command_table = take_functions(L, checked, "commands", &map);
     fsm->query_table = take_functions(L, checked, "queries", &map);
-    if (lua_getfield(L, assembly, "modules") != LUA_TNIL) fsm_encode_plain(L, lua_gettop(L), mp_put(&map, "modules"));
+    if (lua_getfield(L, assembly, "modules") != LUA_TNIL)
+        fsm_encode_plain(L, lua_gettop(L), mp_put(&map, "modules"));
     list_functions(L, fsm->command_table, "commands", &fsm->commands);
     list_functions(L, fsm->query_table, "queries", &fsm->queries);
     fsm_take_arguments(L, checked);
@@ -275,7 +293,8 @@ int fsm_load_app(lua_State *L)
     fsm_note_places(L, assembly);
     lua_getfield(L, checked, "version");
     fsm->version = lua_tointeger(L, -1);
-    fsm->migrate = lua_getfield(L, hooks, "migrate") == LUA_TNIL ? 0 : luaL_ref(L, LUA_REGISTRYINDEX);
+    fsm->migrate =
+        lua_getfield(L, hooks, "migrate") == LUA_TNIL ? 0 : luaL_ref(L, LUA_REGISTRYINDEX);
     freeze(L, module);
     if (call->config) make_first_state(L, hooks, *call->config);
     return 0;

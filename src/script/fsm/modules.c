@@ -1,6 +1,7 @@
 /*
- * What modules need of the host: savepoints, a stop that no pcall catches, and the functions from which
- * lua/moonclave/app.lua makes fsm.use. Each protected call here has the arguments and the results of xpcall.
+ * What modules need of the host: savepoints, a stop that no pcall catches, and the functions from
+ * which lua/moonclave/app.lua makes fsm.use. Each protected call here has the arguments and the
+ * results of xpcall.
  */
 #include "script/fsm/internal.h"
 
@@ -8,7 +9,8 @@
 
 /* ---- savepoints ---- */
 
-/* Undoes what a savepoint has added to the changes of SQL tables. `before` is a copy from its beginning. */
+/* Undoes what a savepoint has added to the changes of SQL tables. `before` is a copy from its
+ * beginning. */
 static void restore_rows(struct fsm *fsm, const struct fsm_rows *before)
 {
     const bool is_same_entry = fsm->rows.index == before->index;
@@ -17,14 +19,15 @@ static void restore_rows(struct fsm *fsm, const struct fsm_rows *before)
     if (!rows_are_pending(fsm)) rows_end(fsm, false);
 }
 
-/* Makes the prepared call, and undoes its changes if it raises. Returns Lua's status. *written is state_written from
- * before the undoing. */
+/* Makes the prepared call, and undoes its changes if it raises. Returns Lua's status. *written is
+ * state_written from before the undoing. */
 static int run_undoably(struct fsm *fsm, uint64_t *written)
 {
     const struct fsm_rows rows = fsm->rows;
     const size_t published = fsm->published.size, begun = state_savepoint_begin(fsm->state);
     const uint64_t overdraft_percent = fsm->overdraft_percent;
-    struct state_table *detached = fsm->detached ? state_copy(fsm->detached) : NULL; /* It is in no undo log. */
+    /* It is in no undo log. */
+    struct state_table *detached = fsm->detached ? state_copy(fsm->detached) : NULL;
     const int status = sandbox_xpcall_run(fsm->L);
     *written = state_written(fsm->state);
     state_savepoint_end(fsm->state, begun, status == LUA_OK);
@@ -44,7 +47,8 @@ static int run_savepoint(lua_State *L, int64_t steps)
     sandbox_xpcall_prepare(L);
     budget_charge(L, SAVEPOINT_STEPS);
     if (fsm->detached) /* run_undoably copies it. */
-        budget_charge(L, FSM_ITEM_STEPS * state_count(fsm->detached) + state_weight(fsm->detached) / BYTES_PER_STEP);
+        budget_charge(L, FSM_ITEM_STEPS * state_count(fsm->detached) +
+                             state_weight(fsm->detached) / BYTES_PER_STEP);
     const struct budget_share share = budget_begin_share(&fsm->budget, steps);
     const bool may_write = fsm->mode != FSM_QUERY;
     uint64_t written = 0;
@@ -84,14 +88,16 @@ static int stoppable(lua_State *L)
     budget->stoppables--;
     budget->stopping = was_stopping;
     fsm_of(L)->is_pure = was_pure;
-    if (!stopped || status != LUA_ERRRUN || budget->stop != BUDGET_RUNS) return sandbox_xpcall_results(L, status);
+    if (!stopped || status != LUA_ERRRUN || budget->stop != BUDGET_RUNS)
+        return sandbox_xpcall_results(L, status);
     lua_pushnil(L);
     return 1;
 }
 
 static int stop(lua_State *L)
 {
-    if (budget_of(L)->stoppables == 0) return sandbox_raise(L, "moonclave.stop works only within moonclave.stoppable");
+    if (budget_of(L)->stoppables == 0)
+        return sandbox_raise(L, "moonclave.stop works only within moonclave.stoppable");
     budget_of(L)->stopping = true;
     lua_pushliteral(L, "stopped");
     return lua_error(L);
@@ -99,14 +105,16 @@ static int stop(lua_State *L)
 
 static int pure(lua_State *L)
 {
-    luaL_argcheck(L, lua_isnone(L, 1) || budget_of(L)->stoppables > 0, 1, "it works only within moonclave.stoppable");
+    luaL_argcheck(L, lua_isnone(L, 1) || budget_of(L)->stoppables > 0, 1,
+                  "it works only within moonclave.stoppable");
     if (!lua_isnone(L, 1)) fsm_of(L)->is_pure = lua_toboolean(L, 1);
     lua_pushboolean(L, fsm_of(L)->is_pure);
     return 1;
 }
 
-const luaL_Reg fsm_control_functions[] = {{"savepoint", savepoint}, {"limited", limited}, {"stoppable", stoppable},
-                                          {"stop", stop},           {"pure", pure},       {NULL, NULL}};
+const luaL_Reg fsm_control_functions[] = {{"savepoint", savepoint}, {"limited", limited},
+                                          {"stoppable", stoppable}, {"stop", stop},
+                                          {"pure", pure},           {NULL, NULL}};
 
 /* ---- for lua/moonclave/app.lua ---- */
 
@@ -121,8 +129,8 @@ static int read_only(lua_State *L)
     return sandbox_xpcall_results(L, status);
 }
 
-/* prepare(is_query, name, arguments) -> the state, and the arguments as if a client had sent them; or nil, and what is
- * wrong with them */
+/* prepare(is_query, name, arguments) -> the state, and the arguments as if a client had sent them;
+ * or nil, and what is wrong with them */
 static int prepare(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);

@@ -1,9 +1,11 @@
 /*
- * Long calls. A call begins in the foreground, on the node's event loop, where it may take only a few steps. If it
- * needs more, it is interrupted and rolled back, and the host repeats it in the background (base/types/machine.h).
+ * Long calls. A call begins in the foreground, on the node's event loop, where it may take only a
+ * few steps. If it needs more, it is interrupted and rolled back, and the host repeats it in the
+ * background (base/types/machine.h).
  *
- * The first attempt must leave no trace, so its log lines are held back until it has ended. A call in the background
- * must not touch what the event loop uses, so its messages and a new VM wait until the host has set the pace again.
+ * The first attempt must leave no trace, so its log lines are held back until it has ended. A call
+ * in the background must not touch what the event loop uses, so its messages and a new VM wait
+ * until the host has set the pace again.
  */
 #include "script/fsm/internal.h"
 
@@ -26,13 +28,15 @@ void fsm_pace(void *context, struct machine_pace pace)
 void fsm_expect_table(lua_State *L, const struct state_table *table)
 {
     uint64_t max = budget_of(L)->work_max / FSM_KEY_STEPS;
-    if (fsm_in_foreground(fsm_of(L))) budget_expect(L, FSM_KEY_STEPS * state_count_deep(table, max));
+    if (fsm_in_foreground(fsm_of(L)))
+        budget_expect(L, FSM_KEY_STEPS * state_count_deep(table, max));
 }
 
 void fsm_expect_value(lua_State *L, const struct state_table *table, struct state_key key)
 {
     uint64_t max = budget_of(L)->work_max / FSM_KEY_STEPS;
-    if (fsm_in_foreground(fsm_of(L))) budget_expect(L, FSM_KEY_STEPS * state_count_below(table, key, max));
+    if (fsm_in_foreground(fsm_of(L)))
+        budget_expect(L, FSM_KEY_STEPS * state_count_below(table, key, max));
 }
 
 /* ---- log lines ---- */

@@ -1,12 +1,15 @@
 /*
- * The app's SQL tables: fsm.sql, ctx.sql.put and ctx.sql.delete, and retention. The machine only checks rows and lists
- * their changes (base/types/rows.h). It never reads a table, so no result depends on SQLite or on a disk.
+ * The app's SQL tables: fsm.sql, ctx.sql.put and ctx.sql.delete, and retention. The machine only
+ * checks rows and lists their changes (base/types/rows.h). It never reads a table, so no result
+ * depends on SQLite or on a disk.
  *
- * The changes of a transaction are appended to those of its entry, and cut off again if it fails. If it commits, they
- * go into a hash in the system root (timers.c). So nodes that have written other rows have different states.
+ * The changes of a transaction are appended to those of its entry, and cut off again if it fails.
+ * If it commits, they go into a hash in the system root (timers.c). So nodes that have written
+ * other rows have different states.
  *
- * Retention needs no column and no index of its own. For each table with keep_ms the system root has marks, time ->
- * index: the rows up to that `_index` were written by that time. A mark is due keep_ms later, and fires like a timer.
+ * Retention needs no column and no index of its own. For each table with keep_ms the system root
+ * has marks, time -> index: the rows up to that `_index` were written by that time. A mark is due
+ * keep_ms later, and fires like a timer.
  */
 #include "script/fsm/internal.h"
 
@@ -18,9 +21,10 @@
 #include <math.h>
 
 #define ROW_BYTES_MAX (16 << 20) /* This is far below what SQLite refuses, also with an index. */
-#define MARKS_MAX     1000       /* A table has about so many marks, so rows expire up to keep_ms / 1000 late. */
-#define MARK_MS_MIN   100
-#define KEPT_BYTES    65536 /* A larger buffer of changes is freed after its entry. */
+/* A table has about so many marks, so rows expire up to keep_ms / 1000 late. */
+#define MARKS_MAX   1000
+#define MARK_MS_MIN 100
+#define KEPT_BYTES  65536 /* A larger buffer of changes is freed after its entry. */
 
 /* ---- types: each function appends the value as its column stores it, or returns false ---- */
 
@@ -55,7 +59,8 @@ static bool write_integer(struct buffer *out, struct mp_item value)
 static bool write_number(struct buffer *out, struct mp_item value)
 {
     const int64_t exact_max = INT64_C(1) << 53;
-    bool is_exact = value.type == MP_INTEGER && value.integer >= -exact_max && value.integer <= exact_max;
+    bool is_exact =
+        value.type == MP_INTEGER && value.integer >= -exact_max && value.integer <= exact_max;
     if (!is_exact && (value.type != MP_FLOAT || !isfinite(value.number))) return false;
     double number = is_exact ? (double)value.integer : value.number;
     mp_write_float(out, number == 0 ? 0.0 : number);
@@ -65,8 +70,8 @@ static bool write_number(struct buffer *out, struct mp_item value)
 /* The text functions of SQLite stop at a zero byte. */
 static bool write_string(struct buffer *out, struct mp_item value)
 {
-    return value.type == MP_STRING && !memchr(value.string.data, 0, value.string.size) && utf8_valid(value.string) &&
-           write_bytes(out, value);
+    return value.type == MP_STRING && !memchr(value.string.data, 0, value.string.size) &&
+           utf8_valid(value.string) && write_bytes(out, value);
 }
 
 static const struct type {
@@ -118,7 +123,8 @@ static struct table *find_table(const struct fsm *fsm, struct slice name)
 static uint32_t find_column(const struct table *table, struct slice name)
 {
     uint32_t position = 0;
-    while (position < table->column_count && !slice_equal(table->columns[position].name, name)) position++;
+    while (position < table->column_count && !slice_equal(table->columns[position].name, name))
+        position++;
     return position;
 }
 
@@ -134,7 +140,8 @@ static void add_table(struct fsm *fsm, struct slice name, struct slice declared)
         struct column *column = &table.columns[i];
         *column = (struct column){.type = types, .optional = mp_is_true(item, "optional")};
         (void)mp_get_string(item, "name", &column->name), (void)mp_get_string(item, "type", &type);
-        while (!slice_equal(type, slice_text(column->type->name))) column->type++;
+        while (!slice_equal(type, slice_text(column->type->name)))
+            column->type++;
     }
     table.key_count = mp_get_array(declared, "key", &list);
     for (uint32_t i = 0; i < table.key_count && mp_read_string(&list, &item); i++)
@@ -159,13 +166,15 @@ void fsm_take_sql(lua_State *L, int module)
         luaL_error(L, "%s", value_push_text(L, name));
     struct mp_reader tables = mp_reader_of(schema_of(fsm));
     mp_read_map(&tables, &count);
-    while (mp_read_string(&tables, &name) && mp_skip(&tables, &declared)) add_table(fsm, name, declared);
+    while (mp_read_string(&tables, &name) && mp_skip(&tables, &declared))
+        add_table(fsm, name, declared);
 }
 
 /* ---- the changes of an entry ---- */
 
 /* Appends the head of a change that has `count` elements after its kind. */
-static struct buffer *begin_change(struct fsm *fsm, uint64_t index, enum rows_change kind, uint32_t count)
+static struct buffer *begin_change(struct fsm *fsm, uint64_t index, enum rows_change kind,
+                                   uint32_t count)
 {
     struct fsm_rows *rows = &fsm->rows;
     if (rows->index != index) {
@@ -198,7 +207,8 @@ static struct state_table *prepare_root(struct fsm *fsm)
 
 static void set_mark(struct fsm *fsm, const struct table *table)
 {
-    uint64_t gap_ms = table->keep_ms / MARKS_MAX > MARK_MS_MIN ? table->keep_ms / MARKS_MAX : MARK_MS_MIN;
+    uint64_t gap_ms =
+        table->keep_ms / MARKS_MAX > MARK_MS_MIN ? table->keep_ms / MARKS_MAX : MARK_MS_MIN;
     uint64_t time_ms = (timers_stored_ms(fsm, fsm->entry.time_ms) + gap_ms - 1) / gap_ms * gap_ms;
     struct state_table *marks =
         state_make_table(fsm->state, timers_part(fsm, PART_MARKS), state_key_string(table->name));
@@ -206,15 +216,18 @@ static void set_mark(struct fsm *fsm, const struct table *table)
               state_integer((int64_t)(fsm->entry.index + fsm->entry.fence_offset)));
 }
 
-/* The hash and the marks are written after the state's size was checked, so a full state does not stop rows. */
+/* The hash and the marks are written after the state's size was checked, so a full state does not
+ * stop rows. */
 void rows_end(struct fsm *fsm, bool commits)
 {
     struct fsm_rows *rows = &fsm->rows;
     if (commits) {
         struct state_table *root = prepare_root(fsm);
         uint64_t hash = (uint64_t)state_get(root, state_key_integer(PART_ROWS_HASH)).integer;
-        hash = hash_seeded(rows->changes.data + rows->committed_size, rows->changes.size - rows->committed_size, hash);
-        state_put(fsm->state, root, state_key_integer(PART_ROWS_HASH), state_integer((int64_t)hash));
+        hash = hash_seeded(rows->changes.data + rows->committed_size,
+                           rows->changes.size - rows->committed_size, hash);
+        state_put(fsm->state, root, state_key_integer(PART_ROWS_HASH),
+                  state_integer((int64_t)hash));
         rows->committed_size = rows->changes.size;
         rows->committed_puts += rows->puts;
     }
@@ -258,11 +271,13 @@ enum error_code rows_admit_schema(struct fsm *fsm, struct fsm *next, struct erro
 void rows_change_schema(struct fsm *fsm, const struct fsm *before)
 {
     write_schema(begin_change(fsm, fsm->entry.index, ROWS_SCHEMA, 1), fsm);
-    for (size_t i = 0; i < table_count(fsm); i++) table_at(fsm, i)->needs_mark = true;
+    for (size_t i = 0; i < table_count(fsm); i++)
+        table_at(fsm, i)->needs_mark = true;
     for (size_t i = 0; before && i < table_count(before); i++) {
         const struct table *was = table_at(before, i), *table = find_table(fsm, was->name);
         if (was->keep_ms > 0 && (!table || table->keep_ms == 0))
-            state_put(fsm->state, timers_part(fsm, PART_MARKS), state_key_string(was->name), state_nil());
+            state_put(fsm->state, timers_part(fsm, PART_MARKS), state_key_string(was->name),
+                      state_nil());
     }
 }
 
@@ -270,7 +285,8 @@ void rows_change_schema(struct fsm *fsm, const struct fsm *before)
 void rows_declare(struct fsm *fsm)
 {
     if (table_count(fsm) == 0) return;
-    fsm->rows.index = 0; /* drops what the timers of the replaced state have written in this entry */
+    /* drops what the timers of the replaced state have written in this entry */
+    fsm->rows.index = 0;
     write_schema(begin_change(fsm, fsm->entry.index, ROWS_SCHEMA, 1), fsm);
     fsm->rows.committed_size = fsm->rows.changes.size;
 }
@@ -279,7 +295,8 @@ void rows_declare(struct fsm *fsm)
 
 static struct state_table *marks_of(const struct fsm *fsm, const struct table *table)
 {
-    const struct state_table *all = timers_part(fsm, PART_MARKS); /* null: the state is still being restored */
+    /* null: the state is still being restored */
+    const struct state_table *all = timers_part(fsm, PART_MARKS);
     return all ? state_get_table(all, state_key_string(table->name)) : NULL;
 }
 
@@ -291,7 +308,8 @@ static uint64_t first_due(const struct fsm *fsm, const struct table **first)
         const struct table *table = table_at(fsm, i);
         const struct state_table *marks = table->keep_ms > 0 ? marks_of(fsm, table) : NULL;
         if (!marks || state_count(marks) == 0) continue;
-        uint64_t due_ms = timers_shown_ms(fsm, (uint64_t)state_key_at(marks, 0).integer + table->keep_ms);
+        uint64_t due_ms =
+            timers_shown_ms(fsm, (uint64_t)state_key_at(marks, 0).integer + table->keep_ms);
         if (due_ms >= first_ms) continue;
         first_ms = due_ms;
         *first = table;
@@ -342,32 +360,40 @@ static void encode_argument(lua_State *L, int at)
     struct buffer *scratch = &fsm_of(L)->scratch;
     luaL_argexpected(L, lua_istable(L, at) || sandbox_is_handle(L, at), at, "table");
     fsm_encode_charged(L, at, scratch);
-    if (scratch->size > ROW_BYTES_MAX) luaL_error(L, "%s: a row has at most 16 MiB", lua_tostring(L, 1));
+    if (scratch->size > ROW_BYTES_MAX)
+        luaL_error(L, "%s: a row has at most 16 MiB", lua_tostring(L, 1));
 }
 
-/* Reads the next table of `reader`. Returns the number of its fields, each of which read_field must read. */
+/* Reads the next table of `reader`. Returns the number of its fields, each of which read_field must
+ * read. */
 static uint32_t open_fields(lua_State *L, int at, struct mp_reader *reader)
 {
     struct mp_item head;
     mp_read(reader, &head);
-    luaL_argcheck(L, head.type == MP_MAP || head.count == 0, at, "a table of names and values expected, got a list");
+    luaL_argcheck(L, head.type == MP_MAP || head.count == 0, at,
+                  "a table of names and values expected, got a list");
     return head.count;
 }
 
 /* Fields come in sorted order, so every node meets the same mistake first. */
-static struct slice read_field(lua_State *L, int at, struct mp_reader *reader, struct mp_item *value)
+static struct slice read_field(lua_State *L, int at, struct mp_reader *reader,
+                               struct mp_item *value)
 {
     struct slice name, bytes;
-    luaL_argcheck(L, mp_read_string(reader, &name), at, "a table of names and values expected, got an integer key");
+    luaL_argcheck(L, mp_read_string(reader, &name), at,
+                  "a table of names and values expected, got an integer key");
     mp_skip(reader, &bytes);
     mp_read(&(struct mp_reader){bytes.data, bytes.data + bytes.size}, value);
     return name;
 }
 
-/* Sets a value for each column of the table, from the argument 2. null is the same as a missing value. */
-static void read_columns(lua_State *L, const struct table *table, struct mp_reader *reader, struct mp_item *values)
+/* Sets a value for each column of the table, from the argument 2. null is the same as a missing
+ * value. */
+static void read_columns(lua_State *L, const struct table *table, struct mp_reader *reader,
+                         struct mp_item *values)
 {
-    for (uint32_t i = 0; i < table->column_count; i++) values[i].type = MP_NIL;
+    for (uint32_t i = 0; i < table->column_count; i++)
+        values[i].type = MP_NIL;
     for (uint32_t left = open_fields(L, 2, reader); left > 0; left--) {
         struct mp_item value;
         struct slice name = read_field(L, 2, reader, &value);
@@ -386,23 +412,26 @@ static const char *push_description(lua_State *L, struct mp_item value)
     case MP_INTEGER: return lua_pushfstring(L, "%I", (lua_Integer)value.integer);
     case MP_FLOAT: return isnan(value.number) ? "NaN" : lua_pushfstring(L, "%f", value.number);
     case MP_STRING:
-        return utf8_valid(value.string) && !memchr(value.string.data, 0, value.string.size) ? "a string"
-                                                                                            : "a binary string";
+        return utf8_valid(value.string) && !memchr(value.string.data, 0, value.string.size)
+                   ? "a string"
+                   : "a binary string";
     default: return value.type == MP_NIL ? "missing" : "a table";
     }
 }
 
-/* Appends a value to the change that began at the offset `start`. A script may catch the error, so the change is
- * removed first. */
-static void write_value(lua_State *L, size_t start, const struct column *column, struct mp_item value, bool optional)
+/* Appends a value to the change that began at the offset `start`. A script may catch the error, so
+ * the change is removed first. */
+static void write_value(lua_State *L, size_t start, const struct column *column,
+                        struct mp_item value, bool optional)
 {
     struct buffer *out = &fsm_of(L)->rows.changes;
     if (value.type == MP_NIL && optional) {
         mp_write_nil(out);
     } else if (!column->type->write(out, value)) {
         out->size = start;
-        luaL_error(L, "%s.%s must be %s, but it is %s", lua_tostring(L, 1), value_push_text(L, column->name),
-                   column->type->wanted, push_description(L, value));
+        luaL_error(L, "%s.%s must be %s, but it is %s", lua_tostring(L, 1),
+                   value_push_text(L, column->name), column->type->wanted,
+                   push_description(L, value));
     }
 }
 
@@ -449,26 +478,31 @@ static void read_range(lua_State *L, struct mp_reader *reader, struct mp_item bo
         struct mp_item value;
         struct slice name = read_field(L, 3, reader, &value);
         bool is_upper = slice_equal(name, slice_text("to"));
-        luaL_argcheck(L, is_upper || slice_equal(name, slice_text("from")), 3, "a range has only `from` and `to`");
+        luaL_argcheck(L, is_upper || slice_equal(name, slice_text("from")), 3,
+                      "a range has only `from` and `to`");
         bounds[is_upper] = value;
     }
 }
 
-/* Returns how many columns of the key have a value. A value that is nil by mistake must not delete more rows. So a
- * part of a key needs a range, and nothing at all needs a bound. */
-static uint32_t check_key(lua_State *L, const struct table *table, const struct mp_item *values, bool has_range,
-                          bool has_bound)
+/* Returns how many columns of the key have a value. A value that is nil by mistake must not delete
+ * more rows. So a part of a key needs a range, and nothing at all needs a bound. */
+static uint32_t check_key(lua_State *L, const struct table *table, const struct mp_item *values,
+                          bool has_range, bool has_bound)
 {
     const char *name = lua_tostring(L, 1);
     uint32_t count = 0, given = 0;
-    while (count < table->key_count && values[table->key[count]].type != MP_NIL) count++;
-    for (uint32_t i = 0; i < table->column_count; i++) given += values[i].type != MP_NIL;
+    while (count < table->key_count && values[table->key[count]].type != MP_NIL)
+        count++;
+    for (uint32_t i = 0; i < table->column_count; i++)
+        given += values[i].type != MP_NIL;
     if (count == table->key_count) {
-        if (given > count) luaL_error(L, "%s: rows are deleted by key: leave out the other columns", name);
+        if (given > count)
+            luaL_error(L, "%s: rows are deleted by key: leave out the other columns", name);
         if (has_range) luaL_error(L, "%s: a whole key is one row: leave out the range", name);
     } else if (!has_range || given > count || (count == 0 && !has_bound)) {
-        luaL_error(L, "%s.%s is missing: give the whole key, or its first columns and a range of the next", name,
-                   value_push_text(L, table->columns[table->key[count]].name));
+        luaL_error(
+            L, "%s.%s is missing: give the whole key, or its first columns and a range of the next",
+            name, value_push_text(L, table->columns[table->key[count]].name));
     }
     return count;
 }
@@ -485,12 +519,14 @@ static int rows_delete(lua_State *L)
     struct mp_reader reader = mp_reader_of(buffer_slice(&fsm->scratch));
     read_columns(L, table, &reader, values);
     if (has_range) read_range(L, &reader, bounds);
-    uint32_t count = check_key(L, table, values, has_range, bounds[0].type != MP_NIL || bounds[1].type != MP_NIL);
+    uint32_t count = check_key(L, table, values, has_range,
+                               bounds[0].type != MP_NIL || bounds[1].type != MP_NIL);
 
     const size_t start = next_offset(fsm);
     mp_write_string(begin_change(fsm, fsm->entry.index, ROWS_DELETE, 3 + count), table->name);
     const struct column *next = &table->columns[table->key[has_range ? count : 0]];
-    for (int i = 0; i < 2; i++) write_value(L, start, next, bounds[i], true);
+    for (int i = 0; i < 2; i++)
+        write_value(L, start, next, bounds[i], true);
     for (uint32_t i = 0; i < count; i++)
         write_value(L, start, &table->columns[table->key[i]], values[table->key[i]], false);
     return charge_change(L, start);

@@ -1,6 +1,7 @@
 /*
- * The queries of fsm.sql, and ad hoc statements. The machine never reads the SQL tables. It checks the arguments as for
- * any query, and answers with the SELECT that the host is to run (base/types/select.h).
+ * The queries of fsm.sql, and ad hoc statements. The machine never reads the SQL tables. It checks
+ * the arguments as for any query, and answers with the SELECT that the host is to run
+ * (base/types/select.h).
  */
 #include "script/fsm/internal.h"
 
@@ -26,14 +27,17 @@ static void push_select(lua_State *L, int sql, int arguments)
     lua_setfield(L, -2, "user");
 }
 
-/* Is called like a query of the app; only a batch passes a fourth argument. The upvalues are its name and statement. */
+/* Is called like a query of the app; only a batch passes a fourth argument. The upvalues are its
+ * name and statement. */
 static int select_named(lua_State *L)
 {
-    if (lua_gettop(L) > 3) return luaL_error(L, "the Redis port cannot run a SELECT: use HTTP or msgpack-RPC");
+    if (lua_gettop(L) > 3)
+        return luaL_error(L, "the Redis port cannot run a SELECT: use HTTP or msgpack-RPC");
     push_select(L, lua_upvalueindex(2), 2);
     lua_pushvalue(L, lua_upvalueindex(1));
     lua_setfield(L, -2, "name");
-    lua_pushboolean(L, fsm_find(&fsm_of(L)->queries, value_text(L, lua_upvalueindex(1)))->rule != NULL);
+    lua_pushboolean(L, fsm_find(&fsm_of(L)->queries, value_text(L, lua_upvalueindex(1)))->rule !=
+                           NULL);
     lua_setfield(L, -2, "declared");
     return 1;
 }
@@ -80,7 +84,8 @@ const char *fsm_select_ad_hoc(lua_State *L, const struct fsm_call *call)
     if (!fsm_push_arguments(L, call->arguments, true) || !lua_istable(L, -1)) return usage;
     const int asked = lua_gettop(L);
     const int sql = lua_getfield(L, asked, "sql"), arguments = lua_getfield(L, asked, "arguments");
-    const int known = 1 + (arguments == LUA_TTABLE) + (lua_getfield(L, asked, "columns") == LUA_TBOOLEAN);
+    const int known =
+        1 + (arguments == LUA_TTABLE) + (lua_getfield(L, asked, "columns") == LUA_TBOOLEAN);
     if (sql != LUA_TSTRING || value_count_keys(L, asked) != known) return usage;
     push_select(L, asked + 1, asked + 2);
     lua_pushvalue(L, asked + 3);
@@ -98,18 +103,22 @@ static bool machine_is_select(void *context, struct slice name)
 {
     struct slice queries, sql;
     char text[256];
-    return mp_map_get(fsm_sql(context), "queries", &queries) && slice_to_text(name, text, sizeof text) &&
+    return mp_map_get(fsm_sql(context), "queries", &queries) &&
+           slice_to_text(name, text, sizeof text) &&
            (strcmp(text, SELECT_NAME) == 0 || mp_map_get(queries, text, &sql));
 }
 
 /* The call itself was counted when the query returned its SELECT. */
-static void machine_count_select(void *context, struct slice name, uint64_t took_us, enum error_code code)
+static void machine_count_select(void *context, struct slice name, uint64_t took_us,
+                                 enum error_code code)
 {
     struct fsm_function *query = fsm_find(&((const struct fsm *)context)->queries, name);
     if (!query) return;
     stats_add(&query->stats, STAT_TIME_NS, took_us * 1000);
-    if (code != ERROR_OK) stats_add(&query->stats, code == ERROR_BAD_REQUEST ? STAT_REFUSALS : STAT_ERRORS, 1);
-    if (took_us * 1000 > query->stats.of[STAT_LONGEST_NS]) query->stats.of[STAT_LONGEST_NS] = took_us * 1000;
+    if (code != ERROR_OK)
+        stats_add(&query->stats, code == ERROR_BAD_REQUEST ? STAT_REFUSALS : STAT_ERRORS, 1);
+    if (took_us * 1000 > query->stats.of[STAT_LONGEST_NS])
+        query->stats.of[STAT_LONGEST_NS] = took_us * 1000;
 }
 
 void fsm_machine_selects(struct machine *machine)

@@ -1,6 +1,6 @@
 /*
- * Snapshots: the state as bytes, written while commands continue. Restoring one takes a new VM, loads the app's code
- * without its init, and builds the tree from the bytes without running Lua.
+ * Snapshots: the state as bytes, written while commands continue. Restoring one takes a new VM,
+ * loads the app's code without its init, and builds the tree from the bytes without running Lua.
  */
 #include "script/fsm/internal.h"
 
@@ -32,17 +32,18 @@ static void snapshot_end(void *context)
     fsm->snapshot = NULL;
 }
 
-/* Loads the app without limits. It did load once, and if the limits have become smaller since, the restored node would
- * stop while the others continue. */
-static enum error_code restore_begin(void *context, const struct machine_entry *entry, struct slice bundle,
-                                     struct error *error)
+/* Loads the app without limits. It did load once, and if the limits have become smaller since, the
+ * restored node would stop while the others continue. */
+static enum error_code restore_begin(void *context, const struct machine_entry *entry,
+                                     struct slice bundle, struct error *error)
 {
     struct fsm *fsm = context;
     fsm_reset(fsm);
     const struct settings limits = fsm->settings;
     struct settings none = limits;
     none.command_steps_max = INT64_MAX;
-    none.command_memory_max = none.block_bytes_max = SIZE_MAX / 2; /* Sizes are added to these limits. */
+    /* Sizes are added to these limits. */
+    none.command_memory_max = none.block_bytes_max = SIZE_MAX / 2;
     fsm_set_limits(fsm, &none);
     enum error_code code = fsm_load(fsm, entry, bundle, NULL, error);
     fsm_set_limits(fsm, &limits);
@@ -50,13 +51,14 @@ static enum error_code restore_begin(void *context, const struct machine_entry *
     return code;
 }
 
-static enum error_code restore_feed(void *context, struct slice bytes, size_t *used, struct error *error)
+static enum error_code restore_feed(void *context, struct slice bytes, size_t *used,
+                                    struct error *error)
 {
     return state_restore_feed(((struct fsm *)context)->restore, bytes, used, error);
 }
 
-static enum error_code restore_finish(void *context, const struct machine_entry *entry, uint64_t hash,
-                                      struct error *error)
+static enum error_code restore_finish(void *context, const struct machine_entry *entry,
+                                      uint64_t hash, struct error *error)
 {
     struct fsm *fsm = context;
     enum error_code code = state_restore_finish(fsm->restore, hash, fsm->state, error);
@@ -71,13 +73,15 @@ static enum error_code restore_finish(void *context, const struct machine_entry 
 
 /*
  * The new state is built beside the current one, which stays in use.
- * The code is first loaded in a temporary VM, so that stage_take cannot fail halfway: it loads the same code again.
+ * The code is first loaded in a temporary VM, so that stage_take cannot fail halfway: it loads the
+ * same code again.
  */
 
 #define SWEEP_KEYS 1024 /* stage_sweep frees so many keys per call, in under a millisecond. */
 
-static enum error_code stage_begin(void *context, const struct settings *settings, const struct machine_entry *entry,
-                                   struct slice bundle, struct error *error)
+static enum error_code stage_begin(void *context, const struct settings *settings,
+                                   const struct machine_entry *entry, struct slice bundle,
+                                   struct error *error)
 {
     struct fsm *fsm = context;
     struct fsm *trial = fsm_new(settings, NULL, NULL);
@@ -90,17 +94,20 @@ static enum error_code stage_begin(void *context, const struct settings *setting
     return code;
 }
 
-static enum error_code check_size(const struct state_restore *restore, uint64_t bytes_max, struct error *error)
+static enum error_code check_size(const struct state_restore *restore, uint64_t bytes_max,
+                                  struct error *error)
 {
     if (bytes_max == 0 || state_restore_bytes(restore) <= bytes_max) return ERROR_OK;
-    return error_set(error, ERROR_STATE_FULL,
-                     "its state takes more than state_bytes_max allows (%" PRIu64
-                     " bytes): raise the limit first, with `moonclave config set state_bytes_max=...`",
-                     bytes_max);
+    return error_set(
+        error, ERROR_STATE_FULL,
+        "its state takes more than state_bytes_max allows (%" PRIu64
+        " bytes): raise the limit first, with `moonclave config set state_bytes_max=...`",
+        bytes_max);
 }
 
 /* Refuses a state that is too large while it arrives, before it takes the memory. */
-static enum error_code stage_feed(void *context, struct slice bytes, size_t *used, struct error *error)
+static enum error_code stage_feed(void *context, struct slice bytes, size_t *used,
+                                  struct error *error)
 {
     struct fsm *fsm = context;
     enum error_code code = state_restore_feed(fsm->stage, bytes, used, error);
@@ -114,13 +121,15 @@ static void stage_end(void *context)
     fsm->stage = NULL;
 }
 
-static enum error_code stage_take(void *context, const struct settings *settings, const struct machine_entry *entry,
-                                  struct slice bundle, const struct machine_entry *last, uint64_t hash,
+static enum error_code stage_take(void *context, const struct settings *settings,
+                                  const struct machine_entry *entry, struct slice bundle,
+                                  const struct machine_entry *last, uint64_t hash,
                                   struct error *error)
 {
     struct fsm *fsm = context;
     struct state *next = state_new();
-    enum error_code code = check_size(fsm->stage, settings->state_bytes_max, error); /* the limit may have changed */
+    /* the limit may have changed */
+    enum error_code code = check_size(fsm->stage, settings->state_bytes_max, error);
     if (code == ERROR_OK) code = state_restore_finish(fsm->stage, hash, next, error);
     if (code != ERROR_OK) {
         state_free(next);
@@ -152,7 +161,8 @@ static bool sweep_key(struct state *state)
         struct state_key key;
         struct state_value value;
         state_scan(&cursor, table, &(struct state_range){.reverse = true});
-        if (!state_scan_next(&cursor, &key, &value)) return false; /* only the root can be empty here */
+        /* only the root can be empty here */
+        if (!state_scan_next(&cursor, &key, &value)) return false;
         if (value.type != STATE_TABLE || state_count(value.table) == 0) {
             state_put(state, table, key, state_nil());
             return true;
@@ -168,7 +178,8 @@ static bool stage_sweep(void *context)
     if (fsm->replaced == NULL) return false;
     unsigned left = SWEEP_KEYS;
     state_begin(fsm->replaced);
-    while (left > 0 && sweep_key(fsm->replaced)) left--;
+    while (left > 0 && sweep_key(fsm->replaced))
+        left--;
     state_commit(fsm->replaced);
     if (left == 0) return true;
     state_free(fsm->replaced);

@@ -1,7 +1,7 @@
 /*
- * `state` as a script sees it: each table of the tree is a handle (handles.c), which behaves like a Lua table.
- * Until the command ends, a deleted or replaced table keeps its contents and belongs to the script: it can be read,
- * changed, returned and put back.
+ * `state` as a script sees it: each table of the tree is a handle (handles.c), which behaves like a
+ * Lua table. Until the command ends, a deleted or replaced table keeps its contents and belongs to
+ * the script: it can be read, changed, returned and put back.
  */
 #include "script/fsm/internal.h"
 
@@ -43,7 +43,8 @@ static void push_value(struct fsm *fsm, struct state_value value)
 
 static void check_depth(lua_State *L, int depth)
 {
-    if (depth >= VALUE_DEPTH_MAX) luaL_error(L, "copy: the table is nested too deep, or within itself");
+    if (depth >= VALUE_DEPTH_MAX)
+        luaL_error(L, "copy: the table is nested too deep, or within itself");
     luaL_checkstack(L, 6, "in a nested table");
 }
 
@@ -128,15 +129,17 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
     if (fsm_check_handle(L, at)->has_links) {
         fsm_check_copy(L, at);
         copy_out(L, table, depth);
-        value_encode_with(L, -1, out, &(struct value_rules){.depth = depth, .bytes_max = fsm->budget.block_max});
+        value_encode_with(
+            L, -1, out, &(struct value_rules){.depth = depth, .bytes_max = fsm->budget.block_max});
         lua_pop(L, 1);
         return true;
     }
     if (state_reading) state_read_deep(table);
-    if ((unsigned)depth + state_height(table) > VALUE_DEPTH_MAX) luaL_error(L, "nested too deep, or within itself");
+    if ((unsigned)depth + state_height(table) > VALUE_DEPTH_MAX)
+        luaL_error(L, "nested too deep, or within itself");
     if (!state_encode_within(table, out, fsm->budget.block_max))
-        luaL_error(L, "the value is too large: block_bytes_max is %I. %s", (LUAI_UACINT)fsm->budget.block_max,
-                   limit_way_out(LIMIT_RESULT_SIZE));
+        luaL_error(L, "the value is too large: block_bytes_max is %I. %s",
+                   (LUAI_UACINT)fsm->budget.block_max, limit_way_out(LIMIT_RESULT_SIZE));
     return true;
 }
 
@@ -158,7 +161,9 @@ int fsm_handle_newindex(lua_State *L)
     struct state_table *table = fsm_check_writable(L, 1);
     struct state_key key;
     if (!tree_to_key(L, 2, &key)) {
-        const char *kind = lua_isnumber(L, 2) ? "float" : value_is_null(L, 2) ? "null" : luaL_typename(L, 2);
+        const char *kind = lua_isnumber(L, 2)    ? "float"
+                           : value_is_null(L, 2) ? "null"
+                                                 : luaL_typename(L, 2);
         return luaL_error(L, "a key of the state is a string or an integer, not a %s", kind);
     }
     fsm_assign(L, table, key, 3);
@@ -169,7 +174,8 @@ static lua_Integer handle_length(lua_State *L, int at)
 {
     struct fsm *fsm = fsm_of(L);
     struct state_table *table = fsm_check_table(L, at);
-    if (state_is_undecided(table) && fsm->mode != FSM_QUERY) fsm_keep_handle(fsm, table)->was_measured = true;
+    if (state_is_undecided(table) && fsm->mode != FSM_QUERY)
+        fsm_keep_handle(fsm, table)->was_measured = true;
     return state_length(table);
 }
 
@@ -181,7 +187,8 @@ int fsm_handle_length(lua_State *L)
 
 /* ---- iterators ---- */
 
-/* The iterator's upvalues are a walk, the handle, and the options, whose strings the walk borrows. */
+/* The iterator's upvalues are a walk, the handle, and the options, whose strings the walk
+ * borrows. */
 struct walk {
     struct state_cursor cursor;
     struct tree_range options; /* options.limit counts down */
@@ -202,7 +209,8 @@ static int push_next(lua_State *L, struct walk *walk)
         lua_pushnil(L);
         return 1;
     }
-    if (walk->options.after && state_key_compare(key, *walk->options.after) == 0) return push_next(L, walk);
+    if (walk->options.after && state_key_compare(key, *walk->options.after) == 0)
+        return push_next(L, walk);
     walk->options.limit--;
     tree_push_key(L, key);
     push_value(fsm_of(L), value);
@@ -214,20 +222,23 @@ static int walk_next(lua_State *L)
     return push_next(L, running_walk(L));
 }
 
-/* The iterator of pairs. A call with other arguments than its table and its last key is passed on to next. The last key
- * is not kept in an upvalue, where each key would become old for the generational collector. */
+/* The iterator of pairs. A call with other arguments than its table and its last key is passed on
+ * to next. The last key is not kept in an upvalue, where each key would become old for the
+ * generational collector. */
 static int pairs_next(lua_State *L)
 {
     struct walk *walk = running_walk(L);
     struct state_key key;
-    bool is_last = walk->cursor.begun ? tree_to_key(L, 2, &key) && state_key_compare(key, walk->cursor.last) == 0
-                                      : lua_isnoneornil(L, 2);
+    bool is_last = walk->cursor.begun
+                       ? tree_to_key(L, 2, &key) && state_key_compare(key, walk->cursor.last) == 0
+                       : lua_isnoneornil(L, 2);
     bool goes_on = is_last && lua_rawequal(L, 1, lua_upvalueindex(2));
     return goes_on || lua_isnoneornil(L, 1) ? push_next(L, walk) : sandbox_next(L);
 }
 
 /* Pushes an iterator. The stack has the handle, the options or nil, and the walk. */
-static void push_walk(lua_State *L, struct walk *walk, const struct state_range *range, lua_CFunction step)
+static void push_walk(lua_State *L, struct walk *walk, const struct state_range *range,
+                      lua_CFunction step)
 {
     state_scan(&walk->cursor, fsm_table_of(L, 1), range);
     if (state_reading) state_read_range(walk->cursor.table, range);
@@ -284,13 +295,17 @@ static const struct state_table *ranked_table(lua_State *L, int at)
     return sandbox_is_handle(L, at) ? fsm_table_of(L, at) : NULL;
 }
 
-const struct ranges_host fsm_ranges = {
-    .table = ranked_table, .range = walk_range, .make_plain = fsm_make_plain, .charge = budget_charge};
+const struct ranges_host fsm_ranges = {.table = ranked_table,
+                                       .range = walk_range,
+                                       .make_plain = fsm_make_plain,
+                                       .charge = budget_charge};
 
-/* ---- the table library on the list at 1. Elements are moved, so nested tables keep their identity. ---- */
+/* ---- the table library on the list at 1. Elements are moved, so nested tables keep their
+ * identity. ---- */
 
 /* Of the `count` elements from the position `first` on, moves the first `by` to the end. */
-static void rotate(lua_State *L, struct state_table *table, lua_Integer first, lua_Integer count, lua_Integer by)
+static void rotate(lua_State *L, struct state_table *table, lua_Integer first, lua_Integer count,
+                   lua_Integer by)
 {
     if (count < 2) return;
     struct state *state = fsm_of(L)->state;
@@ -341,12 +356,14 @@ static void permute_elements(lua_State *L, const uint32_t *order, uint32_t count
     expiry_permute(L, table, order, count);
 }
 
-/* A rotation moves the elements. The places that it has filled with overwritten elements get their own values back.
- * Expiries would move with the elements, which they do not in an assignment, so a list with expiries is left alone. */
+/* A rotation moves the elements. The places that it has filled with overwritten elements get their
+ * own values back. Expiries would move with the elements, which they do not in an assignment, so a
+ * list with expiries is left alone. */
 static bool shift_elements(lua_State *L, lua_Integer first, lua_Integer count, lua_Integer to)
 {
     struct state_table *table = fsm_check_writable(L, 1);
-    lua_Integer low = first < to ? first : to, high = first < to ? to : first, distance = high - low;
+    lua_Integer low = first < to ? first : to, high = first < to ? to : first,
+                distance = high - low;
     if (distance == 0 || distance >= count || expiry_is_within(fsm_of(L), table)) return false;
     rotate(L, table, low, count + distance, to < first ? distance : count);
     for (lua_Integer i = 0; i < distance; i++) {

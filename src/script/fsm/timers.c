@@ -1,17 +1,19 @@
 /*
- * Timers: ctx.at, ctx.after, ctx.every and ctx.cancel. They share one queue with the expiries (expiry.c), in the system
- * root of the state. That root is a list. Snapshots contain it, so its format must not change:
+ * Timers: ctx.at, ctx.after, ctx.every and ctx.cancel. They share one queue with the expiries
+ * (expiry.c), in the system root of the state. That root is a list. Snapshots contain it, so its
+ * format must not change:
  *
  *   1  queue      time, 'K', path -> true;  time, 'T', id -> due, period, [command, argument]
  *   2  timers     -id -> time
  *   3  expiries   path -> time
  *   4  the last id
- *   5  the shift, if the time was ever set back: all times here are so much later than the replicated time
+ *   5  the shift, if the time was ever set back: all times here are so much later than the
+ *      replicated time
  *   6  the hash of all changes of SQL tables, if the app has ever had any (rows.c)
  *   7  marks      table -> time -> index, with 6
  *
- * Numbers in strings have 8 bytes, big-endian. So the queue is sorted by time. Within a millisecond keys expire first,
- * and then timers run in the order in which they were set.
+ * Numbers in strings have 8 bytes, big-endian. So the queue is sorted by time. Within a millisecond
+ * keys expire first, and then timers run in the order in which they were set.
  */
 #include "script/fsm/internal.h"
 
@@ -25,7 +27,8 @@
 #define TIMER_KEY  17
 #define TIMER_HEAD 16 /* A stored timer begins with its due time and its period. */
 
-#define PAUSE_MIN_MS 1000 /* A timer that finds the state full is retried after a pause between these two. */
+/* A timer that finds the state full is retried after a pause between these two. */
+#define PAUSE_MIN_MS 1000
 #define PAUSE_MAX_MS 60000
 
 /* ---- the system root ---- */
@@ -75,7 +78,8 @@ static void store(struct fsm *fsm, uint64_t id, uint64_t time_ms, struct state_v
     uint8_t key[TIMER_KEY] = {[8] = 'T'};
     put_sorted(key, time_ms);
     put_sorted(key + 9, id);
-    state_put(fsm->state, timers_part(fsm, PART_QUEUE), state_key_string(slice_of(key, sizeof key)), value);
+    state_put(fsm->state, timers_part(fsm, PART_QUEUE), state_key_string(slice_of(key, sizeof key)),
+              value);
     state_put(fsm->state, timers_part(fsm, PART_TIMERS), state_key_integer(-(int64_t)id),
               value.type == STATE_NIL ? value : state_integer((int64_t)time_ms));
 }
@@ -87,7 +91,8 @@ static uint64_t peek(const struct fsm *fsm, struct state_key *key, struct state_
     struct state_cursor cursor;
     if (!queue) return MACHINE_NEVER;
     state_scan(&cursor, queue, NULL);
-    return state_scan_next(&cursor, key, value) ? timers_shown_ms(fsm, get_sorted(key->string.data)) : MACHINE_NEVER;
+    return state_scan_next(&cursor, key, value) ? timers_shown_ms(fsm, get_sorted(key->string.data))
+                                                : MACHINE_NEVER;
 }
 
 /* ---- for scripts ---- */
@@ -102,12 +107,13 @@ uint64_t timers_check_ms(lua_State *L, int at)
 
 static struct fsm *check_changing(lua_State *L)
 {
-    if (fsm_of(L)->mode == FSM_QUERY) sandbox_raise(L, "a query cannot set or cancel a timer: use a command");
+    if (fsm_of(L)->mode == FSM_QUERY)
+        sandbox_raise(L, "a query cannot set or cancel a timer: use a command");
     return fsm_of(L);
 }
 
-/* The command's name is at 2, and its argument at 3. A timer that is set by a timer waits for a later millisecond, so
- * that every entry comes to an end. */
+/* The command's name is at 2, and its argument at 3. A timer that is set by a timer waits for a
+ * later millisecond, so that every entry comes to an end. */
 static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
 {
     struct fsm *fsm = check_changing(L);
@@ -126,12 +132,15 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
     mp_write_string(timer, value_text(L, 2));
     fsm_encode_charged(L, 3, timer);
 
-    uint64_t before = state_written(fsm->state), earliest_ms = fsm->entry.time_ms + (fsm->timer != 0);
+    uint64_t before = state_written(fsm->state),
+             earliest_ms = fsm->entry.time_ms + (fsm->timer != 0);
     timers_prepare(fsm);
-    int64_t id = state_get(state_system_root(fsm->state), state_key_integer(PART_LAST_ID)).integer + 1;
+    int64_t id =
+        state_get(state_system_root(fsm->state), state_key_integer(PART_LAST_ID)).integer + 1;
     /* Clients may still hold the ids of timers that were set after a restored backup was made. */
     if (id <= (int64_t)fsm->entry.fence_offset) id = (int64_t)fsm->entry.fence_offset + 1;
-    state_put(fsm->state, state_system_root(fsm->state), state_key_integer(PART_LAST_ID), state_integer(id));
+    state_put(fsm->state, state_system_root(fsm->state), state_key_integer(PART_LAST_ID),
+              state_integer(id));
     if (due_ms < earliest_ms) due_ms = earliest_ms;
     store(fsm, (uint64_t)id, timers_stored_ms(fsm, due_ms), state_string(buffer_slice(timer)));
     fsm_charge_written(L, before);
@@ -161,7 +170,8 @@ static int context_cancel(lua_State *L)
     struct fsm *fsm = check_changing(L);
     const struct state_table *timers = timers_part(fsm, PART_TIMERS);
     lua_Integer id = luaL_optinteger(L, 1, 0);
-    struct state_value time = timers && id > 0 ? state_get(timers, state_key_integer(-id)) : state_nil();
+    struct state_value time =
+        timers && id > 0 ? state_get(timers, state_key_integer(-id)) : state_nil();
     if (time.type != STATE_NIL) store(fsm, (uint64_t)id, (uint64_t)time.integer, state_nil());
     lua_pushboolean(L, time.type != STATE_NIL);
     return 1;
@@ -169,8 +179,10 @@ static int context_cancel(lua_State *L)
 
 int timers_context_field(lua_State *L, const char *name)
 {
-    static const luaL_Reg functions[] = {
-        {"after", context_after}, {"cancel", context_cancel}, {"at", context_at}, {"every", context_every}};
+    static const luaL_Reg functions[] = {{"after", context_after},
+                                         {"cancel", context_cancel},
+                                         {"at", context_at},
+                                         {"every", context_every}};
     const struct fsm *fsm = fsm_of(L);
     for (size_t i = 0; i < sizeof functions / sizeof *functions; i++) {
         if (strcmp(name, functions[i].name) != 0) continue;
@@ -185,8 +197,8 @@ int timers_context_field(lua_State *L, const char *name)
 
 /* ---- for the host ---- */
 
-/* Moves a timer from the queue to fsm->fired. A periodic timer is set again for its first time after now_ms, unless
- * that is MACHINE_NEVER. */
+/* Moves a timer from the queue to fsm->fired. A periodic timer is set again for its first time
+ * after now_ms, unless that is MACHINE_NEVER. */
 static void take_timer(struct fsm *fsm, struct slice key, struct slice value, uint64_t now_ms,
                        struct machine_timer *timer)
 {
@@ -194,9 +206,10 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     uint32_t count;
     buffer_clear(&fsm->fired);
     buffer_append_slice(&fsm->fired, value);
-    *timer = (struct machine_timer){.id = get_sorted(key.data + 9),
-                                    .due_ms = timers_shown_ms(fsm, get_sorted(value.data)),
-                                    .body = slice_of(fsm->fired.data + TIMER_HEAD, value.size - TIMER_HEAD)};
+    *timer = (struct machine_timer){
+        .id = get_sorted(key.data + 9),
+        .due_ms = timers_shown_ms(fsm, get_sorted(value.data)),
+        .body = slice_of(fsm->fired.data + TIMER_HEAD, value.size - TIMER_HEAD)};
     struct mp_reader reader = mp_reader_of(timer->body);
     mp_read_array(&reader, &count);
     mp_read_string(&reader, &timer->command);
@@ -208,8 +221,9 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     store(fsm, timer->id, next_ms, state_string(buffer_slice(&fsm->fired)));
 }
 
-/* Sets the timer in fsm->fired again after its command has found the state full, because no client would retry it. A
- * periodic timer is set already. The pause is as long as the timer is late, so the pauses double. */
+/* Sets the timer in fsm->fired again after its command has found the state full, because no client
+ * would retry it. A periodic timer is set already. The pause is as long as the timer is late, so
+ * the pauses double. */
 static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint64_t now_ms)
 {
     if (get_sorted(fsm->fired.data + 8) != 0) return;
@@ -217,15 +231,19 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
     if (pause_ms < PAUSE_MIN_MS) pause_ms = PAUSE_MIN_MS;
     if (pause_ms > PAUSE_MAX_MS) pause_ms = PAUSE_MAX_MS;
     state_begin(fsm->state);
-    store(fsm, timer->id, timers_stored_ms(fsm, now_ms + pause_ms), state_string(buffer_slice(&fsm->fired)));
+    store(fsm, timer->id, timers_stored_ms(fsm, now_ms + pause_ms),
+          state_string(buffer_slice(&fsm->fired)));
     state_commit(fsm->state);
 }
 
-/* Runs the command of a timer that was taken from the queue. `bytes` is the size of the state before that. */
-static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *entry, const struct machine_timer *timer,
-                                 uint64_t bytes, struct buffer *reply)
+/* Runs the command of a timer that was taken from the queue. `bytes` is the size of the state
+ * before that. */
+static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *entry,
+                                 const struct machine_timer *timer, uint64_t bytes,
+                                 struct buffer *reply)
 {
-    const struct machine_entry last = fsm->entry; /* Queries must see the entry that snapshots keep. */
+    /* Queries must see the entry that snapshots keep. */
+    const struct machine_entry last = fsm->entry;
     const struct machine_entry own = {.index = entry->index,
                                       .term = entry->term,
                                       .time_ms = entry->time_ms,
@@ -270,7 +288,8 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
         return done ? ERROR_OK : ERROR_TIMEOUT;
     }
     if (skip) {
-        reply_write_error(reply, ERROR_COMMAND_FAILED, "an operator skipped the entry, which ends this timer");
+        reply_write_error(reply, ERROR_COMMAND_FAILED,
+                          "an operator skipped the entry, which ends this timer");
         return ERROR_COMMAND_FAILED;
     }
     return run_timer(fsm, entry, timer, bytes, reply);
@@ -294,7 +313,8 @@ static void machine_rewind(void *context, uint64_t back_ms)
     struct state_table *root = state_system_root(fsm->state);
     if (!root) return;
     state_begin(fsm->state);
-    state_put(fsm->state, root, state_key_integer(PART_SHIFT), state_integer((int64_t)(shift_ms(fsm) + back_ms)));
+    state_put(fsm->state, root, state_key_integer(PART_SHIFT),
+              state_integer((int64_t)(shift_ms(fsm) + back_ms)));
     state_commit(fsm->state);
 }
 

@@ -1,9 +1,11 @@
 /*
- * Lets another Lua state watch the calls of state machines. The profiler, the debugger and coverage are built on this,
- * and a node never uses it. lua/moonclave/watch/README.md describes the three functions and the events.
+ * Lets another Lua state watch the calls of state machines. The profiler, the debugger and coverage
+ * are built on this, and a node never uses it. lua/moonclave/watch/README.md describes the three
+ * functions and the events.
  *
- * A watched call has the same outcome as any other. The hook runs at every instruction, and counts down to the budget's
- * ticks in Lua's place. It only reads the VM, and the handler runs in the watcher's own Lua state.
+ * A watched call has the same outcome as any other. The hook runs at every instruction, and counts
+ * down to the budget's ticks in Lua's place. It only reads the VM, and the handler runs in the
+ * watcher's own Lua state.
  */
 #include "script/fsm/internal.h"
 
@@ -18,7 +20,8 @@ struct fsm_watcher {
     struct fsm *fsm;  /* The VM whose call is being watched, or null. */
     uint64_t steps;   /* The steps that no event has reported yet. */
     uint64_t charged; /* The part of budget.charged that was counted already. */
-    int depth;        /* The handler knows of no running function that is deeper. The outermost has depth 1. */
+    /* The handler knows of no running function that is deeper. The outermost has depth 1. */
+    int depth;
 };
 
 struct fsm_watcher *fsm_watcher;
@@ -31,7 +34,8 @@ static void count_charges(struct fsm_watcher *watcher)
     watcher->charged = watcher->fsm->budget.charged;
 }
 
-/* Calls the handler with the event, the steps, and the values that were pushed after it. Returns its answer. */
+/* Calls the handler with the event, the steps, and the values that were pushed after it. Returns
+ * its answer. */
 static bool report(struct fsm_watcher *watcher, const char *event)
 {
     lua_State *L = watcher->L;
@@ -48,12 +52,15 @@ static bool report(struct fsm_watcher *watcher, const char *event)
     return answer;
 }
 
-/* Returns the number of running functions. The search begins at a guess, because each look walks the stack. */
+/* Returns the number of running functions. The search begins at a guess, because each look walks
+ * the stack. */
 static int depth_of(lua_State *L, int depth)
 {
     lua_Debug frame;
-    while (lua_getstack(L, depth, &frame)) depth++;
-    while (!lua_getstack(L, depth - 1, &frame)) depth--;
+    while (lua_getstack(L, depth, &frame))
+        depth++;
+    while (!lua_getstack(L, depth - 1, &frame))
+        depth--;
     return depth;
 }
 
@@ -77,11 +84,13 @@ static void hook(lua_State *L, lua_Debug *where)
     if (where->event == LUA_HOOKCOUNT || watcher->failed) return;
     if (where->event == LUA_HOOKLINE) {
         lua_pushinteger(watcher->L, where->currentline);
-        watcher->steps--; /* Lua counts the first instruction of a line before it reports the line. */
+        /* Lua counts the first instruction of a line before it reports the line. */
+        watcher->steps--;
         report(watcher, "line");
         watcher->steps++;
     } else if (where->event == LUA_HOOKRET) {
-        if (lua_getstack(L, watcher->depth, &(lua_Debug){0})) return; /* It is a C function that has called no Lua. */
+        /* It is a C function that has called no Lua. */
+        if (lua_getstack(L, watcher->depth, &(lua_Debug){0})) return;
         watcher->depth = depth_of(L, watcher->depth) - 1;
         lua_pushinteger(watcher->L, watcher->depth + 1);
         report(watcher, "return");
@@ -97,7 +106,10 @@ static void hook(lua_State *L, lua_Debug *where)
 void fsm_watch_begin(struct fsm *fsm, const struct fsm_call *call)
 {
     struct fsm_watcher *watcher = fsm_watcher;
-    const char *kind = fsm->mode == FSM_QUERY ? "query" : fsm->migrating ? "migrate" : fsm->timer ? "timer" : "command";
+    const char *kind = fsm->mode == FSM_QUERY ? "query"
+                       : fsm->migrating       ? "migrate"
+                       : fsm->timer           ? "timer"
+                                              : "command";
     if (watcher->failed) return;
     *watcher = (struct fsm_watcher){.L = watcher->L, .fsm = fsm};
     lua_pushlightuserdata(watcher->L, fsm->L);
@@ -144,14 +156,16 @@ static int watch(lua_State *L)
     return status == LUA_OK && !watcher.failed ? 1 : lua_error(L);
 }
 
-/* Runs in the watched VM. Replaces a request, the code and its argument as msgpack, by the code's result. */
+/* Runs in the watched VM. Replaces a request, the code and its argument as msgpack, by the code's
+ * result. */
 static int run_inside(lua_State *L)
 {
     struct buffer *message = lua_touserdata(L, 1);
     struct mp_reader reader = mp_reader_of(buffer_slice(message));
     struct slice code;
     mp_read_string(&reader, &code);
-    if (luaL_loadbufferx(L, (const char *)code.data, code.size, "=inside", "b") != LUA_OK) return lua_error(L);
+    if (luaL_loadbufferx(L, (const char *)code.data, code.size, "=inside", "b") != LUA_OK)
+        return lua_error(L);
     value_push_data(L, &reader);
     luaopen_debug(L);
     fsm_push_table(fsm_of(L), state_root(fsm_of(L)->state));
@@ -177,13 +191,15 @@ static int inside(lua_State *L)
     lua_pushlightuserdata(fsm->L, &message);
     const int status = lua_pcall(fsm->L, 1, 0, 0);
     struct mp_reader reader = mp_reader_of(buffer_slice(&message));
-    if (status != LUA_OK || !value_push_data(L, &reader)) lua_pushstring(L, lua_tostring(fsm->L, -1));
+    if (status != LUA_OK || !value_push_data(L, &reader))
+        lua_pushstring(L, lua_tostring(fsm->L, -1));
     buffer_deinit(&message);
     return status == LUA_OK ? 1 : lua_error(L);
 }
 
 void fsm_watch_functions(lua_State *L)
 {
-    static const luaL_Reg functions[] = {{"watch", watch}, {"inside", inside}, {"lines", bytecode_lines}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"watch", watch}, {"inside", inside}, {"lines", bytecode_lines}, {NULL, NULL}};
     luaL_setfuncs(L, functions, 0);
 }

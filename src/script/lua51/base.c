@@ -1,4 +1,5 @@
-/* The base functions of Lua 5.1, as Redis' scripts have them, and the library `table`. See lua51.h. */
+/* The base functions of Lua 5.1, as Redis' scripts have them, and the library `table`. See
+ * lua51.h. */
 #include "script/lua51/lua51.h"
 
 #include <ctype.h>
@@ -36,10 +37,12 @@ static int base_error(lua_State *L)
 static int call_protected(lua_State *L, int handler)
 {
     int status = lua_pcall(L, lua_gettop(L) - 2, LUA_MULTRET, handler);
-    if (handler == 0) budget_forgive_overflow(budget_of(L)); /* the handler of an xpcall could not run */
+    /* the handler of an xpcall could not run */
+    if (handler == 0) budget_forgive_overflow(budget_of(L));
     budget_rethrow(L, status);
     luaL_checkstack(L, LUA_MINSTACK, NULL);
-    budget_charge(L, status == LUA_OK ? 8 + (uint64_t)lua_gettop(L) : 400); /* an error's text is slow to make */
+    /* an error's text is slow to make */
+    budget_charge(L, status == LUA_OK ? 8 + (uint64_t)lua_gettop(L) : 400);
     lua_pushboolean(L, status == LUA_OK);
     lua_replace(L, 1);
     return lua_gettop(L);
@@ -54,7 +57,8 @@ static int base_pcall(lua_State *L)
     int results = call_protected(L, 0);
     if (lua_toboolean(L, 1)) return results;
     lua51_reword(L);
-    if (lua_istable(L, 2) && lua_getfield(L, 2, "err") != LUA_TNIL && lua_isstring(L, 3)) lua_replace(L, 2);
+    if (lua_istable(L, 2) && lua_getfield(L, 2, "err") != LUA_TNIL && lua_isstring(L, 3))
+        lua_replace(L, 2);
     lua_settop(L, 2);
     return 2;
 }
@@ -114,8 +118,10 @@ static bool to_number_in_base(lua_State *L, int64_t base, double *number)
     luaL_argcheck(L, base >= 2 && base <= 36, 2, "base out of range");
     budget_charge(L, lua_rawlen(L, 1));
     *number = (double)strtoull(text, &end, (int)base);
-    if (end == text || (base == 2 && strpbrk(text, "bB"))) return false; /* only some C libraries take 0b */
-    while (isspace((uint8_t)*end)) end++;
+    /* only some C libraries take 0b */
+    if (end == text || (base == 2 && strpbrk(text, "bB"))) return false;
+    while (isspace((uint8_t)*end))
+        end++;
     return *end == 0;
 }
 
@@ -134,7 +140,8 @@ static int base_tonumber(lua_State *L)
 static int base_select(lua_State *L)
 {
     int top = lua_gettop(L);
-    if (lua_type(L, 1) == LUA_TSTRING && *lua_tostring(L, 1) == '#') return lua51_push_whole(L, top - 1);
+    if (lua_type(L, 1) == LUA_TSTRING && *lua_tostring(L, 1) == '#')
+        return lua51_push_whole(L, top - 1);
     int64_t first = lua51_check_whole(L, 1);
     first = first < 0 ? top + first : first > top ? top : first;
     luaL_argcheck(L, first >= 1, 1, "index out of range");
@@ -143,7 +150,8 @@ static int base_select(lua_State *L)
 
 static int base_loadstring(lua_State *L)
 {
-    struct slice text = sandbox_check_text(L, 1), name = optional_text(L, 2, (const char *)text.data);
+    struct slice text = sandbox_check_text(L, 1),
+                 name = optional_text(L, 2, (const char *)text.data);
     if (lua51_load(L, text, (const char *)name.data, false)) return 1;
     lua_pushnil(L);
     lua_insert(L, -2);
@@ -155,7 +163,8 @@ static int base_loadstring(lua_State *L)
 /* Checks the arguments of a raw function. Lua compares long strings byte by byte. */
 static void check_raw(lua_State *L, int count)
 {
-    for (int i = 1; i <= count; i++) luaL_checkany(L, i);
+    for (int i = 1; i <= count; i++)
+        luaL_checkany(L, i);
     lua_settop(L, count);
     lua51_check_known(L, 1);
     lua51_check_known(L, 2);
@@ -238,7 +247,8 @@ static int base_unpack(lua_State *L)
     if (count + lua_gettop(L) > LUA51_VALUES_MAX || !lua_checkstack(L, (int)count))
         return luaL_error(L, "too many results to unpack");
     budget_charge(L, (uint64_t)count);
-    while (first <= last) lua_rawgeti(L, 1, first++);
+    while (first <= last)
+        lua_rawgeti(L, 1, first++);
     return (int)count;
 }
 
@@ -280,7 +290,8 @@ static int table_concat(lua_State *L)
     for (lua_Integer i = optional_index(L, 3, 1); i <= last; i++, lua_pop(L, 1)) {
         lua_rawgeti(L, 1, i);
         if (!lua_isstring(L, -1))
-            return luaL_error(L, "invalid value (%s) at index %d in table for 'concat'", luaL_typename(L, -1), (int)i);
+            return luaL_error(L, "invalid value (%s) at index %d in table for 'concat'",
+                              luaL_typename(L, -1), (int)i);
         struct slice text = sandbox_check_text(L, -1);
         lua51_write(L, text.data, text.size);
         if (i < last) lua51_write(L, separator.data, separator.size);
@@ -288,7 +299,8 @@ static int table_concat(lua_State *L)
     return lua51_push_written(L);
 }
 
-/* Calls the function at 2 with the two values on top. Returns true if it has returned something, which is on top. */
+/* Calls the function at 2 with the two values on top. Returns true if it has returned something,
+ * which is on top. */
 static bool visit(lua_State *L)
 {
     budget_charge(L, 4);
@@ -339,7 +351,8 @@ static void put_at(lua_State *L, lua_Integer index)
 static int table_insert(lua_State *L)
 {
     lua_Integer end = check_length(L) + 1, index = end;
-    if (lua_gettop(L) != 2 && lua_gettop(L) != 3) return luaL_error(L, "wrong number of arguments to 'insert'");
+    if (lua_gettop(L) != 2 && lua_gettop(L) != 3)
+        return luaL_error(L, "wrong number of arguments to 'insert'");
     if (lua_gettop(L) == 3) index = (int32_t)lua51_check_whole(L, 2);
     for (; end > index; end--) {
         lua_rawgeti(L, 1, end - 1);
@@ -355,7 +368,8 @@ static int table_maxn(lua_State *L)
     uint64_t count = 0;
     luaL_checktype(L, 1, LUA_TTABLE);
     for (lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1), count++) {
-        if (lua_type(L, -2) == LUA_TNUMBER && lua_tonumber(L, -2) > highest) highest = lua_tonumber(L, -2);
+        if (lua_type(L, -2) == LUA_TNUMBER && lua_tonumber(L, -2) > highest)
+            highest = lua_tonumber(L, -2);
     }
     budget_charge(L, 4 * count);
     lua_pushnumber(L, highest);
@@ -386,7 +400,8 @@ static int table_sort(lua_State *L)
     lua_newtable(L);
     for (lua_Integer i = 1; i <= length; i++) {
         int type = lua_rawgeti(L, 1, i);
-        if (type == LUA_TNIL) return luaL_error(L, "attempt to compare nil with %s", luaL_typename(L, 2));
+        if (type == LUA_TNIL)
+            return luaL_error(L, "attempt to compare nil with %s", luaL_typename(L, 2));
         budget_charge(L, 1 + (type == LUA_TSTRING ? lua_rawlen(L, -1) / BYTES_PER_STEP : 0));
         lua_rawseti(L, 3, i);
     }
@@ -405,8 +420,10 @@ static int table_sort(lua_State *L)
 void lua51_table(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"concat", table_concat}, {"foreach", table_foreach}, {"foreachi", table_foreachi}, {"getn", table_getn},
-        {"insert", table_insert}, {"maxn", table_maxn},       {"remove", table_remove},     {NULL, NULL},
+        {"concat", table_concat},     {"foreach", table_foreach},
+        {"foreachi", table_foreachi}, {"getn", table_getn},
+        {"insert", table_insert},     {"maxn", table_maxn},
+        {"remove", table_remove},     {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);
     lua_newtable(L);

@@ -1,12 +1,13 @@
 /*
- * lua51.caller, from which an app makes redis.call. In Lua, the usual path of that function would cost more than most
- * commands do. The app's own functions handle every other case.
+ * lua51.caller, from which an app makes redis.call. In Lua, the usual path of that function would
+ * cost more than most commands do. The app's own functions handle every other case.
  */
 #include "script/lua51/lua51.h"
 
 #define CALL_STEPS 40
 
-/* Pushes a list of the values from `first` to `last` as strings. Returns false if one is not a string or a number. */
+/* Pushes a list of the values from `first` to `last` as strings. Returns false if one is not a
+ * string or a number. */
 static bool push_strings(lua_State *L, int first, int last)
 {
     int count = last < first ? 0 : last - first + 1;
@@ -26,7 +27,8 @@ static bool push_strings(lua_State *L, int first, int last)
         bytes += type == LUA_TSTRING ? lua_rawlen(L, i) : 64;
         lua_rawseti(L, -2, i - first + 1);
     }
-    budget_charge(L, (uint64_t)count + bytes / BYTES_PER_STEP); /* prepays the app's work on the arguments */
+    /* prepays the app's work on the arguments */
+    budget_charge(L, (uint64_t)count + bytes / BYTES_PER_STEP);
     return i > last;
 }
 
@@ -35,7 +37,8 @@ int lua51_strings(lua_State *L)
     return push_strings(L, 1, lua_gettop(L));
 }
 
-/* The upvalues of a caller. The names of fields are among them, because Lua hashes a C string at each use. */
+/* The upvalues of a caller. The names of fields are among them, because Lua hashes a C string at
+ * each use. */
 enum { ROWS = 1, OTHER, FINISH, FIELDS };
 enum { ARITY, RUN, STATE, CTX, DATABASE, RESP, CHECKED, OK, MAP, FIELD_COUNT };
 
@@ -45,8 +48,8 @@ static int push_field(lua_State *L, int at, int field)
     return lua_rawget(L, at);
 }
 
-/* Pushes the `run` of the row for the command's name at 1, if the row takes so many words. May push other values first.
- */
+/* Pushes the `run` of the row for the command's name at 1, if the row takes so many words. May push
+ * other values first. */
 static bool push_command(lua_State *L, int run, int words)
 {
     push_field(L, run, CHECKED);
@@ -54,7 +57,8 @@ static bool push_command(lua_State *L, int run, int words)
     if (lua_toboolean(L, -2) || lua_rawget(L, lua_upvalueindex(ROWS)) != LUA_TTABLE) return false;
     push_field(L, -2, ARITY);
     lua_Integer arity = lua_tointeger(L, -1);
-    return (arity == words || (arity < 0 && arity >= -words)) && push_field(L, -3, RUN) == LUA_TFUNCTION;
+    return (arity == words || (arity < 0 && arity >= -words)) &&
+           push_field(L, -3, RUN) == LUA_TFUNCTION;
 }
 
 /* Pushes a copy of the table at `at`, if it is a list of strings and false. */
@@ -75,7 +79,8 @@ static bool import_texts(lua_State *L, int at)
     return true;
 }
 
-/* Converts the reply at `at`, on top, to what a script gets in RESP2. Returns false if it is not a usual reply. */
+/* Converts the reply at `at`, on top, to what a script gets in RESP2. Returns false if it is not a
+ * usual reply. */
 static bool import_usual(lua_State *L, int at)
 {
     int type = lua_type(L, at);
@@ -83,7 +88,8 @@ static bool import_usual(lua_State *L, int at)
     if (type == LUA_TNIL || type == LUA_TSTRING) return true;
     if (lua_isinteger(L, at)) return lua51_push_whole(L, lua_tointeger(L, at));
     if (type != LUA_TTABLE) return false;
-    if (push_field(L, at, OK) == LUA_TNIL) return import_texts(L, push_field(L, at, MAP) == LUA_TTABLE ? at + 2 : at);
+    if (push_field(L, at, OK) == LUA_TNIL)
+        return import_texts(L, push_field(L, at, MAP) == LUA_TTABLE ? at + 2 : at);
     lua_pop(L, 1);
     lua51_import(L, 0, false);
     return true;
@@ -130,10 +136,12 @@ int lua51_call_command(lua_State *L)
 /* lua51.caller(rows, other, finish) */
 int lua51_caller(lua_State *L)
 {
-    static const char *const names[] = {"arity", "run", "state", "ctx", "database", "resp", "checked", "ok", "map"};
+    static const char *const names[] = {"arity", "run",     "state", "ctx", "database",
+                                        "resp",  "checked", "ok",    "map"};
     luaL_checktype(L, ROWS, LUA_TTABLE);
     lua_settop(L, FINISH);
-    for (int i = 0; i < FIELD_COUNT; i++) lua_pushstring(L, names[i]);
+    for (int i = 0; i < FIELD_COUNT; i++)
+        lua_pushstring(L, names[i]);
     lua_pushcclosure(L, lua51_call_command, FINISH + FIELD_COUNT);
     return 1;
 }

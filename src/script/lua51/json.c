@@ -1,4 +1,5 @@
-/* The library `cjson` of Redis' scripts, with its default settings and its error texts. See lua51.h. */
+/* The library `cjson` of Redis' scripts, with its default settings and its error texts. See
+ * lua51.h. */
 #include "script/lua51/lua51.h"
 
 #include <ctype.h>
@@ -47,7 +48,8 @@ static void encode_number(lua_State *L, int at)
     lua51_write(L, text, numbers_text_51(text, lua_tonumber(L, at), 14));
 }
 
-/* Returns the highest key of a table that has only positive integers as keys, and 0 for an object. */
+/* Returns the highest key of a table that has only positive integers as keys, and 0 for an
+ * object. */
 static lua_Integer array_length(lua_State *L, int at)
 {
     lua_Integer highest = 0, count = 0, indexes = 0;
@@ -68,7 +70,8 @@ static void encode_object(lua_State *L, int at, int depth)
 {
     bool first = true;
     write_text(L, "{");
-    for (lua_Integer i = 1, count = lua51_push_keys(L, at); i <= count; i++, lua_settop(L, at + 1)) {
+    for (lua_Integer i = 1, count = lua51_push_keys(L, at); i <= count;
+         i++, lua_settop(L, at + 1)) {
         int type = lua_rawgeti(L, at + 1, i);
         lua_pushvalue(L, -1);
         if (lua_rawget(L, at) == LUA_TNIL) continue;
@@ -168,7 +171,9 @@ static bool read_unicode(struct parser *p)
     bool paired = code >= 0xd800 && code < 0xe000;
     if (paired) {
         long low = read_unit(p->at + 6);
-        code = code < 0xdc00 && low >= 0xdc00 && low < 0xe000 ? 0x10000 + ((code & 0x3ff) << 10 | (low & 0x3ff)) : -1;
+        code = code < 0xdc00 && low >= 0xdc00 && low < 0xe000
+                   ? 0x10000 + ((code & 0x3ff) << 10 | (low & 0x3ff))
+                   : -1;
     }
     if (code < 0) return false;
     const char *bytes = lua_pushfstring(p->L, "%U", code);
@@ -250,7 +255,8 @@ static int read_token(struct parser *p)
 static void expect(const struct parser *p, bool matches, const char *what)
 {
     int start = (int)(p->start - p->text + 1);
-    if (!matches) luaL_error(p->L, "Expected %s but found %s at character %d", what, p->found, start);
+    if (!matches)
+        luaL_error(p->L, "Expected %s but found %s at character %d", what, p->found, start);
 }
 
 static void decode(struct parser *p, int kind);
@@ -259,7 +265,8 @@ static void decode_table(struct parser *p, int closing)
 {
     lua_State *L = p->L;
     if (++p->depth > LUA51_DEPTH_MAX || !lua_checkstack(L, 12))
-        luaL_error(L, "Found too many nested data structures (%d) at character %d", p->depth, (int)(p->at - p->text));
+        luaL_error(L, "Found too many nested data structures (%d) at character %d", p->depth,
+                   (int)(p->at - p->text));
     lua51_new_table(L, 0, 0);
     int table = lua_gettop(L), kind = read_token(p);
     for (lua_Integer count = 1; kind != closing || count > 1; count++, kind = read_token(p)) {
@@ -292,7 +299,8 @@ static int json_decode(lua_State *L)
     luaL_argcheck(L, lua_gettop(L) == 1, 1, "expected 1 argument");
     size_t size = sandbox_check_text(L, 1).size;
     struct parser p = {.L = L, .text = lua_tostring(L, 1)};
-    if (size >= 2 && (!p.text[0] || !p.text[1])) return luaL_error(L, "JSON parser does not support UTF-16 or UTF-32");
+    if (size >= 2 && (!p.text[0] || !p.text[1]))
+        return luaL_error(L, "JSON parser does not support UTF-16 or UTF-32");
     budget_charge(L, size / 2);
     p.at = p.text;
     decode(&p, read_token(&p));
@@ -302,7 +310,8 @@ static int json_decode(lua_State *L)
 
 void lua51_cjson(lua_State *L)
 {
-    luaL_setfuncs(L, (const luaL_Reg[]){{"decode", json_decode}, {"encode", json_encode}, {NULL, NULL}}, 0);
+    luaL_setfuncs(
+        L, (const luaL_Reg[]){{"decode", json_decode}, {"encode", json_encode}, {NULL, NULL}}, 0);
     value_push_null(L);
     lua_setfield(L, -2, "null");
 }

@@ -1,9 +1,10 @@
 /*
  * The module moonclave.lua51 (lua51.h), and the boundary between the app and a script.
  *
- * What the app gives to a script is copied: integers become floats, tables become the script's own, and the functions
- * among its globals are wrapped, so that they run under the app's rules. What a script gives to the app is not copied.
- * The app sees such tables without the script's metamethods, so a script's code runs only within lua51.call.
+ * What the app gives to a script is copied: integers become floats, tables become the script's own,
+ * and the functions among its globals are wrapped, so that they run under the app's rules. What a
+ * script gives to the app is not copied. The app sees such tables without the script's metamethods,
+ * so a script's code runs only within lua51.call.
  */
 #include "script/lua51/lua51.h"
 
@@ -42,7 +43,8 @@ int lua51_call_app(lua_State *L, int arguments)
 static int call_app(lua_State *L)
 {
     if (!budget_of(L)->lua51) return luaL_error(L, "only a script can call this function");
-    for (int at = 1; at <= lua_gettop(L); at++) lua51_check_known(L, at);
+    for (int at = 1; at <= lua_gettop(L); at++)
+        lua51_check_known(L, at);
     lua_pushvalue(L, lua_upvalueindex(1));
     lua51_get(L, SLOT_RUN);
     lua_rotate(L, 1, 2);
@@ -59,7 +61,8 @@ static void import_field(lua_State *L, int at, int depth, bool read_only)
     lua51_put(L, at);
 }
 
-/* Pushes a copy of the table at `from`. Keys that are not those of a list are put in their sorted order. */
+/* Pushes a copy of the table at `from`. Keys that are not those of a list are put in their sorted
+ * order. */
 static void import_table(lua_State *L, int from, int depth, bool read_only)
 {
     lua_Integer count = value_count_keys(L, from), listed = 0;
@@ -71,7 +74,8 @@ static void import_table(lua_State *L, int from, int depth, bool read_only)
     }
     lua_settop(L, from + 1);
     if (listed == count) return;
-    if (count == 1) { /* A single key, as in { ok = "OK" }, needs no order, and so may have any type. */
+    if (count == 1) {
+        /* A single key, as in { ok = "OK" }, needs no order, and so may have any type. */
         lua_pushnil(L);
         lua_next(L, from);
         import_field(L, from + 1, depth, read_only);
@@ -97,11 +101,13 @@ void lua51_import(lua_State *L, int depth, bool read_only)
     if (type == LUA_TSTRING || type == LUA_TBOOLEAN || type == LUA_TNIL) return;
     if (depth > VALUE_DEPTH_MAX) luaL_error(L, "a value for a script is nested too deep");
     /* A function may be the script's own, which must not get the run as an argument. */
-    if (type == LUA_TFUNCTION && !read_only) luaL_error(L, "only lua51.globals can give a function to a script");
+    if (type == LUA_TFUNCTION && !read_only)
+        luaL_error(L, "only lua51.globals can give a function to a script");
     luaL_checkstack(L, 12, NULL);
     if (lua51_is_unknown(L, at)) return;
     if (type == LUA_TNUMBER) lua_pushnumber(L, lua51_one_nan(lua_tonumber(L, at)));
-    if (type == LUA_TFUNCTION && lua_tocfunction(L, at) != lua51_call_command) lua_pushcclosure(L, call_app, 1);
+    if (type == LUA_TFUNCTION && lua_tocfunction(L, at) != lua51_call_command)
+        lua_pushcclosure(L, call_app, 1);
     if (type == LUA_TUSERDATA || type == LUA_TTABLE) {
         fsm_make_plain(L, at);
         import_table(L, lua_gettop(L), depth, read_only);
@@ -116,7 +122,8 @@ void lua51_import(lua_State *L, int depth, bool read_only)
 /* Turns "bad 'for' limit (number expected, got nil)" into "'for' limit must be a number". */
 static void reword_loop(lua_State *L, const char *text)
 {
-    const char *bad = strstr(text, "bad 'for' "), *end = bad ? strstr(bad, " (number expected") : NULL;
+    const char *bad = strstr(text, "bad 'for' "),
+               *end = bad ? strstr(bad, " (number expected") : NULL;
     if (!end) return;
     lua_pushlstring(L, text, (size_t)(bad - text));
     lua_pushlstring(L, bad + 4, (size_t)(end - bad - 4));
@@ -125,17 +132,20 @@ static void reword_loop(lua_State *L, const char *text)
     lua_replace(L, -2);
 }
 
-/* Turns "attempt to index a nil value (local 'a')" into "attempt to index local 'a' (a nil value)". */
+/* Turns "attempt to index a nil value (local 'a')" into "attempt to index local 'a' (a nil
+ * value)". */
 void lua51_reword(lua_State *L)
 {
     if (lua_type(L, -1) != LUA_TSTRING || lua_rawlen(L, -1) > MESSAGE_BYTES_MAX) return;
     if (strlen(lua_tostring(L, -1)) < lua_rawlen(L, -1)) return;
-    luaL_gsub(L, luaL_gsub(L, lua_tostring(L, -1), BYTECODE_NAME_SUFFIX, ""), "got light userdata)", "got userdata)");
+    luaL_gsub(L, luaL_gsub(L, lua_tostring(L, -1), BYTECODE_NAME_SUFFIX, ""), "got light userdata)",
+              "got userdata)");
     lua_replace(L, -3);
     lua_pop(L, 1);
     reword_loop(L, lua_tostring(L, -1));
     const char *text = lua_tostring(L, -1), *attempt = strstr(text, "attempt to ");
-    const char *kind = attempt ? strstr(attempt, " a ") : NULL, *name = kind ? strstr(kind, " value (") : NULL;
+    const char *kind = attempt ? strstr(attempt, " a ") : NULL,
+               *name = kind ? strstr(kind, " value (") : NULL;
     const char *end = text + lua_rawlen(L, -1) - 1;
     if (!name || *end != ')') return;
     name += strlen(" value");
@@ -151,7 +161,8 @@ void lua51_reword(lua_State *L)
     lua_replace(L, -2);
 }
 
-/* The message handler of a call. Its upvalues become the source and the line of the innermost function in Lua. */
+/* The message handler of a call. Its upvalues become the source and the line of the innermost
+ * function in Lua. */
 static int note_location(lua_State *L)
 {
     lua_Debug frame;
@@ -174,8 +185,10 @@ static int refuse_missing(lua_State *L)
 {
     if (!budget_of(L)->lua51) return 0;
     if (!lua_isstring(L, 2))
-        return luaL_error(L, "Second argument to luaProtectedTableError must be a string or number");
-    return luaL_error(L, "Script attempted to access nonexistent global variable '%s'", sandbox_check_text(L, 2).data);
+        return luaL_error(L,
+                          "Second argument to luaProtectedTableError must be a string or number");
+    return luaL_error(L, "Script attempted to access nonexistent global variable '%s'",
+                      sandbox_check_text(L, 2).data);
 }
 
 /* lua51.globals(values, bare) */
@@ -211,7 +224,8 @@ static void show_globals(lua_State *L)
     lua_pop(L, 2);
 }
 
-/* Pushes a table of the run's variables. It gets the metatable of the run's globals, and so shows them too. */
+/* Pushes a table of the run's variables. It gets the metatable of the run's globals, and so shows
+ * them too. */
 static void push_globals(lua_State *L, int run)
 {
     int at = lua_gettop(L) + 1;
@@ -236,7 +250,8 @@ static void push_globals(lua_State *L, int run)
 
 /* ---- the module's functions ---- */
 
-/* A text that is in the state stays there: a copy for each call would cost more than most scripts do. */
+/* A text that is in the state stays there: a copy for each call would cost more than most scripts
+ * do. */
 static struct slice check_text(lua_State *L, int at)
 {
     if (lua_type(L, at) == LUA_TSTRING) return value_text(L, at);
@@ -270,7 +285,8 @@ static int module_call(lua_State *L)
     luaL_checktype(L, 1, LUA_TTABLE);
     luaL_checkany(L, 2);
     luaL_checkstack(L, arguments + LUA_MINSTACK, NULL);
-    if (lua51_get(L, SLOT_RUN) == LUA_TTABLE) return luaL_error(L, "a script cannot run within another");
+    if (lua51_get(L, SLOT_RUN) == LUA_TTABLE)
+        return luaL_error(L, "a script cannot run within another");
     lua_pushnil(L);
     lua_pushnil(L);
     lua_pushcclosure(L, note_location, 2);
@@ -331,8 +347,9 @@ static void open_libraries(lua_State *L)
         const char *name;
         void (*add)(lua_State *L);
     } libraries[] = {
-        {"bit", lua51_bit},       {"cjson", lua51_cjson},   {"cmsgpack", lua51_cmsgpack}, {"math", lua51_math},
-        {"string", lua51_string}, {"struct", lua51_struct}, {"table", lua51_table},
+        {"bit", lua51_bit},     {"cjson", lua51_cjson},   {"cmsgpack", lua51_cmsgpack},
+        {"math", lua51_math},   {"string", lua51_string}, {"struct", lua51_struct},
+        {"table", lua51_table},
     };
     lua_newtable(L);
     lua51_base(L);

@@ -1,6 +1,7 @@
 /*
- * The library `cmsgpack` of Redis' scripts. It does not use base/msgpack/mp.h, whose form is canonical: cmsgpack writes
- * a float in 4 bytes where it can, takes keys of any type, and knows no binary strings.
+ * The library `cmsgpack` of Redis' scripts. It does not use base/msgpack/mp.h, whose form is
+ * canonical: cmsgpack writes a float in 4 bytes where it can, takes keys of any type, and knows no
+ * binary strings.
  */
 #include "script/lua51/lua51.h"
 
@@ -27,7 +28,8 @@ static void pack_integer(lua_State *L, int64_t integer)
 {
     unsigned power = 0;
     uint64_t bits = integer < 0 ? ~(uint64_t)integer << 1 : (uint64_t)integer;
-    while (power < 3 && bits >> (8 << power)) power++;
+    while (power < 3 && bits >> (8 << power))
+        power++;
     if (integer >= -32 && integer <= INT8_MAX)
         write_head(L, (uint8_t)integer, 0, 0);
     else
@@ -47,7 +49,8 @@ static void pack_number(lua_State *L, double number)
 static void pack_string(lua_State *L, struct slice text)
 {
     if (text.size <= UINT8_MAX)
-        write_head(L, text.size < 32 ? 0xa0 | (unsigned)text.size : 0xd9, text.size, text.size >= 32);
+        write_head(L, text.size < 32 ? 0xa0 | (unsigned)text.size : 0xd9, text.size,
+                   text.size >= 32);
     else
         write_count(L, 0xda, text.size);
     lua51_write(L, text.data, text.size);
@@ -60,7 +63,8 @@ static void pack_table(lua_State *L, int at, int depth)
 {
     lua_Integer listed = lua51_push_keys(L, at), count = 0, highest = 0;
     for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1), count++) {
-        lua_Integer key = lua_isinteger(L, -2) && lua_tointeger(L, -2) > 0 ? lua_tointeger(L, -2) : LUA_MAXINTEGER;
+        lua_Integer key = lua_isinteger(L, -2) && lua_tointeger(L, -2) > 0 ? lua_tointeger(L, -2)
+                                                                           : LUA_MAXINTEGER;
         if (key > highest) highest = key;
     }
     bool is_array = highest == count;
@@ -118,7 +122,8 @@ static const uint8_t *take(lua_State *L, struct slice *rest, uint64_t size)
 static uint64_t take_number(lua_State *L, struct slice *rest, unsigned size)
 {
     uint64_t number = 0;
-    for (const uint8_t *at = take(L, rest, size); size > 0; size--) number = number << 8 | *at++;
+    for (const uint8_t *at = take(L, rest, size); size > 0; size--)
+        number = number << 8 | *at++;
     return number;
 }
 
@@ -143,7 +148,8 @@ static void unpack_table(lua_State *L, struct slice *rest, uint64_t count, bool 
 static void unpack(lua_State *L, struct slice *rest, int depth)
 {
     if (depth > LUA51_DEPTH_MAX || lua_gettop(L) >= LUA51_VALUES_MAX || !lua_checkstack(L, 12))
-        luaL_error(L, "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)");
+        luaL_error(L, "stack overflow (too many return values at once; use unpack_one or "
+                      "unpack_limit instead.)");
     budget_charge(L, 4);
     unsigned tag = *take(L, rest, 1), size = 1u << tag % 4;
     if (tag < 0x80 || tag >= 0xe0) {
@@ -169,18 +175,21 @@ static void unpack(lua_State *L, struct slice *rest, int depth)
     }
 }
 
-/* Pushes the offset after the values, or -1 at the end, and then up to `limit` values. Returns their number. */
+/* Pushes the offset after the values, or -1 at the end, and then up to `limit` values. Returns
+ * their number. */
 static int unpack_some(lua_State *L, int64_t limit, int64_t offset)
 {
     struct slice text = sandbox_check_text(L, 1), rest = text;
     if (offset < 0 || limit < 0)
-        luaL_error(L, "Invalid request to unpack with offset of %d and limit of %d.", (int)offset, (int)text.size);
+        luaL_error(L, "Invalid request to unpack with offset of %d and limit of %d.", (int)offset,
+                   (int)text.size);
     if ((uint64_t)offset > text.size)
         luaL_error(L, "Start offset %d greater than input length %d.", (int)offset, (int)text.size);
     take(L, &rest, (uint64_t)offset);
     lua_settop(L, 1);
     int count = 0;
-    for (; rest.size > 0 && count < limit; count++) unpack(L, &rest, 0);
+    for (; rest.size > 0 && count < limit; count++)
+        unpack(L, &rest, 0);
     lua51_push_whole(L, rest.size > 0 ? rest.data - text.data : -1);
     lua_insert(L, 2);
     return count;
@@ -198,7 +207,8 @@ static int msgpack_unpack_one(lua_State *L)
 
 static int msgpack_unpack_limit(lua_State *L)
 {
-    int32_t limit = (int32_t)lua51_check_whole(L, 2), offset = (int32_t)lua51_optional_whole(L, 3, 0);
+    int32_t limit = (int32_t)lua51_check_whole(L, 2),
+            offset = (int32_t)lua51_optional_whole(L, 3, 0);
     return limit == 0 && offset == 0 ? msgpack_unpack(L) : 1 + unpack_some(L, limit, offset);
 }
 

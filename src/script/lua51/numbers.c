@@ -1,4 +1,5 @@
-/* The numbers of Lua 5.1, which are all doubles: conversions, arithmetic, and the libraries `math` and `bit`. */
+/* The numbers of Lua 5.1, which are all doubles: conversions, arithmetic, and the libraries `math`
+ * and `bit`. */
 #include "script/lua51/lua51.h"
 
 #include <ctype.h>
@@ -36,7 +37,8 @@ double lua51_from_bits(uint64_t bits, size_t size)
 
 int64_t lua51_signed(uint64_t bits, size_t size)
 {
-    return (int64_t)(size > 0 && size < 8 && bits >> (8 * size - 1) ? bits | UINT64_MAX << 8 * size : bits);
+    return (int64_t)(size > 0 && size < 8 && bits >> (8 * size - 1) ? bits | UINT64_MAX << 8 * size
+                                                                    : bits);
 }
 
 bool lua51_to_number(lua_State *L, int at, double *number)
@@ -55,7 +57,8 @@ bool lua51_to_number(lua_State *L, int at, double *number)
     }
     *number = lua51_one_nan(strtod((const char *)text.data, &end));
     if (end == (const char *)text.data) return false;
-    while (isspace((uint8_t)*end)) end++;
+    while (isspace((uint8_t)*end))
+        end++;
     return *end == 0;
 }
 
@@ -81,8 +84,8 @@ int64_t lua51_optional_whole(lua_State *L, int at, int64_t otherwise)
     return lua_isnoneornil(L, at) ? otherwise : lua51_check_whole(L, at);
 }
 
-/* The value stays a number where it can, because a __concat may get it. Lua 5.4 adds ".0" to a float whose text looks
- * like an integer; its other texts are those of Lua 5.1. */
+/* The value stays a number where it can, because a __concat may get it. Lua 5.4 adds ".0" to a
+ * float whose text looks like an integer; its other texts are those of Lua 5.1. */
 void lua51_prepare_operand(lua_State *L)
 {
     double number = lua_tonumber(L, -1);
@@ -91,7 +94,8 @@ void lua51_prepare_operand(lua_State *L)
     struct slice text = value_text(L, -1);
     if (strspn((const char *)text.data, "-0123456789") < text.size)
         lua_pushnumber(L, lua51_one_nan(number));
-    else if (slice_integer(text, &integer) && (double)integer == number && (integer != 0 || !signbit(number)))
+    else if (slice_integer(text, &integer) && (double)integer == number &&
+             (integer != 0 || !signbit(number)))
         lua_pushinteger(L, integer);
 }
 
@@ -101,7 +105,8 @@ static int push(lua_State *L, double number)
     return 1;
 }
 
-/* Adds a closure of `function` for each name to the table on top. variant() tells it which of the names it has. */
+/* Adds a closure of `function` for each name to the table on top. variant() tells it which of the
+ * names it has. */
 static void add_variants(lua_State *L, lua_CFunction function, const char *const *names)
 {
     for (int i = 0; names[i] != NULL; i++) {
@@ -118,8 +123,10 @@ static int variant(lua_State *L)
 
 /* ---- arithmetic on strings and tables, and every `%` ---- */
 
-static const char *const events[] = {"__mod", "__add", "__sub", "__mul", "__div", "__pow", "__unm", NULL};
-static const int operations[] = {LUA_OPMOD, LUA_OPADD, LUA_OPSUB, LUA_OPMUL, LUA_OPDIV, LUA_OPPOW, LUA_OPUNM};
+static const char *const events[] = {"__mod", "__add", "__sub", "__mul",
+                                     "__div", "__pow", "__unm", NULL};
+static const int operations[] = {LUA_OPMOD, LUA_OPADD, LUA_OPSUB, LUA_OPMUL,
+                                 LUA_OPDIV, LUA_OPPOW, LUA_OPUNM};
 
 static int operate(lua_State *L)
 {
@@ -136,7 +143,8 @@ static int operate(lua_State *L)
     }
     lua_settop(L, 2);
     if (!lua51_push_handler(L, 1, event) && !lua51_push_handler(L, 2, event))
-        return luaL_error(L, "attempt to perform arithmetic on a %s value", luaL_typename(L, 1 + has_first));
+        return luaL_error(L, "attempt to perform arithmetic on a %s value",
+                          luaL_typename(L, 1 + has_first));
     lua_insert(L, 1);
     lua_call(L, 2, 1);
     return 1;
@@ -145,7 +153,8 @@ static int operate(lua_State *L)
 /* Numbers get only __mod. Without the others, an error is Lua's own, which names the variable. */
 void lua51_arithmetic(lua_State *L)
 {
-    add_variants(L, operate, lua_type(L, -2) == LUA_TNUMBER ? (const char *const[]){events[0], NULL} : events);
+    add_variants(L, operate,
+                 lua_type(L, -2) == LUA_TNUMBER ? (const char *const[]){events[0], NULL} : events);
 }
 
 /* ---- math ---- */
@@ -212,8 +221,8 @@ static int math_extreme(lua_State *L)
     return push(L, best);
 }
 
-/* After math.randomseed, draws the sequence of POSIX's lrand48, as Redis does. Until then, draws the entry's random
- * numbers. */
+/* After math.randomseed, draws the sequence of POSIX's lrand48, as Redis does. Until then, draws
+ * the entry's random numbers. */
 static uint64_t draw(lua_State *L)
 {
     struct random *random = fsm_generator(L);
@@ -230,7 +239,8 @@ static int math_random(lua_State *L)
     double unit = (double)draw(L) / RANDOM_MAX;
     if (count == 0) return push(L, unit);
     if (count > 2) return luaL_error(L, "wrong number of arguments");
-    double low = count == 2 ? (int32_t)lua51_check_whole(L, 1) : 1, high = (int32_t)lua51_check_whole(L, count);
+    double low = count == 2 ? (int32_t)lua51_check_whole(L, 1) : 1,
+           high = (int32_t)lua51_check_whole(L, count);
     luaL_argcheck(L, low <= high, count, "interval is empty");
     return push(L, floor(unit * (high - low + 1)) + low);
 }
@@ -245,8 +255,14 @@ static int math_randomseed(lua_State *L)
 void lua51_math(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"fmod", math_fmod}, {"frexp", math_frexp}, {"ldexp", math_ldexp},   {"mod", math_fmod},
-        {"modf", math_modf}, {"pow", math_pow},     {"random", math_random}, {"randomseed", math_randomseed},
+        {"fmod", math_fmod},
+        {"frexp", math_frexp},
+        {"ldexp", math_ldexp},
+        {"mod", math_fmod},
+        {"modf", math_modf},
+        {"pow", math_pow},
+        {"random", math_random},
+        {"randomseed", math_randomseed},
         {NULL, NULL},
     };
     numbers_functions_51(L);

@@ -1,13 +1,16 @@
 /*
- * From the text of a script in Lua 5.1 to a function. The text is rewritten token by token, on the same lines: every
- * number becomes a float, escapes get their old meaning, and what only Lua 5.4 knows becomes a syntax error. bytecode.c
- * does the rest.
+ * From the text of a script in Lua 5.1 to a function. The text is rewritten token by token, on the
+ * same lines: every number becomes a float, escapes get their old meaning, and what only Lua 5.4
+ * knows becomes a syntax error. bytecode.c does the rest.
  *
  * The cache must not change any outcome, because its contents differ between nodes:
- * - A script is compiled in a Lua state of its own, so the command's budget and the depth of its stack play no part.
- * - A hit is charged the same steps as a miss. The compiled code is kept in C, outside of the budget.
- * - Functions that were loaded from there are kept in a weak table. A command gets each of them only once: the census
- *   would count the constants of two runs once after a hit, and twice after a miss.
+ * - A script is compiled in a Lua state of its own, so the command's budget and the depth of its
+ *   stack play no part.
+ * - A hit is charged the same steps as a miss. The compiled code is kept in C, outside of the
+ *   budget.
+ * - Functions that were loaded from there are kept in a weak table. A command gets each of them
+ *   only once: the census would count the constants of two runs once after a hit, and twice after a
+ *   miss.
  */
 #include "script/lua51/lua51.h"
 
@@ -42,7 +45,8 @@ static void copy(struct rewrite *r, size_t size)
 
 static size_t skip_word(const struct rewrite *r, size_t size)
 {
-    while (isalnum(peek(r, size)) || peek(r, size) == '_') size++;
+    while (isalnum(peek(r, size)) || peek(r, size) == '_')
+        size++;
     return size;
 }
 
@@ -50,12 +54,14 @@ static size_t skip_word(const struct rewrite *r, size_t size)
 static bool copy_long_bracket(struct rewrite *r)
 {
     size_t level = 0, size, left = (size_t)(r->end - r->at);
-    while (peek(r, 1 + level) == '=') level++;
+    while (peek(r, 1 + level) == '=')
+        level++;
     if (peek(r, 0) != '[' || peek(r, 1 + level) != '[') return false;
     for (size = level + 2; size < left; size++) {
         size_t found = 0;
         if (r->at[size] != ']') continue;
-        while (peek(r, size + 1 + found) == '=') found++;
+        while (peek(r, size + 1 + found) == '=')
+            found++;
         if (found == level && peek(r, size + 1 + found) == ']') break;
     }
     copy(r, size < left ? size + level + 2 : left);
@@ -66,7 +72,8 @@ static void copy_comment(struct rewrite *r)
 {
     copy(r, 2);
     if (copy_long_bracket(r)) return;
-    while (r->at < r->end && *r->at != '\n' && *r->at != '\r') copy(r, 1);
+    while (r->at < r->end && *r->at != '\n' && *r->at != '\r')
+        copy(r, 1);
 }
 
 /* In Lua 5.1, an unknown escape such as \x is the letter itself. */
@@ -87,12 +94,16 @@ static void copy_string(struct rewrite *r)
 static void copy_number(struct rewrite *r)
 {
     size_t size = 0, digits = 0;
-    while (isdigit(peek(r, digits))) digits++;
-    while (isdigit(peek(r, size)) || peek(r, size) == '.') size++;
-    if (tolower(peek(r, size)) == 'e' && (peek(r, size + 1) == '+' || peek(r, size + 1) == '-')) size += 2;
+    while (isdigit(peek(r, digits)))
+        digits++;
+    while (isdigit(peek(r, size)) || peek(r, size) == '.')
+        size++;
+    if (tolower(peek(r, size)) == 'e' && (peek(r, size + 1) == '+' || peek(r, size + 1) == '-'))
+        size += 2;
     size = skip_word(r, size);
     bool hexadecimal = size > 2 && *r->at == '0' && tolower(r->at[1]) == 'x';
-    for (size_t i = 2; hexadecimal && i < size; i++) hexadecimal = isxdigit(r->at[i]);
+    for (size_t i = 2; hexadecimal && i < size; i++)
+        hexadecimal = isxdigit(r->at[i]);
     copy(r, size);
     buffer_append_text(r->out, hexadecimal ? "p0 " : size == digits ? ".0 " : " ");
 }
@@ -114,12 +125,14 @@ static void copy_symbol(struct rewrite *r)
     if (first == second && first && strchr("/<>:", first)) buffer_append_byte(r->out, ' ');
 }
 
-/* Returns the steps that compiling costs. Lua's compiler takes quadratic time for a chain of jumps. */
+/* Returns the steps that compiling costs. Lua's compiler takes quadratic time for a chain of
+ * jumps. */
 static uint64_t rewrite(struct slice text, struct buffer *out)
 {
     struct rewrite r = {.at = text.data, .end = text.data + text.size, .out = out};
     if (peek(&r, 0) == '#' && peek(&r, 1) == '!') {
-        while (r.at < r.end && *r.at != '\n') r.at++;
+        while (r.at < r.end && *r.at != '\n')
+            r.at++;
     }
     while (r.at < r.end) {
         int c = *r.at;
@@ -186,7 +199,8 @@ void lua51_cache_open(lua_State *L)
 static void compile(struct compiled *into, struct slice text, const char *name)
 {
     struct heap heap = {0};
-    struct budget none = {.L = lua_newstate(heap_allocate, &heap), .lua51 = true}, *outer = numbers_use(&none);
+    struct budget none = {.L = lua_newstate(heap_allocate, &heap), .lua51 = true},
+                  *outer = numbers_use(&none);
     into->valid = bytecode_compile_51(none.L, text, name, &into->dump);
     numbers_use(outer);
     lua_close(none.L);

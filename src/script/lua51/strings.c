@@ -13,13 +13,15 @@
 static uint64_t check_unsigned(lua_State *L, int at)
 {
     double number = lua51_check_number(L, at);
-    return (uint64_t)(number >= 0x1p63 ? lua51_whole(number - 0x1p63) ^ INT64_MIN : lua51_whole(number));
+    return (uint64_t)(number >= 0x1p63 ? lua51_whole(number - 0x1p63) ^ INT64_MIN
+                                       : lua51_whole(number));
 }
 
 /* ---- the sandbox's functions ---- */
 
-/* Calls a function of Lua 5.4 with integers, and turns its results into floats. The upvalues are the function; a
- * letter for each argument, where i is an integer and + repeats an i; and whether the function is `byte`. */
+/* Calls a function of Lua 5.4 with integers, and turns its results into floats. The upvalues are
+ * the function; a letter for each argument, where i is an integer and + repeats an i; and whether
+ * the function is `byte`. */
 static int adapted(lua_State *L)
 {
     const char *kinds = lua_tostring(L, lua_upvalueindex(2));
@@ -57,16 +59,18 @@ static void write_quoted(lua_State *L, struct slice text)
     lua51_write(L, "\"", 1);
 }
 
-/* Copies flags, width and precision to `form`, and returns the conversion's letter. Leaves out the flags that C does
- * not define for the letter, and the # of %g, on which C libraries disagree. */
+/* Copies flags, width and precision to `form`, and returns the conversion's letter. Leaves out the
+ * flags that C does not define for the letter, and the # of %g, on which C libraries disagree. */
 static const char *read_form(lua_State *L, const char *at, char *form)
 {
     size_t flags = strspn(at, "-+ #0");
     const char *letter = at + flags;
     if (flags > 5) luaL_error(L, "invalid format (repeated flags)");
-    for (int i = 0; i < 2 && isdigit((uint8_t)*letter); i++) letter++;
+    for (int i = 0; i < 2 && isdigit((uint8_t)*letter); i++)
+        letter++;
     if (*letter == '.') letter++;
-    for (int i = 0; i < 2 && isdigit((uint8_t)*letter) && (i > 0 || letter[-1] == '.'); i++) letter++;
+    for (int i = 0; i < 2 && isdigit((uint8_t)*letter) && (i > 0 || letter[-1] == '.'); i++)
+        letter++;
     if (isdigit((uint8_t)*letter)) luaL_error(L, "invalid format (width or precision too long)");
     const char *defined = strchr("cs", *letter) ? "-" : strchr("diugG", *letter) ? "-+ 0" : "-+ #0";
     *form++ = '%';
@@ -124,10 +128,12 @@ static int string_format(lua_State *L)
 
 void lua51_string(lua_State *L)
 {
-    static const char *const stock[] = {"byte", "char", "len", "lower", "reverse", "sub", "upper", NULL};
+    static const char *const stock[] = {"byte",    "char", "len",   "lower",
+                                        "reverse", "sub",  "upper", NULL};
     static const char *const arguments[][2] = {
-        {"byte", ".ii"}, {"char", "+"},    {"find", "..i."}, {"gmatch", ".."}, {"gsub", "...i"}, {"len", "."},
-        {"rep", ".i"},   {"match", "..i"}, {"sub", ".ii"},   {"lower", "."},   {"upper", "."},   {"reverse", "."},
+        {"byte", ".ii"},  {"char", "+"},  {"find", "..i."}, {"gmatch", ".."},
+        {"gsub", "...i"}, {"len", "."},   {"rep", ".i"},    {"match", "..i"},
+        {"sub", ".ii"},   {"lower", "."}, {"upper", "."},   {"reverse", "."},
     };
     lua_newtable(L);
     sandbox_string_functions(L);
@@ -188,16 +194,20 @@ static void read_setting(struct layout *layout, char option)
     }
 }
 
-/* Reads the option of the value that follows `offset` bytes. Returns false at the end of the format. */
+/* Reads the option of the value that follows `offset` bytes. Returns false at the end of the
+ * format. */
 static bool read_option(struct layout *layout, size_t offset)
 {
-    static const char options[] = "bBxhHfdlLTsiIc", sizes[] = {1, 1, 1, 2, 2, 4, 8, 8, 8, 8, 0, 4, 4, 1};
-    while (*layout->at && !strchr(options, *layout->at)) read_setting(layout, *layout->at++);
+    static const char options[] = "bBxhHfdlLTsiIc",
+                      sizes[] = {1, 1, 1, 2, 2, 4, 8, 8, 8, 8, 0, 4, 4, 1};
+    while (*layout->at && !strchr(options, *layout->at))
+        read_setting(layout, *layout->at++);
     if (!*layout->at) return false;
     char option = layout->option = *layout->at++;
     size_t size = (size_t)sizes[strchr(options, option) - options];
     if (strchr("iIc", option)) size = read_count(layout, size);
-    if (option != 'c' && size > 32) luaL_error(layout->L, "integral size %d is larger than limit of 32", (int)size);
+    if (option != 'c' && size > 32)
+        luaL_error(layout->L, "integral size %d is larger than limit of 32", (int)size);
     size_t unit = size > layout->alignment ? layout->alignment : size;
     layout->padding = size == 0 || option == 'c' ? 0 : (unit - (offset & (unit - 1))) & (unit - 1);
     layout->size = size;
@@ -208,7 +218,8 @@ static void write_number(const struct layout *layout, int at)
 {
     lua_State *L = layout->L;
     bool is_float = layout->option == 'd' || layout->option == 'f';
-    uint64_t bits = is_float ? lua51_to_bits(lua51_check_number(L, at), layout->size) : check_unsigned(L, at);
+    uint64_t bits =
+        is_float ? lua51_to_bits(lua51_check_number(L, at), layout->size) : check_unsigned(L, at);
     uint8_t bytes[32] = {0};
     for (size_t i = 0; i < layout->size; i++, bits >>= 8)
         bytes[layout->big_endian ? layout->size - 1 - i : i] = (uint8_t)bits;
@@ -227,7 +238,8 @@ static int struct_pack(lua_State *L)
         if (layout.option == 'c' || layout.option == 's') {
             struct slice text = sandbox_check_text(L, at);
             luaL_argcheck(L, text.size >= layout.size, at + 1, "string too short");
-            lua51_write(L, text.data, layout.size ? layout.size : text.size + (layout.option == 's'));
+            lua51_write(L, text.data,
+                        layout.size ? layout.size : text.size + (layout.option == 's'));
         } else if (layout.option != 'x') {
             write_number(&layout, at);
         }
@@ -239,7 +251,8 @@ static double read_number(const struct layout *layout, const uint8_t *bytes)
 {
     uint64_t bits = 0;
     size_t size = layout->size;
-    for (size_t i = 0; i < size; i++) bits = bits << 8 | bytes[layout->big_endian ? i : size - 1 - i];
+    for (size_t i = 0; i < size; i++)
+        bits = bits << 8 | bytes[layout->big_endian ? i : size - 1 - i];
     if (layout->option == 'd' || layout->option == 'f') return lua51_from_bits(bits, size);
     return isupper(layout->option) ? (double)bits : (double)lua51_signed(bits, size);
 }
@@ -248,7 +261,8 @@ static double read_number(const struct layout *layout, const uint8_t *bytes)
 static size_t pop_size(lua_State *L, size_t left)
 {
     double size = 0;
-    if (lua_gettop(L) == 3 || !lua51_to_number(L, -1, &size)) luaL_error(L, "format 'c0' needs a previous size");
+    if (lua_gettop(L) == 3 || !lua51_to_number(L, -1, &size))
+        luaL_error(L, "format 'c0' needs a previous size");
     luaL_argcheck(L, size >= 0 && size < (double)left + 1, 2, "data string too short");
     lua_pop(L, 1);
     return (size_t)size;
@@ -263,13 +277,16 @@ static int struct_unpack(lua_State *L)
     lua_settop(L, 3);
     for (; read_option(&layout, at); at += layout.size) {
         at += at <= data.size ? layout.padding : 0;
-        luaL_argcheck(L, layout.size <= data.size && at <= data.size - layout.size, 2, "data string too short");
-        if (lua_gettop(L) + 2 > LUA51_VALUES_MAX) return luaL_error(L, "stack overflow (too many results)");
+        luaL_argcheck(L, layout.size <= data.size && at <= data.size - layout.size, 2,
+                      "data string too short");
+        if (lua_gettop(L) + 2 > LUA51_VALUES_MAX)
+            return luaL_error(L, "stack overflow (too many results)");
         luaL_checkstack(L, 8, "too many results");
         const char *bytes = (const char *)data.data + at;
         if (layout.option == 's') {
             layout.size = strlen(bytes) + 1;
-            lua_pushlstring(L, bytes, layout.size - 1); /* lua_pushstring has a cache, which would change the steps */
+            /* lua_pushstring has a cache, which would change the steps */
+            lua_pushlstring(L, bytes, layout.size - 1);
             if (layout.size > data.size - at) return luaL_error(L, "unfinished string in data");
         } else if (layout.option == 'c') {
             if (layout.size == 0) layout.size = pop_size(L, data.size - at);
@@ -288,7 +305,8 @@ static int struct_size(lua_State *L)
     size_t size = 0;
     for (; read_option(&layout, size); size += layout.padding + layout.size) {
         luaL_argcheck(L, layout.option != 's', 1, "option 's' has no fixed size");
-        luaL_argcheck(L, layout.option != 'c' || layout.size > 0, 1, "option 'c0' has no fixed size");
+        luaL_argcheck(L, layout.option != 'c' || layout.size > 0, 1,
+                      "option 'c0' has no fixed size");
     }
     return lua51_push_whole(L, (int64_t)size);
 }

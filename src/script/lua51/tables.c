@@ -1,26 +1,30 @@
 /*
- * The tables of a script in Lua 5.1. Nothing here depends on how Lua 5.4 lays a table out, which differs between nodes.
+ * The tables of a script in Lua 5.1. Nothing here depends on how Lua 5.4 lays a table out, which
+ * differs between nodes.
  *
- * Every table has a private metatable: at first one that all tables share, then its own. Its __newindex sees
- * each new key. Keys are visited in sorted order. Tables, functions and null cannot be sorted, so the private metatable
- * lists such keys, and they are visited last, in the order in which they were first set.
+ * Every table has a private metatable: at first one that all tables share, then its own. Its
+ * __newindex sees each new key. Keys are visited in sorted order. Tables, functions and null cannot
+ * be sorted, so the private metatable lists such keys, and they are visited last, in the order in
+ * which they were first set.
  *
- * A metatable that the script sets is never Lua's: the private one looks into it at each event. So a script cannot make
- * a table weak, and the events that are new in Lua 5.4 mean nothing.
+ * A metatable that the script sets is never Lua's: the private one looks into it at each event. So
+ * a script cannot make a table weak, and the events that are new in Lua 5.4 mean nothing.
  */
 #include "script/lua51/lua51.h"
 
 #include "script/sandbox/write_guards/bytecode.h"
 
-/* Fields of a private metatable. From 1 on it lists the keys that cannot be sorted, and it maps each of them to
- * true. */
+/* Fields of a private metatable. From 1 on it lists the keys that cannot be sorted, and it maps
+ * each of them to true. */
 enum {
-    OWN = 0,         /* true; nil in the shared one */
-    METATABLE = -1,  /* the script's */
-    SUCCESSORS = -2, /* for next: each key's successor; the private metatable stands for the beginning and the end */
-    CURRENT = -3,    /* true: no key was added since */
-    VIEW = -4,       /* true: the table is empty, and shows __index */
-    ZERO = -5,       /* the key 0 as the script has set it: Lua 5.1 keeps the sign of -0, and Lua 5.4 does not */
+    OWN = 0,        /* true; nil in the shared one */
+    METATABLE = -1, /* the script's */
+    /* for next: each key's successor; the private metatable stands for the beginning and the end */
+    SUCCESSORS = -2,
+    CURRENT = -3, /* true: no key was added since */
+    VIEW = -4,    /* true: the table is empty, and shows __index */
+    /* the key 0 as the script has set it: Lua 5.1 keeps the sign of -0, and Lua 5.4 does not */
+    ZERO = -5,
 };
 
 static int assign(lua_State *L);
@@ -114,7 +118,8 @@ bool lua51_push_shown(lua_State *L, int at)
     return has_field(L, at, VIEW) && luaL_getmetafield(L, at, "__index") == LUA_TTABLE;
 }
 
-/* Replaces a view by a table with the same contents. The globals are two tables, one behind the other. */
+/* Replaces a view by a table with the same contents. The globals are two tables, one behind the
+ * other. */
 static void copy_view(lua_State *L, int at)
 {
     int copy = lua_gettop(L) + 1;
@@ -186,7 +191,8 @@ void lua51_put(lua_State *L, int at)
     int key = lua_gettop(L) - 1;
     lua51_will_change(L, at);
     if (lua_isnil(L, key)) luaL_error(L, "table index is nil");
-    if (lua_type(L, key) == LUA_TNUMBER && !lua_rawequal(L, key, key)) luaL_error(L, "table index is NaN");
+    if (lua_type(L, key) == LUA_TNUMBER && !lua_rawequal(L, key, key))
+        luaL_error(L, "table index is NaN");
     if (!is_sortable(L, key) && !lua_isnil(L, key + 1)) list_key(L, at, key);
     if (lua_type(L, key) == LUA_TNUMBER && lua_tonumber(L, key) == 0) keep_sign_of_zero(L, at, key);
     if (lua_isnil(L, key + 1)) sandbox_count_empty_slot(L, at);
@@ -242,7 +248,8 @@ static int on_index(lua_State *L)
 
 static int on_call(lua_State *L)
 {
-    return lua51_push_handler(L, 1, "__call") ? call_handler(L) : luaL_error(L, "attempt to call a table value");
+    return lua51_push_handler(L, 1, "__call") ? call_handler(L)
+                                              : luaL_error(L, "attempt to call a table value");
 }
 
 static int on_concat(lua_State *L)
@@ -252,14 +259,18 @@ static int on_concat(lua_State *L)
         lua51_push_whole(L, lua_tointeger(L, at));
         lua_replace(L, at);
     }
-    if (lua51_push_handler(L, 1, "__concat") || lua51_push_handler(L, 2, "__concat")) return call_handler(L);
-    return luaL_error(L, "attempt to concatenate a %s value", luaL_typename(L, lua_isstring(L, 1) ? 2 : 1));
+    if (lua51_push_handler(L, 1, "__concat") || lua51_push_handler(L, 2, "__concat"))
+        return call_handler(L);
+    return luaL_error(L, "attempt to concatenate a %s value",
+                      luaL_typename(L, lua_isstring(L, 1) ? 2 : 1));
 }
 
-/* A comparison needs the same handler on both sides. Leaves its result on top, or returns false if there is none. */
+/* A comparison needs the same handler on both sides. Leaves its result on top, or returns false if
+ * there is none. */
 static bool compare(lua_State *L, const char *event)
 {
-    bool same = lua51_push_handler(L, 1, event) && lua51_push_handler(L, 2, event) && lua_rawequal(L, 3, 4);
+    bool same =
+        lua51_push_handler(L, 1, event) && lua51_push_handler(L, 2, event) && lua_rawequal(L, 3, 4);
     lua_settop(L, 2 + same);
     if (same) call_handler(L);
     if (same) lua_settop(L, 1);
@@ -274,7 +285,8 @@ static int on_equal(lua_State *L)
 static int on_less(lua_State *L)
 {
     if (compare(L, "__lt")) return 1;
-    if (lua_type(L, 1) == lua_type(L, 2)) return luaL_error(L, "attempt to compare two table values");
+    if (lua_type(L, 1) == lua_type(L, 2))
+        return luaL_error(L, "attempt to compare two table values");
     return luaL_error(L, "attempt to compare %s with %s", luaL_typename(L, 1), luaL_typename(L, 2));
 }
 
@@ -297,12 +309,14 @@ int lua51_getmetatable(lua_State *L)
 int lua51_setmetatable(lua_State *L)
 {
     static const luaL_Reg events[] = {
-        {"__index", on_index},      {"__call", on_call}, {"__concat", on_concat}, {"__eq", on_equal}, {"__lt", on_less},
-        {"__le", on_less_or_equal}, {NULL, NULL},
+        {"__index", on_index}, {"__call", on_call}, {"__concat", on_concat},
+        {"__eq", on_equal},    {"__lt", on_less},   {"__le", on_less_or_equal},
+        {NULL, NULL},
     };
     luaL_checktype(L, 1, LUA_TTABLE);
     luaL_argcheck(L, lua_isnil(L, 2) || lua_istable(L, 2), 2, "nil or table expected");
-    if (lua51_push_handler(L, 1, "__metatable")) return luaL_error(L, "cannot change a protected metatable");
+    if (lua51_push_handler(L, 1, "__metatable"))
+        return luaL_error(L, "cannot change a protected metatable");
     lua51_will_change(L, 1);
     budget_charge(L, 64);
     lua51_push_own(L, 1);
@@ -330,7 +344,8 @@ static void push_sortable(lua_State *L, int at)
     budget_charge(L, steps);
 }
 
-/* On top are the sorted keys of the table at `at`. Turns integers into floats, and charges for the strings' length. */
+/* On top are the sorted keys of the table at `at`. Turns integers into floats, and charges for the
+ * strings' length. */
 static void finish_sorted(lua_State *L, int at, lua_Integer count)
 {
     uint64_t bytes = 0;
@@ -351,7 +366,8 @@ lua_Integer lua51_push_keys(lua_State *L, int at)
     luaL_checkstack(L, LUA_MINSTACK, NULL);
     if (has_field(L, at, VIEW)) copy_view(L, at);
     int top = lua_gettop(L);
-    lua_Integer listed = has_field(L, at, OWN) && lua_getmetatable(L, at) ? (lua_Integer)lua_rawlen(L, -1) : 0;
+    lua_Integer listed =
+        has_field(L, at, OWN) && lua_getmetatable(L, at) ? (lua_Integer)lua_rawlen(L, -1) : 0;
     if (listed > 0) push_sortable(L, at);
     lua_Integer count = sandbox_push_keys(L, listed > 0 ? top + 2 : at);
     finish_sorted(L, at, count);
@@ -405,7 +421,8 @@ int lua51_next(lua_State *L)
         if (!push_successor(L)) return luaL_error(L, "invalid key to 'next'");
     }
     for (; !lua_rawequal(L, 5, 3); lua_rawget(L, 4)) {
-        budget_charge(L, 4 + (lua_type(L, 5) == LUA_TSTRING ? lua_rawlen(L, 5) / BYTES_PER_STEP : 0));
+        budget_charge(L,
+                      4 + (lua_type(L, 5) == LUA_TSTRING ? lua_rawlen(L, 5) / BYTES_PER_STEP : 0));
         lua_pushvalue(L, 5);
         if (lua_rawget(L, 1) != LUA_TNIL) return 2;
         lua_pop(L, 1);

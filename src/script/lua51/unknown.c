@@ -1,12 +1,14 @@
 /*
- * Unknown numbers (lua51.unknown). A script may keep such a value, pass it on and return it. Whatever would depend on
- * the number raises an error. The value is a script's table, whose private metatable has that error's message.
+ * Unknown numbers (lua51.unknown). A script may keep such a value, pass it on and return it.
+ * Whatever would depend on the number raises an error. The value is a script's table, whose private
+ * metatable has that error's message.
  */
 #include "script/lua51/lua51.h"
 
 static const char message_key = 0; /* Its address is the key of the message. */
 
-/* Pushes the message if the value is an unknown number. Otherwise returns false, and pushes nothing. */
+/* Pushes the message if the value is an unknown number. Otherwise returns false, and pushes
+ * nothing. */
 static bool push_message(lua_State *L, int at)
 {
     if (!lua_istable(L, at) || !lua_getmetatable(L, at)) return false;
@@ -31,7 +33,8 @@ void lua51_check_known(lua_State *L, int at)
 /* The app sees an ordinary table. */
 static int refuse(lua_State *L)
 {
-    for (int at = 1; at <= lua_gettop(L) && budget_of(L)->lua51; at++) lua51_check_known(L, at);
+    for (int at = 1; at <= lua_gettop(L) && budget_of(L)->lua51; at++)
+        lua51_check_known(L, at);
     return 0;
 }
 

@@ -1,6 +1,6 @@
 /*
- * The base functions that differ from Lua's own, which would reveal differences between nodes (order, addresses, when
- * memory is collected) or catch a spent budget.
+ * The base functions that differ from Lua's own, which would reveal differences between nodes
+ * (order, addresses, when memory is collected) or catch a spent budget.
  */
 #include "script/sandbox/sandbox.h"
 
@@ -13,7 +13,8 @@
 #include <stdlib.h>
 
 #define NO_MODULE \
-    "add its file, or run `luarocks --lua-version 5.4 --tree lua_modules install ROCK` in the app's folder. Only " \
+    "add its file, or run `luarocks --lua-version 5.4 --tree lua_modules install ROCK` in the " \
+    "app's folder. Only " \
     "api.lua can use a module in C"
 
 const char sandbox_handle_key;
@@ -33,7 +34,8 @@ int sandbox_raise(lua_State *L, const char *text)
 
 /* ---- order: pairs and next ---- */
 
-/* A key of a Lua table, for sorting. The table owns the string. `at` is the key's index in the list of keys. */
+/* A key of a Lua table, for sorting. The table owns the string. `at` is the key's index in the list
+ * of keys. */
 struct sort_key {
     enum { SORT_NUMBER, SORT_STRING, SORT_BOOLEAN } kind;
     uint32_t at;
@@ -48,7 +50,8 @@ struct sort_key {
     };
 };
 
-/* Raises for a key that has no order. Nodes may meet that key at different times, so all keys are charged. */
+/* Raises for a key that has no order. Nodes may meet that key at different times, so all keys are
+ * charged. */
 static void refuse_key(lua_State *L, int table)
 {
     budget_charge(L, 4 * (uint64_t)value_count_keys(L, table));
@@ -79,10 +82,12 @@ static bool to_sort_key(lua_State *L, int at, struct sort_key *key)
     return true;
 }
 
-/* Compares numbers as floats first: a float key is never equal to an integer key, but an integer may round to it. */
+/* Compares numbers as floats first: a float key is never equal to an integer key, but an integer
+ * may round to it. */
 static int compare_numbers(const struct sort_key *a, const struct sort_key *b)
 {
-    if (a->is_integer && b->is_integer) return (a->integer > b->integer) - (a->integer < b->integer);
+    if (a->is_integer && b->is_integer)
+        return (a->integer > b->integer) - (a->integer < b->integer);
     if (a->number != b->number) return a->number < b->number ? -1 : 1;
     return a->is_integer ? -1 : 1;
 }
@@ -116,8 +121,8 @@ static void sort_list(lua_State *L, lua_Integer count)
     lua_settop(L, list);
 }
 
-/* Whether Lua yields the keys in order differs between processes. So every table whose keys are not 1..n pays for
- * sorting, needed or not. */
+/* Whether Lua yields the keys in order differs between processes. So every table whose keys are not
+ * 1..n pays for sorting, needed or not. */
 lua_Integer sandbox_push_keys(lua_State *L, int at)
 {
     struct sort_key last = {.kind = SORT_NUMBER}, key = last;
@@ -130,7 +135,8 @@ lua_Integer sandbox_push_keys(lua_State *L, int at)
         if (!to_sort_key(L, -1, &key)) refuse_key(L, at);
         if (count > 0 && compare_keys(&last, &key) > 0) sorted = false;
         last = key;
-        uint64_t index = key.kind == SORT_NUMBER && key.integer > 0 ? (uint64_t)key.integer : UINT64_MAX;
+        uint64_t index =
+            key.kind == SORT_NUMBER && key.integer > 0 ? (uint64_t)key.integer : UINT64_MAX;
         if (index > highest) highest = index;
     }
     budget_charge(L, (uint64_t)count * (highest > (uint64_t)count ? 12 : 4));
@@ -138,8 +144,9 @@ lua_Integer sandbox_push_keys(lua_State *L, int at)
     return count;
 }
 
-/* The iterator of pairs. Its upvalues are the table, its keys, and the index of the last key. It skips keys that have
- * been deleted since. Lua's own iterator is `next`, so a call with another table or key is passed on to next. */
+/* The iterator of pairs. Its upvalues are the table, its keys, and the index of the last key. It
+ * skips keys that have been deleted since. Lua's own iterator is `next`, so a call with another
+ * table or key is passed on to next. */
 static int pairs_step(lua_State *L)
 {
     lua_settop(L, 2);
@@ -153,7 +160,9 @@ static int pairs_step(lua_State *L)
         lua_pushvalue(L, -1);
         if (lua_rawget(L, lua_upvalueindex(1)) != LUA_TNIL) break;
         lua_copy(L, -2, -1); /* The loop may have stored the table in the state. */
-        if (sandbox_is_handle(L, lua_upvalueindex(1)) && lua_gettable(L, lua_upvalueindex(1)) != LUA_TNIL) break;
+        if (sandbox_is_handle(L, lua_upvalueindex(1)) &&
+            lua_gettable(L, lua_upvalueindex(1)) != LUA_TNIL)
+            break;
         lua_pop(L, 2);
         budget_charge(L, 1);
     }
@@ -181,8 +190,8 @@ static int base_pairs(lua_State *L)
     return 2;
 }
 
-/* Returns the first pair in order, or the pair after a key. Each call looks at every key of a Lua table; pairs sorts
- * them once. */
+/* Returns the first pair in order, or the pair after a key. Each call looks at every key of a Lua
+ * table; pairs sorts them once. */
 int sandbox_next(lua_State *L)
 {
     lua_settop(L, 2);
@@ -215,10 +224,12 @@ int sandbox_next(lua_State *L)
 /* The only userdata that a script can hold are handles, and the only light one is null. */
 static const char *type_name(lua_State *L, int type)
 {
-    return type == LUA_TLIGHTUSERDATA ? "null" : lua_typename(L, type == LUA_TUSERDATA ? LUA_TTABLE : type);
+    return type == LUA_TLIGHTUSERDATA ? "null"
+                                      : lua_typename(L, type == LUA_TUSERDATA ? LUA_TTABLE : type);
 }
 
-/* The upvalues are the results for the types from LUA_TNIL on, so that no call has to look up a string. */
+/* The upvalues are the results for the types from LUA_TNIL on, so that no call has to look up a
+ * string. */
 static int base_type(lua_State *L)
 {
     int type = lua_type(L, 1);
@@ -247,8 +258,8 @@ int sandbox_tostring(lua_State *L)
 
 /* ---- without metamethods ---- */
 
-/* The environment, the libraries and ctx are proxies, and raw access goes through them. rawget gives nil for a function
- * that a library lacks, so that modules can test for it. */
+/* The environment, the libraries and ctx are proxies, and raw access goes through them. rawget
+ * gives nil for a function that a library lacks, so that modules can test for it. */
 static int base_rawget(lua_State *L)
 {
     if (sandbox_is_handle(L, 1)) return budget_of(L)->handles->index(L);
@@ -300,12 +311,13 @@ static int base_rawlen(lua_State *L)
     return 1;
 }
 
-/* Gives nil for handles and for tagged tables: `setmetatable(copy, getmetatable(t))` must work, and all commands share
- * the metatables of tags. */
+/* Gives nil for handles and for tagged tables: `setmetatable(copy, getmetatable(t))` must work, and
+ * all commands share the metatables of tags. */
 static int base_getmetatable(lua_State *L)
 {
     luaL_checkany(L, 1);
-    bool hidden = lua_type(L, 1) == LUA_TNUMBER; /* The metatable of numbers belongs to the write guards. */
+    /* The metatable of numbers belongs to the write guards. */
+    bool hidden = lua_type(L, 1) == LUA_TNUMBER;
     if (hidden || sandbox_is_handle(L, 1) || value_has_own_tag(L, 1) || !lua_getmetatable(L, 1))
         lua_pushnil(L);
     else
@@ -315,7 +327,8 @@ static int base_getmetatable(lua_State *L)
 
 /* ---- protected calls ---- */
 
-/* Returns the results of pcall, after a call of the function that was at `at` and followed a true. */
+/* Returns the results of pcall, after a call of the function that was at `at` and followed a
+ * true. */
 static int protected_results(lua_State *L, int at, int status)
 {
     budget_rethrow(L, status);
@@ -333,8 +346,8 @@ static int base_pcall(lua_State *L)
     return protected_results(L, 2, lua_pcall(L, lua_gettop(L) - 2, LUA_MULTRET, 0));
 }
 
-/* Calls the script's handler (the upvalue), but not after the budget is spent: errors of the count hook are handled
- * while hooks are off, and nothing could end an endless handler. */
+/* Calls the script's handler (the upvalue), but not after the budget is spent: errors of the count
+ * hook are handled while hooks are off, and nothing could end an endless handler. */
 static int call_handler(lua_State *L)
 {
     if (budget_of(L)->stop != BUDGET_RUNS || budget_of(L)->stopping) return 1;
@@ -446,8 +459,10 @@ int sandbox_require(lua_State *L, struct slice bundle, int modules, const char *
     bool has_begun = known == LUA_TLIGHTUSERDATA && lua_touserdata(L, -1) == L;
     if (known != LUA_TNIL && !has_begun) return 1;
     if (why_not) return luaL_error(L, "module '%s' %s", name, why_not);
-    if (has_begun) return luaL_error(L, "module '%s' requires itself, or has failed to load before", name);
-    if (!library_find(L, bundle, name, &source)) return luaL_error(L, "the app has no module '%s': " NO_MODULE, name);
+    if (has_begun)
+        return luaL_error(L, "module '%s' requires itself, or has failed to load before", name);
+    if (!library_find(L, bundle, name, &source))
+        return luaL_error(L, "the app has no module '%s': " NO_MODULE, name);
     lua_pushvalue(L, 1);
     lua_pushlightuserdata(L, L);
     lua_rawset(L, 2);
@@ -481,7 +496,8 @@ void sandbox_base_functions(lua_State *L)
         {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);
-    for (int type = LUA_TNIL; type < LUA_NUMTYPES; type++) lua_pushstring(L, type_name(L, type));
+    for (int type = LUA_TNIL; type < LUA_NUMTYPES; type++)
+        lua_pushstring(L, type_name(L, type));
     lua_pushcclosure(L, base_type, LUA_NUMTYPES);
     lua_setfield(L, -2, "type");
 }

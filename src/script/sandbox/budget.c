@@ -17,7 +17,8 @@
 void *heap_allocate(void *context, void *block, size_t old_size, size_t size)
 {
     struct heap *heap = context;
-    size_t before = block ? old_size : 0; /* Without a block, old_size is the type of the new value. */
+    /* Without a block, old_size is the type of the new value. */
+    size_t before = block ? old_size : 0;
     if (size == 0) {
         block_free(block, before);
         heap->used -= before;
@@ -35,9 +36,9 @@ uint64_t budget_clock_ns(clockid_t clock)
     return (uint64_t)now.tv_sec * 1000000000 + (uint64_t)now.tv_nsec;
 }
 
-/* Makes a full collection, and returns the bytes that it has freed. The collector is generational, so that it frees
- * garbage while that is still in the processor's cache. But in that mode Lua never shrinks a stack, so this function
- * leaves the mode until the next command. */
+/* Makes a full collection, and returns the bytes that it has freed. The collector is generational,
+ * so that it frees garbage while that is still in the processor's cache. But in that mode Lua never
+ * shrinks a stack, so this function leaves the mode until the next command. */
 static uint64_t collect(struct budget *budget)
 {
     uint64_t before = budget->memory_used;
@@ -50,7 +51,8 @@ static uint64_t collect(struct budget *budget)
 /* Frees what a large command has left, and returns to the generational mode. */
 static void collect_all(struct budget *budget)
 {
-    while (budget->memory_used > COLLECT_BYTES && collect(budget) > COLLECT_BYTES) continue;
+    while (budget->memory_used > COLLECT_BYTES && collect(budget) > COLLECT_BYTES)
+        continue;
     lua_gc(budget->L, LUA_GCGEN, YOUNG_PERCENT, 0);
     budget->had_large_block = false;
     budget->collect_at = 2 * budget->memory_used + COLLECT_BYTES;
@@ -67,18 +69,20 @@ static __attribute__((noinline)) bool is_overdue(struct budget *budget)
     return now_us - budget->work_began_us > budget->work_us_max;
 }
 
-/* Counts work that takes time on this node, and returns whether the call must be interrupted. Reads the clock once for
- * a tick's worth of steps, so a short call never does. */
+/* Counts work that takes time on this node, and returns whether the call must be interrupted. Reads
+ * the clock once for a tick's worth of steps, so a short call never does. */
 static inline bool must_interrupt(struct budget *budget, uint64_t steps)
 {
     budget->worked += steps;
     bool is_due = budget->worked - budget->clock_read_at >= STEPS_PER_TICK;
-    if (budget->work_max > 0) return budget->worked > budget->work_max || (is_due && is_overdue(budget));
+    if (budget->work_max > 0)
+        return budget->worked > budget->work_max || (is_due && is_overdue(budget));
     return budget->interrupt && atomic_load_explicit(budget->interrupt, memory_order_relaxed);
 }
 
-/* Only the census decides. A small memory_used proves that the command is not even near its limit, so the census is
- * skipped then. A node whose history makes memory_used large takes longer, and gives the same answer. */
+/* Only the census decides. A small memory_used proves that the command is not even near its limit,
+ * so the census is skipped then. A node whose history makes memory_used large takes longer, and
+ * gives the same answer. */
 static bool holds_too_much(lua_State *L, struct budget *budget, int in_use)
 {
     const uint64_t unseen = budget->retained + budget->steps_obscured * BYTES_PER_STEP;
@@ -91,7 +95,8 @@ static bool holds_too_much(lua_State *L, struct budget *budget, int in_use)
     return use.used > use.max;
 }
 
-/* The census takes a time that grows with the square of the depth, so in a deep recursion it is made less often. */
+/* The census takes a time that grows with the square of the depth, so in a deep recursion it is
+ * made less often. */
 static bool is_census_due(lua_State *L, uint64_t steps_since)
 {
     lua_Debug frame;
@@ -119,19 +124,21 @@ static enum budget_stop check_limits(lua_State *L, struct budget *budget)
     return holds_too_much(L, budget, 0) ? BUDGET_MEMORY : BUDGET_RUNS;
 }
 
-/* Raises the error of a spent budget, whose position is on top. The texts here are for the steps and the stack; the
- * VM's owner replaces them for other reasons. */
+/* Raises the error of a spent budget, whose position is on top. The texts here are for the steps
+ * and the stack; the VM's owner replaces them for other reasons. */
 static int raise_spent(lua_State *L, const struct budget *budget)
 {
     if (budget->stop == BUDGET_STACK && budget->ticked_in_script)
         lua_pushliteral(L, "stack overflow"); /* as in Redis */
     else if (budget->stop == BUDGET_STACK)
         lua_pushfstring(L,
-                        "stack overflow: more than %d nested calls, or %d values in their variables: is there an "
+                        "stack overflow: more than %d nested calls, or %d values in their "
+                        "variables: is there an "
                         "endless recursion?",
                         CALLS_MAX, SLOTS_MAX);
     else if (budget->share > 0 && !budget->in_script)
-        lua_pushfstring(L, "more than %I steps: is there an endless loop?", (LUAI_UACINT)budget->share);
+        lua_pushfstring(L, "more than %I steps: is there an endless loop?",
+                        (LUAI_UACINT)budget->share);
     else
         lua_pushfstring(L, "more than %I steps (%s%s_steps_max): is there an endless loop?",
                         (LUAI_UACINT)(budget->steps_max / (budget->in_script ? SCRIPT_PARTS : 1)),
@@ -167,7 +174,8 @@ void budget_interrupt(struct budget *budget)
     tick_after(budget->L, budget, 1);
 }
 
-/* Takes steps. After many charged steps the next instruction ticks, because that work may have taken much memory. */
+/* Takes steps. After many charged steps the next instruction ticks, because that work may have
+ * taken much memory. */
 static void spend(struct budget *budget, uint64_t steps)
 {
     bool was_below = budget->charged < CHARGED_MAX;
@@ -181,9 +189,11 @@ static void spend(struct budget *budget, uint64_t steps)
 
 /* ---- the allocator ---- */
 
-static __attribute__((noinline)) void *resize(struct budget *budget, void *block, size_t old_size, size_t size)
+static __attribute__((noinline)) void *resize(struct budget *budget, void *block, size_t old_size,
+                                              size_t size)
 {
-    size_t before = block ? old_size : 0; /* Without a block, old_size is the type of the new value. */
+    /* Without a block, old_size is the type of the new value. */
+    size_t before = block ? old_size : 0;
     bool is_string = !block && old_size == LUA_TSTRING;
     if (is_string && size > budget->block_max) {
         budget->block_refused = true;
@@ -198,7 +208,8 @@ static __attribute__((noinline)) void *resize(struct budget *budget, void *block
     }
     budget->memory_used = budget->memory_used - before + size;
     if (!is_string && size >= LARGE_BYTES) budget->had_large_block = true;
-    if (is_string && size > SHORT_STRING_BYTES && budget->L && !budget->compiling) spend(budget, size / BYTES_PER_STEP);
+    if (is_string && size > SHORT_STRING_BYTES && budget->L && !budget->compiling)
+        spend(budget, size / BYTES_PER_STEP);
     return resized;
 }
 
@@ -215,8 +226,10 @@ void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
 
 lua_State *budget_new_state(struct budget *budget)
 {
-    *budget = (struct budget){
-        .setting_prefix = "command", .steps_left = INT64_MAX, .memory_max = SIZE_MAX, .block_max = SIZE_MAX};
+    *budget = (struct budget){.setting_prefix = "command",
+                              .steps_left = INT64_MAX,
+                              .memory_max = SIZE_MAX,
+                              .block_max = SIZE_MAX};
     budget->L = lua_newstate(budget_allocate, budget);
     assert(budget->L);
     *(struct budget **)lua_getextraspace(budget->L) = budget;
@@ -280,8 +293,8 @@ struct budget_share budget_begin_share(struct budget *budget, int64_t steps)
     return share;
 }
 
-/* A part that has run out costs its whole share. It may have stopped in a walk over a Lua table, whose order differs
- * between nodes, so the steps that it has really taken must not count. */
+/* A part that has run out costs its whole share. It may have stopped in a walk over a Lua table,
+ * whose order differs between nodes, so the steps that it has really taken must not count. */
 void budget_end_share(struct budget *budget, struct budget_share share)
 {
     if (share.withheld > 0 && (budget->stop == BUDGET_STEPS || budget->stop == BUDGET_STACK)) {
@@ -296,7 +309,8 @@ void budget_end_share(struct budget *budget, struct budget_share share)
 
 void budget_finish(struct budget *budget, int status)
 {
-    if (budget->exhausted || (status == LUA_ERRMEM && budget->stop == BUDGET_RUNS)) budget->stop = memory_stop(budget);
+    if (budget->exhausted || (status == LUA_ERRMEM && budget->stop == BUDGET_RUNS))
+        budget->stop = memory_stop(budget);
     lua_sethook(budget->L, NULL, 0, 0);
     budget->running = false;
 }

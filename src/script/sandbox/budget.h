@@ -1,20 +1,22 @@
 /*
- * The budget of one command or query: steps, memory and stack, counted so that every node stops the command at the same
- * instruction. The README of this folder explains why each count is the same everywhere.
+ * The budget of one command or query: steps, memory and stack, counted so that every node stops the
+ * command at the same instruction. The README of this folder explains why each count is the same
+ * everywhere.
  *
- * Steps: Lua's count hook runs ("ticks") every STEPS_PER_TICK instructions. C functions that work for long charge by
- * the byte or the element. Every long string is charged when it is allocated, because no tick sees the bytes that `..`
- * copies. A spent budget raises in every further instruction until the outermost call has ended, so a pcall cannot
- * catch it.
+ * Steps: Lua's count hook runs ("ticks") every STEPS_PER_TICK instructions. C functions that work
+ * for long charge by the byte or the element. Every long string is charged when it is allocated,
+ * because no tick sees the bytes that `..` copies. A spent budget raises in every further
+ * instruction until the outermost call has ended, so a pcall cannot catch it.
  *
- * Memory and stack: ticks check them by a census of the command's values (census.h), never by what Lua has allocated.
- * The allocator refuses only one thing: a string above block_max.
+ * Memory and stack: ticks check them by a census of the command's values (census.h), never by what
+ * Lua has allocated. The allocator refuses only one thing: a string above block_max.
  *
- * A node may also interrupt a call, because it runs too long for the event loop or is no longer wanted. That works like
- * a spent budget, but the call has no outcome: the VM's owner rolls it back.
+ * A node may also interrupt a call, because it runs too long for the event loop or is no longer
+ * wanted. That works like a spent budget, but the call has no outcome: the VM's owner rolls it
+ * back.
  *
- * If the system has no memory for a block, the command has no outcome. The VM never gets memory again (`exhausted`),
- * and its caller must stop the node, whatever the script did.
+ * If the system has no memory for a block, the command has no outcome. The VM never gets memory
+ * again (`exhausted`), and its caller must stop the node, whatever the script did.
  */
 #ifndef MOONCLAVE_SCRIPT_SANDBOX_BUDGET_H
 #define MOONCLAVE_SCRIPT_SANDBOX_BUDGET_H
@@ -47,43 +49,51 @@ enum budget_stop {
 
 struct budget {
     lua_State *L;
-    bool lua51;                            /* A script in Lua 5.1 is running. */
-    bool has_lazy_fields;                  /* The running call has set fields of frozen classes (frozen.c). */
+    bool lua51;           /* A script in Lua 5.1 is running. */
+    bool has_lazy_fields; /* The running call has set fields of frozen classes (frozen.c). */
     const struct frozen_set *frozen;       /* null until the app has loaded (frozen.c) */
     const struct sandbox_handles *handles; /* null if scripts have no handles */
     uint64_t steps_max, memory_max, block_max;
-    const char *setting_prefix;  /* The limits' settings begin with it: "command". */
-    uint64_t retained;           /* These bytes count as memory until the command ends. */
-    uint64_t memory_peak;        /* The most memory that a check has found in this command, for monitoring only. */
+    const char *setting_prefix; /* The limits' settings begin with it: "command". */
+    uint64_t retained;          /* These bytes count as memory until the command ends. */
+    /* The most memory that a check has found in this command, for monitoring only. */
+    uint64_t memory_peak;
     uint64_t commands;           /* The number of commands that have begun in this VM. */
     uint64_t metatables_command; /* The last command that has added to the set of metatables. */
     int64_t steps_left;
     uint64_t share;      /* The steps of the innermost share, or 0. */
     unsigned stoppables; /* The calls of moonclave.stoppable that are running. */
-    bool stopping;       /* moonclave.stop was called, and the innermost of those calls has not returned yet. */
-    int until_tick;      /* If this is not 0, another hook counts the instructions, and calls budget_tick at 1. */
-    uint64_t charged;    /* The steps that were charged since the last tick. */
+    /* moonclave.stop was called, and the innermost of those calls has not returned yet. */
+    bool stopping;
+    /* If this is not 0, another hook counts the instructions, and calls budget_tick at 1. */
+    int until_tick;
+    uint64_t charged; /* The steps that were charged since the last tick. */
     uint64_t steps_since_census;
-    uint64_t steps_since_operands; /* The steps since the last census that has read the operands of an expression. */
-    uint64_t steps_obscured;       /* The steps for which census_is_obscured has been true without a break. */
-    uint64_t worked, work_max;     /* The call is interrupted after work_max steps, unless that is 0. */
-    uint64_t work_us_max;          /* With a work_max, it is also interrupted after so much time, unless this is 0. */
-    uint64_t work_began_us, clock_read_at; /* The first reading of the clock, and `worked` at the last one. */
-    const atomic_bool *interrupt;          /* The call is interrupted when another thread sets this. May be null. */
-    bool running;                          /* A command has begun, and has not finished. */
-    bool in_script;                        /* A client's script runs on its share of the steps. */
-    bool ticked_in_script;                 /* The last tick fell in Lua 5.1 code, not in a function of the app. */
-    bool compiling;                        /* Lua's compiler runs, and its strings are not charged. */
-    uint64_t memory_used;                  /* The bytes of all blocks of the VM, which differ between nodes. */
-    bool had_large_block;                  /* Lua's stack may have become large since the last full collection. */
-    uint64_t collect_at;                   /* From this memory_used on, a command begins with a full collection. */
+    /* The steps since the last census that has read the operands of an expression. */
+    uint64_t steps_since_operands;
+    /* The steps for which census_is_obscured has been true without a break. */
+    uint64_t steps_obscured;
+    uint64_t worked, work_max; /* The call is interrupted after work_max steps, unless that is 0. */
+    /* With a work_max, it is also interrupted after so much time, unless this is 0. */
+    uint64_t work_us_max;
+    /* The first reading of the clock, and `worked` at the last one. */
+    uint64_t work_began_us, clock_read_at;
+    /* The call is interrupted when another thread sets this. May be null. */
+    const atomic_bool *interrupt;
+    bool running;          /* A command has begun, and has not finished. */
+    bool in_script;        /* A client's script runs on its share of the steps. */
+    bool ticked_in_script; /* The last tick fell in Lua 5.1 code, not in a function of the app. */
+    bool compiling;        /* Lua's compiler runs, and its strings are not charged. */
+    uint64_t memory_used;  /* The bytes of all blocks of the VM, which differ between nodes. */
+    bool had_large_block;  /* Lua's stack may have become large since the last full collection. */
+    uint64_t collect_at;   /* From this memory_used on, a command begins with a full collection. */
     enum budget_stop stop;
     bool block_refused;      /* The allocator has refused a string above block_max. */
     bool exhausted;          /* The system had no memory. This stays true. */
     uint64_t fail_in;        /* For tests: this allocation fails, counted from now; 0: none does. */
     struct buffer *required; /* If this is not null, bytecode_load appends to it. */
-    /* If this is not null, budget_charge calls it with the steps that the budget lacks, and does not end the command.
-     * It may raise. The console has no steps, and reads the clock here. */
+    /* If this is not null, budget_charge calls it with the steps that the budget lacks, and does
+     * not end the command. It may raise. The console has no steps, and reads the clock here. */
     void (*overdraw)(lua_State *L, uint64_t steps);
 };
 
@@ -93,35 +103,40 @@ static inline struct budget *budget_of(lua_State *L)
     return *(struct budget **)lua_getextraspace(L);
 }
 
-/* Memory for a Lua state that is not replicated. Scripts get no more than `max`. While `limited` is false the host
- * itself allocates, which succeeds or stops the node. */
+/* Memory for a Lua state that is not replicated. Scripts get no more than `max`. While `limited` is
+ * false the host itself allocates, which succeeds or stops the node. */
 struct heap {
     size_t used, max;
     bool limited;
 };
 void *heap_allocate(void *heap, void *block, size_t old_size, size_t size); /* a lua_Alloc */
-uint64_t budget_clock_ns(clockid_t clock); /* Returns the time of a clock. No result may depend on it. */
+/* Returns the time of a clock. No result may depend on it. */
+uint64_t budget_clock_ns(clockid_t clock);
 
 void *budget_allocate(void *budget, void *block, size_t old_size, size_t size); /* a lua_Alloc */
-/* Initializes the budget without limits, and returns a new Lua state that uses it. The caller closes the state. */
+/* Initializes the budget without limits, and returns a new Lua state that uses it. The caller
+ * closes the state. */
 lua_State *budget_new_state(struct budget *budget);
-void budget_begin(struct budget *budget);      /* Begins a command, with the full budget. */
-void budget_begin_work(struct budget *budget); /* Begins a call, which may have many commands, for work_max. */
-void budget_collect(struct budget *budget);    /* Frees what a large command has left. budget_begin does that, too. */
-/* Any client can send a script that loops, and all other commands wait for it. So a script gets a fifth of the
- * budget. Returns the steps that are withheld until its end. */
+void budget_begin(struct budget *budget); /* Begins a command, with the full budget. */
+/* Begins a call, which may have many commands, for work_max. */
+void budget_begin_work(struct budget *budget);
+/* Frees what a large command has left. budget_begin does that, too. */
+void budget_collect(struct budget *budget);
+/* Any client can send a script that loops, and all other commands wait for it. So a script gets a
+ * fifth of the budget. Returns the steps that are withheld until its end. */
 int64_t budget_begin_script(struct budget *budget);
 void budget_end_script(struct budget *budget, int64_t withheld);
-/* Limits a part of a command to so many steps, if more are left. Call budget_end_share after the part's protected call,
- * and before budget_rethrow. If the part has run out of steps or stack, it has used its share, and the command goes on.
- */
+/* Limits a part of a command to so many steps, if more are left. Call budget_end_share after the
+ * part's protected call, and before budget_rethrow. If the part has run out of steps or stack, it
+ * has used its share, and the command goes on. */
 struct budget_share {
     int64_t withheld;
     uint64_t outer;
 };
 struct budget_share budget_begin_share(struct budget *budget, int64_t steps);
 void budget_end_share(struct budget *budget, struct budget_share share);
-/* Ends a command whose outermost call has returned `status`: completes `stop`, and removes the hook. */
+/* Ends a command whose outermost call has returned `status`: completes `stop`, and removes the
+ * hook. */
 void budget_finish(struct budget *budget, int status);
 void budget_interrupt(struct budget *budget);     /* Makes the next instruction tick. */
 void budget_tick(lua_State *L, lua_Debug *where); /* The hook. Raises if the budget is spent. */
@@ -129,22 +144,26 @@ void budget_tick(lua_State *L, lua_Debug *where); /* The hook. Raises if the bud
 /* These two take steps from the budget, and raise when too few are left. */
 void budget_charge(lua_State *L, uint64_t steps);
 void budget_charge_bytes(lua_State *L, uint64_t bytes);
-/* Call it before `size` bytes are added to a text: charges them, and raises if the text would exceed block_max. */
+/* Call it before `size` bytes are added to a text: charges them, and raises if the text would
+ * exceed block_max. */
 void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size);
-/* Call it before work in C that is charged later or never. It raises if so many steps would interrupt the call. */
+/* Call it before work in C that is charged later or never. It raises if so many steps would
+ * interrupt the call. */
 void budget_expect(lua_State *L, uint64_t steps);
 /* Returns the steps that a walk in C may take before it must call budget_expect. */
 uint64_t budget_steps_available(const struct budget *budget);
 /* Counts memory that the census cannot see, from now until the command ends. */
 void budget_retain(lua_State *L, uint64_t bytes);
-/* Makes a census if one is due, which reads the first `in_use` registers of the calling Lua function. Raises. */
+/* Makes a census if one is due, which reads the first `in_use` registers of the calling Lua
+ * function. Raises. */
 void budget_check_operands(lua_State *L, int in_use);
 /* Takes steps without raising. false: too few are left, and nothing was taken. */
 bool budget_take(struct budget *budget, uint64_t steps);
 /* Ends the command: raises now and in every further instruction. */
 int budget_end(lua_State *L, enum budget_stop why);
-/* Redis lets a script survive its own stack overflow. Call this before budget_rethrow to allow that. The next
- * instruction ticks, so the command ends after all if its stack is still too deep. */
+/* Redis lets a script survive its own stack overflow. Call this before budget_rethrow to allow
+ * that. The next instruction ticks, so the command ends after all if its stack is still too
+ * deep. */
 void budget_forgive_overflow(struct budget *budget);
 /* Call it after every protected call. It raises again the errors that a script must not catch. */
 void budget_rethrow(lua_State *L, int status);

@@ -1,6 +1,7 @@
 /*
- * The globals of the sandbox. Of Lua's own functions, a script gets only those that are named here or wrapped by the
- * other files of this folder. Lua's libraries are opened where no script can reach them.
+ * The globals of the sandbox. Of Lua's own functions, a script gets only those that are named here
+ * or wrapped by the other files of this folder. Lua's libraries are opened where no script can
+ * reach them.
  */
 #include "script/sandbox/sandbox.h"
 
@@ -11,15 +12,16 @@
 
 static const char seal; /* The metatable of a proxy has this variable's address as a key. */
 
-static const char *const kept_base[] = {"assert", "error", "ipairs", "rawequal", "select", "tonumber", NULL};
-static const char *const kept_math[] = {"abs",        "ceil",      "deg",        "floor", "huge", "max",
-                                        "maxinteger", "min",       "mininteger", "modf",  "pi",   "rad",
-                                        "sqrt",       "tointeger", "type",       "ult",   NULL};
+static const char *const kept_base[] = {"assert", "error",    "ipairs", "rawequal",
+                                        "select", "tonumber", NULL};
+static const char *const kept_math[] = {
+    "abs",  "ceil", "deg", "floor", "huge",      "max",  "maxinteger", "min", "mininteger",
+    "modf", "pi",   "rad", "sqrt",  "tointeger", "type", "ult",        NULL};
 
 /* ---- Lua's own functions ---- */
 
-/* Charges for a stock function that walks a whole string, then calls it. The function is an upvalue and is called in
- * this frame, so that its errors name the script's line. */
+/* Charges for a stock function that walks a whole string, then calls it. The function is an upvalue
+ * and is called in this frame, so that its errors name the script's line. */
 static int charged(lua_State *L)
 {
     numbers_prepare_text(L, 1);
@@ -38,7 +40,8 @@ void sandbox_check_slice(lua_State *L, lua_Integer bytes_max)
     if (last < 0) last += size + 1;
     if (first < 1) first = 1;
     if (last > size) last = size;
-    if (last >= first && last - first >= bytes_max) luaL_error(L, "stack overflow (string slice too long)");
+    if (last >= first && last - first >= bytes_max)
+        luaL_error(L, "stack overflow (string slice too long)");
 }
 
 static int charged_slice(lua_State *L)
@@ -47,7 +50,8 @@ static int charged_slice(lua_State *L)
     return charged(L);
 }
 
-void sandbox_keep(lua_State *L, const char *library, const char *const *names, lua_CFunction wrapper)
+void sandbox_keep(lua_State *L, const char *library, const char *const *names,
+                  lua_CFunction wrapper)
 {
     lua_getfield(L, LUA_REGISTRYINDEX, LUA_LOADED_TABLE);
     lua_getfield(L, -1, library);
@@ -60,22 +64,24 @@ void sandbox_keep(lua_State *L, const char *library, const char *const *names, l
     lua_pop(L, 1);
 }
 
-/* Checks the first argument, then calls the stock function. In Lua's math.fmod, the C compiler chooses which of two bad
- * arguments the error names. */
+/* Checks the first argument, then calls the stock function. In Lua's math.fmod, the C compiler
+ * chooses which of two bad arguments the error names. */
 static int first_checked(lua_State *L)
 {
     luaL_checknumber(L, 1);
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
 }
 
-/* utf8.codes refuses a stray continuation byte, as Lua does from 5.4.5 on. The upvalues are the stock functions. */
+/* utf8.codes refuses a stray continuation byte, as Lua does from 5.4.5 on. The upvalues are the
+ * stock functions. */
 static int codes_next(lua_State *L)
 {
     const uint8_t *text = sandbox_check_text(L, 1).data;
     if (lua_tointeger(L, 2) < 0 || lua_tocfunction(L, lua_upvalueindex(1))(L) == 0) return 0;
     const uint8_t *first = text + lua_tointeger(L, -2) - 1;
     int size = 1;
-    while (*first >= 0xC0 && (*first << size & 0x80)) size++;
+    while (*first >= 0xC0 && (*first << size & 0x80))
+        size++;
     return (first[size] & 0xC0) == 0x80 ? luaL_error(L, "invalid UTF-8 code") : 2;
 }
 
@@ -109,7 +115,8 @@ bool sandbox_sealed(lua_State *L, int at)
 
 /* ---- the globals ---- */
 
-/* Makes methods of strings come from our library, not from Lua's. Arithmetic on strings still works. */
+/* Makes methods of strings come from our library, not from Lua's. Arithmetic on strings still
+ * works. */
 static void replace_string_metatable(lua_State *L, int string_library)
 {
     lua_pushliteral(L, "");

@@ -1,4 +1,5 @@
-/* Correctly rounded mathematics, by MPFR: each result is the double nearest to the true value, ties to even. */
+/* Correctly rounded mathematics, by MPFR: each result is the double nearest to the true value, ties
+ * to even. */
 #include "script/sandbox/math.h"
 
 #include <float.h>
@@ -15,7 +16,8 @@ _Static_assert(FLT_EVAL_METHOD == 0 && sizeof(lua_Number) == 8 && sizeof(lua_Int
 typedef int unary(mpfr_ptr, mpfr_srcptr, mpfr_rnd_t);
 typedef int binary(mpfr_ptr, mpfr_srcptr, mpfr_srcptr, mpfr_rnd_t);
 
-/* Returns one(x) or two(x, y). MPFR gets the exponent range of a double, or it would round a subnormal result twice. */
+/* Returns one(x) or two(x, y). MPFR gets the exponent range of a double, or it would round a
+ * subnormal result twice. */
 static double rounded(unary *one, binary *two, double x, double y)
 {
     MPFR_DECL_INIT(a, DBL_MANT_DIG);
@@ -33,8 +35,8 @@ static double rounded(unary *one, binary *two, double x, double y)
 
 /* ---- powers ---- */
 
-/* Writes x as odd * 2^shift. While odd^n has at most 53 bits, it is exact, and its reciprocal is rounded once.
- * false: this power needs MPFR. */
+/* Writes x as odd * 2^shift. While odd^n has at most 53 bits, it is exact, and its reciprocal is
+ * rounded once. false: this power needs MPFR. */
 static bool whole_power(double x, double y, double *result)
 {
     if (!isnormal(x) || !(fabs(y) < DBL_MAX_EXP) || y != (int)y) return false;
@@ -53,8 +55,9 @@ static bool whole_power(double x, double y, double *result)
     return fabs(*result) > DBL_MIN;
 }
 
-/* This cannot raise, because Lua does not expect that of pow. When the budget is spent, the hook raises before the next
- * instruction, so no script sees the NaN. Lua's compiler does not fold a NaN either. */
+/* This cannot raise, because Lua does not expect that of pow. When the budget is spent, the hook
+ * raises before the next instruction, so no script sees the NaN. Lua's compiler does not fold a NaN
+ * either. */
 double numbers_power(struct budget *budget, double x, double y)
 {
     double result;
@@ -90,14 +93,16 @@ __attribute__((visibility("default"))) double pow(double x, double y)
 /* Only our pow charges a budget. */
 void numbers_verify(void)
 {
-    struct budget budget = {.L = luaL_newstate(), .steps_left = STEPS_PER_CALL}, *previous = numbers_use(&budget);
+    struct budget budget = {.L = luaL_newstate(), .steps_left = STEPS_PER_CALL},
+                  *previous = numbers_use(&budget);
     lua_pushnumber(budget.L, 0); /* 0 ^ 3 is the cheapest power that is charged. */
     lua_pushnumber(budget.L, 3);
     lua_arith(budget.L, LUA_OPPOW);
     lua_close(budget.L);
     numbers_use(previous);
     if (budget.steps_left == 0) return;
-    fputs("moonclave: this Lua does not call the program's pow, so replicas could compute different numbers: "
+    fputs("moonclave: this Lua does not call the program's pow, so replicas could compute "
+          "different numbers: "
           "use another build of Lua, or the program of `make static`\n",
           stderr);
     exit(1);
@@ -105,8 +110,9 @@ void numbers_verify(void)
 
 /* ---- the library ---- */
 
-/* Returns log(x) / log(base), with more bits until both ends of its error bound round to the same double. That ends
- * unless the value is halfway between two doubles. It never is: a rational logarithm p/q has p and q below 2^11. */
+/* Returns log(x) / log(base), with more bits until both ends of its error bound round to the same
+ * double. That ends unless the value is halfway between two doubles. It never is: a rational
+ * logarithm p/q has p and q below 2^11. */
 static double logarithm(double x, double base)
 {
     for (mpfr_prec_t bits = 64;; bits *= 2) {
@@ -118,7 +124,8 @@ static double logarithm(double x, double base)
         mpfr_log(high, high, MPFR_RNDN);
         mpfr_div(low, low, high, MPFR_RNDN);
         mpfr_set(high, low, MPFR_RNDN);
-        /* Three roundings err by less than 4 units of the last place; below a power of two the units are halved. */
+        /* Three roundings err by less than 4 units of the last place; below a power of two the
+         * units are halved. */
         for (int i = 0; i < 8 && mpfr_regular_p(low); i++) {
             mpfr_nextbelow(low);
             mpfr_nextabove(high);
@@ -141,7 +148,9 @@ static int call(lua_State *L)
     const struct function *function = lua_touserdata(L, lua_upvalueindex(1));
     double x = luaL_checknumber(L, 1), y = function->two ? luaL_optnumber(L, 2, 1) : 0;
     budget_charge(L, STEPS_PER_CALL);
-    if (budget_of(L)->lua51) budget_charge(L, lua_rawlen(L, 1) + (function->two ? lua_rawlen(L, 2) : 0)); /* strings */
+    /* strings */
+    if (budget_of(L)->lua51)
+        budget_charge(L, lua_rawlen(L, 1) + (function->two ? lua_rawlen(L, 2) : 0));
     lua_pushnumber(L, rounded(function->one, function->two, x, y));
     return 1;
 }
@@ -167,8 +176,9 @@ static void add_functions(lua_State *L, const struct function *row)
 void numbers_functions(lua_State *L)
 {
     static const struct function functions[] = {
-        {"sin", mpfr_sin, NULL},   {"cos", mpfr_cos, NULL},    {"tan", mpfr_tan, NULL}, {"asin", mpfr_asin, NULL},
-        {"acos", mpfr_acos, NULL}, {"atan", NULL, mpfr_atan2}, {"exp", mpfr_exp, NULL}, {NULL, NULL, NULL},
+        {"sin", mpfr_sin, NULL},   {"cos", mpfr_cos, NULL},   {"tan", mpfr_tan, NULL},
+        {"asin", mpfr_asin, NULL}, {"acos", mpfr_acos, NULL}, {"atan", NULL, mpfr_atan2},
+        {"exp", mpfr_exp, NULL},   {NULL, NULL, NULL},
     };
     add_functions(L, functions);
     lua_pushcfunction(L, math_log);
@@ -178,8 +188,9 @@ void numbers_functions(lua_State *L)
 void numbers_functions_51(lua_State *L)
 {
     static const struct function functions[] = {
-        {"atan", mpfr_atan, NULL},   {"atan2", NULL, mpfr_atan2}, {"cosh", mpfr_cosh, NULL}, {"log", mpfr_log, NULL},
-        {"log10", mpfr_log10, NULL}, {"sinh", mpfr_sinh, NULL},   {"tanh", mpfr_tanh, NULL}, {NULL, NULL, NULL},
+        {"atan", mpfr_atan, NULL}, {"atan2", NULL, mpfr_atan2}, {"cosh", mpfr_cosh, NULL},
+        {"log", mpfr_log, NULL},   {"log10", mpfr_log10, NULL}, {"sinh", mpfr_sinh, NULL},
+        {"tanh", mpfr_tanh, NULL}, {NULL, NULL, NULL},
     };
     numbers_functions(L);
     add_functions(L, functions);
@@ -191,11 +202,13 @@ void numbers_functions_51(lua_State *L)
 size_t numbers_text_whole(char text[NUMBER_TEXT_MAX], bool negative, uint64_t whole)
 {
     size_t length = negative ? 2 : 1;
-    for (uint64_t rest = whole; rest > 9; rest /= 10) length++;
+    for (uint64_t rest = whole; rest > 9; rest /= 10)
+        length++;
     char *at = text + length;
     *at = 0;
     *text = '-';
-    do *--at = (char)('0' + whole % 10);
+    do
+        *--at = (char)('0' + whole % 10);
     while (whole /= 10);
     return length;
 }
@@ -203,7 +216,8 @@ size_t numbers_text_whole(char text[NUMBER_TEXT_MAX], bool negative, uint64_t wh
 size_t numbers_text_51(char text[NUMBER_TEXT_MAX], double number, int digits)
 {
     if (!(fabs(number) < (digits < 17 ? 1e14 : 1e17)) || number != (double)(int64_t)number)
-        return (size_t)snprintf(text, NUMBER_TEXT_MAX, "%.*g", digits, isnan(number) ? copysign(NAN, -1) : number);
+        return (size_t)snprintf(text, NUMBER_TEXT_MAX, "%.*g", digits,
+                                isnan(number) ? copysign(NAN, -1) : number);
     return numbers_text_whole(text, signbit(number), (uint64_t)fabs(number));
 }
 

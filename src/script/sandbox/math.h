@@ -1,34 +1,39 @@
 /*
  * The same numbers on every machine: correctly rounded mathematics, and one text for each number.
  *
- * Lua's operator `^` calls the C function pow. The program defines that function (math.c), so the linker gives Lua our
- * version. A stock lua5.4 that loads the test kit keeps the pow of its C library.
+ * Lua's operator `^` calls the C function pow. The program defines that function (math.c), so the
+ * linker gives Lua our version. A stock lua5.4 that loads the test kit keeps the pow of its C
+ * library.
  */
 #ifndef MOONCLAVE_SCRIPT_SANDBOX_MATH_H
 #define MOONCLAVE_SCRIPT_SANDBOX_MATH_H
 
 #include "script/sandbox/budget.h"
 
-void numbers_functions(lua_State *L);    /* Adds math's transcendental functions to the table on top. */
+/* Adds math's transcendental functions to the table on top. */
+void numbers_functions(lua_State *L);
 void numbers_functions_51(lua_State *L); /* Adds those of Lua 5.1, which has more of them. */
-/* Returns x ^ y, and charges the budget if that is not null. If the budget is spent, the next instruction raises. */
+/* Returns x ^ y, and charges the budget if that is not null. If the budget is spent, the next
+ * instruction raises. */
 double numbers_power(struct budget *budget, double x, double y);
 
 #define NUMBER_TEXT_MAX 32
-/* Prints like "%.*g" on x86-64, where a computed NaN is "-nan". `digits` is at least 14. Returns the length. */
+/* Prints like "%.*g" on x86-64, where a computed NaN is "-nan". `digits` is at least 14. Returns
+ * the length. */
 size_t numbers_text_51(char text[NUMBER_TEXT_MAX], double number, int digits);
 /* Prints a whole number faster than snprintf does. Returns the length. */
 size_t numbers_text_whole(char text[NUMBER_TEXT_MAX], bool negative, uint64_t whole);
 
-/* Call it before Lua converts the value at `at` to text. Lua would print the sign of a NaN, which depends on the
- * processor, so a NaN loses its sign. In a script in Lua 5.1, a number is replaced by its text: "5", not "5.0". */
+/* Call it before Lua converts the value at `at` to text. Lua would print the sign of a NaN, which
+ * depends on the processor, so a NaN loses its sign. In a script in Lua 5.1, a number is replaced
+ * by its text: "5", not "5.0". */
 void numbers_prepare_text(lua_State *L, int at);
 
-/* From now on, `^` charges this budget in this thread; null: it charges nothing. Returns the previous budget, which the
- * caller restores when the script has returned or yielded. */
+/* From now on, `^` charges this budget in this thread; null: it charges nothing. Returns the
+ * previous budget, which the caller restores when the script has returned or yielded. */
 struct budget *numbers_use(struct budget *budget);
-/* Ends the process with a message if Lua does not call the program's pow. An error would not do, because the app would
- * then fail on this node alone. */
+/* Ends the process with a message if Lua does not call the program's pow. An error would not do,
+ * because the app would then fail on this node alone. */
 void numbers_verify(void);
 void numbers_end_thread(void); /* Frees the constants that this thread has computed. */
 

@@ -1,10 +1,11 @@
 /*
- * The metatables of apps and policies. Lua reads two of their fields in ways that no budget can follow. A __mode makes
- * a table weak, which shows when memory is collected. A __call that is not a function begins a chain, which Lua follows
- * within one instruction, perhaps forever. So a metatable never has the first, and its __call is always a function.
+ * The metatables of apps and policies. Lua reads two of their fields in ways that no budget can
+ * follow. A __mode makes a table weak, which shows when memory is collected. A __call that is not a
+ * function begins a chain, which Lua follows within one instruction, perhaps forever. So a
+ * metatable never has the first, and its __call is always a function.
  *
- * setmetatable checks the fields that are there, and remembers the table. Later assignments are checked by the write
- * guards and by rawset. The table library assigns only to integer keys.
+ * setmetatable checks the fields that are there, and remembers the table. Later assignments are
+ * checked by the write guards and by rawset. The table library assigns only to integer keys.
  */
 #include "script/sandbox/sandbox.h"
 
@@ -12,13 +13,14 @@
 
 #define NO_CALL "a __call must be a function: write `function(...) return other(...) end`"
 
-static const char set_key;    /* The registry has the set of metatables under the address of this variable. */
+/* The registry has the set of metatables under the address of this variable. */
+static const char set_key;
 static const char target_key; /* A checker has its table under the address of this variable. */
 
 /* ---- the set ---- */
 
-/* Once the app is frozen, all metatables that can still be changed end with their command. So each command starts a new
- * set, and one that uses only frozen metatables needs none. */
+/* Once the app is frozen, all metatables that can still be changed end with their command. So each
+ * command starts a new set, and one that uses only frozen metatables needs none. */
 static bool has_current_set(lua_State *L)
 {
     const struct budget *budget = budget_of(L);
@@ -41,7 +43,8 @@ static void push_set(lua_State *L)
     lua_rawsetp(L, LUA_REGISTRYINDEX, &set_key);
 }
 
-/* Every member of the set has a metatable itself, at least a tag. So a table without one needs no search. */
+/* Every member of the set has a metatable itself, at least a tag. So a table without one needs no
+ * search. */
 bool metatables_has(lua_State *L, int at)
 {
     if (!has_current_set(L) || !lua_istable(L, at) || !lua_getmetatable(L, at)) return false;
@@ -53,8 +56,8 @@ bool metatables_has(lua_State *L, int at)
     return has && !frozen_has(L, lua_topointer(L, at));
 }
 
-/* Adds a table to the set, and tags it. The state refuses a table with that tag, because storing empties a table, and
- * its metamethods would silently vanish. */
+/* Adds a table to the set, and tags it. The state refuses a table with that tag, because storing
+ * empties a table, and its metamethods would silently vanish. */
 static void remember(lua_State *L, int at)
 {
     if (frozen_has(L, lua_topointer(L, at))) return;
@@ -83,7 +86,8 @@ static void check_metatable(lua_State *L, int at)
     if (handles && handles->is_lua51_table(L, at))
         luaL_error(L, "a table of a script in Lua 5.1 cannot be a metatable: use copy(t)");
     if (raw_type(L, at, "__gc") != LUA_TNIL)
-        luaL_error(L, "__gc is not available in a state machine: when memory is collected differs between nodes");
+        luaL_error(L, "__gc is not available in a state machine: when memory is collected differs "
+                      "between nodes");
     int call = raw_type(L, at, "__call");
     if (call != LUA_TNIL && call != LUA_TFUNCTION) luaL_error(L, NO_CALL);
     lua_pushliteral(L, "__mode");
@@ -94,11 +98,14 @@ static void check_metatable(lua_State *L, int at)
 
 int metatables_set(lua_State *L)
 {
-    if (sandbox_is_handle(L, 1)) return luaL_error(L, "a table of the state has no metatable: give one to copy(t)");
-    if (sandbox_is_handle(L, 2)) return luaL_error(L, "a table of the state cannot be a metatable: use copy(t)");
+    if (sandbox_is_handle(L, 1))
+        return luaL_error(L, "a table of the state has no metatable: give one to copy(t)");
+    if (sandbox_is_handle(L, 2))
+        return luaL_error(L, "a table of the state cannot be a metatable: use copy(t)");
     luaL_checktype(L, 1, LUA_TTABLE);
     if (!lua_isnil(L, 2)) luaL_checktype(L, 2, LUA_TTABLE);
-    if (luaL_getmetafield(L, 1, "__metatable") != LUA_TNIL) return luaL_error(L, "cannot change a protected metatable");
+    if (luaL_getmetafield(L, 1, "__metatable") != LUA_TNIL)
+        return luaL_error(L, "cannot change a protected metatable");
     frozen_check_raw(L, 1);
     lua_settop(L, 2);
     if (lua_istable(L, 2)) check_metatable(L, 2);

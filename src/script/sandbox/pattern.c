@@ -1,7 +1,8 @@
 /*
- * The matcher: it backtracks over the pattern's text. An item is a character class with an optional repetition, or one
- * of the special forms: ( ) %b %f %1 and a final $. `match` walks the items in a loop and recurses only where there is
- * a choice. Classes are those of the "C" locale, which fsm_new asserts.
+ * The matcher: it backtracks over the pattern's text. An item is a character class with an optional
+ * repetition, or one of the special forms: ( ) %b %f %1 and a final $. `match` walks the items in a
+ * loop and recurses only where there is a choice. Classes are those of the "C" locale, which
+ * fsm_new asserts.
  */
 #include "script/sandbox/pattern.h"
 
@@ -12,7 +13,8 @@
 
 #define DEPTH_MAX     200
 #define STEPS_AT_ONCE 4096
-#define SHORT_SET     64 /* The step of an item pays for finding the end of a set of so many bytes. */
+/* The step of an item pays for finding the end of a set of so many bytes. */
+#define SHORT_SET 64
 
 static const uint8_t *match(struct pattern *p, const uint8_t *s, const uint8_t *t);
 
@@ -52,15 +54,18 @@ void pattern_push_capture(struct pattern *pattern, int i, const uint8_t *start, 
         lua_pushinteger(L, pattern->captures[i].start - pattern->subject + 1);
     } else {
         if (pattern->captures[i].size == CAPTURE_OPEN) luaL_error(L, "unfinished capture");
-        lua_pushlstring(L, (const char *)pattern->captures[i].start, (size_t)pattern->captures[i].size);
+        lua_pushlstring(L, (const char *)pattern->captures[i].start,
+                        (size_t)pattern->captures[i].size);
     }
 }
 
-int pattern_push_captures(struct pattern *pattern, const uint8_t *start, const uint8_t *end, bool whole)
+int pattern_push_captures(struct pattern *pattern, const uint8_t *start, const uint8_t *end,
+                          bool whole)
 {
     int count = pattern->count == 0 && whole ? 1 : pattern->count;
     luaL_checkstack(pattern->L, count, "too many captures");
-    for (int i = 0; i < count; i++) pattern_push_capture(pattern, i, start, end);
+    for (int i = 0; i < count; i++)
+        pattern_push_capture(pattern, i, start, end);
     return count;
 }
 
@@ -71,7 +76,8 @@ static void step(struct pattern *p)
 
 /* ---- classes of characters ---- */
 
-/* Is c in the class %x, where x is `class`? A % before a character that names no class stands for that character. */
+/* Is c in the class %x, where x is `class`? A % before a character that names no class stands for
+ * that character. */
 static bool in_class(int c, int class)
 {
     bool lower_case = islower(class); /* %A is the complement of %a. */
@@ -91,7 +97,8 @@ static bool in_class(int c, int class)
     }
 }
 
-/* Returns the end of the class that begins at t. A ']' directly after '[' or '[^' is a member of the set. */
+/* Returns the end of the class that begins at t. A ']' directly after '[' or '[^' is a member of
+ * the set. */
 static const uint8_t *class_end(struct pattern *p, const uint8_t *t)
 {
     const uint8_t *start = t;
@@ -165,7 +172,8 @@ static const uint8_t *match_capture(struct pattern *p, const uint8_t *s, const u
 static const uint8_t *match_capture_end(struct pattern *p, const uint8_t *s, const uint8_t *t)
 {
     int i = p->count - 1;
-    while (i >= 0 && p->captures[i].size != CAPTURE_OPEN) i--;
+    while (i >= 0 && p->captures[i].size != CAPTURE_OPEN)
+        i--;
     if (i < 0) luaL_error(p->L, "invalid pattern capture");
     p->captures[i].size = s - p->captures[i].start;
     const uint8_t *end = match(p, s, t + 1);
@@ -190,7 +198,8 @@ static const uint8_t *match_balance(struct pattern *p, const uint8_t *s, const u
     return NULL;
 }
 
-/* Matches %f[set], between a character outside the set and one inside. Returns the end of the set in the pattern. */
+/* Matches %f[set], between a character outside the set and one inside. Returns the end of the set
+ * in the pattern. */
 static const uint8_t *match_frontier(struct pattern *p, const uint8_t *s, const uint8_t *t)
 {
     if (t >= p->pattern_end || *t != '[') luaL_error(p->L, "missing '[' after '%%f' in pattern");
@@ -209,16 +218,19 @@ static const uint8_t *match_back(struct pattern *p, const uint8_t *s, int digit)
     ptrdiff_t size = p->captures[i].size;
     if (size == CAPTURE_POSITION) return NULL;
     budget_charge_bytes(p->L, (uint64_t)size);
-    if (p->subject_end - s < size || memcmp(p->captures[i].start, s, (size_t)size) != 0) return NULL;
+    if (p->subject_end - s < size || memcmp(p->captures[i].start, s, (size_t)size) != 0)
+        return NULL;
     return s + size;
 }
 
 /* ---- repetitions of the class from t to `end`, where its quantifier is ---- */
 
-static const uint8_t *match_greedy(struct pattern *p, const uint8_t *s, const uint8_t *t, const uint8_t *end)
+static const uint8_t *match_greedy(struct pattern *p, const uint8_t *s, const uint8_t *t,
+                                   const uint8_t *end)
 {
     ptrdiff_t count_min = *end == '+', count = 0;
-    while (single(p, s + count, t, end)) count++;
+    while (single(p, s + count, t, end))
+        count++;
     for (; count >= count_min; count--) {
         const uint8_t *result = match(p, s + count, end + 1);
         if (result) return result;
@@ -226,7 +238,8 @@ static const uint8_t *match_greedy(struct pattern *p, const uint8_t *s, const ui
     return NULL;
 }
 
-static const uint8_t *match_lazy(struct pattern *p, const uint8_t *s, const uint8_t *t, const uint8_t *end)
+static const uint8_t *match_lazy(struct pattern *p, const uint8_t *s, const uint8_t *t,
+                                 const uint8_t *end)
 {
     for (;; s++) {
         const uint8_t *result = match(p, s, end + 1);

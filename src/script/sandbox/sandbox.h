@@ -1,8 +1,10 @@
 /*
- * The sandbox: a deterministic Lua within a budget, for state machines and policies. Every `at` is an absolute index.
+ * The sandbox: a deterministic Lua within a budget, for state machines and policies. Every `at` is
+ * an absolute index.
  *
- * The VM's owner may give scripts handles, which stand for its own tables. Every userdata that a script can hold is a
- * handle, and a Lua table can be one too. So code that accesses a table without metamethods must test for that first.
+ * The VM's owner may give scripts handles, which stand for its own tables. Every userdata that a
+ * script can hold is a handle, and a Lua table can be one too. So code that accesses a table
+ * without metamethods must test for that first.
  */
 #ifndef MOONCLAVE_SCRIPT_SANDBOX_SANDBOX_H
 #define MOONCLAVE_SCRIPT_SANDBOX_SANDBOX_H
@@ -11,29 +13,35 @@
 #include "script/sandbox/budget.h"
 #include "script/sandbox/write_guards/write_guards.h"
 
-/* How the libraries work on a handle. It is the first value on the stack, unless `at` is given. All may raise. */
+/* How the libraries work on a handle. It is the first value on the stack, unless `at` is given. All
+ * may raise. */
 struct sandbox_handles {
     lua_CFunction index, newindex, pairs, next;
     lua_Integer (*length)(lua_State *L, int at);
     void (*insert)(lua_State *L, lua_Integer length, lua_Integer position);
-    int (*remove)(lua_State *L, lua_Integer length, lua_Integer position); /* Pushes the element, and returns 1. */
-    void (*permute)(lua_State *L, const uint32_t *order, uint32_t count);  /* `order` lists old positions, from 0. */
-    /* Does table.move within the list's 1..n and returns true, or does nothing and returns false. */
+    /* Pushes the element, and returns 1. */
+    int (*remove)(lua_State *L, lua_Integer length, lua_Integer position);
+    /* `order` lists old positions, from 0. */
+    void (*permute)(lua_State *L, const uint32_t *order, uint32_t count);
+    /* Does table.move within the list's 1..n and returns true, or does nothing and returns
+     * false. */
     bool (*shift)(lua_State *L, lua_Integer first, lua_Integer count, lua_Integer to);
     bool (*is_lua51_table)(lua_State *L, int at); /* Has a script in Lua 5.1 made this table? */
 };
 
-extern const char sandbox_handle_key; /* A table that is a handle has its number under this address. */
+/* A table that is a handle has its number under this address. */
+extern const char sandbox_handle_key;
 
-/* Returns the number of a handle, or 0 for any other value. A userdata consists of its number. Every handle has a
- * metatable, and that test is cheaper than the search for the number. */
+/* Returns the number of a handle, or 0 for any other value. A userdata consists of its number.
+ * Every handle has a metatable, and that test is cheaper than the search for the number. */
 static inline uint32_t sandbox_handle_number(lua_State *L, int at)
 {
     int type = lua_type(L, at);
     if (type == LUA_TUSERDATA) return *(const uint32_t *)lua_touserdata(L, at);
     if (type != LUA_TTABLE || !lua_getmetatable(L, at)) return 0;
     lua_pop(L, 1);
-    lua_Integer number = lua_rawgetp(L, at, &sandbox_handle_key) == LUA_TNIL ? 0 : lua_tointeger(L, -1);
+    lua_Integer number =
+        lua_rawgetp(L, at, &sandbox_handle_key) == LUA_TNIL ? 0 : lua_tointeger(L, -1);
     lua_pop(L, 1);
     return (uint32_t)number;
 }
@@ -44,51 +52,69 @@ static inline bool sandbox_is_handle(lua_State *L, int at)
 }
 
 /* ---- globals.c ---- */
-void sandbox_push_globals(lua_State *L); /* Prepares a new VM, and pushes a table of its functions and libraries. */
-/* Adds Lua's own functions of these names to the table on top. A `wrapper`, if not null, gets each as its upvalue. */
-void sandbox_keep(lua_State *L, const char *library, const char *const *names, lua_CFunction wrapper);
-/* For functions like string.byte(s, i, j): raises if there are more than `bytes_max` bytes from i to j. */
+/* Prepares a new VM, and pushes a table of its functions and libraries. */
+void sandbox_push_globals(lua_State *L);
+/* Adds Lua's own functions of these names to the table on top. A `wrapper`, if not null, gets each
+ * as its upvalue. */
+void sandbox_keep(lua_State *L, const char *library, const char *const *names,
+                  lua_CFunction wrapper);
+/* For functions like string.byte(s, i, j): raises if there are more than `bytes_max` bytes from i
+ * to j. */
 void sandbox_check_slice(lua_State *L, lua_Integer bytes_max);
-void sandbox_seal(lua_State *L); /* Makes the metatable on top that of a proxy, which rawget and rawset go through. */
+/* Makes the metatable on top that of a proxy, which rawget and rawset go through. */
+void sandbox_seal(lua_State *L);
 bool sandbox_sealed(lua_State *L, int at); /* Is the table such a proxy? */
 
-/* ---- base.c, strings.c, table.c: the functions named *_functions add a library to the table on top ---- */
+/* ---- base.c, strings.c, table.c: the functions named *_functions add a library to the table on
+ * top ---- */
 void sandbox_base_functions(lua_State *L);
 void sandbox_string_functions(lua_State *L);
 void sandbox_pattern_functions(lua_State *L); /* Adds only find, match, gmatch and gsub. */
 void sandbox_table_functions(lua_State *L);
-/* Is it table.sort or table.unpack? Is it string.format? The census reads the slots of these functions. */
+/* Is it table.sort or table.unpack? Is it string.format? The census reads the slots of these
+ * functions. */
 bool sandbox_table_gathers(lua_CFunction function);
 bool sandbox_string_gathers(lua_CFunction function);
-struct slice sandbox_check_text(lua_State *L, int at); /* Returns a string argument. A number becomes its text. */
-/* The three parts of xpcall, whose arguments are the stack. Only the second never raises; it returns Lua's status. */
+/* Returns a string argument. A number becomes its text. */
+struct slice sandbox_check_text(lua_State *L, int at);
+/* The three parts of xpcall, whose arguments are the stack. Only the second never raises; it
+ * returns Lua's status. */
 void sandbox_xpcall_prepare(lua_State *L);
 int sandbox_xpcall_run(lua_State *L);
 int sandbox_xpcall_results(lua_State *L, int status);
 int sandbox_next(lua_State *L);
 int sandbox_tostring(lua_State *L);
-int sandbox_raise(lua_State *L, const char *text);   /* Raises an error at the line of the innermost Lua function. */
-lua_Integer sandbox_push_keys(lua_State *L, int at); /* Pushes a Lua table's keys, sorted; returns their number. */
-/* Compiles the file of a module, calls it as `require` does, pushes its result and returns 1. Raises. */
+/* Raises an error at the line of the innermost Lua function. */
+int sandbox_raise(lua_State *L, const char *text);
+/* Pushes a Lua table's keys, sorted; returns their number. */
+lua_Integer sandbox_push_keys(lua_State *L, int at);
+/* Compiles the file of a module, calls it as `require` does, pushes its result and returns 1.
+ * Raises. */
 int sandbox_run_file(lua_State *L, const char *name, const char *path, struct slice source);
-/* Implements require(name) for the modules of a bundle. `modules` is the registry's reference to the table of loaded
- * modules. If `why_not` is not null, loading a new module raises with that reason. */
+/* Implements require(name) for the modules of a bundle. `modules` is the registry's reference to
+ * the table of loaded modules. If `why_not` is not null, loading a new module raises with that
+ * reason. */
 int sandbox_require(lua_State *L, struct slice bundle, int modules, const char *why_not);
-/* Returns the length of a Lua table without __len: a border that depends only on its contents. Charges steps. */
+/* Returns the length of a Lua table without __len: a border that depends only on its contents.
+ * Charges steps. */
 lua_Integer sandbox_border(lua_State *L, int at);
-bool sandbox_has_own_length(lua_State *L, int at);  /* Has the value a __len? */
-void sandbox_push_table_like(lua_State *L, int at); /* Pushes an empty table with the capacity for a table's keys. */
-void sandbox_compact(lua_State *L);                 /* Pushes a copy without empty slots of the Lua table on top. */
-/* Call it when nil is assigned into the value at `at`. It counts the slot that a Lua table may keep. */
+bool sandbox_has_own_length(lua_State *L, int at); /* Has the value a __len? */
+/* Pushes an empty table with the capacity for a table's keys. */
+void sandbox_push_table_like(lua_State *L, int at);
+void sandbox_compact(lua_State *L); /* Pushes a copy without empty slots of the Lua table on top. */
+/* Call it when nil is assigned into the value at `at`. It counts the slot that a Lua table may
+ * keep. */
 void sandbox_count_empty_slot(lua_State *L, int at);
 
 /* ---- metatables.c ---- */
-int metatables_set(lua_State *L);          /* setmetatable */
-bool metatables_has(lua_State *L, int at); /* Has the value served as a metatable? false if it is frozen. */
-/* Works like lua_rawset, but a metatable ignores a __mode, and raises for a __call that is not a function. A frozen
- * table goes to frozen_rawset. `at` is an absolute index. */
+int metatables_set(lua_State *L); /* setmetatable */
+/* Has the value served as a metatable? false if it is frozen. */
+bool metatables_has(lua_State *L, int at);
+/* Works like lua_rawset, but a metatable ignores a __mode, and raises for a __call that is not a
+ * function. A frozen table goes to frozen_rawset. `at` is an absolute index. */
 void metatables_rawset(lua_State *L, int at);
-/* Pushes a value that passes an assignment on to the table at `at`, with the checks of metatables_rawset. */
+/* Pushes a value that passes an assignment on to the table at `at`, with the checks of
+ * metatables_rawset. */
 void metatables_push_checker(lua_State *L, int at);
 int metatables_assign(lua_State *L); /* The __newindex of such a value. */
 

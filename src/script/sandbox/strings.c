@@ -1,9 +1,9 @@
 /*
- * The string functions that differ from Lua's own: those with patterns (pattern.c charges their work), rep, format and
- * pack. Strings are charged when their blocks are allocated (budget.h).
+ * The string functions that differ from Lua's own: those with patterns (pattern.c charges their
+ * work), rep, format and pack. Strings are charged when their blocks are allocated (budget.h).
  *
- * For a script in Lua 5.1 a search may begin after the end, an empty match may follow another match, and any character
- * may follow a percent sign in a replacement.
+ * For a script in Lua 5.1 a search may begin after the end, an empty match may follow another
+ * match, and any character may follow a percent sign in a replacement.
  */
 #include "script/sandbox/sandbox.h"
 
@@ -23,7 +23,8 @@ struct slice sandbox_check_text(lua_State *L, int at)
     return slice_of(text, size);
 }
 
-/* Converts a position (from 1, or negative from the end) to an offset. A position after the end gives size + 1. */
+/* Converts a position (from 1, or negative from the end) to an offset. A position after the end
+ * gives size + 1. */
 static size_t start_offset(lua_State *L, int at, size_t size)
 {
     lua_Integer start = luaL_optinteger(L, at, 1);
@@ -67,7 +68,8 @@ static int find_or_match(lua_State *L, bool find)
     size_t start = start_offset(L, 3, subject.size);
     if (start > subject.size && budget_of(L)->lua51) start = subject.size;
     if (start > subject.size) return push_nil(L);
-    if (find && (lua_toboolean(L, 4) || !has_specials(L, text))) return find_plain(L, subject, text, start);
+    if (find && (lua_toboolean(L, 4) || !has_specials(L, text)))
+        return find_plain(L, subject, text, start);
     struct pattern pattern;
     pattern_init(&pattern, L, subject, text);
     bool anchored = text.size > 0 && text.data[0] == '^';
@@ -94,7 +96,8 @@ static int string_match(lua_State *L)
     return find_or_match(L, false);
 }
 
-/* ---- gmatch: its upvalues are the subject, the pattern, the next offset, and the last match's end or -1 ---- */
+/* ---- gmatch: its upvalues are the subject, the pattern, the next offset, and the last match's end
+ * or -1 ---- */
 
 static int gmatch_next(lua_State *L)
 {
@@ -134,7 +137,8 @@ static int string_gmatch(lua_State *L)
 
 /* ---- gsub: the stack has the subject, the pattern and the replacement ---- */
 
-static void add_expanded(struct pattern *pattern, luaL_Buffer *out, const uint8_t *start, const uint8_t *end)
+static void add_expanded(struct pattern *pattern, luaL_Buffer *out, const uint8_t *start,
+                         const uint8_t *end)
 {
     lua_State *L = pattern->L;
     struct slice text = sandbox_check_text(L, 3);
@@ -165,7 +169,8 @@ static void add_expanded(struct pattern *pattern, luaL_Buffer *out, const uint8_
 }
 
 /* Adds the value that a function or a table has for a match; nil and false keep the match. */
-static void add_computed(struct pattern *pattern, luaL_Buffer *out, const uint8_t *start, const uint8_t *end)
+static void add_computed(struct pattern *pattern, luaL_Buffer *out, const uint8_t *start,
+                         const uint8_t *end)
 {
     lua_State *L = pattern->L;
     if (lua_type(L, 3) == LUA_TFUNCTION) {
@@ -264,15 +269,16 @@ static void make_printable(lua_State *L, int at, int conversion)
     }
 }
 
-/* C libraries print a subnormal number differently for %q. So the number at `at` is replaced by glibc's text, and the
- * letter at `offset` in the format by an s. Returns the new format. */
+/* C libraries print a subnormal number differently for %q. So the number at `at` is replaced by
+ * glibc's text, and the letter at `offset` in the format by an s. Returns the new format. */
 static struct slice quote_subnormal(lua_State *L, int at, struct slice format, size_t offset)
 {
     char text[NUMBER_TEXT_MAX];
     double number = lua_tonumber(L, at);
     unsigned long long fraction = (unsigned long long)ldexp(fabs(number), 1074);
     int digits = 13;
-    for (; fraction % 16 == 0; fraction /= 16) digits--;
+    for (; fraction % 16 == 0; fraction /= 16)
+        digits--;
     snprintf(text, sizeof text, "%s0x0.%0*llxp-1022", number < 0 ? "-" : "", digits, fraction);
     lua_pushstring(L, text);
     lua_replace(L, at);
@@ -284,8 +290,8 @@ static struct slice quote_subnormal(lua_State *L, int at, struct slice format, s
     return sandbox_check_text(L, 1);
 }
 
-/* Refuses what only some releases of Lua accept, and "%#g", for which glibc drops zeros that musl prints. `from` points
- * after the percent sign, and `letter` at the conversion. */
+/* Refuses what only some releases of Lua accept, and "%#g", for which glibc drops zeros that musl
+ * prints. `from` points after the percent sign, and `letter` at the conversion. */
 static void check_conversion(lua_State *L, const char *from, const char *letter)
 {
     const char *flags = strchr("cs", *letter)     ? "-"
@@ -295,17 +301,20 @@ static void check_conversion(lua_State *L, const char *from, const char *letter)
                                                   : "-+ #0";
     const char *at = from + strspn(from, flags);
     bool valid = at - from <= 5 && *at != '0';
-    for (int i = 0; i < 2 && isdigit((uint8_t)*at); i++) at++;
+    for (int i = 0; i < 2 && isdigit((uint8_t)*at); i++)
+        at++;
     if (*at == '.' && *letter != 'c') {
         at++;
-        for (int i = 0; i < 2 && isdigit((uint8_t)*at); i++) at++;
+        for (int i = 0; i < 2 && isdigit((uint8_t)*at); i++)
+            at++;
     }
     if (valid && at == letter) return;
-    luaL_error(L, "invalid conversion specification: '%%%s'", lua_pushlstring(L, from, (size_t)(letter - from) + 1));
+    luaL_error(L, "invalid conversion specification: '%%%s'",
+               lua_pushlstring(L, from, (size_t)(letter - from) + 1));
 }
 
-/* Checks the conversions, then calls the stock function, which is the upvalue. It runs in this frame, so that its
- * errors name the script's line. */
+/* Checks the conversions, then calls the stock function, which is the upvalue. It runs in this
+ * frame, so that its errors name the script's line. */
 static int string_format(lua_State *L)
 {
     struct slice format = sandbox_check_text(L, 1);
@@ -315,7 +324,8 @@ static int string_format(lua_State *L)
         if (format.data[i] != '%') continue;
         if (++i < format.size && format.data[i] == '%') continue;
         const char *from = (const char *)format.data + i;
-        while (i < format.size && format.data[i] && strchr("-+ #0123456789.", format.data[i])) i++;
+        while (i < format.size && format.data[i] && strchr("-+ #0123456789.", format.data[i]))
+            i++;
         int conversion = i < format.size ? format.data[i] : 0;
         if (conversion == 'p' || conversion == 'a' || conversion == 'A') {
             return luaL_error(L,
@@ -328,8 +338,10 @@ static int string_format(lua_State *L)
         make_printable(L, at, conversion);
         bool is_cut = memchr(from, '.', (size_t)((const char *)format.data + i - from)) != NULL;
         if (lua_type(L, at) == LUA_TSTRING && !is_cut) bytes += lua_rawlen(L, at);
-        bool is_subnormal = lua_type(L, at) == LUA_TNUMBER && fpclassify(lua_tonumber(L, at)) == FP_SUBNORMAL;
-        if (is_subnormal && conversion == 'q' && *from == 'q') format = quote_subnormal(L, at, format, i);
+        bool is_subnormal =
+            lua_type(L, at) == LUA_TNUMBER && fpclassify(lua_tonumber(L, at)) == FP_SUBNORMAL;
+        if (is_subnormal && conversion == 'q' && *from == 'q')
+            format = quote_subnormal(L, at, format, i);
     }
     if (bytes > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
@@ -338,19 +350,24 @@ static int string_format(lua_State *L)
 /* Gives "native" options of the format at 1 their meaning on x86-64, and the values one NaN. */
 static void make_portable(lua_State *L)
 {
-    for (int at = lua_gettop(L); at > 1; at--) make_printable(L, at, 'g');
+    for (int at = lua_gettop(L); at > 1; at--)
+        make_printable(L, at, 'g');
     luaL_Buffer out;
     luaL_buffinit(L, &out);
     luaL_addchar(&out, '<');
     for (const char *at = lua_tostring(L, 1); *at; at++) {
-        luaL_addchar(&out, *at == '=' ? '<' : *at == 'l' ? 'j' : *at == 'L' || *at == 'T' ? 'J' : *at);
+        luaL_addchar(&out, *at == '='                 ? '<'
+                           : *at == 'l'               ? 'j'
+                           : *at == 'L' || *at == 'T' ? 'J'
+                                                      : *at);
         if ((*at == '!' || *at == 's') && !isdigit((uint8_t)at[1])) luaL_addchar(&out, '8');
     }
     luaL_pushresult(&out);
     lua_replace(L, 1);
 }
 
-/* Calls Lua's pack, packsize or unpack. They are little-endian on every machine, unless the format says otherwise. */
+/* Calls Lua's pack, packsize or unpack. They are little-endian on every machine, unless the format
+ * says otherwise. */
 static int string_packed(lua_State *L)
 {
     sandbox_check_text(L, 1);
@@ -364,12 +381,15 @@ static int string_packed(lua_State *L)
 static int string_pack(lua_State *L)
 {
     uint64_t bytes = 0, sized = 0;
-    for (int at = lua_gettop(L); at > 1; at--) bytes += lua_type(L, at) == LUA_TSTRING ? lua_rawlen(L, at) : 0;
-    for (const char *at = (const char *)sandbox_check_text(L, 1).data; (at = strchr(at, 'c')) != NULL;) {
+    for (int at = lua_gettop(L); at > 1; at--)
+        bytes += lua_type(L, at) == LUA_TSTRING ? lua_rawlen(L, at) : 0;
+    for (const char *at = (const char *)sandbox_check_text(L, 1).data;
+         (at = strchr(at, 'c')) != NULL;) {
         unsigned long long size = isdigit((uint8_t) * ++at) ? strtoull(at, NULL, 10) : 0;
         sized += size < UINT32_MAX ? size : UINT32_MAX;
     }
-    if (bytes > budget_of(L)->block_max || sized > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
+    if (bytes > budget_of(L)->block_max || sized > budget_of(L)->block_max)
+        budget_end(L, BUDGET_BLOCK);
     budget_charge_bytes(L, bytes + sized);
     return string_packed(L);
 }
@@ -400,7 +420,11 @@ bool sandbox_string_gathers(lua_CFunction function)
 void sandbox_pattern_functions(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"find", string_find}, {"match", string_match}, {"gmatch", string_gmatch}, {"gsub", string_gsub}, {NULL, NULL},
+        {"find", string_find},
+        {"match", string_match},
+        {"gmatch", string_gmatch},
+        {"gsub", string_gsub},
+        {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);
 }

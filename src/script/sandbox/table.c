@@ -1,6 +1,7 @@
 /*
- * The table library and the length of a table, for Lua tables and handles. Work on many elements is charged. sort is a
- * stable merge sort, because the pivot of Lua's own quicksort depends on the clock.
+ * The table library and the length of a table, for Lua tables and handles. Work on many elements is
+ * charged. sort is a stable merge sort, because the pivot of Lua's own quicksort depends on the
+ * clock.
  */
 #include "script/sandbox/sandbox.h"
 
@@ -12,20 +13,22 @@
 
 /* ---- length ---- */
 
-/* Has the table a value at this index? The value stays on the stack, because one pop for a whole round is faster. */
+/* Has the table a value at this index? The value stays on the stack, because one pop for a whole
+ * round is faster. */
 static bool holds(lua_State *L, int at, lua_Integer index)
 {
     return lua_rawgeti(L, at, index) != LUA_TNIL;
 }
 
-/* Any border is a valid length. Lua's own choice depends on the table's layout, which differs between nodes. This one
- * lies after small holes, as the length of `{ 1, nil, 3 }` does in Lua. */
+/* Any border is a valid length. Lua's own choice depends on the table's layout, which differs
+ * between nodes. This one lies after small holes, as the length of `{ 1, nil, 3 }` does in Lua. */
 lua_Integer sandbox_border(lua_State *L, int at)
 {
     int top = lua_gettop(L);
     luaL_checkstack(L, PROBES_MAX, NULL);
     for (lua_Integer low = 0, stride = 1;; stride = 1) {
-        while (stride <= HOLES_MAX + 1 && !holds(L, at, low + stride)) stride++;
+        while (stride <= HOLES_MAX + 1 && !holds(L, at, low + stride))
+            stride++;
         if (stride > HOLES_MAX + 1) {
             lua_settop(L, top);
             return low;
@@ -35,7 +38,8 @@ lua_Integer sandbox_border(lua_State *L, int at)
             low += stride;
             stride *= stride < 16 ? 2 : 8;
         }
-        while ((stride /= 2) > 0) low += holds(L, at, low + stride) ? stride : 0;
+        while ((stride /= 2) > 0)
+            low += holds(L, at, low + stride) ? stride : 0;
         lua_settop(L, top);
         budget_charge(L, steps);
     }
@@ -66,8 +70,10 @@ void sandbox_count_empty_slot(lua_State *L, int at)
 void sandbox_push_table_like(lua_State *L, int at)
 {
     int length = 0, count = 0;
-    for (; lua_rawgeti(L, at, length + 1) != LUA_TNIL; lua_pop(L, 1)) length++;
-    for (; lua_next(L, at); lua_pop(L, 1)) count++;
+    for (; lua_rawgeti(L, at, length + 1) != LUA_TNIL; lua_pop(L, 1))
+        length++;
+    for (; lua_next(L, at); lua_pop(L, 1))
+        count++;
     lua_createtable(L, length, count - length);
 }
 
@@ -84,7 +90,8 @@ void sandbox_compact(lua_State *L)
 
 /* ---- insert and remove ---- */
 
-/* Pops a value into the list. Each element is checked, because a metamethod may have redirected assignments. */
+/* Pops a value into the list. Each element is checked, because a metamethod may have redirected
+ * assignments. */
 static void set(lua_State *L, int list, lua_Integer index)
 {
     if (frozen_target_of(L, list) == TARGET_FROZEN) frozen_refuse(L);
@@ -96,10 +103,12 @@ static int table_insert(lua_State *L)
 {
     lua_Integer length = check_list(L, 1), at = length + 1;
     int arguments = lua_gettop(L);
-    if (arguments != 2 && arguments != 3) return luaL_error(L, "wrong number of arguments to 'insert'");
+    if (arguments != 2 && arguments != 3)
+        return luaL_error(L, "wrong number of arguments to 'insert'");
     if (arguments == 3) {
         at = luaL_checkinteger(L, 2);
-        luaL_argcheck(L, (lua_Unsigned)at - 1u < (lua_Unsigned)length + 1u, 2, "position out of bounds");
+        luaL_argcheck(L, (lua_Unsigned)at - 1u < (lua_Unsigned)length + 1u, 2,
+                      "position out of bounds");
     }
     if (sandbox_is_handle(L, 1)) {
         budget_of(L)->handles->insert(L, length, at);
@@ -118,7 +127,8 @@ static int table_remove(lua_State *L)
 {
     lua_Integer length = check_list(L, 1);
     lua_Integer at = luaL_optinteger(L, 2, length);
-    luaL_argcheck(L, at == length || (lua_Unsigned)at - 1u <= (lua_Unsigned)length, 2, "position out of bounds");
+    luaL_argcheck(L, at == length || (lua_Unsigned)at - 1u <= (lua_Unsigned)length, 2,
+                  "position out of bounds");
     if (sandbox_is_handle(L, 1)) return budget_of(L)->handles->remove(L, length, at);
     lua_geti(L, 1, at);
     if (at < length) budget_charge(L, (uint64_t)(length - at));
@@ -147,7 +157,8 @@ static int table_concat(lua_State *L)
         budget_charge(L, 1 + separator_size / BYTES_PER_STEP);
         lua_geti(L, 1, i);
         if (!lua_isstring(L, -1))
-            return luaL_error(L, "invalid value (at index %I) in table for 'concat'", (LUAI_UACINT)i);
+            return luaL_error(L, "invalid value (at index %I) in table for 'concat'",
+                              (LUAI_UACINT)i);
         numbers_prepare_text(L, -1);
         budget_charge_text(L, &text, lua_rawlen(L, -1));
         luaL_addvalue(&text);
@@ -164,9 +175,11 @@ static int table_unpack(lua_State *L)
     lua_Integer last = lua_isnoneornil(L, 3) ? check_list(L, 1) : luaL_checkinteger(L, 3);
     if (first > last) return 0;
     lua_Unsigned count = (lua_Unsigned)last - (lua_Unsigned)first;
-    if (count >= RESULTS_MAX || !lua_checkstack(L, (int)count + 1)) return luaL_error(L, "too many results to unpack");
+    if (count >= RESULTS_MAX || !lua_checkstack(L, (int)count + 1))
+        return luaL_error(L, "too many results to unpack");
     budget_charge(L, count);
-    for (; first < last; first++) lua_geti(L, 1, first);
+    for (; first < last; first++)
+        lua_geti(L, 1, first);
     lua_geti(L, 1, last);
     return (int)count + 1;
 }
@@ -177,7 +190,8 @@ static int table_pack(lua_State *L)
     budget_charge(L, (uint64_t)count);
     lua_createtable(L, count, 1);
     lua_insert(L, 1);
-    for (int i = count; i >= 1; i--) lua_rawseti(L, 1, i);
+    for (int i = count; i >= 1; i--)
+        lua_rawseti(L, 1, i);
     lua_pushinteger(L, count);
     lua_setfield(L, 1, "n");
     sandbox_compact(L);
@@ -186,19 +200,25 @@ static int table_pack(lua_State *L)
 
 static int table_move(lua_State *L)
 {
-    lua_Integer first = luaL_checkinteger(L, 2), last = luaL_checkinteger(L, 3), to = luaL_checkinteger(L, 4);
+    lua_Integer first = luaL_checkinteger(L, 2), last = luaL_checkinteger(L, 3),
+                to = luaL_checkinteger(L, 4);
     int target = lua_isnoneornil(L, 5) ? 1 : 5;
     lua_Integer length = check_list(L, 1);
     check_list(L, target);
     if (last >= first) {
-        luaL_argcheck(L, first > 0 || last < LUA_MAXINTEGER + first, 3, "too many elements to move");
+        luaL_argcheck(L, first > 0 || last < LUA_MAXINTEGER + first, 3,
+                      "too many elements to move");
         lua_Integer count = last - first + 1;
         luaL_argcheck(L, to <= LUA_MAXINTEGER - count + 1, 4, "destination wrap around");
         bool backward = to > first && to <= last && lua_compare(L, 1, target, LUA_OPEQ);
-        /* What lands within a list of the state is shifted at once, after the elements that make the list longer. */
-        bool may_shift =
-            sandbox_is_handle(L, 1) && lua_rawequal(L, 1, target) && first >= 1 && to >= 1 && last <= length;
-        lua_Integer within = !may_shift ? 0 : to + count - 1 <= length ? count : backward ? length + 1 - to : 0;
+        /* What lands within a list of the state is shifted at once, after the elements that make
+         * the list longer. */
+        bool may_shift = sandbox_is_handle(L, 1) && lua_rawequal(L, 1, target) && first >= 1 &&
+                         to >= 1 && last <= length;
+        lua_Integer within = !may_shift                 ? 0
+                             : to + count - 1 <= length ? count
+                             : backward                 ? length + 1 - to
+                                                        : 0;
         for (lua_Integer i = 0; i < count; i++) {
             if (count - i == within && budget_of(L)->handles->shift(L, first, within, to)) break;
             lua_Integer at = backward ? count - 1 - i : i;
@@ -213,8 +233,8 @@ static int table_move(lua_State *L)
 
 /* ---- sort ---- */
 
-/* Compares two elements. The stack has the list, the comparison or nil, and a table of the elements in their old
- * order. */
+/* Compares two elements. The stack has the list, the comparison or nil, and a table of the elements
+ * in their old order. */
 static bool comes_before(lua_State *L, uint32_t a, uint32_t b)
 {
     lua_pushvalue(L, 2);
@@ -239,7 +259,8 @@ static void merge_sort(lua_State *L, uint32_t *order, uint32_t count, uint32_t *
     uint32_t left = 0, right = middle, to = 0;
     while (left < middle && right < count)
         order[to++] = comes_before(L, order[right], spare[left]) ? order[right++] : spare[left++];
-    while (left < middle) order[to++] = spare[left++];
+    while (left < middle)
+        order[to++] = spare[left++];
 }
 
 static int table_sort(lua_State *L)
@@ -257,7 +278,8 @@ static int table_sort(lua_State *L)
         lua_rawseti(L, 3, i);
     }
     uint32_t *order = lua_newuserdatauv(L, (count + 1u) * 2 * sizeof *order, 0);
-    for (uint32_t i = 0; i < count; i++) order[i] = i;
+    for (uint32_t i = 0; i < count; i++)
+        order[i] = i;
     merge_sort(L, order, count, order + count + 1);
     if (sandbox_is_handle(L, 1)) {
         budget_of(L)->handles->permute(L, order, count);
@@ -280,8 +302,10 @@ bool sandbox_table_gathers(lua_CFunction function)
 void sandbox_table_functions(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"insert", table_insert}, {"remove", table_remove}, {"concat", table_concat}, {"unpack", table_unpack},
-        {"pack", table_pack},     {"move", table_move},     {"sort", table_sort},     {NULL, NULL},
+        {"insert", table_insert}, {"remove", table_remove},
+        {"concat", table_concat}, {"unpack", table_unpack},
+        {"pack", table_pack},     {"move", table_move},
+        {"sort", table_sort},     {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);
 }

@@ -1,10 +1,11 @@
 /*
  * HTTP connections: one request at a time each, so that pipelined answers stay in order.
  *
- * A client is bounded in three ways. Its next request is read only when at most ANSWERS_AHEAD bytes of answers wait.
- * Reading stops while more than INPUT_AHEAD bytes of requests wait. A connection that completes no request, or
- * takes no answer, for http_idle_ms is closed by a sweep over all connections. A large body is read only when the
- * budget (server/budget.h) has memory for all of it.
+ * A client is bounded in three ways. Its next request is read only when at most ANSWERS_AHEAD bytes
+ * of answers wait. Reading stops while more than INPUT_AHEAD bytes of requests wait. A connection
+ * that completes no request, or takes no answer, for http_idle_ms is closed by a sweep over all
+ * connections. A large body is read only when the budget (server/budget.h) has memory for all of
+ * it.
  */
 #include "server/http/connection.h"
 
@@ -20,11 +21,13 @@
 
 #define INPUT_AHEAD   (64 * 1024)
 #define ANSWERS_AHEAD (64 * 1024)
-#define BODY_AHEAD    (256 * 1024)  /* unsent bytes of an endless body */
-#define TURN_BYTES    (1024 * 1024) /* when a turn has served so many bytes of large bodies, the others wait */
-#define RESERVED_MS   1000          /* a connection beyond clients_max that sends nothing for this long is closed */
-#define SWEEP_MS_MIN  20
-#define SWEEP_MS_MAX  1000
+#define BODY_AHEAD    (256 * 1024) /* unsent bytes of an endless body */
+/* when a turn has served so many bytes of large bodies, the others wait */
+#define TURN_BYTES (1024 * 1024)
+/* a connection beyond clients_max that sends nothing for this long is closed */
+#define RESERVED_MS  1000
+#define SWEEP_MS_MIN 20
+#define SWEEP_MS_MAX 1000
 
 static const struct connection_type web_type;
 
@@ -35,7 +38,8 @@ static bool is_busy(const void *connection)
     return ((const struct web_connection *)connection)->busy;
 }
 
-/* Frees what is no longer needed, unless the current request is in use. The parser is most of a connection's memory. */
+/* Frees what is no longer needed, unless the current request is in use. The parser is most of a
+ * connection's memory. */
 static void release_memory(struct web_connection *connection)
 {
     bool closed = connection->base.stream == NULL;
@@ -59,22 +63,27 @@ static bool is_overdue(const struct web_connection *connection, uint64_t now_ms)
 {
     uint64_t idle_ms = connection->base.server->settings->http_idle_ms;
     bool wastes_reserve = connection->base.reserved && !connection->busy;
-    if (wastes_reserve && now_ms - net_stream_active_ms(connection->base.stream) > RESERVED_MS) return true;
-    if (connection->live && connection->base.ended) return true; /* the client left before its stream began */
+    if (wastes_reserve && now_ms - net_stream_active_ms(connection->base.stream) > RESERVED_MS)
+        return true;
+    /* the client left before its stream began */
+    if (connection->live && connection->base.ended) return true;
     if (net_stream_queued(connection->base.stream) > 0)
         return now_ms - net_stream_active_ms(connection->base.stream) > idle_ms;
     return !connection->busy && now_ms - connection->quiet_since_ms > idle_ms;
 }
 
-/* api.authenticate and handlers decide only once about a stream. So the stream ends after a deploy, and a user's stream
- * also after user_stream_ms. A handler's own events may not be resumable, so they last until the user's `expires`. */
+/* api.authenticate and handlers decide only once about a stream. So the stream ends after a deploy,
+ * and a user's stream also after user_stream_ms. A handler's own events may not be resumable, so
+ * they last until the user's `expires`. */
 static bool must_ask_again(const struct web_connection *connection)
 {
     const struct server *server = connection->base.server;
     const struct access *access = &connection->base.principal.access;
-    if (!connection->endless || (access->role != ROLE_USER && connection->stats == NULL)) return false;
+    if (!connection->endless || (access->role != ROLE_USER && connection->stats == NULL))
+        return false;
     if (connection->stats_outline != server->app.outlines) return true;
-    return access->role == ROLE_USER && (connection->source.gone != NULL || access->user_until_ms == 0) &&
+    return access->role == ROLE_USER &&
+           (connection->source.gone != NULL || access->user_until_ms == 0) &&
            net_now_us() - connection->began_us > server->settings->user_stream_ms * 1000;
 }
 
@@ -82,14 +91,16 @@ static void sweep(uv_timer_t *timer)
 {
     struct server *server = timer->data;
     bool any = false;
-    for (struct connection *at = LIST_FIRST(&server->connections.all), *next; at != NULL; at = next) {
+    for (struct connection *at = LIST_FIRST(&server->connections.all), *next; at != NULL;
+         at = next) {
         next = LIST_NEXT(at, link);
         if (at->type != &web_type) continue;
         any = true;
         if (is_overdue((struct web_connection *)at, net_turn_ms(server->net))) {
             web_close(at);
         } else if (must_ask_again((struct web_connection *)at)) {
-            buffer_append_text(net_stream_output(at->stream), "retry: 100\n\n"); /* client.js knows this line */
+            /* client.js knows this line */
+            buffer_append_text(net_stream_output(at->stream), "retry: 100\n\n");
             connection_finish(at);
         }
     }
@@ -99,28 +110,29 @@ static void sweep(uv_timer_t *timer)
 /* ---- input ---- */
 
 /* After bytes that are not valid HTTP, nothing on this connection can be understood. */
-static void refuse(struct web_connection *connection, enum error_code code, const struct error *error)
+static void refuse(struct web_connection *connection, enum error_code code,
+                   const struct error *error)
 {
     int status = http_error_status(connection->parser, code);
-    log_write(LOG_LEVEL_DEBUG, "http", "refused a request from %s: %s", net_stream_name(connection->base.stream),
-              error->text);
+    log_write(LOG_LEVEL_DEBUG, "http", "refused a request from %s: %s",
+              net_stream_name(connection->base.stream), error->text);
     cors_prepare(connection, http_head(connection->parser));
-    http_write_error(net_stream_output(connection->base.stream), code, status, error->text, connection->cors, false,
-                     false);
+    http_write_error(net_stream_output(connection->base.stream), code, status, error->text,
+                     connection->cors, false, false);
     connection_finish(&connection->base);
 }
 
-enum error_code web_identify(struct web_connection *connection, const struct http_request *http, bool for_app,
-                             struct error *error)
+enum error_code web_identify(struct web_connection *connection, const struct http_request *http,
+                             bool for_app, struct error *error)
 {
-    enum error_code code =
-        auth_identify_http(connection->base.server, &connection->base.principal, http, for_app, error);
+    enum error_code code = auth_identify_http(connection->base.server, &connection->base.principal,
+                                              http, for_app, error);
     if (code != ERROR_OK) connection_deny(&connection->base, http->path);
     return code;
 }
 
-/* A body is kept in memory until it is complete. So anonymous clients may send one only if the app is public,
- * or may have users. */
+/* A body is kept in memory until it is complete. So anonymous clients may send one only if the app
+ * is public, or may have users. */
 static bool may_send_body(struct web_connection *connection, struct error *error)
 {
     const struct http_request *head = http_head(connection->parser);
@@ -133,7 +145,8 @@ static bool may_send_body(struct web_connection *connection, struct error *error
     return false;
 }
 
-/* Reads one request, or as much of it as has arrived. Returns true if the caller is to call again. */
+/* Reads one request, or as much of it as has arrived. Returns true if the caller is to call
+ * again. */
 static bool take_request(struct web_connection *connection)
 {
     struct net_stream *stream = connection->base.stream;
@@ -191,9 +204,11 @@ static bool reserve_body(struct web_connection *connection)
     const struct server *server = connection->base.server;
     if (parser == NULL) return budget_claim(&connection->base, 0, 0, false);
     size_t arrived = http_body_bytes(parser), needed = http_body_announced(parser);
-    if (needed == 0) needed = budget_for_request(server, arrived, server->settings->http_body_bytes_max);
+    if (needed == 0)
+        needed = budget_for_request(server, arrived, server->settings->http_body_bytes_max);
     if (needed <= SMALL_REQUEST_BYTES) needed = 0;
-    if (needed > 0 && budget_claim(&connection->base, http_head_bytes(parser), needed, false)) return true;
+    if (needed > 0 && budget_claim(&connection->base, http_head_bytes(parser), needed, false))
+        return true;
     return budget_claim(&connection->base, http_head_bytes(parser) + arrived, needed, false);
 }
 
@@ -202,7 +217,8 @@ static void pump(void *context)
     struct web_connection *connection = context;
     if (connection->pumping) return;
     connection->pumping = true;
-    while (take_request(connection)) continue;
+    while (take_request(connection))
+        continue;
     connection->pumping = false;
     struct net_stream *stream = connection->base.stream;
     release_memory(connection);
@@ -283,7 +299,8 @@ static void count_response(const struct web_connection *connection, int status)
     metrics->responses[status >= 100 && status < 600 ? status / 100 : 0]++;
     uint64_t took_us = net_now_us() - connection->began_us;
     histogram_observe(&metrics->http[connection->route], took_us);
-    if (connection->stats != NULL && connection->stats_outline == connection->base.server->app.outlines)
+    if (connection->stats != NULL &&
+        connection->stats_outline == connection->base.server->app.outlines)
         stats_count(connection->stats, took_us * 1000, status >= 500, status >= 400);
 }
 
@@ -296,7 +313,8 @@ static void answered(struct web_connection *connection)
     connection->quiet_since_ms = net_turn_ms(connection->base.server->net);
     if (!keeps_alive(connection)) {
         connection_finish(&connection->base);
-    } else if (!connection->pumping && (connection->base.ended || net_stream_input(connection->base.stream).size > 0)) {
+    } else if (!connection->pumping &&
+               (connection->base.ended || net_stream_input(connection->base.stream).size > 0)) {
         connection_wake(connection); /* this may be called from within the host */
     }
 }
@@ -306,7 +324,8 @@ void web_send(struct web_connection *connection, const struct http_response *res
     struct slice failure;
     if (connection->endless) {
         if (response->status >= 400 && mp_map_get(response->body, "error", &failure))
-            live_write_json(net_stream_output(connection->base.stream), "event: failed\ndata: ", failure);
+            live_write_json(net_stream_output(connection->base.stream),
+                            "event: failed\ndata: ", failure);
         connection_finish(&connection->base);
         return;
     }
@@ -324,8 +343,9 @@ void web_send(struct web_connection *connection, const struct http_response *res
     sent.is_private = connection->base.principal.access.role == ROLE_USER;
     bool head_only = http_head_only(connection->parser);
     enum answer_format format = sent.kind == HTTP_BODY_VALUE ? ANSWER_JSON : ANSWER_BYTES;
-    struct net_shared *body =
-        sent.kind != HTTP_BODY_NONE ? answers_share(connection->base.server, format, sent.body) : NULL;
+    struct net_shared *body = sent.kind != HTTP_BODY_NONE
+                                  ? answers_share(connection->base.server, format, sent.body)
+                                  : NULL;
     struct buffer *out = net_stream_output(connection->base.stream);
     if (body == NULL)
         http_write_response(out, &sent, keep_alive, head_only);
@@ -335,12 +355,14 @@ void web_send(struct web_connection *connection, const struct http_response *res
     answered(connection);
 }
 
-void web_send_error(struct web_connection *connection, int status, const char *allowed, const struct reply *error)
+void web_send_error(struct web_connection *connection, int status, const char *allowed,
+                    const struct reply *error)
 {
     struct buffer body = {0};
     struct mp_map map = mp_map_begin(&body);
     mp_write_raw(mp_put(&map, "error"), error->body);
-    const struct http_header header = {slice_text("allow"), slice_text(allowed != NULL ? allowed : "")};
+    const struct http_header header = {slice_text("allow"),
+                                       slice_text(allowed != NULL ? allowed : "")};
     const struct http_response response = {.status = status,
                                            .headers = &header,
                                            .header_count = allowed != NULL,
@@ -353,17 +375,20 @@ void web_send_error(struct web_connection *connection, int status, const char *a
 void web_reply(struct web_connection *connection, const struct reply *reply)
 {
     if (reply->code == ERROR_OK)
-        web_send(connection, &(struct http_response){.status = 200, .kind = HTTP_BODY_VALUE, .body = reply->body});
+        web_send(connection, &(struct http_response){
+                                 .status = 200, .kind = HTTP_BODY_VALUE, .body = reply->body});
     else
         web_send_error(connection, reply_http_status(reply), NULL, reply);
 }
 
-/* Is the value a `command_failed`, alone or as {"error": ...}? Sets *failure to the error itself. */
+/* Is the value a `command_failed`, alone or as {"error": ...}? Sets *failure to the error
+ * itself. */
 static bool is_failure(struct slice value, struct slice *failure)
 {
     struct slice code;
     if (!mp_map_get(value, "error", failure)) *failure = value;
-    return mp_get_string(*failure, "code", &code) && slice_equal(code, slice_text(error_name(ERROR_COMMAND_FAILED)));
+    return mp_get_string(*failure, "code", &code) &&
+           slice_equal(code, slice_text(error_name(ERROR_COMMAND_FAILED)));
 }
 
 const struct reply *web_hide_failure(const struct web_connection *connection, struct slice failure)
@@ -374,12 +399,13 @@ const struct reply *web_hide_failure(const struct web_connection *connection, st
     char id[LOG_ID_SIZE];
     log_new_id(id);
     log_write(LOG_LEVEL_ERROR, "app", "id %s: a command or query for %s failed: %.*s | %.*s", id,
-              net_stream_name(connection->base.stream), (int)message.size, (const char *)message.data,
-              (int)traceback.size, (const char *)traceback.data);
+              net_stream_name(connection->base.stream), (int)message.size,
+              (const char *)message.data, (int)traceback.size, (const char *)traceback.data);
     struct server *server = connection->base.server;
     buffer_clear(&server->error_body);
     reply_write_logged(&server->error_body, ERROR_COMMAND_FAILED, id,
-                       "a command or query of the app failed, and changed nothing: find this id in the node's log");
+                       "a command or query of the app failed, and changed nothing: find this id in "
+                       "the node's log");
     server->error = (struct reply){ERROR_COMMAND_FAILED, buffer_slice(&server->error_body)};
     return &server->error;
 }
@@ -390,7 +416,8 @@ void web_send_routed(struct web_connection *connection, const struct http_respon
     if (!auth_recheck(connection->base.server, &connection->base.principal))
         web_close(connection);
     else if (response->status >= 400 && response->kind == HTTP_BODY_VALUE &&
-             connection->base.principal.access.role < ROLE_OPERATE && is_failure(response->body, &failure))
+             connection->base.principal.access.role < ROLE_OPERATE &&
+             is_failure(response->body, &failure))
         web_send_error(connection, response->status, NULL, web_hide_failure(connection, failure));
     else
         web_send(connection, response);
@@ -399,7 +426,8 @@ void web_send_routed(struct web_connection *connection, const struct http_respon
 static void relay_answered(const struct pending *pending, const struct reply *reply)
 {
     struct web_connection *connection = pending->owner;
-    if (reply->code == ERROR_COMMAND_FAILED && connection->base.principal.access.role < ROLE_OPERATE)
+    if (reply->code == ERROR_COMMAND_FAILED &&
+        connection->base.principal.access.role < ROLE_OPERATE)
         reply = web_hide_failure(connection, reply->body);
     web_reply(connection, reply);
 }
@@ -430,10 +458,12 @@ uint64_t web_wait(struct web_connection *connection)
     return web_hold(connection, (struct pending){wait_answered, .owner = connection});
 }
 
-enum error_code web_may_administer(struct web_connection *connection, struct slice action, struct error *error)
+enum error_code web_may_administer(struct web_connection *connection, struct slice action,
+                                   struct error *error)
 {
     char method[64];
-    snprintf(method, sizeof method, "admin/%.*s", (int)(action.size < 50 ? action.size : 50), action.data);
+    snprintf(method, sizeof method, "admin/%.*s", (int)(action.size < 50 ? action.size : 50),
+             action.data);
     const struct operation *operation = operation_of_method(slice_text(method), &(struct slice){0});
     enum role needed = operation != NULL ? operation->role : ROLE_OPERATE;
     return connection_admit(&connection->base, operation, needed, slice_text(method), error);
@@ -447,7 +477,8 @@ void web_begin_body(struct web_connection *connection, const char *headers, uint
     assert(connection->busy);
     buffer_append_format(out, "HTTP/1.1 200 OK\r\n%s", headers);
     if (connection->cors != NULL) buffer_append_text(out, connection->cors);
-    if (size == WEB_ENDLESS || !keeps_alive(connection)) buffer_append_text(out, "connection: close\r\n");
+    if (size == WEB_ENDLESS || !keeps_alive(connection))
+        buffer_append_text(out, "connection: close\r\n");
     if (size != WEB_ENDLESS) buffer_append_format(out, "content-length: %" PRIu64 "\r\n", size);
     buffer_append_text(out, "\r\n");
     net_stream_want_drained(connection->base.stream);
@@ -456,10 +487,11 @@ void web_begin_body(struct web_connection *connection, const char *headers, uint
 
 void web_begin_events(struct web_connection *connection)
 {
-    web_begin_body(connection,
-                   "content-type: text/event-stream\r\ncache-control: no-store\r\n"
-                   "x-accel-buffering: no\r\n" /* nginx would hold events back until it has some kilobytes */,
-                   WEB_ENDLESS);
+    web_begin_body(
+        connection,
+        "content-type: text/event-stream\r\ncache-control: no-store\r\n"
+        "x-accel-buffering: no\r\n" /* nginx would hold events back until it has some kilobytes */,
+        WEB_ENDLESS);
     buffer_append_text(net_stream_output(connection->base.stream), "retry: 1000\n\n");
     connection->endless = true;
     release_memory(connection);
@@ -473,12 +505,13 @@ enum error_code web_still_valid(struct web_connection *connection, struct error 
                : auth_still_valid(base->server, &base->principal.access, error);
 }
 
-enum error_code web_write_events(struct web_connection *connection, struct slice text, void (*wanted)(void *context),
-                                 void *context, struct error *error)
+enum error_code web_write_events(struct web_connection *connection, struct slice text,
+                                 void (*wanted)(void *context), void *context, struct error *error)
 {
     if (web_still_valid(connection, error) != ERROR_OK) return error->code;
     if (!connection->endless) {
-        if (users_add_streams(connection->base.server, &connection->base.principal, 1, error) != ERROR_OK)
+        if (users_add_streams(connection->base.server, &connection->base.principal, 1, error) !=
+            ERROR_OK)
             return error->code;
         web_begin_events(connection);
     }

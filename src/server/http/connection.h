@@ -1,4 +1,5 @@
-/* An HTTP connection, as the files of server/ see it. exchange.h has the functions that the rest of the node uses. */
+/* An HTTP connection, as the files of server/ see it. exchange.h has the functions that the rest of
+ * the node uses. */
 #ifndef MOONCLAVE_SERVER_HTTP_CONNECTION_H
 #define MOONCLAVE_SERVER_HTTP_CONNECTION_H
 
@@ -19,10 +20,10 @@ struct web_connection {
     struct connection base;
     struct http_connection *parser;
     web_handler *handler;
-    bool busy;                /* a request is being answered */
-    bool live;                /* that request is a live query, which ends when the client sends no more */
-    bool endless;             /* its answer is a stream of events, so no other request follows */
-    bool pumping;             /* input is being served, so the connection must not be freed yet */
+    bool busy;    /* a request is being answered */
+    bool live;    /* that request is a live query, which ends when the client sends no more */
+    bool endless; /* its answer is a stream of events, so no other request follows */
+    bool pumping; /* input is being served, so the connection must not be freed yet */
     struct web_source source; /* zero unless the answer comes in pieces */
     uint64_t quiet_since_ms;  /* no whole request has come since then */
     uint64_t began_us;        /* when the current request was complete */
@@ -34,23 +35,27 @@ struct web_connection {
 
 /* ---- connection.c ---- */
 
-void web_accept(struct server *server, struct net_stream *stream, web_handler *handler); /* takes the stream */
+/* takes the stream */
+void web_accept(struct server *server, struct net_stream *stream, web_handler *handler);
 void web_close(void *connection); /* closes at once: the rest of the answer is not sent */
 /* Sets the client's identity from the request, and records a refusal. See auth_identify_http. */
-enum error_code web_identify(struct web_connection *connection, const struct http_request *http, bool for_app,
-                             struct error *error);
+enum error_code web_identify(struct web_connection *connection, const struct http_request *http,
+                             bool for_app, struct error *error);
 void web_send(struct web_connection *connection, const struct http_response *response);
 /* Answers with an error and this status. `allowed` is the value of an Allow header, or null. */
-void web_send_error(struct web_connection *connection, int status, const char *allowed, const struct reply *error);
+void web_send_error(struct web_connection *connection, int status, const char *allowed,
+                    const struct reply *error);
 
-/* Logs a `command_failed`, and returns the error that a client gets who may not see its text and traceback. */
+/* Logs a `command_failed`, and returns the error that a client gets who may not see its text and
+ * traceback. */
 const struct reply *web_hide_failure(const struct web_connection *connection, struct slice failure);
 
-/* Begins an answer whose body comes from connection->source. `headers` are whole lines. `size` is that of the body, or
- * WEB_ENDLESS if the body ends with the connection. */
+/* Begins an answer whose body comes from connection->source. `headers` are whole lines. `size` is
+ * that of the body, or WEB_ENDLESS if the body ends with the connection. */
 #define WEB_ENDLESS UINT64_MAX
 void web_begin_body(struct web_connection *connection, const char *headers, uint64_t size);
-void web_begin_events(struct web_connection *connection); /* begins an endless body of server-sent events */
+/* begins an endless body of server-sent events */
+void web_begin_events(struct web_connection *connection);
 /* Appends to the body. `wanted` follows, unless these bytes are the last. */
 void web_write(struct web_connection *connection, struct slice bytes, bool last);
 /* Returns where to append to an endless body. Null: the client is behind, and `wanted` follows. */
@@ -59,7 +64,8 @@ struct buffer *web_body(struct web_connection *connection);
 /* ---- ../live.c ---- */
 
 /* Does live_begin, or refuses the request if its user has too many live queries. */
-void web_begin_live(struct web_connection *connection, const struct request *query, const struct live_options *how);
+void web_begin_live(struct web_connection *connection, const struct request *query,
+                    const struct live_options *how);
 
 /* ---- cors.c ---- */
 
@@ -70,13 +76,14 @@ void cors_answer_preflight(struct web_connection *connection);
 
 /* ---- static.c ---- */
 
-/* Answers with a file of the app's public/, of the node's page or of the guide. Returns false if the request is for
- * something else. */
+/* Answers with a file of the app's public/, of the node's page or of the guide. Returns false if
+ * the request is for something else. */
 bool static_serve(struct web_connection *connection, const struct http_request *http);
 
 /* ---- download.c ---- */
 
 /* Answers with a backup. OVERLOADED: too many backups are open. */
-enum error_code download_begin(struct web_connection *connection, const struct request *options, struct error *error);
+enum error_code download_begin(struct web_connection *connection, const struct request *options,
+                               struct error *error);
 
 #endif

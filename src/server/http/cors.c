@@ -1,4 +1,5 @@
-/* The headers that let a page of another origin use the node (Fetch standard, CORS protocol). auth.c says which may. */
+/* The headers that let a page of another origin use the node (Fetch standard, CORS protocol).
+ * auth.c says which may. */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "server/http/connection.h"
@@ -7,7 +8,8 @@
 static void add_header(struct buffer *lines, const char *name, struct slice value)
 {
     if (value.size > 0 && http_header_is_valid(&(struct http_header){slice_text(name), value}))
-        buffer_append_format(lines, "%s: %.*s\r\n", name, (int)value.size, (const char *)value.data);
+        buffer_append_format(lines, "%s: %.*s\r\n", name, (int)value.size,
+                             (const char *)value.data);
 }
 
 void cors_prepare(struct web_connection *connection, const struct http_request *http)
@@ -21,7 +23,8 @@ void cors_prepare(struct web_connection *connection, const struct http_request *
     if (!page.by_node && !page.by_app) return;
     add_header(&lines, "access-control-allow-origin", page.origin);
     add_header(&lines, "vary", slice_text("origin"));
-    if (page.with_cookies) add_header(&lines, "access-control-allow-credentials", slice_text("true"));
+    if (page.with_cookies)
+        add_header(&lines, "access-control-allow-credentials", slice_text("true"));
     if (mp_get_string(outline_cors(server->app.outline), "expose", &names))
         add_header(&lines, "access-control-expose-headers", names);
     buffer_append_byte(&lines, 0);
@@ -32,22 +35,27 @@ bool cors_is_preflight(const struct http_request *http)
 {
     struct slice method;
     return slice_equal(http->method, slice_text("OPTIONS")) &&
-           http_single_header(http, "access-control-request-method", &method, NULL) == ERROR_OK && method.size > 0;
+           http_single_header(http, "access-control-request-method", &method, NULL) == ERROR_OK &&
+           method.size > 0;
 }
 
 void cors_answer_preflight(struct web_connection *connection)
 {
     struct buffer names = {0};
     struct slice own;
-    buffer_append_text(&names, "authorization, content-type, idempotency-key, moonclave-session, moonclave-sequence, "
-                               "last-event-id");
+    buffer_append_text(
+        &names,
+        "authorization, content-type, idempotency-key, moonclave-session, moonclave-sequence, "
+        "last-event-id");
     if (mp_get_string(outline_cors(connection->base.server->app.outline), "headers", &own))
         buffer_append_format(&names, ", %.*s", (int)own.size, (const char *)own.data);
     const struct http_header headers[] = {
-        {slice_text("access-control-allow-methods"), slice_text("GET, HEAD, POST, PUT, PATCH, DELETE")},
+        {slice_text("access-control-allow-methods"),
+         slice_text("GET, HEAD, POST, PUT, PATCH, DELETE")},
         {slice_text("access-control-allow-headers"), buffer_slice(&names)},
         {slice_text("access-control-max-age"), slice_text("600")},
     };
-    web_send(connection, &(struct http_response){.status = 204, .headers = headers, .header_count = 3});
+    web_send(connection,
+             &(struct http_response){.status = 204, .headers = headers, .header_count = 3});
     buffer_deinit(&names);
 }

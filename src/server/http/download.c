@@ -23,7 +23,8 @@ static void end(void *context)
 static void wanted(void *context)
 {
     struct download *download = context;
-    if (!download->ports->backup_is_busy(download->backup)) download->ports->backup_next(download->backup);
+    if (!download->ports->backup_is_busy(download->backup))
+        download->ports->backup_next(download->backup);
 }
 
 static void begin_body(struct download *download, struct slice head)
@@ -69,7 +70,8 @@ static void answered(void *context, const struct reply *reply)
     }
 }
 
-enum error_code download_begin(struct web_connection *connection, const struct request *options, struct error *error)
+enum error_code download_begin(struct web_connection *connection, const struct request *options,
+                               struct error *error)
 {
     const struct server_ports *ports = &connection->base.server->ports;
     struct download *download = memory_alloc(sizeof *download);

@@ -1,8 +1,9 @@
 /*
  * How code outside server/ answers an HTTP request that the server has passed to it.
  *
- * A connection serves one request at a time, which gets exactly one answer. An answer may free the connection. Code
- * that keeps the connection beyond the current call must use web_hold or web_wait, because the client may leave.
+ * A connection serves one request at a time, which gets exactly one answer. An answer may free the
+ * connection. Code that keeps the connection beyond the current call must use web_hold or web_wait,
+ * because the client may leave.
  */
 #ifndef MOONCLAVE_SERVER_HTTP_EXCHANGE_H
 #define MOONCLAVE_SERVER_HTTP_EXCHANGE_H
@@ -11,41 +12,45 @@
 
 /* Adds a pending request that is cancelled if the connection ends, and returns its id. */
 uint64_t web_hold(struct web_connection *connection, struct pending pending);
-/* Returns a request id. pending_reply with this id answers the request, unless the client has left. */
+/* Returns a request id. pending_reply with this id answers the request, unless the client has
+ * left. */
 uint64_t web_wait(struct web_connection *connection);
 
 /* Answers with the reply's value, or with its error. */
 void web_reply(struct web_connection *connection, const struct reply *reply);
 /* Answers with an error. `message` may be null. */
 void web_fail(struct web_connection *connection, enum error_code code, const char *message);
-/* Answers with an error, as web_fail does. But a live query that asks for a stream, and may succeed later, gets a
- * stream that ends at once, so that a browser tries again. */
-void web_refuse(struct web_connection *connection, const struct http_request *http, enum error_code code,
-                const char *message);
-/* Answers with the response of a route of api.lua. Below the role operate, the text and traceback of a `command_failed`
- * go to the log instead. If the client's token is no longer valid, the connection is closed, because a refusal would
- * claim that nothing was done. */
+/* Answers with an error, as web_fail does. But a live query that asks for a stream, and may succeed
+ * later, gets a stream that ends at once, so that a browser tries again. */
+void web_refuse(struct web_connection *connection, const struct http_request *http,
+                enum error_code code, const char *message);
+/* Answers with the response of a route of api.lua. Below the role operate, the text and traceback
+ * of a `command_failed` go to the log instead. If the client's token is no longer valid, the
+ * connection is closed, because a refusal would claim that nothing was done. */
 void web_send_routed(struct web_connection *connection, const struct http_response *response);
 /* Submits the command of cluster.relay, and answers with its reply. */
 void web_relay(struct web_connection *connection, const struct request *request);
 /* Answers with the live query that a handler has returned. `query` is its body. */
-void web_relay_live(struct web_connection *connection, const struct http_request *http, struct slice query);
-/* Begins or continues an answer of server-sent events, and calls `wanted` when the text has been sent. Any other answer
- * ends the stream, an error with the event `failed`. After an error here, the caller must give such an answer.
- * UNAUTHORIZED: see web_still_valid. OVERLOADED: the user has too many streams. */
-enum error_code web_write_events(struct web_connection *connection, struct slice text, void (*wanted)(void *context),
-                                 void *context, struct error *error);
+void web_relay_live(struct web_connection *connection, const struct http_request *http,
+                    struct slice query);
+/* Begins or continues an answer of server-sent events, and calls `wanted` when the text has been
+ * sent. Any other answer ends the stream, an error with the event `failed`. After an error here,
+ * the caller must give such an answer. UNAUTHORIZED: see web_still_valid. OVERLOADED: the user has
+ * too many streams. */
+enum error_code web_write_events(struct web_connection *connection, struct slice text,
+                                 void (*wanted)(void *context), void *context, struct error *error);
 /* UNAUTHORIZED: the credentials with which the request came have expired or were revoked. */
 enum error_code web_still_valid(struct web_connection *connection, struct error *error);
-/* Goes on with a request for which api.authenticate has given this answer (server/users.h). `current` is false if the
- * answer may come from an earlier version of the app. */
-void web_authenticated(struct web_connection *connection, const struct http_request *http, struct slice answer,
-                       bool current);
+/* Goes on with a request for which api.authenticate has given this answer (server/users.h).
+ * `current` is false if the answer may come from an earlier version of the app. */
+void web_authenticated(struct web_connection *connection, const struct http_request *http,
+                       struct slice answer, bool current);
 /* Checks the client's role and routes its request, from the beginning. */
 void web_dispatch(struct web_connection *connection, const struct http_request *http);
 
-/* Checks that the client may have this action of cluster.admin done: a route must not lend a client more than its token
- * allows. UNAUTHORIZED, FORBIDDEN, UNAVAILABLE. */
-enum error_code web_may_administer(struct web_connection *connection, struct slice action, struct error *error);
+/* Checks that the client may have this action of cluster.admin done: a route must not lend a client
+ * more than its token allows. UNAUTHORIZED, FORBIDDEN, UNAVAILABLE. */
+enum error_code web_may_administer(struct web_connection *connection, struct slice action,
+                                   struct error *error);
 
 #endif

@@ -1,4 +1,5 @@
-/* Routes an HTTP request: to a static file, to a route of the app's api.lua, or to one of the node's operations. */
+/* Routes an HTTP request: to a static file, to a route of the app's api.lua, or to one of the
+ * node's operations. */
 #include "base/msgpack/mp.h"
 #include "base/uri.h"
 #include "protocol/http/json.h"
@@ -18,7 +19,8 @@ struct call {
 
 /* ---- requests for the host ---- */
 
-static enum error_code read_json(const struct call *call, bool for_app, struct buffer *out, struct error *error)
+static enum error_code read_json(const struct call *call, bool for_app, struct buffer *out,
+                                 struct error *error)
 {
     const struct http_request *http = call->http;
     if (budget_check_json(call->server, http->body, error) != ERROR_OK) return error->code;
@@ -28,12 +30,14 @@ static enum error_code read_json(const struct call *call, bool for_app, struct b
     struct error why;
     if (code != ERROR_OK) return code;
     code = for_app ? json_to_data(http->body, out, &why) : json_to_value(http->body, out, &why);
-    return code == ERROR_OK ? code : error_set(error, code, "the body, read as JSON: %.400s", why.text);
+    return code == ERROR_OK ? code
+                            : error_set(error, code, "the body, read as JSON: %.400s", why.text);
 }
 
-/* Writes [name, arguments]. The arguments are the body's JSON, or the remaining parameters of the query string. */
-static enum error_code write_call(const struct call *call, struct slice arguments, struct buffer *out,
-                                  struct error *error)
+/* Writes [name, arguments]. The arguments are the body's JSON, or the remaining parameters of the
+ * query string. */
+static enum error_code write_call(const struct call *call, struct slice arguments,
+                                  struct buffer *out, struct error *error)
 {
     const char *name = strchr(call->operation->method, '/') + 1;
     enum request_kind kind = call->operation->kind;
@@ -57,7 +61,8 @@ static enum error_code write_call(const struct call *call, struct slice argument
         struct mp_map map = mp_map_begin(out);
         mp_write_string(mp_put(&map, "id"), buffer_slice(&decoded));
     } else if (body.size > 0 && arguments.size > 0) {
-        code = error_set(error, ERROR_BAD_REQUEST, "arguments are in the body or in the query string, not in both");
+        code = error_set(error, ERROR_BAD_REQUEST,
+                         "arguments are in the body or in the query string, not in both");
     } else if (body.size > 0) {
         code = read_json(call, kind != REQUEST_ADMIN, out, error);
     } else if (arguments.size > 0) {
@@ -69,18 +74,20 @@ static enum error_code write_call(const struct call *call, struct slice argument
     return code;
 }
 
-static enum error_code write_session(const struct call *call, struct request *request, struct buffer *out,
-                                     struct error *error)
+static enum error_code write_session(const struct call *call, struct request *request,
+                                     struct buffer *out, struct error *error)
 {
     enum session_action action = call->operation->session;
     struct slice json = call->http->body;
     struct buffer value = {0};
     uint64_t acknowledged = 0;
-    if (action != SESSION_OPEN && (!options_number(call->rest, &request->session) || request->session == 0))
+    if (action != SESSION_OPEN &&
+        (!options_number(call->rest, &request->session) || request->session == 0))
         return error_set(error, ERROR_BAD_REQUEST, "a session is named by its number");
-    bool valid = action != SESSION_RENEW || json.size == 0 ||
-                 (json.size <= SMALL_REQUEST_BYTES && json_to_value(json, &value, NULL) == ERROR_OK &&
-                  mp_get_u64(buffer_slice(&value), "acknowledged", &acknowledged));
+    bool valid =
+        action != SESSION_RENEW || json.size == 0 ||
+        (json.size <= SMALL_REQUEST_BYTES && json_to_value(json, &value, NULL) == ERROR_OK &&
+         mp_get_u64(buffer_slice(&value), "acknowledged", &acknowledged));
     session_body_write(out, action, acknowledged);
     buffer_deinit(&value);
     if (valid) return ERROR_OK;
@@ -89,44 +96,57 @@ static enum error_code write_session(const struct call *call, struct request *re
                      "all before it, the client has}, or empty");
 }
 
-/* A `wait` that options_take_live has left is a mistake, unless the query declares it. `body` is from write_call. */
-static enum error_code check_wait(const struct fsm *fsm, struct slice arguments, struct slice body, struct error *error)
+/* A `wait` that options_take_live has left is a mistake, unless the query declares it. `body` is
+ * from write_call. */
+static enum error_code check_wait(const struct fsm *fsm, struct slice arguments, struct slice body,
+                                  struct error *error)
 {
     struct mp_reader reader = mp_reader_of(body);
     struct slice name, declared, value;
     char text[NAME_MAX_BYTES + 1];
     if (!mp_map_get(arguments, "wait", &value) || !mp_read_array(&reader, &(uint32_t){0}) ||
-        !mp_read_string(&reader, &name) || !fsm_has_query(fsm, name) || !slice_to_text(name, text, sizeof text))
+        !mp_read_string(&reader, &name) || !fsm_has_query(fsm, name) ||
+        !slice_to_text(name, text, sizeof text))
         return ERROR_OK;
-    if (mp_map_get(fsm_types(fsm), text, &declared) && mp_map_get(declared, "wait", &value)) return ERROR_OK;
-    return error_set(error, ERROR_BAD_REQUEST,
-                     "wait is a time with a unit, as in 500ms, 30s or 5m, and is not used "
-                     "with live. If the query has an argument named wait, declare it in fsm.arguments");
+    if (mp_map_get(fsm_types(fsm), text, &declared) && mp_map_get(declared, "wait", &value))
+        return ERROR_OK;
+    return error_set(
+        error, ERROR_BAD_REQUEST,
+        "wait is a time with a unit, as in 500ms, 30s or 5m, and is not used "
+        "with live. If the query has an argument named wait, declare it in fsm.arguments");
 }
 
-/* Refuses a command without a key or a session if api.require_key covers it. api/load.lua does the same for routes. */
-static enum error_code check_key(const struct outline *outline, const struct request *request, struct error *error)
+/* Refuses a command without a key or a session if api.require_key covers it. api/load.lua does the
+ * same for routes. */
+static enum error_code check_key(const struct outline *outline, const struct request *request,
+                                 struct error *error)
 {
     struct mp_reader reader = mp_reader_of(request->body);
     struct slice name;
-    if (request->kind != REQUEST_COMMAND || request->session != 0 || !mp_read_array(&reader, &(uint32_t){0}) ||
-        !mp_read_string(&reader, &name) || !outline_requires_key(outline, name))
+    if (request->kind != REQUEST_COMMAND || request->session != 0 ||
+        !mp_read_array(&reader, &(uint32_t){0}) || !mp_read_string(&reader, &name) ||
+        !outline_requires_key(outline, name))
         return ERROR_OK;
     return error_set(error, ERROR_BAD_REQUEST,
-                     "this command needs the header Idempotency-Key: send a new random text, such as a UUID, and the "
+                     "this command needs the header Idempotency-Key: send a new random text, such "
+                     "as a UUID, and the "
                      "same one in each retry");
 }
 
 static enum error_code submit(const struct call *call, struct error *error)
 {
     const struct http_request *http = call->http;
-    struct request request = {.kind = call->operation->kind, .provenance.owner = access_owner(http->access)};
+    struct request request = {.kind = call->operation->kind,
+                              .provenance.owner = access_owner(http->access)};
     struct buffer arguments = {0}, body = {0};
     struct live_options live = {0};
     bool is_query = request.kind == REQUEST_QUERY, is_session = request.kind == REQUEST_SESSION;
-    enum error_code code = options_read_query(http->query, &request, is_query ? &arguments : NULL, error);
-    if (code == ERROR_OK && arguments.size > 0) code = options_take_live(http, &arguments, &live, error);
-    if (code == ERROR_OK && request.kind == REQUEST_COMMAND) code = options_read_headers(http, &request, error);
+    enum error_code code =
+        options_read_query(http->query, &request, is_query ? &arguments : NULL, error);
+    if (code == ERROR_OK && arguments.size > 0)
+        code = options_take_live(http, &arguments, &live, error);
+    if (code == ERROR_OK && request.kind == REQUEST_COMMAND)
+        code = options_read_headers(http, &request, error);
     if (code == ERROR_OK)
         code = is_session ? write_session(call, &request, &body, error)
                           : write_call(call, buffer_slice(&arguments), &body, error);
@@ -153,7 +173,8 @@ static enum error_code submit_many(const struct call *call, struct error *error)
     struct buffer list = {0};
     enum error_code code = options_read_query(call->http->query, &options, NULL, error);
     if (code == ERROR_OK) code = read_json(call, true, &list, error);
-    if (code == ERROR_OK) code = live_begin_many(call->connection, &options, buffer_slice(&list), error);
+    if (code == ERROR_OK)
+        code = live_begin_many(call->connection, &options, buffer_slice(&list), error);
     buffer_deinit(&list);
     return code;
 }
@@ -168,7 +189,8 @@ static void report(const struct call *call)
     struct buffer out = {0};
     int status = operation_write_report(call->server, call->operation->report, &out) ? 200 : 503;
     const struct http_response response = {
-        status, &type, is_text, is_text ? HTTP_BODY_BYTES : HTTP_BODY_VALUE, buffer_slice(&out), NULL, false};
+        status, &type, is_text, is_text ? HTTP_BODY_BYTES : HTTP_BODY_VALUE, buffer_slice(&out),
+        NULL,   false};
     web_send(call->connection, &response);
     buffer_deinit(&out);
 }
@@ -177,16 +199,18 @@ static enum error_code describe_app(const struct call *call, struct error *error
 {
     struct server *server = call->server;
     if (!server->app.loaded || server->app.load_due)
-        return error_set(error, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "this node does not have the app yet: try again");
     if (server->app.api_failed)
         return error_set(error, ERROR_SCRIPT,
                          "api.lua does not load on this node, so its routes are not known: see "
                          "the node's log");
     enum error_code code = ERROR_OK;
     if (server->openapi.size == 0)
-        code =
-            openapi_write(server->fsm, buffer_slice(&server->app.bundle), server->app.outline, &server->openapi, error);
-    if (code == ERROR_OK) web_reply(call->connection, &(struct reply){.body = buffer_slice(&server->openapi)});
+        code = openapi_write(server->fsm, buffer_slice(&server->app.bundle), server->app.outline,
+                             &server->openapi, error);
+    if (code == ERROR_OK)
+        web_reply(call->connection, &(struct reply){.body = buffer_slice(&server->openapi)});
     return code;
 }
 
@@ -194,10 +218,14 @@ static enum error_code browse(const struct call *call, struct error *error)
 {
     struct buffer asked = {0}, page = {0};
     if (call->http->query.size > 0)
-        return error_set(error, ERROR_BAD_REQUEST, "this path has no parameters: send the options as a JSON body");
-    enum error_code code = call->http->body.size > 0 ? read_json(call, false, &asked, error) : ERROR_OK;
-    if (code == ERROR_OK) code = browse_state(call->connection->base.server, buffer_slice(&asked), &page, error);
-    if (code == ERROR_OK) web_reply(call->connection, &(struct reply){ERROR_OK, buffer_slice(&page)});
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "this path has no parameters: send the options as a JSON body");
+    enum error_code code =
+        call->http->body.size > 0 ? read_json(call, false, &asked, error) : ERROR_OK;
+    if (code == ERROR_OK)
+        code = browse_state(call->connection->base.server, buffer_slice(&asked), &page, error);
+    if (code == ERROR_OK)
+        web_reply(call->connection, &(struct reply){ERROR_OK, buffer_slice(&page)});
     buffer_deinit(&page);
     buffer_deinit(&asked);
     return code;
@@ -207,16 +235,22 @@ static enum error_code serve(const struct call *call, struct error *error)
 {
     enum operation_does does = call->operation->does;
     struct request options = {0};
-    bool describes = does == OPERATION_OPENAPI || (does == OPERATION_REPORT && call->operation->report == REPORT_APP);
-    if (call->server->options.app_only && operation_access(call->operation) != ACCESS_CLIENTS && !describes)
-        return error_set(error, ERROR_NOT_FOUND, "the test kit does not serve the routes for operators");
+    bool describes = does == OPERATION_OPENAPI ||
+                     (does == OPERATION_REPORT && call->operation->report == REPORT_APP);
+    if (call->server->options.app_only && operation_access(call->operation) != ACCESS_CLIENTS &&
+        !describes)
+        return error_set(error, ERROR_NOT_FOUND,
+                         "the test kit does not serve the routes for operators");
     if (does == OPERATION_SUBMIT)
-        return call->operation->kind == REQUEST_LIVE ? submit_many(call, error) : submit(call, error);
+        return call->operation->kind == REQUEST_LIVE ? submit_many(call, error)
+                                                     : submit(call, error);
     if (does == OPERATION_STATE) return browse(call, error);
     if (does == OPERATION_OPENAPI) return describe_app(call, error);
     if (does == OPERATION_EVENTS) return subscribers_stream(call->connection, call->http, error);
-    bool is_probe = does == OPERATION_REPORT && call->operation->method == NULL; /* accepts any query string */
-    if (!is_probe && options_read_query(call->http->query, &options, NULL, error) != ERROR_OK) return error->code;
+    /* accepts any query string */
+    bool is_probe = does == OPERATION_REPORT && call->operation->method == NULL;
+    if (!is_probe && options_read_query(call->http->query, &options, NULL, error) != ERROR_OK)
+        return error->code;
     if (does == OPERATION_BACKUP) return download_begin(call->connection, &options, error);
     if (does == OPERATION_OVERVIEW)
         call->server->ports.overview(call->server->ports.context, web_wait(call->connection));
@@ -227,11 +261,13 @@ static enum error_code serve(const struct call *call, struct error *error)
 
 /* ---- dispatch ---- */
 
-/* Counts the segments of the row's path. A route of the app must have as many fixed segments to take precedence. */
+/* Counts the segments of the row's path. A route of the app must have as many fixed segments to
+ * take precedence. */
 static size_t segments_of(const struct operation *operation)
 {
     size_t count = 0;
-    for (const char *at = operation != NULL ? operation->path : ""; *at != 0; at++) count += *at == '/' && at[1] != 0;
+    for (const char *at = operation != NULL ? operation->path : ""; *at != 0; at++)
+        count += *at == '/' && at[1] != 0;
     return count;
 }
 
@@ -244,21 +280,24 @@ static void refuse_verb(struct web_connection *connection, const struct operatio
         snprintf(verbs + size, sizeof verbs - size, "%s%s", size > 0 ? ", " : "", operation->verbs);
     }
     snprintf(message, sizeof message, "this path allows only %s", verbs);
-    web_send_error(connection, 405, verbs, server_error(connection->base.server, ERROR_BAD_REQUEST, message));
+    web_send_error(connection, 405, verbs,
+                   server_error(connection->base.server, ERROR_BAD_REQUEST, message));
 }
 
 /* `operation` and `rest` are what operation_of_path has returned. */
-static void route(struct web_connection *connection, const struct http_request *http, const struct operation *operation,
-                  struct slice rest)
+static void route(struct web_connection *connection, const struct http_request *http,
+                  const struct operation *operation, struct slice rest)
 {
     struct server *server = connection->base.server;
     const struct operation *asked = operation_with_verb(operation, http->method);
     struct error error;
     bool path_known = false;
-    bool needs_roles = server->app.api_loading && asked != NULL &&
-                       (asked->does == OPERATION_OPENAPI ||
-                        (http->access->role < ROLE_ADMIN && operation_access(asked) == ACCESS_CLIENTS));
-    connection->stats = outline_serves(server->app.outline, http, segments_of(operation), &path_known);
+    bool needs_roles =
+        server->app.api_loading && asked != NULL &&
+        (asked->does == OPERATION_OPENAPI ||
+         (http->access->role < ROLE_ADMIN && operation_access(asked) == ACCESS_CLIENTS));
+    connection->stats =
+        outline_serves(server->app.outline, http, segments_of(operation), &path_known);
     connection->stats_outline = server->app.outlines;
     if (needs_roles || connection->stats != NULL) {
         server->api.serve(server->api.context, connection, http, segments_of(operation), false);
@@ -270,15 +309,16 @@ static void route(struct web_connection *connection, const struct http_request *
     } else if (!server->app.loaded) {
         web_fail(connection, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
     } else if (path_known) {
-        web_send_error(connection, 405, NULL,
-                       server_error(server, ERROR_BAD_REQUEST, "this path does not allow this method"));
+        web_send_error(
+            connection, 405, NULL,
+            server_error(server, ERROR_BAD_REQUEST, "this path does not allow this method"));
     } else {
         web_fail(connection, ERROR_NOT_FOUND, "no such path");
     }
 }
 
-/* Returns the client's address without port and brackets. An IPv4 client of an IPv6 socket ("::ffff:127.0.0.1") is
- * shown as IPv4. */
+/* Returns the client's address without port and brackets. An IPv4 client of an IPv6 socket
+ * ("::ffff:127.0.0.1") is shown as IPv4. */
 static struct slice address_of(const struct web_connection *connection)
 {
     static const char mapped[] = "::ffff:";
@@ -288,21 +328,26 @@ static struct slice address_of(const struct web_connection *connection)
         name++;
         size -= 2;
     }
-    size_t skipped = strncmp(name, mapped, sizeof mapped - 1) == 0 && strchr(name, '.') != NULL ? sizeof mapped - 1 : 0;
+    size_t skipped = strncmp(name, mapped, sizeof mapped - 1) == 0 && strchr(name, '.') != NULL
+                         ? sizeof mapped - 1
+                         : 0;
     return slice_of(name + skipped, size - skipped);
 }
 
-/* Is it a preflight for an OPTIONS route of the app? That needs no token, because browsers send none. */
+/* Is it a preflight for an OPTIONS route of the app? That needs no token, because browsers send
+ * none. */
 static bool is_routed_preflight(const struct server *server, const struct http_request *http,
                                 const struct operation *operation)
 {
-    return cors_is_preflight(http) && outline_serves(server->app.outline, http, segments_of(operation), &(bool){false});
+    return cors_is_preflight(http) &&
+           outline_serves(server->app.outline, http, segments_of(operation), &(bool){false});
 }
 
 /* Is the request for a command or query, or for a path that only a route of the app can serve? */
 static bool is_for_app(const struct operation *operation)
 {
-    return operation_access(operation) == ACCESS_CLIENTS && (operation == NULL || operation->kind != REQUEST_SESSION);
+    return operation_access(operation) == ACCESS_CLIENTS &&
+           (operation == NULL || operation->kind != REQUEST_SESSION);
 }
 
 static enum error_code admit(struct web_connection *connection, const struct http_request *http,
@@ -314,28 +359,33 @@ static enum error_code admit(struct web_connection *connection, const struct htt
     enum role needed = slice_is_listed(http->method, "GET, HEAD") ? ROLE_READ : ROLE_WRITE;
     if (asked != NULL) needed = asked->role;
     if (operation == NULL && outline_is_public(outline)) needed = ROLE_ANYBODY;
-    /* connection_may_call checks the names that users call. It is not asked if a route replaces the operation. */
-    if (http->access->role <= ROLE_USER && asked != NULL && is_for_app(asked) && outline_authenticates(outline) &&
+    /* connection_may_call checks the names that users call. It is not asked if a route replaces the
+     * operation. */
+    if (http->access->role <= ROLE_USER && asked != NULL && is_for_app(asked) &&
+        outline_authenticates(outline) &&
         !outline_serves(outline, http, segments_of(operation), &(bool){false}))
         needed = ROLE_USER;
     if (is_routed_preflight(connection->base.server, http, operation)) needed = ROLE_ANYBODY;
     return connection_admit(&connection->base, operation, needed, http->path, error);
 }
 
-/* Until the node knows the app, it must not tell a user that its credentials are wrong, or serve it without them, or
- * ask a visitor for a token. The error is always one that sends the client to another node, where api.lua may load. */
+/* Until the node knows the app, it must not tell a user that its credentials are wrong, or serve it
+ * without them, or ask a visitor for a token. The error is always one that sends the client to
+ * another node, where api.lua may load. */
 static enum error_code check_app_known(const struct server *server, struct error *error)
 {
     if (!server->caught_up)
-        return error_set(error, ERROR_UNAVAILABLE, "this node has not caught up since its start: try again");
-    if (outline_authenticates(server->app.outline) || connections_know_roles(server, error) == ERROR_OK)
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "this node has not caught up since its start: try again");
+    if (outline_authenticates(server->app.outline) ||
+        connections_know_roles(server, error) == ERROR_OK)
         return ERROR_OK;
     return error->code = ERROR_UNAVAILABLE;
 }
 
 /* `answer` is empty if api.authenticate has not run for this request. */
-void web_authenticated(struct web_connection *connection, const struct http_request *request, struct slice answer,
-                       bool current)
+void web_authenticated(struct web_connection *connection, const struct http_request *request,
+                       struct slice answer, bool current)
 {
     struct principal *principal = &connection->base.principal;
     struct server *server = connection->base.server;
@@ -353,10 +403,12 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
     bool may_be_user = for_app && auth_may_be_user(server, &http) && !cors_is_preflight(&http);
     if (server->app.api_loading && operation_access(operation) == ACCESS_CLIENTS &&
         (operation == NULL || may_be_user || auth_page(server, &http).origin.size > 0)) {
-        server->api.serve(server->api.context, connection, &http, 0, false); /* waits for the new api.lua */
+        /* waits for the new api.lua */
+        server->api.serve(server->api.context, connection, &http, 0, false);
         return;
     }
-    if (connection->cors != NULL && cors_is_preflight(&http) && !is_routed_preflight(server, &http, operation)) {
+    if (connection->cors != NULL && cors_is_preflight(&http) &&
+        !is_routed_preflight(server, &http, operation)) {
         cors_answer_preflight(connection);
         return;
     }
@@ -373,7 +425,8 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
     }
     if (code == ERROR_OK && admit(connection, &http, operation, &error) == ERROR_OK)
         route(connection, &http, operation, rest);
-    else if (error.code == ERROR_OVERLOADED && !live_is_stream(&http)) /* the limit on clients, not on requests */
+    /* the limit on clients, not on requests */
+    else if (error.code == ERROR_OVERLOADED && !live_is_stream(&http))
         web_send_error(connection, 503, NULL, server_error(server, error.code, error.text));
     else
         web_refuse(connection, &http, error.code, error.text);

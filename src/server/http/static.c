@@ -1,10 +1,10 @@
 /*
  * What a browser reads: the app's public/, the node's page (lua/moonclave/web/node) and the guide
- * (lua/moonclave/guide). None of them needs a token. A path is only looked up among the names of the bundle or of the
- * library, so it cannot lead to another file.
+ * (lua/moonclave/guide). None of them needs a token. A path is only looked up among the names of
+ * the bundle or of the library, so it cannot lead to another file.
  *
- * Lua turns a topic of the guide into HTML when it is first asked for. That happens on a thread of libuv's pool, so
- * the loop never waits for it. The process keeps the result.
+ * Lua turns a topic of the guide into HTML when it is first asked for. That happens on a thread of
+ * libuv's pool, so the loop never waits for it. The process keeps the result.
  */
 #include "base/hash.h"
 #include "base/memory.h"
@@ -24,18 +24,33 @@
 static const struct site {
     const char *path, *folder;
     size_t literals;
-} sites[] = {{"/ui/docs", "guide", 1}, {"/ui", "web/node", 1}, {"/docs", "guide", 0}, {"", "web/node", 0}};
+} sites[] = {
+    {"/ui/docs", "guide", 1}, {"/ui", "web/node", 1}, {"/docs", "guide", 0}, {"", "web/node", 0}};
 
 /* Other files get their type from their contents: plain text or bytes. */
-/* clang-format off */
 static const char *const types[][2] = {
-    {"html, htm", HTML}, {"css", "text/css; charset=utf-8"}, {"js, mjs", "text/javascript; charset=utf-8"},
-    {"json, map", "application/json"}, {"webmanifest", "application/manifest+json"}, {"xml", "application/xml"},
-    {"wasm", "application/wasm"}, {"pdf", "application/pdf"}, {"txt", "text/plain; charset=utf-8"},
-    {"svg", "image/svg+xml"}, {"png", "image/png"}, {"jpg, jpeg", "image/jpeg"}, {"gif", "image/gif"},
-    {"webp", "image/webp"}, {"avif", "image/avif"}, {"ico", "image/x-icon"}, {"woff2", "font/woff2"},
-    {"woff", "font/woff"}, {"ttf", "font/ttf"}, {"mp3", "audio/mpeg"}, {"mp4", "video/mp4"}};
-/* clang-format on */
+    {"html, htm", HTML},
+    {"css", "text/css; charset=utf-8"},
+    {"js, mjs", "text/javascript; charset=utf-8"},
+    {"json, map", "application/json"},
+    {"webmanifest", "application/manifest+json"},
+    {"xml", "application/xml"},
+    {"wasm", "application/wasm"},
+    {"pdf", "application/pdf"},
+    {"txt", "text/plain; charset=utf-8"},
+    {"svg", "image/svg+xml"},
+    {"png", "image/png"},
+    {"jpg, jpeg", "image/jpeg"},
+    {"gif", "image/gif"},
+    {"webp", "image/webp"},
+    {"avif", "image/avif"},
+    {"ico", "image/x-icon"},
+    {"woff2", "font/woff2"},
+    {"woff", "font/woff"},
+    {"ttf", "font/ttf"},
+    {"mp3", "audio/mpeg"},
+    {"mp4", "video/mp4"},
+};
 
 static struct topic {
     uv_work_t work;
@@ -65,7 +80,8 @@ static void send_to_folder(struct web_connection *connection, const struct http_
                          http->query.size ? "?" : "");
     buffer_append_slice(&url, http->query);
     const struct http_header location = {slice_text("location"), buffer_slice(&url)};
-    web_send(connection, &(struct http_response){.status = 302, .headers = &location, .header_count = 1});
+    web_send(connection,
+             &(struct http_response){.status = 302, .headers = &location, .header_count = 1});
     buffer_deinit(&url);
 }
 
@@ -74,12 +90,14 @@ static void send_text(struct web_connection *connection, const char *type, struc
     const struct http_header headers[] = {
         {slice_text("content-type"), slice_text(type)},
         {slice_text("content-security-policy"),
-         slice_text("default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "
-                    "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")},
+         slice_text(
+             "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "
+             "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")},
         {slice_text("x-content-type-options"), slice_text("nosniff")},
         {slice_text("cache-control"), slice_text("no-cache")},
     };
-    web_send(connection, &(struct http_response){200, headers, 4, HTTP_BODY_BYTES, text, NULL, false});
+    web_send(connection,
+             &(struct http_response){200, headers, 4, HTTP_BODY_BYTES, text, NULL, false});
 }
 
 /* ---- topics of the guide ---- */
@@ -91,8 +109,9 @@ static void make(uv_work_t *work)
     struct mp_map map = mp_map_begin(&options);
     int status;
     mp_put_text(&map, "topic", topic->name);
-    const struct library_command command = {
-        .module = "moonclave.cli.docs.html", .options = buffer_slice(&options), .text = &topic->html};
+    const struct library_command command = {.module = "moonclave.cli.docs.html",
+                                            .options = buffer_slice(&options),
+                                            .text = &topic->html};
     library_run(&command, &status, &topic->error);
     buffer_deinit(&options);
 }
@@ -111,7 +130,8 @@ static void answer_readers(uv_work_t *work, int status)
     struct topic *topic = work->data;
     struct reply reply = {ERROR_OK, buffer_slice(&topic->html)};
     for (uint64_t at = 0; at < topic->readers.size; at += sizeof(uint64_t)) {
-        if (topic->error.code != ERROR_OK) reply = *server_error(topic->server, ERROR_INTERNAL, topic->error.text);
+        if (topic->error.code != ERROR_OK)
+            reply = *server_error(topic->server, ERROR_INTERNAL, topic->error.text);
         pending_reply(topic->server, get_u64(topic->readers.data + at), &reply);
     }
     buffer_deinit(&topic->readers);
@@ -121,11 +141,13 @@ static void answer_readers(uv_work_t *work, int status)
 static void send_topic(struct web_connection *connection, const char *name)
 {
     struct topic *topic = topics;
-    while (topic != NULL && strcmp(topic->name, name) != 0) topic = topic->next;
+    while (topic != NULL && strcmp(topic->name, name) != 0)
+        topic = topic->next;
     bool is_made = topic != NULL && topic->readers.size == 0;
     if (topic == NULL) {
         topic = memory_alloc(sizeof *topic);
-        *topic = (struct topic){.work.data = topic, .server = connection->base.server, .next = topics};
+        *topic =
+            (struct topic){.work.data = topic, .server = connection->base.server, .next = topics};
         snprintf(topic->name, sizeof topic->name, "%s", name);
         topics = topic;
         uv_queue_work(topic->server->options.loop, &topic->work, make, answer_readers);
@@ -139,36 +161,43 @@ static void send_topic(struct web_connection *connection, const char *name)
 /* ---- the app's files ---- */
 
 /* A browser must ask each time whether its copy is current, so that a deploy reaches it at once. */
-static void send_public(struct web_connection *connection, const struct http_request *http, const char *type,
-                        struct slice contents)
+static void send_public(struct web_connection *connection, const struct http_request *http,
+                        const char *type, struct slice contents)
 {
     char tag[20];
     struct slice known;
     snprintf(tag, sizeof tag, "\"%016" PRIx64 "\"", hash_bytes(contents.data, contents.size));
-    bool unchanged = http_single_header(http, "if-none-match", &known, NULL) == ERROR_OK && known.size > 0 &&
-                     (memmem(known.data, known.size, tag, strlen(tag)) != NULL || slice_is_word(known, "*"));
+    bool unchanged =
+        http_single_header(http, "if-none-match", &known, NULL) == ERROR_OK && known.size > 0 &&
+        (memmem(known.data, known.size, tag, strlen(tag)) != NULL || slice_is_word(known, "*"));
     const struct http_header headers[] = {
         {slice_text("etag"), slice_text(tag)},
         {slice_text("cache-control"), slice_text("no-cache")},
         {slice_text("x-content-type-options"), slice_text("nosniff")},
         {slice_text("content-type"), slice_text(type != NULL ? type : "")},
     };
-    web_send(connection, &(struct http_response){unchanged ? 304 : 200, headers, type != NULL ? 4 : 3,
-                                                 unchanged ? HTTP_BODY_NONE : HTTP_BODY_BYTES, contents, NULL, false});
+    web_send(connection, &(struct http_response){
+                             unchanged ? 304 : 200, headers, type != NULL ? 4 : 3,
+                             unchanged ? HTTP_BODY_NONE : HTTP_BODY_BYTES, contents, NULL, false});
 }
 
-/* Finds the file whose name is the decoded path followed by `ending`. Leaves that name in server->scratch. */
-static bool find_public(struct server *server, struct slice path, const char *ending, struct slice *contents)
+/* Finds the file whose name is the decoded path followed by `ending`. Leaves that name in
+ * server->scratch. */
+static bool find_public(struct server *server, struct slice path, const char *ending,
+                        struct slice *contents)
 {
     struct buffer *name = &server->scratch;
     buffer_clear(name);
     buffer_append(name, BUNDLE_PUBLIC, strlen(BUNDLE_PUBLIC) - 1);
-    if (uri_percent_decode(path, false, name) != ERROR_OK || memchr(name->data, 0, name->size) != NULL) return false;
+    if (uri_percent_decode(path, false, name) != ERROR_OK ||
+        memchr(name->data, 0, name->size) != NULL)
+        return false;
     buffer_append(name, ending, strlen(ending) + 1);
     return bundle_file(buffer_slice(&server->app.bundle), (const char *)name->data, contents);
 }
 
-/* A route wins over a file if its first segment is fixed. So a route for every path does not hide the files. */
+/* A route wins over a file if its first segment is fixed. So a route for every path does not hide
+ * the files. */
 static bool serve_public(struct web_connection *connection, const struct http_request *http)
 {
     struct server *server = connection->base.server;
@@ -176,7 +205,8 @@ static bool serve_public(struct web_connection *connection, const struct http_re
     if (server->app.api_loading || path.size == 0 || path.data[0] != '/' ||
         outline_serves(server->app.outline, http, 1, &(bool){false}))
         return false;
-    bool is_file = find_public(server, path, path.data[path.size - 1] == '/' ? "index.html" : "", &contents);
+    bool is_file =
+        find_public(server, path, path.data[path.size - 1] == '/' ? "index.html" : "", &contents);
     if (!is_file && !find_public(server, path, "/index.html", &contents)) return false;
     const char *type = type_of((const char *)server->scratch.data);
     is_file ? send_public(connection, http, type, contents) : send_to_folder(connection, http);
@@ -216,21 +246,24 @@ static bool send_file(struct web_connection *connection, const char *folder, str
     return found;
 }
 
-/* The page of any site may import the client, because it is the same in every copy of the program. */
+/* The page of any site may import the client, because it is the same in every copy of the
+ * program. */
 static bool send_client(struct web_connection *connection, struct slice path)
 {
     bool is_module = slice_equal(path, slice_text("/v1/client.js"));
     if (!is_module && !slice_equal(path, slice_text("/v1/client.d.ts"))) return false;
     const struct http_header headers[] = {
-        {slice_text("content-type"), slice_text(is_module ? type_of("client.js") : "application/typescript")},
+        {slice_text("content-type"),
+         slice_text(is_module ? type_of("client.js") : "application/typescript")},
         {slice_text("cache-control"), slice_text("no-cache")},
         {slice_text("access-control-allow-origin"), slice_text("*")},
     };
     struct buffer text = {0};
-    library_read(is_module ? "moonclave/web/client/client.js" : "moonclave/web/client/client.d.ts", &text);
+    library_read(is_module ? "moonclave/web/client/client.js" : "moonclave/web/client/client.d.ts",
+                 &text);
     size_t count = connection->cors == NULL ? 3 : 2; /* browsers refuse two origins */
-    web_send(connection,
-             &(struct http_response){200, headers, count, HTTP_BODY_BYTES, buffer_slice(&text), NULL, false});
+    web_send(connection, &(struct http_response){200, headers, count, HTTP_BODY_BYTES,
+                                                 buffer_slice(&text), NULL, false});
     buffer_deinit(&text);
     return true;
 }
@@ -248,7 +281,8 @@ bool static_serve(struct web_connection *connection, const struct http_request *
     if (outline_serves(app->outline, http, site->literals, &path_known)) return false;
     size_t size = strlen(site->path) + 1;
     if (http->path.size >= size)
-        return send_file(connection, site->folder, slice_of(http->path.data + size, http->path.size - size));
+        return send_file(connection, site->folder,
+                         slice_of(http->path.data + size, http->path.size - size));
     send_to_folder(connection, http);
     return true;
 }

@@ -1,9 +1,10 @@
 /*
- * Joins the calls of all Redis clients of this node into few requests. Connections wait in one of three lanes, and each
- * lane becomes a batch (base/types/batch.h) at the end of the turn.
+ * Joins the calls of all Redis clients of this node into few requests. Connections wait in one of
+ * three lanes, and each lane becomes a batch (base/types/batch.h) at the end of the turn.
  *
- * Batches with commands are numbered in one session of this node. So the host sends them to the next leader if the
- * leader is lost, and each is done once: a client sees an election as a pause. No client can use or close that session.
+ * Batches with commands are numbered in one session of this node. So the host sends them to the
+ * next leader if the leader is lost, and each is done once: a client sees an election as a pause.
+ * No client can use or close that session.
  */
 #include "server/redis/redis.h"
 
@@ -11,11 +12,13 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 
-#define CALLS_MAX          4096   /* of a batch */
-#define BATCH_BYTES        262144 /* with so many bytes, no further call is added */
-#define IN_FLIGHT_MAX      4      /* batches of a lane */
-#define UNACKNOWLEDGED_MAX 262144 /* bytes of replies that the session keeps, also after this node has died */
-#define SESSION_SHARES     16     /* those replies also take at most session_bytes_max divided by this */
+#define CALLS_MAX     4096   /* of a batch */
+#define BATCH_BYTES   262144 /* with so many bytes, no further call is added */
+#define IN_FLIGHT_MAX 4      /* batches of a lane */
+/* bytes of replies that the session keeps, also after this node has died */
+#define UNACKNOWLEDGED_MAX 262144
+/* those replies also take at most session_bytes_max divided by this */
+#define SESSION_SHARES 16
 
 struct queue {
     struct redis_client *first, *last;
@@ -28,7 +31,8 @@ struct batch {
     enum redis_lane lane;
     struct queue clients;
     uint64_t session, sequence;
-    struct receivers *receivers; /* it is answered, and its replies wait for these; null: they do not */
+    /* it is answered, and its replies wait for these; null: they do not */
+    struct receivers *receivers;
 };
 
 struct redis_batches {
@@ -62,7 +66,8 @@ static void answered(const struct pending *pending, const struct reply *reply);
 static struct batch *batch_new(struct redis *redis, enum redis_lane lane)
 {
     struct batch **end = &redis->batches->in_flight, *batch = memory_zero(1, sizeof *batch);
-    while (*end != NULL) end = &(*end)->next;
+    while (*end != NULL)
+        end = &(*end)->next;
     *batch = (struct batch){.redis = redis, .lane = lane};
     buffer_clear(&redis->batches->body);
     return *end = batch;
@@ -92,7 +97,8 @@ static void send_batch(struct redis *redis, enum redis_lane lane)
     bool full = false;
     if (max > BATCH_BYTES) max = BATCH_BYTES;
     buffer_clear(&batches->calls);
-    for (struct redis_client *client; !full && (client = take_first(&batches->lanes[lane])) != NULL;) {
+    for (struct redis_client *client;
+         !full && (client = take_first(&batches->lanes[lane])) != NULL;) {
         struct slice call;
         client->taken = 0;
         bool wanted = client->base.stream != NULL || client->detached;
@@ -112,7 +118,8 @@ static void send_batch(struct redis *redis, enum redis_lane lane)
         batch->sequence = ++batches->sequence;
     }
     submit(batch, (struct request){.kind = lane == LANE_WRITE ? REQUEST_COMMAND : REQUEST_QUERY,
-                                   .consistency = lane == LANE_STALE ? CONSISTENCY_STALE : CONSISTENCY_LINEARIZABLE,
+                                   .consistency = lane == LANE_STALE ? CONSISTENCY_STALE
+                                                                     : CONSISTENCY_LINEARIZABLE,
                                    .session = batch->session,
                                    .sequence = batch->sequence});
 }
@@ -121,7 +128,8 @@ static void send_batch(struct redis *redis, enum redis_lane lane)
 static uint64_t answered_up_to(const struct redis_batches *batches)
 {
     const struct batch *oldest = batches->in_flight;
-    while (oldest != NULL && (oldest->sequence == 0 || oldest->session != batches->session)) oldest = oldest->next;
+    while (oldest != NULL && (oldest->sequence == 0 || oldest->session != batches->session))
+        oldest = oldest->next;
     return oldest != NULL ? oldest->sequence - 1 : batches->sequence;
 }
 
@@ -134,15 +142,16 @@ static bool may_send(const struct redis *redis, enum redis_lane lane)
         in_flight += batch->lane == lane;
     if (lane != LANE_WRITE) return in_flight < IN_FLIGHT_MAX;
     if (batches->session == 0) return in_flight == 0;
-    return in_flight < IN_FLIGHT_MAX &&
-           batches->sequence - answered_up_to(batches) < host_settings(redis->server->host)->session_window;
+    return in_flight < IN_FLIGHT_MAX && batches->sequence - answered_up_to(batches) <
+                                            host_settings(redis->server->host)->session_window;
 }
 
 static void acknowledge(struct redis *redis)
 {
     struct redis_batches *batches = redis->batches;
     uint64_t share = host_settings(redis->server->host)->session_bytes_max / SESSION_SHARES;
-    if (batches->session == 0 || (batches->unacknowledged < UNACKNOWLEDGED_MAX && batches->unacknowledged < share))
+    if (batches->session == 0 ||
+        (batches->unacknowledged < UNACKNOWLEDGED_MAX && batches->unacknowledged < share))
         return;
     batches->unacknowledged = 0;
     send_session(redis, SESSION_RENEW, answered_up_to(batches));
@@ -170,50 +179,62 @@ void batches_add(struct redis_client *client)
 {
     struct redis_batches *batches = client->redis->batches;
     client->stage = REDIS_QUEUED;
-    append(&batches->lanes[client->writes ? LANE_WRITE : client->stale ? LANE_STALE : LANE_READ], client);
+    append(&batches->lanes[client->writes  ? LANE_WRITE
+                           : client->stale ? LANE_STALE
+                                           : LANE_READ],
+           client);
     net_defer(client->redis->server->net, &batches->deferred);
 }
 
 /* ---- answers ---- */
 
-/* A query has no effect. So if there is no memory for its large reply, its client reserves some and asks again. */
+/* A query has no effect. So if there is no memory for its large reply, its client reserves some and
+ * asks again. */
 static bool postpones(struct redis_client *client, const struct reply *reply)
 {
-    if (reply->body.size < HOST_LARGE_RESULT_BYTES || client->writes || client->base.stream == NULL ||
-        client->base.claim.granted > 0 || server_memory_free(client->redis->server) > 0)
+    if (reply->body.size < HOST_LARGE_RESULT_BYTES || client->writes ||
+        client->base.stream == NULL || client->base.claim.granted > 0 ||
+        server_memory_free(client->redis->server) > 0)
         return false;
     client->postponed = reply->body.size;
     return true;
 }
 
-/* Gives each client its replies. A client that has made the batch end early goes on last, so that it cannot hold up the
- * others again. */
+/* Gives each client its replies. A client that has made the batch end early goes on last, so that
+ * it cannot hold up the others again. */
 static void distribute(struct queue *clients, struct slice result)
 {
     struct mp_reader replies = batch_replies(result);
     struct queue served = {0};
     struct reply reply;
-    for (struct redis_client *client; !mp_at_end(&replies) && (client = take_first(clients)) != NULL;) {
-        for (bool postponed = false; client->taken > 0 && batch_next_reply(&replies, &reply); client->taken--) {
+    for (struct redis_client *client;
+         !mp_at_end(&replies) && (client = take_first(clients)) != NULL;) {
+        for (bool postponed = false; client->taken > 0 && batch_next_reply(&replies, &reply);
+             client->taken--) {
             postponed = postponed || postpones(client, &reply);
             if (!postponed) redis_answer(client, &reply);
         }
         append(&served, client);
     }
-    for (struct redis_client *client; (client = take_first(clients)) != NULL;) redis_resume(client);
-    for (struct redis_client *client; (client = take_first(&served)) != NULL;) redis_resume(client);
+    for (struct redis_client *client; (client = take_first(clients)) != NULL;)
+        redis_resume(client);
+    for (struct redis_client *client; (client = take_first(&served)) != NULL;)
+        redis_resume(client);
 }
 
-/* Answers the calls that were sent with this error. With `all`, also answers those that were not sent. */
+/* Answers the calls that were sent with this error. With `all`, also answers those that were not
+ * sent. */
 static void fail(struct queue *clients, const struct reply *reply, bool all)
 {
-    for (struct redis_client *client; (client = take_first(clients)) != NULL; redis_resume(client)) {
+    for (struct redis_client *client; (client = take_first(clients)) != NULL;
+         redis_resume(client)) {
         for (; all ? client->steps_done < client->steps.size : client->taken > 0; client->taken--)
             redis_answer(client, reply);
     }
 }
 
-/* If the session could not be opened, no waiting command was sent. So their clients always get a definite error. */
+/* If the session could not be opened, no waiting command was sent. So their clients always get a
+ * definite error. */
 static void opened(struct redis_batches *batches, const struct reply *reply)
 {
     if (reply->code == ERROR_OK && mp_get_u64(reply->body, "session", &batches->session)) return;
@@ -231,7 +252,8 @@ static void finish(struct batch *batch, const struct reply *reply)
 {
     struct redis_batches *batches = batch->redis->batches;
     struct batch **at = &batches->in_flight;
-    while (*at != batch) at = &(*at)->next;
+    while (*at != batch)
+        at = &(*at)->next;
     *at = batch->next;
     if (batch->lane == LANE_WRITE && batch->sequence == 0) {
         opened(batches, reply);
@@ -249,7 +271,8 @@ static void finish(struct batch *batch, const struct reply *reply)
     memory_free(batch);
 }
 
-/* Finishes the batches whose receivers are counted. A batch stays in flight until then, which slows its lane down. */
+/* Finishes the batches whose receivers are counted. A batch stays in flight until then, which slows
+ * its lane down. */
 static void match_receivers(struct redis *redis)
 {
     for (struct batch *batch = redis->batches->in_flight, *next; batch != NULL; batch = next) {
@@ -296,7 +319,8 @@ void batches_close(struct redis *redis)
         distribute(&batch->clients, (struct slice){0});
         receivers_free(batch->receivers);
     }
-    for (enum redis_lane lane = 0; lane < LANES; lane++) distribute(&batches->lanes[lane], (struct slice){0});
+    for (enum redis_lane lane = 0; lane < LANES; lane++)
+        distribute(&batches->lanes[lane], (struct slice){0});
     buffer_deinit(&batches->calls);
     buffer_deinit(&batches->body);
     memory_free(batches);

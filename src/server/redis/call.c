@@ -1,4 +1,5 @@
-/* What the commands of the Redis port share: their words, their replies, and the steps that call the app. */
+/* What the commands of the Redis port share: their words, their replies, and the steps that call
+ * the app. */
 #include "server/redis/redis.h"
 
 #include "base/memory.h"
@@ -33,7 +34,9 @@ void redis_send_string(struct redis_client *client, struct slice string)
 size_t redis_bytes_max(const struct redis_client *client)
 {
     size_t max = client->redis->server->settings->entry_bytes_max - BATCH_HEAD_BYTES;
-    return connection_is_anonymous(&client->base) && max > REDIS_ANONYMOUS_BYTES_MAX ? REDIS_ANONYMOUS_BYTES_MAX : max;
+    return connection_is_anonymous(&client->base) && max > REDIS_ANONYMOUS_BYTES_MAX
+               ? REDIS_ANONYMOUS_BYTES_MAX
+               : max;
 }
 
 /* ---- words ---- */
@@ -48,23 +51,27 @@ const char *redis_name(struct slice word, bool upper, char name[FSM_REDIS_NAME_M
     return name;
 }
 
-/* Compares a name with a row of the app or of the node, which begins with its name. Most differ within eight bytes. */
+/* Compares a name with a row of the app or of the node, which begins with its name. Most differ
+ * within eight bytes. */
 static inline int compare_names(const void *a, const void *b)
 {
     uint64_t first = __builtin_bswap64(get_u64(a)), second = __builtin_bswap64(get_u64(b));
     return first != second ? (first < second ? -1 : 1) : memcmp(a, b, FSM_REDIS_NAME_MAX);
 }
 
-const struct fsm_redis *redis_app_row(const struct redis_call *call, const char name[FSM_REDIS_NAME_MAX])
+const struct fsm_redis *redis_app_row(const struct redis_call *call,
+                                      const char name[FSM_REDIS_NAME_MAX])
 {
     size_t count;
     const struct fsm_redis *rows = fsm_redis_rows(call->client->redis->server->fsm, &count);
     return count > 0 ? bsearch(name, rows, count, sizeof *rows, compare_names) : NULL;
 }
 
-const struct redis_command *redis_own_row(const struct redis *redis, const char name[FSM_REDIS_NAME_MAX])
+const struct redis_command *redis_own_row(const struct redis *redis,
+                                          const char name[FSM_REDIS_NAME_MAX])
 {
-    return bsearch(name, redis->commands, redis->command_count, sizeof *redis->commands, compare_names);
+    return bsearch(name, redis->commands, redis->command_count, sizeof *redis->commands,
+                   compare_names);
 }
 
 void redis_other_subcommand(struct redis_call *call, const char *command, const char *known)
@@ -72,7 +79,8 @@ void redis_other_subcommand(struct redis_call *call, const char *command, const 
     if (slice_is_word(call->words[1], "HELP"))
         resp_status(&call->out, known);
     else
-        resp_error(&call->out, "ERR unknown subcommand '%.*s'. Try %s HELP.", SHOWN(call->words[1]), command);
+        resp_error(&call->out, "ERR unknown subcommand '%.*s'. Try %s HELP.", SHOWN(call->words[1]),
+                   command);
 }
 
 bool redis_integer(struct redis_call *call, size_t at, int64_t *value)
@@ -86,17 +94,20 @@ bool redis_set_name(struct redis_call *call, struct slice name)
 {
     for (size_t i = 0; i < name.size; i++) {
         if (i < NAME_MAX_BYTES && isgraph(name.data[i])) continue;
-        resp_error(&call->out, "ERR Client names cannot contain spaces, newlines or special characters.");
+        resp_error(&call->out,
+                   "ERR Client names cannot contain spaces, newlines or special characters.");
         return false;
     }
     memory_free(call->client->name);
-    call->client->name = name.size > 0 ? memcpy(memory_zero(1, name.size + 1), name.data, name.size) : NULL;
+    call->client->name =
+        name.size > 0 ? memcpy(memory_zero(1, name.size + 1), name.data, name.size) : NULL;
     return true;
 }
 
 /* ---- steps ---- */
 
-void redis_write_call(const struct redis_client *client, struct slice name, bool query, struct buffer *out)
+void redis_write_call(const struct redis_client *client, struct slice name, bool query,
+                      struct buffer *out)
 {
     mp_write_array(out, 4);
     mp_write_string(out, name);
@@ -125,7 +136,8 @@ void redis_add_denied(struct redis_client *client, size_t begun)
 {
     const struct outline *outline = client->redis->server->app.outline;
     if (outline_denied(outline, client->base.principal.access.role, NULL) == 0) return;
-    client->steps.data[begun + sizeof(struct step)]++; /* the head of the call's array: one more element */
+    /* the head of the call's array: one more element */
+    client->steps.data[begun + sizeof(struct step)]++;
     outline_denied(outline, client->base.principal.access.role, &client->steps);
 }
 
@@ -134,8 +146,8 @@ void redis_end_step(struct redis_call *call, size_t begun, enum step_kind kind, 
     struct redis_client *client = call->client;
     if (client->steps.size - begun > redis_bytes_max(client)) {
         client->steps.size = begun;
-        resp_error(&call->out, "ERR the command has more than %zu bytes. %s", redis_bytes_max(client),
-                   limit_way_out(LIMIT_COMMAND_SIZE));
+        resp_error(&call->out, "ERR the command has more than %zu bytes. %s",
+                   redis_bytes_max(client), limit_way_out(LIMIT_COMMAND_SIZE));
         return;
     }
     const struct step step = {(uint32_t)(client->steps.size - begun - sizeof step), kind};
@@ -171,7 +183,9 @@ void redis_await(struct redis_call *call)
     if (call->client->awaited == AWAIT_NO_APP)
         resp_error(&call->out, "ERR the app did not load: `moonclave status` says why");
     else if (!call->again)
-        resp_error(&call->out, "CLUSTERDOWN this node has not found a leader in time: the command was not done");
+        resp_error(
+            &call->out,
+            "CLUSTERDOWN this node has not found a leader in time: the command was not done");
     else if (call->client->steps.size == 0)
         redis_begin_wait(call->client, 0);
 }

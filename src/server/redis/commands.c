@@ -1,6 +1,7 @@
 /*
- * Serves a Redis command: the node answers it, queues it in a transaction, or calls the app. The node's own commands
- * are about the connection and the server. Texts of errors are those of Redis 7.0, because clients match them.
+ * Serves a Redis command: the node answers it, queues it in a transaction, or calls the app. The
+ * node's own commands are about the connection and the server. Texts of errors are those of Redis
+ * 7.0, because clients match them.
  */
 #include "server/redis/redis.h"
 
@@ -9,7 +10,8 @@
 
 #include <assert.h>
 
-#define QUEUED_COSTLY_MAX 32 /* of the node's own commands in a transaction, which all run in one turn */
+/* of the node's own commands in a transaction, which all run in one turn */
+#define QUEUED_COSTLY_MAX 32
 
 static void ok(struct redis_call *call)
 {
@@ -21,7 +23,8 @@ static void ok(struct redis_call *call)
 static void wrong_arity(struct redis_call *call)
 {
     char name[FSM_REDIS_NAME_MAX];
-    resp_error(&call->out, "ERR wrong number of arguments for '%s' command", redis_name(call->words[0], false, name));
+    resp_error(&call->out, "ERR wrong number of arguments for '%s' command",
+               redis_name(call->words[0], false, name));
 }
 
 static bool check_arity(struct redis_call *call, int64_t arity)
@@ -36,14 +39,17 @@ static void unknown(struct redis_call *call)
     char shown[2 * SHOWN_MAX] = "";
     int size = 0;
     for (size_t i = 1; i < call->count && size < SHOWN_MAX; i++) {
-        int max = call->words[i].size < (size_t)(SHOWN_MAX - size) ? (int)call->words[i].size : SHOWN_MAX - size;
-        size += snprintf(shown + size, sizeof shown - (size_t)size, "'%.*s' ", max, (const char *)call->words[i].data);
+        int max = call->words[i].size < (size_t)(SHOWN_MAX - size) ? (int)call->words[i].size
+                                                                   : SHOWN_MAX - size;
+        size += snprintf(shown + size, sizeof shown - (size_t)size, "'%.*s' ", max,
+                         (const char *)call->words[i].data);
     }
-    resp_error(&call->out, "ERR unknown command '%.*s', with args beginning with: %s", SHOWN(call->words[0]), shown);
+    resp_error(&call->out, "ERR unknown command '%.*s', with args beginning with: %s",
+               SHOWN(call->words[0]), shown);
 }
 
-/* May the client use the app, and this command or query of it if `name` is not empty? If not, it has got an error, or
- * the command is served again later. */
+/* May the client use the app, and this command or query of it if `name` is not empty? If not, it
+ * has got an error, or the command is served again later. */
 static bool admits(struct redis_call *call, enum role needed, struct slice name)
 {
     struct redis_client *client = call->client;
@@ -51,7 +57,8 @@ static bool admits(struct redis_call *call, enum role needed, struct slice name)
     struct error error;
     bool is_admitted = access->role >= ROLE_ADMIN && access->until_s == 0 && !client->base.reserved;
     enum error_code code =
-        is_admitted ? ERROR_OK : connection_admit(&client->base, NULL, needed, call->words[0], &error);
+        is_admitted ? ERROR_OK
+                    : connection_admit(&client->base, NULL, needed, call->words[0], &error);
     if (code == ERROR_OK && name.size > 0) code = connection_may_name(&client->base, name, &error);
     if (code == ERROR_UNAVAILABLE)
         redis_await(call);
@@ -68,7 +75,8 @@ static bool admits(struct redis_call *call, enum role needed, struct slice name)
 
 static void write_words(struct buffer *out, const struct slice *words, size_t count)
 {
-    for (size_t i = 0; i < count; i++) mp_write_string(out, words[i]);
+    for (size_t i = 0; i < count; i++)
+        mp_write_string(out, words[i]);
 }
 
 static void call_listed(struct redis_call *call, const struct fsm_redis *row, enum step_kind kind)
@@ -88,7 +96,9 @@ static bool may_queue(struct redis_call *call)
     bool has_space = queued->requests.bytes.size + queued->own.bytes.size <= max;
     if (!has_space)
         resp_error(&call->out,
-                   "ERR the transaction has more than %zu bytes. Split it" OR_RAISE_ON_NODE(entry_bytes_max), max);
+                   "ERR the transaction has more than %zu bytes. Split it" OR_RAISE_ON_NODE(
+                       entry_bytes_max),
+                   max);
     return has_space;
 }
 
@@ -110,8 +120,8 @@ static void queue(struct redis_call *call, const struct fsm_redis *row)
     enqueue(call, &queued->requests, row->name);
 }
 
-/* Calls a command or query of an app without fsm.redis: the words are names and values. Returns false if the app has
- * nothing of this name. */
+/* Calls a command or query of an app without fsm.redis: the words are names and values. Returns
+ * false if the app has nothing of this name. */
 static bool call_named(struct redis_call *call, struct slice name)
 {
     const struct fsm *fsm = call->client->redis->server->fsm;
@@ -119,7 +129,8 @@ static bool call_named(struct redis_call *call, struct slice name)
     if (query && !fsm_has_query(fsm, name)) return false;
     if (!admits(call, query ? ROLE_READ : ROLE_WRITE, name)) return true;
     if (call->count % 2 == 0) {
-        resp_error(&call->out, "ERR give the arguments as pairs: %.*s NAME VALUE NAME VALUE ...", SHOWN(name));
+        resp_error(&call->out, "ERR give the arguments as pairs: %.*s NAME VALUE NAME VALUE ...",
+                   SHOWN(name));
         return true;
     }
     size_t begun = redis_begin_step(call->client, name, query);
@@ -136,10 +147,12 @@ static void call_unlisted(struct redis_call *call)
     const struct slice lower = slice_text(redis_name(call->words[0], false, name));
     size_t listed;
     fsm_redis_rows(server->fsm, &listed);
-    if (!admits(call, ROLE_READ, (struct slice){0})) return; /* an anonymous client must not learn which names exist */
-    if (!server->caught_up)                                  /* the app may be an older version, or missing */
+    /* an anonymous client must not learn which names exist */
+    if (!admits(call, ROLE_READ, (struct slice){0})) return;
+    if (!server->caught_up) /* the app may be an older version, or missing */
         redis_await(call);
-    else if (listed > 0 || call->client->multi || !(call_named(call, call->words[0]) || call_named(call, lower)))
+    else if (listed > 0 || call->client->multi ||
+             !(call_named(call, call->words[0]) || call_named(call, lower)))
         unknown(call);
 }
 
@@ -148,7 +161,8 @@ static void call_app(struct redis_call *call, const char *name)
     const struct fsm_redis *row = redis_app_row(call, name);
     if (row == NULL) {
         call_unlisted(call);
-    } else if (admits(call, row->query ? ROLE_READ : ROLE_WRITE, slice_text(name)) && check_arity(call, row->arity)) {
+    } else if (admits(call, row->query ? ROLE_READ : ROLE_WRITE, slice_text(name)) &&
+               check_arity(call, row->arity)) {
         if (call->client->multi)
             queue(call, row);
         else
@@ -156,7 +170,8 @@ static void call_app(struct redis_call *call, const char *name)
     }
 }
 
-/* ---- transactions: the app's WATCH gives tokens, and its EXEC gets them with the queued commands ---- */
+/* ---- transactions: the app's WATCH gives tokens, and its EXEC gets them with the queued commands
+ * ---- */
 
 static const char EXEC[FSM_REDIS_NAME_MAX] = "EXEC", WATCH[FSM_REDIS_NAME_MAX] = "WATCH";
 
@@ -242,8 +257,8 @@ static void exec(struct redis_call *call)
     if (!call->again) end_transaction(client);
 }
 
-/* The node's commands run after the app's, and only if those were done. But SELECT must already count for the requests
- * that follow it. */
+/* The node's commands run after the app's, and only if those were done. But SELECT must already
+ * count for the requests that follow it. */
 static void queue_own(struct redis_call *call, const struct redis_command *own)
 {
     struct redis_queue *queued = &call->client->queued;
@@ -251,13 +266,14 @@ static void queue_own(struct redis_call *call, const struct redis_command *own)
     if (!may_queue(call)) return;
     if (!(own->flags & REDIS_CHEAP) && ++queued->costly > QUEUED_COSTLY_MAX) {
         resp_error(&call->out,
-                   "ERR a transaction may have at most %d commands that the node answers itself, besides ECHO, PING "
+                   "ERR a transaction may have at most %d commands that the node answers itself, "
+                   "besides ECHO, PING "
                    "and SELECT. Send %s outside of it",
                    QUEUED_COSTLY_MAX, own->name);
         return;
     }
-    if (slice_is_word(call->words[0], "SELECT") && slice_integer(call->words[1], &number) && number >= 0 &&
-        number < REDIS_DATABASES)
+    if (slice_is_word(call->words[0], "SELECT") && slice_integer(call->words[1], &number) &&
+        number >= 0 && number < REDIS_DATABASES)
         queued->database = (unsigned)number;
     mp_write_u64(&queued->own.bytes, queued->requests.count);
     enqueue(call, &queued->own, own->name);
@@ -271,29 +287,35 @@ static void run_queued(struct redis_client *client, struct mp_reader *reader)
     mp_read_array(reader, &count);
     assert(count > 0);
     struct slice *words = memory_zero(count, sizeof *words);
-    for (uint32_t i = 0; i < count; i++) mp_read_string(reader, &words[i]);
+    for (uint32_t i = 0; i < count; i++)
+        mp_read_string(reader, &words[i]);
     struct redis_call call = {client, words, count, .out = redis_writer(client)};
     redis_own_row(client->redis, redis_name(words[0], true, name))->run(&call);
-    if (call.again) resp_error(&call.out, "TRYAGAIN this node is not ready for %s: send it again", name);
+    if (call.again)
+        resp_error(&call.out, "TRYAGAIN this node is not ready for %s: send it again", name);
     memory_free(words);
 }
 
 void redis_executed(struct redis_client *client, const struct reply *reply)
 {
     const struct redis_queue *queue = &client->executing;
-    struct mp_reader replies = mp_reader_of(reply->body), own = mp_reader_of(buffer_slice(&queue->own.bytes));
+    struct mp_reader replies = mp_reader_of(reply->body),
+                     own = mp_reader_of(buffer_slice(&queue->own.bytes));
     struct resp_writer out = redis_writer(client);
     struct slice one;
     uint32_t count;
-    if (reply->code != ERROR_OK || !mp_read_array(&replies, &count) || count != queue->requests.count) {
+    if (reply->code != ERROR_OK || !mp_read_array(&replies, &count) ||
+        count != queue->requests.count) {
         resp_reply(&out, reply->code, reply->body);
     } else {
         resp_head(&out, RESP_ARRAY, count + queue->own.count);
         for (uint64_t written = 0, before; mp_read_u64(&own, &before); out = redis_writer(client)) {
-            for (; written < before && mp_skip(&replies, &one); written++) resp_reply(&out, ERROR_OK, one);
+            for (; written < before && mp_skip(&replies, &one); written++)
+                resp_reply(&out, ERROR_OK, one);
             run_queued(client, &own);
         }
-        while (mp_skip(&replies, &one)) resp_reply(&out, ERROR_OK, one);
+        while (mp_skip(&replies, &one))
+            resp_reply(&out, ERROR_OK, one);
     }
     clear_queue(&client->executing);
 }
@@ -308,8 +330,8 @@ static void discard(struct redis_call *call)
     ok(call);
 }
 
-/* A client may send WATCH, MULTI and EXEC at once, and miss that WATCH has failed. So EXEC is refused unless every
- * WATCH has given its tokens. */
+/* A client may send WATCH, MULTI and EXEC at once, and miss that WATCH has failed. So EXEC is
+ * refused unless every WATCH has given its tokens. */
 static void watch(struct redis_call *call)
 {
     struct redis_client *client = call->client;
@@ -358,7 +380,9 @@ static bool authenticate(struct redis_call *call, struct slice token)
     struct redis_client *client = call->client;
     struct error error;
     const struct access before = client->base.principal.access;
-    if (auth_identify_token(client->redis->server, &client->base.principal, token, &error) == ERROR_OK) return true;
+    if (auth_identify_token(client->redis->server, &client->base.principal, token, &error) ==
+        ERROR_OK)
+        return true;
     client->base.principal.access = before;
     connection_deny(&client->base, slice_text("AUTH"));
     resp_error(&call->out, "WRONGPASS invalid username-password pair: %s", error.text);
@@ -370,8 +394,10 @@ static void auth(struct redis_call *call)
     if (call->count > 3)
         resp_error(&call->out, "ERR syntax error");
     else if (call->count == 2 && !auth_required(call->client->redis->server))
-        resp_error(&call->out, "ERR AUTH <password> called without any password configured for the default user. "
-                               "Are you sure your configuration is correct?");
+        resp_error(
+            &call->out,
+            "ERR AUTH <password> called without any password configured for the default user. "
+            "Are you sure your configuration is correct?");
     else if (authenticate(call, call->words[call->count - 1]))
         ok(call);
 }
@@ -382,7 +408,8 @@ static bool hello_options(struct redis_call *call)
         if (slice_is_word(call->words[i], "AUTH") && i + 2 < call->count) {
             if (!authenticate(call, call->words[++i + 1])) return false;
         } else if (!slice_is_word(call->words[i], "SETNAME") || i + 1 == call->count) {
-            resp_error(&call->out, "ERR Syntax error in HELLO option '%.*s'", SHOWN(call->words[i]));
+            resp_error(&call->out, "ERR Syntax error in HELLO option '%.*s'",
+                       SHOWN(call->words[i]));
             return false;
         } else if (!redis_set_name(call, call->words[i + 1])) {
             return false;
@@ -393,8 +420,9 @@ static bool hello_options(struct redis_call *call)
 
 static void hello(struct redis_call *call)
 {
-    static const char *const texts[] = {"server", "redis", "version",    REDIS_VERSION, "proto",  NULL,     "id",
-                                        NULL,     "mode",  "standalone", "role",        "master", "modules"};
+    static const char *const texts[] = {"server", "redis",  "version", REDIS_VERSION, "proto",
+                                        NULL,     "id",     NULL,      "mode",        "standalone",
+                                        "role",   "master", "modules"};
     struct redis_client *client = call->client;
     int64_t version = client->resp3 ? 3 : 2;
     if (call->count > 1 && !slice_integer(call->words[1], &version)) {
@@ -462,7 +490,8 @@ static void select_database(struct redis_call *call)
     int64_t number;
     if (!redis_integer(call, 1, &number)) return;
     if (number < INT32_MIN || number > INT32_MAX) {
-        resp_error(&call->out, "ERR value is out of range, value must between %d and %d", INT32_MIN, INT32_MAX);
+        resp_error(&call->out, "ERR value is out of range, value must between %d and %d", INT32_MIN,
+                   INT32_MAX);
     } else if (number < 0 || number >= REDIS_DATABASES) {
         resp_error(&call->out, "ERR DB index is out of range");
     } else {
@@ -513,17 +542,19 @@ void redis_serve(struct redis_call *call)
 {
     struct redis_client *client = call->client;
     char name[FSM_REDIS_NAME_MAX];
-    const struct redis_command *own = redis_own_row(client->redis, redis_name(call->words[0], true, name));
+    const struct redis_command *own =
+        redis_own_row(client->redis, redis_name(call->words[0], true, name));
     unsigned flags = own != NULL ? own->flags : 0;
     const struct slice protected = slice_text(flags & REDIS_CHANNELS ? REDIS_CHANNELS_NAME : "");
     bool queues = client->multi && !(flags & REDIS_IN_MULTI), checked = true;
-    bool admitted =
-        (flags & REDIS_ANYBODY) || ((flags & REDIS_RELIED_ON) && client->base.principal.access.role >= ROLE_READ);
+    bool admitted = (flags & REDIS_ANYBODY) ||
+                    ((flags & REDIS_RELIED_ON) && client->base.principal.access.role >= ROLE_READ);
     if (client->subscriptions > 0 && !client->resp3 && !(flags & REDIS_SUBSCRIBED)) {
-        resp_error(&call->out,
-                   "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
-                   "are allowed in this context",
-                   redis_name(call->words[0], false, name));
+        resp_error(
+            &call->out,
+            "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
+            "are allowed in this context",
+            redis_name(call->words[0], false, name));
     } else if (own == NULL || (queues && redis_app_row(call, name) != NULL)) {
         call_app(call, name);
     } else if (queues && (flags & REDIS_NO_MULTI)) {
@@ -537,5 +568,6 @@ void redis_serve(struct redis_call *call)
         else
             own->run(call);
     }
-    if (checked && client->multi && call->out.out->size > 0 && call->out.out->data[0] == '-') client->aborted = true;
+    if (checked && client->multi && call->out.out->size > 0 && call->out.out->data[0] == '-')
+        client->aborted = true;
 }

@@ -1,9 +1,10 @@
 /*
  * Connections of Redis clients: see redis.h.
  *
- * A command that blocks has found nothing, and names a query. The connection waits until that query is true, as a live
- * query on this node, and then sends the command again. An app that keeps its waiting clients in the state also has the
- * command sent when the time is over, and when the client has left.
+ * A command that blocks has found nothing, and names a query. The connection waits until that query
+ * is true, as a live query on this node, and then sends the command again. An app that keeps its
+ * waiting clients in the state also has the command sent when the time is over, and when the client
+ * has left.
  */
 #include "server/redis/redis.h"
 
@@ -21,15 +22,18 @@
 /* ---- steps ---- */
 
 /* Appends a step that repeats `call` with other arguments. */
-static void append_changed(struct buffer *steps, enum step_kind kind, struct slice call, struct slice arguments)
+static void append_changed(struct buffer *steps, enum step_kind kind, struct slice call,
+                           struct slice arguments)
 {
     struct mp_reader reader = mp_reader_of(call);
     struct slice old = {0};
     uint32_t count = 0;
     mp_read_array(&reader, &count);
     assert(count >= 4);
-    for (int i = 0; i < 4; i++) mp_skip(&reader, &old); /* the arguments are the fourth element */
-    buffer_append(steps, &(struct step){(uint32_t)(call.size - old.size + arguments.size), kind}, sizeof(struct step));
+    for (int i = 0; i < 4; i++)
+        mp_skip(&reader, &old); /* the arguments are the fourth element */
+    buffer_append(steps, &(struct step){(uint32_t)(call.size - old.size + arguments.size), kind},
+                  sizeof(struct step));
     buffer_append(steps, call.data, (size_t)(old.data - call.data));
     buffer_append_slice(steps, arguments);
     buffer_append(steps, reader.at, (size_t)(reader.end - reader.at));
@@ -89,7 +93,8 @@ static void finish_step(struct redis_client *client)
 {
     struct slice bytes;
     end_wait(client);
-    client->steps_done += sizeof(struct step) + redis_step_at(client, client->steps_done, &bytes).size;
+    client->steps_done +=
+        sizeof(struct step) + redis_step_at(client, client->steps_done, &bytes).size;
     while (client->steps_done < client->steps.size &&
            redis_step_at(client, client->steps_done, &bytes).kind == STEP_REPLY) {
         buffer_append_slice(net_stream_output(client->base.stream), bytes);
@@ -99,7 +104,8 @@ static void finish_step(struct redis_client *client)
 
 /* ---- waiting for a live query ---- */
 
-/* Returns when the result's `timeout` ends: never if it is missing or 0, and now if it is negative. */
+/* Returns when the result's `timeout` ends: never if it is missing or 0, and now if it is
+ * negative. */
 static uint64_t timeout_ends_ms(struct slice result, uint64_t now_ms)
 {
     struct slice timeout;
@@ -107,14 +113,18 @@ static uint64_t timeout_ends_ms(struct slice result, uint64_t now_ms)
     if (!mp_map_get(result, "timeout", &timeout)) return UINT64_MAX;
     struct mp_reader reader = mp_reader_of(timeout);
     if (!mp_read(&reader, &item)) return UINT64_MAX;
-    double ms = item.type == MP_FLOAT ? item.number : item.type == MP_INTEGER ? (double)item.integer : 0;
+    double ms = item.type == MP_FLOAT     ? item.number
+                : item.type == MP_INTEGER ? (double)item.integer
+                                          : 0;
     return ms < 0 ? now_ms : ms > 0 && ms < 0x1p63 ? now_ms + (uint64_t)ms : UINT64_MAX;
 }
 
-/* Begins to wait if the command's result asks for that. Returns false if the result is the command's reply. */
+/* Begins to wait if the command's result asks for that. Returns false if the result is the
+ * command's reply. */
 static bool block(struct redis_client *client, struct slice result)
 {
-    struct redis_wait before = {.until_ms = timeout_ends_ms(result, net_turn_ms(client->redis->server->net))};
+    struct redis_wait before = {
+        .until_ms = timeout_ends_ms(result, net_turn_ms(client->redis->server->net))};
     struct slice value;
     if (client->wait != NULL) {
         client->wait->answered = true;
@@ -135,7 +145,8 @@ static void send_reply(struct redis_client *client, const struct reply *reply)
     const struct resp_writer out = redis_writer(client);
     struct mp_reader reader = mp_reader_of(reply->body);
     struct slice string;
-    if (reply->body.size >= HOST_LARGE_RESULT_BYTES && reply->code == ERROR_OK && mp_read_string(&reader, &string))
+    if (reply->body.size >= HOST_LARGE_RESULT_BYTES && reply->code == ERROR_OK &&
+        mp_read_string(&reader, &string))
         redis_send_string(client, string);
     else
         resp_reply(&out, reply->code, reply->body);
@@ -163,10 +174,12 @@ static void blocked_query_answered(struct redis_client *client, struct reply rep
     if (reply.code == ERROR_OK) (void)mp_get_text(reply.body, "tag", wait->tag, sizeof wait->tag);
     if (reply.code == ERROR_OK && mp_map_get(reply.body, "result", &result)) {
         struct mp_reader replies = batch_replies(result);
-        ready = batch_next_reply(&replies, &reply) && *reply.body.data != 0xc0 && *reply.body.data != 0xc2;
+        ready = batch_next_reply(&replies, &reply) && *reply.body.data != 0xc0 &&
+                *reply.body.data != 0xc2;
     }
-    /* The wait outlasts an election, but not a prompt refusal, which would be repeated without a pause. The request of
-     * a wait that is nearly over can time out within the turn in which it was made. */
+    /* The wait outlasts an election, but not a prompt refusal, which would be repeated without a
+     * pause. The request of a wait that is nearly over can time out within the turn in which it was
+     * made. */
     bool prompt = now_ms == wait->asked_ms && net_now_us() / 1000 <= wait->until_ms;
     bool leaderless = (reply.code == ERROR_UNAVAILABLE || reply.code == ERROR_TIMEOUT) && !prompt;
     auth_recheck(client->redis->server, &client->base.principal);
@@ -196,7 +209,8 @@ static void wait_answered(const struct pending *pending, const struct reply *rep
     connection_wake(client);
 }
 
-/* Submits the live query of the wait. A stale result does no harm: at worst the command is sent once more. */
+/* Submits the live query of the wait. A stale result does no harm: at worst the command is sent
+ * once more. */
 static void submit_wait(struct redis_client *client)
 {
     struct server *server = client->redis->server;
@@ -211,28 +225,34 @@ static void submit_wait(struct redis_client *client)
         redis_write_call(client, name, true, &server->scratch);
         mp_write_raw(&server->scratch, block_field(wait, "arguments"));
         request.consistency = CONSISTENCY_STALE;
-        if (left_ms < server->settings->request_timeout_ms) request.timeout_ms = (uint32_t)left_ms + 1;
+        if (left_ms < server->settings->request_timeout_ms)
+            request.timeout_ms = (uint32_t)left_ms + 1;
     }
-    live_body_end(&server->scratch, slice_text(wait->tag), left_ms < LIVE_WAIT_MS_MAX ? left_ms : LIVE_WAIT_MS_MAX);
+    live_body_end(&server->scratch, slice_text(wait->tag),
+                  left_ms < LIVE_WAIT_MS_MAX ? left_ms : LIVE_WAIT_MS_MAX);
     request.body = buffer_slice(&server->scratch);
-    pending_submit(server, &client->base.pending, (struct pending){wait_answered, .owner = client}, &request);
+    pending_submit(server, &client->base.pending, (struct pending){wait_answered, .owner = client},
+                   &request);
 }
 
 /* ---- answers ---- */
 
-/* Takes a reply for a connection that is closed. A command that has blocked meanwhile is abandoned at once. */
+/* Takes a reply for a connection that is closed. A command that has blocked meanwhile is abandoned
+ * at once. */
 static void answer_closed(struct redis_client *client, const struct reply *reply)
 {
     struct slice call, query, arguments;
     if (!redis_next_call(client, &client->steps_done, &call)) return;
     bool blocks =
-        redis_step_at(client, client->steps_done - call.size - sizeof(struct step), &call).kind == STEP_BLOCKS;
+        redis_step_at(client, client->steps_done - call.size - sizeof(struct step), &call).kind ==
+        STEP_BLOCKS;
     if (blocks && reply->code == ERROR_OK && mp_get_string(reply->body, "block", &query) &&
         mp_map_get(reply->body, "abandoned", &arguments))
         abandon(client->redis, call, arguments);
 }
 
-/* A node that stops does not answer what it has not done: clients send that again on their next connection. */
+/* A node that stops does not answer what it has not done: clients send that again on their next
+ * connection. */
 void redis_answer(struct redis_client *client, const struct reply *reply)
 {
     struct slice call;
@@ -272,7 +292,8 @@ void redis_resume(struct redis_client *client)
     if (client->stage == REDIS_QUEUED) client->stage = REDIS_RESUMES;
     if (client->base.stream != NULL)
         connection_wake(client);
-    else if (client->detached && client->steps_done < client->steps.size && !client->redis->server->stopping)
+    else if (client->detached && client->steps_done < client->steps.size &&
+             !client->redis->server->stopping)
         batches_add(client);
     else
         free_client(client);
@@ -283,7 +304,9 @@ void redis_resume(struct redis_client *client)
 static void add_reply(struct redis_client *client, struct slice reply)
 {
     bool waits = client->steps.size > 0;
-    if (waits) buffer_append(&client->steps, &(struct step){(uint32_t)reply.size, STEP_REPLY}, sizeof(struct step));
+    if (waits)
+        buffer_append(&client->steps, &(struct step){(uint32_t)reply.size, STEP_REPLY},
+                      sizeof(struct step));
     buffer_append_slice(waits ? &client->steps : redis_writer(client).out, reply);
 }
 
@@ -292,8 +315,8 @@ static bool read_commands(struct redis_client *client)
 {
     struct redis *redis = client->redis;
     uint64_t until_us = 0;
-    while (!client->sealed && !client->quits && client->announced == 0 && client->steps.size < STEPS_BYTES &&
-           !connection_is_backlogged(&client->base)) {
+    while (!client->sealed && !client->quits && client->announced == 0 &&
+           client->steps.size < STEPS_BYTES && !connection_is_backlogged(&client->base)) {
         struct redis_call call = {client, .out = redis->writer};
         call.out.three = client->resp3;
         struct error error;
@@ -350,18 +373,20 @@ static size_t queue_bytes(const struct redis_queue *queue)
     return queue->requests.bytes.size + queue->databases.bytes.size + queue->own.bytes.size;
 }
 
-/* Reports what the connection holds, and reserves memory for a large command that has begun or for a postponed reply.
- * Returns false if the client must wait for that. */
+/* Reports what the connection holds, and reserves memory for a large command that has begun or for
+ * a postponed reply. Returns false if the client must wait for that. */
 static bool claim_memory(struct redis_client *client, bool needs_input)
 {
     size_t input = net_stream_input(client->base.stream).size;
-    size_t needed = needs_input ? budget_for_request(client->redis->server, input, redis_bytes_max(client)) : 0;
-    size_t kept = client->steps.size + queue_bytes(&client->queued) + queue_bytes(&client->executing) +
-                  client->watched.bytes.size + client->subscribed_bytes + client->held.size +
-                  client->listing.names.size;
+    size_t needed =
+        needs_input ? budget_for_request(client->redis->server, input, redis_bytes_max(client)) : 0;
+    size_t kept = client->steps.size + queue_bytes(&client->queued) +
+                  queue_bytes(&client->executing) + client->watched.bytes.size +
+                  client->subscribed_bytes + client->held.size + client->listing.names.size;
     if (client->wait != NULL) kept += client->wait->block.size;
     bool waits_for_node = client->stage == REDIS_QUEUED || client->stage == REDIS_RESUMES;
-    return budget_claim(&client->base, needed > 0 ? kept : kept + input, needed + client->postponed, waits_for_node);
+    return budget_claim(&client->base, needed > 0 ? kept : kept + input, needed + client->postponed,
+                        waits_for_node);
 }
 
 /* The error is the reply to the command that waits for memory. */
@@ -398,10 +423,12 @@ static void pump(void *context)
     }
     bool reads_command = needs_input && client->stage == REDIS_READS;
     bool granted = claim_memory(client, reads_command);
-    if (client->stage == REDIS_RESUMES && granted && !connection_is_backlogged(&client->base)) batches_add(client);
+    if (client->stage == REDIS_RESUMES && granted && !connection_is_backlogged(&client->base))
+        batches_add(client);
     if (client->stage == REDIS_WAITS && client->base.pending.count == 0) submit_wait(client);
     size_t ahead = connection_is_anonymous(&client->base) ? REDIS_ANONYMOUS_BYTES_MAX : AHEAD_BYTES;
-    if (client->redis->server->budget.is_short && ahead > SMALL_REQUEST_BYTES) ahead = SMALL_REQUEST_BYTES;
+    if (client->redis->server->budget.is_short && ahead > SMALL_REQUEST_BYTES)
+        ahead = SMALL_REQUEST_BYTES;
     if (!granted || (!reads_command && net_stream_input(client->base.stream).size > ahead))
         net_stream_pause(client->base.stream);
     else

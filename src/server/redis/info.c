@@ -14,9 +14,11 @@ static void describe_client(const struct redis_client *client, struct buffer *ou
         "id=%" PRIu64 " addr=%s name=%s age=%" PRIu64 " idle=%" PRIu64 " db=%u sub=%zu user=%s "
         "resp=%d\n",
         client->id, net_stream_name(client->base.stream), client->name ? client->name : "",
-        (now_ms - client->began_ms) / 1000, (now_ms - net_stream_active_ms(client->base.stream)) / 1000,
-        client->database, client->subscriptions,
-        client->base.principal.access.name[0] ? client->base.principal.access.name : "default", client->resp3 ? 3 : 2);
+        (now_ms - client->began_ms) / 1000,
+        (now_ms - net_stream_active_ms(client->base.stream)) / 1000, client->database,
+        client->subscriptions,
+        client->base.principal.access.name[0] ? client->base.principal.access.name : "default",
+        client->resp3 ? 3 : 2);
 }
 
 /* Below the role operate, a client sees only the connections that have a token of its own name. */
@@ -56,7 +58,8 @@ void info_client(struct redis_call *call)
     }
 }
 
-static void describe_command(const struct resp_writer *out, const char *name, int64_t arity, const char *flag)
+static void describe_command(const struct resp_writer *out, const char *name, int64_t arity,
+                             const char *flag)
 {
     char lower[FSM_REDIS_NAME_MAX];
     resp_head(out, RESP_ARRAY, 10);
@@ -64,8 +67,11 @@ static void describe_command(const struct resp_writer *out, const char *name, in
     resp_integer(out, arity);
     resp_head(out, RESP_SET, 1);
     resp_status(out, flag);
-    for (int i = 0; i < 3; i++) resp_integer(out, 0); /* the positions of keys, which only Redis Cluster needs */
-    for (int i = 0; i < 4; i++) resp_head(out, RESP_SET, 0);
+    /* the positions of keys, which only Redis Cluster needs */
+    for (int i = 0; i < 3; i++)
+        resp_integer(out, 0);
+    for (int i = 0; i < 4; i++)
+        resp_head(out, RESP_SET, 0);
 }
 
 /* After the error for COMMAND DOCS, redis-cli uses the help that it has itself. */
@@ -97,23 +103,31 @@ void info_command(struct redis_call *call)
 void info_config(struct redis_call *call)
 {
     static const char *const rows[][2] = {
-        {"appendfsync", "always"},      {"appendonly", "yes"}, {"databases", "16"}, {"maxmemory-policy", "noeviction"},
-        {"notify-keyspace-events", ""}, {"save", ""},          {"timeout", "0"},
+        {"appendfsync", "always"},
+        {"appendonly", "yes"},
+        {"databases", "16"},
+        {"maxmemory-policy", "noeviction"},
+        {"notify-keyspace-events", ""},
+        {"save", ""},
+        {"timeout", "0"},
     };
     const size_t count = sizeof rows / sizeof *rows;
     bool asked[sizeof rows / sizeof *rows] = {0};
     size_t found = 0;
     if (!slice_is_word(call->words[1], "GET") || call->count < 3) {
-        resp_error(&call->out, "ERR only CONFIG GET is supported: `moonclave config` changes settings");
+        resp_error(&call->out,
+                   "ERR only CONFIG GET is supported: `moonclave config` changes settings");
         return;
     }
     int64_t steps_left = TURN_STEPS;
     for (size_t i = 0; i < count; found += asked[i++]) {
         for (size_t word = 2; word < call->count && steps_left > 0; word++)
-            asked[i] = asked[i] || subscription_matches(call->words[word], slice_text(rows[i][0]), &steps_left);
+            asked[i] = asked[i] ||
+                       subscription_matches(call->words[word], slice_text(rows[i][0]), &steps_left);
     }
     if (steps_left <= 0) {
-        resp_error(&call->out, "ERR these patterns take too long to match: send fewer or shorter ones");
+        resp_error(&call->out,
+                   "ERR these patterns take too long to match: send fewer or shorter ones");
         return;
     }
     resp_head(&call->out, RESP_MAP, found);
@@ -127,24 +141,27 @@ static bool is_asked(const struct redis_call *call, const char *name)
     bool asked = call->count == 1;
     for (size_t i = 1; i < call->count; i++) {
         struct slice word = call->words[i];
-        asked |= slice_is_word(word, name) || slice_is_word(word, "all") || slice_is_word(word, "default") ||
-                 slice_is_word(word, "everything");
+        asked |= slice_is_word(word, name) || slice_is_word(word, "all") ||
+                 slice_is_word(word, "default") || slice_is_word(word, "everything");
     }
     return asked;
 }
 
-__attribute__((format(printf, 4, 5))) static void info_section(const struct redis_call *call, struct buffer *out,
-                                                               const char *name, const char *format, ...)
+__attribute__((format(printf, 4, 5))) static void info_section(const struct redis_call *call,
+                                                               struct buffer *out, const char *name,
+                                                               const char *format, ...)
 {
     char text[512];
     va_list arguments;
     va_start(arguments, format);
     vsnprintf(text, sizeof text, format, arguments);
     va_end(arguments);
-    if (is_asked(call, name)) buffer_append_format(out, "%s# %s\r\n%s\r\n", out->size > 0 ? "\r\n" : "", name, text);
+    if (is_asked(call, name))
+        buffer_append_format(out, "%s# %s\r\n%s\r\n", out->size > 0 ? "\r\n" : "", name, text);
 }
 
-/* Describes the tables db0 to db15 of the state. INFO never waits, so during a long command it repeats its counts. */
+/* Describes the tables db0 to db15 of the state. INFO never waits, so during a long command it
+ * repeats its counts. */
 static void info_keyspace(struct redis *redis, struct buffer *out)
 {
     buffer_append_format(out, "%s# Keyspace\r\n", out->size > 0 ? "\r\n" : "");
@@ -152,10 +169,11 @@ static void info_keyspace(struct redis *redis, struct buffer *out)
         struct fsm_key_counts *counts = &redis->keyspace[i];
         char name[16];
         snprintf(name, sizeof name, "db%u", i);
-        if (!host_machine_busy(redis->server->host)) *counts = fsm_count_keys(redis->server->fsm, name);
+        if (!host_machine_busy(redis->server->host))
+            *counts = fsm_count_keys(redis->server->fsm, name);
         if (counts->keys > 0)
-            buffer_append_format(out, "%s:keys=%" PRIu64 ",expires=%" PRIu64 ",avg_ttl=0\r\n", name, counts->keys,
-                                 counts->expiries);
+            buffer_append_format(out, "%s:keys=%" PRIu64 ",expires=%" PRIu64 ",avg_ttl=0\r\n", name,
+                                 counts->keys, counts->expiries);
     }
 }
 
@@ -167,18 +185,23 @@ void info_server(struct redis_call *call)
     const struct host_load load = host_load(server->host);
     struct buffer text = {0};
     info_section(call, &text, "Server",
-                 "redis_version:" REDIS_VERSION "\r\nredis_mode:standalone\r\nmoonclave_version:" MOONCLAVE_VERSION
+                 "redis_version:" REDIS_VERSION
+                 "\r\nredis_mode:standalone\r\nmoonclave_version:" MOONCLAVE_VERSION
                  "\r\nmoonclave_node:%s\r\nprocess_id:%d\r\nuptime_in_seconds:%" PRIu64,
-                 server->options.id, (int)uv_os_getpid(), (net_turn_ms(server->net) - server->started_ms) / 1000);
-    info_section(call, &text, "Clients", "connected_clients:%" PRIu64 "\r\nmaxclients:%zu\r\nblocked_clients:%" PRIu64,
+                 server->options.id, (int)uv_os_getpid(),
+                 (net_turn_ms(server->net) - server->started_ms) / 1000);
+    info_section(call, &text, "Clients",
+                 "connected_clients:%" PRIu64 "\r\nmaxclients:%zu\r\nblocked_clients:%" PRIu64,
                  redis->clients, server_clients_max(server), redis->blocked);
     info_section(call, &text, "Memory",
-                 "used_memory:%" PRIu64 "\r\nmaxmemory:%" PRIu64 "\r\nmaxmemory_policy:noeviction", load.state_bytes,
-                 load.state_bytes_max);
+                 "used_memory:%" PRIu64 "\r\nmaxmemory:%" PRIu64 "\r\nmaxmemory_policy:noeviction",
+                 load.state_bytes, load.state_bytes_max);
     info_section(call, &text, "Persistence", "loading:0\r\naof_enabled:1");
-    info_section(call, &text, "Stats", "total_connections_received:%" PRIu64 "\r\ntotal_commands_processed:%" PRIu64,
+    info_section(call, &text, "Stats",
+                 "total_connections_received:%" PRIu64 "\r\ntotal_commands_processed:%" PRIu64,
                  redis->last_id, server->metrics.redis_commands);
-    info_section(call, &text, "Replication", "role:master\r\nmoonclave_is_leader:%d", host_is_leader(server->host));
+    info_section(call, &text, "Replication", "role:master\r\nmoonclave_is_leader:%d",
+                 host_is_leader(server->host));
     info_section(call, &text, "Cluster", "cluster_enabled:0\r\nmoonclave_cluster:%016" PRIx64,
                  host_cluster(server->host));
     if (is_asked(call, "Keyspace")) info_keyspace(call->client->redis, &text);
@@ -186,7 +209,8 @@ void info_server(struct redis_call *call)
     buffer_deinit(&text);
 }
 
-/* WAIT reports the other nodes of a majority, because each write that was answered is on the disks of a majority. */
+/* WAIT reports the other nodes of a majority, because each write that was answered is on the disks
+ * of a majority. */
 void info_wait(struct redis_call *call)
 {
     struct server *server = call->client->redis->server;

@@ -1,10 +1,13 @@
 /*
- * Delivers published messages to this node's subscribers, and counts the receivers for the reply of PUBLISH.
+ * Delivers published messages to this node's subscribers, and counts the receivers for the reply of
+ * PUBLISH.
  *
- * Every node applies the command that publishes, and hands the message to its own subscribers. So a subscriber gets
- * each message once and in order, also through elections. One that would miss a message is disconnected.
+ * Every node applies the command that publishes, and hands the message to its own subscribers. So a
+ * subscriber gets each message once and in order, also through elections. One that would miss a
+ * message is disconnected.
  *
- * A message is usually delivered at once. When the steps of the turn are used up, messages wait in a backlog.
+ * A message is usually delivered at once. When the steps of the turn are used up, messages wait in
+ * a backlog.
  */
 #include "server/redis/redis.h"
 
@@ -28,7 +31,8 @@ static void disconnect(struct redis_client *client, const char *why)
 {
     struct server *server = client->redis->server;
     if (!client->dropped && net_may_log(server->net, &server->bad_client, NULL))
-        log_write(LOG_LEVEL_WARN, "redis", "closed a subscriber, %s: %s", net_stream_name(client->base.stream), why);
+        log_write(LOG_LEVEL_WARN, "redis", "closed a subscriber, %s: %s",
+                  net_stream_name(client->base.stream), why);
     client->dropped = true;
     connection_wake(client);
 }
@@ -38,10 +42,12 @@ static bool may_listen(struct redis_client *client)
 {
     const struct server *server = client->redis->server;
     auth_recheck(server, &client->base.principal);
-    enum role needed = server->app.api_failed
-                           ? ROLE_ADMIN
-                           : outline_access(server->app.outline, slice_text(REDIS_CHANNELS_NAME), false);
-    return client->base.principal.access.role >= ROLE_READ && client->base.principal.access.role >= needed;
+    enum role needed =
+        server->app.api_failed
+            ? ROLE_ADMIN
+            : outline_access(server->app.outline, slice_text(REDIS_CHANNELS_NAME), false);
+    return client->base.principal.access.role >= ROLE_READ &&
+           client->base.principal.access.role >= needed;
 }
 
 static void deliver(const struct subscription *to, struct slice channel, struct slice message)
@@ -63,13 +69,15 @@ static void deliver(const struct subscription *to, struct slice channel, struct 
 
 /* ---- delivering ---- */
 
-/* Goes on with the oldest message that is not delivered. Returns false if the steps have run out. */
-static bool deliver_to_all(struct redis *redis, struct slice channel, struct slice message, int64_t *steps_left)
+/* Goes on with the oldest message that is not delivered. Returns false if the steps have run
+ * out. */
+static bool deliver_to_all(struct redis *redis, struct slice channel, struct slice message,
+                           int64_t *steps_left)
 {
     struct redis_messages *messages = &redis->messages;
     const struct subscription wanted = {.name = channel};
-    const struct subscription *at =
-        subscriptions_seek(&redis->subscriptions, messages->bookmark.set ? &messages->bookmark.at : &wanted);
+    const struct subscription *at = subscriptions_seek(
+        &redis->subscriptions, messages->bookmark.set ? &messages->bookmark.at : &wanted);
     while (at != NULL) {
         if (!at->pattern && subscription_compare_names(at, &wanted) != 0) {
             at = subscriptions_first_pattern(&redis->subscriptions);
@@ -80,7 +88,8 @@ static bool deliver_to_all(struct redis *redis, struct slice channel, struct sli
             return false;
         }
         *steps_left -= VISIT_STEPS;
-        bool listens = at->client != NULL && !at->client->dropped && at->first_message <= messages->delivered;
+        bool listens =
+            at->client != NULL && !at->client->dropped && at->first_message <= messages->delivered;
         if (listens && (!at->pattern || subscription_matches(at->name, channel, steps_left))) {
             *steps_left -= DELIVERY_STEPS + (int64_t)(channel.size + message.size) / 16;
             deliver(at, channel, message);
@@ -138,10 +147,12 @@ static void shed_backlog(struct redis *redis)
     size_t max = redis->server->settings->client_memory_max / BACKLOG_SHARES;
     size_t bytes = messages->backlog.size - messages->backlog_at;
     if (bytes > max && !messages->shed)
-        disconnect_from(patterns, "this node cannot match messages against its patterns fast enough");
+        disconnect_from(patterns,
+                        "this node cannot match messages against its patterns fast enough");
     messages->shed = bytes > max;
     if (bytes <= 2 * max) return;
-    disconnect_from(TAILQ_FIRST(&redis->subscriptions.all), "this node cannot deliver messages fast enough");
+    disconnect_from(TAILQ_FIRST(&redis->subscriptions.all),
+                    "this node cannot deliver messages fast enough");
     buffer_deinit(&messages->backlog);
     bookmark_clear(&messages->bookmark);
     messages->backlog_at = 0;
@@ -153,7 +164,8 @@ static void published(void *context, struct slice channel, struct slice message)
     struct redis *redis = context;
     struct redis_messages *messages = &redis->messages;
     messages->published++;
-    if (messages->backlog.size == 0 && deliver_to_all(redis, channel, message, redis_steps_left(redis, WALK_DELIVERS)))
+    if (messages->backlog.size == 0 &&
+        deliver_to_all(redis, channel, message, redis_steps_left(redis, WALK_DELIVERS)))
         return;
     shed_backlog(redis);
     if (messages->delivered == messages->published) return;
@@ -191,7 +203,8 @@ struct receivers_row {
     uint64_t patterns;    /* the subscriptions whose pattern matches it */
 };
 
-/* A reply is written in one go, so the patterns are matched against all channels of a batch's result before that. */
+/* A reply is written in one go, so the patterns are matched against all channels of a batch's
+ * result before that. */
 struct receivers {
     struct buffer result;
     struct receivers_row *rows; /* sorted */
@@ -201,13 +214,15 @@ struct receivers {
 
 static int compare_rows(const void *a, const void *b)
 {
-    return slice_compare(((const struct receivers_row *)a)->channel, ((const struct receivers_row *)b)->channel);
+    return slice_compare(((const struct receivers_row *)a)->channel,
+                         ((const struct receivers_row *)b)->channel);
 }
 
 static uint64_t note_channel(void *context, struct slice channel)
 {
     struct receivers *receivers = context;
-    receivers->rows = memory_grow(receivers->rows, receivers->count, &receivers->capacity, sizeof *receivers->rows);
+    receivers->rows = memory_grow(receivers->rows, receivers->count, &receivers->capacity,
+                                  sizeof *receivers->rows);
     receivers->rows[receivers->count++] = (struct receivers_row){channel, 0};
     return 0;
 }
@@ -224,13 +239,15 @@ struct receivers *receivers_begin(struct redis *redis, struct slice result)
     buffer_append_slice(&receivers->result, result);
     for (struct mp_reader replies = batch_replies(buffer_slice(&receivers->result));
          batch_next_reply(&replies, &reply);)
-        resp_reply(&(struct resp_writer){&dropped, false, note_channel, receivers}, reply.code, reply.body);
+        resp_reply(&(struct resp_writer){&dropped, false, note_channel, receivers}, reply.code,
+                   reply.body);
     buffer_deinit(&dropped);
     size_t all = receivers->count;
     if (all > 0) qsort(receivers->rows, all, sizeof *receivers->rows, compare_rows);
     receivers->count = 0;
     for (size_t i = 0; i < all; i++) {
-        if (receivers->count == 0 || compare_rows(&receivers->rows[receivers->count - 1], &receivers->rows[i]) != 0)
+        if (receivers->count == 0 ||
+            compare_rows(&receivers->rows[receivers->count - 1], &receivers->rows[i]) != 0)
             receivers->rows[receivers->count++] = receivers->rows[i];
     }
     return receivers;
@@ -242,8 +259,9 @@ bool receivers_match(struct redis *redis, struct receivers *receivers, struct sl
     int64_t *steps_left = redis_steps_left(redis, WALK_COUNTS);
     for (; receivers->done < receivers->count; receivers->done++) {
         struct receivers_row *row = &receivers->rows[receivers->done];
-        const struct subscription *at = receivers->bookmark.set ? subscriptions_seek(set, &receivers->bookmark.at)
-                                                                : subscriptions_first_pattern(set);
+        const struct subscription *at = receivers->bookmark.set
+                                            ? subscriptions_seek(set, &receivers->bookmark.at)
+                                            : subscriptions_first_pattern(set);
         for (; at != NULL && *steps_left > 0; at = subscription_next(at))
             row->patterns += subscription_matches(at->name, row->channel, steps_left);
         if (at != NULL) {

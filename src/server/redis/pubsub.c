@@ -1,6 +1,6 @@
 /*
- * The commands about subscriptions. The set also has those of the other nodes (pubsub_remote.c), which PUBSUB and
- * PUBLISH only count.
+ * The commands about subscriptions. The set also has those of the other nodes (pubsub_remote.c),
+ * which PUBSUB and PUBLISH only count.
  */
 #include "server/redis/redis.h"
 
@@ -8,13 +8,15 @@
 
 #include <stdlib.h>
 
-#define SUBSCRIPTION_BYTES sizeof(struct subscription) /* what a subscription is charged besides its name */
+/* what a subscription is charged besides its name */
+#define SUBSCRIPTION_BYTES sizeof(struct subscription)
 
 /* ---- adding and removing ---- */
 
 static struct subscription of_client(struct redis_client *client, bool pattern, struct slice name)
 {
-    return (struct subscription){.pattern = pattern, .name = name, .client_id = client->id, .client = client};
+    return (struct subscription){
+        .pattern = pattern, .name = name, .client_id = client->id, .client = client};
 }
 
 static void subscribe(struct redis_client *client, const struct subscription *wanted)
@@ -30,14 +32,16 @@ static void subscribe(struct redis_client *client, const struct subscription *wa
 static void unsubscribe(struct subscription *subscription)
 {
     struct redis_client *client = subscription->client;
-    client->announced = remote_announce(client->redis, false, subscription->pattern, subscription->name);
+    client->announced =
+        remote_announce(client->redis, false, subscription->pattern, subscription->name);
     client->subscriptions--;
     client->subscribed_bytes -= SUBSCRIPTION_BYTES + subscription->name.size;
     LIST_REMOVE(subscription, of_client);
     subscriptions_remove(&client->redis->subscriptions, subscription);
 }
 
-static void confirm(struct redis_call *call, const char *what, const struct slice *name, size_t count)
+static void confirm(struct redis_call *call, const char *what, const struct slice *name,
+                    size_t count)
 {
     resp_head(&call->out, RESP_PUSH, 3);
     resp_text(&call->out, what);
@@ -57,9 +61,11 @@ static int compare_pointers(const void *a, const void *b)
 static void unsubscribe_all(struct redis_call *call, bool patterns, const char *what)
 {
     struct redis_client *client = call->client;
-    struct subscription **sorted = memory_zero(client->subscriptions, sizeof(struct subscription *));
+    struct subscription **sorted =
+        memory_zero(client->subscriptions, sizeof(struct subscription *));
     size_t count = 0;
-    for (struct subscription *at = LIST_FIRST(&client->subscribed); at != NULL; at = LIST_NEXT(at, of_client)) {
+    for (struct subscription *at = LIST_FIRST(&client->subscribed); at != NULL;
+         at = LIST_NEXT(at, of_client)) {
         if (at->pattern == patterns) sorted[count++] = at;
     }
     qsort(sorted, count, sizeof(struct subscription *), compare_pointers);
@@ -80,7 +86,8 @@ static void end_listing(struct redis_client *client)
 
 void pubsub_forget_client(struct redis_client *client)
 {
-    while (!LIST_EMPTY(&client->subscribed)) unsubscribe(LIST_FIRST(&client->subscribed));
+    while (!LIST_EMPTY(&client->subscribed))
+        unsubscribe(LIST_FIRST(&client->subscribed));
     end_listing(client);
 }
 
@@ -88,7 +95,8 @@ void pubsub_forget_client(struct redis_client *client)
 
 void pubsub_forget_peer(struct redis *redis, uint64_t peer)
 {
-    for (struct subscription *at = TAILQ_FIRST(&redis->subscriptions.all), *next; at != NULL; at = next) {
+    for (struct subscription *at = TAILQ_FIRST(&redis->subscriptions.all), *next; at != NULL;
+         at = next) {
         next = subscription_next(at);
         if (at->peer == peer) subscriptions_remove(&redis->subscriptions, at);
     }
@@ -96,13 +104,16 @@ void pubsub_forget_peer(struct redis *redis, uint64_t peer)
 
 void pubsub_announce_all(struct redis *redis)
 {
-    for (struct subscription *at = TAILQ_FIRST(&redis->subscriptions.all); at != NULL; at = subscription_next(at)) {
+    for (struct subscription *at = TAILQ_FIRST(&redis->subscriptions.all); at != NULL;
+         at = subscription_next(at)) {
         if (at->client != NULL) remote_announce(redis, true, at->pattern, at->name);
     }
 }
 
-/* The clients of another node have no ids here, so each of its subscriptions gets a number of its own. */
-void pubsub_change_remote(struct redis *redis, uint64_t peer, bool added, bool pattern, struct slice name)
+/* The clients of another node have no ids here, so each of its subscriptions gets a number of its
+ * own. */
+void pubsub_change_remote(struct redis *redis, uint64_t peer, bool added, bool pattern,
+                          struct slice name)
 {
     struct subscription wanted = {.pattern = pattern, .name = name, .peer = peer};
     if (added) {
@@ -117,7 +128,8 @@ void pubsub_change_remote(struct redis *redis, uint64_t peer, bool added, bool p
 
 /* ---- commands ---- */
 
-/* This node first applies what is committed, so that the client gets no message from before its subscription. */
+/* This node first applies what is committed, so that the client gets no message from before its
+ * subscription. */
 void pubsub_subscribe(struct redis_call *call)
 {
     struct redis_client *client = call->client;
@@ -133,8 +145,10 @@ void pubsub_subscribe(struct redis_call *call)
         } else if (pattern && wanted.name.size > PATTERN_BYTES_MAX) {
             resp_error(&call->out, "ERR a pattern has at most %d bytes", PATTERN_BYTES_MAX);
         } else {
-            if (subscriptions_find(&client->redis->subscriptions, &wanted) == NULL) subscribe(client, &wanted);
-            confirm(call, pattern ? "psubscribe" : "subscribe", &wanted.name, client->subscriptions);
+            if (subscriptions_find(&client->redis->subscriptions, &wanted) == NULL)
+                subscribe(client, &wanted);
+            confirm(call, pattern ? "psubscribe" : "subscribe", &wanted.name,
+                    client->subscriptions);
         }
     }
 }
@@ -153,18 +167,20 @@ void pubsub_unsubscribe(struct redis_call *call)
     }
 }
 
-/* Counts the different patterns, or else collects the different channels that match `filter`, if there is one. Returns
- * false if the steps of the turn have run out. */
+/* Counts the different patterns, or else collects the different channels that match `filter`, if
+ * there is one. Returns false if the steps of the turn have run out. */
 static bool list_names(struct redis_client *client, bool patterns, const struct slice *filter)
 {
     struct redis_listing *listing = &client->listing;
     const struct resp_writer out = {.out = &listing->names};
     int64_t *steps_left = redis_steps_left(client->redis, WALK_LISTS);
     const struct subscription start = {.pattern = patterns}, *at;
-    at = subscriptions_seek(&client->redis->subscriptions, listing->bookmark.set ? &listing->bookmark.at : &start);
+    at = subscriptions_seek(&client->redis->subscriptions,
+                            listing->bookmark.set ? &listing->bookmark.at : &start);
     while (at != NULL && at->pattern == patterns) {
         if (*steps_left <= 0) {
-            bookmark_set(&listing->bookmark, &(struct subscription){.pattern = patterns, .name = at->name});
+            bookmark_set(&listing->bookmark,
+                         &(struct subscription){.pattern = patterns, .name = at->name});
             return false;
         }
         if (filter == NULL || subscription_matches(*filter, at->name, steps_left)) {
@@ -180,7 +196,8 @@ static bool list_names(struct redis_client *client, bool patterns, const struct 
     return true;
 }
 
-/* Serves PUBSUB CHANNELS and PUBSUB NUMPAT. Within a transaction they cannot wait for another turn. */
+/* Serves PUBSUB CHANNELS and PUBSUB NUMPAT. Within a transaction they cannot wait for another
+ * turn. */
 static void describe_names(struct redis_call *call, bool patterns)
 {
     struct redis_client *client = call->client;
@@ -191,7 +208,8 @@ static void describe_names(struct redis_call *call, bool patterns)
         return;
     }
     if (!complete) {
-        resp_error(&call->out, "ERR this PUBSUB takes too long for a transaction: send it outside of MULTI");
+        resp_error(&call->out,
+                   "ERR this PUBSUB takes too long for a transaction: send it outside of MULTI");
     } else if (patterns) {
         resp_integer(&call->out, (int64_t)client->listing.count);
     } else {
@@ -204,7 +222,8 @@ static void describe_names(struct redis_call *call, bool patterns)
 void pubsub_describe(struct redis_call *call)
 {
     const struct redis *redis = call->client->redis;
-    if (!redis->server->caught_up) { /* it has just started, and may not have heard from the other nodes */
+    if (!redis->server->caught_up) {
+        /* it has just started, and may not have heard from the other nodes */
         redis_await(call);
     } else if (slice_is_word(call->words[1], "CHANNELS") && call->count <= 3) {
         describe_names(call, false);
@@ -214,7 +233,8 @@ void pubsub_describe(struct redis_call *call)
         resp_head(&call->out, RESP_ARRAY, 2 * (call->count - 2));
         for (size_t i = 2; i < call->count; i++) {
             resp_string(&call->out, call->words[i]);
-            resp_integer(&call->out, (int64_t)subscriptions_count(&redis->subscriptions, call->words[i]));
+            resp_integer(&call->out,
+                         (int64_t)subscriptions_count(&redis->subscriptions, call->words[i]));
         }
     } else {
         redis_other_subcommand(call, "PUBSUB", "CHANNELS, NUMPAT or NUMSUB");

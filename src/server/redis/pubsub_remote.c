@@ -1,17 +1,19 @@
 /*
- * Each node has a copy of the subscriptions of all others, so that PUBSUB and PUBLISH count over the whole cluster.
- * Socket.IO, for example, takes that count as the number of servers whose answers it must wait for.
+ * Each node has a copy of the subscriptions of all others, so that PUBSUB and PUBLISH count over
+ * the whole cluster. Socket.IO, for example, takes that count as the number of servers whose
+ * answers it must wait for.
  *
- * Subscriptions are not in the log, because they end with their connection or their node. A node sends its whole list
- * on each new connection to a peer, and then the changes. Each frame names the one before it, and a peer that finds a
- * gap asks for the whole list again.
+ * Subscriptions are not in the log, because they end with their connection or their node. A node
+ * sends its whole list on each new connection to a peer, and then the changes. Each frame names the
+ * one before it, and a peer that finds a gap asks for the whole list again.
  *
- * The reply to SUBSCRIBE or UNSUBSCRIBE is held until the peers have acknowledged the change. So whatever the client
- * does next, every node already counts correctly. A peer that does not answer delays the reply by about a second, and
- * is not waited for again until it has answered.
+ * The reply to SUBSCRIBE or UNSUBSCRIBE is held until the peers have acknowledged the change. So
+ * whatever the client does next, every node already counts correctly. A peer that does not answer
+ * delays the reply by about a second, and is not waited for again until it has answered.
  *
- * A peer's subscriptions are dropped when its connection ends, or when it has been silent for five seconds. These times
- * are counted in ticks, so that a node which was stalled itself does not take its peers for dead.
+ * A peer's subscriptions are dropped when its connection ends, or when it has been silent for five
+ * seconds. These times are counted in ticks, so that a node which was stalled itself does not take
+ * its peers for dead.
  */
 #include "server/redis/redis.h"
 
@@ -28,8 +30,9 @@
 struct peer {
     struct peer *next;
     struct raft_id id;
-    uint64_t number;             /* stands for the peer in the list of subscriptions */
-    uint64_t sent, acknowledged; /* sequences of this node; sent 0: the next frame begins the list again */
+    uint64_t number; /* stands for the peer in the list of subscriptions */
+    /* sequences of this node; sent 0: the next frame begins the list again */
+    uint64_t sent, acknowledged;
     unsigned unanswered_ticks;
     uint64_t received; /* the peer's last sequence; 0: this node does not have its list */
     unsigned silent_ticks;
@@ -38,7 +41,8 @@ struct peer {
 struct redis_remote {
     struct redis *redis;
     struct peer *peers;
-    struct peer *only; /* `changes` is a part of the whole list, for this peer; null: it is for all */
+    /* `changes` is a part of the whole list, for this peer; null: it is for all */
+    struct peer *only;
     struct buffer changes;
     uint64_t sequence, last_number;
     struct deferred deferred;
@@ -48,7 +52,8 @@ struct redis_remote {
 static struct peer *peer_of(struct redis_remote *remote, const struct raft_id *id)
 {
     struct peer **at = &remote->peers;
-    while (*at != NULL && !raft_id_equal(&(*at)->id, id)) at = &(*at)->next;
+    while (*at != NULL && !raft_id_equal(&(*at)->id, id))
+        at = &(*at)->next;
     if (*at == NULL) {
         *at = memory_zero(1, sizeof **at);
         **at = (struct peer){.id = *id, .number = ++remote->last_number};
@@ -69,8 +74,8 @@ static uint64_t acknowledged_up_to(const struct redis_remote *remote)
 {
     uint64_t sequence = remote->sequence;
     for (const struct peer *peer = remote->peers; peer != NULL; peer = peer->next) {
-        bool awaited =
-            peer->acknowledged < peer->sent && peer->unanswered_ticks < LATE_TICKS && is_connected(remote, peer);
+        bool awaited = peer->acknowledged < peer->sent && peer->unanswered_ticks < LATE_TICKS &&
+                       is_connected(remote, peer);
         if (awaited && peer->acknowledged < sequence) sequence = peer->acknowledged;
     }
     return sequence;
@@ -79,7 +84,8 @@ static uint64_t acknowledged_up_to(const struct redis_remote *remote)
 static void release_clients(struct redis_remote *remote)
 {
     uint64_t sequence = acknowledged_up_to(remote);
-    for (struct redis_client *client = LIST_FIRST(&remote->redis->held), *next; client != NULL; client = next) {
+    for (struct redis_client *client = LIST_FIRST(&remote->redis->held), *next; client != NULL;
+         client = next) {
         next = LIST_NEXT(client, held_link);
         if (client->announced > sequence) continue;
         LIST_REMOVE(client, held_link);
@@ -96,7 +102,8 @@ static void release_clients(struct redis_remote *remote)
 static void send_changes(struct redis_remote *remote)
 {
     const struct server_ports *ports = &remote->redis->server->ports;
-    struct wire_frame frame = {WIRE_SUBSCRIPTIONS, .subscriptions.changes = buffer_slice(&remote->changes)};
+    struct wire_frame frame = {WIRE_SUBSCRIPTIONS,
+                               .subscriptions.changes = buffer_slice(&remote->changes)};
     remote->sequence++;
     for (struct peer *peer = remote->peers; peer != NULL; peer = peer->next) {
         if (remote->only != NULL && peer != remote->only) continue;
@@ -150,7 +157,8 @@ void server_peer_connected(struct server *server, const struct raft_id *id)
     struct peer *peer = peer_of(server->redis->remote, id);
     peer->unanswered_ticks = 0;
     send_list(server->redis->remote, peer);
-    if (peer->received != 0) send_ack(server, id, peer->received); /* there was no connection for it before */
+    /* there was no connection for it before */
+    if (peer->received != 0) send_ack(server, id, peer->received);
 }
 
 /* ---- receiving ---- */
@@ -161,7 +169,8 @@ static void forget_list(struct redis_remote *remote, struct peer *peer)
     peer->received = 0;
 }
 
-static void take_changes(struct redis_remote *remote, struct peer *peer, const struct wire_subscriptions *frame)
+static void take_changes(struct redis_remote *remote, struct peer *peer,
+                         const struct wire_subscriptions *frame)
 {
     struct mp_reader reader = mp_reader_of(frame->changes);
     struct slice name;
@@ -171,7 +180,8 @@ static void take_changes(struct redis_remote *remote, struct peer *peer, const s
         send_ack(remote->redis->server, &peer->id, 0);
         return;
     }
-    while (mp_read_boolean(&reader, &added) && mp_read_boolean(&reader, &pattern) && mp_read_string(&reader, &name))
+    while (mp_read_boolean(&reader, &added) && mp_read_boolean(&reader, &pattern) &&
+           mp_read_string(&reader, &name))
         pubsub_change_remote(remote->redis, peer->number, added, pattern, name);
     peer->received = frame->sequence;
     send_ack(remote->redis->server, &peer->id, peer->received);
@@ -187,10 +197,12 @@ static void take_ack(struct redis_remote *remote, struct peer *peer, uint64_t se
     net_defer(remote->redis->server->net, &remote->deferred);
 }
 
-void server_peer_frame(struct server *server, const struct raft_id *from, const struct wire_frame *frame)
+void server_peer_frame(struct server *server, const struct raft_id *from,
+                       const struct wire_frame *frame)
 {
     if (server->redis == NULL) {
-        if (frame->type == WIRE_SUBSCRIPTIONS) send_ack(server, from, frame->subscriptions.sequence);
+        if (frame->type == WIRE_SUBSCRIPTIONS)
+            send_ack(server, from, frame->subscriptions.sequence);
         return;
     }
     struct redis_remote *remote = server->redis->remote;
@@ -218,7 +230,8 @@ static void tick(uv_timer_t *timer)
 {
     struct redis_remote *remote = timer->data;
     for (struct peer **at = &remote->peers, *peer; (peer = *at) != NULL;) {
-        if (peer->acknowledged < peer->sent && peer->unanswered_ticks < LATE_TICKS) peer->unanswered_ticks++;
+        if (peer->acknowledged < peer->sent && peer->unanswered_ticks < LATE_TICKS)
+            peer->unanswered_ticks++;
         if (++peer->silent_ticks >= SILENT_TICKS) forget_list(remote, peer);
         if (peer->received != 0 || is_connected(remote, peer)) {
             at = &peer->next;

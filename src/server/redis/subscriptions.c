@@ -1,4 +1,5 @@
-/* The sorted set of subscriptions: a treap to search in, and a list to walk. See subscriptions.h. */
+/* The sorted set of subscriptions: a treap to search in, and a list to walk. See
+ * subscriptions.h. */
 #include "server/redis/subscriptions.h"
 
 #include "base/memory.h"
@@ -7,7 +8,8 @@
 
 /* ---- patterns ---- */
 
-/* Does the part of the pattern at *at, which is not a star, stand for this byte? Moves *at past the part. */
+/* Does the part of the pattern at *at, which is not a star, stand for this byte? Moves *at past the
+ * part. */
 static bool part_matches(const uint8_t **at, const uint8_t *end, uint8_t byte, int64_t *steps_left)
 {
     const uint8_t *p = *at;
@@ -31,7 +33,8 @@ static bool part_matches(const uint8_t **at, const uint8_t *end, uint8_t byte, i
     return listed != negated;
 }
 
-/* Redis' patterns differ from those of fnmatch: in [!a], [c-a] and [^], and they match zero bytes. */
+/* Redis' patterns differ from those of fnmatch: in [!a], [c-a] and [^], and they match zero
+ * bytes. */
 bool subscription_matches(struct slice pattern, struct slice text, int64_t *steps_left)
 {
     *steps_left -= VISIT_STEPS;
@@ -52,7 +55,8 @@ bool subscription_matches(struct slice pattern, struct slice text, int64_t *step
             return false;
         }
     }
-    while (at < end && *at == '*') at++;
+    while (at < end && *at == '*')
+        at++;
     return at == end;
 }
 
@@ -78,7 +82,8 @@ int subscription_compare(const struct subscription *a, const struct subscription
     return (a->client_id > b->client_id) - (a->client_id < b->client_id);
 }
 
-struct subscription *subscriptions_seek(const struct subscriptions *set, const struct subscription *wanted)
+struct subscription *subscriptions_seek(const struct subscriptions *set,
+                                        const struct subscription *wanted)
 {
     struct subscription *found = NULL;
     for (struct subscription *at = set->root; at != NULL;) {
@@ -89,7 +94,8 @@ struct subscription *subscriptions_seek(const struct subscriptions *set, const s
     return found;
 }
 
-struct subscription *subscriptions_find(const struct subscriptions *set, const struct subscription *wanted)
+struct subscription *subscriptions_find(const struct subscriptions *set,
+                                        const struct subscription *wanted)
 {
     struct subscription *found = subscriptions_seek(set, wanted);
     return found != NULL && subscription_compare(found, wanted) == 0 ? found : NULL;
@@ -162,7 +168,8 @@ static struct subscription *take_out(struct subscription *tree, const struct sub
 
 struct subscription *subscriptions_add(struct subscriptions *set, const struct subscription *wanted)
 {
-    struct subscription *next = subscriptions_seek(set, wanted), *copy = memory_alloc(sizeof *copy + wanted->name.size);
+    struct subscription *next = subscriptions_seek(set, wanted),
+                        *copy = memory_alloc(sizeof *copy + wanted->name.size);
     *copy = *wanted;
     copy->name.data = memcpy(copy + 1, wanted->name.data, wanted->name.size);
     copy->priority = random_next(&set->random);
@@ -187,8 +194,10 @@ void bookmark_set(struct bookmark *bookmark, const struct subscription *at)
 {
     buffer_clear(&bookmark->name);
     buffer_append_slice(&bookmark->name, at->name);
-    bookmark->at = (struct subscription){
-        .pattern = at->pattern, .name = buffer_slice(&bookmark->name), .peer = at->peer, .client_id = at->client_id};
+    bookmark->at = (struct subscription){.pattern = at->pattern,
+                                         .name = buffer_slice(&bookmark->name),
+                                         .peer = at->peer,
+                                         .client_id = at->client_id};
     bookmark->set = true;
 }
 

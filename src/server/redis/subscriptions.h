@@ -1,8 +1,10 @@
 /*
- * The subscriptions of all nodes, sorted by kind (channels first), name, node and client; and Redis' patterns.
+ * The subscriptions of all nodes, sorted by kind (channels first), name, node and client; and
+ * Redis' patterns.
  *
- * Clients decide how many subscriptions there are, and one match can take a million steps. So a walk that matches gets
- * TURN_STEPS in a turn of the event loop, and continues from a bookmark in the next.
+ * Clients decide how many subscriptions there are, and one match can take a million steps. So a
+ * walk that matches gets TURN_STEPS in a turn of the event loop, and continues from a bookmark in
+ * the next.
  */
 #ifndef MOONCLAVE_SERVER_REDIS_SUBSCRIPTIONS_H
 #define MOONCLAVE_SERVER_REDIS_SUBSCRIPTIONS_H
@@ -42,25 +44,32 @@ void subscriptions_init(struct subscriptions *set, uint64_t seed);
 /* These two compare by the first two fields, and by the first four. */
 int subscription_compare_names(const struct subscription *a, const struct subscription *b);
 int subscription_compare(const struct subscription *a, const struct subscription *b);
-/* Returns the first one that is not before `wanted`, or null. Without a peer and a client, that is the first of a name.
- */
-struct subscription *subscriptions_seek(const struct subscriptions *set, const struct subscription *wanted);
+/* Returns the first one that is not before `wanted`, or null. Without a peer and a client, that is
+ * the first of a name. */
+struct subscription *subscriptions_seek(const struct subscriptions *set,
+                                        const struct subscription *wanted);
 struct subscription *subscriptions_find(const struct subscriptions *set,
                                         const struct subscription *wanted);        /* or null */
 struct subscription *subscriptions_first_pattern(const struct subscriptions *set); /* or null */
-size_t subscriptions_count(const struct subscriptions *set, struct slice channel); /* without patterns */
-struct subscription *subscriptions_add(struct subscriptions *set, const struct subscription *wanted); /* Copies it. */
-void subscriptions_remove(struct subscriptions *set, struct subscription *subscription);              /* Frees it. */
+/* without patterns */
+size_t subscriptions_count(const struct subscriptions *set, struct slice channel);
+/* Copies it. */
+struct subscription *subscriptions_add(struct subscriptions *set,
+                                       const struct subscription *wanted);
+/* Frees it. */
+void subscriptions_remove(struct subscriptions *set, struct subscription *subscription);
 
 static inline struct subscription *subscription_next(const struct subscription *subscription)
 {
     return TAILQ_NEXT(subscription, link);
 }
 
-/* Returns whether a pattern matches the text, and subtracts the work from *steps_left, which may become negative. */
+/* Returns whether a pattern matches the text, and subtracts the work from *steps_left, which may
+ * become negative. */
 bool subscription_matches(struct slice pattern, struct slice text, int64_t *steps_left);
 
-/* The place at which a walk continues. It stays valid while subscriptions come and go. Initially zero. */
+/* The place at which a walk continues. It stays valid while subscriptions come and go. Initially
+ * zero. */
 struct bookmark {
     bool set;
     struct subscription at;
@@ -74,6 +83,7 @@ struct turn_steps {
     uint64_t turn;
     int64_t left;
 };
-int64_t *turn_steps_left(struct turn_steps *steps, uint64_t turn); /* Begins anew if the turn is another one. */
+/* Begins anew if the turn is another one. */
+int64_t *turn_steps_left(struct turn_steps *steps, uint64_t turn);
 
 #endif

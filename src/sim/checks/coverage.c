@@ -1,9 +1,10 @@
 /*
- * Which states the runs have reached: the cells of small tables, each a combination of a node's state and an event. A
- * cell that is never reached is a gap in the search; the specs list the cells that must be reached.
+ * Which states the runs have reached: the cells of small tables, each a combination of a node's
+ * state and an event. A cell that is never reached is a gap in the search; the specs list the cells
+ * that must be reached.
  *
- * reachable() excludes cells that are impossible or belong to a missing feature, and says why. If such a cell is
- * reached after all, reachable() is wrong.
+ * reachable() excludes cells that are impossible or belong to a missing feature, and says why. If
+ * such a cell is reached after all, reachable() is wrong.
  */
 #include "sim/internal.h"
 
@@ -35,7 +36,13 @@ enum received { RECEIVED_TABLE(X) RECEIVED };
 
 enum { PROGRESS_PROBE, PROGRESS_REPLICATE, PROGRESS_SNAPSHOT, PROGRESSES };
 enum { WINDOW_EMPTY, WINDOW_PARTLY, WINDOW_FULL, WINDOWS };
-enum { CONFIGURATION_FIRST, CONFIGURATION_COMMITTED, CONFIGURATION_UNCOMMITTED, CONFIGURATION_JOINT, CONFIGURATIONS };
+enum {
+    CONFIGURATION_FIRST,
+    CONFIGURATION_COMMITTED,
+    CONFIGURATION_UNCOMMITTED,
+    CONFIGURATION_JOINT,
+    CONFIGURATIONS
+};
 enum { LOG_WHOLE, LOG_COMPACTED, LOGS };
 enum { ADMIN_OUTCOMES = 3 };
 
@@ -53,9 +60,11 @@ _Static_assert(CELLS <= SIM_CELLS, "sim.h: SIM_CELLS");
 static enum received received_of(const struct raft_message *message)
 {
     switch (message->type) {
-    case RAFT_REQUEST_VOTE: return message->request_vote.pre ? GETS_PRE_VOTE_REQUEST : GETS_VOTE_REQUEST;
+    case RAFT_REQUEST_VOTE:
+        return message->request_vote.pre ? GETS_PRE_VOTE_REQUEST : GETS_VOTE_REQUEST;
     case RAFT_VOTE:
-        if (message->vote.pre) return message->vote.granted ? GETS_PRE_VOTE_GRANTED : GETS_PRE_VOTE_REFUSED;
+        if (message->vote.pre)
+            return message->vote.granted ? GETS_PRE_VOTE_GRANTED : GETS_PRE_VOTE_REFUSED;
         return message->vote.granted ? GETS_VOTE_GRANTED : GETS_VOTE_REFUSED;
     case RAFT_APPEND: return message->append.entry_count > 0 ? GETS_ENTRIES : GETS_HEARTBEAT;
     case RAFT_APPEND_RESULT: return message->append_result.success ? GETS_ACK : GETS_CONFLICT;
@@ -79,12 +88,12 @@ static bool reachable(unsigned cell)
         return peer / WINDOWS == PROGRESS_REPLICATE || peer % WINDOWS == WINDOW_EMPTY;
     }
     unsigned what = cell % RECEIVED;
-    return cell / RECEIVED != ROLE_UNINITIALIZED || what == GETS_PRE_VOTE_REQUEST || what == GETS_VOTE_REQUEST ||
-           what == GETS_ENTRIES || what == GETS_HEARTBEAT;
+    return cell / RECEIVED != ROLE_UNINITIALIZED || what == GETS_PRE_VOTE_REQUEST ||
+           what == GETS_VOTE_REQUEST || what == GETS_ENTRIES || what == GETS_HEARTBEAT;
 }
 
-/* An uninitialized node has sent no requests. It may receive answers to those of a previous incarnation, but this is
- * too rare to require, so it is not counted. */
+/* An uninitialized node has sent no requests. It may receive answers to those of a previous
+ * incarnation, but this is too rare to require, so it is not counted. */
 void cover_received(struct sim_node *node, const struct raft_message *message)
 {
     if (message->type == RAFT_RECEIVING) {
@@ -119,7 +128,9 @@ void cover_node(struct sim_node *node, const struct raft_status *status)
         unsigned progress = peer->progress[0] == 'p'   ? PROGRESS_PROBE
                             : peer->progress[0] == 'r' ? PROGRESS_REPLICATE
                                                        : PROGRESS_SNAPSHOT;
-        unsigned full = peer->in_flight == 0 ? WINDOW_EMPTY : peer->in_flight < window ? WINDOW_PARTLY : WINDOW_FULL;
+        unsigned full = peer->in_flight == 0       ? WINDOW_EMPTY
+                        : peer->in_flight < window ? WINDOW_PARTLY
+                                                   : WINDOW_FULL;
         cells[CELLS_PROGRESS + progress * WINDOWS + full]++;
     }
 }
@@ -146,27 +157,35 @@ bool sim_cell_name(unsigned cell, char *name, size_t size, bool *expected)
     static const char *const received[RECEIVED] = {RECEIVED_TABLE(X)};
 #undef X
     static const char *const progress[PROGRESSES] = {"probed", "replicated to", "sent a snapshot"};
-    static const char *const windows[WINDOWS] = {"nothing under way", "window partly used", "window full"};
-    static const char *const configurations[CONFIGURATIONS] = {"first", "committed", "uncommitted", "joint"};
+    static const char *const windows[WINDOWS] = {"nothing under way", "window partly used",
+                                                 "window full"};
+    static const char *const configurations[CONFIGURATIONS] = {"first", "committed", "uncommitted",
+                                                               "joint"};
     if (cell >= CELLS) return false;
     *expected = reachable(cell);
     if (cell >= CELLS_ADMIN) {
-        static const char *const outcomes[ADMIN_OUTCOMES] = {"is done", "is refused", "is not known to be done"};
+        static const char *const outcomes[ADMIN_OUTCOMES] = {"is done", "is refused",
+                                                             "is not known to be done"};
         unsigned admin = cell - CELLS_ADMIN;
-        snprintf(name, size, "an operator's %s %s", action_name((enum sim_action)(admin / ADMIN_OUTCOMES)),
+        snprintf(name, size, "an operator's %s %s",
+                 action_name((enum sim_action)(admin / ADMIN_OUTCOMES)),
                  outcomes[admin % ADMIN_OUTCOMES]);
     } else if (cell >= CELLS_FAULT) {
         unsigned fault = cell - CELLS_FAULT;
-        snprintf(name, size, "fault %s, %s", sim_fault_name(fault / 2), fault % 2 ? "someone leads" : "nobody leads");
+        snprintf(name, size, "fault %s, %s", sim_fault_name(fault / 2),
+                 fault % 2 ? "someone leads" : "nobody leads");
     } else if (cell >= CELLS_SITUATION) {
         unsigned situation = cell - CELLS_SITUATION;
-        snprintf(name, size, "%s, configuration %s, log %s", role_text(situation / (CONFIGURATIONS * LOGS)),
-                 configurations[situation / LOGS % CONFIGURATIONS], situation % LOGS ? "compacted" : "whole");
+        snprintf(name, size, "%s, configuration %s, log %s",
+                 role_text(situation / (CONFIGURATIONS * LOGS)),
+                 configurations[situation / LOGS % CONFIGURATIONS],
+                 situation % LOGS ? "compacted" : "whole");
     } else if (cell >= CELLS_PROGRESS) {
         unsigned peer = cell - CELLS_PROGRESS;
         snprintf(name, size, "peer %s, %s", progress[peer / WINDOWS], windows[peer % WINDOWS]);
     } else {
-        snprintf(name, size, "%s receives %s", role_text(cell / RECEIVED), received[cell % RECEIVED]);
+        snprintf(name, size, "%s receives %s", role_text(cell / RECEIVED),
+                 received[cell % RECEIVED]);
     }
     return true;
 }

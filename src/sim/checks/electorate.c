@@ -1,11 +1,12 @@
 /*
  * The configurations seen so far, and which nodes must keep their disks.
  *
- * The newest committed configuration is in force, and any later entry of its term or a later one may come into force.
- * No other configuration can decide anything any more, because no log without the committed one wins an election.
- * Pending admin requests may change each of these, and a spare that was started becomes a voter once it has caught up.
- * Each resulting electorate must keep a majority that has its disks. This is checked before a disk is destroyed, before
- * a request is sent, and when the phase begins that heals a majority.
+ * The newest committed configuration is in force, and any later entry of its term or a later one
+ * may come into force. No other configuration can decide anything any more, because no log without
+ * the committed one wins an election. Pending admin requests may change each of these, and a spare
+ * that was started becomes a voter once it has caught up. Each resulting electorate must keep a
+ * majority that has its disks. This is checked before a disk is destroyed, before a request is
+ * sent, and when the phase begins that heals a majority.
  */
 #include "sim/internal.h"
 
@@ -17,8 +18,9 @@
 
 static void push(struct sim_ledger *ledger, struct sim_configuration configuration)
 {
-    ledger->configurations = memory_grow(ledger->configurations, ledger->configuration_count,
-                                         &ledger->configuration_capacity, sizeof *ledger->configurations);
+    ledger->configurations =
+        memory_grow(ledger->configurations, ledger->configuration_count,
+                    &ledger->configuration_capacity, sizeof *ledger->configurations);
     ledger->configurations[ledger->configuration_count++] = configuration;
 }
 
@@ -40,7 +42,8 @@ void configuration_seen(struct sim *sim, const struct raft_entry *entry)
                 (unsigned long long)entry->index, error.text);
         return;
     }
-    push(&sim->ledger, (struct sim_configuration){.index = entry->index, .term = entry->term, .parsed = parsed});
+    push(&sim->ledger,
+         (struct sim_configuration){.index = entry->index, .term = entry->term, .parsed = parsed});
 }
 
 void configuration_decided(struct sim *sim, raft_index index, raft_term term)
@@ -50,11 +53,13 @@ void configuration_decided(struct sim *sim, raft_index index, raft_term term)
         struct sim_configuration *it = &ledger->configurations[i];
         if (it->index != index || it->term != term) continue;
         it->committed = true;
-        if (index >= ledger->configurations[ledger->configuration_committed].index) ledger->configuration_committed = i;
+        if (index >= ledger->configurations[ledger->configuration_committed].index)
+            ledger->configuration_committed = i;
     }
 }
 
-const struct sim_configuration *configuration_at(const struct sim *sim, raft_index index, raft_term term)
+const struct sim_configuration *configuration_at(const struct sim *sim, raft_index index,
+                                                 raft_term term)
 {
     const struct sim_ledger *ledger = &sim->ledger;
     for (size_t i = ledger->configuration_count; i-- > 0;) {
@@ -67,10 +72,13 @@ const struct sim_configuration *configuration_at(const struct sim *sim, raft_ind
 const struct sim_configuration *configuration_now(const struct sim *sim)
 {
     const struct sim_ledger *ledger = &sim->ledger;
-    return ledger->configuration_count > 0 ? &ledger->configurations[ledger->configuration_committed] : NULL;
+    return ledger->configuration_count > 0
+               ? &ledger->configurations[ledger->configuration_committed]
+               : NULL;
 }
 
-const struct sim_configuration *configuration_before(const struct sim *sim, const struct raft *raft, raft_index index)
+const struct sim_configuration *configuration_before(const struct sim *sim, const struct raft *raft,
+                                                     raft_index index)
 {
     const struct sim_configuration *newest = NULL;
     for (size_t i = 0; i < sim->ledger.configuration_count; i++) {
@@ -95,13 +103,15 @@ static void add(struct sim_electorates *electorates, struct sim_electorate elect
     if (electorate.voters == 0) return; /* the host refuses such a change */
     for (size_t i = 0; i < electorates->count; i++) {
         const struct sim_electorate *it = &electorates->items[i];
-        if (it->voters == electorate.voters && it->named == electorate.named && it->dead == electorate.dead) return;
+        if (it->voters == electorate.voters && it->named == electorate.named &&
+            it->dead == electorate.dead)
+            return;
     }
     if (electorates->count < SIM_ELECTORATES) electorates->items[electorates->count++] = electorate;
 }
 
-/* Adds each half of a joint configuration as an electorate: a majority of both halves is a majority of the joint
- * one. */
+/* Adds each half of a joint configuration as an electorate: a majority of both halves is a majority
+ * of the joint one. */
 static void add_configuration(struct sim *sim, const struct raft_configuration *configuration,
                               struct sim_electorates *out)
 {
@@ -111,8 +121,8 @@ static void add_configuration(struct sim *sim, const struct raft_configuration *
         const struct sim_node *node = node_find(sim, &server->id);
         incoming.named |= 1u << node->number;
         if (server->role == RAFT_VOTER) incoming.voters |= 1u << node->number;
-        bool lost = server->incarnation != node->disk.incarnation || node->disk.rotten || node->abandoned ||
-                    disk_lacks_lost(&node->disk);
+        bool lost = server->incarnation != node->disk.incarnation || node->disk.rotten ||
+                    node->abandoned || disk_lacks_lost(&node->disk);
         if (lost) incoming.dead |= 1u << node->number;
     }
     add(out, incoming);
@@ -123,9 +133,10 @@ static void add_configuration(struct sim *sim, const struct raft_configuration *
     if (outgoing.voters) add(out, outgoing);
 }
 
-/* Returns the electorate after the request, if it is carried out. The id of a removed server is free for another
- * incarnation. */
-static struct sim_electorate after(const struct sim_admin_request *admin, struct sim_electorate electorate)
+/* Returns the electorate after the request, if it is carried out. The id of a removed server is
+ * free for another incarnation. */
+static struct sim_electorate after(const struct sim_admin_request *admin,
+                                   struct sim_electorate electorate)
 {
     uint32_t subject = admin->subject == SIM_NOBODY ? 0 : 1u << admin->subject;
     uint32_t leave = 0;
@@ -146,8 +157,10 @@ static struct sim_electorate after(const struct sim_admin_request *admin, struct
     return electorate;
 }
 
-/* The list grows while it is walked. That ends, because there are only so many sets of seven nodes. */
-void electorates_draw_up(struct sim *sim, const struct sim_admin_request *next, struct sim_electorates *out)
+/* The list grows while it is walked. That ends, because there are only so many sets of seven
+ * nodes. */
+void electorates_draw_up(struct sim *sim, const struct sim_admin_request *next,
+                         struct sim_electorates *out)
 {
     const struct sim_ledger *ledger = &sim->ledger;
     const struct sim_configuration *now = configuration_now(sim);

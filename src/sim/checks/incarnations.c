@@ -1,18 +1,22 @@
 /*
- * One id may have several disks in a run. A node that loses its disk, or was removed and joins again, is another server
- * under the same id: another incarnation, which has promised nothing. The disk and the votes of the previous
- * incarnation are kept here, because the cluster may still count on them.
+ * One id may have several disks in a run. A node that loses its disk, or was removed and joins
+ * again, is another server under the same id: another incarnation, which has promised nothing. The
+ * disk and the votes of the previous incarnation are kept here, because the cluster may still count
+ * on them.
  *
- * An id may therefore vote twice in a term, once by each incarnation. This cannot elect two leaders. Let A lead term T
- * by a configuration C that names the previous incarnation, and B lead T by a later one that names the new one. Between
- * them lies a configuration D that names neither, and B's log has all three. D was committed before the new incarnation
- * was let in (a known id with another incarnation is refused), in a term S < T, because B's log ends before T when it
- * campaigns. So a majority of D had D in its log in term S. D differs from the configuration before it by one voter (or
- * both halves of a joint configuration decided), so that majority and any majority of C, taken one step at a time,
- * share a server that has D and voted for A afterwards. So A's log has D, too, and C was not A's configuration.
+ * An id may therefore vote twice in a term, once by each incarnation. This cannot elect two
+ * leaders. Let A lead term T by a configuration C that names the previous incarnation, and B lead T
+ * by a later one that names the new one. Between them lies a configuration D that names neither,
+ * and B's log has all three. D was committed before the new incarnation was let in (a known id with
+ * another incarnation is refused), in a term S < T, because B's log ends before T when it
+ * campaigns. So a majority of D had D in its log in term S. D differs from the configuration before
+ * it by one voter (or both halves of a joint configuration decided), so that majority and any
+ * majority of C, taken one step at a time, share a server that has D and voted for A afterwards. So
+ * A's log has D, too, and C was not A's configuration.
  *
- * This requires that a vote counts only for the incarnation that gave it. The host drops messages of an incarnation
- * that its configuration does not name, and network.c drops those of an incarnation whose hello was not accepted.
+ * This requires that a vote counts only for the incarnation that gave it. The host drops messages
+ * of an incarnation that its configuration does not name, and network.c drops those of an
+ * incarnation whose hello was not accepted.
  */
 #include "sim/internal.h"
 
@@ -22,7 +26,8 @@ void incarnation_begin(struct sim_node *node, uint64_t incarnation)
 {
     struct sim *sim = node->sim;
     struct sim_ballots *ballots = &sim->ledger.ballots[node->number];
-    node->previous = memory_resize(node->previous, node->previous_count + 1, sizeof *node->previous);
+    node->previous =
+        memory_resize(node->previous, node->previous_count + 1, sizeof *node->previous);
     node->previous[node->previous_count++] = (struct sim_incarnation){node->disk, *ballots};
     *ballots = (struct sim_ballots){0};
     disk_init(sim, &node->disk, incarnation);
@@ -46,8 +51,8 @@ const struct sim_disk *incarnation_disk(const struct sim_node *node, uint64_t in
     return NULL;
 }
 
-static raft_index match_of(const struct sim *sim, const struct sim_ballots *ballots, const struct sim_disk *disk,
-                           raft_term term)
+static raft_index match_of(const struct sim *sim, const struct sim_ballots *ballots,
+                           const struct sim_disk *disk, raft_term term)
 {
     raft_index once = term < ballots->count ? ballots->items[term].match : 0;
     raft_index now = disk->hard_state.term == term ? ledger_match(&sim->ledger, term, disk) : 0;

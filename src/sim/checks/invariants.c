@@ -1,10 +1,10 @@
 /*
- * What must hold of elections, logs and commits, checked after every call of a host and at every write. Each check
- * looks only at what has changed on the node since the last one.
+ * What must hold of elections, logs and commits, checked after every call of a host and at every
+ * write. Each check looks only at what has changed on the node since the last one.
  *
- * violate() reports what a client or a disk could notice: lost, changed, diverged or stale data. breach() reports a
- * broken rule that could lead to that, such as a vote that is not durable. The option outcome_only leaves the rules
- * out, to show that a mutant does harm.
+ * violate() reports what a client or a disk could notice: lost, changed, diverged or stale data.
+ * breach() reports a broken rule that could lead to that, such as a vote that is not durable. The
+ * option outcome_only leaves the rules out, to show that a mutant does harm.
  */
 #include "sim/internal.h"
 
@@ -17,7 +17,8 @@
 #include <string.h>
 
 __attribute__((format(printf, 4, 0))) static void fail(struct sim *sim, const struct sim_node *node,
-                                                       const char *invariant, const char *format, va_list arguments)
+                                                       const char *invariant, const char *format,
+                                                       va_list arguments)
 {
     struct sim_result *result = &sim->result;
     if (!result->ok || sim->checks_off) return;
@@ -26,7 +27,8 @@ __attribute__((format(printf, 4, 0))) static void fail(struct sim *sim, const st
     result->violation_us = sim->world.now_us;
     result->violation_step = sim_steps(sim);
     snprintf(result->invariant, sizeof result->invariant, "%s", invariant);
-    int size = snprintf(result->detail, sizeof result->detail, "%s%s", node ? node->id.text : "", node ? ": " : "");
+    int size = snprintf(result->detail, sizeof result->detail, "%s%s", node ? node->id.text : "",
+                        node ? ": " : "");
     vsnprintf(result->detail + size, sizeof result->detail - (size_t)size, format, arguments);
     char text[600];
     snprintf(text, sizeof text, "%s: %s", invariant, result->detail);
@@ -34,7 +36,8 @@ __attribute__((format(printf, 4, 0))) static void fail(struct sim *sim, const st
     RECORD(sim, node, violation, .text = text);
 }
 
-void violate(struct sim *sim, const struct sim_node *node, const char *invariant, const char *format, ...)
+void violate(struct sim *sim, const struct sim_node *node, const char *invariant,
+             const char *format, ...)
 {
     va_list arguments;
     va_start(arguments, format);
@@ -42,7 +45,8 @@ void violate(struct sim *sim, const struct sim_node *node, const char *invariant
     va_end(arguments);
 }
 
-void breach(struct sim *sim, const struct sim_node *node, const char *invariant, const char *format, ...)
+void breach(struct sim *sim, const struct sim_node *node, const char *invariant, const char *format,
+            ...)
 {
     if (sim->options.outcome_only) return;
     va_list arguments;
@@ -59,9 +63,11 @@ void check_bootstrap(struct sim_node *node, struct slice configuration)
     uint64_t hash = hash_bytes(configuration.data, configuration.size);
     if (sim->ledger.configuration_hash == 0) sim->ledger.configuration_hash = hash;
     if (hash != sim->ledger.configuration_hash)
-        violate(sim, node, "one_cluster", "bootstraps a configuration that differs from the first node's");
+        violate(sim, node, "one_cluster",
+                "bootstraps a configuration that differs from the first node's");
     configuration_first(sim, configuration);
-    /* A wiped node is a member again once the cluster has removed it and let it in with its new incarnation. */
+    /* A wiped node is a member again once the cluster has removed it and let it in with its new
+     * incarnation. */
     for (size_t i = 0; node->spare && i < sim->ledger.configuration_count; i++) {
         const struct sim_configuration *it = &sim->ledger.configurations[i];
         if (it->committed && configuration_names(&it->parsed, node)) node->wiped = false;
@@ -70,11 +76,13 @@ void check_bootstrap(struct sim_node *node, struct slice configuration)
 }
 
 /*
- * A log is truncated only where it conflicts with the log of the term's leader, never by a leader, and never below a
- * committed index. A write that is repeated after a full disk may combine decisions of several terms: there the term
- * of the new entry counts, because the leader who sent it was of that term or a later one.
+ * A log is truncated only where it conflicts with the log of the term's leader, never by a leader,
+ * and never below a committed index. A write that is repeated after a full disk may combine
+ * decisions of several terms: there the term of the new entry counts, because the leader who sent
+ * it was of that term or a later one.
  */
-static void check_truncation(struct sim_node *node, const struct raft_persist *persist, raft_term term)
+static void check_truncation(struct sim_node *node, const struct raft_persist *persist,
+                             raft_term term)
 {
     struct sim *sim = node->sim;
     const struct sim_disk *disk = &node->disk;
@@ -82,42 +90,48 @@ static void check_truncation(struct sim_node *node, const struct raft_persist *p
     if (from == 0 || from > disk->intended.count) return;
     const struct sim_leadership *leadership = ledger_leadership(&sim->ledger, term);
     if (leadership->leader == node->number && leadership->boot_id == node->boot_id) {
-        violate(sim, node, "leader_append_only", "truncates its log from %" PRIu64 " as the leader of term %" PRIu64,
-                from, term);
+        violate(sim, node, "leader_append_only",
+                "truncates its log from %" PRIu64 " as the leader of term %" PRIu64, from, term);
     }
     if (disk->retries && persist->entry_count > 0) term = persist->entries[0].term;
     if (ledger_leader_term_at(&sim->ledger, term, from) == disk->intended.entries[from - 1].term) {
         breach(sim, node, "truncates_conflict",
-               "cuts off index %" PRIu64 " of term %" PRIu64 ", which the leader of term %" PRIu64 " has too", from,
-               disk->intended.entries[from - 1].term, term);
+               "cuts off index %" PRIu64 " of term %" PRIu64 ", which the leader of term %" PRIu64
+               " has too",
+               from, disk->intended.entries[from - 1].term, term);
     }
     for (raft_index index = from; index <= disk->intended.count; index++) {
         const struct sim_index_record *record = ledger_record(&sim->ledger, index);
         if (record->committed_term == 0 || record->announced_in > term) continue;
         if (record->committed_chain != disk->intended.entries[index - 1].chain) continue;
-        breach(sim, node, "keeps_committed", "cuts off index %" PRIu64 ", committed in term %" PRIu64, index,
+        breach(sim, node, "keeps_committed",
+               "cuts off index %" PRIu64 ", committed in term %" PRIu64, index,
                record->announced_in);
         return;
     }
 }
 
-/* When a CONFIGURATION entry is written, no earlier one may be uncommitted. A leader appends the configuration that
- * ends a joint one in the same step that commits the joint one; its commit index is judged after the call. */
+/* When a CONFIGURATION entry is written, no earlier one may be uncommitted. A leader appends the
+ * configuration that ends a joint one in the same step that commits the joint one; its commit index
+ * is judged after the call. */
 static void check_one_configuration(struct sim_node *node, const struct raft_persist *persist,
                                     const struct raft_entry *entry)
 {
     struct sim *sim = node->sim;
     struct raft_status status = node_status(node);
     for (raft_index index = entry->index - 1; index > status.commit_index; index--) {
-        raft_index first = persist->entries[0].index; /* this write replaces the log from there on */
-        raft_term term =
-            index >= first ? persist->entries[index - first].term : node->disk.intended.entries[index - 1].term;
+        /* this write replaces the log from there on */
+        raft_index first = persist->entries[0].index;
+        raft_term term = index >= first ? persist->entries[index - first].term
+                                        : node->disk.intended.entries[index - 1].term;
         const struct sim_entry *known = ledger_entry(&sim->ledger, index, term);
         if (!known || known->type != RAFT_CONFIGURATION) continue;
-        if (index <= sim->ledger.committed) return; /* committed, but this node does not know it yet */
+        /* committed, but this node does not know it yet */
+        if (index <= sim->ledger.committed) return;
         if (check_may_be_committed(sim, index, term)) return;
-        breach(sim, node, "one_configuration", "configurations at %" PRIu64 " and %" PRIu64 " are both uncommitted",
-               index, entry->index);
+        breach(sim, node, "one_configuration",
+               "configurations at %" PRIu64 " and %" PRIu64 " are both uncommitted", index,
+               entry->index);
         return;
     }
 }
@@ -127,25 +141,30 @@ static void check_entries(struct sim_node *node, const struct raft_persist *pers
     struct sim *sim = node->sim;
     const struct sim_disk *disk = &node->disk;
     raft_index last = disk->intended.count;
-    if (persist->truncate_from > 0 && persist->truncate_from <= last) last = persist->truncate_from - 1;
-    const struct raft_entry *previous = last > 0 ? &disk->intended.entries[last - 1] : &(struct raft_entry){0};
+    if (persist->truncate_from > 0 && persist->truncate_from <= last)
+        last = persist->truncate_from - 1;
+    const struct raft_entry *previous =
+        last > 0 ? &disk->intended.entries[last - 1] : &(struct raft_entry){0};
     for (size_t i = 0; i < persist->entry_count; i++) {
         const struct raft_entry *entry = &persist->entries[i];
         if (entry->index != ++last) {
-            violate(sim, node, "log_contiguous", "writes index %" PRIu64 " where %" PRIu64 " is next", entry->index,
-                    last);
+            violate(sim, node, "log_contiguous",
+                    "writes index %" PRIu64 " where %" PRIu64 " is next", entry->index, last);
             return;
         }
-        bool begins = entry->term > previous->term && ledger_leadership(&sim->ledger, entry->term)->lost_time;
-        if (entry->term < previous->term || entry->term > term || (entry->time_ms < previous->time_ms && !begins)) {
+        bool begins =
+            entry->term > previous->term && ledger_leadership(&sim->ledger, entry->term)->lost_time;
+        if (entry->term < previous->term || entry->term > term ||
+            (entry->time_ms < previous->time_ms && !begins)) {
             violate(sim, node, "log_ascends",
-                    "index %" PRIu64 ": term %" PRIu64 " time %" PRIu64 " after term %" PRIu64 " time %" PRIu64
-                    ", in term %" PRIu64,
+                    "index %" PRIu64 ": term %" PRIu64 " time %" PRIu64 " after term %" PRIu64
+                    " time %" PRIu64 ", in term %" PRIu64,
                     last, entry->term, entry->time_ms, previous->term, previous->time_ms, term);
         }
         if (entry->chain != raft_entry_chain(entry, previous->chain)) {
             violate(sim, node, "log_chain",
-                    "index %" PRIu64 " of term %" PRIu64 " is not chained to the entry before it", last, entry->term);
+                    "index %" PRIu64 " of term %" PRIu64 " is not chained to the entry before it",
+                    last, entry->term);
         }
         check_entry_seen(node, entry);
         check_changes(node, entry);
@@ -159,40 +178,45 @@ void check_persist(struct sim_node *node, const struct raft_persist *persist)
     struct sim *sim = node->sim;
     const struct sim_disk *disk = &node->disk;
     if (disk->sequence > 0 && persist->sequence != disk->sequence + 1)
-        breach(sim, node, "persist_order", "persist %" PRIu64 " follows %" PRIu64, persist->sequence, disk->sequence);
+        breach(sim, node, "persist_order", "persist %" PRIu64 " follows %" PRIu64,
+               persist->sequence, disk->sequence);
     if (disk->refusing) return; /* the write is not done, whatever it says */
     const struct raft_hard_state *before = &disk->intended_hard_state;
     const struct raft_hard_state *after = persist->has_hard_state ? &persist->hard_state : before;
     if (after->term < before->term)
-        violate(sim, node, "term_monotonic", "writes term %" PRIu64 " over %" PRIu64, after->term, before->term);
-    if (after->term == before->term && !raft_id_none(&before->vote) && !raft_id_equal(&before->vote, &after->vote)) {
-        violate(sim, node, "one_vote", "writes vote '%s' over '%s' in term %" PRIu64, after->vote.text,
-                before->vote.text, after->term);
+        violate(sim, node, "term_monotonic", "writes term %" PRIu64 " over %" PRIu64, after->term,
+                before->term);
+    if (after->term == before->term && !raft_id_none(&before->vote) &&
+        !raft_id_equal(&before->vote, &after->vote)) {
+        violate(sim, node, "one_vote", "writes vote '%s' over '%s' in term %" PRIu64,
+                after->vote.text, before->vote.text, after->term);
     }
     check_truncation(node, persist, after->term);
     check_entries(node, persist, after->term);
 }
 
-/* A node never cuts off entries that its own disk marks as committed. This holds even after the other checks are
- * switched off. */
+/* A node never cuts off entries that its own disk marks as committed. This holds even after the
+ * other checks are switched off. */
 static void check_committed_kept(struct sim_node *node, const struct raft_persist *persist)
 {
     raft_index committed = node->disk.committed, from = persist->truncate_from;
     if (from == 0 || from > committed || from > node->disk.log.count) return;
     node->sim->checks_off = false;
     violate(node->sim, node, "committed_kept",
-            "cuts its log from %" PRIu64 " on; its disk says that it is committed up to %" PRIu64, from, committed);
+            "cuts its log from %" PRIu64 " on; its disk says that it is committed up to %" PRIu64,
+            from, committed);
 }
 
-/* When a node leaves a term, this notes how much of that term's leader's log it had, because late messages may still
- * acknowledge that much. */
+/* When a node leaves a term, this notes how much of that term's leader's log it had, because late
+ * messages may still acknowledge that much. */
 void check_before_durable(struct sim_node *node, const struct raft_persist *persist)
 {
     struct sim_disk *disk = &node->disk;
     check_committed_kept(node, persist);
     raft_term term = disk->hard_state.term;
     if (!persist->has_hard_state || persist->hard_state.term == term || term == 0) return;
-    ledger_ballot(&node->sim->ledger, node->number, term)->match = ledger_match(&node->sim->ledger, term, disk);
+    ledger_ballot(&node->sim->ledger, node->number, term)->match =
+        ledger_match(&node->sim->ledger, term, disk);
 }
 
 void check_after_durable(struct sim_node *node, const struct raft_persist *persist)
@@ -202,7 +226,8 @@ void check_after_durable(struct sim_node *node, const struct raft_persist *persi
     const struct sim_node *candidate = node_find(sim, &persist->hard_state.vote);
     struct sim_ballot *ballot = ledger_ballot(&sim->ledger, node->number, persist->hard_state.term);
     uint8_t vote = (uint8_t)(candidate->number + 1);
-    if ((ballot->durable && ballot->durable != vote) || (ballot->promised && ballot->promised != vote)) {
+    if ((ballot->durable && ballot->durable != vote) ||
+        (ballot->promised && ballot->promised != vote)) {
         violate(sim, node, "one_vote", "a second vote in term %" PRIu64 ", for %s, becomes durable",
                 persist->hard_state.term, candidate->id.text);
     }
@@ -211,23 +236,26 @@ void check_after_durable(struct sim_node *node, const struct raft_persist *persi
 
 /* ---- roles ---- */
 
-/* A new leader's log has every index committed in an earlier term. By log matching it is enough to check the newest
- * one. */
+/* A new leader's log has every index committed in an earlier term. By log matching it is enough to
+ * check the newest one. */
 static void check_complete(struct sim_node *node, const struct raft *raft, raft_term term)
 {
     struct sim *sim = node->sim;
     raft_index index = sim->ledger.committed;
-    while (index > 0 && sim->ledger.records[index].announced_in >= term) index--;
+    while (index > 0 && sim->ledger.records[index].announced_in >= term)
+        index--;
     if (index == 0) return;
     raft_term held = ledger_term_of(&sim->ledger, raft, index);
     if (held == sim->ledger.records[index].committed_term) return;
     violate(sim, node, "leader_complete",
             "leads term %" PRIu64 " with term %" PRIu64 " at index %" PRIu64 ", where term %" PRIu64
             " was committed in term %" PRIu64,
-            term, held, index, sim->ledger.records[index].committed_term, sim->ledger.records[index].announced_in);
+            term, held, index, sim->ledger.records[index].committed_term,
+            sim->ledger.records[index].announced_in);
 }
 
-/* While a leader has a lease, no other node is elected (Ongaro 6.4.1), even if nobody reads by the lease. */
+/* While a leader has a lease, no other node is elected (Ongaro 6.4.1), even if nobody reads by the
+ * lease. */
 static void check_leases(struct sim_node *elected, raft_term term)
 {
     struct sim *sim = elected->sim;
@@ -236,9 +264,11 @@ static void check_leases(struct sim_node *elected, raft_term term)
         if (node == elected || !node_up(node) || host_raft(node->host) == NULL) continue;
         struct raft_status status = node_status(node);
         uint64_t now_us = node_clock_us(node);
-        if (status.term > term || status.lease_until_us <= now_us) continue; /* elected by late votes for an old term */
+        /* elected by late votes for an old term */
+        if (status.term > term || status.lease_until_us <= now_us) continue;
         breach(sim, elected, "lease_holds",
-               "leads term %" PRIu64 " while %s, which leads term %" PRIu64 ", has a lease for %" PRIu64 " us more",
+               "leads term %" PRIu64 " while %s, which leads term %" PRIu64
+               ", has a lease for %" PRIu64 " us more",
                term, node->id.text, status.term, status.lease_until_us - now_us);
     }
 }
@@ -259,13 +289,15 @@ void check_role(struct sim_node *node, enum raft_role role, raft_term term)
     const struct raft *raft = host_raft(node->host);
     struct raft_status status = node_status(node);
     raft_index last = status.last_index;
-    while (last > 0 && ledger_term_of(&sim->ledger, raft, last) == term) last--;
+    while (last > 0 && ledger_term_of(&sim->ledger, raft, last) == term)
+        last--;
     leadership->leader = node->number;
     leadership->boot_id = node->boot_id;
     leadership->lost_time = last > 0 && last < status.first_index;
     ledger_set_log(&sim->ledger, leadership, raft, last);
     if (ledger_ballot(&sim->ledger, node->number, term)->durable != node->number + 1)
-        breach(sim, node, "leader_voted", "leads term %" PRIu64 " without a durable vote for itself", term);
+        breach(sim, node, "leader_voted",
+               "leads term %" PRIu64 " without a durable vote for itself", term);
     check_complete(node, raft, term);
     check_elected(node, raft, &status);
     check_leases(node, term);
@@ -273,13 +305,14 @@ void check_role(struct sim_node *node, enum raft_role role, raft_term term)
 
 /* ---- after every call ---- */
 
-static void check_commit(struct sim_node *node, const struct raft *raft, const struct raft_status *status)
+static void check_commit(struct sim_node *node, const struct raft *raft,
+                         const struct raft_status *status)
 {
     struct sim *sim = node->sim;
     struct sim_ledger *ledger = &sim->ledger;
     if (status->commit_index > status->last_index) {
-        violate(sim, node, "commit_in_log", "commit %" PRIu64 " past its last index %" PRIu64, status->commit_index,
-                status->last_index);
+        violate(sim, node, "commit_in_log", "commit %" PRIu64 " past its last index %" PRIu64,
+                status->commit_index, status->last_index);
         return;
     }
     raft_index newest = 0;
@@ -289,7 +322,8 @@ static void check_commit(struct sim_node *node, const struct raft *raft, const s
         struct sim_index_record *record = ledger_record(ledger, index);
         if (!known) {
             violate(sim, node, "commit_known",
-                    "commits index %" PRIu64 " of term %" PRIu64 ", which nobody has written", index, term);
+                    "commits index %" PRIu64 " of term %" PRIu64 ", which nobody has written",
+                    index, term);
             return;
         }
         if (record->committed_term == 0) {
@@ -301,38 +335,46 @@ static void check_commit(struct sim_node *node, const struct raft *raft, const s
             if (index > ledger->committed) ledger->committed = index;
             if (known->type == RAFT_CONFIGURATION) configuration_decided(sim, index, term);
         }
-        if (record->committed_chain != known->chain || (record->applied_term && record->applied_term != term)) {
+        if (record->committed_chain != known->chain ||
+            (record->applied_term && record->applied_term != term)) {
             violate(sim, node, "commit_changed",
-                    "commits term %" PRIu64 " at index %" PRIu64 ", where term %" PRIu64 " was committed", term, index,
-                    record->committed_term);
+                    "commits term %" PRIu64 " at index %" PRIu64 ", where term %" PRIu64
+                    " was committed",
+                    term, index, record->committed_term);
             return;
         }
     }
     if (status->role == RAFT_LEADER && raft_log_term(raft, status->commit_index) != status->term) {
         breach(sim, node, "commit_own_term",
-               "leader of term %" PRIu64 " commits index %" PRIu64 " of term %" PRIu64 " by counting (5.4.2)",
+               "leader of term %" PRIu64 " commits index %" PRIu64 " of term %" PRIu64
+               " by counting (5.4.2)",
                status->term, status->commit_index, raft_log_term(raft, status->commit_index));
     }
     if (newest > 0 && !check_is_durable(node, raft, status, newest)) {
-        breach(sim, node, "commit_durable", "index %" PRIu64 " is announced committed, and not durable on a quorum",
-               newest);
+        breach(sim, node, "commit_durable",
+               "index %" PRIu64 " is announced committed, and not durable on a quorum", newest);
     }
 }
 
-static void check_durable_index(struct sim_node *node, const struct raft *raft, const struct raft_status *status)
+static void check_durable_index(struct sim_node *node, const struct raft *raft,
+                                const struct raft_status *status)
 {
     raft_index index = status->durable_index;
-    if (index == 0 || (index == node->watch.durable && status->last_index == node->watch.last)) return;
-    if (node->disk.snapshots.switching) return; /* the node does not know yet that its log was replaced */
+    if (index == 0 || (index == node->watch.durable && status->last_index == node->watch.last))
+        return;
+    /* the node does not know yet that its log was replaced */
+    if (node->disk.snapshots.switching) return;
     if (disk_term(&node->disk, index) != raft_log_term(raft, index)) {
         breach(node->sim, node, "durable_index",
-               "believes %" PRIu64 " of term %" PRIu64 " durable; the disk has term %" PRIu64 " there", index,
-               raft_log_term(raft, index), disk_term(&node->disk, index));
+               "believes %" PRIu64 " of term %" PRIu64 " durable; the disk has term %" PRIu64
+               " there",
+               index, raft_log_term(raft, index), disk_term(&node->disk, index));
     }
 }
 
-/* What a leader believes the others to have is on their disks, and never shrinks within a term. For a server that has
- * left the configuration, the incarnation is not known; if it returns, it starts from nothing. */
+/* What a leader believes the others to have is on their disks, and never shrinks within a term. For
+ * a server that has left the configuration, the incarnation is not known; if it returns, it starts
+ * from nothing. */
 static void check_peers(struct sim_node *node, const struct raft_status *status)
 {
     struct sim *sim = node->sim;
@@ -343,20 +385,21 @@ static void check_peers(struct sim_node *node, const struct raft_status *status)
         bool departed = peer->membership == RAFT_MEMBERSHIP_DEPARTED;
         if (departed) watch->match_of[number] = 0;
         if (peer->match == watch->match[number] && (departed || watch->match_of[number])) continue;
-        const struct raft_server *server = raft_configuration_find(status->configuration, &peer->id);
+        const struct raft_server *server =
+            raft_configuration_find(status->configuration, &peer->id);
         uint64_t incarnation = server && !departed ? server->incarnation : 0;
         raft_index before = watch->match_of[number] == incarnation ? watch->match[number] : 0;
         watch->match[number] = peer->match;
         watch->match_of[number] = incarnation;
         if (peer->match < before) {
-            breach(sim, node, "match_monotonic", "match of %s is %" PRIu64 " after %" PRIu64, peer->id.text,
-                   peer->match, before);
+            breach(sim, node, "match_monotonic", "match of %s is %" PRIu64 " after %" PRIu64,
+                   peer->id.text, peer->match, before);
         }
         raft_index held = incarnation_match(&sim->nodes[number], incarnation, status->term);
         if (peer->match > held) {
             breach(sim, node, "match_durable",
-                   "believes %s to hold %" PRIu64 " of term %" PRIu64 "'s log; it has %" PRIu64, peer->id.text,
-                   peer->match, status->term, held);
+                   "believes %s to hold %" PRIu64 " of term %" PRIu64 "'s log; it has %" PRIu64,
+                   peer->id.text, peer->match, status->term, held);
         }
     }
 }
@@ -367,14 +410,17 @@ static void check_applied(struct sim_node *node, const struct raft_status *statu
     struct host_applied applied = host_applied(node->host);
     if (applied.index < status->snapshot_index) return; /* the snapshot is yet to be restored */
     if (status->applied_index != applied.index && !node->stopping) {
-        breach(sim, node, "applied_reported", "has applied %" PRIu64 "; its core was told of %" PRIu64, applied.index,
+        breach(sim, node, "applied_reported",
+               "has applied %" PRIu64 "; its core was told of %" PRIu64, applied.index,
                status->applied_index);
     }
     if (applied.index == node->watch.applied) return;
     if (applied.index < node->watch.applied)
-        violate(sim, node, "apply_once", "applied %" PRIu64 " after %" PRIu64, applied.index, node->watch.applied);
+        violate(sim, node, "apply_once", "applied %" PRIu64 " after %" PRIu64, applied.index,
+                node->watch.applied);
     if (applied.index > status->commit_index || applied.index > node->disk.log.count) {
-        violate(sim, node, "apply_committed", "applied %" PRIu64 ", commit %" PRIu64 ", durable %zu", applied.index,
+        violate(sim, node, "apply_committed",
+                "applied %" PRIu64 ", commit %" PRIu64 ", durable %zu", applied.index,
                 status->commit_index, node->disk.log.count);
     }
     node->watch.applied = applied.index;
@@ -388,19 +434,23 @@ static void check_applied(struct sim_node *node, const struct raft_status *statu
         record->host_state = applied.state_hash;
     }
     if (record->host_chain != applied.chain || record->host_state != applied.state_hash)
-        violate(sim, node, "state_agrees", "the chain of results and states differs at index %" PRIu64, applied.index);
+        violate(sim, node, "state_agrees",
+                "the chain of results and states differs at index %" PRIu64, applied.index);
 }
 
 static bool is_configuration(const struct sim *sim, const struct raft *raft, raft_index index)
 {
-    const struct sim_entry *known = ledger_entry(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index));
+    const struct sim_entry *known =
+        ledger_entry(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index));
     return known && known->type == RAFT_CONFIGURATION;
 }
 
-/* The effective configuration is a pure function of the log: its newest CONFIGURATION entry, or the one at the log's
- * beginning. It is compared when it has changed, or when the log may have been truncated. If a full disk refuses an
- * entry that was not sent either, the ledger has not seen it; then the comparison is repeated later. */
-static void check_configuration(struct sim_node *node, const struct raft *raft, const struct raft_status *status)
+/* The effective configuration is a pure function of the log: its newest CONFIGURATION entry, or the
+ * one at the log's beginning. It is compared when it has changed, or when the log may have been
+ * truncated. If a full disk refuses an entry that was not sent either, the ledger has not seen it;
+ * then the comparison is repeated later. */
+static void check_configuration(struct sim_node *node, const struct raft *raft,
+                                const struct raft_status *status)
 {
     struct sim *sim = node->sim;
     struct sim_watch *watch = &node->watch;
@@ -408,12 +458,14 @@ static void check_configuration(struct sim_node *node, const struct raft *raft, 
                 status->configuration_index == watch->configuration;
     if (same) return;
     watch->configuration_known = true;
-    if (watch->configuration != status->configuration_index) watch->configured_us = sim->world.now_us;
+    if (watch->configuration != status->configuration_index)
+        watch->configured_us = sim->world.now_us;
     watch->configuration = status->configuration_index;
     watch->stays_voter = check_stays_voter(status->configuration, node);
     raft_index index = status->last_index;
     while (index > 0 && !is_configuration(sim, raft, index)) {
-        bool seen = ledger_entry(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index)) != NULL;
+        bool seen =
+            ledger_entry(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index)) != NULL;
         if (!seen) watch->configuration_known = false;
         if (!seen) return;
         index--;
@@ -447,8 +499,10 @@ void check_node(struct sim_node *node)
     struct sim_watch *watch = &node->watch;
     struct raft_status status = node_status(node);
     if (status.term < watch->term)
-        violate(sim, node, "term_monotonic", "term %" PRIu64 " after %" PRIu64, status.term, watch->term);
-    bool still_leads = status.role == RAFT_LEADER && watch->role == RAFT_LEADER && status.term == watch->term;
+        violate(sim, node, "term_monotonic", "term %" PRIu64 " after %" PRIu64, status.term,
+                watch->term);
+    bool still_leads =
+        status.role == RAFT_LEADER && watch->role == RAFT_LEADER && status.term == watch->term;
     if (status.role == RAFT_LEADER && !still_leads) {
         watch->led_us = sim->world.now_us;
         check_role(node, RAFT_LEADER, status.term);
@@ -456,16 +510,18 @@ void check_node(struct sim_node *node)
         memset(watch->match_of, 0, sizeof watch->match_of);
     }
     if (still_leads && status.last_index < watch->last) {
-        violate(sim, node, "leader_append_only", "its log ends at %" PRIu64 " after %" PRIu64, status.last_index,
-                watch->last);
+        violate(sim, node, "leader_append_only", "its log ends at %" PRIu64 " after %" PRIu64,
+                status.last_index, watch->last);
     }
     if (status.commit_index < watch->commit)
-        violate(sim, node, "commit_monotonic", "commit %" PRIu64 " after %" PRIu64, status.commit_index, watch->commit);
+        violate(sim, node, "commit_monotonic", "commit %" PRIu64 " after %" PRIu64,
+                status.commit_index, watch->commit);
     if (status.commit_index > watch->commit) check_commit(node, raft, &status);
     check_durable_index(node, raft, &status);
     if (status.role == RAFT_LEADER) check_peers(node, &status);
     if (status.role == RAFT_LEADER && status.disk_full)
-        breach(sim, node, "full_disk_steps_down", "leads term %" PRIu64 " with a full disk", status.term);
+        breach(sim, node, "full_disk_steps_down", "leads term %" PRIu64 " with a full disk",
+               status.term);
     check_applied(node, &status);
     check_configuration(node, raft, &status);
     check_leader_is_voter(node, raft, &status);
@@ -480,8 +536,8 @@ void check_node(struct sim_node *node)
     watch->durable = status.durable_index;
 }
 
-void check_apply(struct sim_node *node, const struct machine_entry *entry, uint64_t number, struct slice body,
-                 uint64_t reply_hash, uint64_t state_hash)
+void check_apply(struct sim_node *node, const struct machine_entry *entry, uint64_t number,
+                 struct slice body, uint64_t reply_hash, uint64_t state_hash)
 {
     struct sim *sim = node->sim;
     const struct raft *raft = host_raft(node->host);
@@ -490,26 +546,28 @@ void check_apply(struct sim_node *node, const struct machine_entry *entry, uint6
     RECORD(node->sim, node, apply, .number = entry->index, .values = {state_hash}, .body = body);
     if (entry->index <= node->machine.applied || entry->time_ms < node->machine.time_ms) {
         violate(sim, node, "apply_once",
-                "applies index %" PRIu64 " at %" PRIu64 " ms after %" PRIu64 " at %" PRIu64 " ms", entry->index,
-                entry->time_ms, node->machine.applied, node->machine.time_ms);
+                "applies index %" PRIu64 " at %" PRIu64 " ms after %" PRIu64 " at %" PRIu64 " ms",
+                entry->index, entry->time_ms, node->machine.applied, node->machine.time_ms);
     }
     ledger_follow(node); /* marks entries that must not run */
     check_budget(node, entry->index);
     check_code(node, entry->index);
     struct sim_index_record *record = ledger_record(&sim->ledger, entry->index);
     for (raft_index index = node->machine.applied + 1; index <= entry->index; index++) {
-        const struct sim_entry *known = ledger_entry(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index));
+        const struct sim_entry *known =
+            ledger_entry(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index));
         bool command = known && known->type == RAFT_COMMAND && !sim->ledger.records[index].skipped;
         if (!known || command != (index == entry->index)) {
             violate(sim, node, "apply_gapless",
-                    "applies %" PRIu64 " after %" PRIu64 "; index %" PRIu64 " is %sa command", entry->index,
-                    node->machine.applied, index, command ? "" : "not ");
+                    "applies %" PRIu64 " after %" PRIu64 "; index %" PRIu64 " is %sa command",
+                    entry->index, node->machine.applied, index, command ? "" : "not ");
             break;
         }
     }
     if (entry->term != raft_log_term(raft, entry->index) || entry->index > node->disk.log.count) {
-        violate(sim, node, "apply_durable", "applies index %" PRIu64 " of term %" PRIu64 "; durable are %zu",
-                entry->index, entry->term, node->disk.log.count);
+        violate(sim, node, "apply_durable",
+                "applies index %" PRIu64 " of term %" PRIu64 "; durable are %zu", entry->index,
+                entry->term, node->disk.log.count);
     }
     if (record->applied_term == 0) {
         record->applied_term = entry->term;
@@ -522,10 +580,12 @@ void check_apply(struct sim_node *node, const struct machine_entry *entry, uint6
         clients_applied(node, entry->index, number, body, allowed);
         record = ledger_record(&sim->ledger, entry->index);
     }
-    if (record->applied_term != entry->term || record->number != number || record->state_hash != state_hash ||
-        record->reply_hash != reply_hash || record->time_ms != entry->time_ms) {
+    if (record->applied_term != entry->term || record->number != number ||
+        record->state_hash != state_hash || record->reply_hash != reply_hash ||
+        record->time_ms != entry->time_ms) {
         violate(sim, node, "state_agrees",
-                "index %" PRIu64 " of term %" PRIu64 " gives another command, time, reply or state than elsewhere",
+                "index %" PRIu64 " of term %" PRIu64
+                " gives another command, time, reply or state than elsewhere",
                 entry->index, entry->term);
     }
 }

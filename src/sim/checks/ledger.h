@@ -1,4 +1,5 @@
-/* The memory of the checks: every entry, term, vote, configuration and snapshot that was seen on any node. */
+/* The memory of the checks: every entry, term, vote, configuration and snapshot that was seen on
+ * any node. */
 #ifndef MOONCLAVE_SIM_CHECKS_LEDGER_H
 #define MOONCLAVE_SIM_CHECKS_LEDGER_H
 
@@ -14,27 +15,30 @@ struct sim_watch {
     raft_index commit, applied, durable, last;
     enum raft_role role;
     raft_index match[SIM_NODES_MAX];
-    uint64_t match_of[SIM_NODES_MAX]; /* the incarnation that is believed to have that match; 0: unknown */
-    uint64_t led_us;                  /* when the node was first seen to lead */
-    raft_index configuration;         /* the index of the effective configuration */
-    uint64_t configured_us;           /* since when it is effective */
-    bool stays_voter;                 /* the node votes in its incoming half */
+    /* the incarnation that is believed to have that match; 0: unknown */
+    uint64_t match_of[SIM_NODES_MAX];
+    uint64_t led_us;          /* when the node was first seen to lead */
+    raft_index configuration; /* the index of the effective configuration */
+    uint64_t configured_us;   /* since when it is effective */
+    bool stays_voter;         /* the node votes in its incoming half */
     bool configuration_known;
-    uint64_t heard_us;                 /* when the node last heard its leader, on its own clock */
-    uint64_t bound_us;                 /* its leader seems gone, but has its promise until then, on its own clock */
-    raft_term pre_term;                /* the latest term for which it was granted a pre-vote */
-    uint32_t pre_granted;              /* the nodes that granted it, as bits */
-    uint64_t round;                    /* the newest round sent */
-    uint64_t round_us[SIM_ROUNDS];     /* when a round was sent, by its number modulo SIM_ROUNDS */
-    uint64_t echoed_us[SIM_NODES_MAX]; /* when the newest round that each node has echoed was sent */
-    bool answers_vote;                 /* the node has answered a vote request during the present call */
+    uint64_t heard_us; /* when the node last heard its leader, on its own clock */
+    uint64_t bound_us; /* its leader seems gone, but has its promise until then, on its own clock */
+    raft_term pre_term;            /* the latest term for which it was granted a pre-vote */
+    uint32_t pre_granted;          /* the nodes that granted it, as bits */
+    uint64_t round;                /* the newest round sent */
+    uint64_t round_us[SIM_ROUNDS]; /* when a round was sent, by its number modulo SIM_ROUNDS */
+    /* when the newest round that each node has echoed was sent */
+    uint64_t echoed_us[SIM_NODES_MAX];
+    bool answers_vote; /* the node has answered a vote request during the present call */
 };
 
 /* One node's vote in one term. A vote is the candidate's number + 1, or 0 for none. */
 struct sim_ballot {
     uint8_t promised; /* the vote that was sent to anyone, or is durable */
     uint8_t durable;
-    raft_index match; /* the longest durable prefix of that term's leader's log, noted when the node left the term */
+    /* the longest durable prefix of that term's leader's log, noted when the node left the term */
+    raft_index match;
 };
 
 struct sim_ballots {
@@ -56,7 +60,8 @@ struct sim_entry {
 
 /* All that is known of an index. */
 struct sim_index_record {
-    uint32_t entries;         /* the newest entry at this index: its position in ledger.entries + 1; 0: none */
+    /* the newest entry at this index: its position in ledger.entries + 1; 0: none */
+    uint32_t entries;
     raft_term committed_term; /* 0: not committed yet */
     uint64_t committed_chain;
     raft_term announced_in; /* the term of the node that announced the commit first */
@@ -64,9 +69,9 @@ struct sim_index_record {
     uint64_t number;        /* the operation that was applied here; 0: none */
     uint64_t state_hash, reply_hash, time_ms;
     uint64_t host_chain, host_state; /* what host_applied reported; 0: not seen */
-    bool skipped;                    /* it was answered from its session or key, or skipped by an operator */
-    bool allowed;                    /* the rules of sessions and keys say that it must run */
-    bool restored;                   /* a backup has replaced the state here */
+    bool skipped;  /* it was answered from its session or key, or skipped by an operator */
+    bool allowed;  /* the rules of sessions and keys say that it must run */
+    bool restored; /* a backup has replaced the state here */
 };
 
 /* The leader of a term, and its log when it was elected. */
@@ -74,7 +79,8 @@ struct sim_leadership {
     uint32_t leader; /* SIM_NOBODY: none was seen */
     uint32_t boot_id;
     raft_index last; /* the end of that log; later entries are of this term */
-    bool lost_time;  /* that log was empty after its snapshot, so the leader does not know the last time stamp */
+    /* that log was empty after its snapshot, so the leader does not know the last time stamp */
+    bool lost_time;
     struct raft_term_run *runs;
     size_t run_count;
 };
@@ -103,9 +109,9 @@ struct sim_ledger {
     struct sim_ballots ballots[SIM_NODES_MAX]; /* of the present incarnations */
     raft_index committed;                      /* the highest index announced as committed */
     raft_index applied;                        /* the highest index applied anywhere */
-    raft_index followed;                       /* the consequences of the entries up to here are known */
-    uint64_t configuration_hash;               /* of the first configuration; 0: none yet */
-    struct sim_configuration *configurations;  /* in the order in which they were seen */
+    raft_index followed;         /* the consequences of the entries up to here are known */
+    uint64_t configuration_hash; /* of the first configuration; 0: none yet */
+    struct sim_configuration *configurations; /* in the order in which they were seen */
     size_t configuration_count, configuration_capacity;
     size_t configuration_committed; /* the position of the newest committed one */
     struct sim_taken *taken;        /* by ascending index */
@@ -120,22 +126,27 @@ struct sim_index_record *ledger_record(struct sim_ledger *ledger, raft_index ind
 struct sim_leadership *ledger_leadership(struct sim_ledger *ledger, raft_term term);
 struct sim_ballot *ledger_ballot(struct sim_ledger *ledger, unsigned node, raft_term term);
 /* Returns the entry at this index and term, or null if none was seen. */
-const struct sim_entry *ledger_entry(const struct sim_ledger *ledger, raft_index index, raft_term term);
+const struct sim_entry *ledger_entry(const struct sim_ledger *ledger, raft_index index,
+                                     raft_term term);
 struct sim_entry *ledger_add_entry(struct sim_ledger *ledger, const struct raft_entry *entry);
-const struct sim_taken *ledger_taken(const struct sim_ledger *ledger, raft_index index); /* null: none was taken */
+/* null: none was taken */
+const struct sim_taken *ledger_taken(const struct sim_ledger *ledger, raft_index index);
 /* Returns the term at an index of a core's log, even if it was compacted; 0: there is no entry. */
-raft_term ledger_term_of(const struct sim_ledger *ledger, const struct raft *raft, raft_index index);
+raft_term ledger_term_of(const struct sim_ledger *ledger, const struct raft *raft,
+                         raft_index index);
 /* Notes a new leader's log up to `last`. */
-void ledger_set_log(const struct sim_ledger *ledger, struct sim_leadership *leadership, const struct raft *raft,
-                    raft_index last);
+void ledger_set_log(const struct sim_ledger *ledger, struct sim_leadership *leadership,
+                    const struct raft *raft, raft_index last);
 /* Returns the term at an index in the log of a term's leader; 0: it is not known. */
 raft_term ledger_leader_term_at(const struct sim_ledger *ledger, raft_term term, raft_index index);
 /* Returns the longest prefix that this disk shares with the log of the term's leader. */
-raft_index ledger_match(const struct sim_ledger *ledger, raft_term term, const struct sim_disk *disk);
-/* Works out the consequences of the entries that this node has applied: settings, versions, sessions and keys. */
+raft_index ledger_match(const struct sim_ledger *ledger, raft_term term,
+                        const struct sim_disk *disk);
+/* Works out the consequences of the entries that this node has applied: settings, versions,
+ * sessions and keys. */
 void ledger_follow(struct sim_node *node);
-/* The command at this index has run for the first time, with a reply of that size. Returns whether it was allowed to.
- */
+/* The command at this index has run for the first time, with a reply of that size. Returns whether
+ * it was allowed to. */
 bool ledger_run(struct sim_node *node, raft_index index, size_t reply_size);
 
 /* ---- incarnations.c: one id, several disks ---- */
@@ -145,29 +156,37 @@ struct sim_incarnation {
     struct sim_ballots ballots;
 };
 
-/* Gives a node that is down an empty disk. It continues as another incarnation, which has promised nothing. */
+/* Gives a node that is down an empty disk. It continues as another incarnation, which has promised
+ * nothing. */
 void incarnation_begin(struct sim_node *node, uint64_t incarnation);
 void incarnations_deinit(struct sim_node *node);
-const struct sim_disk *incarnation_disk(const struct sim_node *node, uint64_t incarnation); /* null: unknown */
-/* Returns how much of a term's leader's log the incarnation had durable in that term. Incarnation 0 means any. */
+/* null: unknown */
+const struct sim_disk *incarnation_disk(const struct sim_node *node, uint64_t incarnation);
+/* Returns how much of a term's leader's log the incarnation had durable in that term. Incarnation 0
+ * means any. */
 raft_index incarnation_match(const struct sim_node *node, uint64_t incarnation, raft_term term);
-unsigned incarnation_vote(const struct sim_node *node, uint64_t incarnation, raft_term term); /* its durable vote */
+/* its durable vote */
+unsigned incarnation_vote(const struct sim_node *node, uint64_t incarnation, raft_term term);
 
 /* ---- electorate.c: the configurations, and the nodes that they need ---- */
 
 void configuration_first(struct sim *sim, struct slice bytes);
-void configuration_seen(struct sim *sim, const struct raft_entry *entry);      /* for the first time */
+void configuration_seen(struct sim *sim, const struct raft_entry *entry); /* for the first time */
 void configuration_decided(struct sim *sim, raft_index index, raft_term term); /* it is committed */
-const struct sim_configuration *configuration_at(const struct sim *sim, raft_index index, raft_term term); /* or null */
+/* or null */
+const struct sim_configuration *configuration_at(const struct sim *sim, raft_index index,
+                                                 raft_term term);
 /* Returns the newest committed configuration, or null if no node has bootstrapped yet. */
 const struct sim_configuration *configuration_now(const struct sim *sim);
 /* Returns the last configuration before `index` in that core's log, or null if there is none. */
-const struct sim_configuration *configuration_before(const struct sim *sim, const struct raft *raft, raft_index index);
+const struct sim_configuration *configuration_before(const struct sim *sim, const struct raft *raft,
+                                                     raft_index index);
 /* Returns the server with the node's id and present incarnation, or null. */
 const struct raft_server *configuration_names(const struct raft_configuration *configuration,
                                               const struct sim_node *node);
 
-/* A set of voters, as bits by node. `named` has all its servers; `dead` those that have lost their disks. */
+/* A set of voters, as bits by node. `named` has all its servers; `dead` those that have lost their
+ * disks. */
 struct sim_electorate {
     uint32_t voters, named, dead;
 };
@@ -177,9 +196,10 @@ struct sim_electorates {
     size_t count;
 };
 
-/* Lists all electorates that may decide something from now on: those in force, and those that may follow from the admin
- * requests sent so far and from `next`, which may be null. */
-void electorates_draw_up(struct sim *sim, const struct sim_admin_request *next, struct sim_electorates *out);
+/* Lists all electorates that may decide something from now on: those in force, and those that may
+ * follow from the admin requests sent so far and from `next`, which may be null. */
+void electorates_draw_up(struct sim *sim, const struct sim_admin_request *next,
+                         struct sim_electorates *out);
 /* Do these nodes, as far as they have their disks, include a majority of each electorate? */
 bool electorates_have(const struct sim_electorates *electorates, uint32_t nodes);
 

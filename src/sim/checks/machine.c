@@ -1,6 +1,6 @@
 /*
- * Watches the replicated machine of one process: every call of the host passes through here, so that the checks see
- * each applied entry, its reply and the state after it.
+ * Watches the replicated machine of one process: every call of the host passes through here, so
+ * that the checks see each applied entry, its reply and the state after it.
  */
 #include "sim/internal.h"
 
@@ -8,14 +8,16 @@
 #include "script/fsm/fsm.h"
 #include "state/readers.h"
 
-#define FOREGROUND_STEPS 1000 /* the fsm VM gets up to so many, so that its first attempts end at any place */
+/* the fsm VM gets up to so many, so that its first attempts end at any place */
+#define FOREGROUND_STEPS 1000
 
 /* ---- the watch ---- */
 
 /* While a call is in the background, the host asks the machine for nothing else. */
 static void check_alone(const struct sim_machine *machine, const char *what)
 {
-    if (machine->node->run) violate(machine->node->sim, machine->node, "long_alone", "%s during a long call", what);
+    if (machine->node->run)
+        violate(machine->node->sim, machine->node, "long_alone", "%s during a long call", what);
 }
 
 static void watch_pace(void *context, struct machine_pace pace)
@@ -24,53 +26,64 @@ static void watch_pace(void *context, struct machine_pace pace)
     check_alone(machine, "the pace is set");
     machine->pace = pace;
     pace.us_max = 0; /* real time must not decide a run */
-    if (pace.steps_max > 0) pace.steps_max = 1 + draw(machine->node->sim, STREAM_LONG_CALLS, FOREGROUND_STEPS);
+    if (pace.steps_max > 0)
+        pace.steps_max = 1 + draw(machine->node->sim, STREAM_LONG_CALLS, FOREGROUND_STEPS);
     if (machine->inner.pace) machine->inner.pace(machine->inner.context, pace);
 }
 
-static enum error_code watch_load(void *context, const struct machine_entry *entry, struct slice bundle,
-                                  struct slice config, struct error *error)
+static enum error_code watch_load(void *context, const struct machine_entry *entry,
+                                  struct slice bundle, struct slice config, struct error *error)
 {
     struct sim_machine *machine = context;
     struct sim *sim = machine->node->sim;
     if (machine->loaded)
-        violate(sim, machine->node, "init_once", "INIT a second time, at index %llu", (unsigned long long)entry->index);
+        violate(sim, machine->node, "init_once", "INIT a second time, at index %llu",
+                (unsigned long long)entry->index);
     if (!slice_equal(bundle, buffer_slice(&sim->bundle)))
-        violate(sim, machine->node, "init_bundle", "INIT carries other bytes than the nodes were started with");
+        violate(sim, machine->node, "init_bundle",
+                "INIT carries other bytes than the nodes were started with");
     if (long_calls_postpone(machine->node, entry, true)) return ERROR_TIMEOUT;
-    enum error_code code = machine->inner.load(machine->inner.context, entry, bundle, config, error);
+    enum error_code code =
+        machine->inner.load(machine->inner.context, entry, bundle, config, error);
     if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
     machine->loaded = code == ERROR_OK;
     machine->code = machine->loaded ? versions_find(sim, bundle) : 0;
-    check_loaded(machine->node, entry, versions_find(sim, bundle), code, &(struct machine_versions){0},
+    check_loaded(machine->node, entry, versions_find(sim, bundle), code,
+                 &(struct machine_versions){0},
                  machine->loaded ? machine->inner.hash(machine->inner.context) : 0);
     return code;
 }
 
 /* An upgrade to another version of the app takes effect as a whole, or changes nothing. */
-static enum error_code watch_upgrade(void *context, const struct machine_entry *entry, struct slice bundle,
-                                     struct machine_versions *versions, struct error *error)
+static enum error_code watch_upgrade(void *context, const struct machine_entry *entry,
+                                     struct slice bundle, struct machine_versions *versions,
+                                     struct error *error)
 {
     struct sim_machine *machine = context;
     struct sim_node *node = machine->node;
     struct sim *sim = node->sim;
     check_alone(machine, "a version is deployed");
-    if (!machine->loaded) violate(sim, node, "init_first", "a version of the app is deployed before INIT");
-    if (machine->staging) breach(sim, node, "deploy_waits", "a version is deployed while a backup is being received");
+    if (!machine->loaded)
+        violate(sim, node, "init_first", "a version of the app is deployed before INIT");
+    if (machine->staging)
+        breach(sim, node, "deploy_waits", "a version is deployed while a backup is being received");
     if (long_calls_postpone(node, entry, true)) return ERROR_TIMEOUT;
     unsigned version = versions_find(sim, bundle);
     uint64_t before = machine->inner.hash(machine->inner.context);
-    enum error_code code = machine->inner.upgrade(machine->inner.context, entry, bundle, versions, error);
+    enum error_code code =
+        machine->inner.upgrade(machine->inner.context, entry, bundle, versions, error);
     if (code == ERROR_INTERNAL) return code; /* no result: the host must stop the node */
     uint64_t after = machine->inner.hash(machine->inner.context);
     if (code != ERROR_OK && before != after)
-        violate(sim, node, "deploy_whole", "version %u is refused, and has changed the state", version);
+        violate(sim, node, "deploy_whole", "version %u is refused, and has changed the state",
+                version);
     if (code == ERROR_TIMEOUT) return code;
     if (code == ERROR_OK) machine->code = version;
     if (machine->pace.interrupt) COVER(sim, long_deploys);
     if (node->disk.snapshots.taking) COVER(sim, deploys_in_snapshot);
-    TRACE(sim, node, "index %llu: version %u of the app over %u: %s", (unsigned long long)entry->index, version,
-          machine->code, code == ERROR_OK ? "runs" : error->text);
+    TRACE(sim, node, "index %llu: version %u of the app over %u: %s",
+          (unsigned long long)entry->index, version, machine->code,
+          code == ERROR_OK ? "runs" : error->text);
     trace_event(sim, TRACE_DEPLOY, node->number, entry->index, after);
     trace_mix(sim, (uint64_t)version << 32 | code);
     check_loaded(node, entry, version, code, versions, after);
@@ -92,8 +105,8 @@ static void watch_configure(void *context, const struct settings *settings)
     if (machine->inner.configure) machine->inner.configure(machine->inner.context, settings);
 }
 
-/* Returns the operation's number; 0: there is no envelope. The first bytes of a front's request, which has none, are
- * msgpack, and read as a number in the millions. */
+/* Returns the operation's number; 0: there is no envelope. The first bytes of a front's request,
+ * which has none, are msgpack, and read as a number in the millions. */
 static uint64_t take_envelope(struct sim *sim, struct slice *body)
 {
     if (body->size < SIM_ENVELOPE) return 0;
@@ -103,17 +116,19 @@ static uint64_t take_envelope(struct sim *sim, struct slice *body)
     return number;
 }
 
-static enum error_code watch_apply(void *context, const struct machine_entry *entry, struct slice body,
-                                   struct buffer *reply)
+static enum error_code watch_apply(void *context, const struct machine_entry *entry,
+                                   struct slice body, struct buffer *reply)
 {
     struct sim_machine *machine = context;
     struct sim *sim = machine->node->sim;
     size_t before = reply->size;
     check_alone(machine, "a command is applied");
-    if (!machine->loaded) violate(sim, machine->node, "init_first", "a command is applied before INIT");
+    if (!machine->loaded)
+        violate(sim, machine->node, "init_first", "a command is applied before INIT");
     uint64_t number = take_envelope(sim, &body);
     if (machine->due_ms <= entry->time_ms)
-        violate(sim, machine->node, "timer_on_time", "a command is applied before a timer that is due");
+        violate(sim, machine->node, "timer_on_time",
+                "a command is applied before a timer that is due");
     uint64_t had = machine->inner.bytes ? machine->inner.bytes(machine->inner.context) : 0;
     if (long_calls_postpone(machine->node, entry, false)) return ERROR_TIMEOUT;
     enum error_code code = machine->inner.apply(machine->inner.context, entry, body, reply);
@@ -125,12 +140,14 @@ static enum error_code watch_apply(void *context, const struct machine_entry *en
     uint64_t has = machine->inner.bytes ? machine->inner.bytes(machine->inner.context) : 0;
     uint64_t max = machine->settings.state_bytes_max;
     if (max > 0 && has > max && has > had)
-        violate(sim, machine->node, "state_bounded", "its state takes %llu bytes; state_bytes_max is %llu",
-                (unsigned long long)has, (unsigned long long)max);
+        violate(sim, machine->node, "state_bounded",
+                "its state takes %llu bytes; state_bytes_max is %llu", (unsigned long long)has,
+                (unsigned long long)max);
     if (sim->options.front && number == 0 && entry->index > sim->ledger.applied) {
         const struct sim_operation operation = {.node = machine->node->number,
                                                 .body = body,
-                                                .outcome = machine->refused_busy ? OUTCOME_DEFINITE : OUTCOME_ANSWERED,
+                                                .outcome = machine->refused_busy ? OUTCOME_DEFINITE
+                                                                                 : OUTCOME_ANSWERED,
                                                 .code = code,
                                                 .reply = answer,
                                                 .returned_us = sim->world.now_us,
@@ -151,10 +168,13 @@ static enum error_code watch_query(void *context, struct slice body, struct buff
     size_t size = reply->size;
     check_alone(machine, "a query is answered");
     if (machine->fired > host_applied(machine->node->host).index)
-        violate(machine->node->sim, machine->node, "timers_whole", "a query runs between the timers of an entry");
-    if (!machine->loaded) violate(machine->node->sim, machine->node, "init_first", "a query is answered before INIT");
+        violate(machine->node->sim, machine->node, "timers_whole",
+                "a query runs between the timers of an entry");
+    if (!machine->loaded)
+        violate(machine->node->sim, machine->node, "init_first", "a query is answered before INIT");
     uint64_t before = machine->inner.hash(machine->inner.context);
-    uint64_t number = state_reading ? 0 : take_envelope(machine->node->sim, &body); /* a live query has none */
+    /* a live query has none */
+    uint64_t number = state_reading ? 0 : take_envelope(machine->node->sim, &body);
     if (long_calls_postpone(machine->node, NULL, false)) return ERROR_TIMEOUT;
     enum error_code code = machine->inner.query(machine->inner.context, body, reply);
     if (machine->inner.hash(machine->inner.context) != before)
@@ -203,10 +223,11 @@ static enum error_code watch_fire(void *context, const struct machine_entry *ent
     enum error_code code = machine->inner.fire(machine->inner.context, entry, skip, timer, reply);
     machine->fired = entry->index;
     if (code == ERROR_TIMEOUT) return code;
-    TRACE(node->sim, node, "index %llu: timer %llu (0: an expiry) fires: %s", (unsigned long long)entry->index,
-          (unsigned long long)timer->id, error_name(code));
+    TRACE(node->sim, node, "index %llu: timer %llu (0: an expiry) fires: %s",
+          (unsigned long long)entry->index, (unsigned long long)timer->id, error_name(code));
     if (timer->due_ms > entry->time_ms)
-        violate(node->sim, node, "timer_on_time", "a timer fires early at %llu", (unsigned long long)entry->index);
+        violate(node->sim, node, "timer_on_time", "a timer fires early at %llu",
+                (unsigned long long)entry->index);
     return code;
 }
 
@@ -237,16 +258,19 @@ static uint64_t watch_snapshot_begin(void *context)
     check_alone(machine, "a snapshot begins");
     uint64_t hash = machine->inner.hash(machine->inner.context);
     if (machine->inner.snapshot_begin(machine->inner.context) != hash)
-        violate(machine->node->sim, machine->node, "state_agrees", "begins a snapshot of another state than it has");
+        violate(machine->node->sim, machine->node, "state_agrees",
+                "begins a snapshot of another state than it has");
     machine->sum = hash ^ machine->skew ^ machine->damaged;
-    machine->sum ^= machine->inner.snapshot_sum ? hash : 0; /* the machine's own sum replaces the hash */
+    /* the machine's own sum replaces the hash */
+    machine->sum ^= machine->inner.snapshot_sum ? hash : 0;
     return hash ^ machine->skew;
 }
 
 static uint64_t watch_snapshot_sum(void *context)
 {
     struct sim_machine *machine = context;
-    return machine->sum ^ (machine->inner.snapshot_sum ? machine->inner.snapshot_sum(machine->inner.context) : 0);
+    return machine->sum ^
+           (machine->inner.snapshot_sum ? machine->inner.snapshot_sum(machine->inner.context) : 0);
 }
 
 static bool watch_snapshot_step(void *context, size_t work_max, struct buffer *out)
@@ -263,8 +287,8 @@ static void watch_snapshot_end(void *context)
     machine->inner.snapshot_end(machine->inner.context);
 }
 
-static enum error_code watch_restore_begin(void *context, const struct machine_entry *entry, struct slice bundle,
-                                           struct error *error)
+static enum error_code watch_restore_begin(void *context, const struct machine_entry *entry,
+                                           struct slice bundle, struct error *error)
 {
     struct sim_machine *machine = context;
     machine->fired = 0;
@@ -276,29 +300,32 @@ static enum error_code watch_restore_begin(void *context, const struct machine_e
     return machine->inner.restore_begin(machine->inner.context, entry, bundle, error);
 }
 
-static enum error_code watch_restore_feed(void *context, struct slice bytes, size_t *used, struct error *error)
+static enum error_code watch_restore_feed(void *context, struct slice bytes, size_t *used,
+                                          struct error *error)
 {
     struct sim_machine *machine = context;
     return machine->inner.restore_feed(machine->inner.context, bytes, used, error);
 }
 
-static enum error_code watch_restore_finish(void *context, const struct machine_entry *entry, uint64_t hash,
-                                            struct error *error)
+static enum error_code watch_restore_finish(void *context, const struct machine_entry *entry,
+                                            uint64_t hash, struct error *error)
 {
     struct sim_machine *machine = context;
     struct sim *sim = machine->node->sim;
 
-    enum error_code code = machine->inner.restore_finish(machine->inner.context, entry, hash ^ machine->skew, error);
+    enum error_code code =
+        machine->inner.restore_finish(machine->inner.context, entry, hash ^ machine->skew, error);
     if (code != ERROR_OK) return code;
     machine->loaded = true;
     COVER(sim, snapshots_restored);
     if (machine->node->disk.snapshots.installing == 0) COVER(sim, starts_restored);
-    RECORD(machine->node->sim, machine->node, restored, .number = machine->node->disk.snapshots.meta.index,
-           .values = {hash});
+    RECORD(machine->node->sim, machine->node, restored,
+           .number = machine->node->disk.snapshots.meta.index, .values = {hash});
     trace_event(sim, TRACE_RESTORED, machine->node->number, entry->index, hash);
-    TRACE(sim, machine->node, "is restored at %llu, state %016llx", (unsigned long long)entry->index,
-          (unsigned long long)hash);
-    machine->applied = check_restored(machine->node, entry, machine->inner.hash(machine->inner.context));
+    TRACE(sim, machine->node, "is restored at %llu, state %016llx",
+          (unsigned long long)entry->index, (unsigned long long)hash);
+    machine->applied =
+        check_restored(machine->node, entry, machine->inner.hash(machine->inner.context));
     machine->time_ms = entry->time_ms;
     return code;
 }

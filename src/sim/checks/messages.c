@@ -1,34 +1,36 @@
 /*
- * What a message promises must be on its sender's disk: votes given, votes asked for, entries acknowledged. Checked
- * when the message is sent, against what is durable at that moment.
+ * What a message promises must be on its sender's disk: votes given, votes asked for, entries
+ * acknowledged. Checked when the message is sent, against what is durable at that moment.
  */
 #include "sim/internal.h"
 
 #include <inttypes.h>
 #include <string.h>
 
-/* Rounds start again with each process of a leader. An echo of an earlier process would confirm rounds that have not
- * begun yet. */
+/* Rounds start again with each process of a leader. An echo of an earlier process would confirm
+ * rounds that have not begun yet. */
 static void check_echo(struct sim_node *node, const struct raft_message *message)
 {
     const struct sim_node *leader = node_find(node->sim, &message->to);
     const struct sim_watch *watch = &leader->watch;
     if (!node_up(leader) || watch->role != RAFT_LEADER || watch->term != message->term) return;
     if (message->append_result.round > watch->round) {
-        breach(node->sim, node, "echo_heard", "echoes round %" PRIu64 " to %s, which has begun %" PRIu64,
+        breach(node->sim, node, "echo_heard",
+               "echoes round %" PRIu64 " to %s, which has begun %" PRIu64,
                message->append_result.round, leader->id.text, watch->round);
     }
 }
 
-/* Before it asks for votes, a majority has told a candidate that it could win (Ongaro 9.6). Otherwise it would disturb
- * a cluster that has a leader. */
+/* Before it asks for votes, a majority has told a candidate that it could win (Ongaro 9.6).
+ * Otherwise it would disturb a cluster that has a leader. */
 static void check_pre_voted(struct sim_node *node, raft_term term)
 {
     const struct sim_watch *watch = &node->watch;
     uint32_t granted = watch->pre_term == term ? watch->pre_granted : 0;
     if (check_is_quorum(node, granted | 1u << node->number)) return;
     breach(node->sim, node, "pre_voted",
-           "asks for votes in term %" PRIu64 ", with pre-votes from the nodes %x (bits) only", term, granted);
+           "asks for votes in term %" PRIu64 ", with pre-votes from the nodes %x (bits) only", term,
+           granted);
 }
 
 static void promise(struct sim_node *node, raft_term term, const struct sim_node *candidate)
@@ -36,8 +38,9 @@ static void promise(struct sim_node *node, raft_term term, const struct sim_node
     struct sim_ballot *ballot = ledger_ballot(&node->sim->ledger, node->number, term);
     uint8_t vote = (uint8_t)(candidate->number + 1);
     if (ballot->promised && ballot->promised != vote) {
-        violate(node->sim, node, "one_vote", "votes for %s in term %" PRIu64 " and has voted for %s",
-                candidate->id.text, term, node->sim->nodes[ballot->promised - 1].id.text);
+        violate(node->sim, node, "one_vote",
+                "votes for %s in term %" PRIu64 " and has voted for %s", candidate->id.text, term,
+                node->sim->nodes[ballot->promised - 1].id.text);
     }
     ballot->promised = vote;
 }
@@ -47,10 +50,14 @@ static void check_request_vote(struct sim_node *node, const struct raft_message 
     struct sim *sim = node->sim;
     struct raft_status status = node_status(node);
     if (status.disk_full)
-        breach(sim, node, "full_disk_waits", "asks for votes in term %" PRIu64 " with a full disk", message->term);
-    if (message->request_vote.transfer) node->watch.bound_us = 0; /* the leader has given up its lease */
-    if (!message->request_vote.pre && status.role == RAFT_CANDIDATE && node_clock_us(node) < node->watch.bound_us)
-        breach(sim, node, "promise_kept", "campaigns in term %" PRIu64 " while a lease may rely on it", message->term);
+        breach(sim, node, "full_disk_waits", "asks for votes in term %" PRIu64 " with a full disk",
+               message->term);
+    /* the leader has given up its lease */
+    if (message->request_vote.transfer) node->watch.bound_us = 0;
+    if (!message->request_vote.pre && status.role == RAFT_CANDIDATE &&
+        node_clock_us(node) < node->watch.bound_us)
+        breach(sim, node, "promise_kept",
+               "campaigns in term %" PRIu64 " while a lease may rely on it", message->term);
     if (message->request_vote.pre) {
         COVER(sim, pre_votes);
         operators_see_pre_vote(node);
@@ -61,15 +68,17 @@ static void check_request_vote(struct sim_node *node, const struct raft_message 
     if (!message->request_vote.transfer) check_pre_voted(node, message->term);
     promise(node, message->term, node);
     if (ledger_ballot(&sim->ledger, node->number, message->term)->durable != node->number + 1) {
-        breach(sim, node, "vote_request_durable", "asks for votes in term %" PRIu64 "; its disk has term %" PRIu64,
-               message->term, node->disk.hard_state.term);
+        breach(sim, node, "vote_request_durable",
+               "asks for votes in term %" PRIu64 "; its disk has term %" PRIu64, message->term,
+               node->disk.hard_state.term);
     }
     const struct raft_request_vote *request = &message->request_vote;
     if (node->disk.hard_state.term == message->term &&
         disk_term(&node->disk, request->last_index) != request->last_term) {
         breach(sim, node, "vote_request_durable",
-               "claims index %" PRIu64 " of term %" PRIu64 "; its disk has term %" PRIu64 " there", request->last_index,
-               request->last_term, disk_term(&node->disk, request->last_index));
+               "claims index %" PRIu64 " of term %" PRIu64 "; its disk has term %" PRIu64 " there",
+               request->last_index, request->last_term,
+               disk_term(&node->disk, request->last_index));
     }
 }
 
@@ -85,9 +94,12 @@ static void check_vote(struct sim_node *node, const struct raft_message *message
     COVER(sim, votes_granted);
     if (message->vote.pre) return;
     promise(node, message->term, candidate);
-    if (ledger_ballot(&sim->ledger, node->number, message->term)->durable != candidate->number + 1) {
-        breach(sim, node, "vote_durable", "votes for %s in term %" PRIu64 "; its disk has term %" PRIu64 " and '%s'",
-               candidate->id.text, message->term, node->disk.hard_state.term, node->disk.hard_state.vote.text);
+    if (ledger_ballot(&sim->ledger, node->number, message->term)->durable !=
+        candidate->number + 1) {
+        breach(sim, node, "vote_durable",
+               "votes for %s in term %" PRIu64 "; its disk has term %" PRIu64 " and '%s'",
+               candidate->id.text, message->term, node->disk.hard_state.term,
+               node->disk.hard_state.vote.text);
     }
 }
 
@@ -105,21 +117,24 @@ static void check_append(struct sim_node *node, const struct raft_message *messa
         node->watch.round_us[append->round % SIM_ROUNDS] = sim->world.now_us;
     }
     if (append->commit > append->prev_index + append->entry_count) {
-        breach(sim, node, "commit_verified", "announces commit %" PRIu64 " in an append that ends at %" PRIu64,
-               append->commit, append->prev_index + append->entry_count);
+        breach(sim, node, "commit_verified",
+               "announces commit %" PRIu64 " in an append that ends at %" PRIu64, append->commit,
+               append->prev_index + append->entry_count);
     }
     raft_term own = ledger_leader_term_at(&sim->ledger, message->term, append->prev_index);
     if (own != append->prev_term) {
-        violate(sim, node, "append_own_log", "says term %" PRIu64 " at index %" PRIu64 ", where its log has %" PRIu64,
+        violate(sim, node, "append_own_log",
+                "says term %" PRIu64 " at index %" PRIu64 ", where its log has %" PRIu64,
                 append->prev_term, append->prev_index, own);
     }
     for (size_t i = 0; i < append->entry_count; i++) {
         const struct raft_entry *entry = &append->entries[i];
         raft_index index = append->prev_index + 1 + i;
-        if (entry->index != index || entry->term != ledger_leader_term_at(&sim->ledger, message->term, index)) {
+        if (entry->index != index ||
+            entry->term != ledger_leader_term_at(&sim->ledger, message->term, index)) {
             violate(sim, node, "append_own_log",
-                    "sends index %" PRIu64 " of term %" PRIu64 " in place of index %" PRIu64, entry->index, entry->term,
-                    index);
+                    "sends index %" PRIu64 " of term %" PRIu64 " in place of index %" PRIu64,
+                    entry->index, entry->term, index);
             return;
         }
         check_entry_seen(node, entry);
@@ -137,12 +152,14 @@ static void check_append_result(struct sim_node *node, const struct raft_message
     }
     COVER(sim, append_ok);
     if (node->disk.hard_state.term < message->term) {
-        breach(sim, node, "ack_durable", "acknowledges in term %" PRIu64 "; its disk has term %" PRIu64, message->term,
+        breach(sim, node, "ack_durable",
+               "acknowledges in term %" PRIu64 "; its disk has term %" PRIu64, message->term,
                node->disk.hard_state.term);
     }
     raft_index held = incarnation_match(node, node->disk.incarnation, message->term);
     if (result->match > held) {
-        breach(sim, node, "ack_durable", "acknowledges %" PRIu64 " of term %" PRIu64 "'s log; its disk has %" PRIu64,
+        breach(sim, node, "ack_durable",
+               "acknowledges %" PRIu64 " of term %" PRIu64 "'s log; its disk has %" PRIu64,
                result->match, message->term, held);
     }
 }
@@ -151,7 +168,8 @@ void check_send(struct sim_node *node, const struct raft_message *message)
 {
     struct sim *sim = node->sim;
     if (!raft_id_equal(&message->from, &node->id) || !node_find(sim, &message->to)) {
-        violate(sim, node, "message_address", "a message from '%s' to '%s'", message->from.text, message->to.text);
+        violate(sim, node, "message_address", "a message from '%s' to '%s'", message->from.text,
+                message->to.text);
         return;
     }
     if (node->wiped) violate(sim, node, "wiped_stays_out", "a wiped node takes part");
@@ -194,7 +212,8 @@ void check_entry_seen(struct sim_node *node, const struct raft_entry *entry)
         return;
     }
     if (known->chain != entry->chain || known->type != entry->type) {
-        violate(sim, node, "log_matching", "another entry of term %" PRIu64 " at index %" PRIu64 " than seen before",
+        violate(sim, node, "log_matching",
+                "another entry of term %" PRIu64 " at index %" PRIu64 " than seen before",
                 entry->term, entry->index);
     }
 }
@@ -209,7 +228,8 @@ struct sim_received {
     bool quiet; /* all writes are reported, so that no reply has to wait */
 };
 
-static const struct raft_peer_status *peer_of(const struct raft_status *status, const struct raft_id *id)
+static const struct raft_peer_status *peer_of(const struct raft_status *status,
+                                              const struct raft_id *id)
 {
     for (size_t i = 0; i < status->peer_count; i++) {
         if (raft_id_equal(&status->peers[i].id, id)) return &status->peers[i];
@@ -217,7 +237,8 @@ static const struct raft_peer_status *peer_of(const struct raft_status *status, 
     return NULL;
 }
 
-static void capture_before(struct sim_node *node, const struct raft_message *message, struct sim_received *before)
+static void capture_before(struct sim_node *node, const struct raft_message *message,
+                           struct sim_received *before)
 {
     const struct raft *raft = host_raft(node->host);
     memset(before, 0, sizeof *before);
@@ -225,8 +246,8 @@ static void capture_before(struct sim_node *node, const struct raft_message *mes
     before->steps = host_counters(node->host).steps;
     before->clock_us = node_clock_us(node);
     uint64_t now_us = node->sim->world.now_us;
-    before->quiet = node->disk.count == 0 && node->disk.report_us < now_us && node->disk.snapshots.count == 0 &&
-                    node->disk.snapshots.report_us < now_us &&
+    before->quiet = node->disk.count == 0 && node->disk.report_us < now_us &&
+                    node->disk.snapshots.count == 0 && node->disk.snapshots.report_us < now_us &&
                     node->paused_until_us < now_us && /* or a report may wait behind this message */
                     !node->turn_scheduled;
     if (!raft) return;
@@ -246,23 +267,23 @@ static void check_append_effect(struct sim_node *node, const struct raft_message
                                 const struct raft_status *after, const struct sim_received *before)
 {
     const struct raft_append *append = &message->append;
-    bool follows =
-        after->role == RAFT_FOLLOWER && after->term == message->term && raft_id_equal(&after->leader, &message->from);
+    bool follows = after->role == RAFT_FOLLOWER && after->term == message->term &&
+                   raft_id_equal(&after->leader, &message->from);
     if (follows) node->watch.heard_us = before->clock_us;
     raft_index last = append->prev_index + append->entry_count;
     if (after->commit_index > before->status.commit_index && after->commit_index > last) {
-        breach(node->sim, node, "commit_bound", "commits %" PRIu64 " by an append that ends at %" PRIu64,
-               after->commit_index, last);
+        breach(node->sim, node, "commit_bound",
+               "commits %" PRIu64 " by an append that ends at %" PRIu64, after->commit_index, last);
     }
 }
 
 /*
- * A leader, or a node that has heard its leader within an election timeout, ignores vote requests of others, term and
- * all (Ongaro 4.2.3). Any other node answers, so that candidates do not ask for ever. Once a node knows the leader of
- * a term, it gives no vote in that term.
+ * A leader, or a node that has heard its leader within an election timeout, ignores vote requests
+ * of others, term and all (Ongaro 4.2.3). Any other node answers, so that candidates do not ask for
+ * ever. Once a node knows the leader of a term, it gives no vote in that term.
  */
-static void check_asked(struct sim_node *node, const struct raft_message *message, const struct raft_status *after,
-                        const struct sim_received *before)
+static void check_asked(struct sim_node *node, const struct raft_message *message,
+                        const struct raft_status *after, const struct sim_received *before)
 {
     struct sim *sim = node->sim;
     const struct raft_status *was = &before->status;
@@ -274,28 +295,33 @@ static void check_asked(struct sim_node *node, const struct raft_message *messag
     bool changed = after->term != was->term || !raft_id_equal(&after->vote, &was->vote);
     if (message->term >= was->term && loyal && (changed || node->watch.answers_vote)) {
         breach(sim, node, "leader_stickiness",
-               "responds to %s, which asks for votes in term %" PRIu64 ", %" PRIu64 " us after it heard its leader",
+               "responds to %s, which asks for votes in term %" PRIu64 ", %" PRIu64
+               " us after it heard its leader",
                message->from.text, message->term, leads ? 0 : silent_us);
     }
     if (knows && after->term == was->term && changed)
-        breach(sim, node, "no_vote_with_leader", "votes in term %" PRIu64 ", which %s leads", was->term,
-               was->leader.text);
+        breach(sim, node, "no_vote_with_leader", "votes in term %" PRIu64 ", which %s leads",
+               was->term, was->leader.text);
     bool free_to_vote = message->term < was->term || (!leads && (!knows || asks_own));
-    if (sim->plan.settings.leases) free_to_vote = false; /* an earlier promise to a leader may bind the node */
+    /* an earlier promise to a leader may bind the node */
+    if (sim->plan.settings.leases) free_to_vote = false;
     if (free_to_vote && !changed && before->quiet && !was->disk_full && !node->watch.answers_vote) {
-        breach(sim, node, "asked_answers", "does not answer %s, which asks for votes in term %" PRIu64,
-               message->from.text, message->term);
+        breach(sim, node, "asked_answers",
+               "does not answer %s, which asks for votes in term %" PRIu64, message->from.text,
+               message->term);
     }
 }
 
 /* An acknowledgement takes effect; a refusal takes effect only if it is not stale. */
-static void check_result(struct sim_node *node, const struct raft_message *message, const struct raft_status *after,
-                         const struct sim_received *before)
+static void check_result(struct sim_node *node, const struct raft_message *message,
+                         const struct raft_status *after, const struct sim_received *before)
 {
     struct sim *sim = node->sim;
     const struct raft_append_result *result = &message->append_result;
     const struct raft_peer_status *was = &before->peer, *is = peer_of(after, &message->from);
-    if (!is || raft_id_none(&was->id) || after->term != before->status.term || message->term != after->term) return;
+    if (!is || raft_id_none(&was->id) || after->term != before->status.term ||
+        message->term != after->term)
+        return;
     struct sim_watch *watch = &node->watch;
     unsigned from = node_find(sim, &message->from)->number;
     if (result->round + SIM_ROUNDS > watch->round && result->round <= watch->round) {
@@ -303,21 +329,26 @@ static void check_result(struct sim_node *node, const struct raft_message *messa
         if (sent_us > watch->echoed_us[from]) watch->echoed_us[from] = sent_us;
     }
     if (result->success && is->match < result->match) {
-        breach(sim, node, "ack_counts", "%s acknowledges %" PRIu64 ", and is thought to have %" PRIu64,
-               message->from.text, result->match, is->match);
+        breach(sim, node, "ack_counts",
+               "%s acknowledges %" PRIu64 ", and is thought to have %" PRIu64, message->from.text,
+               result->match, is->match);
     }
     bool replicated = strcmp(was->progress, "replicate") == 0;
-    bool stray = replicated ? result->prev_index <= was->match : result->prev_index != was->next - 1;
-    bool offered = strcmp(is->progress, "snapshot") == 0; /* offered to a follower that lacks compacted entries */
+    bool stray =
+        replicated ? result->prev_index <= was->match : result->prev_index != was->next - 1;
+    /* offered to a follower that lacks compacted entries */
+    bool offered = strcmp(is->progress, "snapshot") == 0;
     bool moved = (strcmp(was->progress, is->progress) != 0 && !offered) || is->next < was->next;
     if (!result->success && stray && moved) {
         breach(sim, node, "stray_refusal",
-               "a refusal of what follows %" PRIu64 " is stale: %s has %" PRIu64 ", and is sent %" PRIu64 " next",
+               "a refusal of what follows %" PRIu64 " is stale: %s has %" PRIu64
+               ", and is sent %" PRIu64 " next",
                result->prev_index, message->from.text, was->match, was->next);
     }
 }
 
-void check_delivery(struct sim_node *node, const struct identity *from, const struct raft_message *message)
+void check_delivery(struct sim_node *node, const struct identity *from,
+                    const struct raft_message *message)
 {
     struct sim_received before;
     raft_term term = node->watch.term;
@@ -326,27 +357,30 @@ void check_delivery(struct sim_node *node, const struct identity *from, const st
     capture_before(node, message, &before);
     host_receive(node->host, from, message);
     check_term_change(node, message, term, stranger);
-    if (node->dying || host_counters(node->host).steps == before.steps) return; /* the core did not get it */
+    /* the core did not get it */
+    if (node->dying || host_counters(node->host).steps == before.steps) return;
     struct raft_status after = node_status(node);
     if (message->type == RAFT_APPEND) check_append_effect(node, message, &after, &before);
     if (message->type == RAFT_REQUEST_VOTE) check_asked(node, message, &after, &before);
     if (message->type == RAFT_APPEND_RESULT) check_result(node, message, &after, &before);
 }
 
-/* A majority, the leader included, has echoed a round that began after the query was made (Ongaro 6.4). Queries from
- * before this node led, or before its configuration changed, may have been confirmed otherwise and are not judged. */
+/* A majority, the leader included, has echoed a round that began after the query was made (Ongaro
+ * 6.4). Queries from before this node led, or before its configuration changed, may have been
+ * confirmed otherwise and are not judged. */
 void check_read(struct sim_node *node, uint64_t asked_us)
 {
     const struct sim_watch *watch = &node->watch;
     if (watch->role != RAFT_LEADER || !host_is_leader(node->host)) return;
     if (asked_us < watch->led_us || asked_us <= watch->configured_us) return;
     struct raft_status status = node_status(node);
-    if (status.configuration_index != watch->configuration) return; /* it is changing in this turn */
+    /* it is changing in this turn */
+    if (status.configuration_index != watch->configuration) return;
     uint32_t confirmed = 1u << node->number;
     for (unsigned n = 0; n < node->sim->plan.nodes; n++) {
         if (watch->echoed_us[n] >= asked_us) confirmed |= 1u << n;
     }
     if (check_is_quorum(node, confirmed)) return;
-    breach(node->sim, node, "read_confirmed", "answers a query that only the nodes %x (bits) have confirmed",
-           confirmed);
+    breach(node->sim, node, "read_confirmed",
+           "answers a query that only the nodes %x (bits) have confirmed", confirmed);
 }

@@ -1,14 +1,15 @@
 /*
  * Checks that what a client was told is true.
  *
- * The applied commands, in the order of their indexes, are the one history that a linearizable service may show.
- * invariants.c checks that all nodes apply the same commands with the same replies and states, so no search is needed
- * here. An answered command must be in that history with that reply. A query's answer must be what the machine returned
- * on some node for that operation. Neither may lie before anything that an earlier finished request has shown (the
- * `floor`). A command that was definitely refused must never be in the history.
+ * The applied commands, in the order of their indexes, are the one history that a linearizable
+ * service may show. invariants.c checks that all nodes apply the same commands with the same
+ * replies and states, so no search is needed here. An answered command must be in that history with
+ * that reply. A query's answer must be what the machine returned on some node for that operation.
+ * Neither may lie before anything that an earlier finished request has shown (the `floor`). A
+ * command that was definitely refused must never be in the history.
  *
- * An operation that is retried is one command: every attempt gets the same reply, and the operation has definitely
- * failed once each of its attempts has.
+ * An operation that is retried is one command: every attempt gets the same reply, and the operation
+ * has definitely failed once each of its attempts has.
  */
 #include "sim/internal.h"
 
@@ -35,16 +36,21 @@ static void judge_error(struct sim_node *node, const struct sim_op *op, const st
     struct sim *sim = node->sim;
     struct slice code;
     if (!mp_map_get(reply->body, "code", &code))
-        violate(sim, node, "reply_true", "the body of error %s has no code", error_name(reply->code));
-    bool of_session = reply->code == ERROR_SESSION_EXPIRED || reply->code == ERROR_SEQUENCE_TOO_OLD ||
+        violate(sim, node, "reply_true", "the body of error %s has no code",
+                error_name(reply->code));
+    bool of_session = reply->code == ERROR_SESSION_EXPIRED ||
+                      reply->code == ERROR_SEQUENCE_TOO_OLD ||
                       reply->code == ERROR_IDEMPOTENCY_CONFLICT;
     if (of_session && sim->extension)
         sim->extension->judge_refusal(node, op, reply);
     else if (!judge_is_passing(reply->code) && !judge_is_busy(sim, reply))
-        violate(sim, node, "reply_sound", "a sound request is answered %s", error_name(reply->code));
+        violate(sim, node, "reply_sound", "a sound request is answered %s",
+                error_name(reply->code));
     const struct sim_op *root = &sim->clients.ops[op->first - 1];
-    if (error_is_definite(reply->code) && root->applied && root->live_attempts == 1) { /* only this attempt is left */
-        violate(sim, node, "definite_means_never", "a command applied at %" PRIu64 " is answered %s", root->applied,
+    if (error_is_definite(reply->code) && root->applied && root->live_attempts == 1) {
+        /* only this attempt is left */
+        violate(sim, node, "definite_means_never",
+                "a command applied at %" PRIu64 " is answered %s", root->applied,
                 error_name(reply->code));
     }
 }
@@ -54,14 +60,15 @@ static void judge_time(struct sim_node *node, const struct sim_op *op, uint64_t 
     struct sim_clients *clients = &node->sim->clients;
     if (behind || clients->shown_ms < op->floor_ms) {
         violate(node->sim, node, behind ? "time_fresh" : "stale_read",
-                "query %" PRIu64 " shows the state at %" PRIu64 " ms; it was asked after %" PRIu64 " ms", number,
-                clients->shown_ms, behind ? op->min_ms : op->floor_ms);
+                "query %" PRIu64 " shows the state at %" PRIu64 " ms; it was asked after %" PRIu64
+                " ms",
+                number, clients->shown_ms, behind ? op->min_ms : op->floor_ms);
     }
     if (clients->shown_ms > clients->floor_ms) clients->floor_ms = clients->shown_ms;
 }
 
-static bool judge_query(struct sim_node *node, const struct sim_op *op, uint64_t number, uint64_t hash,
-                        raft_index *shown)
+static bool judge_query(struct sim_node *node, const struct sim_op *op, uint64_t number,
+                        uint64_t hash, raft_index *shown)
 {
     struct sim *sim = node->sim;
     const struct sim_query_run *newest = NULL;
@@ -69,11 +76,13 @@ static bool judge_query(struct sim_node *node, const struct sim_op *op, uint64_t
     for (unsigned i = 0; i < SIM_QUERY_RUNS; i++) {
         const struct sim_query_run *run = &op->runs[i];
         if (i >= op->run_count || run->reply_hash != hash) continue;
-        if (!newest || run->version > newest->version || run->time_ms > newest->time_ms) newest = run;
+        if (!newest || run->version > newest->version || run->time_ms > newest->time_ms)
+            newest = run;
         behind = behind && run->behind;
     }
     if (!newest) {
-        violate(sim, node, "reply_true", "query %" PRIu64 " is answered with what no machine gave", number);
+        violate(sim, node, "reply_true", "query %" PRIu64 " is answered with what no machine gave",
+                number);
         return false;
     }
     sim->clients.shown_at = newest->version;
@@ -84,33 +93,36 @@ static bool judge_query(struct sim_node *node, const struct sim_op *op, uint64_t
     if (op->consistency != CONSISTENCY_STALE && !by_lease) check_read(node, op->invoked_us);
     if (op->consistency != CONSISTENCY_STALE && newest->version < op->floor) {
         violate(sim, node, "stale_read",
-                "query %" PRIu64 " shows version %" PRIu64 "; %" PRIu64 " was shown before it was asked", number,
-                newest->version, op->floor);
+                "query %" PRIu64 " shows version %" PRIu64 "; %" PRIu64
+                " was shown before it was asked",
+                number, newest->version, op->floor);
     }
     return true;
 }
 
-static bool judge_command(struct sim_node *node, const struct sim_op *op, uint64_t number, uint64_t hash,
-                          raft_index *shown)
+static bool judge_command(struct sim_node *node, const struct sim_op *op, uint64_t number,
+                          uint64_t hash, raft_index *shown)
 {
     struct sim *sim = node->sim;
     if (op->applied == 0 || sim->ledger.records[op->applied].reply_hash != hash) {
         violate(sim, node, "acknowledged_applied",
-                "command %" PRIu64 " is answered; it was applied at %" PRIu64 " (0: nowhere), with another reply",
+                "command %" PRIu64 " is answered; it was applied at %" PRIu64
+                " (0: nowhere), with another reply",
                 number, op->applied);
         return false;
     }
     if (op->applied <= op->floor) {
         violate(sim, node, "real_time",
-                "command %" PRIu64 " takes effect at %" PRIu64 "; %" PRIu64 " was shown before it was asked", number,
-                op->applied, op->floor);
+                "command %" PRIu64 " takes effect at %" PRIu64 "; %" PRIu64
+                " was shown before it was asked",
+                number, op->applied, op->floor);
     }
     *shown = op->applied;
     return true;
 }
 
-enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t number, const struct reply *reply,
-                             raft_index *shown)
+enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t number,
+                             const struct reply *reply, raft_index *shown)
 {
     const struct sim_extension *extension = node->sim->extension;
     if (extension && extension->judge_skipped(node, number, reply->code)) return OUTCOME_DEFINITE;
@@ -133,7 +145,8 @@ enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t 
 
 bool judge_is_busy(const struct sim *sim, const struct reply *reply)
 {
-    if (reply->code == ERROR_REJECTED) return !sim->options.workload && reply_http_status(reply) == 429;
+    if (reply->code == ERROR_REJECTED)
+        return !sim->options.workload && reply_http_status(reply) == 429;
     return reply->code == ERROR_STATE_FULL;
 }
 

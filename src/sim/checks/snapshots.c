@@ -1,8 +1,9 @@
 /*
- * What must hold of snapshots. A snapshot at an index has the same bytes on every node, and agrees with the ledger. No
- * other snapshot is sent, installed or restored. No entry is compacted that is not covered by a snapshot, and no
- * snapshot is deleted while it is being sent. A durable snapshot counts for all entries that it covers when
- * membership.c checks that committed entries are durable on a majority.
+ * What must hold of snapshots. A snapshot at an index has the same bytes on every node, and agrees
+ * with the ledger. No other snapshot is sent, installed or restored. No entry is compacted that is
+ * not covered by a snapshot, and no snapshot is deleted while it is being sent. A durable snapshot
+ * counts for all entries that it covers when membership.c checks that committed entries are durable
+ * on a majority.
  */
 #include "sim/internal.h"
 
@@ -19,10 +20,11 @@ static void check_begun(struct sim_node *node, const struct raft_snapshot_meta *
 {
     struct sim *sim = node->sim;
     raft_index applied = host_applied(node->host).index;
-    if (meta->index == 0 || meta->index != applied || meta->index <= node->disk.snapshots.meta.index) {
+    if (meta->index == 0 || meta->index != applied ||
+        meta->index <= node->disk.snapshots.meta.index) {
         violate(sim, node, "snapshot_applied",
-                "takes a snapshot at %" PRIu64 ", has applied %" PRIu64 " and has one at %" PRIu64, meta->index,
-                applied, node->disk.snapshots.meta.index);
+                "takes a snapshot at %" PRIu64 ", has applied %" PRIu64 " and has one at %" PRIu64,
+                meta->index, applied, node->disk.snapshots.meta.index);
     }
 }
 
@@ -31,20 +33,24 @@ static void check_complete(struct sim_node *node, const struct raft_snapshot_met
     const struct sim_index_record *record = ledger_record(&node->sim->ledger, meta->index);
     if (snapshot_is_diverged(node->sim, meta->state_hash)) return;
     if (record->host_chain == 0 || record->host_state == meta->state_hash) return;
-    violate(node->sim, node, "snapshot_true", "says the state at %" PRIu64 " is %016" PRIx64 "; it was %016" PRIx64,
-            meta->index, meta->state_hash, record->host_state);
+    violate(node->sim, node, "snapshot_true",
+            "says the state at %" PRIu64 " is %016" PRIx64 "; it was %016" PRIx64, meta->index,
+            meta->state_hash, record->host_state);
 }
 
-/* An install replaces the log. No committed entry from the snapshot's index on may be in it: such a log has the
- * snapshot's last entry, and must be kept. */
+/* An install replaces the log. No committed entry from the snapshot's index on may be in it: such a
+ * log has the snapshot's last entry, and must be kept. */
 static void check_replaced(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
     const struct sim_disk *disk = &node->disk;
     for (raft_index index = meta->index; index <= disk->intended.count; index++) {
         const struct sim_index_record *record = ledger_record(&node->sim->ledger, index);
-        if (record->committed_term == 0 || record->committed_chain != disk->intended.entries[index - 1].chain) continue;
+        if (record->committed_term == 0 ||
+            record->committed_chain != disk->intended.entries[index - 1].chain)
+            continue;
         breach(node->sim, node, "keeps_committed",
-               "discards index %" PRIu64 ", which is committed, for the snapshot at %" PRIu64, index, meta->index);
+               "discards index %" PRIu64 ", which is committed, for the snapshot at %" PRIu64,
+               index, meta->index);
         return;
     }
 }
@@ -55,14 +61,16 @@ static void check_compacted(struct sim_node *node, const struct host_snapshot_jo
     raft_index own = node->disk.snapshots.meta.index;
     if (job->up_to > own || job->meta.index > own) {
         violate(sim, node, "compacts_covered",
-                "discards its log up to %" PRIu64 " and snapshots before %" PRIu64 "; the one it has is at %" PRIu64,
+                "discards its log up to %" PRIu64 " and snapshots before %" PRIu64
+                "; the one it has is at %" PRIu64,
                 job->up_to, job->meta.index, own);
     }
     struct raft_status status = node_status(node);
     for (size_t i = 0; i < status.peer_count; i++) {
         raft_index sent = status.peers[i].snapshot_index;
         if (sent == 0 || sent >= job->meta.index) continue;
-        breach(sim, node, "keeps_sent", "discards the snapshot at %" PRIu64 ", which %s is being sent", sent,
+        breach(sim, node, "keeps_sent",
+               "discards the snapshot at %" PRIu64 ", which %s is being sent", sent,
                status.peers[i].id.text);
     }
 }
@@ -75,17 +83,19 @@ void check_snapshot_job(struct sim_node *node, const struct host_snapshot_job *j
     case HOST_SNAPSHOT_BEGIN:
         check_begun(node, &job->meta);
         snapshots->taking = true;
-        snapshots->damaged = node->machine.damaged && host_divergence(node->host)->consistency != HOST_DIVERGED;
+        snapshots->damaged =
+            node->machine.damaged && host_divergence(node->host)->consistency != HOST_DIVERGED;
         break;
     case HOST_SNAPSHOT_FINISH:
         snapshots->taking = false;
         if (index <= snapshots->installing) {
             violate(node->sim, node, "own_given_up",
-                    "finishes its snapshot at %" PRIu64 ", and has installed the one at %" PRIu64, index,
-                    snapshots->installing);
+                    "finishes its snapshot at %" PRIu64 ", and has installed the one at %" PRIu64,
+                    index, snapshots->installing);
         }
         if (snapshots->damaged)
-            violate(node->sim, node, "divergence_contained", "finishes a snapshot of a damaged state");
+            violate(node->sim, node, "divergence_contained",
+                    "finishes a snapshot of a damaged state");
         check_complete(node, &job->meta);
         break;
     case HOST_SNAPSHOT_ABORT: snapshots->taking = false; break;
@@ -127,8 +137,9 @@ static void check_configured(struct sim_node *node, const struct raft_snapshot_m
             meta->configuration_index, meta->index, newest ? newest->index : 0);
 }
 
-/* Checked when the snapshot is complete, because it may be begun in the call that commits its last entry. If the node
- * that committed the entry died in that call, the ledger does not know of the commit. */
+/* Checked when the snapshot is complete, because it may be begun in the call that commits its last
+ * entry. If the node that committed the entry died in that call, the ledger does not know of the
+ * commit. */
 static void check_true(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
     const struct sim_index_record *record = ledger_record(&node->sim->ledger, meta->index);
@@ -137,21 +148,26 @@ static void check_true(struct sim_node *node, const struct raft_snapshot_meta *m
         violate(node->sim, node, "snapshot_true",
                 "says its snapshot at %" PRIu64 " ends in term %" PRIu64 ", chain %016" PRIx64
                 "; committed there is term %" PRIu64 ", chain %016" PRIx64,
-                meta->index, meta->term, meta->chain, record->committed_term, record->committed_chain);
+                meta->index, meta->term, meta->chain, record->committed_term,
+                record->committed_chain);
     }
     check_configured(node, meta);
 }
 
-static void keep(struct sim_ledger *ledger, const struct raft_snapshot_meta *meta, struct slice bytes)
+static void keep(struct sim_ledger *ledger, const struct raft_snapshot_meta *meta,
+                 struct slice bytes)
 {
-    ledger->taken = memory_grow(ledger->taken, ledger->taken_count, &ledger->taken_capacity, sizeof *ledger->taken);
+    ledger->taken = memory_grow(ledger->taken, ledger->taken_count, &ledger->taken_capacity,
+                                sizeof *ledger->taken);
     size_t at = ledger->taken_count++;
-    for (; at > 0 && ledger->taken[at - 1].meta.index > meta->index; at--) ledger->taken[at] = ledger->taken[at - 1];
+    for (; at > 0 && ledger->taken[at - 1].meta.index > meta->index; at--)
+        ledger->taken[at] = ledger->taken[at - 1];
     ledger->taken[at] = (struct sim_taken){.meta = raft_snapshot_meta_copy(meta)};
     buffer_append_slice(&ledger->taken[at].bytes, bytes);
 }
 
-void check_finished(struct sim_node *node, const struct raft_snapshot_meta *meta, struct slice bytes)
+void check_finished(struct sim_node *node, const struct raft_snapshot_meta *meta,
+                    struct slice bytes)
 {
     struct sim_ledger *ledger = &node->sim->ledger;
     const struct sim_taken *taken = ledger_taken(ledger, meta->index);
@@ -161,32 +177,37 @@ void check_finished(struct sim_node *node, const struct raft_snapshot_meta *meta
         keep(ledger, meta, bytes);
         return;
     }
-    if (!raft_snapshot_meta_equal(&taken->meta, meta) || !slice_equal(buffer_slice(&taken->bytes), bytes)) {
+    if (!raft_snapshot_meta_equal(&taken->meta, meta) ||
+        !slice_equal(buffer_slice(&taken->bytes), bytes)) {
         violate(node->sim, node, "snapshot_agrees",
                 "its snapshot at %" PRIu64 " (%zu bytes, state %016" PRIx64 ", system %016" PRIx64
-                ") differs from the one taken before (%zu bytes, state %016" PRIx64 ", system %016" PRIx64 ")",
-                meta->index, bytes.size, meta->state_hash, meta->system_hash, taken->bytes.size, taken->meta.state_hash,
-                taken->meta.system_hash);
+                ") differs from the one taken before (%zu bytes, state %016" PRIx64
+                ", system %016" PRIx64 ")",
+                meta->index, bytes.size, meta->state_hash, meta->system_hash, taken->bytes.size,
+                taken->meta.state_hash, taken->meta.system_hash);
     }
 }
 
-void check_snapshot_bytes(struct sim_node *node, raft_index index, uint64_t offset, struct slice bytes)
+void check_snapshot_bytes(struct sim_node *node, raft_index index, uint64_t offset,
+                          struct slice bytes)
 {
     const struct sim_taken *taken = ledger_taken(&node->sim->ledger, index);
     bool within = taken && offset <= taken->bytes.size && bytes.size <= taken->bytes.size - offset;
     if (within && slice_equal(bytes, slice_of(taken->bytes.data + offset, bytes.size))) return;
     violate(node->sim, node, "snapshot_bytes",
-            "%zu bytes at %" PRIu64 " of the snapshot at %" PRIu64 " are not those that were taken", bytes.size, offset,
-            index);
+            "%zu bytes at %" PRIu64 " of the snapshot at %" PRIu64 " are not those that were taken",
+            bytes.size, offset, index);
 }
 
-void check_installed(struct sim_node *node, const struct raft_snapshot_meta *meta, struct slice bytes)
+void check_installed(struct sim_node *node, const struct raft_snapshot_meta *meta,
+                     struct slice bytes)
 {
     const struct sim_taken *taken = ledger_taken(&node->sim->ledger, meta->index);
-    if (taken && raft_snapshot_meta_equal(&taken->meta, meta) && slice_equal(buffer_slice(&taken->bytes), bytes))
+    if (taken && raft_snapshot_meta_equal(&taken->meta, meta) &&
+        slice_equal(buffer_slice(&taken->bytes), bytes))
         return;
-    violate(node->sim, node, "snapshot_agrees", "installs a snapshot at %" PRIu64 " that nobody has taken",
-            meta->index);
+    violate(node->sim, node, "snapshot_agrees",
+            "installs a snapshot at %" PRIu64 " that nobody has taken", meta->index);
 }
 
 /* Only snapshots that were taken are sent, by leaders. */
@@ -200,8 +221,8 @@ void check_chunk(struct sim_node *node, const struct raft_message *message)
     else
         COVER(sim, snapshot_offers);
     if (!taken || !raft_snapshot_meta_equal(&taken->meta, &install->meta)) {
-        violate(sim, node, "snapshot_agrees", "sends a snapshot at %" PRIu64 " that nobody has taken",
-                install->meta.index);
+        violate(sim, node, "snapshot_agrees",
+                "sends a snapshot at %" PRIu64 " that nobody has taken", install->meta.index);
         return;
     }
     check_snapshot_bytes(node, install->meta.index, install->offset, install->chunk.bytes);
@@ -225,19 +246,21 @@ raft_index check_restored(struct sim_node *node, const struct machine_entry *ent
     struct sim *sim = node->sim;
     raft_index index = node->disk.snapshots.meta.index, last = index;
     const struct sim_taken *taken = ledger_taken(&sim->ledger, index);
-    while (last > 0 && ledger_record(&sim->ledger, last)->applied_term == 0) last--;
+    while (last > 0 && ledger_record(&sim->ledger, last)->applied_term == 0)
+        last--;
     if (node->machine.skew) return last;
     if (!taken || (last > 0 && entry->index != last)) {
         violate(sim, node, "restores_own",
-                "restores its machine as after command %" PRIu64 "; its snapshot at %" PRIu64 " follows %" PRIu64,
+                "restores its machine as after command %" PRIu64 "; its snapshot at %" PRIu64
+                " follows %" PRIu64,
                 entry->index, index, last);
         return last;
     }
     uint64_t time_ms = last > 0 ? ledger_record(&sim->ledger, last)->time_ms : entry->time_ms;
     if (hash == taken->meta.state_hash && entry->time_ms == time_ms) return last;
     violate(sim, node, "state_agrees",
-            "restored at %" PRIu64 " its state is %016" PRIx64 " at %" PRIu64 " ms; it was %016" PRIx64 " at %" PRIu64
-            " ms",
+            "restored at %" PRIu64 " its state is %016" PRIx64 " at %" PRIu64
+            " ms; it was %016" PRIx64 " at %" PRIu64 " ms",
             index, hash, entry->time_ms, taken->meta.state_hash, time_ms);
     return last;
 }

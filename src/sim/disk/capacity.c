@@ -1,11 +1,13 @@
 /*
- * Small disks. The model counts the bytes of the log and of the snapshot files, and refuses a write that does not fit.
- * Only the nodes of such a run measure their disks, and plan them (host/core/space.h).
+ * Small disks. The model counts the bytes of the log and of the snapshot files, and refuses a write
+ * that does not fit. Only the nodes of such a run measure their disks, and plan them
+ * (host/core/space.h).
  *
- * Each disk is drawn a little larger than the plan says that it must be. The state of the extension's machine grows
- * without asking, so an operator enlarges a disk to that size again whenever the plan needs more. The
- * operator makes room for the log only while a node cannot take snapshots. Otherwise a node that lets its log take the
- * reserve is stuck, and the check of progress fails.
+ * Each disk is drawn a little larger than the plan says that it must be. The state of the
+ * extension's machine grows without asking, so an operator enlarges a disk to that size again
+ * whenever the plan needs more. The operator makes room for the log only while a node cannot take
+ * snapshots. Otherwise a node that lets its log take the reserve is stuck, and the check of
+ * progress fails.
  */
 #include "sim/disk/internal.h"
 
@@ -20,7 +22,8 @@ static struct host_disk measure(const struct sim_node *node)
     struct host_disk found = {.overhead_bytes = node->sim->plan.disk_overhead};
     for (size_t i = disk->snapshots.base; i < disk->log.count; i++)
         found.log_bytes += raft_entry_size(&disk->log.entries[i]);
-    for (int i = 0; i < SIM_FILES; i++) found.snapshot_bytes += disk->snapshots.files[i].bytes.size;
+    for (int i = 0; i < SIM_FILES; i++)
+        found.snapshot_bytes += disk->snapshots.files[i].bytes.size;
     uint64_t used = found.log_bytes + found.snapshot_bytes;
     bool filled = node->sim->world.now_us < disk->full_until_us; /* by another program */
     if (!filled && disk->capacity_bytes > used) found.free_bytes = disk->capacity_bytes - used;
@@ -44,8 +47,10 @@ static void enlarge(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
-    uint64_t needed = space_needed(&node->host->space), min = host_disk_needed(0, sim->plan.disk_overhead);
-    if (sim->options.disk_bytes > 0) disk->capacity_bytes = sim->options.disk_bytes + node->number * min / 4;
+    uint64_t needed = space_needed(&node->host->space),
+             min = host_disk_needed(0, sim->plan.disk_overhead);
+    if (sim->options.disk_bytes > 0)
+        disk->capacity_bytes = sim->options.disk_bytes + node->number * min / 4;
     if (needed < min) needed = min;
     if (!takes_snapshots(node)) needed += measure(node).log_bytes;
     if (sim->options.disk_bytes > 0 || needed <= disk->capacity_bytes) return;
@@ -61,15 +66,18 @@ void disk_note_measure(void *context, const struct host_release *release)
     world_push_to(node, disk_takes_us(node, STREAM_CAPACITY), EVENT_MEASURED, 0);
 }
 
-/* The host has counted the writes that it gave before it asked, so those that are still queued count as done. */
+/* The host has counted the writes that it gave before it asked, so those that are still queued
+ * count as done. */
 static void add_queued(const struct sim_disk *disk, struct host_disk *found)
 {
     uint64_t log = 0, files = 0;
     for (size_t i = 0; i < disk->count; i++) {
         const struct raft_persist *write = &disk->ops[i].persist;
-        for (size_t k = 0; k < write->entry_count; k++) log += raft_entry_size(&write->entries[k]);
+        for (size_t k = 0; k < write->entry_count; k++)
+            log += raft_entry_size(&write->entries[k]);
     }
-    for (size_t i = 0; i < disk->snapshots.count; i++) files += disk->snapshots.jobs[i]->bytes.bytes.size;
+    for (size_t i = 0; i < disk->snapshots.count; i++)
+        files += disk->snapshots.jobs[i]->bytes.bytes.size;
     if (log + files > found->free_bytes) return;
     found->free_bytes -= log + files;
     found->log_bytes += log;
@@ -87,7 +95,9 @@ void disk_on_measured(struct sim *sim, struct sim_event *event)
     enlarge(node);
     struct host_disk found = measure(node);
     add_queued(&node->disk, &found);
-    TRACE(sim, node, "measures its disk: %" PRIu64 " free, log %" PRIu64 ", snapshots %" PRIu64 ", applied %" PRIu64,
+    TRACE(sim, node,
+          "measures its disk: %" PRIu64 " free, log %" PRIu64 ", snapshots %" PRIu64
+          ", applied %" PRIu64,
           found.free_bytes, found.log_bytes, found.snapshot_bytes, host_applied(node->host).index);
     node_enter(node);
     host_disk_measured(node->host, &found);

@@ -1,12 +1,13 @@
 /*
  * The disk of one node: what is durable, and which writes are under way.
  *
- * Writes are queued and carried out in order, some of them together, as the log thread does it: a batch becomes
- * durable as a whole at one moment, and the node learns of it later. A crash keeps a prefix of the queue (each write
- * whole or not at all) and loses the rest. So a durable write may never have been reported, and a queued one may be
- * lost.
+ * Writes are queued and carried out in order, some of them together, as the log thread does it: a
+ * batch becomes durable as a whole at one moment, and the node learns of it later. A crash keeps a
+ * prefix of the queue (each write whole or not at all) and loses the rest. So a durable write may
+ * never have been reported, and a queued one may be lost.
  *
- * With the real store (real.c) the same queue feeds the store, and the model says what must be there.
+ * With the real store (real.c) the same queue feeds the store, and the model says what must be
+ * there.
  */
 #include "sim/disk/internal.h"
 
@@ -23,7 +24,8 @@
 void disk_init(struct sim *sim, struct sim_disk *disk, uint64_t incarnation)
 {
     *disk = (struct sim_disk){.incarnation = incarnation};
-    if (sim->options.disk == SIM_DISK_SQLITE) disk->real = real_new(hash_pair(incarnation, 0x646973));
+    if (sim->options.disk == SIM_DISK_SQLITE)
+        disk->real = real_new(hash_pair(incarnation, 0x646973));
 }
 
 static void op_free(struct sim_disk_op *op)
@@ -34,7 +36,8 @@ static void op_free(struct sim_disk_op *op)
 
 static void forget_ops(struct sim_disk *disk)
 {
-    while (disk->count > 0) op_free(&disk->ops[--disk->count]);
+    while (disk->count > 0)
+        op_free(&disk->ops[--disk->count]);
 }
 
 void disk_deinit(struct sim_disk *disk)
@@ -53,7 +56,8 @@ void disk_deinit(struct sim_disk *disk)
 static void intend_log(struct sim_disk *disk)
 {
     disk_log_cut(&disk->intended, 0);
-    for (size_t i = 0; i < disk->log.count; i++) disk_log_push(&disk->intended, &disk->log.entries[i]);
+    for (size_t i = 0; i < disk->log.count; i++)
+        disk_log_push(&disk->intended, &disk->log.entries[i]);
 }
 
 static void intend_durable(struct sim_disk *disk)
@@ -70,7 +74,8 @@ bool disk_begin(struct sim_node *node)
         disk_abandon(node);
         return false;
     } else if (disk->real) {
-        if (!real_begin(node, node->sim->phase == PHASE_SAFETY && !node->sim->options.manual)) return false;
+        if (!real_begin(node, node->sim->phase == PHASE_SAFETY && !node->sim->options.manual))
+            return false;
     } else if (disk->rotten && disk->snapshots.rot_index == 0) {
         disk_abandon(node); /* checksums reveal the damage; damaged entries are never cut off */
         return false;
@@ -98,7 +103,8 @@ bool disk_has_stalled(const struct sim_node *node)
 {
     const struct sim *sim = node->sim;
     uint64_t since_us = node->disk.stalled_us;
-    return is_stall(node) || (since_us > 0 && sim->world.now_us - since_us < 4 * sim->plan.slowest_us);
+    return is_stall(node) ||
+           (since_us > 0 && sim->world.now_us - since_us < 4 * sim->plan.slowest_us);
 }
 
 void disk_heal(struct sim_node *node)
@@ -119,7 +125,8 @@ void disk_abandon(struct sim_node *node)
     node->abandoned = node->wiped = true;
 }
 
-/* The draw is weighted towards the extremes: a crash often keeps none of the queue, or all of it. */
+/* The draw is weighted towards the extremes: a crash often keeps none of the queue, or all of
+ * it. */
 void disk_crash(struct sim_node *node)
 {
     struct sim *sim = node->sim;
@@ -166,7 +173,8 @@ static uint64_t seal_of(const struct raft_persist *persist)
     uint64_t seal = persist->entry_count;
     for (size_t i = 0; i < persist->entry_count; i++) {
         const struct raft_entry *entry = &persist->entries[i];
-        seal = (seal ^ entry->chain) * 0x9e3779b97f4a7c15 + entry->index + entry->payload.bytes.size;
+        seal =
+            (seal ^ entry->chain) * 0x9e3779b97f4a7c15 + entry->index + entry->payload.bytes.size;
     }
     return seal;
 }
@@ -175,8 +183,10 @@ uint64_t disk_takes_us(struct sim_node *node, enum sim_stream stream)
 {
     struct sim *sim = node->sim;
     uint64_t delay = draw_between(sim, stream, sim->plan.write_min_us, sim->plan.write_max_us);
-    if (chance(sim, stream, sim->plan.slow_write)) delay += draw(sim, stream, sim->plan.election_us);
-    if (sim->world.now_us < node->disk.slow_until_us) delay += draw(sim, stream, sim->plan.election_us / 2);
+    if (chance(sim, stream, sim->plan.slow_write))
+        delay += draw(sim, stream, sim->plan.election_us);
+    if (sim->world.now_us < node->disk.slow_until_us)
+        delay += draw(sim, stream, sim->plan.election_us / 2);
     return delay;
 }
 
@@ -187,11 +197,14 @@ static void kick(struct sim_node *node)
     struct sim_disk *disk = &node->disk;
     if (disk->batch > 0 || disk->count == 0) return;
     size_t together = 0;
-    while (together < disk->count && disk->ops[together].kind == DISK_PERSIST) together++;
+    while (together < disk->count && disk->ops[together].kind == DISK_PERSIST)
+        together++;
     disk->batch = together > 1 ? 1 + (size_t)draw(sim, STREAM_DISK, together) : 1;
     uint64_t delay = disk_takes_us(node, STREAM_DISK);
-    if (sim->phase == PHASE_SAFETY && node->number == sim->plan.sluggish) delay += sim->plan.sluggish_us;
-    if (sim->world.now_us < disk->stalled_until_us) delay += disk->stalled_until_us - sim->world.now_us;
+    if (sim->phase == PHASE_SAFETY && node->number == sim->plan.sluggish)
+        delay += sim->plan.sluggish_us;
+    if (sim->world.now_us < disk->stalled_until_us)
+        delay += disk->stalled_until_us - sim->world.now_us;
     world_push_to(node, delay, EVENT_DISK_DONE, 0);
 }
 
@@ -200,14 +213,16 @@ void disk_note_persist(struct sim_node *node, const struct raft_persist *persist
     struct sim_disk *disk = &node->disk;
     COVER(node->sim, persists);
     node->sim->result.coverage.persisted_entries += persist->entry_count;
-    if (persist->truncate_from > 0 && persist->truncate_from <= disk->intended.count) COVER(node->sim, truncations);
+    if (persist->truncate_from > 0 && persist->truncate_from <= disk->intended.count)
+        COVER(node->sim, truncations);
     disk->sequence = persist->sequence;
     if (disk->asked_us == 0) disk->asked_us = node->sim->world.now_us;
     if (disk->refusing) return; /* refused with the write before it */
     disk->retries = false;
     if (persist->has_hard_state) disk->intended_hard_state = persist->hard_state;
     if (persist->truncate_from > 0) disk_log_cut(&disk->intended, persist->truncate_from - 1);
-    for (size_t i = 0; i < persist->entry_count; i++) disk_log_push(&disk->intended, &persist->entries[i]);
+    for (size_t i = 0; i < persist->entry_count; i++)
+        disk_log_push(&disk->intended, &persist->entries[i]);
     struct sim_disk_op *op = note(disk, DISK_PERSIST);
     op->persist = *persist;
     op->seal = seal_of(persist);
@@ -222,7 +237,8 @@ void disk_note_bootstrap(struct sim_node *node, struct slice configuration, uint
     kick(node);
 }
 
-void disk_note_read(void *context, uint64_t token, raft_index first, raft_index last, size_t bytes_max)
+void disk_note_read(void *context, uint64_t token, raft_index first, raft_index last,
+                    size_t bytes_max)
 {
     struct sim_node *node = node_port(context);
     if (!node) return;
@@ -235,7 +251,8 @@ void disk_note_read(void *context, uint64_t token, raft_index first, raft_index 
     kick(node);
 }
 
-void disk_note_switch(struct sim_node *node, enum sim_disk_op_kind kind, struct host_snapshot_job *job)
+void disk_note_switch(struct sim_node *node, enum sim_disk_op_kind kind,
+                      struct host_snapshot_job *job)
 {
     if (kind == DISK_COMPACT && job->up_to > node->disk.released) node->disk.released = job->up_to;
     note(&node->disk, kind)->job = job;
@@ -244,8 +261,10 @@ void disk_note_switch(struct sim_node *node, enum sim_disk_op_kind kind, struct 
 
 void disk_compact_again(struct sim_node *node)
 {
-    const struct host_snapshot_job job = {.kind = HOST_SNAPSHOT_COMPACT, .up_to = node->disk.released};
-    if (job.up_to > node->disk.snapshots.base) disk_note_switch(node, DISK_COMPACT, snapshot_job_copy(&job));
+    const struct host_snapshot_job job = {.kind = HOST_SNAPSHOT_COMPACT,
+                                          .up_to = node->disk.released};
+    if (job.up_to > node->disk.snapshots.base)
+        disk_note_switch(node, DISK_COMPACT, snapshot_job_copy(&job));
 }
 
 /* ---- carrying out ---- */
@@ -255,7 +274,8 @@ static uint64_t batch_bytes(const struct sim_disk *disk)
     uint64_t bytes = 0;
     for (size_t i = 0; i < disk->batch; i++) {
         const struct raft_persist *write = &disk->ops[i].persist;
-        for (size_t k = 0; k < write->entry_count; k++) bytes += raft_entry_size(&write->entries[k]);
+        for (size_t k = 0; k < write->entry_count; k++)
+            bytes += raft_entry_size(&write->entries[k]);
     }
     return bytes;
 }
@@ -267,8 +287,10 @@ static size_t model_batch(struct sim_node *node, struct disk_report *report)
     struct sim_disk *disk = &node->disk;
     const struct sim_disk_op *first = disk->ops;
     bool writes = report->kind != DISK_READ;
-    bool over_rot = disk->rotten && disk->rot_index >= first->first && disk->rot_index <= first->last;
-    if (writes && (sim->world.now_us < disk->full_until_us || capacity_refuses(node, batch_bytes(disk)))) {
+    bool over_rot =
+        disk->rotten && disk->rot_index >= first->first && disk->rot_index <= first->last;
+    if (writes &&
+        (sim->world.now_us < disk->full_until_us || capacity_refuses(node, batch_bytes(disk)))) {
         report->code = ERROR_DISK_FULL;
         if (report->kind < DISK_MAINTAIN)
             COVER(sim, refusals);
@@ -291,7 +313,8 @@ static size_t model_batch(struct sim_node *node, struct disk_report *report)
     return disk->batch;
 }
 
-static void read_log(struct sim_node *node, const struct sim_disk_op *op, struct disk_report *report)
+static void read_log(struct sim_node *node, const struct sim_disk_op *op,
+                     struct disk_report *report)
 {
     const struct sim_log *log = &node->disk.log;
     size_t bytes = 0;
@@ -316,7 +339,8 @@ static void finish(struct sim_node *node, const struct sim_disk_op *op, struct d
     if (op->kind != DISK_PERSIST) return;
     if (report->code == ERROR_OK) report->number = op->persist.sequence;
     if (op->seal == seal_of(&op->persist)) return;
-    violate(node->sim, node, "persist_memory", "what persist %" PRIu64 " gave was changed before it was reported",
+    violate(node->sim, node, "persist_memory",
+            "what persist %" PRIu64 " gave was changed before it was reported",
             op->persist.sequence);
 }
 
@@ -355,20 +379,23 @@ static void take_batch(struct sim_node *node)
     if (first->job) report->job = first->job->kind;
     if (first->job) report->number = first->job->token;
     size_t done = disk->real ? real_batch(node, report) : model_batch(node, report);
-    for (size_t i = 0; i < done; i++) finish(node, &disk->ops[i], report);
+    for (size_t i = 0; i < done; i++)
+        finish(node, &disk->ops[i], report);
     struct host_snapshot_job *files = NULL;
     if (first->kind == DISK_COMPACT) {
         files = first->job;
         first->job = NULL;
     }
-    for (size_t i = 0; i < disk->batch; i++) op_free(&disk->ops[i]);
+    for (size_t i = 0; i < disk->batch; i++)
+        op_free(&disk->ops[i]);
     disk->count -= disk->batch;
     memmove(disk->ops, disk->ops + disk->batch, disk->count * sizeof *disk->ops);
     disk->batch = 0;
     if (writes && report->code != ERROR_OK) drop_writes(disk);
     if (disk->real && report->kind != DISK_READ && report->code == ERROR_OK) real_remember(node);
     bool full = report->code == ERROR_DISK_FULL;
-    if (files && (report->code == ERROR_OK || full)) { /* on a full disk the log keeps its beginning for now */
+    if (files && (report->code == ERROR_OK || full)) {
+        /* on a full disk the log keeps its beginning for now */
         disk_report_free(report);
         snapshot_job_push(node, files);
     } else {
@@ -391,7 +418,8 @@ void disk_on_report(struct sim *sim, struct sim_event *event)
     struct sim_node *node = &sim->nodes[event->node];
     struct disk_report *report = event->data;
     struct error error = {.code = report->code};
-    if (report->code != ERROR_OK) error_set(&error, report->code, "simulated: %s", error_help(report->code));
+    if (report->code != ERROR_OK)
+        error_set(&error, report->code, "simulated: %s", error_help(report->code));
     trace_event(sim, TRACE_DISK_REPORT, node->number, report->number,
                 (uint64_t)report->kind << 32 | (uint64_t)report->code);
     TRACE(sim, node, "disk: %s %" PRIu64 " %s, log %zu",
@@ -408,15 +436,19 @@ void disk_on_report(struct sim *sim, struct sim_event *event)
         uint64_t took_us = sim->world.now_us - node->disk.asked_us;
         bool slow = node->disk.asked_us > 0 && took_us >= sim->plan.settings.slow_disk_ms * 800;
         node->disk.slow_streak = slow ? node->disk.slow_streak + 1 : 0;
-        if (is_stall(node) || node->disk.slow_streak >= SLOW_STREAK) node->disk.stalled_us = sim->world.now_us;
+        if (is_stall(node) || node->disk.slow_streak >= SLOW_STREAK)
+            node->disk.stalled_us = sim->world.now_us;
         node->disk.asked_us = more ? sim->world.now_us : 0;
     }
     node_enter(node);
-    bool of_job = report->kind == DISK_FILE || report->kind == DISK_ADOPT || report->kind == DISK_INSTALL;
-    if (of_job && report->code != ERROR_OK && report->job <= HOST_SNAPSHOT_FINISH) node->disk.snapshots.taking = false;
+    bool of_job =
+        report->kind == DISK_FILE || report->kind == DISK_ADOPT || report->kind == DISK_INSTALL;
+    if (of_job && report->code != ERROR_OK && report->job <= HOST_SNAPSHOT_FINISH)
+        node->disk.snapshots.taking = false;
     if (report->kind == DISK_MAINTAIN || report->kind == DISK_COMPACT) {
         node->dying = true; /* as in src/node: the process ends, whatever the host decides */
-    } else if (report->code == ERROR_DISK_FULL && (report->kind == DISK_PERSIST || report->kind == DISK_BOOTSTRAP)) {
+    } else if (report->code == ERROR_DISK_FULL &&
+               (report->kind == DISK_PERSIST || report->kind == DISK_BOOTSTRAP)) {
         node->disk.refusing = false;
         node->disk.retries = true;
         intend_durable(&node->disk);
@@ -426,12 +458,14 @@ void disk_on_report(struct sim *sim, struct sim_event *event)
     } else if (report->kind == DISK_BOOTSTRAP) {
         host_bootstrapped(node->host, report->code, &error);
     } else if (report->kind == DISK_READ) {
-        host_log_read(node->host, report->number, report->entries.entries, report->entries.count, report->code, &error);
+        host_log_read(node->host, report->number, report->entries.entries, report->entries.count,
+                      report->code, &error);
     } else if (of_job) {
         const struct host_snapshot_report done = {report->job, report->number, report->code,
                                                   &error,      report->offset, report->bytes};
         bool refused = done.kind == HOST_SNAPSHOT_INSTALL && done.code != ERROR_OK;
-        if (refused) node->disk.snapshots.installing = 0; /* the node may take its own snapshots again */
+        /* the node may take its own snapshots again */
+        if (refused) node->disk.snapshots.installing = 0;
         host_snapshot_done(node->host, &done);
     }
     node_leave(node);
@@ -469,7 +503,8 @@ void disk_start_host(struct sim_node *node)
             runs = memory_resize(runs, run_count + 1, sizeof *runs);
             runs[run_count++] = (struct raft_term_run){entry->index, entry->term};
         }
-        if (entry->type == RAFT_CONFIGURATION) push_entry(&configurations, &configuration_count, entry);
+        if (entry->type == RAFT_CONFIGURATION)
+            push_entry(&configurations, &configuration_count, entry);
         if (entry->type == RAFT_SKIP) push_entry(&skips, &skip_count, entry);
     }
     const struct raft_entry *last = log->count ? &log->entries[log->count - 1] : NULL;
@@ -484,10 +519,12 @@ void disk_start_host(struct sim_node *node)
         .configuration_count = configuration_count,
         .skips = skips,
         .skip_count = skip_count,
-        .committed = disk->committed > snapshots->meta.index ? disk->committed : snapshots->meta.index,
+        .committed =
+            disk->committed > snapshots->meta.index ? disk->committed : snapshots->meta.index,
     };
     if (base > 0)
-        durable.base = (struct raft_log_base){base, log->entries[base - 1].term, log->entries[base - 1].chain};
+        durable.base =
+            (struct raft_log_base){base, log->entries[base - 1].term, log->entries[base - 1].chain};
     if (snapshots->meta.index > 0)
         durable.snapshot = snapshots->meta;
     else
@@ -511,11 +548,14 @@ static void carry_out(struct sim_node *node, const struct raft_persist *persist)
     check_before_durable(node, persist);
     if (persist->has_hard_state) disk->hard_state = persist->hard_state;
     if (persist->truncate_from > 0) disk_log_cut(&disk->log, persist->truncate_from - 1);
-    if (!disk->real && disk->rotten && disk->snapshots.rot_index == 0) { /* overwritten data is sound again */
-        bool anew = disk->rot_index == 0 ? persist->has_hard_state : disk->rot_index > disk->log.count;
+    if (!disk->real && disk->rotten && disk->snapshots.rot_index == 0) {
+        /* overwritten data is sound again */
+        bool anew =
+            disk->rot_index == 0 ? persist->has_hard_state : disk->rot_index > disk->log.count;
         disk->rotten = !anew;
     }
-    for (size_t i = 0; i < persist->entry_count; i++) disk_log_push(&disk->log, &persist->entries[i]);
+    for (size_t i = 0; i < persist->entry_count; i++)
+        disk_log_push(&disk->log, &persist->entries[i]);
     if (!disk_lacks_lost(disk)) disk->lost = (struct raft_position){0};
     if (persist->committed > disk->committed) disk->committed = persist->committed;
     check_after_durable(node, persist);
@@ -533,7 +573,8 @@ void disk_carry_out(struct sim_node *node, const struct sim_disk_op *op)
     }
 }
 
-void disk_send_report(struct sim_node *node, struct disk_report *report, enum sim_stream stream, uint64_t *last_us)
+void disk_send_report(struct sim_node *node, struct disk_report *report, enum sim_stream stream,
+                      uint64_t *last_us)
 {
     struct sim *sim = node->sim;
     if (report->kind < DISK_MAINTAIN)
@@ -555,7 +596,8 @@ void disk_log_push(struct sim_log *log, const struct raft_entry *entry)
 
 void disk_log_cut(struct sim_log *log, size_t count)
 {
-    while (log->count > count) raft_entry_drop(&log->entries[--log->count]);
+    while (log->count > count)
+        raft_entry_drop(&log->entries[--log->count]);
 }
 
 void disk_log_deinit(struct sim_log *log)
@@ -566,12 +608,14 @@ void disk_log_deinit(struct sim_log *log)
 
 struct slice disk_configuration(const struct sim_disk *disk)
 {
-    return disk->configuration ? slice_of(disk->configuration->data, disk->configuration->size) : (struct slice){0};
+    return disk->configuration ? slice_of(disk->configuration->data, disk->configuration->size)
+                               : (struct slice){0};
 }
 
 struct raft_payload payload_keep(struct raft_payload payload)
 {
-    if (payload.blob || payload.bytes.size == 0) return (struct raft_payload){blob_ref(payload.blob), payload.bytes};
+    if (payload.blob || payload.bytes.size == 0)
+        return (struct raft_payload){blob_ref(payload.blob), payload.bytes};
     struct blob *copy = blob_new(payload.bytes.data, payload.bytes.size);
     return (struct raft_payload){copy, slice_of(copy->data, copy->size)};
 }

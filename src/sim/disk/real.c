@@ -1,11 +1,13 @@
 /*
- * The real store (src/store) as a node's disk, on its own lossy VFS: only its data folder survives a crash.
+ * The real store (src/store) as a node's disk, on its own lossy VFS: only its data folder survives
+ * a crash.
  *
- * The model (disk.c) says what must be there. A write that the store reports as done is done in the model at once. A
- * write that failed, or during which the process died, is in doubt: that transaction is there as a whole or not at all.
- * The next start opens the folder again, and what the store then reports as durable must equal the model, with or
- * without the transaction in doubt. Anything else breaks the contract (store.h), unless data has rotted: then the store
- * may refuse to open, or may have lost the end of the log in the cases listed in rot.c.
+ * The model (disk.c) says what must be there. A write that the store reports as done is done in the
+ * model at once. A write that failed, or during which the process died, is in doubt: that
+ * transaction is there as a whole or not at all. The next start opens the folder again, and what
+ * the store then reports as durable must equal the model, with or without the transaction in doubt.
+ * Anything else breaks the contract (store.h), unless data has rotted: then the store may refuse to
+ * open, or may have lost the end of the log in the cases listed in rot.c.
  *
  * Draws come from STREAM_DISK; SQLite's own randomness comes from the VFS.
  */
@@ -57,7 +59,8 @@ static void limit(struct sim_node *node)
 
 static uint64_t counted(const struct sim_real *real)
 {
-    return real->fault == VFS_LOSSY_READ_ERROR ? vfs_lossy_counts(real->vfs).reads : vfs_lossy_counts(real->vfs).calls;
+    return real->fault == VFS_LOSSY_READ_ERROR ? vfs_lossy_counts(real->vfs).reads
+                                               : vfs_lossy_counts(real->vfs).calls;
 }
 
 static bool struck(const struct sim_real *real)
@@ -94,7 +97,8 @@ static bool check_open(struct sim_node *node, enum error_code code, const struct
     return false;
 }
 
-/* The process has died, or the whole machine. After that the store closes its files, which writes nothing any more. */
+/* The process has died, or the whole machine. After that the store closes its files, which writes
+ * nothing any more. */
 static void cut_power(struct sim_node *node)
 {
     struct sim *sim = node->sim;
@@ -159,7 +163,8 @@ static struct sim_fingerprint fingerprint_model(const struct sim_disk *disk)
     };
 }
 
-static void fingerprint_switch(struct sim_fingerprint *fingerprint, const struct sim_disk_op *op, uint64_t *chains)
+static void fingerprint_switch(struct sim_fingerprint *fingerprint, const struct sim_disk_op *op,
+                               uint64_t *chains)
 {
     const struct raft_snapshot_meta *meta = &op->job->meta;
     if (op->kind == DISK_COMPACT) {
@@ -185,7 +190,8 @@ static struct sim_fingerprint fingerprint_doubt(const struct sim_disk *disk)
         if (op->kind == DISK_INSTALL && op->job->meta.index > max) max = op->job->meta.index;
     }
     uint64_t *chains = memory_zero(max + 1, sizeof *chains);
-    for (size_t i = 0; i < disk->log.count; i++) chains[i + 1] = disk->log.entries[i].chain;
+    for (size_t i = 0; i < disk->log.count; i++)
+        chains[i + 1] = disk->log.entries[i].chain;
     for (size_t i = 0; i < real->doubt_count; i++) {
         const struct sim_disk_op *op = &real->doubt[i];
         const struct raft_persist *persist = &op->persist;
@@ -194,7 +200,8 @@ static struct sim_fingerprint fingerprint_doubt(const struct sim_disk *disk)
         if (persist->has_hard_state) fingerprint.hard_state = persist->hard_state;
         if (persist->truncate_from && persist->truncate_from <= fingerprint.last)
             fingerprint.last = persist->truncate_from - 1;
-        for (size_t j = 0; j < persist->entry_count; j++) chains[++fingerprint.last] = persist->entries[j].chain;
+        for (size_t j = 0; j < persist->entry_count; j++)
+            chains[++fingerprint.last] = persist->entries[j].chain;
     }
     fingerprint.chain = chains[fingerprint.last];
     memory_free(chains);
@@ -214,7 +221,8 @@ static bool rest_agrees(const struct sim_node *node)
            durable->last_time_ms == time_ms;
 }
 
-/* A leader that has counted the lost entries notices the loss (raft/leader.c), which the checks do not follow. */
+/* A leader that has counted the lost entries notices the loss (raft/leader.c), which the checks do
+ * not follow. */
 static bool may_have_counted(struct sim_node *node)
 {
     for (unsigned n = 0; n < node->sim->plan.nodes; n++) {
@@ -238,7 +246,8 @@ static void follow_loss(struct sim_node *node, raft_index last)
     struct sim_disk *disk = &node->disk;
     const struct raft_position end = {disk_term(disk, disk->log.count), disk->log.count};
     COVER(node->sim, store_rots_dropped);
-    TRACE(node->sim, node, "has lost entries %" PRIu64 " to %" PRIu64 ", and goes on", last + 1, end.index);
+    TRACE(node->sim, node, "has lost entries %" PRIu64 " to %" PRIu64 ", and goes on", last + 1,
+          end.index);
     if (raft_position_reaches(end, disk->lost)) disk->lost = end;
     disk_log_cut(&disk->log, last);
 }
@@ -252,13 +261,16 @@ static void judge_dropped(struct sim_node *node)
     bool news = !raft_position_reaches(real->dropped, dropped);
     if (news && !disk->rotten) COVER(node->sim, store_tears_dropped);
     if (news && !disk->rotten && real->doubt_count == 0)
-        violate(node->sim, node, "store_contract", "its store drops entry %" PRIu64 " without a cause", dropped.index);
+        violate(node->sim, node, "store_contract",
+                "its store drops entry %" PRIu64 " without a cause", dropped.index);
     if (disk_lacks_lost(disk) && !raft_position_reaches(dropped, disk->lost))
-        violate(node->sim, node, "store_contract", "its store forgets that it lacks entry %" PRIu64, disk->lost.index);
+        violate(node->sim, node, "store_contract", "its store forgets that it lacks entry %" PRIu64,
+                disk->lost.index);
     real->dropped = dropped;
 }
 
-/* Compares the open store with the model. Returns false if data is lost, so that the node must not go on. */
+/* Compares the open store with the model. Returns false if data is lost, so that the node must not
+ * go on. */
 static bool judge(struct sim_node *node)
 {
     struct sim *sim = node->sim;
@@ -271,7 +283,8 @@ static bool judge(struct sim_node *node)
     bool with = real->doubt_count > 0 && fingerprint_equal(&found, &doubt);
     if (with && !fingerprint_equal(&found, &model)) {
         COVER(sim, store_kept_doubts);
-        for (size_t i = 0; i < real->doubt_count; i++) disk_carry_out(node, &real->doubt[i]);
+        for (size_t i = 0; i < real->doubt_count; i++)
+            disk_carry_out(node, &real->doubt[i]);
     } else if (reported_rot(disk, &found)) {
         if (may_have_counted(node)) {
             disk_abandon(node);
@@ -287,23 +300,27 @@ static bool judge(struct sim_node *node)
                     "its store opens with term %" PRIu64 " '%s' log %" PRIu64 " cluster %" PRIx64
                     "; it had reported term "
                     "%" PRIu64 " '%s' log %" PRIu64 " cluster %" PRIx64 " (%zu writes in doubt)",
-                    found.hard_state.term, found.hard_state.vote.text, found.last, found.cluster, model.hard_state.term,
-                    model.hard_state.vote.text, model.last, model.cluster, real->doubt_count);
+                    found.hard_state.term, found.hard_state.vote.text, found.last, found.cluster,
+                    model.hard_state.term, model.hard_state.vote.text, model.last, model.cluster,
+                    real->doubt_count);
         }
         return false;
     }
     judge_dropped(node);
     if (!rest_agrees(node))
-        violate(sim, node, "store_contract", "its store opens with another identity or first configuration");
+        violate(sim, node, "store_contract",
+                "its store opens with another identity or first configuration");
     if (!real_own_snapshot(node))
-        violate(sim, node, "store_contract", "the snapshot that it starts from is not the one that was taken");
+        violate(sim, node, "store_contract",
+                "the snapshot that it starts from is not the one that was taken");
     if (!disk->snapshots.lost) {
         if (disk->rotten) COVER(sim, store_rots_harmless);
         disk->rotten = false; /* every row has been read, so the damage is harmless */
         real->damage.kind = DAMAGE_NONE;
     }
     real_forget_doubt(real);
-    disk->committed = store_durable(real->open)->committed; /* may be less than before, after a power cut */
+    /* may be less than before, after a power cut */
+    disk->committed = store_durable(real->open)->committed;
     real_remember(node);
     real->synced = true;
     return true;
@@ -328,8 +345,8 @@ bool real_begin(struct sim_node *node, bool faults)
     };
     limit(node);
     if (faults && chance(sim, STREAM_DISK, sim->plan.open_fails)) {
-        static const enum vfs_lossy_fault kinds[] = {VFS_LOSSY_CRASH, VFS_LOSSY_CRASH, VFS_LOSSY_ERROR,
-                                                     VFS_LOSSY_READ_ERROR};
+        static const enum vfs_lossy_fault kinds[] = {VFS_LOSSY_CRASH, VFS_LOSSY_CRASH,
+                                                     VFS_LOSSY_ERROR, VFS_LOSSY_READ_ERROR};
         enum vfs_lossy_fault kind = kinds[draw(sim, STREAM_DISK, 4)];
         arm(real, kind, 1 + draw(sim, STREAM_DISK, chance(sim, STREAM_DISK, 500) ? 4 : 60));
     }
@@ -350,9 +367,11 @@ bool real_begin(struct sim_node *node, bool faults)
 
 bool fingerprint_equal(const struct sim_fingerprint *a, const struct sim_fingerprint *b)
 {
-    return a->hard_state.term == b->hard_state.term && raft_id_equal(&a->hard_state.vote, &b->hard_state.vote) &&
-           a->hard_state.promise_us == b->hard_state.promise_us && a->cluster == b->cluster && a->last == b->last &&
-           a->chain == b->chain && a->snapshot == b->snapshot && a->base == b->base && a->meta == b->meta;
+    return a->hard_state.term == b->hard_state.term &&
+           raft_id_equal(&a->hard_state.vote, &b->hard_state.vote) &&
+           a->hard_state.promise_us == b->hard_state.promise_us && a->cluster == b->cluster &&
+           a->last == b->last && a->chain == b->chain && a->snapshot == b->snapshot &&
+           a->base == b->base && a->meta == b->meta;
 }
 
 /* ---- what is in doubt ---- */
@@ -361,7 +380,8 @@ void real_forget_doubt(struct sim_real *real)
 {
     for (size_t i = 0; i < real->doubt_count; i++) {
         struct sim_disk_op *op = &real->doubt[i];
-        for (size_t j = 0; j < op->persist.entry_count; j++) raft_entry_drop(&op->persist.entries[j]);
+        for (size_t j = 0; j < op->persist.entry_count; j++)
+            raft_entry_drop(&op->persist.entries[j]);
         memory_free((void *)(uintptr_t)op->persist.entries);
         blob_unref(op->configuration);
         snapshot_job_free(op->job);
@@ -382,7 +402,8 @@ static void keep_doubt(struct sim_real *real, const struct sim_disk_op *ops, siz
         op->configuration = blob_ref(op->configuration);
         if (op->job) op->job = snapshot_job_copy(op->job);
         struct sim_log copy = {0};
-        for (size_t j = 0; j < op->persist.entry_count; j++) disk_log_push(&copy, &op->persist.entries[j]);
+        for (size_t j = 0; j < op->persist.entry_count; j++)
+            disk_log_push(&copy, &op->persist.entries[j]);
         op->persist.entries = copy.entries;
     }
     real->doubt_count = count;
@@ -390,14 +411,16 @@ static void keep_doubt(struct sim_real *real, const struct sim_disk_op *ops, siz
 
 /* ---- carrying out ---- */
 
-static enum error_code read_entries(struct sim_node *node, const struct sim_disk_op *op, struct disk_report *report)
+static enum error_code read_entries(struct sim_node *node, const struct sim_disk_op *op,
+                                    struct disk_report *report)
 {
     struct sim_real *real = node->disk.real;
     const struct sim_log *log = &node->disk.log;
     struct store_entries found;
     struct error error;
     vfs_lossy_seed_sqlite(real->vfs);
-    enum error_code code = store_read(real->open, op->first, op->last, op->bytes_max, &found, &error);
+    enum error_code code =
+        store_read(real->open, op->first, op->last, op->bytes_max, &found, &error);
     code = real_failing(node, code, &error);
     if (code != ERROR_OK) return code;
     bool same = found.count > 0 || op->first > log->count || op->first > op->last;
@@ -409,7 +432,8 @@ static enum error_code read_entries(struct sim_node *node, const struct sim_disk
     }
     store_entries_free(&found);
     if (!same && !node->disk.rotten)
-        violate(node->sim, node, "store_contract", "entries read from %" PRIu64 " are not those written", op->first);
+        violate(node->sim, node, "store_contract",
+                "entries read from %" PRIu64 " are not those written", op->first);
     if (!same) node->expects_fatal = true; /* the host must notice */
     return code;
 }
@@ -433,7 +457,8 @@ static enum error_code transact(struct sim_node *node, const struct sim_disk_op 
                                            : store_compact(real->open, ops->job->up_to, &error);
     } else {
         const struct raft_persist **writes = memory_zero(count, sizeof *writes);
-        for (size_t i = 0; i < count; i++) writes[i] = &ops[i].persist;
+        for (size_t i = 0; i < count; i++)
+            writes[i] = &ops[i].persist;
         code = store_persist(real->open, writes, count, &error);
         memory_free(writes);
     }
@@ -478,7 +503,8 @@ void real_remember(struct sim_node *node)
         fingerprint_equal(&fingerprint, &real->fingerprints[real->fingerprint_count - 1]))
         return;
     if (real->fingerprint_count == SIM_FINGERPRINTS) {
-        memmove(real->fingerprints, real->fingerprints + 1, (SIM_FINGERPRINTS - 1) * sizeof *real->fingerprints);
+        memmove(real->fingerprints, real->fingerprints + 1,
+                (SIM_FINGERPRINTS - 1) * sizeof *real->fingerprints);
         real->fingerprint_count--;
     }
     real->fingerprints[real->fingerprint_count++] = fingerprint;
@@ -492,9 +518,10 @@ enum error_code real_failing(struct sim_node *node, enum error_code code, const 
     if (code == ERROR_OK) return code;
     TRACE(sim, node, "its store: %s", error->text);
     if (code == ERROR_DISK_FULL) COVER(sim, refusals);
-    bool explained =
-        struck(real) || real->struck_before || node->disk.rotten || (code == ERROR_DISK_FULL && real->limited);
-    if (!explained) violate(sim, node, "store_contract", "its store fails without a cause: %s", error->text);
+    bool explained = struck(real) || real->struck_before || node->disk.rotten ||
+                     (code == ERROR_DISK_FULL && real->limited);
+    if (!explained)
+        violate(sim, node, "store_contract", "its store fails without a cause: %s", error->text);
     if (code == ERROR_DISK_FULL) return code;
     if (!real->failed) COVER(sim, disk_errors);
     if (!real->failed && node->disk.rotten) COVER(sim, rots_read);
@@ -513,7 +540,8 @@ enum error_code real_maintain(struct sim_node *node)
     enum error_code code = real_failing(node, store_maintain(real->open, &error), &error);
     node->sim->result.coverage.store_checkpoints += store_counters(real->open).checkpoints - before;
     if (code != ERROR_OK || !chance(node->sim, STREAM_DISK, WATERMARK_SYNCS)) return code;
-    code = real_failing(node, store_sync_watermark(real->open, node->disk.committed, &error), &error);
+    code =
+        real_failing(node, store_sync_watermark(real->open, node->disk.committed, &error), &error);
     if (code == ERROR_OK) real->synced = true;
     return code;
 }
@@ -524,7 +552,8 @@ enum error_code real_maintain(struct sim_node *node)
 static size_t writes_from(const struct sim_disk *disk, size_t at, size_t max)
 {
     size_t count = 0;
-    while (at + count < max && disk->ops[at + count].kind == DISK_PERSIST) count++;
+    while (at + count < max && disk->ops[at + count].kind == DISK_PERSIST)
+        count++;
     return count == 0 && at < max && disk->ops[at].kind != DISK_READ ? 1 : count;
 }
 
@@ -556,12 +585,14 @@ static void die_midway(struct sim_node *node, size_t from)
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
     struct sim_real *real = disk->real;
-    while (from < disk->count && disk->ops[from].kind == DISK_READ) from++;
+    while (from < disk->count && disk->ops[from].kind == DISK_READ)
+        from++;
     arm(real, VFS_LOSSY_CRASH, 1 + draw(sim, STREAM_DISK, 12));
     size_t count = writes_from(disk, from, disk->count);
     const struct sim_disk_op *ops = &disk->ops[from];
     if (count > 0 && transact(node, ops, count) == ERROR_OK) {
-        for (size_t i = 0; i < count; i++) disk_carry_out(node, &ops[i]);
+        for (size_t i = 0; i < count; i++)
+            disk_carry_out(node, &ops[i]);
         real_remember(node);
     }
     real_maintain(node);
@@ -578,9 +609,11 @@ void real_crash(struct sim_node *node, size_t keep)
     for (size_t i = keep; i < disk->count; i++) {
         if (disk->ops[i].kind != DISK_READ) COVER(sim, lost_writes); /* except for those in doubt */
     }
-    if (alive && !node->stopped && chance(sim, STREAM_DISK, 600)) die_midway(node, disk->refusing ? disk->count : keep);
+    if (alive && !node->stopped && chance(sim, STREAM_DISK, 600))
+        die_midway(node, disk->refusing ? disk->count : keep);
     if (alive && node->stopped) {
-        if (chance(sim, STREAM_DISK, 300)) arm(real, VFS_LOSSY_CRASH, 1 + draw(sim, STREAM_DISK, 40));
+        if (chance(sim, STREAM_DISK, 300))
+            arm(real, VFS_LOSSY_CRASH, 1 + draw(sim, STREAM_DISK, 40));
         vfs_lossy_seed_sqlite(real->vfs);
         store_close(real->open);
         real->open = NULL;

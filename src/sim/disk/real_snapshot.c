@@ -1,22 +1,23 @@
 /*
- * Work on snapshot files, done by the real store (store/snapshot/snapshot.h). The store's results count; snapshot.c
- * follows them and reports contradictions.
+ * Work on snapshot files, done by the real store (store/snapshot/snapshot.h). The store's results
+ * count; snapshot.c follows them and reports contradictions.
  */
 #include "sim/disk/internal.h"
 
-static enum error_code read_some(struct sim_real *real, const struct host_snapshot_job *job, struct disk_report *report,
-                                 struct error *error)
+static enum error_code read_some(struct sim_real *real, const struct host_snapshot_job *job,
+                                 struct disk_report *report, struct error *error)
 {
     struct buffer out = {0};
-    enum error_code code =
-        store_snapshot_read(store_snapshots(real->open), job->meta.index, job->offset, job->max_bytes, &out, error);
-    if (code == ERROR_OK) report->bytes = payload_keep((struct raft_payload){.bytes = buffer_slice(&out)});
+    enum error_code code = store_snapshot_read(store_snapshots(real->open), job->meta.index,
+                                               job->offset, job->max_bytes, &out, error);
+    if (code == ERROR_OK)
+        report->bytes = payload_keep((struct raft_payload){.bytes = buffer_slice(&out)});
     buffer_deinit(&out);
     return code;
 }
 
-static enum error_code do_job(struct sim_real *real, const struct host_snapshot_job *job, struct disk_report *report,
-                              struct error *error)
+static enum error_code do_job(struct sim_real *real, const struct host_snapshot_job *job,
+                              struct disk_report *report, struct error *error)
 {
     struct store_snapshots *files = store_snapshots(real->open);
     struct raft_snapshot_meta meta = job->meta;
@@ -36,7 +37,8 @@ static enum error_code do_job(struct sim_real *real, const struct host_snapshot_
     return ERROR_OK;
 }
 
-enum error_code real_file_job(struct sim_node *node, const struct host_snapshot_job *job, struct disk_report *report)
+enum error_code real_file_job(struct sim_node *node, const struct host_snapshot_job *job,
+                              struct disk_report *report)
 {
     struct sim_real *real = node->disk.real;
     struct error error = {0};
@@ -45,15 +47,16 @@ enum error_code real_file_job(struct sim_node *node, const struct host_snapshot_
     vfs_lossy_seed_sqlite(real->vfs);
     enum error_code code = do_job(real, job, report, &error);
     if (code == ERROR_NOT_FOUND || code == ERROR_UNAVAILABLE) {
-        violate(node->sim, node, "store_contract", "a snapshot file that was written is missing: %s", error.text);
+        violate(node->sim, node, "store_contract",
+                "a snapshot file that was written is missing: %s", error.text);
         return ERROR_UNAVAILABLE;
     }
     if (code == ERROR_CORRUPT) node->disk.snapshots.lost = true;
     return real_failing(node, code, &error);
 }
 
-/* Returns the bytes of the snapshot at `index`, or null. Snapshots of diverged states are not in the ledger, but only
- * in the model of the node's disk. */
+/* Returns the bytes of the snapshot at `index`, or null. Snapshots of diverged states are not in
+ * the ledger, but only in the model of the node's disk. */
 static const struct buffer *bytes_taken(const struct sim_node *node, raft_index index)
 {
     for (size_t i = 0; i < SIM_FILES; i++) {
@@ -66,9 +69,9 @@ static const struct buffer *bytes_taken(const struct sim_node *node, raft_index 
     return taken ? &taken->bytes : NULL;
 }
 
-/* After an open, the snapshot that the node starts from must have the bytes that were taken. If the store finds the
- * file damaged, the node will find the same when it reads the file, and is lost then. Returns false if the bytes differ
- * without a cause. */
+/* After an open, the snapshot that the node starts from must have the bytes that were taken. If the
+ * store finds the file damaged, the node will find the same when it reads the file, and is lost
+ * then. Returns false if the bytes differ without a cause. */
 bool real_own_snapshot(struct sim_node *node)
 {
     struct sim_disk *disk = &node->disk;
@@ -76,7 +79,8 @@ bool real_own_snapshot(struct sim_node *node)
     struct error error;
     raft_index index = store_durable(disk->real->open)->snapshot.index;
     if (index == 0) return true;
-    enum error_code code = store_snapshot_read(store_snapshots(disk->real->open), index, 0, SIZE_MAX, &out, &error);
+    enum error_code code =
+        store_snapshot_read(store_snapshots(disk->real->open), index, 0, SIZE_MAX, &out, &error);
     const struct buffer *taken = bytes_taken(node, index);
     bool same = code == ERROR_OK && taken && slice_equal(buffer_slice(&out), buffer_slice(taken));
     buffer_deinit(&out);

@@ -1,11 +1,12 @@
 /*
  * Bit rot: durable data changes, and nobody is told.
  *
- * In the model an entry or the hard state is damaged; a read or the next start notices. With the real store bytes of
- * one of its files change. The store may notice at once, at a read or at the next open, or the bytes may not matter;
- * but it must not go on without data that it has reported as durable. The exceptions that cannot be detected are
- * listed in src/store/README.md, and only those are accepted here. A node with such an undetected loss must not go on
- * either, because only the leader of its term could know of it, and counts as lost. A node whose store reports that it
+ * In the model an entry or the hard state is damaged; a read or the next start notices. With the
+ * real store bytes of one of its files change. The store may notice at once, at a read or at the
+ * next open, or the bytes may not matter; but it must not go on without data that it has reported
+ * as durable. The exceptions that cannot be detected are listed in src/store/README.md, and only
+ * those are accepted here. A node with such an undetected loss must not go on either, because only
+ * the leader of its term could know of it, and counts as lost. A node whose store reports that it
  * has dropped its last batch does go on.
  */
 #include "sim/disk/internal.h"
@@ -19,7 +20,8 @@
 #define WATERMARK "/data/acknowledged"
 #define JOURNAL   "/data/journal-"
 
-/* ---- a WAL's frames, for faults to aim at: by SQLite's description, without the store's own reader ---- */
+/* ---- a WAL's frames, for faults to aim at: by SQLite's description, without the store's own
+ * reader ---- */
 
 #define HEADER 32
 #define FRAME  24
@@ -35,7 +37,8 @@ static uint64_t wal_frame_at(const struct sim_wal *wal, uint32_t number)
     return HEADER + (uint64_t)(number - 1) * (FRAME + wal->page_size);
 }
 
-/* Two running sums over pairs of words; the lowest bit of the file's first word gives their byte order. */
+/* Two running sums over pairs of words; the lowest bit of the file's first word gives their byte
+ * order. */
 static void sum(const uint8_t *header, const uint8_t *bytes, size_t size, uint32_t *a, uint32_t *b)
 {
     bool swapped = !(header[3] & 1);
@@ -50,7 +53,8 @@ static void sum(const uint8_t *header, const uint8_t *bytes, size_t size, uint32
     }
 }
 
-static bool continues(const uint8_t *header, const struct sim_wal *wal, const uint8_t *frame, const uint8_t *before)
+static bool continues(const uint8_t *header, const struct sim_wal *wal, const uint8_t *frame,
+                      const uint8_t *before)
 {
     if (memcmp(frame + 8, wal->salt, sizeof wal->salt) != 0) return false;
     uint32_t a = get_u32_big(before), b = get_u32_big(before + 4);
@@ -79,7 +83,8 @@ static bool wal_read(struct slice bytes, struct sim_wal *wal)
 
 /* ---- damage ---- */
 
-/* Draws any snapshot's file: the node's own, an incoming one, or an obsolete one. Returns null if there is none. */
+/* Draws any snapshot's file: the node's own, an incoming one, or an obsolete one. Returns null if
+ * there is none. */
 static const char *any_snapshot(struct sim_node *node)
 {
     static const char *const files[SIM_FILES] = {
@@ -103,13 +108,15 @@ static const char *any_segment(struct sim_node *node)
     const char *name;
     uint64_t count = 0;
     for (size_t i = 0; (name = vfs_lossy_file_name(real->vfs, i)); i++) {
-        if (strncmp(name, JOURNAL, strlen(JOURNAL)) == 0 && draw(node->sim, STREAM_FAULTS, ++count) == 0)
+        if (strncmp(name, JOURNAL, strlen(JOURNAL)) == 0 &&
+            draw(node->sim, STREAM_FAULTS, ++count) == 0)
             snprintf(real->segment, sizeof real->segment, "%s", name);
     }
     return count > 0 ? real->segment : NULL;
 }
 
-/* Damages a file at or after `from`. Returns false if the content is empty, or the drawn damage changes nothing. */
+/* Damages a file at or after `from`. Returns false if the content is empty, or the drawn damage
+ * changes nothing. */
 static bool damage_at(struct sim_node *node, const char *file, struct slice content, uint64_t from)
 {
     struct sim *sim = node->sim;
@@ -117,7 +124,8 @@ static bool damage_at(struct sim_node *node, const char *file, struct slice cont
     struct sim_wal wal = {0};
     uint8_t after[SIM_SECTOR];
     if (strcmp(file, WAL) == 0) wal_read(content, &wal);
-    static const enum sim_damage_kind kinds[] = {DAMAGE_BIT, DAMAGE_BIT, DAMAGE_BYTE, DAMAGE_ZEROS, DAMAGE_COPY};
+    static const enum sim_damage_kind kinds[] = {DAMAGE_BIT, DAMAGE_BIT, DAMAGE_BYTE, DAMAGE_ZEROS,
+                                                 DAMAGE_COPY};
     damage.kind = kinds[draw(sim, STREAM_FAULTS, sizeof kinds / sizeof *kinds)];
     if (content.size == 0) return false;
     damage.at = from + draw(sim, STREAM_FAULTS, content.size - from);
@@ -125,9 +133,11 @@ static bool damage_at(struct sim_node *node, const char *file, struct slice cont
         uint64_t min = chance(sim, STREAM_FAULTS, 500) ? 0 : wal_frame_at(&wal, wal.frames - 1);
         damage.at = draw_between(sim, STREAM_FAULTS, min, wal_frame_at(&wal, wal.frames + 1) - 1);
     }
-    uint64_t first_pages = 3 * (uint64_t)sim->plan.page_size; /* the schema, the log's root page, and term and vote */
+    /* the schema, the log's root page, and term and vote */
+    uint64_t first_pages = 3 * (uint64_t)sim->plan.page_size;
     if (strcmp(file, DATABASE) == 0 && chance(sim, STREAM_FAULTS, 500))
-        damage.at = draw(sim, STREAM_FAULTS, first_pages < content.size ? first_pages : content.size);
+        damage.at =
+            draw(sim, STREAM_FAULTS, first_pages < content.size ? first_pages : content.size);
     damage.size = 1;
     if (damage.kind == DAMAGE_ZEROS || damage.kind == DAMAGE_COPY) {
         damage.at -= damage.at % SIM_SECTOR;
@@ -152,8 +162,8 @@ static bool damage_at(struct sim_node *node, const char *file, struct slice cont
     vfs_lossy_damage(node->disk.real->vfs, file, damage.at, slice_of(after, damage.size));
     node->disk.real->damage = damage;
     trace_event(sim, TRACE_ROT, node->number, (uint64_t)damage.kind, damage.at);
-    TRACE(sim, node, "its disk rots: %s, %zu bytes at %" PRIu64 " (kind %d)", file, damage.size, damage.at,
-          (int)damage.kind);
+    TRACE(sim, node, "its disk rots: %s, %zu bytes at %" PRIu64 " (kind %d)", file, damage.size,
+          damage.at, (int)damage.kind);
     return true;
 }
 
@@ -176,12 +186,14 @@ bool disk_rot(struct sim_node *node)
     struct sim_disk *disk = &node->disk;
     if (disk->real) {
         if (!damage_file(node)) return false;
-    } else if (disk->snapshots.meta.index > 0 && chance(sim, STREAM_SNAPSHOTS, 400) && snapshots_rot(node)) {
+    } else if (disk->snapshots.meta.index > 0 && chance(sim, STREAM_SNAPSHOTS, 400) &&
+               snapshots_rot(node)) {
         disk->rot_index = 0;
     } else {
         size_t base = disk->snapshots.base;
         bool hard_state = disk->log.count == base || chance(sim, STREAM_FAULTS, 200);
-        disk->rot_index = hard_state ? 0 : base + 1 + draw(sim, STREAM_FAULTS, disk->log.count - base);
+        disk->rot_index =
+            hard_state ? 0 : base + 1 + draw(sim, STREAM_FAULTS, disk->log.count - base);
         TRACE(sim, node, "its disk rots: entry %" PRIu64 " (0: the hard state)", disk->rot_index);
     }
     disk->rotten = true;
@@ -189,13 +201,14 @@ bool disk_rot(struct sim_node *node)
     return true;
 }
 
-/* Finds the offset of the batch that ends with this entry, and shortens *content to the end of that batch. The bytes
- * are those of store/journal/format.c. */
+/* Finds the offset of the batch that ends with this entry, and shortens *content to the end of that
+ * batch. The bytes are those of store/journal/format.c. */
 static bool find_batch(struct slice *content, raft_index last, uint64_t *at)
 {
     for (*at = 0; *at + SIM_SECTOR <= content->size; *at += SIM_SECTOR) {
         const uint8_t *head = content->data + *at;
-        if (memcmp(head, "mcJ1", 4) != 0 || get_u64(head + 24) + get_u32(head + 12) != last + 1) continue;
+        if (memcmp(head, "mcJ1", 4) != 0 || get_u64(head + 24) + get_u32(head + 12) != last + 1)
+            continue;
         if (get_u32(head + 8) == 0 || *at + get_u32(head + 8) > content->size) continue;
         content->size = *at + get_u32(head + 8);
         return true;
@@ -210,7 +223,9 @@ bool disk_rot_last_batch(struct sim_node *node)
     const char *name;
     uint64_t at;
     for (size_t i = 0; (name = vfs_lossy_file_name(real->vfs, i)); i++) {
-        if (strncmp(name, JOURNAL, strlen(JOURNAL)) != 0 || !vfs_lossy_file_read(real->vfs, name, &content)) continue;
+        if (strncmp(name, JOURNAL, strlen(JOURNAL)) != 0 ||
+            !vfs_lossy_file_read(real->vfs, name, &content))
+            continue;
         if (!find_batch(&content, node->disk.log.count, &at)) continue;
         snprintf(real->segment, sizeof real->segment, "%s", name);
         if (!damage_at(node, real->segment, content, at)) return false;
@@ -227,7 +242,8 @@ void disk_lose_power(struct sim_node *node)
     node->disk.real->loses_power = false;
 }
 
-/* The watermark reveals the loss: a store whose watermark covers more than is there does not open. */
+/* The watermark reveals the loss: a store whose watermark covers more than is there does not
+ * open. */
 bool disk_lose_tail(struct sim_node *node)
 {
     struct sim *sim = node->sim;
@@ -236,13 +252,16 @@ bool disk_lose_tail(struct sim_node *node)
     if (real) {
         struct slice content;
         struct sim_wal wal;
-        if (!vfs_lossy_file_read(real->vfs, WAL, &content) || !wal_read(content, &wal) || wal.frames == 0) return false;
+        if (!vfs_lossy_file_read(real->vfs, WAL, &content) || !wal_read(content, &wal) ||
+            wal.frames == 0)
+            return false;
         uint32_t lost = 1 + (uint32_t)draw(sim, STREAM_FAULTS, wal.frames < 8 ? wal.frames : 8);
-        real->damage =
-            (struct sim_damage){.kind = DAMAGE_TAIL, .file = WAL, .at = wal_frame_at(&wal, wal.frames + 1 - lost)};
+        real->damage = (struct sim_damage){
+            .kind = DAMAGE_TAIL, .file = WAL, .at = wal_frame_at(&wal, wal.frames + 1 - lost)};
         struct buffer left = {0};
         buffer_append(&left, content.data, real->damage.at);
-        vfs_lossy_file_write(real->vfs, WAL, buffer_slice(&left)); /* the node is down, so nothing is under way */
+        /* the node is down, so nothing is under way */
+        vfs_lossy_file_write(real->vfs, WAL, buffer_slice(&left));
         buffer_deinit(&left);
         TRACE(sim, node, "its disk loses the last %u frames of the WAL", lost);
     } else if (disk->log.count == disk->snapshots.base) {
@@ -278,13 +297,16 @@ bool disk_lacks_lost(const struct sim_disk *disk)
 
 bool rot_took_last_batch(const struct sim_real *real, const struct sim_fingerprint *found)
 {
-    if (real->damage.file != real->segment || real->synced || real->damage.at < real->sealed) return false;
-    return real->fingerprint_count >= 2 && fingerprint_equal(found, &real->fingerprints[real->fingerprint_count - 2]);
+    if (real->damage.file != real->segment || real->synced || real->damage.at < real->sealed)
+        return false;
+    return real->fingerprint_count >= 2 &&
+           fingerprint_equal(found, &real->fingerprints[real->fingerprint_count - 2]);
 }
 
-/* An old but intact page may replace the one that was written. Entries are chained, so only the hard state can be
- * old. */
-static bool undetectable_in_database(const struct sim_real *real, const struct sim_fingerprint *found)
+/* An old but intact page may replace the one that was written. Entries are chained, so only the
+ * hard state can be old. */
+static bool undetectable_in_database(const struct sim_real *real,
+                                     const struct sim_fingerprint *found)
 {
     if (real->damage.kind != DAMAGE_COPY || real->fingerprint_count == 0) return false;
     struct sim_fingerprint now = real->fingerprints[real->fingerprint_count - 1];
@@ -295,7 +317,8 @@ static bool undetectable_in_database(const struct sim_real *real, const struct s
     return false;
 }
 
-/* A batch leaves no trace only if its head and the copy of it were in the one sector that was replaced. */
+/* A batch leaves no trace only if its head and the copy of it were in the one sector that was
+ * replaced. */
 bool rot_undetectable(const struct sim_real *real, const struct sim_fingerprint *found)
 {
     if (strcmp(real->damage.file, DATABASE) == 0) return undetectable_in_database(real, found);
@@ -305,5 +328,7 @@ bool rot_undetectable(const struct sim_real *real, const struct sim_fingerprint 
 uint32_t rot_sealed(const struct sim_real *real)
 {
     struct slice bytes;
-    return vfs_lossy_file_read(real->vfs, WATERMARK, &bytes) && bytes.size >= 80 ? get_u32(bytes.data + 72) : 0;
+    return vfs_lossy_file_read(real->vfs, WATERMARK, &bytes) && bytes.size >= 80
+               ? get_u32(bytes.data + 72)
+               : 0;
 }

@@ -1,13 +1,14 @@
 /*
  * Snapshot files on a node's disk, beside its log.
  *
- * Work on files has its own queue, as it has its own thread in the node. What a finished snapshot changes in the log
- * goes through the log's queue, after the writes already there: which snapshot the node starts from (ADOPT, INSTALL),
- * and where its log begins (COMPACT, which then deletes files): switch.c.
+ * Work on files has its own queue, as it has its own thread in the node. What a finished snapshot
+ * changes in the log goes through the log's queue, after the writes already there: which snapshot
+ * the node starts from (ADOPT, INSTALL), and where its log begins (COMPACT, which then deletes
+ * files): switch.c.
  *
- * After a crash there is what the store promises: the snapshot that the node starts from, and an incoming one as far as
- * it was received (or less, if it was not synced). With the real store (real_snapshot.c) the store decides, and the
- * model knows how much there can be at most.
+ * After a crash there is what the store promises: the snapshot that the node starts from, and an
+ * incoming one as far as it was received (or less, if it was not synced). With the real store
+ * (real_snapshot.c) the store decides, and the model knows how much there can be at most.
  */
 #include "sim/disk/internal.h"
 
@@ -18,8 +19,9 @@
 #include <string.h>
 
 static const char *const job_names[HOST_SNAPSHOT_KINDS] = {
-    [HOST_SNAPSHOT_BEGIN] = "begin",     [HOST_SNAPSHOT_WRITE] = "write",     [HOST_SNAPSHOT_FINISH] = "finish",
-    [HOST_SNAPSHOT_ABORT] = "abort",     [HOST_SNAPSHOT_READ] = "read",       [HOST_SNAPSHOT_RECEIVE] = "receive",
+    [HOST_SNAPSHOT_BEGIN] = "begin",     [HOST_SNAPSHOT_WRITE] = "write",
+    [HOST_SNAPSHOT_FINISH] = "finish",   [HOST_SNAPSHOT_ABORT] = "abort",
+    [HOST_SNAPSHOT_READ] = "read",       [HOST_SNAPSHOT_RECEIVE] = "receive",
     [HOST_SNAPSHOT_INSTALL] = "install", [HOST_SNAPSHOT_COMPACT] = "compact",
 };
 
@@ -39,7 +41,8 @@ static void kick(struct sim_node *node)
 void snapshot_job_push(struct sim_node *node, struct host_snapshot_job *job)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
-    snapshots->jobs = memory_grow(snapshots->jobs, snapshots->count, &snapshots->capacity, sizeof *snapshots->jobs);
+    snapshots->jobs = memory_grow(snapshots->jobs, snapshots->count, &snapshots->capacity,
+                                  sizeof *snapshots->jobs);
     snapshots->jobs[snapshots->count++] = job;
     kick(node);
 }
@@ -47,7 +50,8 @@ void snapshot_job_push(struct sim_node *node, struct host_snapshot_job *job)
 void disk_note_snapshot(struct sim_node *node, const struct host_snapshot_job *job)
 {
     bool gives = job->kind == HOST_SNAPSHOT_WRITE || job->kind == HOST_SNAPSHOT_RECEIVE;
-    assert(gives || (!job->bytes.blob && job->bytes.bytes.size == 0)); /* host.h: other jobs have no bytes */
+    /* host.h: other jobs have no bytes */
+    assert(gives || (!job->bytes.blob && job->bytes.bytes.size == 0));
     struct host_snapshot_job *copy = snapshot_job_copy(job);
     if (job->kind == HOST_SNAPSHOT_COMPACT)
         disk_note_switch(node, DISK_COMPACT, copy);
@@ -74,13 +78,15 @@ static struct sim_file *snapshot_file_at(struct sim_snapshots *snapshots, raft_i
     return NULL;
 }
 
-static struct sim_file *file_whole(struct sim_snapshots *snapshots, const struct raft_snapshot_meta *meta)
+static struct sim_file *file_whole(struct sim_snapshots *snapshots,
+                                   const struct raft_snapshot_meta *meta)
 {
     struct sim_file *file = meta->index > 0 ? snapshot_file_at(snapshots, meta->index) : NULL;
     return file && raft_snapshot_meta_equal(&file->meta, meta) ? file : NULL;
 }
 
-/* Does what the job needs exist? A file that is missing because the disk was full is not the host's mistake. */
+/* Does what the job needs exist? A file that is missing because the disk was full is not the host's
+ * mistake. */
 static bool is_there(struct sim_node *node, const struct host_snapshot_job *job)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
@@ -88,8 +94,8 @@ static bool is_there(struct sim_node *node, const struct host_snapshot_job *job)
     switch (job->kind) {
     case HOST_SNAPSHOT_BEGIN:
         if (snapshot_file(snapshots, FILE_TAKING)) {
-            violate(node->sim, node, "snapshot_single", "begins a snapshot at %" PRIu64 " while it takes another",
-                    job->meta.index);
+            violate(node->sim, node, "snapshot_single",
+                    "begins a snapshot at %" PRIu64 " while it takes another", job->meta.index);
             return false;
         }
         return snapshot_file(snapshots, FILE_FREE) != NULL;
@@ -99,7 +105,8 @@ static bool is_there(struct sim_node *node, const struct host_snapshot_job *job)
         file = snapshot_file_at(snapshots, job->meta.index);
         return file && job->offset < file->bytes.size;
     case HOST_SNAPSHOT_INSTALL:
-        return incoming && incoming->size_queried && raft_snapshot_meta_equal(&incoming->meta, &job->meta) &&
+        return incoming && incoming->size_queried &&
+               raft_snapshot_meta_equal(&incoming->meta, &job->meta) &&
                incoming->bytes.size == job->meta.size;
     case HOST_SNAPSHOT_RECEIVE:
         return incoming || job->bytes.bytes.size > 0 || file_whole(snapshots, &job->meta) ||
@@ -112,8 +119,8 @@ static bool is_there(struct sim_node *node, const struct host_snapshot_job *job)
 
 static bool over_rot(const struct sim_snapshots *snapshots, const struct host_snapshot_job *job)
 {
-    return snapshots->rot_index > 0 && snapshots->rot_index == job->meta.index && snapshots->rot_at >= job->offset &&
-           snapshots->rot_at < job->offset + job->max_bytes;
+    return snapshots->rot_index > 0 && snapshots->rot_index == job->meta.index &&
+           snapshots->rot_at >= job->offset && snapshots->rot_at < job->offset + job->max_bytes;
 }
 
 /* Returns the job's result on the model's disk. */
@@ -124,7 +131,8 @@ static enum error_code model_job(struct sim_node *node, const struct host_snapsh
     bool frees = job->kind == HOST_SNAPSHOT_ABORT || job->kind == HOST_SNAPSHOT_COMPACT;
     bool reads = job->kind == HOST_SNAPSHOT_READ;
     if (frees) return ERROR_OK;
-    if (!reads && (sim->world.now_us < disk->full_until_us || capacity_refuses(node, job->bytes.bytes.size))) {
+    if (!reads && (sim->world.now_us < disk->full_until_us ||
+                   capacity_refuses(node, job->bytes.bytes.size))) {
         COVER(sim, snapshot_refusals);
         return ERROR_DISK_FULL;
     }
@@ -171,7 +179,8 @@ static void bring_back(struct sim_node *node, struct sim_file *incoming, uint64_
     buffer_append(&incoming->bytes, taken->bytes.data, there);
 }
 
-static void begin_incoming(struct sim_node *node, const struct host_snapshot_job *job, struct disk_report *report)
+static void begin_incoming(struct sim_node *node, const struct host_snapshot_job *job,
+                           struct disk_report *report)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
     struct sim_file *incoming = snapshot_file(snapshots, FILE_INCOMING);
@@ -189,12 +198,13 @@ static void begin_incoming(struct sim_node *node, const struct host_snapshot_job
         report->offset = incoming->bytes.size;
     } else if (report->offset != UINT64_MAX) {
         if (!snapshots->received) bring_back(node, incoming, report->offset);
-        bool same =
-            incoming->size_queried ? report->offset == incoming->bytes.size : report->offset <= incoming->bytes.size;
+        bool same = incoming->size_queried ? report->offset == incoming->bytes.size
+                                           : report->offset <= incoming->bytes.size;
         if (!same) {
             violate(node->sim, node, "store_contract",
-                    "it says %" PRIu64 " bytes exist of the snapshot at %" PRIu64 "; %zu were written", report->offset,
-                    job->meta.index, incoming->bytes.size);
+                    "it says %" PRIu64 " bytes exist of the snapshot at %" PRIu64
+                    "; %zu were written",
+                    report->offset, job->meta.index, incoming->bytes.size);
         } else {
             incoming->bytes.size = report->offset;
         }
@@ -203,8 +213,10 @@ static void begin_incoming(struct sim_node *node, const struct host_snapshot_job
     incoming->size_queried = snapshots->received = true;
 }
 
-/* With the real store, report->offset is the size that it reports; UINT64_MAX: the store has failed. */
-static void receive(struct sim_node *node, const struct host_snapshot_job *job, struct disk_report *report)
+/* With the real store, report->offset is the size that it reports; UINT64_MAX: the store has
+ * failed. */
+static void receive(struct sim_node *node, const struct host_snapshot_job *job,
+                    struct disk_report *report)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
     if (job->bytes.bytes.size == 0) {
@@ -214,17 +226,19 @@ static void receive(struct sim_node *node, const struct host_snapshot_job *job, 
     struct sim_file *incoming = snapshot_file(snapshots, FILE_INCOMING);
     bool begun = incoming && incoming->size_queried;
     uint64_t there = begun ? incoming->bytes.size : 0;
-    bool next = begun && job->offset == there && job->bytes.bytes.size <= incoming->meta.size - there;
+    bool next =
+        begun && job->offset == there && job->bytes.bytes.size <= incoming->meta.size - there;
     if (begun && !raft_snapshot_meta_equal(&incoming->meta, &job->meta)) {
         violate(node->sim, node, "chunk_of_another",
-                "writes a chunk of the snapshot at %" PRIu64 " to the one at %" PRIu64, job->meta.index,
-                incoming->meta.index);
+                "writes a chunk of the snapshot at %" PRIu64 " to the one at %" PRIu64,
+                job->meta.index, incoming->meta.index);
     }
     if (next) buffer_append_slice(&incoming->bytes, job->bytes.bytes);
     if (next) there += job->bytes.bytes.size;
     if (node->disk.real && report->offset != UINT64_MAX && report->offset != there) {
         violate(node->sim, node, "store_contract",
-                "it says %" PRIu64 " bytes of the incoming snapshot exist, not %" PRIu64, report->offset, there);
+                "it says %" PRIu64 " bytes of the incoming snapshot exist, not %" PRIu64,
+                report->offset, there);
     }
     report->offset = there;
 }
@@ -260,9 +274,10 @@ static void follow(struct sim_node *node, struct host_snapshot_job *job, struct 
     case HOST_SNAPSHOT_READ:
         file = snapshot_file_at(snapshots, job->meta.index);
         if (!node->disk.real) {
-            size_t left = file->bytes.size - job->offset, size = left < job->max_bytes ? left : job->max_bytes;
-            report->bytes =
-                payload_keep((struct raft_payload){.bytes = slice_of(file->bytes.data + job->offset, size)});
+            size_t left = file->bytes.size - job->offset,
+                   size = left < job->max_bytes ? left : job->max_bytes;
+            report->bytes = payload_keep(
+                (struct raft_payload){.bytes = slice_of(file->bytes.data + job->offset, size)});
         }
         if (!snapshot_is_diverged(sim, file->meta.state_hash))
             check_snapshot_bytes(node, job->meta.index, job->offset, report->bytes.bytes);
@@ -284,8 +299,10 @@ static void follow(struct sim_node *node, struct host_snapshot_job *job, struct 
     }
 }
 
-/* The size of an incoming snapshot is asked for again; the real store may hold more than it reported. */
-static void follow_failure(struct sim_node *node, const struct host_snapshot_job *job, enum error_code code)
+/* The size of an incoming snapshot is asked for again; the real store may hold more than it
+ * reported. */
+static void follow_failure(struct sim_node *node, const struct host_snapshot_job *job,
+                           enum error_code code)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
     struct sim_file *taking = snapshot_file(snapshots, FILE_TAKING);
@@ -303,12 +320,16 @@ static void follow_failure(struct sim_node *node, const struct host_snapshot_job
     if (incoming && code != ERROR_UNAVAILABLE) incoming->size_queried = false;
 }
 
-static enum error_code carry_out(struct sim_node *node, struct host_snapshot_job *job, struct disk_report *report)
+static enum error_code carry_out(struct sim_node *node, struct host_snapshot_job *job,
+                                 struct disk_report *report)
 {
     bool own = job->kind == HOST_SNAPSHOT_WRITE || job->kind == HOST_SNAPSHOT_FINISH;
-    if (!is_there(node, job)) return own ? ERROR_DISK_FULL : ERROR_UNAVAILABLE; /* the snapshot has been abandoned */
-    enum error_code code = node->disk.real ? real_file_job(node, job, report) : model_job(node, job);
-    TRACE(node->sim, node, "snapshot %" PRIu64 ": %s %s", job->meta.index, job_names[job->kind], error_name(code));
+    /* the snapshot has been abandoned */
+    if (!is_there(node, job)) return own ? ERROR_DISK_FULL : ERROR_UNAVAILABLE;
+    enum error_code code =
+        node->disk.real ? real_file_job(node, job, report) : model_job(node, job);
+    TRACE(node->sim, node, "snapshot %" PRIu64 ": %s %s", job->meta.index, job_names[job->kind],
+          error_name(code));
     if (code == ERROR_OK)
         follow(node, job, report);
     else
@@ -328,7 +349,8 @@ void disk_on_file_done(struct sim *sim, struct sim_event *event)
     report->job = job->kind;
     report->number = job->token;
     report->code = carry_out(node, job, report);
-    trace_event(sim, TRACE_FILE_DONE, node->number, job->token, (uint64_t)job->kind << 32 | (uint64_t)report->code);
+    trace_event(sim, TRACE_FILE_DONE, node->number, job->token,
+                (uint64_t)job->kind << 32 | (uint64_t)report->code);
     bool switches = job->kind == HOST_SNAPSHOT_FINISH || job->kind == HOST_SNAPSHOT_INSTALL;
     if (switches && report->code == ERROR_OK) {
         disk_note_switch(node, job->kind == HOST_SNAPSHOT_FINISH ? DISK_ADOPT : DISK_INSTALL, job);
@@ -390,13 +412,15 @@ void snapshots_crash(struct sim_node *node)
     struct sim *sim = node->sim;
     struct sim_snapshots *snapshots = &node->disk.snapshots;
     bool failed = node->disk.real && (!node->disk.real->open || real_dead(node->disk.real));
-    size_t keep = snapshots->count > 0 && !failed ? draw(sim, STREAM_SNAPSHOTS, snapshots->count + 1) : 0;
+    size_t keep =
+        snapshots->count > 0 && !failed ? draw(sim, STREAM_SNAPSHOTS, snapshots->count + 1) : 0;
     for (size_t i = 0; i < keep && !(node->disk.real && node->disk.real->failed); i++) {
         struct disk_report report = {.kind = DISK_FILE};
         carry_out(node, snapshots->jobs[i], &report);
         blob_unref(report.bytes.blob);
     }
-    for (size_t i = 0; i < snapshots->count; i++) snapshot_job_free(snapshots->jobs[i]);
+    for (size_t i = 0; i < snapshots->count; i++)
+        snapshot_job_free(snapshots->jobs[i]);
     snapshots->count = 0;
     struct sim_file *incoming = snapshot_file(snapshots, FILE_INCOMING);
     if (!incoming || node->disk.real || chance(sim, STREAM_SNAPSHOTS, 500)) return;
@@ -406,7 +430,8 @@ void snapshots_crash(struct sim_node *node)
 void snapshots_deinit(struct sim_snapshots *snapshots)
 {
     assert(snapshots->count == 0);
-    for (int i = 0; i < SIM_FILES; i++) file_free(&snapshots->files[i]);
+    for (int i = 0; i < SIM_FILES; i++)
+        file_free(&snapshots->files[i]);
     memory_free(snapshots->jobs);
     meta_free(&snapshots->meta);
 }
@@ -418,8 +443,8 @@ bool snapshots_rot(struct sim_node *node)
     if (!file || file->bytes.size == 0) return false;
     snapshots->rot_index = file->meta.index;
     snapshots->rot_at = draw(node->sim, STREAM_SNAPSHOTS, file->bytes.size);
-    TRACE(node->sim, node, "its disk rots: byte %" PRIu64 " of the snapshot at %" PRIu64, snapshots->rot_at,
-          snapshots->rot_index);
+    TRACE(node->sim, node, "its disk rots: byte %" PRIu64 " of the snapshot at %" PRIu64,
+          snapshots->rot_at, snapshots->rot_index);
     return true;
 }
 

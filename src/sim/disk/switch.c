@@ -1,9 +1,10 @@
 /*
- * What a snapshot changes in a node's log, in the log's own order: the snapshot that the node starts from, and where
- * its log begins.
+ * What a snapshot changes in a node's log, in the log's own order: the snapshot that the node
+ * starts from, and where its log begins.
  *
- * The model's log array keeps compacted entries, and after an install gets the entries that the snapshot covers from
- * the ledger: checks of what is durable find them there. A start does not see them.
+ * The model's log array keeps compacted entries, and after an install gets the entries that the
+ * snapshot covers from the ledger: checks of what is durable find them there. A start does not see
+ * them.
  */
 #include "sim/disk/internal.h"
 
@@ -19,12 +20,14 @@ bool snapshot_switch_sound(struct sim_node *node, const struct sim_disk_op *op)
                                             : op->job->up_to <= own;
     if (sound) return true;
     violate(node->sim, node, "snapshot_order",
-            "%s of %" PRIu64 " (log up to %" PRIu64 ") where the snapshot is at %" PRIu64 " and the log ends at %zu",
+            "%s of %" PRIu64 " (log up to %" PRIu64 ") where the snapshot is at %" PRIu64
+            " and the log ends at %zu",
             snapshot_job_name(op->job->kind), index, op->job->up_to, own, disk->log.count);
     return false;
 }
 
-/* Everything that the snapshot covers is committed, so the ledger knows it. The log after it is cut off. */
+/* Everything that the snapshot covers is committed, so the ledger knows it. The log after it is cut
+ * off. */
 static void fill_from_ledger(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
     struct sim_ledger *ledger = &node->sim->ledger;
@@ -34,7 +37,8 @@ static void fill_from_ledger(struct sim_node *node, const struct raft_snapshot_m
         const struct sim_entry *known = ledger_entry(ledger, index, record->committed_term);
         if (record->committed_term == 0 || !known) {
             violate(node->sim, node, "snapshot_committed",
-                    "installs a snapshot of %" PRIu64 "; index %" PRIu64 " is not committed", meta->index, index);
+                    "installs a snapshot of %" PRIu64 "; index %" PRIu64 " is not committed",
+                    meta->index, index);
             return;
         }
         if (index <= log->count && log->entries[index - 1].chain == known->chain) continue;
@@ -75,6 +79,7 @@ void snapshot_switch(struct sim_node *node, const struct sim_disk_op *op)
         fill_from_ledger(node, meta);
         snapshots->base = meta->index;
     }
-    bool gone = disk->rot_index > 0 && disk->rot_index <= snapshots->base && snapshots->rot_index == 0;
+    bool gone =
+        disk->rot_index > 0 && disk->rot_index <= snapshots->base && snapshots->rot_index == 0;
     if (!disk->real && disk->rotten && gone) disk->rotten = false;
 }

@@ -1,6 +1,6 @@
 /*
- * A node's SQL tables: the real writer on a lossy disk of its own, which exists from the first job on. Jobs take time,
- * meet a full disk, and fail or crash at any call.
+ * A node's SQL tables: the real writer on a lossy disk of its own, which exists from the first job
+ * on. Jobs take time, meet a full disk, and fail or crash at any call.
  */
 #include "sim/disk/internal.h"
 
@@ -24,9 +24,11 @@ static bool rename_file(void *vfs, const char *from, const char *to)
 static void schedule(struct sim_node *node, unsigned lane)
 {
     struct sim *sim = node->sim;
-    uint64_t delay_us = draw_between(sim, STREAM_TABLES, sim->plan.write_min_us, sim->plan.write_max_us);
+    uint64_t delay_us =
+        draw_between(sim, STREAM_TABLES, sim->plan.write_min_us, sim->plan.write_max_us);
     if (sim->phase == PHASE_SAFETY && !sim->options.manual && chance(sim, STREAM_TABLES, 20))
-        delay_us += draw(sim, STREAM_TABLES, DRAW_ONE(sim, STREAM_TABLES, 1, 2, 8) * sim->plan.election_us);
+        delay_us +=
+            draw(sim, STREAM_TABLES, DRAW_ONE(sim, STREAM_TABLES, 1, 2, 8) * sim->plan.election_us);
     world_push_to(node, delay_us, EVENT_TABLES, lane);
 }
 
@@ -41,8 +43,10 @@ void tables_note(void *context, const struct tables_job *job)
         tables->vfs = vfs_lossy_new(tables->name, draw(node->sim, STREAM_TABLES, UINT64_MAX));
     }
     if (!tables->store)
-        tables->store = store_tables_new(&(struct store_tables_options){
-            .folder = SIM_TABLES_FOLDER, .context = tables->vfs, .vfs = tables->name, .rename = rename_file});
+        tables->store = store_tables_new(&(struct store_tables_options){.folder = SIM_TABLES_FOLDER,
+                                                                        .context = tables->vfs,
+                                                                        .vfs = tables->name,
+                                                                        .rename = rename_file});
     struct tables_lane *lane = &tables->lanes[job->file == TABLES_QUEUE];
     lane->queue = memory_grow(lane->queue, lane->count, &lane->capacity, sizeof *lane->queue);
     struct tables_work *work = &lane->queue[lane->count++];
@@ -64,27 +68,32 @@ static void run(struct sim_node *node, struct tables_work *work)
 {
     struct sim *sim = node->sim;
     struct sim_tables *tables = &node->disk.tables;
-    enum vfs_lossy_fault fault =
-        (enum vfs_lossy_fault)DRAW_ONE(sim, STREAM_TABLES, VFS_LOSSY_CRASH, VFS_LOSSY_FULL, VFS_LOSSY_ERROR);
-    bool faulty = sim->phase == PHASE_SAFETY && !sim->options.manual && sim->plan.weight[FAULT_crash_midway] > 0 &&
+    enum vfs_lossy_fault fault = (enum vfs_lossy_fault)DRAW_ONE(sim, STREAM_TABLES, VFS_LOSSY_CRASH,
+                                                                VFS_LOSSY_FULL, VFS_LOSSY_ERROR);
+    bool faulty = sim->phase == PHASE_SAFETY && !sim->options.manual &&
+                  sim->plan.weight[FAULT_crash_midway] > 0 &&
                   !(sim->options.trim.kinds >> FAULT_crash_midway & 1);
     bool strikes = faulty && chance(sim, STREAM_TABLES, work->job.kind == TABLES_ADOPT ? 200 : 15);
     vfs_lossy_fail(tables->vfs, fault, strikes ? 1 + draw(sim, STREAM_TABLES, 24) : 0);
-    vfs_lossy_quota(tables->vfs, node->disk.full_until_us > sim->world.now_us ? vfs_lossy_size(tables->vfs) + 1 : 0);
+    vfs_lossy_quota(tables->vfs, node->disk.full_until_us > sim->world.now_us
+                                     ? vfs_lossy_size(tables->vfs) + 1
+                                     : 0);
     vfs_lossy_seed_sqlite(tables->vfs);
     store_tables_run(tables->store, &work->job, &work->report);
     vfs_lossy_seed_sqlite(NULL);
     vfs_lossy_fail(tables->vfs, fault, 0);
     const struct error *error = &work->report.error;
-    TRACE(sim, node, "tables: job %d at index %" PRIu64 ", offset %" PRIu64 ": %s", (int)work->job.kind,
-          work->report.position.index, work->job.offset, error->code == ERROR_OK ? "done" : error->text);
+    TRACE(sim, node, "tables: job %d at index %" PRIu64 ", offset %" PRIu64 ": %s",
+          (int)work->job.kind, work->report.position.index, work->job.offset,
+          error->code == ERROR_OK ? "done" : error->text);
     trace_mix(sim, (uint64_t)work->job.kind << 8 | error->code);
     if (vfs_lossy_crashed(tables->vfs)) {
         node_crash(node);
         return;
     }
     if (error->code == ERROR_IO && strikes) node->expects_fatal = true;
-    if (work->job.kind <= TABLES_RESTORE && error->code == ERROR_OK) tables->index = work->report.position.index;
+    if (work->job.kind <= TABLES_RESTORE && error->code == ERROR_OK)
+        tables->index = work->report.position.index;
     if (sim_extension) sim_extension->rows_written(node, &work->job, &work->report);
     world_push_to(node, draw(sim, STREAM_TABLES, sim->plan.report_max_us + 1), EVENT_TABLES,
                   2 + (work->job.file == TABLES_QUEUE));
@@ -108,7 +117,8 @@ void tables_on_event(struct sim *sim, struct sim_event *event)
     node_leave(node);
 }
 
-/* The log's disk keeps what it has reported either way, so any crash may be a power cut for this one. */
+/* The log's disk keeps what it has reported either way, so any crash may be a power cut for this
+ * one. */
 void tables_end_process(struct sim_node *node)
 {
     struct sim_tables *tables = &node->disk.tables;
@@ -120,7 +130,8 @@ void tables_end_process(struct sim_node *node)
     store_tables_free(tables->store);
     tables->store = NULL;
     for (struct tables_lane *lane = tables->lanes; lane < tables->lanes + 2; lane++) {
-        while (lane->count > 0) work_free(&lane->queue[--lane->count]);
+        while (lane->count > 0)
+            work_free(&lane->queue[--lane->count]);
     }
 }
 

@@ -1,6 +1,7 @@
 /*
- * See vfs_lossy.h. A file's durable content is replayed from its changes, sector by sector. Files have no shared memory
- * (version 1 of the methods), so a WAL works with an exclusive lock only, which is how the store uses it.
+ * See vfs_lossy.h. A file's durable content is replayed from its changes, sector by sector. Files
+ * have no shared memory (version 1 of the methods), so a WAL works with an exclusive lock only,
+ * which is how the store uses it.
  */
 #include "sim/disk/vfs_lossy.h"
 
@@ -13,7 +14,8 @@
 
 #define SECTOR 512
 
-/* A write (or, with truncate, a new size) since the last sync. Its bytes are in the file's `unsynced`. */
+/* A write (or, with truncate, a new size) since the last sync. Its bytes are in the file's
+ * `unsynced`. */
 struct lossy_change {
     bool truncate;
     uint64_t at;
@@ -55,7 +57,8 @@ struct vfs_lossy {
 void vfs_lossy_fail(struct vfs_lossy *disk, enum vfs_lossy_fault fault, uint64_t nth)
 {
     disk->fault = fault;
-    disk->fault_at = nth ? nth + (fault == VFS_LOSSY_READ_ERROR ? disk->counts.reads : disk->counts.calls) : 0;
+    disk->fault_at =
+        nth ? nth + (fault == VFS_LOSSY_READ_ERROR ? disk->counts.reads : disk->counts.calls) : 0;
 }
 
 void vfs_lossy_quota(struct vfs_lossy *disk, uint64_t bytes)
@@ -97,7 +100,8 @@ static void lose_names(struct vfs_lossy *disk, enum vfs_lossy_loss loss)
         if (changed && (loss == VFS_LOSSY_LOSE_ALL || random_below(&disk->random, 2)))
             file->linked = file->linked_durably;
         for (size_t j = i + 1; j < disk->file_count && file->linked; j++) {
-            if (disk->files[j]->linked && strcmp(disk->files[j]->name, file->name) == 0) file->linked = false;
+            if (disk->files[j]->linked && strcmp(disk->files[j]->name, file->name) == 0)
+                file->linked = false;
         }
         file->linked_durably = file->linked;
     }
@@ -173,7 +177,8 @@ void vfs_lossy_kill(struct vfs_lossy *disk)
     }
 }
 
-/* Counts a call that changes something. Returns true if it must fail. Only a write can find the disk full. */
+/* Counts a call that changes something. Returns true if it must fail. Only a write can find the
+ * disk full. */
 static bool lossy_call(struct vfs_lossy *disk, bool write)
 {
     disk->counts.calls++;
@@ -183,7 +188,8 @@ static bool lossy_call(struct vfs_lossy *disk, bool write)
     return true;
 }
 
-/* Draws how many bytes of an interrupted write are done. A sector is written as a whole or not at all. */
+/* Draws how many bytes of an interrupted write are done. A sector is written as a whole or not at
+ * all. */
 static size_t lossy_cut(struct vfs_lossy *disk, uint64_t at, size_t size)
 {
     uint64_t end = at + random_below(&disk->random, (uint64_t)size);
@@ -196,14 +202,16 @@ static size_t lossy_cut(struct vfs_lossy *disk, uint64_t at, size_t size)
 static struct lossy_file *lossy_find(const struct vfs_lossy *disk, const char *name)
 {
     for (size_t i = 0; i < disk->file_count; i++) {
-        if (disk->files[i]->linked && strcmp(disk->files[i]->name, name) == 0) return disk->files[i];
+        if (disk->files[i]->linked && strcmp(disk->files[i]->name, name) == 0)
+            return disk->files[i];
     }
     return NULL;
 }
 
 static struct lossy_file *lossy_make(struct vfs_lossy *disk, const char *name)
 {
-    disk->files = memory_grow(disk->files, disk->file_count, &disk->file_capacity, sizeof(struct lossy_file *));
+    disk->files = memory_grow(disk->files, disk->file_count, &disk->file_capacity,
+                              sizeof(struct lossy_file *));
     struct lossy_file *file = memory_zero(1, sizeof *file);
     file->name = memory_copy_text(name);
     file->linked = true;
@@ -213,7 +221,8 @@ static struct lossy_file *lossy_make(struct vfs_lossy *disk, const char *name)
 
 static void lossy_sync_names(struct vfs_lossy *disk)
 {
-    for (size_t i = 0; i < disk->file_count; i++) disk->files[i]->linked_durably = disk->files[i]->linked;
+    for (size_t i = 0; i < disk->file_count; i++)
+        disk->files[i]->linked_durably = disk->files[i]->linked;
     drop_unlinked(disk);
 }
 
@@ -221,7 +230,8 @@ static void lossy_sync_names(struct vfs_lossy *disk)
 
 static void note(struct lossy_file *file, struct lossy_change change, const void *bytes)
 {
-    file->changes = memory_grow(file->changes, file->change_count, &file->change_capacity, sizeof *file->changes);
+    file->changes = memory_grow(file->changes, file->change_count, &file->change_capacity,
+                                sizeof *file->changes);
     change.bytes_at = file->unsynced.size;
     buffer_append(&file->unsynced, bytes, change.size);
     file->changes[file->change_count++] = change;
@@ -234,7 +244,8 @@ static void lossy_sync(struct lossy_file *file)
         if (change->truncate) {
             cut(&file->durable, change->at);
         } else {
-            put_bytes(&file->durable, change->at, file->unsynced.data + change->bytes_at, change->size);
+            put_bytes(&file->durable, change->at, file->unsynced.data + change->bytes_at,
+                      change->size);
         }
     }
     forget_changes(file);
@@ -243,7 +254,8 @@ static void lossy_sync(struct lossy_file *file)
 uint64_t vfs_lossy_size(const struct vfs_lossy *disk)
 {
     uint64_t size = 0;
-    for (size_t i = 0; i < disk->file_count; i++) size += disk->files[i]->linked ? disk->files[i]->content.size : 0;
+    for (size_t i = 0; i < disk->file_count; i++)
+        size += disk->files[i]->linked ? disk->files[i]->content.size : 0;
     return size;
 }
 
@@ -275,12 +287,14 @@ void vfs_lossy_file_write(struct vfs_lossy *disk, const char *name, struct slice
     copy_content(&file->durable, &file->content);
 }
 
-/* Replaces bytes in `data`, the part of a file from `from` on, with those of `bytes`, which belong at `at`. */
+/* Replaces bytes in `data`, the part of a file from `from` on, with those of `bytes`, which belong
+ * at `at`. */
 static void overlay(uint8_t *data, uint64_t from, uint64_t size, uint64_t at, struct slice bytes)
 {
     uint64_t first = at > from ? at : from;
     uint64_t end = at + bytes.size < from + size ? at + bytes.size : from + size;
-    if (first < end) memcpy(data + (first - from), bytes.data + (first - at), (size_t)(end - first));
+    if (first < end)
+        memcpy(data + (first - from), bytes.data + (first - at), (size_t)(end - first));
 }
 
 void vfs_lossy_damage(struct vfs_lossy *disk, const char *name, uint64_t at, struct slice bytes)
@@ -292,7 +306,8 @@ void vfs_lossy_damage(struct vfs_lossy *disk, const char *name, uint64_t at, str
     for (size_t i = 0; i < file->change_count; i++) {
         const struct lossy_change *change = &file->changes[i];
         uint8_t *data = file->unsynced.data;
-        if (!change->truncate) overlay(data + change->bytes_at, change->at, change->size, at, bytes);
+        if (!change->truncate)
+            overlay(data + change->bytes_at, change->at, change->size, at, bytes);
     }
 }
 
@@ -325,7 +340,8 @@ void vfs_lossy_free(struct vfs_lossy *disk)
 {
     if (!disk) return;
     sqlite3_vfs_unregister(&disk->vfs);
-    for (size_t i = 0; i < disk->file_count; i++) free_file(disk->files[i]);
+    for (size_t i = 0; i < disk->file_count; i++)
+        free_file(disk->files[i]);
     memory_free(disk->files);
     memory_free(disk->name);
     memory_free(disk);
@@ -371,7 +387,8 @@ static int file_read(sqlite3_file *base, void *out, int size, sqlite3_int64 at)
     struct handle *handle = (struct handle *)base;
     struct vfs_lossy *disk = handle->disk;
     if (dead(handle)) return SQLITE_IOERR_READ;
-    if (++disk->counts.reads == disk->fault_at && disk->fault == VFS_LOSSY_READ_ERROR) return SQLITE_IOERR_READ;
+    if (++disk->counts.reads == disk->fault_at && disk->fault == VFS_LOSSY_READ_ERROR)
+        return SQLITE_IOERR_READ;
     const struct buffer *content = &handle->file->content;
     size_t wanted = (size_t)size, from = (size_t)at;
     size_t there = from < content->size ? content->size - from : 0;
@@ -389,15 +406,16 @@ static bool beyond_quota(const struct handle *handle, uint64_t end)
     return disk->quota && end > size && vfs_lossy_size(disk) + (end - size) > disk->quota;
 }
 
-/* A write that crashes is among those that the crash may keep. A write that fails may have been done in part, or
- * (except on a full disk) as a whole. */
+/* A write that crashes is among those that the crash may keep. A write that fails may have been
+ * done in part, or (except on a full disk) as a whole. */
 static int file_write(sqlite3_file *base, const void *bytes, int size, sqlite3_int64 at)
 {
     struct handle *handle = (struct handle *)base;
     struct vfs_lossy *disk = handle->disk;
     if (dead(handle)) return SQLITE_IOERR_WRITE;
     bool fails = lossy_call(disk, true);
-    bool full = (fails && disk->fault == VFS_LOSSY_FULL) || beyond_quota(handle, (uint64_t)at + (uint64_t)size);
+    bool full = (fails && disk->fault == VFS_LOSSY_FULL) ||
+                beyond_quota(handle, (uint64_t)at + (uint64_t)size);
     bool whole = !full && (!fails || disk->crashed || random_below(&disk->random, 2));
     size_t done = whole ? (size_t)size : lossy_cut(disk, (uint64_t)at, (size_t)size);
     put_bytes(&handle->file->content, (uint64_t)at, bytes, done);
@@ -425,7 +443,8 @@ static int file_sync(sqlite3_file *base, int flags)
     if (dead(handle)) return SQLITE_IOERR_FSYNC;
     if (lossy_call(disk, false)) {
         if (disk->crashed) return SQLITE_IOERR_FSYNC;
-        /* The page cache considers the data clean after a failed sync, so no later sync writes it. */
+        /* The page cache considers the data clean after a failed sync, so no later sync writes
+         * it. */
         replay_some(disk, handle->file);
         forget_changes(handle->file);
         return SQLITE_IOERR_FSYNC;
@@ -445,7 +464,8 @@ static int file_size(sqlite3_file *base, sqlite3_int64 *size)
     return SQLITE_OK;
 }
 
-/* One handle may hold any lock, and a second one none: stricter than SQLite needs, and sufficient. */
+/* One handle may hold any lock, and a second one none: stricter than SQLite needs, and
+ * sufficient. */
 static int file_lock(sqlite3_file *base, int level)
 {
     struct handle *handle = (struct handle *)base;
@@ -500,12 +520,14 @@ static const sqlite3_io_methods methods = {
     .xDeviceCharacteristics = file_characteristics,
 };
 
-static int vfs_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *base, int flags, int *out_flags)
+static int vfs_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *base, int flags,
+                    int *out_flags)
 {
     struct vfs_lossy *disk = (struct vfs_lossy *)vfs;
     struct handle *handle = (struct handle *)base;
     base->pMethods = NULL;
-    if (disk->crashed || !name) return SQLITE_CANTOPEN; /* temporary files have no name, and stay in memory */
+    /* temporary files have no name, and stay in memory */
+    if (disk->crashed || !name) return SQLITE_CANTOPEN;
     struct lossy_file *file = lossy_find(disk, name);
     if (!file) {
         if (!(flags & SQLITE_OPEN_CREATE)) return SQLITE_CANTOPEN;
@@ -560,7 +582,8 @@ static int vfs_full_pathname(sqlite3_vfs *vfs, const char *name, int capacity, c
 static int vfs_randomness(sqlite3_vfs *vfs, int size, char *out)
 {
     struct vfs_lossy *disk = (struct vfs_lossy *)vfs;
-    for (int i = 0; i < size; i++) out[i] = (char)random_below(&disk->random, 256);
+    for (int i = 0; i < size; i++)
+        out[i] = (char)random_below(&disk->random, 256);
     return size;
 }
 

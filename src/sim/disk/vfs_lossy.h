@@ -1,14 +1,15 @@
 /*
  * A disk for tests: an SQLite VFS in memory that loses unsynced writes, and fails on demand.
  *
- * Each file has its durable bytes and the writes since its last sync. After a crash every call fails, and of the
- * unsynced writes nothing survives, or a random choice of their 512-byte sectors (later ones without earlier ones,
- * too: torn and reordered writes). Bytes of a sector that were not written never change: SQLite calls that power-safe
- * overwrite, and the real VFS claims it, too. The names of new and deleted files become durable with the first sync of
- * a file for which SQLite's unix VFS syncs the folder (journals, WAL), or with a delete that asks for it.
+ * Each file has its durable bytes and the writes since its last sync. After a crash every call
+ * fails, and of the unsynced writes nothing survives, or a random choice of their 512-byte sectors
+ * (later ones without earlier ones, too: torn and reordered writes). Bytes of a sector that were
+ * not written never change: SQLite calls that power-safe overwrite, and the real VFS claims it,
+ * too. The names of new and deleted files become durable with the first sync of a file for which
+ * SQLite's unix VFS syncs the folder (journals, WAL), or with a delete that asks for it.
  *
- * Each write, sync, truncate, delete and creation counts as one call; reads are counted separately. A disk is used by
- * one thread. Paths are used as they are; every folder exists.
+ * Each write, sync, truncate, delete and creation counts as one call; reads are counted separately.
+ * A disk is used by one thread. Paths are used as they are; every folder exists.
  */
 #ifndef MOONCLAVE_SIM_DISK_VFS_LOSSY_H
 #define MOONCLAVE_SIM_DISK_VFS_LOSSY_H
@@ -20,7 +21,8 @@
 
 struct vfs_lossy;
 
-/* Registers an SQLite VFS of that name (store_options.vfs). Freeing unregisters it; no file may be open then. */
+/* Registers an SQLite VFS of that name (store_options.vfs). Freeing unregisters it; no file may be
+ * open then. */
 struct vfs_lossy *vfs_lossy_new(const char *name, uint64_t seed);
 void vfs_lossy_free(struct vfs_lossy *disk);
 
@@ -50,27 +52,31 @@ bool vfs_lossy_crashed(const struct vfs_lossy *disk); /* Has VFS_LOSSY_CRASH str
 
 enum vfs_lossy_loss { VFS_LOSSY_LOSE_ALL, VFS_LOSSY_LOSE_SOME };
 
-/* A power cut, unless one has happened: open files are dead, unsynced writes are lost. Close what was open; then the
- * disk can be used again. */
+/* A power cut, unless one has happened: open files are dead, unsynced writes are lost. Close what
+ * was open; then the disk can be used again. */
 void vfs_lossy_power_cut(struct vfs_lossy *disk, enum vfs_lossy_loss loss);
-/* The process dies, but not the machine: open files are dead, nothing is lost, not even after VFS_LOSSY_CRASH. */
+/* The process dies, but not the machine: open files are dead, nothing is lost, not even after
+ * VFS_LOSSY_CRASH. */
 void vfs_lossy_kill(struct vfs_lossy *disk);
 
 /* These name files in full, and see the contents that a process would read. */
-const char *vfs_lossy_file_name(const struct vfs_lossy *disk, size_t number); /* from 0; null after the last */
-bool vfs_lossy_file_read(const struct vfs_lossy *disk, const char *name, struct slice *content); /* borrowed */
+/* from 0; null after the last */
+const char *vfs_lossy_file_name(const struct vfs_lossy *disk, size_t number);
+/* borrowed */
+bool vfs_lossy_file_read(const struct vfs_lossy *disk, const char *name, struct slice *content);
 /* Replaces a file's content, durably; creates the file if it is missing. */
 void vfs_lossy_file_write(struct vfs_lossy *disk, const char *name, struct slice content);
 bool vfs_lossy_file_remove(struct vfs_lossy *disk, const char *name); /* durably */
-/* Renames a file over another, and makes all names durable. It counts as a call. Returns false if that fails. */
+/* Renames a file over another, and makes all names durable. It counts as a call. Returns false if
+ * that fails. */
 bool vfs_lossy_rename(struct vfs_lossy *disk, const char *from, const char *to);
-/* Replaces bytes of a file, both durable and unsynced ones; nothing else becomes durable. Bytes past the end are
- * ignored, and so is a file that does not exist. */
+/* Replaces bytes of a file, both durable and unsynced ones; nothing else becomes durable. Bytes
+ * past the end are ignored, and so is a file that does not exist. */
 void vfs_lossy_damage(struct vfs_lossy *disk, const char *name, uint64_t at, struct slice bytes);
 
-/* SQLite's own random numbers (salts, nonces) come from one stream for the whole process, seeded by the default VFS.
- * Called before a call of the store, this seeds them from this disk, so that what is written depends on nothing else.
- * With null they come from the system again. */
+/* SQLite's own random numbers (salts, nonces) come from one stream for the whole process, seeded by
+ * the default VFS. Called before a call of the store, this seeds them from this disk, so that what
+ * is written depends on nothing else. With null they come from the system again. */
 void vfs_lossy_seed_sqlite(struct vfs_lossy *disk);
 
 #endif

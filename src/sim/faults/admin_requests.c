@@ -1,7 +1,7 @@
 /*
- * The requests of operators about the cluster itself, and whether the replies are true. Like any request, they are
- * answered at most once, and in time. If a change is reported as done, the configuration at the reported index is
- * committed and shows it.
+ * The requests of operators about the cluster itself, and whether the replies are true. Like any
+ * request, they are answered at most once, and in time. If a change is reported as done, the
+ * configuration at the reported index is committed and shows it.
  */
 #include "sim/internal.h"
 
@@ -23,29 +23,35 @@ const char *action_name(enum sim_action action)
     return actions[action];
 }
 
-/* A node may carry out the request until its timeout, by a clock that may be slow, and once more if it was forwarded
- * and arrived late; either may be delayed. */
+/* A node may carry out the request until its timeout, by a clock that may be slow, and once more if
+ * it was forwarded and arrived late; either may be delayed. */
 void sim_admin_send(struct sim *sim, const struct sim_admin_request *given)
 {
     struct sim_operators *operators = &sim->operators;
-    operators->requests =
-        memory_grow(operators->requests, operators->count, &operators->capacity, sizeof *operators->requests);
+    operators->requests = memory_grow(operators->requests, operators->count, &operators->capacity,
+                                      sizeof *operators->requests);
     struct sim_admin_request *admin = &operators->requests[operators->count++];
     *admin = *given;
     admin->outcome = OUTCOME_PENDING;
     admin->boot_id = sim->nodes[admin->node].boot_id;
     admin->floor = sim->ledger.applied;
-    uint64_t lasts_us = (uint64_t)admin->timeout_ms * 2500 + sim->plan.late_max_us + 12 * sim->plan.election_us;
+    uint64_t lasts_us =
+        (uint64_t)admin->timeout_ms * 2500 + sim->plan.late_max_us + 12 * sim->plan.election_us;
     admin->until_us = sim->world.now_us + lasts_us;
     bool deploys = admin->action == ACTION_DEPLOY;
     bool own = admin->action == ACTION_CONFIG || deploys; /* these have their own random streams */
     if (admin->until_us > operators->settled_us && !own) operators->settled_us = admin->until_us;
     operators->pending++;
-    uint64_t delay = draw_between(sim, deploys ? STREAM_DEPLOYS : own ? STREAM_SETTINGS : STREAM_FAULTS, 10, 500);
+    uint64_t delay = draw_between(sim,
+                                  deploys ? STREAM_DEPLOYS
+                                  : own   ? STREAM_SETTINGS
+                                          : STREAM_FAULTS,
+                                  10, 500);
     world_push_to(&sim->nodes[admin->node], delay, EVENT_SUBMIT, SIM_ADMIN_IDS + operators->count);
 }
 
-bool sim_admin_send_anywhere(struct sim *sim, enum sim_stream stream, struct sim_admin_request admin)
+bool sim_admin_send_anywhere(struct sim *sim, enum sim_stream stream,
+                             struct sim_admin_request admin)
 {
     uint64_t election_ms = sim->plan.election_us / 1000;
     admin.timeout_ms = (uint32_t)draw_between(sim, stream, election_ms, election_ms * 8);
@@ -60,13 +66,16 @@ bool sim_admin_send_anywhere(struct sim *sim, enum sim_stream stream, struct sim
 static struct sim_admin_request *find(struct sim *sim, uint64_t request_id)
 {
     uint64_t number = request_id - SIM_ADMIN_IDS;
-    return number > 0 && number <= sim->operators.count ? &sim->operators.requests[number - 1] : NULL;
+    return number > 0 && number <= sim->operators.count ? &sim->operators.requests[number - 1]
+                                                        : NULL;
 }
 
 /* Writes [action, arguments], with the arguments' keys sorted. */
-static void write_body(const struct sim *sim, const struct sim_admin_request *admin, struct buffer *out)
+static void write_body(const struct sim *sim, const struct sim_admin_request *admin,
+                       struct buffer *out)
 {
-    const struct sim_node *subject = admin->subject == SIM_NOBODY ? NULL : &sim->nodes[admin->subject];
+    const struct sim_node *subject =
+        admin->subject == SIM_NOBODY ? NULL : &sim->nodes[admin->subject];
     if (admin->action == ACTION_RESTORE) {
         sim->extension->restore_write(sim, admin, out);
         return;
@@ -105,9 +114,11 @@ void sim_admin_on_submit(struct sim *sim, struct sim_event *event)
     struct buffer body = {0};
     if (admin->outcome != OUTCOME_PENDING) return;
     write_body(sim, admin, &body);
-    struct request request = {.kind = REQUEST_ADMIN, .timeout_ms = admin->timeout_ms, .body = buffer_slice(&body)};
+    struct request request = {
+        .kind = REQUEST_ADMIN, .timeout_ms = admin->timeout_ms, .body = buffer_slice(&body)};
     trace_event(sim, TRACE_SUBMIT, node->number, event->number, hash_bytes(body.data, body.size));
-    TRACE(sim, node, "an operator asks %" PRIu64 ": %s %s", event->number - SIM_ADMIN_IDS, actions[admin->action],
+    TRACE(sim, node, "an operator asks %" PRIu64 ": %s %s", event->number - SIM_ADMIN_IDS,
+          actions[admin->action],
           admin->subject == SIM_NOBODY ? "" : sim->nodes[admin->subject].id.text);
     admin->submitted = true;
     clients_submit(node, event->number, &request, &admin->due_us);
@@ -118,7 +129,8 @@ void sim_admin_on_submit(struct sim *sim, struct sim_event *event)
 void sim_admin_on_overdue(struct sim *sim, struct sim_event *event)
 {
     const struct sim_admin_request *admin = find(sim, event->number);
-    if (admin->outcome == OUTCOME_PENDING) clients_check_overdue(sim, event, admin->due_us, actions[admin->action]);
+    if (admin->outcome == OUTCOME_PENDING)
+        clients_check_overdue(sim, event, admin->due_us, actions[admin->action]);
 }
 
 static void settle(struct sim *sim, struct sim_admin_request *admin, enum sim_outcome outcome)
@@ -138,25 +150,30 @@ void sim_admin_node_died(struct sim_node *node)
     struct sim *sim = node->sim;
     for (size_t i = 0; sim->operators.pending > 0 && i < sim->operators.count; i++) {
         struct sim_admin_request *admin = &sim->operators.requests[i];
-        if (admin->outcome == OUTCOME_PENDING && admin->node == node->number) settle(sim, admin, OUTCOME_UNKNOWN);
+        if (admin->outcome == OUTCOME_PENDING && admin->node == node->number)
+            settle(sim, admin, OUTCOME_UNKNOWN);
     }
 }
 
 /* Operators also ask for the impossible, so some refusals are expected. */
-static void judge_error(struct sim_node *node, const struct sim_admin_request *admin, const struct reply *reply)
+static void judge_error(struct sim_node *node, const struct sim_admin_request *admin,
+                        const struct reply *reply)
 {
     if (judge_is_passing(reply->code)) return;
     switch (reply->code) {
     case ERROR_CONFLICT:
     case ERROR_NOT_FOUND:
     case ERROR_BAD_REQUEST: return;
-    case ERROR_MEMBERSHIP_DENIED: /* by the policy, or because no majority would be left that answers */
+    case ERROR_MEMBERSHIP_DENIED: /* by the policy, or because no majority would be left that
+                                     answers */
         if (node->sim->plan.policy != SIM_POLICY_NONE) return;
-        if (admin->action == ACTION_REMOVE || admin->action == ACTION_DEMOTE || admin->action == ACTION_SET) return;
+        if (admin->action == ACTION_REMOVE || admin->action == ACTION_DEMOTE ||
+            admin->action == ACTION_SET)
+            return;
         /* fall through */
     default:
-        violate(node->sim, node, "reply_sound", "an operator's %s is answered %s", actions[admin->action],
-                error_name(reply->code));
+        violate(node->sim, node, "reply_sound", "an operator's %s is answered %s",
+                actions[admin->action], error_name(reply->code));
     }
 }
 
@@ -164,13 +181,15 @@ static void judge_error(struct sim_node *node, const struct sim_admin_request *a
 static void judge_snapshot(struct sim_node *node, const struct reply *reply)
 {
     uint64_t index = 0, size = 0;
-    bool reported = mp_get_u64(reply->body, "index", &index) && mp_get_u64(reply->body, "size", &size);
+    bool reported =
+        mp_get_u64(reply->body, "index", &index) && mp_get_u64(reply->body, "size", &size);
     if (snapshot_is_diverged(node->sim, node->disk.snapshots.meta.state_hash))
         return; /* the ledger keeps no diverged snapshots */
     const struct sim_taken *taken = reported ? ledger_taken(&node->sim->ledger, index) : NULL;
     if (taken && taken->bytes.size == size && node->disk.snapshots.meta.index >= index) return;
     violate(node->sim, node, "admin_reply_true",
-            "a snapshot is reported to be taken at %" PRIu64 ", of %" PRIu64 " bytes; its disk has one at %" PRIu64,
+            "a snapshot is reported to be taken at %" PRIu64 ", of %" PRIu64
+            " bytes; its disk has one at %" PRIu64,
             index, size, node->disk.snapshots.meta.index);
 }
 
@@ -188,7 +207,8 @@ static bool done(const struct sim *sim, const struct sim_admin_request *admin,
     case ACTION_ADD: return server && server->role != RAFT_LEAVING;
     case ACTION_REMOVE: return !server || server->role == RAFT_LEAVING;
     case ACTION_PROMOTE:
-        return server && (server->role == RAFT_VOTER || (server->role == RAFT_LEARNER && server->label_count > 0));
+        return server && (server->role == RAFT_VOTER ||
+                          (server->role == RAFT_LEARNER && server->label_count > 0));
     case ACTION_DEMOTE: return server && server->role == RAFT_LEARNER;
     case ACTION_SET: return voters == admin->set;
     case ACTION_PRIORITY: return server && server->priority == admin->priority;
@@ -203,12 +223,15 @@ static void judge_transfer(struct sim_node *node, const struct reply *reply)
     mp_get_string(reply->body, "leader", &text);
     for (size_t t = 0; t < sim->ledger.leadership_count; t++) {
         uint32_t leader = sim->ledger.leaderships[t].leader;
-        if (leader != SIM_NOBODY && slice_equal(text, slice_text(sim->nodes[leader].id.text))) return;
+        if (leader != SIM_NOBODY && slice_equal(text, slice_text(sim->nodes[leader].id.text)))
+            return;
     }
-    violate(node->sim, node, "admin_reply_true", "leadership is reported to be transferred to a node that never led");
+    violate(node->sim, node, "admin_reply_true",
+            "leadership is reported to be transferred to a node that never led");
 }
 
-static void judge_change(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
+static void judge_change(struct sim_node *node, struct sim_admin_request *admin,
+                         const struct reply *reply)
 {
     const struct sim *sim = node->sim;
     uint64_t index = 0;
@@ -221,7 +244,8 @@ static void judge_change(struct sim_node *node, struct sim_admin_request *admin,
     }
     if (admin->reported > 0) return;
     violate(node->sim, node, "admin_reply_true",
-            "%s is reported to be done at %" PRIu64 "; no configuration there says so", actions[admin->action], index);
+            "%s is reported to be done at %" PRIu64 "; no configuration there says so",
+            actions[admin->action], index);
 }
 
 static void judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
@@ -246,10 +270,12 @@ void sim_admin_reply(struct sim_node *node, uint64_t request_id, const struct re
 {
     struct sim *sim = node->sim;
     struct sim_admin_request *admin = find(sim, request_id);
-    if (!admin || admin->outcome != OUTCOME_PENDING || admin->node != node->number || admin->boot_id != node->boot_id ||
-        !admin->submitted || request_id == sim->clients.submitting) {
+    if (!admin || admin->outcome != OUTCOME_PENDING || admin->node != node->number ||
+        admin->boot_id != node->boot_id || !admin->submitted ||
+        request_id == sim->clients.submitting) {
         violate(sim, node, "answered_once",
-                "an answer to an operator's request that is not awaited here, or comes during its submission");
+                "an answer to an operator's request that is not awaited here, or comes during its "
+                "submission");
         return;
     }
     admin->code = reply->code;
@@ -261,15 +287,18 @@ void sim_admin_reply(struct sim_node *node, uint64_t request_id, const struct re
                                             : OUTCOME_UNKNOWN);
 }
 
-/* A change that was reported as done was committed, though the node that reported it may have died in the same call. */
+/* A change that was reported as done was committed, though the node that reported it may have died
+ * in the same call. */
 void sim_admin_check_end(struct sim *sim)
 {
     for (size_t i = 0; i < sim->operators.count; i++) {
         const struct sim_admin_request *admin = &sim->operators.requests[i];
         if (admin->action == ACTION_CONFIG) settings_judge_end(sim, admin);
-        if (admin->reported == 0 || sim->ledger.configurations[admin->reported - 1].committed) continue;
-        violate(sim, NULL, "admin_reply_true", "%s was reported to be done at %" PRIu64 ", and never was",
-                actions[admin->action], sim->ledger.configurations[admin->reported - 1].index);
+        if (admin->reported == 0 || sim->ledger.configurations[admin->reported - 1].committed)
+            continue;
+        violate(sim, NULL, "admin_reply_true",
+                "%s was reported to be done at %" PRIu64 ", and never was", actions[admin->action],
+                sim->ledger.configurations[admin->reported - 1].index);
     }
     deploys_judge_end(sim);
 }

@@ -1,10 +1,10 @@
 /*
- * Wall clocks that are wrong by a day or by years. In a quarter of the seeds somebody sets some of them wrong, and
- * right again: always those of the same minority, or any, or all at once.
+ * Wall clocks that are wrong by a day or by years. In a quarter of the seeds somebody sets some of
+ * them wrong, and right again: always those of the same minority, or any, or all at once.
  *
- * The leaders' time stamps are judged by the entries alone. The replicated time never stands still while there is a
- * leader, and it runs faster than the leaders' monotonic clocks only up to what a majority of the wall clocks has
- * shown.
+ * The leaders' time stamps are judged by the entries alone. The replicated time never stands still
+ * while there is a leader, and it runs faster than the leaders' monotonic clocks only up to what a
+ * majority of the wall clocks has shown.
  */
 #include "sim/internal.h"
 
@@ -27,7 +27,8 @@ void clocks_on_jump(struct sim *sim, struct sim_event *event)
     if (sim->phase != PHASE_SAFETY) return;
     bool all = chance(sim, STREAM_CLOCKS, ALL) && !sim->plan.clocks_of_few;
     unsigned few = (sim->plan.founders - 1) / 2;
-    unsigned one = (unsigned)draw(sim, STREAM_CLOCKS, sim->plan.clocks_of_few ? few : sim->plan.nodes);
+    unsigned one =
+        (unsigned)draw(sim, STREAM_CLOCKS, sim->plan.clocks_of_few ? few : sim->plan.nodes);
     int64_t jump_ms = jumps_ms[draw(sim, STREAM_CLOCKS, sizeof jumps_ms / sizeof *jumps_ms)];
     if (chance(sim, STREAM_CLOCKS, RIGHT)) jump_ms = 0;
     COVER(sim, clocks_set);
@@ -45,8 +46,8 @@ void clocks_set(struct sim_node *node, int64_t ahead_ms)
     if (ahead_ms > *farthest_ms) *farthest_ms = ahead_ms;
 }
 
-/* Returns the latest time that a majority of the wall clocks has shown. Where servers join and leave, a single server
- * may be a majority. */
+/* Returns the latest time that a majority of the wall clocks has shown. Where servers join and
+ * leave, a single server may be a majority. */
 static uint64_t max_shown_ms(const struct sim *sim)
 {
     const int64_t *farthest_ms = sim->clocks.farthest_ms;
@@ -54,7 +55,8 @@ static uint64_t max_shown_ms(const struct sim *sim)
     int64_t shown_ms = 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         unsigned reached = 0;
-        for (unsigned other = 0; other < sim->plan.nodes; other++) reached += farthest_ms[other] >= farthest_ms[n];
+        for (unsigned other = 0; other < sim->plan.nodes; other++)
+            reached += farthest_ms[other] >= farthest_ms[n];
         if (reached >= majority && farthest_ms[n] > shown_ms) shown_ms = farthest_ms[n];
     }
     return WALL_BEGAN_MS + sim->world.now_us / 1000 + (uint64_t)shown_ms;
@@ -68,9 +70,9 @@ uint64_t clocks_min_ms(struct sim *sim)
     return clocks->last_ms + (node_clock_us(leader) - clocks->last_us) / 1000 * 98 / 100;
 }
 
-/* Entries that the core appends by itself take the time of the entry before them: a leader's first entry, which is not
- * judged, and the configuration that completes a membership change, which may lag. The next command has the right
- * time. */
+/* Entries that the core appends by itself take the time of the entry before them: a leader's first
+ * entry, which is not judged, and the configuration that completes a membership change, which may
+ * lag. The next command has the right time. */
 void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry)
 {
     struct sim *sim = node->sim;
@@ -89,14 +91,18 @@ void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry)
     uint64_t min_ms = clocks->first_ms + (own_us - clocks->first_us) / 1000 * 98 / 100;
     if (entry->time_ms + slack_ms < min_ms && entry->type != RAFT_CONFIGURATION) {
         violate(sim, node, "time_goes_on",
-                "stamps index %" PRIu64 " with %" PRIu64 " ms; by its own clock it is %" PRIu64 " ms at least",
+                "stamps index %" PRIu64 " with %" PRIu64 " ms; by its own clock it is %" PRIu64
+                " ms at least",
                 entry->index, entry->time_ms, min_ms);
     }
-    uint64_t passed_ms = (sim->world.now_us - clocks->newest_us) / 1000 * 5; /* clocks run at most four times as fast */
-    uint64_t max_ms = clocks->newest_ms + passed_ms + slack_ms, shown_ms = max_shown_ms(sim) + slack_ms;
+    /* clocks run at most four times as fast */
+    uint64_t passed_ms = (sim->world.now_us - clocks->newest_us) / 1000 * 5;
+    uint64_t max_ms = clocks->newest_ms + passed_ms + slack_ms,
+             shown_ms = max_shown_ms(sim) + slack_ms;
     if (entry->time_ms > max_ms && entry->time_ms > shown_ms) {
         violate(sim, node, "time_of_majority",
-                "stamps index %" PRIu64 " with %" PRIu64 " ms; a majority's clocks have shown %" PRIu64 " ms at most",
+                "stamps index %" PRIu64 " with %" PRIu64
+                " ms; a majority's clocks have shown %" PRIu64 " ms at most",
                 entry->index, entry->time_ms, shown_ms);
     }
     if (entry->time_ms < clocks->newest_ms) return;

@@ -1,12 +1,14 @@
 /*
- * Other versions of the app, deployed during the run: by the extension's operators, or with options.next as an app's
- * next version. That one is deployed at a drawn moment, and again until it runs; a refusal is a violation.
+ * Other versions of the app, deployed during the run: by the extension's operators, or with
+ * options.next as an app's next version. That one is deployed at a drawn moment, and again until it
+ * runs; a refusal is a violation.
  *
- * Which version must run is computed a second time here, along the one history of applied entries: INIT's bundle; a
- * DEPLOY's bundle, unless that version already runs, another one was to be replaced, or its code fails; a backup's
- * version. Every machine gets exactly that version, with the same result on every node, and runs it from that index on.
- * A snapshot brings the version of its index, with the time stamps it was loaded by. A deploy that an operator is told
- * has succeeded happened once, after it was asked for; one that was refused did not happen.
+ * Which version must run is computed a second time here, along the one history of applied entries:
+ * INIT's bundle; a DEPLOY's bundle, unless that version already runs, another one was to be
+ * replaced, or its code fails; a backup's version. Every machine gets exactly that version, with
+ * the same result on every node, and runs it from that index on. A snapshot brings the version of
+ * its index, with the time stamps it was loaded by. A deploy that an operator is told has succeeded
+ * happened once, after it was asked for; one that was refused did not happen.
  */
 #include "sim/internal.h"
 
@@ -26,7 +28,8 @@ unsigned versions_add(struct sim *sim, struct slice bytes)
     struct sim_deploys *deploys = &sim->deploys;
     unsigned found = versions_find(sim, bytes);
     if (found > 0) return found;
-    deploys->bundles = memory_resize(deploys->bundles, deploys->bundle_count + 1, sizeof *deploys->bundles);
+    deploys->bundles =
+        memory_resize(deploys->bundles, deploys->bundle_count + 1, sizeof *deploys->bundles);
     struct sim_bundle *bundle = &deploys->bundles[deploys->bundle_count++];
     *bundle = (struct sim_bundle){.hash = bundle_hash(bytes)};
     buffer_append_slice(&bundle->bytes, bytes);
@@ -36,7 +39,8 @@ unsigned versions_add(struct sim *sim, struct slice bytes)
 unsigned versions_find(const struct sim *sim, struct slice bytes)
 {
     for (size_t i = 0; i < sim->deploys.bundle_count; i++) {
-        if (slice_equal(buffer_slice(&sim->deploys.bundles[i].bytes), bytes)) return (unsigned)i + 1;
+        if (slice_equal(buffer_slice(&sim->deploys.bundles[i].bytes), bytes))
+            return (unsigned)i + 1;
     }
     return 0;
 }
@@ -58,7 +62,8 @@ void deploys_begin(struct sim *sim)
 void deploys_end(struct sim *sim)
 {
     struct sim_deploys *deploys = &sim->deploys;
-    for (size_t i = 0; i < deploys->bundle_count; i++) buffer_deinit(&deploys->bundles[i].bytes);
+    for (size_t i = 0; i < deploys->bundle_count; i++)
+        buffer_deinit(&deploys->bundles[i].bytes);
     memory_free(deploys->bundles);
     memory_free(deploys->seen);
     memory_free(deploys->switches);
@@ -80,8 +85,9 @@ void deploys_on_event(struct sim *sim, struct sim_event *event)
 {
     (void)event;
     if (sim->deploys.done) return;
-    if (sim_admin_send_anywhere(sim, STREAM_DEPLOYS,
-                                (struct sim_admin_request){ACTION_DEPLOY, .deploy = {.version = 2, .any = true}}))
+    if (sim_admin_send_anywhere(
+            sim, STREAM_DEPLOYS,
+            (struct sim_admin_request){ACTION_DEPLOY, .deploy = {.version = 2, .any = true}}))
         COVER(sim, deploys_asked);
     else
         world_push(&sim->world, sim->plan.election_us, EVENT_DEPLOY, 0);
@@ -121,18 +127,23 @@ void deploys_entry_seen(struct sim *sim, const struct raft_entry *entry)
     int64_t replaces;
     mp_get_string(entry->payload.bytes, "bundle", &bundle);
     what.version = versions_find(sim, bundle);
-    what.any = !mp_map_get(entry->payload.bytes, "replaces", &found) ||
-               !mp_read_integer(&(struct mp_reader){found.data, found.data + found.size}, &replaces);
+    what.any =
+        !mp_map_get(entry->payload.bytes, "replaces", &found) ||
+        !mp_read_integer(&(struct mp_reader){found.data, found.data + found.size}, &replaces);
     if (!what.any) what.replaces = (uint64_t)replaces;
     bool asked = false;
     for (size_t i = 0; i < sim->operators.count && !asked; i++) {
         const struct sim_admin_request *admin = &sim->operators.requests[i];
-        asked = admin->action == ACTION_DEPLOY && admin->submitted && same_deploy(&admin->deploy, &what);
+        asked = admin->action == ACTION_DEPLOY && admin->submitted &&
+                same_deploy(&admin->deploy, &what);
     }
-    if (!asked) violate(sim, NULL, "deploy_asked", "index %" PRIu64 " deploys what nobody asked for", entry->index);
-    deploys->seen = memory_grow(deploys->seen, deploys->seen_count, &deploys->seen_capacity, sizeof *deploys->seen);
-    deploys->seen[deploys->seen_count++] =
-        (struct sim_deploy_seen){entry->index, entry->term, what, (entry->flags & RAFT_ENTRY_NO_GROWTH) != 0};
+    if (!asked)
+        violate(sim, NULL, "deploy_asked", "index %" PRIu64 " deploys what nobody asked for",
+                entry->index);
+    deploys->seen = memory_grow(deploys->seen, deploys->seen_count, &deploys->seen_capacity,
+                                sizeof *deploys->seen);
+    deploys->seen[deploys->seen_count++] = (struct sim_deploy_seen){
+        entry->index, entry->term, what, (entry->flags & RAFT_ENTRY_NO_GROWTH) != 0};
 }
 
 struct sim_switch *deploys_switch_at(struct sim *sim, raft_index index)
@@ -143,7 +154,8 @@ struct sim_switch *deploys_switch_at(struct sim *sim, raft_index index)
     return NULL;
 }
 
-static const struct sim_deploy_seen *seen_at(const struct sim *sim, raft_index index, raft_term term)
+static const struct sim_deploy_seen *seen_at(const struct sim *sim, raft_index index,
+                                             raft_term term)
 {
     for (size_t i = sim->deploys.seen_count; i > 0; i--) {
         const struct sim_deploy_seen *seen = &sim->deploys.seen[i - 1];
@@ -152,7 +164,8 @@ static const struct sim_deploy_seen *seen_at(const struct sim *sim, raft_index i
     return NULL;
 }
 
-/* During a restore a DEPLOY is refused. Only the machines know whether a restore is under way, so they are asked. */
+/* During a restore a DEPLOY is refused. Only the machines know whether a restore is under way, so
+ * they are asked. */
 static void follow_deploy(struct sim_node *node, raft_index index, raft_term term)
 {
     struct sim *sim = node->sim;
@@ -164,19 +177,24 @@ static void follow_deploy(struct sim_node *node, raft_index index, raft_term ter
     bool stale = !seen->what.any && seen->what.replaces != hash_after(sim, index - 1);
     bool wanted = before && !same && !stale && !ledger_record(&sim->ledger, index)->skipped;
     bool may_wait = sim->deploys.begun != 0;
-    const char *rule = !before ? "has none to follow" : same ? "runs already" : stale ? "follows another" : "is tried";
-    TRACE(sim, node, "index %" PRIu64 " deploys version %u: it %s%s", index, seen->what.version, rule,
-          made ? made->code == ERROR_OK ? ", and runs" : ", and refused" : ", and not tried");
+    const char *rule = !before ? "has none to follow"
+                       : same  ? "runs already"
+                       : stale ? "follows another"
+                               : "is tried";
+    TRACE(sim, node, "index %" PRIu64 " deploys version %u: it %s%s", index, seen->what.version,
+          rule, made ? made->code == ERROR_OK ? ", and runs" : ", and refused" : ", and not tried");
     if (same) COVER(sim, deploys_same);
     if (stale && !same) COVER(sim, deploys_stale);
     if ((made != NULL) != wanted && !(may_wait && wanted)) {
-        breach(sim, node, "deploy_by_rule", "version %u is %s at index %" PRIu64 "; by the rules it %s",
-               seen->what.version, made ? "given to the machine" : "not tried", index, rule);
+        breach(sim, node, "deploy_by_rule",
+               "version %u is %s at index %" PRIu64 "; by the rules it %s", seen->what.version,
+               made ? "given to the machine" : "not tried", index, rule);
     } /* from here on, what the machines did counts */
     if (!made) return;
     if (made->version != seen->what.version) {
-        violate(sim, node, "deploy_by_rule", "index %" PRIu64 " deploys version %u; the machine was given version %u",
-                index, seen->what.version, made->version);
+        violate(sim, node, "deploy_by_rule",
+                "index %" PRIu64 " deploys version %u; the machine was given version %u", index,
+                seen->what.version, made->version);
     }
     made->runs = made->code == ERROR_OK;
     if (made->runs)
@@ -214,38 +232,42 @@ const struct sim_switch *deploys_after(const struct sim *sim, raft_index index)
 void deploys_add_switch(struct sim *sim, const struct sim_switch *made)
 {
     struct sim_deploys *deploys = &sim->deploys;
-    deploys->switches =
-        memory_grow(deploys->switches, deploys->switch_count, &deploys->switch_capacity, sizeof *deploys->switches);
+    deploys->switches = memory_grow(deploys->switches, deploys->switch_count,
+                                    &deploys->switch_capacity, sizeof *deploys->switches);
     deploys->switches[deploys->switch_count++] = *made;
 }
 
 /* Compares everything but the proposer's session. */
 static bool same_stamps(const struct machine_entry *a, const struct machine_entry *b)
 {
-    return a->index == b->index && a->term == b->term && a->time_ms == b->time_ms && a->seed == b->seed;
+    return a->index == b->index && a->term == b->term && a->time_ms == b->time_ms &&
+           a->seed == b->seed;
 }
 
-void check_loaded(struct sim_node *node, const struct machine_entry *entry, unsigned version, enum error_code code,
-                  const struct machine_versions *numbers, uint64_t state_hash)
+void check_loaded(struct sim_node *node, const struct machine_entry *entry, unsigned version,
+                  enum error_code code, const struct machine_versions *numbers, uint64_t state_hash)
 {
     struct sim *sim = node->sim;
     const struct sim_switch *made = deploys_switch_at(sim, entry->index);
     if (version == 0)
-        violate(sim, node, "deploy_asked", "is given code at %" PRIu64 " that nobody has made", entry->index);
+        violate(sim, node, "deploy_asked", "is given code at %" PRIu64 " that nobody has made",
+                entry->index);
     if (!made) {
-        deploys_add_switch(sim, &(struct sim_switch){entry->index, entry->term, version, code, *numbers, *entry,
-                                                     .state_hash = state_hash});
+        deploys_add_switch(sim, &(struct sim_switch){entry->index, entry->term, version, code,
+                                                     *numbers, *entry, .state_hash = state_hash});
         return;
     }
     if (made->term == entry->term && made->version == version && made->code == code &&
-        made->numbers.from == numbers->from && made->numbers.to == numbers->to && same_stamps(&made->stamps, entry) &&
-        made->state_hash == state_hash)
+        made->numbers.from == numbers->from && made->numbers.to == numbers->to &&
+        same_stamps(&made->stamps, entry) && made->state_hash == state_hash)
         return;
     violate(sim, node, "state_agrees",
-            "index %" PRIu64 " switches version %u from %" PRId64 " to %" PRId64 " (%s), with state %016" PRIx64
-            "; elsewhere version %u from %" PRId64 " to %" PRId64 " (%s), with state %016" PRIx64,
-            entry->index, version, numbers->from, numbers->to, error_name(code), state_hash, made->version,
-            made->numbers.from, made->numbers.to, error_name(made->code), made->state_hash);
+            "index %" PRIu64 " switches version %u from %" PRId64 " to %" PRId64
+            " (%s), with state %016" PRIx64 "; elsewhere version %u from %" PRId64 " to %" PRId64
+            " (%s), with state %016" PRIx64,
+            entry->index, version, numbers->from, numbers->to, error_name(code), state_hash,
+            made->version, made->numbers.from, made->numbers.to, error_name(made->code),
+            made->state_hash);
 }
 
 /* The deploy counts as the last entry that the machine has applied. */
@@ -258,17 +280,20 @@ void check_deployed(struct sim_node *node, const struct machine_entry *entry, ui
     record->state_hash = state_hash;
     record->time_ms = entry->time_ms;
     if (entry->index > sim->ledger.applied) sim->ledger.applied = entry->index;
-    if (sim->options.deployed) sim->options.deployed(sim->options.context, sim->world.now_us, entry->index);
+    if (sim->options.deployed)
+        sim->options.deployed(sim->options.context, sim->world.now_us, entry->index);
     clients_check_state(node, entry->index);
 }
 
-bool check_backup(const struct sim *sim, raft_index index, unsigned version, const struct machine_entry *stamps)
+bool check_backup(const struct sim *sim, raft_index index, unsigned version,
+                  const struct machine_entry *stamps)
 {
     const struct sim_switch *then = deploys_after(sim, index);
     return then && then->version == version && same_stamps(&then->stamps, stamps);
 }
 
-void check_snapshot_code(struct sim_node *node, const struct machine_entry *stamps, unsigned version)
+void check_snapshot_code(struct sim_node *node, const struct machine_entry *stamps,
+                         unsigned version)
 {
     struct sim *sim = node->sim;
     raft_index index = node->disk.snapshots.meta.index;
@@ -280,11 +305,12 @@ void check_snapshot_code(struct sim_node *node, const struct machine_entry *stam
     bool other = !then || then->version != version;
     if (other) {
         violate(sim, node, "snapshot_code",
-                "the snapshot at %" PRIu64 " brings version %u of the app; version %u ran there", index, version,
-                then ? then->version : 0);
+                "the snapshot at %" PRIu64 " brings version %u of the app; version %u ran there",
+                index, version, then ? then->version : 0);
     }
     breach(sim, node, "snapshot_code",
-           "the snapshot at %" PRIu64 " loads its app by the stamps of %" PRIu64 "; it was loaded by those of %" PRIu64,
+           "the snapshot at %" PRIu64 " loads its app by the stamps of %" PRIu64
+           "; it was loaded by those of %" PRIu64,
            index, stamps->index, then ? then->stamps.index : 0);
 }
 
@@ -299,8 +325,9 @@ void check_code(const struct sim_node *node, raft_index index)
     unsigned version = version_after(node->sim, index - 1);
     if (node->machine.code == version) return;
     violate(node->sim, node, "code_agrees",
-            "applies index %" PRIu64 " by version %u of the app; the entries up to there say version %u", index,
-            node->machine.code, version);
+            "applies index %" PRIu64
+            " by version %u of the app; the entries up to there say version %u",
+            index, node->machine.code, version);
 }
 
 void check_running(const struct sim_node *node, raft_index applied)
@@ -309,7 +336,8 @@ void check_running(const struct sim_node *node, raft_index applied)
     bool agrees = node->machine.code == version && node->app == version;
     if (agrees || node->sim->over) return;
     violate(node->sim, node, "code_agrees",
-            "at index %" PRIu64 " its machine runs version %u of the app, and its host version %u; the entries up to "
+            "at index %" PRIu64
+            " its machine runs version %u of the app, and its host version %u; the entries up to "
             "there say version %u",
             applied, node->machine.code, node->app, version);
 }
@@ -325,20 +353,23 @@ static bool has_hash(const struct reply *reply, uint64_t hash)
     return mp_get_string(reply->body, "hash", &text) && slice_equal(text, slice_text(wanted));
 }
 
-/* If the reply has version numbers, this request deployed the version: once, after it was sent, and over the version
- * that it was to replace. Otherwise that version already ran. */
-static void judge_done(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
+/* If the reply has version numbers, this request deployed the version: once, after it was sent, and
+ * over the version that it was to replace. Otherwise that version already ran. */
+static void judge_done(struct sim_node *node, struct sim_admin_request *admin,
+                       const struct reply *reply)
 {
     struct sim *sim = node->sim;
     uint64_t index = 0;
     struct slice from;
     ledger_follow(node);
-    bool fresh = mp_map_get(reply->body, "from", &from), reported = mp_get_u64(reply->body, "index", &index);
+    bool fresh = mp_map_get(reply->body, "from", &from),
+         reported = mp_get_u64(reply->body, "index", &index);
     const struct sim_switch *now = deploys_after(sim, index);
     struct sim_switch *made = deploys_switch_at(sim, index);
     reported = reported && has_hash(reply, versions_at(sim, admin->deploy.version)->hash);
     if (!reported || !now || now->index != index || now->version != admin->deploy.version) {
-        violate(sim, node, "admin_reply_true", "version %u is reported to run from %" PRIu64 " on, and does not",
+        violate(sim, node, "admin_reply_true",
+                "version %u is reported to run from %" PRIu64 " on, and does not",
                 admin->deploy.version, index);
         return;
     }
@@ -347,8 +378,8 @@ static void judge_done(struct sim_node *node, struct sim_admin_request *admin, c
     bool follows = what->any || what->replaces == hash_after(sim, index - 1);
     if (!follows) {
         violate(sim, node, "admin_reply_true",
-                "version %u is reported to run from %" PRIu64 " on, but replaces the wrong version", what->version,
-                index);
+                "version %u is reported to run from %" PRIu64 " on, but replaces the wrong version",
+                what->version, index);
     }
     const struct sim_switch *before = deploys_after(sim, index - 1);
     bool again = before && before->version == what->version;
@@ -362,20 +393,24 @@ static void judge_done(struct sim_node *node, struct sim_admin_request *admin, c
     made->reported = true;
 }
 
-/* Is there an entry with this deploy before INIT, or with `skipped` one that an operator had skipped? */
+/* Is there an entry with this deploy before INIT, or with `skipped` one that an operator had
+ * skipped? */
 static bool may_be_refused(struct sim *sim, const struct sim_deploy *what, bool skipped)
 {
     for (size_t i = 0; i < sim->deploys.seen_count; i++) {
         const struct sim_deploy_seen *seen = &sim->deploys.seen[i];
         if (!same_deploy(&seen->what, what)) continue;
-        if (skipped ? ledger_record(&sim->ledger, seen->index)->skipped : !deploys_after(sim, seen->index - 1))
+        if (skipped ? ledger_record(&sim->ledger, seen->index)->skipped
+                    : !deploys_after(sim, seen->index - 1))
             return true;
     }
     return false;
 }
 
-/* Was this deploy applied from an entry that must not grow the state, and did its migrate try that? */
-static bool refused_for_disk(struct sim *sim, const struct sim_deploy *what, const struct reply *reply)
+/* Was this deploy applied from an entry that must not grow the state, and did its migrate try
+ * that? */
+static bool refused_for_disk(struct sim *sim, const struct sim_deploy *what,
+                             const struct reply *reply)
 {
     static const char reason[] = "disk has no space";
     if (!memmem(reply->body.data, reply->body.size, reason, sizeof reason - 1)) return false;
@@ -388,7 +423,8 @@ static bool refused_for_disk(struct sim *sim, const struct sim_deploy *what, con
     return false;
 }
 
-void deploys_judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
+void deploys_judge(struct sim_node *node, struct sim_admin_request *admin,
+                   const struct reply *reply)
 {
     struct sim *sim = node->sim;
     const struct sim_bundle *bundle = versions_at(sim, admin->deploy.version);
@@ -398,9 +434,12 @@ void deploys_judge(struct sim_node *node, struct sim_admin_request *admin, const
     switch (reply->code) {
     case ERROR_OK: judge_done(node, admin, reply); return;
     case ERROR_CONFLICT:
-        sound = !admin->deploy.any || sim->options.restores || may_be_refused(sim, &admin->deploy, false);
+        sound = !admin->deploy.any || sim->options.restores ||
+                may_be_refused(sim, &admin->deploy, false);
         break;
-    case ERROR_SCRIPT: sound = !bundle->always_loads || refused_for_disk(sim, &admin->deploy, reply); break;
+    case ERROR_SCRIPT:
+        sound = !bundle->always_loads || refused_for_disk(sim, &admin->deploy, reply);
+        break;
     case ERROR_COMMAND_FAILED: sound = may_be_refused(sim, &admin->deploy, true); break;
     default: sound = false;
     }
@@ -409,7 +448,8 @@ void deploys_judge(struct sim_node *node, struct sim_admin_request *admin, const
             error_name(reply->code));
 }
 
-/* Every deploy that was reported was committed, and no deploy happened more often than it was asked for. */
+/* Every deploy that was reported was committed, and no deploy happened more often than it was asked
+ * for. */
 void deploys_judge_end(struct sim *sim)
 {
     const struct sim_deploys *deploys = &sim->deploys;
@@ -417,8 +457,10 @@ void deploys_judge_end(struct sim *sim)
         const struct sim_switch *made = &deploys->switches[i];
         const struct sim_deploy_seen *seen = seen_at(sim, made->index, made->term);
         if (!seen || made->code != ERROR_OK) continue;
-        if (made->reported && ledger_record(&sim->ledger, made->index)->committed_term != made->term) {
-            violate(sim, NULL, "admin_reply_true", "version %u was reported to run from %" PRIu64 " on, and never did",
+        if (made->reported &&
+            ledger_record(&sim->ledger, made->index)->committed_term != made->term) {
+            violate(sim, NULL, "admin_reply_true",
+                    "version %u was reported to run from %" PRIu64 " on, and never did",
                     made->version, made->index);
         }
         size_t done = 0, asked = 0;
@@ -429,12 +471,14 @@ void deploys_judge_end(struct sim *sim)
         }
         for (size_t j = 0; j < sim->operators.count; j++) {
             const struct sim_admin_request *admin = &sim->operators.requests[j];
-            bool may = admin->action == ACTION_DEPLOY && admin->submitted && admin->outcome != OUTCOME_DEFINITE;
+            bool may = admin->action == ACTION_DEPLOY && admin->submitted &&
+                       admin->outcome != OUTCOME_DEFINITE;
             if (may && same_deploy(&admin->deploy, &seen->what)) asked++;
         }
         if (done <= asked) continue;
         violate(sim, NULL, "deploy_once",
-                "version %u was deployed %zu times; %zu requests may have done that, the others were told that it was "
+                "version %u was deployed %zu times; %zu requests may have done that, the others "
+                "were told that it was "
                 "refused",
                 made->version, done, asked);
     }

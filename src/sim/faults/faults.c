@@ -1,7 +1,7 @@
 /*
- * The faults of the safety phase. One strikes, then after a drawn time the next, until the phase is over. Most effects
- * end by themselves after a while (nodes restart, partitions heal, disks have space again); the following phases end
- * all of them.
+ * The faults of the safety phase. One strikes, then after a drawn time the next, until the phase is
+ * over. Most effects end by themselves after a while (nodes restart, partitions heal, disks have
+ * space again); the following phases end all of them.
  */
 #include "sim/internal.h"
 
@@ -11,9 +11,11 @@
 #include <inttypes.h>
 #include <string.h>
 
-#define SETTLE      1            /* the number of the last FAULT event */
-#define BLACKOUT    (1ULL << 32) /* a FAULT event with this number plus an index waits for a later commit */
-#define CLOCK_HEALS (1ULL << 32) /* a HEAL event with a number from here on restores a node's clock rate */
+#define SETTLE 1 /* the number of the last FAULT event */
+/* a FAULT event with this number plus an index waits for a later commit */
+#define BLACKOUT (1ULL << 32)
+/* a HEAL event with a number from here on restores a node's clock rate */
+#define CLOCK_HEALS (1ULL << 32)
 
 void faults_stop(struct sim_node *node)
 {
@@ -62,7 +64,8 @@ void strike_crash(struct sim *sim)
 static void crash_within(struct sim_node *node, uint64_t max)
 {
     uint64_t calls = 1 + draw(node->sim, STREAM_FAULTS, max);
-    buffer_append_format(&node->sim->struck, "%s, %" PRIu64 " effects from now", node->id.text, calls);
+    buffer_append_format(&node->sim->struck, "%s, %" PRIu64 " effects from now", node->id.text,
+                         calls);
     if (node->host) node->crash_after = calls;
 }
 
@@ -123,13 +126,15 @@ void strike_pause(struct sim *sim)
 void strike_clock_jump(struct sim *sim)
 {
     COVER(sim, clock_jumps);
-    struct sim_node *node = any_node(sim); /* drawn first: C does not define in which order arguments are evaluated */
+    /* drawn first: C does not define in which order arguments are evaluated */
+    struct sim_node *node = any_node(sim);
     clocks_set(node, (int64_t)draw(sim, STREAM_FAULTS, 7200000) - 3600000);
-    buffer_append_format(&sim->struck, "%s by %.3f s", node->id.text, (double)node->wall_offset_ms / 1e3);
+    buffer_append_format(&sim->struck, "%s by %.3f s", node->id.text,
+                         (double)node->wall_offset_ms / 1e3);
 }
 
-/* A monotonic clock never goes backward, but it may run at a quarter to four times its rate; with leases, only within
- * the bound that they are computed by. */
+/* A monotonic clock never goes backward, but it may run at a quarter to four times its rate; with
+ * leases, only within the bound that they are computed by. */
 void strike_clock_rate(struct sim *sim)
 {
     struct sim_node *node = any_node(sim);
@@ -141,27 +146,29 @@ void strike_clock_rate(struct sim *sim)
     }
     uint64_t length = elections(sim, 10);
     COVER(sim, clock_rates);
-    buffer_append_format(&sim->struck, "%s goes %.2f times as fast for %.3f s", node->id.text, (double)rate / 1e6,
-                         (double)length / 1e6);
+    buffer_append_format(&sim->struck, "%s goes %.2f times as fast for %.3f s", node->id.text,
+                         (double)rate / 1e6, (double)length / 1e6);
     node_clock_rate(node, rate);
-    world_push(&sim->world, length, EVENT_HEAL, node->number)->number = CLOCK_HEALS + node->rate_change;
+    world_push(&sim->world, length, EVENT_HEAL, node->number)->number =
+        CLOCK_HEALS + node->rate_change;
 }
 
 /*
- * The state machine's VM gets no more memory from some allocation on. Without memory the rest of the program aborts
- * (base/memory.c), which is a crash between two effects: strike_crash_midway.
+ * The state machine's VM gets no more memory from some allocation on. Without memory the rest of
+ * the program aborts (base/memory.c), which is a crash between two effects: strike_crash_midway.
  */
 void strike_no_memory(struct sim *sim)
 {
     struct sim_node *node = leader_or_any(sim);
     uint64_t allocations = 1 + draw(sim, STREAM_FAULTS, 300);
     if (!node->host || !node->machine.fsm) return;
-    buffer_append_format(&sim->struck, "%s, %" PRIu64 " allocations from now", node->id.text, allocations);
+    buffer_append_format(&sim->struck, "%s, %" PRIu64 " allocations from now", node->id.text,
+                         allocations);
     fsm_fail_allocation(node->machine.fsm, allocations);
 }
 
-/* Uninitialized nodes that are all started with the same --peers found another cluster, by design. After all first
- * members have lost their data, an operator must use --join instead. */
+/* Uninitialized nodes that are all started with the same --peers found another cluster, by design.
+ * After all first members have lost their data, an operator must use --join instead. */
 static bool founder_remains(const struct sim *sim)
 {
     for (unsigned n = 0; n < sim->plan.founders; n++) {
@@ -171,7 +178,8 @@ static bool founder_remains(const struct sim *sim)
     return false;
 }
 
-/* A disk may be lost only while the remaining nodes suffice, because otherwise Raft promises nothing. */
+/* A disk may be lost only while the remaining nodes suffice, because otherwise Raft promises
+ * nothing. */
 static bool may_lose(struct sim *sim, const struct sim_node *node)
 {
     return !node->disk.rotten && operators_may_lose_disk(sim, node);
@@ -206,7 +214,8 @@ static void cut(struct sim *sim, unsigned from, unsigned to)
     if (chance(sim, STREAM_FAULTS, 300)) network_break(sim, from, to);
 }
 
-/* Cuts between the nodes of `side` and the others, except for a node that both sides see (SIM_NOBODY: none). */
+/* Cuts between the nodes of `side` and the others, except for a node that both sides see
+ * (SIM_NOBODY: none). */
 static void split(struct sim *sim, uint64_t side, unsigned bridge)
 {
     for (unsigned a = 0; a < sim->plan.nodes; a++) {
@@ -256,7 +265,8 @@ void strike_isolate_leader(struct sim *sim)
     COVER(sim, partitions);
     begin_partition(sim);
     unsigned leader = leader_or_any(sim)->number;
-    unsigned friend = any_node(sim)->number; /* if this is the leader itself, it is isolated from all */
+    /* if this is the leader itself, it is isolated from all */
+    unsigned friend = any_node(sim)->number;
     for (unsigned other = 0; other < sim->plan.nodes; other++) {
         if (other == leader || (other == friend && sim->plan.nodes > 3)) continue;
         cut(sim, leader, other);
@@ -264,15 +274,16 @@ void strike_isolate_leader(struct sim *sim)
     }
 }
 
-/* The leader is cut off, but receives delayed packets: old acknowledgements, while others elect another leader and
- * clients still ask this one. */
+/* The leader is cut off, but receives delayed packets: old acknowledgements, while others elect
+ * another leader and clients still ask this one. */
 void strike_strand_leader(struct sim *sim)
 {
     COVER(sim, stranded);
     begin_partition(sim);
     unsigned leader = leader_or_any(sim)->number;
     for (unsigned other = 0; other < sim->plan.nodes; other++) {
-        if (other != leader) sim->network.blocked[leader][other] = sim->network.blocked[other][leader] = true;
+        if (other != leader)
+            sim->network.blocked[leader][other] = sim->network.blocked[other][leader] = true;
     }
     sim->network.stranded = leader;
     clients_prefer(sim, leader);
@@ -300,11 +311,13 @@ void strike_reset(struct sim *sim)
     unsigned a = any_node(sim)->number;
     unsigned b = any_node(sim)->number;
     if (a == b) return;
-    buffer_append_format(&sim->struck, "between %s and %s", sim->nodes[a].id.text, sim->nodes[b].id.text);
+    buffer_append_format(&sim->struck, "between %s and %s", sim->nodes[a].id.text,
+                         sim->nodes[b].id.text);
     network_break(sim, a, b);
 }
 
-/* To some of the others, or to all, a node seems to have ended, as behind a firewall that rejects. Clients reach it. */
+/* To some of the others, or to all, a node seems to have ended, as behind a firewall that rejects.
+ * Clients reach it. */
 void strike_refuse(struct sim *sim)
 {
     struct sim_node *node = leader_or_any(sim);
@@ -319,23 +332,25 @@ void strike_refuse(struct sim *sim)
 }
 
 /*
- * One node gets another address, or all of them do. Not before there is a cluster, because operators would have to
- * give all first members a new list. Nodes that are joining or leaving are started again with the present addresses,
- * because no member calls them.
+ * One node gets another address, or all of them do. Not before there is a cluster, because
+ * operators would have to give all first members a new list. Nodes that are joining or leaving are
+ * started again with the present addresses, because no member calls them.
  */
 void strike_move(struct sim *sim)
 {
     struct sim_node *one = leader_or_any(sim);
     bool all = chance(sim, STREAM_FAULTS, 400);
     bool founded = false;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) founded |= sim->nodes[n].disk.configuration != NULL;
+    for (unsigned n = 0; n < sim->plan.nodes; n++)
+        founded |= sim->nodes[n].disk.configuration != NULL;
     if (!founded) return;
     COVER(sim, moves);
     if (all) COVER(sim, moves_all);
     buffer_append_format(&sim->struck, "%s", all ? "all" : one->id.text);
     uint32_t unknown = 0;
     for (unsigned n = 0; n < sim->plan.nodes && node_up(one) && host_raft(one->host); n++)
-        unknown |= configuration_names(node_status(one).configuration, &sim->nodes[n]) ? 0 : 1u << n;
+        unknown |=
+            configuration_names(node_status(one).configuration, &sim->nodes[n]) ? 0 : 1u << n;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
         bool moves = all || node == one;
@@ -349,7 +364,8 @@ void strike_move(struct sim *sim)
 static uint64_t lasts(struct sim_node *node, uint64_t max)
 {
     uint64_t length_us = elections(node->sim, max);
-    buffer_append_format(&node->sim->struck, "%s for %.3f s", node->id.text, (double)length_us / 1e6);
+    buffer_append_format(&node->sim->struck, "%s for %.3f s", node->id.text,
+                         (double)length_us / 1e6);
     return length_us;
 }
 
@@ -374,12 +390,14 @@ void strike_disk_error(struct sim *sim)
     if (node->host) node->disk.fail_next = true;
 }
 
-/* A node with a rotten disk counts as lost, like a wiped one, until the damage turns out to be harmless. */
+/* A node with a rotten disk counts as lost, like a wiped one, until the damage turns out to be
+ * harmless. */
 void strike_bit_rot(struct sim *sim)
 {
     struct sim_node *node = any_node(sim);
     if (!may_lose(sim, node)) return;
-    if (node->host && chance(sim, STREAM_FAULTS, 500)) node_crash(node); /* damage and crash often come together */
+    /* damage and crash often come together */
+    if (node->host && chance(sim, STREAM_FAULTS, 500)) node_crash(node);
     if (!disk_rot(node)) return;
     COVER(sim, rots);
     buffer_append_format(&sim->struck, "%s", node->id.text);
@@ -401,19 +419,22 @@ static bool ends_with_last_commit(const struct sim_node *node)
     return node->disk.log.count == node->sim->ledger.committed;
 }
 
-/* All nodes lose power, and the last batch on one disk rots. The other nodes that have this batch are cut off for a
- * while, so that the rest may elect a leader without it. */
+/* All nodes lose power, and the last batch on one disk rots. The other nodes that have this batch
+ * are cut off for a while, so that the rest may elect a leader without it. */
 static void black_out(struct sim *sim)
 {
     TRACE(sim, NULL, "--- all nodes lose power");
-    for (unsigned n = 0; n < sim->plan.nodes; n++) disk_lose_power(&sim->nodes[n]);
+    for (unsigned n = 0; n < sim->plan.nodes; n++)
+        disk_lose_power(&sim->nodes[n]);
     struct sim_node *node = node_draw(sim, STREAM_FAULTS, ends_with_last_commit);
     if (!node) node = any_node(sim);
     if (!may_lose(sim, node) || !disk_rot_last_batch(node)) return;
     COVER(sim, rots);
     uint64_t holders = 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++)
-        holders |= (uint64_t)(n != node->number && sim->nodes[n].disk.log.count >= node->disk.log.count) << n;
+        holders |=
+            (uint64_t)(n != node->number && sim->nodes[n].disk.log.count >= node->disk.log.count)
+            << n;
     begin_partition(sim);
     split(sim, holders, SIM_NOBODY);
 }
@@ -423,7 +444,8 @@ static void black_out_after(struct sim *sim, raft_index committed)
     if (sim->ledger.committed > committed)
         black_out(sim);
     else
-        world_push(&sim->world, sim->plan.election_us / 64, EVENT_FAULT, 0)->number = BLACKOUT + committed;
+        world_push(&sim->world, sim->plan.election_us / 64, EVENT_FAULT, 0)->number =
+            BLACKOUT + committed;
 }
 
 /* One node is cut off, and the power fails just after the next commit, which that node lacks. */
@@ -446,12 +468,13 @@ static void (*const strikes[FAULTS])(struct sim *sim) = {
 
 static void schedule(struct sim *sim)
 {
-    uint64_t delay = draw_between(sim, STREAM_FAULTS, sim->plan.fault_min_us, sim->plan.fault_max_us);
+    uint64_t delay =
+        draw_between(sim, STREAM_FAULTS, sim->plan.fault_min_us, sim->plan.fault_max_us);
     world_push(&sim->world, delay, EVENT_FAULT, 0);
 }
 
-/* The last event comes just before the phase ends. It settles which disks are lost, because the next phase must choose
- * a majority. */
+/* The last event comes just before the phase ends. It settles which disks are lost, because the
+ * next phase must choose a majority. */
 void faults_begin(struct sim *sim)
 {
     world_push(&sim->world, sim->plan.safety_us, EVENT_FAULT, 0)->number = SETTLE;
@@ -467,7 +490,8 @@ static void describe_cuts(struct sim *sim)
         for (unsigned to = 0; to < sim->plan.nodes; to++) {
             if (!sim->network.blocked[from][to]) continue;
             if (text->size == begun)
-                buffer_append_format(text, "%s%s not heard by", begun > 0 ? "; " : "", sim->nodes[from].id.text);
+                buffer_append_format(text, "%s%s not heard by", begun > 0 ? "; " : "",
+                                     sim->nodes[from].id.text);
             buffer_append_format(text, " %s", sim->nodes[to].id.text);
         }
     }
@@ -477,7 +501,8 @@ void faults_on_fault(struct sim *sim, struct sim_event *event)
 {
     if (sim->phase != PHASE_SAFETY || sim->checks_off) return;
     if (event->number == SETTLE) {
-        for (unsigned n = 0; n < sim->plan.nodes; n++) disk_settle(&sim->nodes[n]);
+        for (unsigned n = 0; n < sim->plan.nodes; n++)
+            disk_settle(&sim->nodes[n]);
         return;
     }
     if (event->number >= BLACKOUT) {
@@ -489,10 +514,12 @@ void faults_on_fault(struct sim *sim, struct sim_event *event)
                 hash_pair(hash_pair(sim->options.seed, STREAM_FAULTS), ++sim->strikes));
     uint64_t at = draw(sim, STREAM_FAULTS, sim->plan.weights);
     unsigned fault = 0;
-    while (at >= sim->plan.weight[fault]) at -= sim->plan.weight[fault++];
+    while (at >= sim->plan.weight[fault])
+        at -= sim->plan.weight[fault++];
     const struct sim_trim *trim = &sim->options.trim;
-    bool left_out = (trim->kinds >> fault & 1) != 0 ||
-                    trim_leaves_out(trim->faults, trim->fault_count, trim->only_faults, sim->strikes);
+    bool left_out =
+        (trim->kinds >> fault & 1) != 0 ||
+        trim_leaves_out(trim->faults, trim->fault_count, trim->only_faults, sim->strikes);
     trace_event(sim, TRACE_FAULT, 0, fault, left_out);
     if (!left_out) {
         TRACE(sim, NULL, "--- fault %" PRIu64 ": %s", sim->strikes, sim_fault_name(fault));
@@ -504,8 +531,8 @@ void faults_on_fault(struct sim *sim, struct sim_event *event)
         buffer_append_byte(&sim->struck, 0);
         const struct sim_options *options = &sim->options;
         if (options->struck)
-            options->struck(options->context, sim->strikes, sim_fault_name(fault), sim->world.now_us,
-                            (char *)sim->struck.data);
+            options->struck(options->context, sim->strikes, sim_fault_name(fault),
+                            sim->world.now_us, (char *)sim->struck.data);
     }
     schedule(sim);
 }

@@ -13,12 +13,16 @@ SIM_FAULT_TABLE(X)
 #undef X
 
 void faults_begin(struct sim *sim);
-void faults_stop(struct sim_node *node);      /* stops it gracefully, and kills it if that takes too long */
-void faults_heal_node(struct sim_node *node); /* ends the faults of its disk, clock and process, and restarts it */
-void faults_part(struct sim *sim, unsigned a, unsigned b); /* cuts two nodes apart, in addition to present cuts */
-void faults_deafen(struct sim_node *node);                 /* the node hears nobody, but may be heard */
+/* stops it gracefully, and kills it if that takes too long */
+void faults_stop(struct sim_node *node);
+/* ends the faults of its disk, clock and process, and restarts it */
+void faults_heal_node(struct sim_node *node);
+/* cuts two nodes apart, in addition to present cuts */
+void faults_part(struct sim *sim, unsigned a, unsigned b);
+void faults_deafen(struct sim_node *node); /* the node hears nobody, but may be heard */
 
-/* ---- clocks.c: wall clocks that are set wrong, and what the replicated time may do meanwhile ---- */
+/* ---- clocks.c: wall clocks that are set wrong, and what the replicated time may do meanwhile
+ * ---- */
 
 #define WALL_BEGAN_MS 1700000000000u /* what a correct wall clock shows when a run begins */
 
@@ -27,14 +31,17 @@ struct sim_clocks {
     uint64_t newest_ms, newest_us;      /* the highest time stamp, and when it was given */
     raft_term term;                     /* the term of the last entry that was stamped */
     unsigned leader, boot_id;           /* the process that leads that term */
-    uint64_t first_ms, first_us;        /* its first time stamp, and its monotonic clock at that moment */
-    uint64_t last_ms, last_us;          /* its last time stamp, and its monotonic clock at that moment */
+    uint64_t first_ms, first_us; /* its first time stamp, and its monotonic clock at that moment */
+    uint64_t last_ms, last_us;   /* its last time stamp, and its monotonic clock at that moment */
 };
 
 void clocks_begin(struct sim *sim);
-void clocks_set(struct sim_node *node, int64_t ahead_ms); /* sets its wall clock, relative to the right time */
-void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry); /* this leader has just made it */
-uint64_t clocks_min_ms(struct sim *sim); /* the leader of clocks.term has at least this time now; 0: it has ended */
+/* sets its wall clock, relative to the right time */
+void clocks_set(struct sim_node *node, int64_t ahead_ms);
+/* this leader has just made it */
+void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry);
+/* the leader of clocks.term has at least this time now; 0: it has ended */
+uint64_t clocks_min_ms(struct sim *sim);
 
 /* ---- settings.c: settings that change, and those that must be in force at each index ---- */
 
@@ -62,20 +69,27 @@ struct sim_in_force {
 struct sim_settings {
     struct sim_change *seen;
     size_t seen_count, seen_capacity;
-    struct sim_in_force *moments; /* along the history of applied entries; before the first, the plan's settings hold */
+    /* along the history of applied entries; before the first, the plan's settings hold */
+    struct sim_in_force *moments;
     size_t moment_count, moment_capacity;
 };
 
 struct settings settings_draw_for_boot(struct sim *sim); /* what a node is started with */
-void settings_schedule(struct sim *sim);                 /* schedules the next change, if the plan has any */
+void settings_schedule(struct sim *sim); /* schedules the next change, if the plan has any */
 void settings_entry_seen(struct sim *sim, const struct raft_entry *entry); /* for the first time */
-void settings_follow(struct sim *sim, raft_index index, raft_term term);   /* this entry is applied next */
-/* Returns the cluster's settings after the entry at `index`. Those of single nodes are the plan's. */
+/* this entry is applied next */
+void settings_follow(struct sim *sim, raft_index index, raft_term term);
+/* Returns the cluster's settings after the entry at `index`. Those of single nodes are the
+ * plan's. */
 const struct settings *settings_in_force_after(const struct sim *sim, raft_index index);
-void check_settings(const struct sim_node *node, raft_index applied); /* checks the host, after it has applied */
-void check_budget(const struct sim_node *node, raft_index index);     /* checks the machine, before it applies */
+/* checks the host, after it has applied */
+void check_settings(const struct sim_node *node, raft_index applied);
+/* checks the machine, before it applies */
+void check_budget(const struct sim_node *node, raft_index index);
 void settings_write_request(const struct sim_new_settings *change, struct buffer *out);
-void settings_judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply); /* an OK */
+/* an OK */
+void settings_judge(struct sim_node *node, struct sim_admin_request *admin,
+                    const struct reply *reply);
 void settings_judge_end(struct sim *sim, const struct sim_admin_request *admin);
 
 /* ---- admin_requests.c: the requests of operators, and the replies to them ---- */
@@ -104,7 +118,7 @@ struct sim_admin_request {
     uint32_t set;     /* SET: the voters, as bits */
     uint32_t priority;
     bool forced, learner, expects;
-    raft_index expected;            /* with `expects`: the index of the configuration that is to be changed */
+    raft_index expected; /* with `expects`: the index of the configuration that is to be changed */
     struct sim_new_settings change; /* CONFIG */
     struct sim_deploy deploy;       /* DEPLOY */
     uint64_t restore[3];            /* RESTORE: its step, and the step's arguments */
@@ -122,9 +136,12 @@ struct sim_admin_request {
 };
 
 const char *action_name(enum sim_action action);
-void sim_admin_send(struct sim *sim, const struct sim_admin_request *admin); /* copies the request */
-/* Draws a timeout and a node that is up, and sends the request there. Returns false if all nodes are down. */
-bool sim_admin_send_anywhere(struct sim *sim, enum sim_stream stream, struct sim_admin_request admin);
+/* copies the request */
+void sim_admin_send(struct sim *sim, const struct sim_admin_request *admin);
+/* Draws a timeout and a node that is up, and sends the request there. Returns false if all nodes
+ * are down. */
+bool sim_admin_send_anywhere(struct sim *sim, enum sim_stream stream,
+                             struct sim_admin_request admin);
 void sim_admin_on_submit(struct sim *sim, struct sim_event *event);
 void sim_admin_on_overdue(struct sim *sim, struct sim_event *event);
 void sim_admin_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply);
@@ -136,19 +153,22 @@ void sim_admin_check_end(struct sim *sim);
 struct sim_operators {
     struct sim_admin_request *requests;
     size_t count, capacity;
-    uint64_t pending;               /* requests without an outcome */
-    struct buffer reply;            /* the body of the reply to the test kit's newest request */
-    uint64_t settled_us;            /* no membership request can take effect after that */
-    uint64_t target_pause_us;       /* how long the next target of a transfer is paused; 0: not at all */
-    bool deafens;                   /* when that target campaigns, the old leader hears nobody any more */
-    unsigned challenger;            /* node + 1: when it asks for pre-votes, the other followers restart; 0: none */
+    uint64_t pending;         /* requests without an outcome */
+    struct buffer reply;      /* the body of the reply to the test kit's newest request */
+    uint64_t settled_us;      /* no membership request can take effect after that */
+    uint64_t target_pause_us; /* how long the next target of a transfer is paused; 0: not at all */
+    bool deafens;             /* when that target campaigns, the old leader hears nobody any more */
+    /* node + 1: when it asks for pre-votes, the other followers restart; 0: none */
+    unsigned challenger;
     uint64_t queries_only_until_us; /* until then the extension's clients send no commands */
 };
 
 bool operators_may_lose_disk(struct sim *sim, const struct sim_node *node);
 bool operators_want_queries(const struct sim *sim);
-unsigned operators_join_addresses(struct sim_node *node, const char **join); /* returns their number: 1 or 2 */
-void operators_retire(struct sim_node *node); /* a removed node has stopped: it gets an empty disk, and is a spare */
+/* returns their number: 1 or 2 */
+unsigned operators_join_addresses(struct sim_node *node, const char **join);
+/* a removed node has stopped: it gets an empty disk, and is a spare */
+void operators_retire(struct sim_node *node);
 /* These three let a prepared fault strike at the worst moment of an election. */
 void operators_see_pre_vote(struct sim_node *candidate);
 void operators_see_timeout_now(struct sim_node *to);

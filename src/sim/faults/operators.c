@@ -1,11 +1,12 @@
 /*
- * Operators: what people do to a running cluster, drawn like faults. They start spares with --join, remove, demote and
- * promote servers, replace several voters at once, transfer leadership, and set priorities. A server that lost its disk
- * joins again as a new one.
+ * Operators: what people do to a running cluster, drawn like faults. They start spares with --join,
+ * remove, demote and promote servers, replace several voters at once, transfer leadership, and set
+ * priorities. A server that lost its disk joins again as a new one.
  *
- * A request is sent only if a majority of the voters has its disks afterwards, whatever happens to this request and to
- * those before it (checks/electorate.c). Otherwise operators are careless: they ask any node that is up, ask for the
- * impossible, repeat themselves, do not wait for answers, and do all that during other faults.
+ * A request is sent only if a majority of the voters has its disks afterwards, whatever happens to
+ * this request and to those before it (checks/electorate.c). Otherwise operators are careless: they
+ * ask any node that is up, ask for the impossible, repeat themselves, do not wait for answers, and
+ * do all that during other faults.
  */
 #include "sim/internal.h"
 
@@ -22,7 +23,8 @@ unsigned operators_join_addresses(struct sim_node *node, const char **join)
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *other = &sim->nodes[n];
         bool member = other->disk.configuration && !other->wiped;
-        if (sim->phase >= PHASE_CONVERGENCE && now && !configuration_names(&now->parsed, other)) continue;
+        if (sim->phase >= PHASE_CONVERGENCE && now && !configuration_names(&now->parsed, other))
+            continue;
         if (other != node && node_up(other) && member) found[count++] = n;
     }
     if (count == 0) found[count++] = node->number == 0 ? 1 : 0;
@@ -38,7 +40,8 @@ unsigned operators_join_addresses(struct sim_node *node, const char **join)
 
 static void describe_strike(struct sim *sim, const char *what, const struct sim_node *node)
 {
-    buffer_append_format(&sim->struck, "%s%s %s", sim->struck.size > 0 ? "; " : "", what, node ? node->id.text : "");
+    buffer_append_format(&sim->struck, "%s%s %s", sim->struck.size > 0 ? "; " : "", what,
+                         node ? node->id.text : "");
 }
 
 static bool too_many(const struct sim *sim)
@@ -52,13 +55,14 @@ static bool too_many(const struct sim *sim)
     return open >= REQUESTS_AT_ONCE;
 }
 
-/* Sends a request to any node that is up, if it cannot do harm. Some requests expect the cluster's configuration to be
- * unchanged. */
+/* Sends a request to any node that is up, if it cannot do harm. Some requests expect the cluster's
+ * configuration to be unchanged. */
 static void send_if_safe(struct sim *sim, struct sim_admin_request admin)
 {
     struct sim_electorates electorates;
     const struct sim_configuration *now = configuration_now(sim);
-    const struct sim_node *asked = now && !too_many(sim) ? node_draw(sim, STREAM_FAULTS, node_up) : NULL;
+    const struct sim_node *asked =
+        now && !too_many(sim) ? node_draw(sim, STREAM_FAULTS, node_up) : NULL;
     if (!asked) return;
     admin.node = asked->number;
     admin.expects = chance(sim, STREAM_FAULTS, 300);
@@ -67,7 +71,8 @@ static void send_if_safe(struct sim *sim, struct sim_admin_request admin)
     admin.timeout_ms = (uint32_t)draw_between(sim, STREAM_FAULTS, election_ms, election_ms * 8);
     electorates_draw_up(sim, &admin, &electorates);
     if (!electorates_have(&electorates, UINT32_MAX)) return;
-    describe_strike(sim, action_name(admin.action), admin.subject == SIM_NOBODY ? NULL : &sim->nodes[admin.subject]);
+    describe_strike(sim, action_name(admin.action),
+                    admin.subject == SIM_NOBODY ? NULL : &sim->nodes[admin.subject]);
     sim_admin_send(sim, &admin);
 }
 
@@ -87,7 +92,8 @@ void strike_join(struct sim *sim)
     node_start_after(node, 0);
     bool added = chance(sim, STREAM_FAULTS, 500);
     if (added)
-        send_if_safe(sim, (struct sim_admin_request){.action = ACTION_ADD, .subject = node->number, .learner = true});
+        send_if_safe(sim, (struct sim_admin_request){
+                              .action = ACTION_ADD, .subject = node->number, .learner = true});
 }
 
 static bool is_wiped(const struct sim_node *node)
@@ -95,7 +101,8 @@ static bool is_wiped(const struct sim_node *node)
     return node->wiped;
 }
 
-/* A wiped node is started again with --join. The cluster admits it once its previous incarnation is removed. */
+/* A wiped node is started again with --join. The cluster admits it once its previous incarnation is
+ * removed. */
 void strike_rejoin(struct sim *sim)
 {
     struct sim_node *node = node_draw(sim, STREAM_FAULTS, is_wiped);
@@ -111,7 +118,9 @@ void strike_rejoin(struct sim *sim)
         incarnation_begin(node, random_next(&sim->world.random[STREAM_FAULTS]) | 1);
         node_start_after(node, 0);
     }
-    if (too) send_if_safe(sim, (struct sim_admin_request){.action = ACTION_REMOVE, .subject = node->number});
+    if (too)
+        send_if_safe(sim,
+                     (struct sim_admin_request){.action = ACTION_REMOVE, .subject = node->number});
 }
 
 void operators_retire(struct sim_node *node)
@@ -143,7 +152,8 @@ static unsigned leader_or(struct sim *sim, unsigned otherwise)
     return leader && chance(sim, STREAM_FAULTS, 250) ? leader->number : otherwise;
 }
 
-/* Draws a server of the newest committed configuration, with `voter` a voter. Sometimes it draws any node. */
+/* Draws a server of the newest committed configuration, with `voter` a voter. Sometimes it draws
+ * any node. */
 static unsigned a_server(struct sim *sim, bool voter)
 {
     const struct sim_configuration *now = configuration_now(sim);
@@ -163,8 +173,8 @@ void strike_remove(struct sim *sim)
     send_if_safe(sim, (struct sim_admin_request){.action = ACTION_REMOVE, .subject = subject});
 }
 
-/* Only nodes with data are promoted by force. An uninitialized node cannot vote, and to join it needs a leader, which
- * may need its vote. */
+/* Only nodes with data are promoted by force. An uninitialized node cannot vote, and to join it
+ * needs a leader, which may need its vote. */
 static bool has_data(struct sim *sim, uint32_t nodes)
 {
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
@@ -185,7 +195,8 @@ void strike_promote(struct sim *sim)
         break;
     }
     bool forced = chance(sim, STREAM_FAULTS, 300) && has_data(sim, 1u << subject);
-    send_if_safe(sim, (struct sim_admin_request){.action = ACTION_PROMOTE, .subject = subject, .forced = forced});
+    send_if_safe(sim, (struct sim_admin_request){
+                          .action = ACTION_PROMOTE, .subject = subject, .forced = forced});
 }
 
 void strike_demote(struct sim *sim)
@@ -207,10 +218,12 @@ void strike_replace(struct sim *sim)
     bool forced = chance(sim, STREAM_FAULTS, 500) && has_data(sim, set);
     if (set == 0) return;
     send_if_safe(sim,
-                 (struct sim_admin_request){.action = ACTION_SET, .subject = SIM_NOBODY, .set = set, .forced = forced});
+                 (struct sim_admin_request){
+                     .action = ACTION_SET, .subject = SIM_NOBODY, .set = set, .forced = forced});
 }
 
-/* Sometimes further faults test whether the leader trusts its lease for too long (operators_see_timeout_now). */
+/* Sometimes further faults test whether the leader trusts its lease for too long
+ * (operators_see_timeout_now). */
 void strike_transfer(struct sim *sim)
 {
     unsigned target = a_server(sim, false);
@@ -227,7 +240,8 @@ void strike_priority(struct sim *sim)
 {
     unsigned subject = a_server(sim, false);
     uint32_t priority = (uint32_t)draw(sim, STREAM_FAULTS, 3);
-    send_if_safe(sim, (struct sim_admin_request){.action = ACTION_PRIORITY, .subject = subject, .priority = priority});
+    send_if_safe(sim, (struct sim_admin_request){
+                          .action = ACTION_PRIORITY, .subject = subject, .priority = priority});
 }
 
 void strike_snapshot(struct sim *sim)
@@ -235,7 +249,8 @@ void strike_snapshot(struct sim *sim)
     send_if_safe(sim, (struct sim_admin_request){.action = ACTION_SNAPSHOT, .subject = SIM_NOBODY});
 }
 
-/* The target of a transfer is paused, perhaps until the leader has given up the transfer and trusts its lease again. */
+/* The target of a transfer is paused, perhaps until the leader has given up the transfer and trusts
+ * its lease again. */
 void operators_see_timeout_now(struct sim_node *to)
 {
     struct sim *sim = to->sim;
@@ -251,7 +266,8 @@ void operators_see_campaign(struct sim_node *candidate)
 {
     struct sim *sim = candidate->sim;
     struct sim_node *leader = node_leading(sim);
-    if (!sim->operators.deafens || sim->phase != PHASE_SAFETY || !leader || leader == candidate) return;
+    if (!sim->operators.deafens || sim->phase != PHASE_SAFETY || !leader || leader == candidate)
+        return;
     sim->operators.deafens = false;
     faults_deafen(leader);
     clients_prefer(sim, leader->number);
@@ -259,9 +275,9 @@ void operators_see_campaign(struct sim_node *candidate)
 
 /* ---- against leases ---- */
 
-/* A lease rests on the promise that voters make when they hear the leader. This fault prepares a node to ask for votes
- * just after the others were restarted and the leader was cut off. Its log must be up to date for that, so clients send
- * no commands meanwhile. */
+/* A lease rests on the promise that voters make when they hear the leader. This fault prepares a
+ * node to ask for votes just after the others were restarted and the leader was cut off. Its log
+ * must be up to date for that, so clients send no commands meanwhile. */
 void strike_forget(struct sim *sim)
 {
     const struct sim_node *leader = node_leading(sim);

@@ -1,10 +1,11 @@
 /*
- * Settings that change during the run. In a quarter of the seeds operators change settings now and then, those of the
- * cluster or of one node, through any node that is up, by one request or two at the same moment.
+ * Settings that change during the run. In a quarter of the seeds operators change settings now and
+ * then, those of the cluster or of one node, through any node that is up, by one request or two at
+ * the same moment.
  *
- * The settings in force are computed a second time here, along the one history of applied entries: a SETTINGS entry
- * changes them, unless block_bytes_max would exceed command_memory_max. Every host and every machine must use exactly
- * these settings at every index, and a snapshot must bring them.
+ * The settings in force are computed a second time here, along the one history of applied entries:
+ * a SETTINGS entry changes them, unless block_bytes_max would exceed command_memory_max. Every host
+ * and every machine must use exactly these settings at every index, and a snapshot must bring them.
  */
 #include "sim/internal.h"
 
@@ -50,8 +51,9 @@ static const struct option {
 
 /* ---- who changes them ---- */
 
-/* Nodes may have different settings, as during a rolling restart. Each process draws those that promises to a leader
- * depend on. No election timeout is shorter than the plan's, on which heartbeats and faults are based. */
+/* Nodes may have different settings, as during a rolling restart. Each process draws those that
+ * promises to a leader depend on. No election timeout is shorter than the plan's, on which
+ * heartbeats and faults are based. */
 struct settings settings_draw_for_boot(struct sim *sim)
 {
     struct settings settings = sim->plan.settings;
@@ -82,7 +84,9 @@ static void send_change(struct sim *sim)
         assert(row != NULL);
         if (option->halves) value = value * settings_get(&sim->plan.settings, row) / 2;
         if (value < row->min) value = row->min;
-        if (change->count > 0 && (row == change->rows[0] || (row->scope != change->rows[0]->scope && !mixed))) continue;
+        if (change->count > 0 &&
+            (row == change->rows[0] || (row->scope != change->rows[0]->scope && !mixed)))
+            continue;
         change->rows[change->count] = row;
         change->values[change->count++] = value;
     }
@@ -103,7 +107,8 @@ void settings_on_event(struct sim *sim, struct sim_event *event)
 void settings_write_request(const struct sim_new_settings *change, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
-    for (unsigned i = 0; i < change->count; i++) mp_put_u64(&map, change->rows[i]->name, change->values[i]);
+    for (unsigned i = 0; i < change->count; i++)
+        mp_put_u64(&map, change->rows[i]->name, change->values[i]);
 }
 
 /* ---- what is in force ---- */
@@ -112,12 +117,14 @@ void settings_entry_seen(struct sim *sim, const struct raft_entry *entry)
 {
     struct sim_settings *settings = &sim->settings;
     struct error error;
-    settings->seen =
-        memory_grow(settings->seen, settings->seen_count, &settings->seen_capacity, sizeof *settings->seen);
+    settings->seen = memory_grow(settings->seen, settings->seen_count, &settings->seen_capacity,
+                                 sizeof *settings->seen);
     struct sim_change *seen = &settings->seen[settings->seen_count++];
     *seen = (struct sim_change){.index = entry->index, .term = entry->term};
-    if (settings_payload_decode(entry->payload.bytes, &seen->change, &error) != ERROR_OK || seen->change.count == 0)
-        violate(sim, NULL, "settings_sound", "index %" PRIu64 " changes settings and says nothing", entry->index);
+    if (settings_payload_decode(entry->payload.bytes, &seen->change, &error) != ERROR_OK ||
+        seen->change.count == 0)
+        violate(sim, NULL, "settings_sound", "index %" PRIu64 " changes settings and says nothing",
+                entry->index);
 }
 
 static const struct sim_change *seen_at(const struct sim *sim, raft_index index, raft_term term)
@@ -131,8 +138,8 @@ static const struct sim_change *seen_at(const struct sim *sim, raft_index index,
 
 static bool is_allowed(const struct settings *before, const struct settings *after)
 {
-    bool touched =
-        before->block_bytes_max != after->block_bytes_max || before->command_memory_max != after->command_memory_max;
+    bool touched = before->block_bytes_max != after->block_bytes_max ||
+                   before->command_memory_max != after->command_memory_max;
     return !touched || after->block_bytes_max <= after->command_memory_max;
 }
 
@@ -148,15 +155,16 @@ void settings_follow(struct sim *sim, raft_index index, raft_term term)
         return;
     }
     COVER(sim, settings_changed);
-    settings->moments =
-        memory_grow(settings->moments, settings->moment_count, &settings->moment_capacity, sizeof *settings->moments);
+    settings->moments = memory_grow(settings->moments, settings->moment_count,
+                                    &settings->moment_capacity, sizeof *settings->moments);
     settings->moments[settings->moment_count++] = (struct sim_in_force){index, after};
 }
 
 const struct settings *settings_in_force_after(const struct sim *sim, raft_index index)
 {
     for (size_t i = sim->settings.moment_count; i > 0; i--) {
-        if (sim->settings.moments[i - 1].index <= index) return &sim->settings.moments[i - 1].settings;
+        if (sim->settings.moments[i - 1].index <= index)
+            return &sim->settings.moments[i - 1].settings;
     }
     return &sim->plan.settings;
 }
@@ -164,8 +172,8 @@ const struct settings *settings_in_force_after(const struct sim *sim, raft_index
 /* ---- what must hold ---- */
 
 /* Compares the replicated settings that `who` uses with those in force after `index`. */
-static void check_in_force(const struct sim_node *node, const struct settings *own, raft_index index,
-                           const char *invariant, const char *who)
+static void check_in_force(const struct sim_node *node, const struct settings *own,
+                           raft_index index, const char *invariant, const char *who)
 {
     const struct settings *wanted = settings_in_force_after(node->sim, index);
     unsigned count;
@@ -174,8 +182,8 @@ static void check_in_force(const struct sim_node *node, const struct settings *o
         uint64_t has = settings_get(own, &rows[i]), should = settings_get(wanted, &rows[i]);
         if (rows[i].scope != SETTING_REPLICATED || has == should) continue;
         breach(node->sim, node, invariant,
-               "%s has %s = %" PRIu64 " at index %" PRIu64 "; the entries up to there say %" PRIu64, who, rows[i].name,
-               has, index, should);
+               "%s has %s = %" PRIu64 " at index %" PRIu64 "; the entries up to there say %" PRIu64,
+               who, rows[i].name, has, index, should);
     }
 }
 
@@ -197,33 +205,39 @@ static bool has(const struct settings *settings, const struct sim_new_settings *
     return true;
 }
 
-/* A node's own settings are in force when it says so; the cluster's, once the reported index is applied. */
-void settings_judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
+/* A node's own settings are in force when it says so; the cluster's, once the reported index is
+ * applied. */
+void settings_judge(struct sim_node *node, struct sim_admin_request *admin,
+                    const struct reply *reply)
 {
     struct slice found;
     const struct sim_new_settings *change = &admin->change;
     bool mixed = change->count > 1 && change->rows[1]->scope != change->rows[0]->scope;
     bool own = change->rows[0]->scope == SETTING_NODE, sound = !mixed && change->count > 0;
     if (own) {
-        sound = sound && mp_map_get(reply->body, "id", &found) && has(host_settings(node->host), change);
+        sound = sound && mp_map_get(reply->body, "id", &found) &&
+                has(host_settings(node->host), change);
         COVER(node->sim, settings_of_nodes);
     } else {
         sound = sound && mp_get_u64(reply->body, "index", &admin->taken_index);
     }
     if (sound) return;
-    violate(node->sim, node, "admin_reply_true", "%s is reported to be %" PRIu64 ", and is not", change->rows[0]->name,
-            change->values[0]);
+    violate(node->sim, node, "admin_reply_true", "%s is reported to be %" PRIu64 ", and is not",
+            change->rows[0]->name, change->values[0]);
 }
 
 void settings_judge_end(struct sim *sim, const struct sim_admin_request *admin)
 {
     if (admin->outcome != OUTCOME_ANSWERED || admin->change.rows[0]->scope == SETTING_NODE) return;
     raft_index index = admin->taken_index;
-    raft_term term = index < sim->ledger.record_count ? sim->ledger.records[index].committed_term : 0;
+    raft_term term =
+        index < sim->ledger.record_count ? sim->ledger.records[index].committed_term : 0;
     const struct sim_change *seen = seen_at(sim, index, term);
     bool same = seen != NULL && seen->change.count == admin->change.count &&
-                has(&seen->change.values, &admin->change) && has(settings_in_force_after(sim, index), &admin->change);
+                has(&seen->change.values, &admin->change) &&
+                has(settings_in_force_after(sim, index), &admin->change);
     if (same) return;
-    violate(sim, NULL, "admin_reply_true", "%s is reported to be %" PRIu64 " from index %" PRIu64 " on, and is not",
+    violate(sim, NULL, "admin_reply_true",
+            "%s is reported to be %" PRIu64 " from index %" PRIu64 " on, and is not",
             admin->change.rows[0]->name, admin->change.values[0], index);
 }

@@ -1,12 +1,14 @@
 /*
- * The clients. Each has one request at a time under way at some node. Requests come from the workload, an app's or the
- * extension's. Replies are checked at once (checks/replies.c).
+ * The clients. Each has one request at a time under way at some node. Requests come from the
+ * workload, an app's or the extension's. Replies are checked at once (checks/replies.c).
  *
- * A request travels in an envelope with the operation's number, which the watched machine removes. So every applied
- * command and every query belongs to one known operation, whatever the app, even where bodies are equal.
+ * A request travels in an envelope with the operation's number, which the watched machine removes.
+ * So every applied command and every query belongs to one known operation, whatever the app, even
+ * where bodies are equal.
  *
- * Some clients have several requests under way and retry. Then an operation is several attempts, each a request with
- * its own request id; what is known of the operation is kept with the first one.
+ * Some clients have several requests under way and retry. Then an operation is several attempts,
+ * each a request with its own request id; what is known of the operation is kept with the first
+ * one.
  */
 #include "sim/internal.h"
 
@@ -36,7 +38,8 @@ void clients_begin(struct sim *sim)
 void clients_resume(struct sim *sim)
 {
     sim->clients.quiet = false;
-    for (unsigned client = 0; client < sim->plan.clients; client++) clients_schedule(sim, client, 0);
+    for (unsigned client = 0; client < sim->plan.clients; client++)
+        clients_schedule(sim, client, 0);
 }
 
 void clients_prefer(struct sim *sim, unsigned node)
@@ -61,7 +64,8 @@ static struct slice bare_body(const struct sim_op *op)
 
 static struct sim_moment_request moment_of(const struct sim_op *op)
 {
-    return (struct sim_moment_request){op->client, op->kind, op->consistency, op->outcome, op->invoked_us};
+    return (struct sim_moment_request){op->client, op->kind, op->consistency, op->outcome,
+                                       op->invoked_us};
 }
 
 static void count_outcome(struct sim *sim, const struct sim_op *op)
@@ -78,12 +82,16 @@ static void count_outcome(struct sim *sim, const struct sim_op *op)
         coverage->commands_failed += op->outcome == OUTCOME_DEFINITE;
         coverage->commands_unknown += op->outcome == OUTCOME_UNKNOWN;
     }
-    /* Progress is an answered command; for an app that may have none, a linearizable query counts, too. */
-    bool counts = op->kind == REQUEST_COMMAND || (sim->options.workload && op->consistency != CONSISTENCY_STALE);
-    if (answered && counts && op->invoked_us >= sim->clients.phase_us) sim->clients.ok_since_phase++;
+    /* Progress is an answered command; for an app that may have none, a linearizable query counts,
+     * too. */
+    bool counts = op->kind == REQUEST_COMMAND ||
+                  (sim->options.workload && op->consistency != CONSISTENCY_STALE);
+    if (answered && counts && op->invoked_us >= sim->clients.phase_us)
+        sim->clients.ok_since_phase++;
 }
 
-static void report_to_workload(struct sim *sim, const struct sim_op *op, const struct reply *reply, raft_index shown)
+static void report_to_workload(struct sim *sim, const struct sim_op *op, const struct reply *reply,
+                               raft_index shown)
 {
     const struct sim_operation operation = {
         .number = get_u32(op->body),
@@ -103,8 +111,8 @@ static void report_to_workload(struct sim *sim, const struct sim_op *op, const s
     sim->options.workload->ended(sim->options.workload->context, &operation);
 }
 
-static void settle(struct sim *sim, uint64_t number, enum sim_outcome outcome, const struct reply *reply,
-                   raft_index shown)
+static void settle(struct sim *sim, uint64_t number, enum sim_outcome outcome,
+                   const struct reply *reply, raft_index shown)
 {
     struct sim_clients *clients = &sim->clients;
     struct sim_op *op = &clients->ops[number - 1];
@@ -128,7 +136,8 @@ void clients_end(struct sim *sim)
 {
     sim->clients.quiet = true;
     for (uint64_t number = 1; number <= sim->clients.count; number++) {
-        if (sim->clients.ops[number - 1].outcome == OUTCOME_PENDING) settle(sim, number, OUTCOME_UNKNOWN, NULL, 0);
+        if (sim->clients.ops[number - 1].outcome == OUTCOME_PENDING)
+            settle(sim, number, OUTCOME_UNKNOWN, NULL, 0);
     }
     assert(sim->clients.pending == 0);
 }
@@ -142,14 +151,17 @@ void clients_deinit(struct sim *sim)
 
 /* ---- asking ---- */
 
-uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node, uint64_t first)
+uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node,
+                      uint64_t first)
 {
     struct sim_clients *clients = &sim->clients;
-    clients->ops = memory_grow(clients->ops, clients->count, &clients->capacity, sizeof *clients->ops);
+    clients->ops =
+        memory_grow(clients->ops, clients->count, &clients->capacity, sizeof *clients->ops);
     uint64_t election_ms = sim->plan.election_us / 1000;
     uint64_t timeout_ms = draw_between(sim, STREAM_CLIENTS, election_ms, election_ms * 8);
     struct sim_op *op = &clients->ops[clients->count++];
-    size_t envelope = ask->kind == REQUEST_SESSION ? 0 : SIM_ENVELOPE; /* the host reads session requests itself */
+    /* the host reads session requests itself */
+    size_t envelope = ask->kind == REQUEST_SESSION ? 0 : SIM_ENVELOPE;
     if (first == 0) first = clients->count;
     *op = (struct sim_op){
         .first = (uint32_t)first,
@@ -181,11 +193,12 @@ static bool serves(const struct sim_node *node)
     if (sim->phase != PHASE_MAJORITY) return !node->idle;
     const struct sim_configuration *now = configuration_now(sim);
     bool member = !now || raft_configuration_find(&now->parsed, &node->id) != NULL;
-    return (sim->healthy >> node->number & 1) && member && (node->disk.configuration || !node->spare);
+    return (sim->healthy >> node->number & 1) && member &&
+           (node->disk.configuration || !node->spare);
 }
 
-/* Chooses any node that was started. While a healed majority must make progress, only its members are chosen, because
- * other nodes may be unable to answer. */
+/* Chooses any node that was started. While a healed majority must make progress, only its members
+ * are chosen, because other nodes may be unable to answer. */
 static void choose_node(struct sim *sim, unsigned client)
 {
     unsigned node = (unsigned)draw(sim, STREAM_CLIENTS, sim->plan.nodes);
@@ -202,7 +215,8 @@ void clients_plain_turn(struct sim *sim, unsigned client, unsigned node)
     struct sim_ask ask = {0};
     if (!workload) {
         sim->extension->next(sim, &ask);
-    } else if (!workload->next(workload->context, client, random_next(&sim->world.random[STREAM_CLIENTS]), &ask)) {
+    } else if (!workload->next(workload->context, client,
+                               random_next(&sim->world.random[STREAM_CLIENTS]), &ask)) {
         clients_schedule(sim, client, 0);
         return;
     }
@@ -217,8 +231,10 @@ void clients_on_client(struct sim *sim, struct sim_event *event)
     clients->scheduled[client] = false;
     bool retrying = clients->retrying[client];
     if (clients->quiet || (clients->waits_for[client] && !retrying)) return;
-    if (sim->phase != PHASE_SAFETY && client >= 2) return; /* two clients are enough to show progress */
-    bool elsewhere = chance(sim, STREAM_CLIENTS, 300) || !serves(&sim->nodes[clients->target[client]]);
+    /* two clients are enough to show progress */
+    if (sim->phase != PHASE_SAFETY && client >= 2) return;
+    bool elsewhere =
+        chance(sim, STREAM_CLIENTS, 300) || !serves(&sim->nodes[clients->target[client]]);
     if (elsewhere || !node_up(&sim->nodes[clients->target[client]])) choose_node(sim, client);
     struct sim_node *node = &sim->nodes[clients->target[client]];
     if (retrying)
@@ -248,11 +264,12 @@ static void leave_out(struct sim *sim, uint64_t number)
 void clients_dispatch(struct sim *sim, uint64_t number)
 {
     const struct sim_trim *trim = &sim->options.trim;
-    if (sim->phase == PHASE_SAFETY && trim_leaves_out(trim->asks, trim->ask_count, trim->only_asks, number))
+    if (sim->phase == PHASE_SAFETY &&
+        trim_leaves_out(trim->asks, trim->ask_count, trim->only_asks, number))
         leave_out(sim, number);
     else
-        world_push_to(&sim->nodes[clients_find(sim, number)->node], draw_between(sim, STREAM_CLIENTS, 10, 500),
-                      EVENT_SUBMIT, number);
+        world_push_to(&sim->nodes[clients_find(sim, number)->node],
+                      draw_between(sim, STREAM_CLIENTS, 10, 500), EVENT_SUBMIT, number);
 }
 
 static const char *kind_text(const struct sim_op *op)
@@ -263,7 +280,8 @@ static const char *kind_text(const struct sim_op *op)
                                          : "command";
 }
 
-void clients_submit(struct sim_node *node, uint64_t request_id, const struct request *request, uint64_t *due_us)
+void clients_submit(struct sim_node *node, uint64_t request_id, const struct request *request,
+                    uint64_t *due_us)
 {
     struct sim *sim = node->sim;
     uint64_t patience = (uint64_t)request->timeout_ms * 1100 + sim->plan.election_us + 100000;
@@ -294,14 +312,16 @@ void clients_on_submit(struct sim *sim, struct sim_event *event)
         .provenance = op->provenance,
     };
     trace_event(sim, TRACE_SUBMIT, node->number, event->number, op->body_hash);
-    TRACE(sim, node, "client %u asks %" PRIu64 ": %s%s, floor %" PRIu64, op->client, event->number, kind_text(op),
+    TRACE(sim, node, "client %u asks %" PRIu64 ": %s%s, floor %" PRIu64, op->client, event->number,
+          kind_text(op),
           op->consistency == CONSISTENCY_STALE   ? ", stale"
           : op->consistency == CONSISTENCY_LEASE ? ", lease"
                                                  : "",
           op->floor);
 
     op->submitted = root_of(sim, op)->submitted = true;
-    RECORD(sim, node, ask, .number = event->number, .request = moment_of(op), .body = bare_body(op));
+    RECORD(sim, node, ask, .number = event->number, .request = moment_of(op),
+           .body = bare_body(op));
     clients_submit(node, event->number, &request, &op->due_us);
     bool cancel = chance(sim, STREAM_CLIENTS, sim->plan.cancels);
     if (cancel && !node->dying) {
@@ -321,8 +341,10 @@ void clients_on_overdue(struct sim *sim, struct sim_event *event)
         clients_check_overdue(sim, event, op->due_us, kind_text(op));
 }
 
-/* A timeout passes by the node's own clock, which may be slow. A node that was paused gets a little more time. */
-void clients_check_overdue(struct sim *sim, const struct sim_event *event, uint64_t due_us, const char *what)
+/* A timeout passes by the node's own clock, which may be slow. A node that was paused gets a little
+ * more time. */
+void clients_check_overdue(struct sim *sim, const struct sim_event *event, uint64_t due_us,
+                           const char *what)
 {
     struct sim_node *node = &sim->nodes[event->node];
     uint64_t grace_us = sim->plan.election_us, clock_us = node_clock_us(node);
@@ -349,11 +371,13 @@ void clients_reply(struct sim_node *node, uint64_t request_id, const struct repl
     trace_event(sim, TRACE_REPLY, node->number, request_id, (uint64_t)reply->code);
     trace_mix(sim, hash_bytes(reply->body.data, reply->body.size));
     TRACE(sim, node, "answers %" PRIu64 ": %s", request_id, error_name(reply->code));
-    RECORD(node->sim, node, reply, .number = request_id, .text = error_name(reply->code), .body = reply->body);
-    if (!op || op->outcome != OUTCOME_PENDING || op->node != node->number || op->boot_id != node->boot_id ||
-        !op->submitted || request_id == sim->clients.submitting) {
+    RECORD(node->sim, node, reply, .number = request_id, .text = error_name(reply->code),
+           .body = reply->body);
+    if (!op || op->outcome != OUTCOME_PENDING || op->node != node->number ||
+        op->boot_id != node->boot_id || !op->submitted || request_id == sim->clients.submitting) {
         violate(sim, node, "answered_once",
-                "an answer to %" PRIu64 " that is not awaited here, or comes during its submission", request_id);
+                "an answer to %" PRIu64 " that is not awaited here, or comes during its submission",
+                request_id);
         return;
     }
     raft_index shown = 0;
@@ -377,7 +401,8 @@ void clients_node_died(struct sim_node *node)
     ledger_follow(node); /* other clients may yet see what it applied in its last call */
     for (size_t i = 0; i < waiting; i++) {
         clients_lose(node, sim->options.manual ? i + 1 : sim->clients.waits_for[i]);
-        if (!sim->options.manual && sim->clients.retrying[i]) sim->extension->lose(node, (unsigned)i);
+        if (!sim->options.manual && sim->clients.retrying[i])
+            sim->extension->lose(node, (unsigned)i);
     }
 }
 
@@ -394,24 +419,31 @@ void clients_check_state(struct sim_node *node, raft_index index)
     violate(sim, node, "app_invariant", "after index %" PRIu64 ": %s", index, why);
 }
 
-void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body, bool allowed)
+void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body,
+                     bool allowed)
 {
     struct sim *sim = node->sim;
     struct sim_op *op = clients_find(sim, number);
     if (!op && node->front) return; /* the front has asked */
-    bool command = op && (op->kind == REQUEST_COMMAND || op->kind == REQUEST_KEYED) && op->first == number;
+    bool command =
+        op && (op->kind == REQUEST_COMMAND || op->kind == REQUEST_KEYED) && op->first == number;
     if (!command || !op->submitted || op->body_hash != hash_bytes(body.data, body.size)) {
-        violate(sim, NULL, "command_asked", "index %" PRIu64 " applies a command nobody asked for", index);
+        violate(sim, NULL, "command_asked", "index %" PRIu64 " applies a command nobody asked for",
+                index);
         return;
     }
-    if (node->machine.refused_busy) return;                       /* it was not done */
-    if (op->applied && !(op->kind == REQUEST_KEYED && allowed)) { /* allowed once its key is forgotten */
-        violate(sim, NULL, "command_once", "command %" PRIu64 " is applied at %" PRIu64 " and at %" PRIu64, number,
+    if (node->machine.refused_busy) return; /* it was not done */
+    if (op->applied && !(op->kind == REQUEST_KEYED && allowed)) {
+        /* allowed once its key is forgotten */
+        violate(sim, NULL, "command_once",
+                "command %" PRIu64 " is applied at %" PRIu64 " and at %" PRIu64, number,
                 op->applied, index);
     }
     if (op->live_attempts == 0) {
         violate(sim, NULL, "definite_means_never",
-                "command %" PRIu64 " is applied at %" PRIu64 "; its client was told it was not done", number, index);
+                "command %" PRIu64 " is applied at %" PRIu64
+                "; its client was told it was not done",
+                number, index);
     }
     op->applied = index;
     sim->clients.applied++;
@@ -434,19 +466,24 @@ void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash
         return;
     }
     const struct sim_machine *machine = &node->machine;
-    bool old = machine->fsm && node->watch.term == op->min_term && machine->clock_ms + SLACK_MS < op->min_ms;
-    bool behind = old && (machine->due_ms < op->min_ms - SLACK_MS || machine->inner.saw(machine->fsm, MACHINE_TIME));
+    bool old = machine->fsm && node->watch.term == op->min_term &&
+               machine->clock_ms + SLACK_MS < op->min_ms;
+    bool behind = old && (machine->due_ms < op->min_ms - SLACK_MS ||
+                          machine->inner.saw(machine->fsm, MACHINE_TIME));
     op->runs[op->run_count++ % SIM_QUERY_RUNS] =
         (struct sim_query_run){machine->applied, reply_hash, machine->clock_ms, behind};
 }
 
-/* The result replaces the SELECT in the query's run. The file may have later commands than the machine had. */
-void clients_selected(struct sim_node *node, const struct sim_select_origin *origin, uint64_t reply_hash)
+/* The result replaces the SELECT in the query's run. The file may have later commands than the
+ * machine had. */
+void clients_selected(struct sim_node *node, const struct sim_select_origin *origin,
+                      uint64_t reply_hash)
 {
     struct sim_op *op = clients_find(node->sim, origin->number);
     const struct sim_ledger *ledger = &node->sim->ledger;
     unsigned at = 0;
-    while (op && at < SIM_QUERY_RUNS && op->runs[at].reply_hash != origin->hash) at++;
+    while (op && at < SIM_QUERY_RUNS && op->runs[at].reply_hash != origin->hash)
+        at++;
     if (!op || at == SIM_QUERY_RUNS) return;
     struct sim_query_run run = op->runs[at];
     run.reply_hash = reply_hash;
@@ -458,20 +495,25 @@ void clients_selected(struct sim_node *node, const struct sim_select_origin *ori
     op->runs[op->run_count++ % SIM_QUERY_RUNS] = run;
 }
 
-/* Every acknowledged command must be in the state, and the final state must keep the app's invariants. */
+/* Every acknowledged command must be in the state, and the final state must keep the app's
+ * invariants. */
 void clients_check_end(struct sim *sim)
 {
     for (size_t i = 0; i < sim->clients.count; i++) {
         const struct sim_op *op = &sim->clients.ops[i];
-        if ((op->kind != REQUEST_COMMAND && op->kind != REQUEST_KEYED) || op->outcome != OUTCOME_ANSWERED) continue;
+        if ((op->kind != REQUEST_COMMAND && op->kind != REQUEST_KEYED) ||
+            op->outcome != OUTCOME_ANSWERED)
+            continue;
         raft_index applied = root_of(sim, op)->applied;
         if (applied == 0 || sim->ledger.records[applied].number != op->first)
-            violate(sim, NULL, "nothing_lost", "command %zu was acknowledged and is not in the state", i + 1);
+            violate(sim, NULL, "nothing_lost",
+                    "command %zu was acknowledged and is not in the state", i + 1);
     }
     struct sim_node *newest = NULL;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
-        if (node->host && (!newest || node->machine.applied > newest->machine.applied)) newest = node;
+        if (node->host && (!newest || node->machine.applied > newest->machine.applied))
+            newest = node;
     }
     if (newest && newest->machine.loaded) clients_check_state(newest, newest->machine.applied);
 }

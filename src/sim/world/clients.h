@@ -4,22 +4,27 @@
 
 #include "sim/world/node.h"
 
-/* A submitted body begins with an envelope, which checks/machine.c removes: the operation's number (u32), and a salt
- * (u32) that may differ between attempts, like arguments that a handler makes up. */
+/* A submitted body begins with an envelope, which checks/machine.c removes: the operation's number
+ * (u32), and a salt (u32) that may differ between attempts, like arguments that a handler makes
+ * up. */
 #define SIM_ENVELOPE 8
 
-/* One execution of a query, on any node. Its result is one of the replies that the client may get. */
+/* One execution of a query, on any node. Its result is one of the replies that the client may
+ * get. */
 struct sim_query_run {
     raft_index version;  /* the index of the last command in the state that it saw */
     uint64_t reply_hash; /* 0: none */
     uint64_t time_ms;    /* the time of that state */
     bool behind;         /* the state was too old for this query */
 };
-#define SIM_QUERY_RUNS 16 /* the newest ones are kept: a query is retried when its leader is lost or silent */
+/* the newest ones are kept: a query is retried when its leader is lost or silent */
+#define SIM_QUERY_RUNS 16
 
-/* One attempt of an operation. Its number, which is also its request id, is its position in the array + 1. */
+/* One attempt of an operation. Its number, which is also its request id, is its position in the
+ * array + 1. */
 struct sim_op {
-    uint32_t first;         /* the number of the first attempt, which keeps what is known of the whole operation */
+    /* the number of the first attempt, which keeps what is known of the whole operation */
+    uint32_t first;
     uint32_t live_attempts; /* in the first attempt: how many attempts have not definitely failed */
     enum request_kind kind;
     enum consistency consistency;
@@ -38,7 +43,7 @@ struct sim_op {
     uint64_t floor_ms;  /* the newest time that any client had been shown before this request */
     uint64_t min_ms;    /* the leader of min_term had reached this time before this request */
     raft_term min_term;
-    raft_index applied;                        /* the index where a command took effect; 0: it has not */
+    raft_index applied; /* the index where a command took effect; 0: it has not */
     struct sim_query_run runs[SIM_QUERY_RUNS]; /* a ring */
     unsigned run_count;
     bool submitted; /* it has reached its node; in the first attempt: any attempt has */
@@ -65,11 +70,13 @@ struct sim_clients {
     uint64_t phase_us;                   /* when the phase began */
     uint64_t ok_since_phase;             /* commands invoked and acknowledged since then */
     uint64_t pending;                    /* requests without an outcome */
-    uint64_t submitting;                 /* the request id being submitted: no reply may come during that call */
-    uint64_t applied;                    /* commands that took effect */
-    raft_index floor, shown_at;          /* the newest index shown to any client; the one in the reply being judged */
-    uint64_t floor_ms, shown_ms;         /* the newest time shown to any client; the one in the reply being judged */
-    struct buffer state;                 /* scratch space for clients_check_state */
+    uint64_t submitting; /* the request id being submitted: no reply may come during that call */
+    uint64_t applied;    /* commands that took effect */
+    /* the newest index shown to any client; the one in the reply being judged */
+    raft_index floor, shown_at;
+    /* the newest time shown to any client; the one in the reply being judged */
+    uint64_t floor_ms, shown_ms;
+    struct buffer state; /* scratch space for clients_check_state */
 };
 
 void clients_begin(struct sim *sim);
@@ -78,26 +85,41 @@ void clients_prefer(struct sim *sim, unsigned node); /* half of the clients ask 
 void clients_end(struct sim *sim);                   /* pending requests end as unknown */
 void clients_deinit(struct sim *sim);
 struct sim_op *clients_find(struct sim *sim, uint64_t number); /* null: none */
-/* Schedules a client's next turn: after the pause, or with 0 after a drawn time, unless one is scheduled already. */
+/* Schedules a client's next turn: after the pause, or with 0 after a drawn time, unless one is
+ * scheduled already. */
 void clients_schedule(struct sim *sim, unsigned client, uint64_t pause_us);
-void clients_plain_turn(struct sim *sim, unsigned client, unsigned node); /* sends the workload's next request */
+/* sends the workload's next request */
+void clients_plain_turn(struct sim *sim, unsigned client, unsigned node);
 
-/* Makes a request and returns its number. `first` is the number of the attempt that it repeats, or 0. */
-uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node, uint64_t first);
-void clients_dispatch(struct sim *sim, uint64_t number); /* sends it to its node, unless it is left out of the run */
-/* Submits a request to the host, and sets *due_us to its deadline on the node's clock. The caller calls node_leave. */
-void clients_submit(struct sim_node *node, uint64_t request_id, const struct request *request, uint64_t *due_us);
-/* Handles the OVERDUE event of a request without a reply: checks again later, or reports a violation. */
-void clients_check_overdue(struct sim *sim, const struct sim_event *event, uint64_t due_us, const char *what);
+/* Makes a request and returns its number. `first` is the number of the attempt that it repeats, or
+ * 0. */
+uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node,
+                      uint64_t first);
+/* sends it to its node, unless it is left out of the run */
+void clients_dispatch(struct sim *sim, uint64_t number);
+/* Submits a request to the host, and sets *due_us to its deadline on the node's clock. The caller
+ * calls node_leave. */
+void clients_submit(struct sim_node *node, uint64_t request_id, const struct request *request,
+                    uint64_t *due_us);
+/* Handles the OVERDUE event of a request without a reply: checks again later, or reports a
+ * violation. */
+void clients_check_overdue(struct sim *sim, const struct sim_event *event, uint64_t due_us,
+                           const char *what);
 void clients_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply);
-void clients_lose(struct sim_node *node, uint64_t number); /* ends the request as unknown if it waits for this node */
+/* ends the request as unknown if it waits for this node */
+void clients_lose(struct sim_node *node, uint64_t number);
 void clients_node_died(struct sim_node *node);
 
-/* A command takes effect for the first time. `allowed`: the rules of sessions and keys let it run. */
-void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body, bool allowed);
-void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash); /* a query has been executed */
-void clients_selected(struct sim_node *node, const struct sim_select_origin *origin, uint64_t reply_hash);
-void clients_check_state(struct sim_node *node, raft_index index); /* runs the invariants of the app's workload */
+/* A command takes effect for the first time. `allowed`: the rules of sessions and keys let it
+ * run. */
+void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body,
+                     bool allowed);
+/* a query has been executed */
+void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash);
+void clients_selected(struct sim_node *node, const struct sim_select_origin *origin,
+                      uint64_t reply_hash);
+/* runs the invariants of the app's workload */
+void clients_check_state(struct sim_node *node, raft_index index);
 void clients_check_end(struct sim *sim);
 
 #endif

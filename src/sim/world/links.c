@@ -1,20 +1,24 @@
 /*
- * Links with little bandwidth. Each direction between two nodes has its own rate, and carries one packet after the
- * other, as a connection does. Only payloads take time, so a heartbeat waits behind data, but never fills a link.
- * Urgent messages have another connection, and do not wait.
+ * Links with little bandwidth. Each direction between two nodes has its own rate, and carries one
+ * packet after the other, as a connection does. Only payloads take time, so a heartbeat waits
+ * behind data, but never fills a link. Urgent messages have another connection, and do not wait.
  *
- * The receiver learns that bytes are arriving as it does from the real transport: every half heartbeat while the link
- * is busy.
+ * The receiver learns that bytes are arriving as it does from the real transport: every half
+ * heartbeat while the link is busy.
  */
 #include "sim/internal.h"
 
-#define SLOW_LINKS       120 /* permille of the seeds */
-#define PACKET_TIMEOUTS  3   /* election timeouts that one packet takes at most, however large an app makes it */
-#define BACKLOG_TIMEOUTS 8   /* election timeouts of data that a sender queues; it drops further data */
+#define SLOW_LINKS 120 /* permille of the seeds */
+/* election timeouts that one packet takes at most, however large an app makes it */
+#define PACKET_TIMEOUTS 3
+/* election timeouts of data that a sender queues; it drops further data */
+#define BACKLOG_TIMEOUTS 8
 #define BYTES_MIN        600 /* what the slowest link carries in an election timeout */
-#define CLIENTS_MAX      6   /* more clients would overload the links, so that every request times out */
+/* more clients would overload the links, so that every request times out */
+#define CLIENTS_MAX 6
 
-/* All links are slow, or those from one node, or those to it, or some. A large command takes up to a few timeouts. */
+/* All links are slow, or those from one node, or those to it, or some. A large command takes up to
+ * a few timeouts. */
 void links_draw(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
@@ -35,12 +39,15 @@ void links_draw(struct sim *sim)
     if (!options->clients && plan->clients > CLIENTS_MAX) plan->clients = CLIENTS_MAX;
 }
 
-/* An app's requests may be too large for any progress on a slow link, so its links heal with the other faults. */
+/* An app's requests may be too large for any progress on a slow link, so its links heal with the
+ * other faults. */
 static uint64_t transit_us(const struct sim *sim, const struct sim_link *link, size_t bytes)
 {
-    if (link->bytes_per_timeout == 0 || (sim->options.workload && sim->phase != PHASE_SAFETY)) return 0;
+    if (link->bytes_per_timeout == 0 || (sim->options.workload && sim->phase != PHASE_SAFETY))
+        return 0;
     uint64_t us = bytes * sim->plan.election_us / link->bytes_per_timeout;
-    return us < PACKET_TIMEOUTS * sim->plan.election_us ? us : PACKET_TIMEOUTS * sim->plan.election_us;
+    return us < PACKET_TIMEOUTS * sim->plan.election_us ? us
+                                                        : PACKET_TIMEOUTS * sim->plan.election_us;
 }
 
 uint64_t links_slowest_us(const struct sim *sim, size_t bytes)
@@ -51,7 +58,8 @@ uint64_t links_slowest_us(const struct sim *sim, size_t bytes)
 static void report_later(struct sim *sim, unsigned from, unsigned to, uint64_t delay_us)
 {
     sim->network.links[from][to].reporting = true;
-    world_push(&sim->world, delay_us + sim->plan.settings.heartbeat_ms * 500, EVENT_ARRIVING, to)->number = from;
+    world_push(&sim->world, delay_us + sim->plan.settings.heartbeat_ms * 500, EVENT_ARRIVING, to)
+        ->number = from;
 }
 
 bool links_carry(struct sim *sim, unsigned from, unsigned to, size_t bytes, uint64_t *delay_us)

@@ -1,9 +1,10 @@
 /*
  * Slow commands and queries, and the thread on which a node runs them (host_ports.background).
  *
- * A call is slow by chance, or because the fsm VM has used up the few steps that it gets in the foreground here. It
- * then takes up to several election timeouts of virtual time, and is really made at their end. The same entry is slow
- * on some nodes and not on others, so a first attempt that left a trace would make their states differ.
+ * A call is slow by chance, or because the fsm VM has used up the few steps that it gets in the
+ * foreground here. It then takes up to several election timeouts of virtual time, and is really
+ * made at their end. The same entry is slow on some nodes and not on others, so a first attempt
+ * that left a trace would make their states differ.
  */
 #include "sim/internal.h"
 
@@ -15,11 +16,12 @@ static uint64_t draw_duration_us(struct sim *sim)
 {
     uint64_t election_us = sim->plan.election_us;
     if (sim->phase != PHASE_SAFETY) return 1; /* the later phases have deadlines */
-    return 1 + draw(sim, STREAM_LONG_CALLS, DRAW_ONE(sim, STREAM_LONG_CALLS, 1, 1, 1, 10, 30, 80) * election_us / 10);
+    return 1 + draw(sim, STREAM_LONG_CALLS,
+                    DRAW_ONE(sim, STREAM_LONG_CALLS, 1, 1, 1, 10, 30, 80) * election_us / 10);
 }
 
-/* A slow command is slow on all nodes, and so is every second deploy. A host that does not set the pace makes the call
- * on its event loop, which then stands still. */
+/* A slow command is slow on all nodes, and so is every second deploy. A host that does not set the
+ * pace makes the call on its event loop, which then stands still. */
 bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entry, bool deploys)
 {
     struct sim *sim = node->sim;
@@ -28,9 +30,10 @@ bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entr
     if (pace->interrupt) return atomic_load(pace->interrupt) && chance(sim, STREAM_LONG_CALLS, 900);
     if (sim->plan.long_calls == 0 || sim->phase != PHASE_SAFETY) return false;
     unsigned permille = deploys ? 500 : sim->plan.long_calls;
-    bool slow =
-        entry ? hash_pair(entry->index, sim->options.seed) % 1000 < permille : chance(sim, STREAM_LONG_CALLS, permille);
-    if (slow && pace->steps_max == 0) node->paused_until_us = sim->world.now_us + draw_duration_us(sim);
+    bool slow = entry ? hash_pair(entry->index, sim->options.seed) % 1000 < permille
+                      : chance(sim, STREAM_LONG_CALLS, permille);
+    if (slow && pace->steps_max == 0)
+        node->paused_until_us = sim->world.now_us + draw_duration_us(sim);
     return slow && pace->steps_max > 0;
 }
 

@@ -1,13 +1,14 @@
 /*
  * The network: packets between hosts, and the connections they need.
  *
- * A connection joins two processes after a hello in each direction; if a hello is refused there is none. Raft's
- * messages are treated worse than TCP would: they may be lost, duplicated, reordered, and outlive the process that sent
- * them or the one they were sent to, as long as the receiver has accepted a hello of the sender's incarnation.
- * Forwarded requests, their replies and state notes are treated as by TCP: delivered at most once, and only to the
- * process at the other end.
+ * A connection joins two processes after a hello in each direction; if a hello is refused there is
+ * none. Raft's messages are treated worse than TCP would: they may be lost, duplicated, reordered,
+ * and outlive the process that sent them or the one they were sent to, as long as the receiver has
+ * accepted a hello of the sender's incarnation. Forwarded requests, their replies and state notes
+ * are treated as by TCP: delivered at most once, and only to the process at the other end.
  *
- * The address of a process that has ended refuses connections, unless its machine has gone down with it.
+ * The address of a process that has ended refuses connections, unless its machine has gone down
+ * with it.
  *
  * A packet is a deep copy, except that payloads, which are immutable, are shared.
  */
@@ -21,7 +22,13 @@
 #include <stdio.h>
 #include <string.h>
 
-enum packet_kind { PACKET_MESSAGE, PACKET_FORWARD, PACKET_REPLY, PACKET_STATE_NOTE, PACKET_CLOCK_REQUEST };
+enum packet_kind {
+    PACKET_MESSAGE,
+    PACKET_FORWARD,
+    PACKET_REPLY,
+    PACKET_STATE_NOTE,
+    PACKET_CLOCK_REQUEST
+};
 static const char *const packet_names[] = {[PACKET_FORWARD] = "forward",
                                            [PACKET_REPLY] = "forward_reply",
                                            [PACKET_STATE_NOTE] = "state_note",
@@ -51,8 +58,8 @@ static bool *connection(struct sim *sim, unsigned a, unsigned b)
     return a < b ? &sim->network.open[a][b] : &sim->network.open[b][a];
 }
 
-/* A node sends on the connection that it opened itself. So a node that has moved hears only those that know its
- * address. */
+/* A node sends on the connection that it opened itself. So a node that has moved hears only those
+ * that know its address. */
 static bool reaches(struct sim_node *node, unsigned to)
 {
     struct sim *sim = node->sim;
@@ -77,8 +84,8 @@ static void trace_packet(struct sim *sim, const struct sim_packet *packet, bool 
     if (packet->kind == PACKET_STATE_NOTE || packet->kind == PACKET_CLOCK_REQUEST) {
         trace_event(sim, TRACE_STATE_NOTE, route, hash, sent);
     } else {
-        trace_event(sim, packet->kind == PACKET_FORWARD ? TRACE_FORWARD : TRACE_FORWARD_REPLY, route,
-                    packet->request_id, sent);
+        trace_event(sim, packet->kind == PACKET_FORWARD ? TRACE_FORWARD : TRACE_FORWARD_REPLY,
+                    route, packet->request_id, sent);
         trace_mix(sim, hash);
     }
     TRACE(sim, sent ? from : to, "%s %s %s %" PRIu64 " %s", sent ? "sends to" : "receives from",
@@ -90,26 +97,33 @@ static void trace_packet(struct sim *sim, const struct sim_packet *packet, bool 
 static void lose(struct sim *sim, struct sim_packet *packet, const char *why)
 {
     COVER(sim, dropped);
-    if (packet->message.type == RAFT_INSTALL_SNAPSHOT && packet->message.install_snapshot.chunk.bytes.size > 0)
+    if (packet->message.type == RAFT_INSTALL_SNAPSHOT &&
+        packet->message.install_snapshot.chunk.bytes.size > 0)
         COVER(sim, chunks_lost);
-    RECORD(sim, &sim->nodes[packet->from], lost, .peer = packet->to, .number = packet->number, .text = why);
+    RECORD(sim, &sim->nodes[packet->from], lost, .peer = packet->to, .number = packet->number,
+           .text = why);
     network_packet_drop(packet);
 }
 
 static size_t payload_size(const struct sim_packet *packet)
 {
     const struct raft_message *message = &packet->message;
-    if (packet->kind == PACKET_STATE_NOTE) return 0; /* notes are sent at each heartbeat, and would fill a link */
+    /* notes are sent at each heartbeat, and would fill a link */
+    if (packet->kind == PACKET_STATE_NOTE) return 0;
     if (message->type == RAFT_INSTALL_SNAPSHOT) return message->install_snapshot.chunk.bytes.size;
-    size_t size = packet->body.size, count = message->type == RAFT_APPEND ? message->append.entry_count : 0;
-    for (size_t i = 0; i < count; i++) size += packet->entries[i].payload.bytes.size;
+    size_t size = packet->body.size,
+           count = message->type == RAFT_APPEND ? message->append.entry_count : 0;
+    for (size_t i = 0; i < count; i++)
+        size += packet->entries[i].payload.bytes.size;
     return size;
 }
 
 static void push_packet(struct sim *sim, struct sim_packet *packet, bool calm)
 {
-    uint64_t delay = draw_between(sim, STREAM_NETWORK, sim->plan.latency_min_us, sim->plan.latency_max_us);
-    if (!packet->message.urgent && !links_carry(sim, packet->from, packet->to, payload_size(packet), &delay)) {
+    uint64_t delay =
+        draw_between(sim, STREAM_NETWORK, sim->plan.latency_min_us, sim->plan.latency_max_us);
+    if (!packet->message.urgent &&
+        !links_carry(sim, packet->from, packet->to, payload_size(packet), &delay)) {
         lose(sim, packet, "queue full");
         return;
     }
@@ -125,22 +139,27 @@ static void dispatch(struct sim *sim, struct sim_packet *packet)
     bool calm = sim->network.calm[packet->from] && sim->network.calm[packet->to];
     trace_packet(sim, packet, true);
     RECORD(sim, &sim->nodes[packet->from], send, .peer = packet->to, .number = packet->number,
-           .message = packet->kind == PACKET_MESSAGE ? &packet->message : NULL, .text = packet_names[packet->kind]);
-    if (sim->network.blocked[packet->from][packet->to] || (!calm && chance(sim, STREAM_NETWORK, sim->plan.drop))) {
+           .message = packet->kind == PACKET_MESSAGE ? &packet->message : NULL,
+           .text = packet_names[packet->kind]);
+    if (sim->network.blocked[packet->from][packet->to] ||
+        (!calm && chance(sim, STREAM_NETWORK, sim->plan.drop))) {
         lose(sim, packet, sim->network.blocked[packet->from][packet->to] ? "cut off" : "dropped");
         return;
     }
-    if (!calm && packet->kind == PACKET_MESSAGE && chance(sim, STREAM_NETWORK, sim->plan.duplicate)) {
+    if (!calm && packet->kind == PACKET_MESSAGE &&
+        chance(sim, STREAM_NETWORK, sim->plan.duplicate)) {
         COVER(sim, duplicated);
-        RECORD(sim, &sim->nodes[packet->from], duplicate, .peer = packet->to, .number = packet->number);
+        RECORD(sim, &sim->nodes[packet->from], duplicate, .peer = packet->to,
+               .number = packet->number);
         packet->references++;
         push_packet(sim, packet, calm);
     }
     push_packet(sim, packet, calm);
 }
 
-static struct sim_packet *packet_new(struct sim_node *from, const struct raft_id *id, enum packet_kind kind,
-                                     size_t entries, const struct raft_message *message)
+static struct sim_packet *packet_new(struct sim_node *from, const struct raft_id *id,
+                                     enum packet_kind kind, size_t entries,
+                                     const struct raft_message *message)
 {
     const struct sim_node *to = node_find(from->sim, id);
     assert(to && to != from);
@@ -148,7 +167,8 @@ static struct sim_packet *packet_new(struct sim_node *from, const struct raft_id
     if (!reaches(from, to->number)) {
         RECORD(from->sim, from, send, .peer = to->number, .number = number, .message = message,
                .text = packet_names[kind]);
-        RECORD(from->sim, from, lost, .peer = to->number, .number = number, .text = "no connection");
+        RECORD(from->sim, from, lost, .peer = to->number, .number = number,
+               .text = "no connection");
         return NULL;
     }
     struct sim_packet *packet = memory_alloc(sizeof *packet + entries * sizeof(struct raft_entry));
@@ -190,7 +210,8 @@ void network_send(struct sim_node *node, const struct raft_message *message)
     dispatch(sim, packet);
 }
 
-void network_forward(void *context, const struct raft_id *to, uint64_t request_id, const struct request *request)
+void network_forward(void *context, const struct raft_id *to, uint64_t request_id,
+                     const struct request *request)
 {
     struct sim_node *node = node_port(context);
     if (!node) return;
@@ -203,7 +224,8 @@ void network_forward(void *context, const struct raft_id *to, uint64_t request_i
     dispatch(node->sim, packet);
 }
 
-void network_forward_reply(void *context, const struct raft_id *to, uint64_t request_id, const struct reply *reply)
+void network_forward_reply(void *context, const struct raft_id *to, uint64_t request_id,
+                           const struct reply *reply)
 {
     struct sim_node *node = node_port(context);
     if (!node) return;
@@ -242,7 +264,8 @@ static void find_wanted(struct sim_node *node)
     for (unsigned n = 0; n < node->sim->plan.nodes; n++) {
         node->wants[n] = false;
         for (size_t i = 0; i < node->peer_count && n != node->number; i++) {
-            if (strcmp(node->peers[i].address, node->sim->nodes[n].address) == 0) node->wants[n] = true;
+            if (strcmp(node->peers[i].address, node->sim->nodes[n].address) == 0)
+                node->wants[n] = true;
         }
     }
 }
@@ -253,8 +276,8 @@ static void hello_later(struct sim_node *node, unsigned to)
     world_push_to(node, delay, EVENT_HELLO, to);
 }
 
-/* An uninitialized host knows only addresses; ids come with the hellos. When this is called again, the host's hello has
- * changed, and is repeated on open connections. */
+/* An uninitialized host knows only addresses; ids come with the hellos. When this is called again,
+ * the host's hello has changed, and is repeated on open connections. */
 void network_peers(void *context, const struct host_peer *peers, size_t count)
 {
     struct sim_node *node = node_port(context);
@@ -276,23 +299,27 @@ void network_move(struct sim_node *node)
     assert(!node->host);
     sim->moved = true;
     node->moves++;
-    snprintf(node->address, sizeof node->address, "10.0.%u.%u:5001", node->moves % 256, node->number + 1);
-    for (unsigned n = 0; n < sim->plan.nodes; n++) find_wanted(&sim->nodes[n]);
+    snprintf(node->address, sizeof node->address, "10.0.%u.%u:5001", node->moves % 256,
+             node->number + 1);
+    for (unsigned n = 0; n < sim->plan.nodes; n++)
+        find_wanted(&sim->nodes[n]);
 }
 
 /* ---- events ---- */
 
 static bool strands(const struct sim *sim, const struct sim_packet *packet)
 {
-    return sim->network.stranded == packet->to && !packet->trickles && packet->kind == PACKET_MESSAGE &&
-           sim->network.blocked[packet->from][packet->to];
+    return sim->network.stranded == packet->to && !packet->trickles &&
+           packet->kind == PACKET_MESSAGE && sim->network.blocked[packet->from][packet->to];
 }
 
 static bool receivable(struct sim *sim, const struct sim_packet *packet)
 {
     const struct sim_node *node = &sim->nodes[packet->to];
     if (!node_up(node) || node->accepted[packet->from] != packet->incarnation) return false;
-    if (sim->plan.cut_in_flight && !packet->trickles && sim->network.blocked[packet->from][packet->to]) return false;
+    if (sim->plan.cut_in_flight && !packet->trickles &&
+        sim->network.blocked[packet->from][packet->to])
+        return false;
     return packet->kind == PACKET_MESSAGE || packet->to_boot_id == node->boot_id;
 }
 
@@ -312,17 +339,25 @@ void network_on_deliver(struct sim *sim, struct sim_event *event)
     }
     trace_packet(sim, packet, false);
     RECORD(sim, &sim->nodes[packet->from], receive, .peer = packet->to, .number = packet->number);
-    if (packet->to_boot_id != node->boot_id || packet->from_boot_id != sim->nodes[packet->from].boot_id)
+    if (packet->to_boot_id != node->boot_id ||
+        packet->from_boot_id != sim->nodes[packet->from].boot_id)
         COVER(sim, across_restarts);
-    struct identity from = {.incarnation = packet->incarnation, .cluster = node->heard_cluster[packet->from]};
+    struct identity from = {.incarnation = packet->incarnation,
+                            .cluster = node->heard_cluster[packet->from]};
     memcpy(from.id, sim->nodes[packet->from].id.text, sizeof from.id);
     node_enter(node);
     switch (packet->kind) {
     case PACKET_MESSAGE: check_delivery(node, &from, &packet->message); break;
-    case PACKET_FORWARD: host_forwarded(node->host, &from, packet->request_id, &packet->request); break;
-    case PACKET_REPLY: host_forward_reply(node->host, &from, packet->request_id, &packet->reply); break;
+    case PACKET_FORWARD:
+        host_forwarded(node->host, &from, packet->request_id, &packet->request);
+        break;
+    case PACKET_REPLY:
+        host_forward_reply(node->host, &from, packet->request_id, &packet->reply);
+        break;
     case PACKET_CLOCK_REQUEST: host_receive_clock_request(node->host, &from); break;
-    case PACKET_STATE_NOTE: host_receive_state_note(node->host, &from, buffer_slice(&packet->body)); break;
+    case PACKET_STATE_NOTE:
+        host_receive_state_note(node->host, &from, buffer_slice(&packet->body));
+        break;
     }
     node_leave(node);
     network_packet_drop(packet);
@@ -341,11 +376,12 @@ static void notify_lost(struct sim_node *node, unsigned other)
     node_leave(node);
 }
 
-/* Nodes that learn of refused connections seldom compete for votes. So in a third of the seeds they do not, and only
- * the election timeouts decide. */
+/* Nodes that learn of refused connections seldom compete for votes. So in a third of the seeds they
+ * do not, and only the election timeouts decide. */
 static bool hides_refusals(const struct sim *sim)
 {
-    return !sim->options.manual && sim->plan.weight[FAULT_refuse] == 0 && sim->options.seed % 2 == 1;
+    return !sim->options.manual && sim->plan.weight[FAULT_refuse] == 0 &&
+           sim->options.seed % 2 == 1;
 }
 
 static void notify_gone(struct sim_node *node, const struct sim_node *peer)
@@ -360,7 +396,8 @@ static void notify_gone(struct sim_node *node, const struct sim_node *peer)
         COVER(sim, leaders_thought_gone);
     else
         COVER(sim, leaders_gone);
-    if (settings->leases) node->watch.bound_us = node->watch.heard_us + settings->election_timeout_ms * 1000;
+    if (settings->leases)
+        node->watch.bound_us = node->watch.heard_us + settings->election_timeout_ms * 1000;
     TRACE(sim, node, "is refused a connection by %s", peer->id.text);
     node_enter(node);
     host_peer_gone(node->host, &peer->id);
@@ -395,9 +432,10 @@ static bool say_hello(struct sim_node *from, struct sim_node *to)
     node_leave(to);
     buffer_deinit(&configuration);
     trace_event(sim, TRACE_HELLO, from->number << 8 | to->number, hello.identity.cluster, code);
-    TRACE(sim, to, "hears hello of %s cluster %" PRIx64 ": %s %s", from->id.text, hello.identity.cluster,
-          error_name(code), code == ERROR_OK ? "" : error.text);
-    RECORD(sim, to, hello, .peer = from->number, .text = code == ERROR_OK ? "accepted" : error.text);
+    TRACE(sim, to, "hears hello of %s cluster %" PRIx64 ": %s %s", from->id.text,
+          hello.identity.cluster, error_name(code), code == ERROR_OK ? "" : error.text);
+    RECORD(sim, to, hello, .peer = from->number,
+           .text = code == ERROR_OK ? "accepted" : error.text);
     if (code == ERROR_OK) return true;
     COVER(sim, hellos_refused);
     if (node_up(from)) {
@@ -416,8 +454,8 @@ static void notice_loss_later(struct sim *sim, unsigned number, unsigned other)
     world_push_to(node, draw_between(sim, STREAM_NETWORK, 100, 5000), EVENT_PEER_LOST, other);
 }
 
-/* Both nodes send a hello. If the second one is refused, or the connection is cut in between, the first is void,
- * too. */
+/* Both nodes send a hello. If the second one is refused, or the connection is cut in between, the
+ * first is void, too. */
 static bool handshake(struct sim *sim, struct sim_node *a, struct sim_node *b)
 {
     notify_lost(a, b->number);
@@ -444,8 +482,8 @@ static void dial(struct sim_node *node, unsigned to, uint64_t delay_us)
     world_push_to(node, delay_us, EVENT_CONNECT, to);
 }
 
-/* The address of a dead process refuses connections. In every third crash the whole machine is down, and answers
- * nothing. */
+/* The address of a dead process refuses connections. In every third crash the whole machine is
+ * down, and answers nothing. */
 static bool refuses(const struct sim *sim, const struct sim_node *peer, unsigned caller)
 {
     if (sim->world.now_us < sim->network.refused_until_us[peer->number][caller]) return true;
@@ -462,22 +500,25 @@ void network_on_connect(struct sim *sim, struct sim_event *event)
     node->dialing[to] = false;
     if (!node->wants[to] || *connection(sim, node->number, to)) return;
     uint64_t again = draw_between(sim, STREAM_NETWORK, 3000, 3000 + sim->plan.election_us / 2);
-    bool way = !node_paused(node) && !sim->network.blocked[node->number][to] && !sim->network.blocked[to][node->number];
+    bool way = !node_paused(node) && !sim->network.blocked[node->number][to] &&
+               !sim->network.blocked[to][node->number];
     bool refused = way && refuses(sim, peer, node->number);
     bool reachable = way && !refused && node_up(peer) && !node_paused(peer);
     if (refused && !hides_refusals(sim)) notify_gone(node, peer);
     if (reachable && handshake(sim, node, peer)) return;
-    if (node_up(node) && node->boot_id == event->boot_id) dial(node, to, reachable ? again * 4 : again);
+    if (node_up(node) && node->boot_id == event->boot_id)
+        dial(node, to, reachable ? again * 4 : again);
 }
 
-/* A repeated hello has no order relative to other packets. It waits while the connection is blocked, and is dropped
- * once the connection breaks. */
+/* A repeated hello has no order relative to other packets. It waits while the connection is
+ * blocked, and is dropped once the connection breaks. */
 void network_on_hello(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
     unsigned to = (unsigned)event->number;
     if (!*connection(sim, node->number, to)) return;
-    if (sim->network.blocked[node->number][to] || node_paused(node) || node_paused(&sim->nodes[to])) {
+    if (sim->network.blocked[node->number][to] || node_paused(node) ||
+        node_paused(&sim->nodes[to])) {
         hello_later(node, to);
         return;
     }
@@ -494,8 +535,10 @@ void network_packet_drop(void *memory)
     struct sim_packet *packet = memory;
     if (--packet->references > 0) return;
     size_t count = packet->message.type == RAFT_APPEND ? packet->message.append.entry_count : 0;
-    for (size_t i = 0; i < count; i++) raft_entry_drop(&packet->entries[i]);
-    if (packet->message.type == RAFT_INSTALL_SNAPSHOT) blob_unref(packet->message.install_snapshot.chunk.blob);
+    for (size_t i = 0; i < count; i++)
+        raft_entry_drop(&packet->entries[i]);
+    if (packet->message.type == RAFT_INSTALL_SNAPSHOT)
+        blob_unref(packet->message.install_snapshot.chunk.blob);
     buffer_deinit(&packet->body);
     memory_free(packet);
 }
@@ -516,7 +559,8 @@ void network_break(struct sim *sim, unsigned a, unsigned b)
 
 void network_refuse(struct sim *sim, unsigned a, unsigned b, uint64_t length_us)
 {
-    sim->network.refused_until_us[a][b] = sim->network.refused_until_us[b][a] = sim->world.now_us + length_us;
+    sim->network.refused_until_us[a][b] = sim->network.refused_until_us[b][a] =
+        sim->world.now_us + length_us;
     network_break(sim, a, b);
 }
 

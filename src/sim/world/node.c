@@ -1,9 +1,10 @@
 /*
- * One server: a real host between virtual ports. A process begins at START with what is on the disk, and ends in a
- * crash, a stop or a fatal error; only the disk survives.
+ * One server: a real host between virtual ports. A process begins at START with what is on the
+ * disk, and ends in a crash, a stop or a fatal error; only the disk survives.
  *
- * A crash can happen between any two port calls. It is armed with a count; from that call on the ports do nothing, as
- * if the process had ended while carrying out its effects. What the host computes after that is ignored.
+ * A crash can happen between any two port calls. It is armed with a count; from that call on the
+ * ports do nothing, as if the process had ended while carrying out its effects. What the host
+ * computes after that is ignored.
  */
 #include "sim/internal.h"
 
@@ -66,7 +67,8 @@ static void end_process(struct sim_node *node)
     if (sim->extension) sim->extension->process_ended(node);
     bool removed = node->stopped && !node->stopping;
     if (removed) operators_retire(node);
-    node->dying = node->stopping = node->stopped = node->turn_scheduled = node->expects_fatal = false;
+    node->dying = node->stopping = node->stopped = node->turn_scheduled = node->expects_fatal =
+        false;
     node->crash_after = 0;
     node->paused_until_us = 0;
     node->timer_generation++;
@@ -89,8 +91,8 @@ void node_start_after(struct sim_node *node, uint64_t delay_us)
     world_push_to(node, delay_us, EVENT_START, 0);
 }
 
-/* A process may start after a reboot, where the monotonic clock begins at another value. The clock's rate belongs to
- * the machine. */
+/* A process may start after a reboot, where the monotonic clock begins at another value. The
+ * clock's rate belongs to the machine. */
 static void begin_clock(struct sim_node *node)
 {
     struct sim *sim = node->sim;
@@ -108,7 +110,8 @@ static uint64_t port_now_us(void *context)
 {
     struct sim_node *node = context;
     struct sim *sim = node->sim;
-    if (sim->plan.reading_clock_us > 0) node->clock_spent_us += draw(sim, STREAM_NODES, sim->plan.reading_clock_us + 1);
+    if (sim->plan.reading_clock_us > 0)
+        node->clock_spent_us += draw(sim, STREAM_NODES, sim->plan.reading_clock_us + 1);
     return node_clock_us(node);
 }
 
@@ -139,8 +142,9 @@ static void port_persist(void *context, const struct raft_persist *persist)
     trace_event(node->sim, TRACE_PERSIST, node->number, persist->sequence, persist->truncate_from);
     trace_mix(node->sim, persist->entry_count);
     TRACE(node->sim, node, "persist %" PRIu64 ": %s%s truncate %" PRIu64 " +%zu", persist->sequence,
-          persist->has_hard_state ? "term and vote " : "", persist->has_hard_state ? persist->hard_state.vote.text : "",
-          persist->truncate_from, persist->entry_count);
+          persist->has_hard_state ? "term and vote " : "",
+          persist->has_hard_state ? persist->hard_state.vote.text : "", persist->truncate_from,
+          persist->entry_count);
     RECORD(node->sim, node, persist, .number = persist->sequence,
            .values = {persist->truncate_from, persist->entry_count, persist->has_hard_state});
     check_persist(node, persist);
@@ -162,7 +166,8 @@ static void port_snapshot(void *context, const struct host_snapshot_job *job)
 {
     struct sim_node *node = node_port(context);
     if (!node) return;
-    trace_event(node->sim, TRACE_SNAPSHOT, node->number, (uint64_t)job->kind << 32 | job->token, job->meta.index);
+    trace_event(node->sim, TRACE_SNAPSHOT, node->number, (uint64_t)job->kind << 32 | job->token,
+                job->meta.index);
     trace_mix(node->sim, job->offset ^ job->up_to << 20);
     check_snapshot_job(node, job);
     disk_note_snapshot(node, job);
@@ -182,7 +187,8 @@ static void port_consistency(void *context, enum host_consistency consistency)
     if (node) node->disk.consistency = consistency;
 }
 
-/* The delay is one microsecond more than the clock's rate gives, so that rounding never makes the timer early. */
+/* The delay is one microsecond more than the clock's rate gives, so that rounding never makes the
+ * timer early. */
 static void set_timer(struct sim_node *node)
 {
     uint64_t now = node_clock_us(node), at_us = node->timer_at_us;
@@ -211,13 +217,16 @@ static void port_reply(void *context, uint64_t request_id, const struct reply *r
         clients_reply(node, request_id, reply);
 }
 
-static void port_role(void *context, enum raft_role role, raft_term term, const struct raft_id *leader)
+static void port_role(void *context, enum raft_role role, raft_term term,
+                      const struct raft_id *leader)
 {
     struct sim_node *node = node_port(context);
     if (!node) return;
     trace_event(node->sim, TRACE_ROLE, node->number, (uint64_t)role, term);
-    TRACE(node->sim, node, "is %s of term %" PRIu64 ", leader %s", raft_role_name(role), term, leader->text);
-    RECORD(node->sim, node, role, .peer = record_node_number(node->sim, leader) - 1, .number = term, .values = {role});
+    TRACE(node->sim, node, "is %s of term %" PRIu64 ", leader %s", raft_role_name(role), term,
+          leader->text);
+    RECORD(node->sim, node, role, .peer = record_node_number(node->sim, leader) - 1, .number = term,
+           .values = {role});
     check_role(node, role, term);
 }
 
@@ -228,8 +237,8 @@ static void port_loaded(void *context, struct slice bundle, struct slice config)
     if (node && node->front) node->sim->options.front->loaded(node->front, bundle, config);
 }
 
-/* A host stops when all its writes are done, unless that takes longer than the stop timeout. A host that stops without
- * being asked was removed from the cluster. */
+/* A host stops when all its writes are done, unless that takes longer than the stop timeout. A host
+ * that stops without being asked was removed from the cluster. */
 static void port_stopped(void *context)
 {
     struct sim_node *node = node_port(context);
@@ -247,8 +256,8 @@ static void port_stopped(void *context)
     node->stopped = true;
 }
 
-/* A host may give up after a failed write, or when it is refused while joining: its previous incarnation is still a
- * member, or a policy rejects it. Any other fatal error is a bug. */
+/* A host may give up after a failed write, or when it is refused while joining: its previous
+ * incarnation is still a member, or a policy rejects it. Any other fatal error is a bug. */
 static void port_fatal(void *context, const struct error *error)
 {
     struct sim_node *node = context;
@@ -259,11 +268,12 @@ static void port_fatal(void *context, const struct error *error)
     if (error->code == ERROR_CORRUPT) node->refused = true;
     bool exhausted = node->machine.fsm && fsm_exhausted(node->machine.fsm);
     if (exhausted) COVER(node->sim, fsm_exhausted);
-    bool damaged = error->code == ERROR_INTERNAL && node->machine.damaged; /* the only voter cannot be repaired */
-    bool turned_away =
-        error->code == ERROR_WIPED && node->spare && node->previous_count > 0 && !node->disk.configuration;
-    bool refused = error->code == ERROR_MEMBERSHIP_DENIED && node->spare && !node->disk.configuration &&
-                   node->sim->plan.policy != SIM_POLICY_NONE;
+    /* the only voter cannot be repaired */
+    bool damaged = error->code == ERROR_INTERNAL && node->machine.damaged;
+    bool turned_away = error->code == ERROR_WIPED && node->spare && node->previous_count > 0 &&
+                       !node->disk.configuration;
+    bool refused = error->code == ERROR_MEMBERSHIP_DENIED && node->spare &&
+                   !node->disk.configuration && node->sim->plan.policy != SIM_POLICY_NONE;
     if (!node->expects_fatal && !damaged && !exhausted && !turned_away && !refused)
         violate(node->sim, node, "fatal", "%s: %s", error_name(error->code), error->text);
     node->dying = true;
@@ -275,7 +285,8 @@ static void port_event(void *context, enum event_type type, struct slice data)
     struct sim_node *node = context;
     if (node->front) node->sim->options.front->event(node->front, type, data);
     if (type == EVENT_DIVERGENCE && !node->dying)
-        violate(node->sim, node, "divergence_true", "reports a divergence, although its state is right");
+        violate(node->sim, node, "divergence_true",
+                "reports a divergence, although its state is right");
 }
 
 static void port_log(void *context, enum log_level level, const char *text)
@@ -325,17 +336,20 @@ void node_on_start(struct sim *sim, struct sim_event *event)
     }
     COVER(sim, starts);
     trace_event(sim, TRACE_START, node->number, node->boot_id, node->disk.log.count);
-    TRACE(sim, node, "starts (boot %u), term %" PRIu64 ", log %zu", node->boot_id, node->disk.hard_state.term,
-          node->disk.log.count);
+    TRACE(sim, node, "starts (boot %u), term %" PRIu64 ", log %zu", node->boot_id,
+          node->disk.hard_state.term, node->disk.log.count);
     RECORD(node->sim, node, start, .number = node->boot_id,
            .values = {node->disk.hard_state.term, node->disk.log.count});
 
     const char *peers[SIM_NODES_MAX], *join[SIM_NODES_MAX];
-    for (unsigned n = 0; n < sim->plan.nodes; n++) peers[n] = sim->nodes[n].address;
+    for (unsigned n = 0; n < sim->plan.nodes; n++)
+        peers[n] = sim->nodes[n].address;
     /* A member may start without --peers. */
     bool listed = !node->spare && (!node->disk.configuration || chance(sim, STREAM_NODES, 500));
-    unsigned join_count = node->spare ? operators_join_addresses(node, join) : 0, peer_count = sim->plan.founders;
-    if (sim->moved && node->disk.configuration) { /* a member is started with the present addresses */
+    unsigned join_count = node->spare ? operators_join_addresses(node, join) : 0,
+             peer_count = sim->plan.founders;
+    if (sim->moved && node->disk.configuration) {
+        /* a member is started with the present addresses */
         listed = true;
         join_count = 0;
         peer_count = sim->plan.nodes;
@@ -445,7 +459,8 @@ void node_enter(struct sim_node *node)
     node->inside = true;
 }
 
-/* A turn runs at once or a little later, so that several events may share one, as on a real loop. */
+/* A turn runs at once or a little later, so that several events may share one, as on a real
+ * loop. */
 void node_leave(struct sim_node *node)
 {
     struct sim *sim = node->sim;
@@ -504,7 +519,8 @@ struct sim_node *node_leading(struct sim *sim)
     return leader;
 }
 
-struct sim_node *node_draw(struct sim *sim, enum sim_stream stream, bool (*suits)(const struct sim_node *node))
+struct sim_node *node_draw(struct sim *sim, enum sim_stream stream,
+                           bool (*suits)(const struct sim_node *node))
 {
     struct sim_node *found[SIM_NODES_MAX];
     size_t count = 0;

@@ -21,19 +21,20 @@ struct sim_node {
     bool dying;          /* it has crashed during a call, so its ports do nothing any more */
     bool stopping, stopped;
     uint64_t stop_began_us; /* on its own clock */
-    bool refused;           /* it gave up rather than follow a leader that lacks committed entries */
-    bool held;              /* it stays down: START does nothing */
-    bool wiped;             /* it has lost its data for good */
-    bool abandoned;         /* its data is damaged, so it counts as wiped and stays down */
-    bool spare;             /* it starts with --join: it is not a first member, or no longer one */
-    bool idle;              /* it is a spare that was never started: START does nothing */
+    bool refused;   /* it gave up rather than follow a leader that lacks committed entries */
+    bool held;      /* it stays down: START does nothing */
+    bool wiped;     /* it has lost its data for good */
+    bool abandoned; /* its data is damaged, so it counts as wiped and stays down */
+    bool spare;     /* it starts with --join: it is not a first member, or no longer one */
+    bool idle;      /* it is a spare that was never started: START does nothing */
     bool restarts_at_once;
     uint64_t crash_after; /* port calls until it crashes; 0: no crash is due */
     uint64_t paused_until_us;
     bool expects_fatal; /* its disk or its machine has failed, so the process must end */
     /* The node's monotonic clock shows base + (now - born) * rate / 10^6 + spent. */
     uint64_t clock_base_us, clock_born_us, clock_rate_ppm, clock_spent_us;
-    uint64_t usual_rate_ppm, rate_change; /* the rate that the clock returns to; a count of its changes */
+    /* the rate that the clock returns to; a count of its changes */
+    uint64_t usual_rate_ppm, rate_change;
     int64_t wall_offset_ms;
     uint64_t timer_generation, timer_at_us; /* on its own clock; 0: no timer is set */
     bool turn_scheduled;
@@ -44,14 +45,16 @@ struct sim_node {
     struct sim_machine machine;
     unsigned app; /* the version that its host reports (versions_add); 0: none */
     struct sim_disk disk;
-    struct sim_incarnation *previous; /* earlier incarnations, oldest first: what they had durable still counts */
+    /* earlier incarnations, oldest first: what they had durable still counts */
+    struct sim_incarnation *previous;
     size_t previous_count;
     struct host_peer *peers; /* the addresses that its host wants to be connected with */
     size_t peer_count;
-    bool wants[SIM_NODES_MAX];             /* the nodes at those addresses */
-    bool dialing[SIM_NODES_MAX];           /* a CONNECT is scheduled */
-    bool loss_pending[SIM_NODES_MAX];      /* a connection broke, and the node has not noticed yet */
-    uint64_t accepted[SIM_NODES_MAX];      /* the incarnation whose hello this process has accepted; 0: none */
+    bool wants[SIM_NODES_MAX];        /* the nodes at those addresses */
+    bool dialing[SIM_NODES_MAX];      /* a CONNECT is scheduled */
+    bool loss_pending[SIM_NODES_MAX]; /* a connection broke, and the node has not noticed yet */
+    /* the incarnation whose hello this process has accepted; 0: none */
+    uint64_t accepted[SIM_NODES_MAX];
     uint64_t heard_cluster[SIM_NODES_MAX]; /* the cluster id in that hello */
     struct sim_watch watch;
     uint64_t earlier_steps; /* the raft_step calls of its earlier processes */
@@ -62,26 +65,32 @@ void node_deinit(struct sim_node *node);
 void node_start_after(struct sim_node *node, uint64_t delay_us);
 bool node_up(const struct sim_node *node);
 bool node_paused(const struct sim_node *node);
-/* These two enclose every call of the host. node_leave runs the checks, and ends the turn or the process. */
+/* These two enclose every call of the host. node_leave runs the checks, and ends the turn or the
+ * process. */
 void node_enter(struct sim_node *node);
 void node_leave(struct sim_node *node);
-/* Begins a port call. Returns the node, or null once its process has crashed, which may happen at this call. */
+/* Begins a port call. Returns the node, or null once its process has crashed, which may happen at
+ * this call. */
 struct sim_node *node_port(void *context);
-void node_crash(struct sim_node *node); /* at once, outside a call; does nothing if the node is down */
+/* at once, outside a call; does nothing if the node is down */
+void node_crash(struct sim_node *node);
 uint64_t node_clock_us(const struct sim_node *node);
-void node_clock_rate(struct sim_node *node, uint64_t rate_ppm);        /* from now on; 0: the usual rate */
+void node_clock_rate(struct sim_node *node, uint64_t rate_ppm); /* from now on; 0: the usual rate */
 struct sim_node *node_find(struct sim *sim, const struct raft_id *id); /* null: none */
-struct sim_node *node_leading(struct sim *sim);                        /* the leader of the highest term; null: none */
+struct sim_node *node_leading(struct sim *sim); /* the leader of the highest term; null: none */
 /* Draws one of the nodes that `suits` accepts. If there is none, returns null and draws nothing. */
-struct sim_node *node_draw(struct sim *sim, enum sim_stream stream, bool (*suits)(const struct sim_node *node));
-struct raft_status node_status(const struct sim_node *node); /* the node must be up and initialized */
+struct sim_node *node_draw(struct sim *sim, enum sim_stream stream,
+                           bool (*suits)(const struct sim_node *node));
+/* the node must be up and initialized */
+struct raft_status node_status(const struct sim_node *node);
 
 /* ---- long_calls.c ---- */
 
-/* Returns whether a call of the machine returns TIMEOUT without being made. `entry` is null for a query. */
+/* Returns whether a call of the machine returns TIMEOUT without being made. `entry` is null for a
+ * query. */
 bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entry, bool deploys);
 void long_calls_start(void *context, void (*run)(void *job), void *job); /* host_ports.background */
-void long_calls_wait(void *context);                                     /* host_ports.background_wait */
+void long_calls_wait(void *context); /* host_ports.background_wait */
 
 /* ---- selects.c ---- */
 
@@ -106,27 +115,31 @@ struct sim_link {
 };
 
 struct sim_network {
-    struct sim_link links[SIM_NODES_MAX][SIM_NODES_MAX];     /* [from][to] */
-    bool open[SIM_NODES_MAX][SIM_NODES_MAX];                 /* connections between processes: [lower][higher] */
-    bool blocked[SIM_NODES_MAX][SIM_NODES_MAX];              /* [from][to] */
-    uint64_t refused_until_us[SIM_NODES_MAX][SIM_NODES_MAX]; /* connections are refused, although both nodes run */
-    unsigned stranded;        /* the node whose incoming packets are delayed, not lost; SIM_NOBODY: none */
+    struct sim_link links[SIM_NODES_MAX][SIM_NODES_MAX]; /* [from][to] */
+    bool open[SIM_NODES_MAX][SIM_NODES_MAX];    /* connections between processes: [lower][higher] */
+    bool blocked[SIM_NODES_MAX][SIM_NODES_MAX]; /* [from][to] */
+    /* connections are refused, although both nodes run */
+    uint64_t refused_until_us[SIM_NODES_MAX][SIM_NODES_MAX];
+    unsigned stranded; /* the node whose incoming packets are delayed, not lost; SIM_NOBODY: none */
     uint64_t partition;       /* counts partitions, so that each heal ends its own */
     bool calm[SIM_NODES_MAX]; /* nothing is lost, duplicated or late between two calm nodes */
 };
 
 /* The ports of host/host.h. A context is a node. */
 void network_send(struct sim_node *node, const struct raft_message *message);
-void network_forward(void *context, const struct raft_id *to, uint64_t request_id, const struct request *request);
-void network_forward_reply(void *context, const struct raft_id *to, uint64_t request_id, const struct reply *reply);
+void network_forward(void *context, const struct raft_id *to, uint64_t request_id,
+                     const struct request *request);
+void network_forward_reply(void *context, const struct raft_id *to, uint64_t request_id,
+                           const struct reply *reply);
 void network_send_state_note(void *context, const struct raft_id *to, struct slice note);
 void network_send_clock_request(void *context, const struct raft_id *to);
 void network_peers(void *context, const struct host_peer *peers, size_t count);
 
-void network_packet_drop(void *packet);                                           /* the data of a DELIVER event */
-void network_break(struct sim *sim, unsigned a, unsigned b);                      /* both notice after a while */
-void network_refuse(struct sim *sim, unsigned a, unsigned b, uint64_t length_us); /* also refuses new connections */
-void network_heal(struct sim *sim, unsigned a, unsigned b);                       /* unblocks both directions */
+void network_packet_drop(void *packet);                      /* the data of a DELIVER event */
+void network_break(struct sim *sim, unsigned a, unsigned b); /* both notice after a while */
+/* also refuses new connections */
+void network_refuse(struct sim *sim, unsigned a, unsigned b, uint64_t length_us);
+void network_heal(struct sim *sim, unsigned a, unsigned b); /* unblocks both directions */
 void network_node_died(struct sim_node *node);
 void network_move(struct sim_node *node);      /* gives a node that is down another address */
 void network_dial_soon(struct sim_node *node); /* dials every wanted node without a connection */
@@ -134,16 +147,20 @@ void network_dial_soon(struct sim_node *node); /* dials every wanted node withou
 /* ---- links.c ---- */
 
 void links_draw(struct sim *sim);
-/* Puts a packet with that payload on a link, and adds the time that it waits and travels to its latency in *delay_us.
- * Returns false if the sender's queue is full, and the packet is lost. */
+/* Puts a packet with that payload on a link, and adds the time that it waits and travels to its
+ * latency in *delay_us. Returns false if the sender's queue is full, and the packet is lost. */
 bool links_carry(struct sim *sim, unsigned from, unsigned to, size_t bytes, uint64_t *delay_us);
-void links_reset(struct sim *sim, unsigned a, unsigned b);      /* a new connection begins with empty queues */
-uint64_t links_slowest_us(const struct sim *sim, size_t bytes); /* how long these bytes take on the slowest link */
+/* a new connection begins with empty queues */
+void links_reset(struct sim *sim, unsigned a, unsigned b);
+/* how long these bytes take on the slowest link */
+uint64_t links_slowest_us(const struct sim *sim, size_t bytes);
 
 /* ---- policy.c ---- */
 
 void policy_draw(struct sim *sim, bool operated);
-bool policy_is_own(const struct sim *sim); /* Is the app's own policy at work? It may refuse servers. */
-void policy_note(void *context, uint64_t request_id, struct slice view); /* the port; it answers later */
+/* Is the app's own policy at work? It may refuse servers. */
+bool policy_is_own(const struct sim *sim);
+/* the port; it answers later */
+void policy_note(void *context, uint64_t request_id, struct slice view);
 
 #endif

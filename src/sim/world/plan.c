@@ -1,7 +1,8 @@
 /*
- * What a seed draws before the run: cluster size, limits, latencies, and how often each fault strikes. This is swarm
- * testing: every seed leaves out most faults and exaggerates some, so that no fault hides another. Limits are small, so
- * that windows fill, log caches overflow and queues refuse all the time.
+ * What a seed draws before the run: cluster size, limits, latencies, and how often each fault
+ * strikes. This is swarm testing: every seed leaves out most faults and exaggerates some, so that
+ * no fault hides another. Limits are small, so that windows fill, log caches overflow and queues
+ * refuse all the time.
  */
 #include "sim/internal.h"
 
@@ -9,7 +10,8 @@
 
 #define APP_ELECTION_FACTOR 5
 #define NEVER               (UINT64_C(1) << 40) /* bytes of log before a snapshot is taken */
-#define DISK_OVERHEAD       16384               /* bytes: several of the largest entries, as with the real store */
+/* bytes: several of the largest entries, as with the real store */
+#define DISK_OVERHEAD 16384
 
 #define ONE_OF(sim, ...) DRAW_ONE(sim, STREAM_PLAN, __VA_ARGS__)
 
@@ -18,10 +20,12 @@
 #define FREQUENT_WEIGHT 100 /* the weights of a seed's other faults add up to about 40 */
 #define SLUGGISH        150 /* permille of the seeds: one disk is much slower than the others */
 #define DEPLOYING       250 /* permille of the seeds: somebody deploys other versions of the app */
-#define SETTING_CLOCKS  250 /* permille of the seeds: somebody sets wall clocks to another day or year */
-#define LONG_CALLS      250 /* permille of the seeds: some commands and queries take long */
-#define SMALL_DISKS     150 /* permille of the seeds: disks are hardly larger than the nodes need */
-#define MIXED           300 /* permille of the seeds: nodes' own settings differ, and change with each restart */
+/* permille of the seeds: somebody sets wall clocks to another day or year */
+#define SETTING_CLOCKS 250
+#define LONG_CALLS     250 /* permille of the seeds: some commands and queries take long */
+#define SMALL_DISKS    150 /* permille of the seeds: disks are hardly larger than the nodes need */
+/* permille of the seeds: nodes' own settings differ, and change with each restart */
+#define MIXED 300
 
 static const struct {
     const char *name;
@@ -107,8 +111,8 @@ static void draw_settings(struct sim *sim)
     struct settings *settings = &sim->plan.settings;
     settings_init(settings);
     uint64_t election_ms = ONE_OF(sim, 20, 50, 100, 300);
-    /* Apps use time (leases, expiry), so theirs passes at a realistic pace. Nearly all else is drawn in election
-     * timeouts. */
+    /* Apps use time (leases, expiry), so theirs passes at a realistic pace. Nearly all else is
+     * drawn in election timeouts. */
     if (sim->options.workload) election_ms *= APP_ELECTION_FACTOR;
     sim->plan.election_us = election_ms * 1000;
     settings->election_timeout_ms = election_ms;
@@ -123,16 +127,18 @@ static void draw_settings(struct sim *sim)
     settings->waiting_requests_max = ONE_OF(sim, 2, 100000, 100000);
 }
 
-/* Snapshots range from one every few entries to none at all. An app's state is larger than that of the extension's
- * machine, so it is sent in larger chunks, or a transfer would outlast the run. */
+/* Snapshots range from one every few entries to none at all. An app's state is larger than that of
+ * the extension's machine, so it is sent in larger chunks, or a transfer would outlast the run. */
 static void draw_snapshots(struct sim *sim)
 {
     struct settings *settings = &sim->plan.settings;
     bool app = sim->options.bundle.size > 0;
-    settings->snapshot_log_bytes = DRAW_ONE(sim, STREAM_SNAPSHOTS, 1, 500, 2000, 2000, 10000, 50000, NEVER, NEVER);
+    settings->snapshot_log_bytes =
+        DRAW_ONE(sim, STREAM_SNAPSHOTS, 1, 500, 2000, 2000, 10000, 50000, NEVER, NEVER);
     settings->trailing_entries = DRAW_ONE(sim, STREAM_SNAPSHOTS, 0, 0, 1, 5, 20, 1000);
     settings->trailing_bytes = DRAW_ONE(sim, STREAM_SNAPSHOTS, 0, 300, 2000, 67108864, 67108864);
-    settings->snapshot_chunk_bytes = DRAW_ONE(sim, STREAM_SNAPSHOTS, 16, 100, 400, 262144) * (app ? 20 : 1);
+    settings->snapshot_chunk_bytes =
+        DRAW_ONE(sim, STREAM_SNAPSHOTS, 16, 100, 400, 262144) * (app ? 20 : 1);
     sim->plan.snapshot_block = (uint32_t)DRAW_ONE(sim, STREAM_SNAPSHOTS, 50, 300, 65536);
     sim->plan.snapshot_step = (size_t)DRAW_ONE(sim, STREAM_SNAPSHOTS, 8, 64, 64, 64, 1000);
     settings->snapshot_window = DRAW_ONE(sim, STREAM_SNAPSHOTS, 1, 2, 8);
@@ -153,8 +159,9 @@ static void draw_network(struct sim *sim)
     plan->cut_in_flight = chance(sim, STREAM_PLAN, 500);
 }
 
-/* A lease is as good as the bound on the clocks' rates. So with leases, reading a clock takes no time, and no clock
- * runs faster or slower than the bound, which is the clocks' drift or twice that. */
+/* A lease is as good as the bound on the clocks' rates. So with leases, reading a clock takes no
+ * time, and no clock runs faster or slower than the bound, which is the clocks' drift or twice
+ * that. */
 static void draw_leases(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
@@ -169,7 +176,8 @@ static void draw_disk_and_nodes(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
     plan->write_min_us = draw_between(sim, STREAM_PLAN, 20, 200);
-    plan->write_max_us = plan->write_min_us + draw(sim, STREAM_PLAN, plan->election_us / ONE_OF(sim, 3, 8, 8, 50));
+    plan->write_max_us =
+        plan->write_min_us + draw(sim, STREAM_PLAN, plan->election_us / ONE_OF(sim, 3, 8, 8, 50));
     plan->report_max_us = ONE_OF(sim, 0, 20, plan->election_us / 20);
     plan->slow_write = (unsigned)ONE_OF(sim, 0, 0, 10, 100);
     plan->store_dies = (unsigned)ONE_OF(sim, 0, 1, 5);
@@ -203,7 +211,9 @@ static void draw_faults(struct sim *sim, bool operated)
     plan->fault_min_us = plan->election_us / 8;
     plan->fault_max_us = plan->election_us * draw_between(sim, STREAM_PLAN, 1, 5);
     for (unsigned i = 0; i < FAULTS; i++) {
-        enum sim_stream stream = i == FAULT_snapshot ? STREAM_SNAPSHOTS : i >= FAULT_move ? STREAM_MOVES : STREAM_PLAN;
+        enum sim_stream stream = i == FAULT_snapshot ? STREAM_SNAPSHOTS
+                                 : i >= FAULT_move   ? STREAM_MOVES
+                                                     : STREAM_PLAN;
         if (i == FAULT_blackout) stream = STREAM_BLACKOUTS;
         bool in = chance(sim, stream, faults[i].in_seed);
         uint64_t weight = draw_between(sim, stream, 1, faults[i].weight_max);
@@ -246,8 +256,8 @@ static void draw_sluggish(struct sim *sim)
     plan->settings.slow_disk_ms = longer_us / 1000;
 }
 
-/* An app's workload does not expect its commands to be refused, so it gets small disks only if it asks for them. A run
- * that copies data folders takes no snapshots. */
+/* An app's workload does not expect its commands to be refused, so it gets small disks only if it
+ * asks for them. A run that copies data folders takes no snapshots. */
 static void draw_capacity(struct sim *sim)
 {
     const struct sim_options *options = &sim->options;
@@ -256,7 +266,8 @@ static void draw_capacity(struct sim *sim)
     if (some && options->disk == SIM_DISK_MODEL) sim->plan.disk_overhead = DISK_OVERHEAD;
 }
 
-/* In half of the seeds that set wall clocks, only those of a minority of the first members are wrong. */
+/* In half of the seeds that set wall clocks, only those of a minority of the first members are
+ * wrong. */
 static void draw_clocks(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
@@ -269,15 +280,18 @@ static void draw_clocks(struct sim *sim)
 static void draw_long_calls(struct sim *sim)
 {
     const struct sim_options *options = &sim->options;
-    bool some = chance(sim, STREAM_LONG_CALLS, LONG_CALLS) && !options->manual && !options->workload;
-    if (some || options->long_calls) sim->plan.long_calls = (unsigned)DRAW_ONE(sim, STREAM_LONG_CALLS, 5, 20, 100);
+    bool some =
+        chance(sim, STREAM_LONG_CALLS, LONG_CALLS) && !options->manual && !options->workload;
+    if (some || options->long_calls)
+        sim->plan.long_calls = (unsigned)DRAW_ONE(sim, STREAM_LONG_CALLS, 5, 20, 100);
 }
 
 void plan_draw(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
     plan->founders = (unsigned)ONE_OF(sim, 3, 3, 3, 5, 5);
-    if (sim->options.nodes) plan->founders = sim->options.nodes; /* the rest of the plan is unchanged */
+    /* the rest of the plan is unchanged */
+    if (sim->options.nodes) plan->founders = sim->options.nodes;
     assert(plan->founders <= SIM_NODES_MAX);
     unsigned spares = (unsigned)ONE_OF(sim, 1, 2, 3);
     bool operated = chance(sim, STREAM_PLAN, OPERATED) && !sim->options.manual;
@@ -291,7 +305,8 @@ void plan_draw(struct sim *sim)
     if (sim->options.clients) plan->clients = sim->options.clients;
     assert(plan->clients <= SIM_CLIENTS_MAX);
     draw_faults(sim, operated);
-    plan->safety_us = plan->election_us * draw_between(sim, STREAM_PLAN, 20, ONE_OF(sim, 60, 150, 500));
+    plan->safety_us =
+        plan->election_us * draw_between(sim, STREAM_PLAN, 20, ONE_OF(sim, 60, 150, 500));
     if (sim->options.safety_us) plan->safety_us = sim->options.safety_us;
     bool changing = chance(sim, STREAM_SETTINGS, CHANGING) && !sim->options.manual;
     uint64_t pause_us = plan->election_us * DRAW_ONE(sim, STREAM_SETTINGS, 2, 10, 40);
@@ -307,7 +322,8 @@ void plan_draw(struct sim *sim)
     draw_capacity(sim);
     calm_down(plan, sim->options.trim.calm);
     plan->settings.state_bytes_max = sim->options.state_bytes_max;
-    plan->settings.compare_states = 0; /* the checks compare all states; the extension turns this on to test it */
+    /* the checks compare all states; the extension turns this on to test it */
+    plan->settings.compare_states = 0;
 }
 
 bool trim_leaves_out(const uint32_t *numbers, size_t count, bool only, uint64_t number)

@@ -1,14 +1,15 @@
 /*
- * Membership policies, which a leader's host asks about its servers. A seed has none, the script (the app's
- * policy.lua, or the default one), or dice: a policy that asks for random changes, refuses at random, raises errors,
- * and returns nonsense. Answers are late, or never come.
+ * Membership policies, which a leader's host asks about its servers. A seed has none, the script
+ * (the app's policy.lua, or the default one), or dice: a policy that asks for random changes,
+ * refuses at random, raises errors, and returns nonsense. Answers are late, or never come.
  *
- * Whatever the policy answers, the host's changes are judged here: one server at a time, never the leader's vote, only
- * with a majority of voters that is heard, and no change at all if the policy failed. While a healed majority must
- * make progress, policies only admit learners, because clients may be asking those. No disks are lost in runs with
- * policies, since the policy decides which are needed. In the end the default policy and the dice admit and promote
- * every server. An app's own policy may refuse servers, and is not asked about members any more, so that membership
- * comes to rest.
+ * Whatever the policy answers, the host's changes are judged here: one server at a time, never the
+ * leader's vote, only with a majority of voters that is heard, and no change at all if the policy
+ * failed. While a healed majority must make progress, policies only admit learners, because clients
+ * may be asking those. No disks are lost in runs with policies, since the policy decides which are
+ * needed. In the end the default policy and the dice admit and promote every server. An app's own
+ * policy may refuse servers, and is not asked about members any more, so that membership comes to
+ * rest.
  */
 #include "sim/internal.h"
 
@@ -27,7 +28,8 @@
 struct before {
     struct raft_configuration configuration;
     raft_index index;
-    uint64_t heard; /* bits by node: the leader itself, and all that answered within an election timeout */
+    /* bits by node: the leader itself, and all that answered within an election timeout */
+    uint64_t heard;
     struct host_counters counters;
     struct raft_id target;
 };
@@ -42,14 +44,16 @@ void policy_draw(struct sim *sim, bool operated)
     plan->policy = !some ? SIM_POLICY_NONE : script ? SIM_POLICY_SCRIPT : SIM_POLICY_DICE;
     if (sim->options.policy != SIM_POLICY_DRAWN && operated) plan->policy = sim->options.policy;
     uint64_t interval_ms = election_ms * DRAW_ONE(sim, STREAM_POLICY, 1, 2, 6) / 2;
-    uint64_t dead = DRAW_ONE(sim, STREAM_POLICY, 3, 10, 40), stable = DRAW_ONE(sim, STREAM_POLICY, 0, 2, 6);
+    uint64_t dead = DRAW_ONE(sim, STREAM_POLICY, 3, 10, 40),
+             stable = DRAW_ONE(sim, STREAM_POLICY, 0, 2, 6);
     uint64_t min = DRAW_ONE(sim, STREAM_POLICY, 1, 2, 3);
     if (plan->policy == SIM_POLICY_NONE) return;
     settings->policy_interval_ms = interval_ms > 0 ? interval_ms : 1;
     settings->policy_dead_ms = election_ms * dead;
     settings->policy_stable_ms = election_ms * stable;
     settings->policy_voters_min = min;
-    static const enum sim_fault loses_disks[] = {FAULT_wipe, FAULT_bit_rot, FAULT_lost_tail, FAULT_blackout};
+    static const enum sim_fault loses_disks[] = {FAULT_wipe, FAULT_bit_rot, FAULT_lost_tail,
+                                                 FAULT_blackout};
     for (size_t i = 0; i < sizeof loses_disks / sizeof *loses_disks; i++) {
         plan->weights -= plan->weight[loses_disks[i]];
         plan->weight[loses_disks[i]] = 0;
@@ -73,7 +77,8 @@ void policy_note(void *context, uint64_t request_id, struct slice view)
     struct sim *sim = node->sim;
     trace_event(sim, TRACE_POLICY, node->number, request_id, hash_bytes(view.data, view.size));
     COVER(sim, policy_asked);
-    uint64_t max = chance(sim, STREAM_POLICY, 100) ? 8 * sim->plan.election_us : sim->plan.election_us / 8;
+    uint64_t max =
+        chance(sim, STREAM_POLICY, 100) ? 8 * sim->plan.election_us : sim->plan.election_us / 8;
     world_push_to(node, draw(sim, STREAM_POLICY, max + 1), EVENT_POLICY, request_id)->data =
         blob_new(view.data, view.size);
 }
@@ -86,13 +91,15 @@ static void write_action(struct buffer *out, const char *verb, const char *text)
 }
 
 /* Asks for random changes of random servers, some of which do not exist. */
-static bool throw_dice(struct sim *sim, bool admission, struct buffer *actions, struct error *problem)
+static bool throw_dice(struct sim *sim, bool admission, struct buffer *actions,
+                       struct error *problem)
 {
     static const char *const verbs[] = {"promote", "promote", "evict", "demote", "leader"};
     static const uint8_t nonsense[] = {0x93, 0x01, 0xc1};
     uint64_t kind = draw(sim, STREAM_POLICY, 10);
     if (kind == 0) {
-        error_set(problem, ERROR_SCRIPT, "policy.lua:%" PRIu64 ": a random error", draw(sim, STREAM_POLICY, 100));
+        error_set(problem, ERROR_SCRIPT, "policy.lua:%" PRIu64 ": a random error",
+                  draw(sim, STREAM_POLICY, 100));
         return false;
     }
     if (kind == 1) {
@@ -102,7 +109,8 @@ static bool throw_dice(struct sim *sim, bool admission, struct buffer *actions, 
     if (admission) {
         uint64_t decision = draw(sim, STREAM_POLICY, 5);
         mp_write_array(actions, 1);
-        write_action(actions, decision == 0 ? "refuse" : "admit", decision <= 1 ? "voter" : "learner");
+        write_action(actions, decision == 0 ? "refuse" : "admit",
+                     decision <= 1 ? "voter" : "learner");
         return true;
     }
     uint64_t count = draw(sim, STREAM_POLICY, 4);
@@ -165,7 +173,8 @@ static bool decide(struct sim_node *node, struct slice view, bool admission, str
 
 static void capture_before(struct sim_node *node, struct before *before)
 {
-    uint64_t now_us = node_clock_us(node), election_us = host_settings(node->host)->election_timeout_ms * 1000;
+    uint64_t now_us = node_clock_us(node),
+             election_us = host_settings(node->host)->election_timeout_ms * 1000;
     struct raft_status status = node_status(node);
     raft_configuration_copy(&before->configuration, status.configuration);
     before->index = status.configuration_index;
@@ -175,23 +184,27 @@ static void capture_before(struct sim_node *node, struct before *before)
     for (size_t i = 0; i < status.peer_count; i++) {
         const struct raft_peer_status *peer = &status.peers[i];
         const struct sim_node *other = node_find(node->sim, &peer->id);
-        bool heard = peer->contact_us != 0 && !peer->forgot && now_us < peer->contact_us + election_us;
+        bool heard =
+            peer->contact_us != 0 && !peer->forgot && now_us < peer->contact_us + election_us;
         if (heard) before->heard |= 1u << other->number;
     }
 }
 
 /*
- * One server is changed at a time, and a majority of the resulting voters is heard, unless the change only removes a
- * learner. That changes no vote, so src/host/members/README.md requires no majority for it. It happens when a leader's
- * process was paused: it has heard nobody since, still considers itself the leader, and gets the policy's answer about
- * a learner that was dead before. The entry is committed by a majority of the same voters, or never.
+ * One server is changed at a time, and a majority of the resulting voters is heard, unless the
+ * change only removes a learner. That changes no vote, so src/host/members/README.md requires no
+ * majority for it. It happens when a leader's process was paused: it has heard nobody since, still
+ * considers itself the leader, and gets the policy's answer about a learner that was dead before.
+ * The entry is committed by a majority of the same voters, or never.
  */
-static void judge_change(struct sim_node *node, const struct before *before, const struct raft_configuration *now)
+static void judge_change(struct sim_node *node, const struct before *before,
+                         const struct raft_configuration *now)
 {
     struct sim *sim = node->sim;
     unsigned voters = 0, heard = 0, voters_before = 0, changed = 0, learners_gone = 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        const struct raft_server *was = raft_configuration_find(&before->configuration, &sim->nodes[n].id);
+        const struct raft_server *was =
+            raft_configuration_find(&before->configuration, &sim->nodes[n].id);
         const struct raft_server *is = raft_configuration_find(now, &sim->nodes[n].id);
         if (was && was->role == RAFT_VOTER) voters_before++;
         if (is && is->role == RAFT_VOTER) voters++;
@@ -201,13 +214,16 @@ static void judge_change(struct sim_node *node, const struct before *before, con
     }
     if (voters > voters_before) COVER(sim, policy_promotions);
     if (voters < voters_before) COVER(sim, policy_losses);
-    if (changed != 1) breach(sim, node, "policy_safe", "changes %u servers for one answer of a policy", changed);
+    if (changed != 1)
+        breach(sim, node, "policy_safe", "changes %u servers for one answer of a policy", changed);
     bool votes_stay = changed == 1 && learners_gone == 1;
     if (!votes_stay && heard * 2 <= voters)
-        breach(sim, node, "policy_safe", "a policy leaves %u voters, of which only %u are heard", voters, heard);
+        breach(sim, node, "policy_safe", "a policy leaves %u voters, of which only %u are heard",
+               voters, heard);
     if (voters < voters_before && voters < sim->plan.settings.policy_voters_min)
         breach(sim, node, "policy_safe", "a policy leaves %u voters", voters);
-    if (!check_stays_voter(now, node)) breach(sim, node, "policy_safe", "a policy takes the vote from its leader");
+    if (!check_stays_voter(now, node))
+        breach(sim, node, "policy_safe", "a policy takes the vote from its leader");
 }
 
 static void judge(struct sim_node *node, const struct before *before, bool failed)
@@ -220,8 +236,10 @@ static void judge(struct sim_node *node, const struct before *before, bool faile
     sim->result.coverage.policy_refused += now.policy_refused - before->counters.policy_refused;
     sim->result.coverage.policy_failed += now.policy_failed - before->counters.policy_failed;
     bool changed = status.configuration_index != before->index;
-    bool moves = !raft_id_equal(&status.transfer_target, &before->target) && !raft_id_none(&status.transfer_target);
-    if (failed && (changed || moves)) breach(sim, node, "policy_failed", "a policy that failed has changed something");
+    bool moves = !raft_id_equal(&status.transfer_target, &before->target) &&
+                 !raft_id_none(&status.transfer_target);
+    if (failed && (changed || moves))
+        breach(sim, node, "policy_failed", "a policy that failed has changed something");
     if (moves && !raft_configuration_stays_voter(status.configuration, &status.transfer_target))
         breach(sim, node, "policy_safe", "transfers leadership to %s, which does not vote",
                status.transfer_target.text);
@@ -238,16 +256,19 @@ void policy_on_decided(struct sim *sim, struct sim_event *event)
     struct before before = {0};
     struct slice server;
     bool admission = mp_map_get(slice_of(view->data, view->size), "server", &server);
-    bool sleeps = !admission && (sim->phase == PHASE_MAJORITY || (policy_is_own(sim) && sim->phase != PHASE_SAFETY));
+    bool sleeps = !admission && (sim->phase == PHASE_MAJORITY ||
+                                 (policy_is_own(sim) && sim->phase != PHASE_SAFETY));
     if (sleeps || !host_raft(node->host)) {
         blob_unref(view);
         return;
     }
     bool sound = decide(node, slice_of(view->data, view->size), admission, &actions, &problem);
-    trace_event(sim, TRACE_POLICY, node->number, event->number, hash_bytes(actions.data, actions.size));
+    trace_event(sim, TRACE_POLICY, node->number, event->number,
+                hash_bytes(actions.data, actions.size));
     capture_before(node, &before);
     node_enter(node);
-    host_policy_decided(node->host, event->number, buffer_slice(&actions), problem.code != ERROR_OK ? &problem : NULL);
+    host_policy_decided(node->host, event->number, buffer_slice(&actions),
+                        problem.code != ERROR_OK ? &problem : NULL);
     judge(node, &before, !sound);
     node_leave(node);
     raft_configuration_deinit(&before.configuration);

@@ -1,6 +1,7 @@
 /*
- * SELECTs on a node's SQL tables (host_ports.select). A SELECT is made at once, which is the earliest that the host
- * allows, and is reported later. checks/machine.c has appended to its bytes what the machine knew when it wrote them.
+ * SELECTs on a node's SQL tables (host_ports.select). A SELECT is made at once, which is the
+ * earliest that the host allows, and is reported later. checks/machine.c has appended to its bytes
+ * what the machine knew when it wrote them.
  */
 #include "sim/internal.h"
 
@@ -19,9 +20,11 @@ void selects_note(void *context, const struct host_select *select)
     memcpy(&origin, select->bytes.data + select->bytes.size - sizeof origin, sizeof origin);
     if (sim_extension) sim_extension->rows_selected(node, origin.applied);
     vfs_lossy_seed_sqlite(tables->vfs);
-    tables_select_on(store_tables_connection(tables->store), select->bytes, select->bytes_max, &outcome);
+    tables_select_on(store_tables_connection(tables->store), select->bytes, select->bytes_max,
+                     &outcome);
     vfs_lossy_seed_sqlite(NULL);
-    TRACE(sim, node, "runs a SELECT at index %llu: %s", (unsigned long long)tables->index, error_name(outcome.code));
+    TRACE(sim, node, "runs a SELECT at index %llu: %s", (unsigned long long)tables->index,
+          error_name(outcome.code));
     clients_selected(node, &origin, machine_reply_hash(outcome.code, buffer_slice(&outcome.body)));
     outcome.took_us = 1 + draw(sim, STREAM_SELECTS, sim->plan.write_max_us + 1);
     struct blob *report = blob_new_empty(sizeof outcome + outcome.body.size);

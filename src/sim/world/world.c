@@ -1,8 +1,9 @@
 /*
- * The world: a heap of events (four children to a parent) ordered by virtual time, then by the order of pushing, and
- * the seeded random streams.
+ * The world: a heap of events (four children to a parent) ordered by virtual time, then by the
+ * order of pushing, and the seeded random streams.
  *
- * The streams are separate so that, for example, one more request does not change what the disk draws.
+ * The streams are separate so that, for example, one more request does not change what the disk
+ * draws.
  */
 #include "sim/internal.h"
 
@@ -13,7 +14,8 @@
 
 void world_init(struct sim_world *world, uint64_t seed)
 {
-    for (int i = 0; i < STREAMS; i++) random_init(&world->random[i], hash_pair(seed, (uint64_t)i));
+    for (int i = 0; i < STREAMS; i++)
+        random_init(&world->random[i], hash_pair(seed, (uint64_t)i));
     world->trace_hash = hash_pair(seed, 0x6d6f6f6e);
 }
 
@@ -22,7 +24,8 @@ static bool before(const struct sim_event *a, const struct sim_event *b)
     return a->at_us != b->at_us ? a->at_us < b->at_us : a->sequence < b->sequence;
 }
 
-struct sim_event *world_push(struct sim_world *world, uint64_t delay_us, enum sim_event_kind kind, unsigned node)
+struct sim_event *world_push(struct sim_world *world, uint64_t delay_us, enum sim_event_kind kind,
+                             unsigned node)
 {
     struct sim_event event = {
         .at_us = world->now_us + delay_us,
@@ -40,7 +43,8 @@ struct sim_event *world_push(struct sim_world *world, uint64_t delay_us, enum si
     return &world->heap[at];
 }
 
-struct sim_event *world_push_to(struct sim_node *node, uint64_t delay_us, enum sim_event_kind kind, uint64_t number)
+struct sim_event *world_push_to(struct sim_node *node, uint64_t delay_us, enum sim_event_kind kind,
+                                uint64_t number)
 {
     struct sim_event *event = world_push(&node->sim->world, delay_us, kind, node->number);
     event->boot_id = node->boot_id;

@@ -1,4 +1,5 @@
-/* Virtual time: the queue of events, the random streams, and the plan that a seed draws before anything happens. */
+/* Virtual time: the queue of events, the random streams, and the plan that a seed draws before
+ * anything happens. */
 #ifndef MOONCLAVE_SIM_WORLD_WORLD_H
 #define MOONCLAVE_SIM_WORLD_WORLD_H
 
@@ -52,7 +53,8 @@ struct sim_event {
     uint64_t sequence; /* ties are broken by the order of pushing */
     void *data;        /* owned by the event; how it is freed depends on its kind */
     uint64_t number;
-    uint32_t boot_id; /* the event is dropped if its node has restarted since; 0: it is always valid */
+    /* the event is dropped if its node has restarted since; 0: it is always valid */
+    uint32_t boot_id;
     uint16_t kind;
     uint16_t node;
 };
@@ -102,26 +104,31 @@ struct sim_world {
 
 void world_init(struct sim_world *world, uint64_t seed);
 /* Schedules an event. The caller may fill in its number and data before it pushes another one. */
-struct sim_event *world_push(struct sim_world *world, uint64_t delay_us, enum sim_event_kind kind, unsigned node);
+struct sim_event *world_push(struct sim_world *world, uint64_t delay_us, enum sim_event_kind kind,
+                             unsigned node);
 /* Schedules an event for the node's present process. It is dropped if that process ends first. */
-struct sim_event *world_push_to(struct sim_node *node, uint64_t delay_us, enum sim_event_kind kind, uint64_t number);
-/* Takes the next event and advances the clock to it. Returns false if none is due by `until_us`; the clock then
- * advances to that time, unless it is UINT64_MAX. */
+struct sim_event *world_push_to(struct sim_node *node, uint64_t delay_us, enum sim_event_kind kind,
+                                uint64_t number);
+/* Takes the next event and advances the clock to it. Returns false if none is due by `until_us`;
+ * the clock then advances to that time, unless it is UINT64_MAX. */
 bool world_pop(struct sim_world *world, uint64_t until_us, struct sim_event *event);
 /* Repeats an event at `until_us`, after all events that are already scheduled for that time. */
 void world_defer(struct sim_world *world, const struct sim_event *event, uint64_t until_us);
 
-uint64_t draw(struct sim *sim, enum sim_stream stream, uint64_t limit); /* 0 to limit - 1; 0 if the limit is 0 */
-uint64_t draw_between(struct sim *sim, enum sim_stream stream, uint64_t min, uint64_t max); /* both included */
+/* 0 to limit - 1; 0 if the limit is 0 */
+uint64_t draw(struct sim *sim, enum sim_stream stream, uint64_t limit);
+/* both included */
+uint64_t draw_between(struct sim *sim, enum sim_stream stream, uint64_t min, uint64_t max);
 bool chance(struct sim *sim, enum sim_stream stream, unsigned permille);
 /* Draws one of the given numbers. */
 #define DRAW_ONE(sim, stream, ...) \
-    ((const uint64_t[]){__VA_ARGS__}[draw((sim), (stream), sizeof((const uint64_t[]){__VA_ARGS__}) / sizeof(uint64_t))])
+    ((const uint64_t[]){__VA_ARGS__}[draw( \
+        (sim), (stream), sizeof((const uint64_t[]){__VA_ARGS__}) / sizeof(uint64_t))])
 
 /* ---- plan.c ---- */
 
-/* For each fault: in how many of a thousand seeds it occurs, and its greatest weight there. The order matters: plan.c
- * and faults/faults.c name ranges of rows. */
+/* For each fault: in how many of a thousand seeds it occurs, and its greatest weight there. The
+ * order matters: plan.c and faults/faults.c name ranges of rows. */
 /* clang-format off */
 #define SIM_FAULT_TABLE(X) \
     X(crash, 500, 8) X(crash_midway, 600, 10) X(crash_all, 300, 3) X(crash_leader, 500, 8) X(stop, 200, 3) \
@@ -153,24 +160,28 @@ struct sim_plan {
     uint64_t latency_min_us, latency_max_us;
     unsigned drop, duplicate, late; /* permille */
     uint64_t late_max_us;           /* includes backlog_max_us */
-    uint64_t backlog_max_us;        /* how long a packet may wait and travel on a slow link; 0: no link is slow */
-    unsigned reset_in_hello;        /* permille */
-    bool cut_in_flight;             /* a partition also stops packets under way */
+    /* how long a packet may wait and travel on a slow link; 0: no link is slow */
+    uint64_t backlog_max_us;
+    unsigned reset_in_hello; /* permille */
+    bool cut_in_flight;      /* a partition also stops packets under way */
     /* disk */
     uint64_t write_min_us, write_max_us, report_max_us;
-    unsigned slow_write;    /* permille */
-    uint64_t disk_overhead; /* the scale of small disks, in bytes (disk/capacity.c); 0: disks have no limit */
-    unsigned sluggish;      /* the node whose writes take longer in the safety phase */
-    uint64_t sluggish_us;   /* how much longer they take; may be 0 */
-    unsigned store_dies;    /* permille of writes during which the machine dies */
-    unsigned open_fails;    /* permille of opens during which the machine dies or an I/O error occurs */
+    unsigned slow_write; /* permille */
+    /* the scale of small disks, in bytes (disk/capacity.c); 0: disks have no limit */
+    uint64_t disk_overhead;
+    unsigned sluggish;    /* the node whose writes take longer in the safety phase */
+    uint64_t sluggish_us; /* how much longer they take; may be 0 */
+    unsigned store_dies;  /* permille of writes during which the machine dies */
+    /* permille of opens during which the machine dies or an I/O error occurs */
+    unsigned open_fails;
     uint32_t page_size, checkpoint_pages, snapshot_block;
     size_t snapshot_step; /* the bytes of state that the extension's machine writes at a time */
     /* nodes */
     uint64_t turn_max_us;      /* from a completion to the end of the turn; 0: at once */
     uint64_t reading_clock_us; /* how long reading the clock may take, so that time slices end */
     uint64_t apply_slice_us;
-    unsigned long_calls; /* permille of the calls of the machine; 0: nodes have no thread for them */
+    /* permille of the calls of the machine; 0: nodes have no thread for them */
+    unsigned long_calls;
     unsigned clock_drift_ppm;
     uint64_t restart_max_us;
     /* clients */
@@ -181,9 +192,10 @@ struct sim_plan {
     /* operators */
     uint64_t settings_us; /* the longest pause between changes of settings; 0: there are none */
     enum sim_policy policy;
-    uint64_t deploys_us; /* the longest pause between deploys, or the time of an app's next version; 0: none */
-    uint64_t clocks_us;  /* the longest pause between changes of wall clocks; 0: there are none */
-    bool clocks_of_few;  /* only the clocks of one minority are changed */
+    /* the longest pause between deploys, or the time of an app's next version; 0: none */
+    uint64_t deploys_us;
+    uint64_t clocks_us; /* the longest pause between changes of wall clocks; 0: there are none */
+    bool clocks_of_few; /* only the clocks of one minority are changed */
     /* faults */
     uint64_t fault_min_us, fault_max_us;
     unsigned weight[FAULTS];
@@ -191,8 +203,8 @@ struct sim_plan {
 };
 
 void plan_draw(struct sim *sim);
-/* Is this number left out of the run? The ascending list has the numbers that are, or with `only` those that are not.
- */
+/* Is this number left out of the run? The ascending list has the numbers that are, or with `only`
+ * those that are not. */
 bool trim_leaves_out(const uint32_t *numbers, size_t count, bool only, uint64_t number);
 
 #endif

@@ -1,6 +1,7 @@
 /*
- * Reports each error in a folder as one finding: inspect.h. The order is that of store_open: the watermark and the WAL
- * before SQLite is trusted, then the rows, the file's structure, and the snapshot.
+ * Reports each error in a folder as one finding: inspect.h. The order is that of store_open: the
+ * watermark and the WAL before SQLite is trusted, then the rows, the file's structure, and the
+ * snapshot.
  */
 #include "store/internal.h"
 
@@ -28,8 +29,8 @@ struct check {
 /* ---- reporting ---- */
 
 static void __attribute__((format(printf, 7, 8)))
-find(struct check *check, enum store_part part, enum error_code code, const char *file, raft_index index,
-     uint64_t offset, const char *format, ...)
+find(struct check *check, enum store_part part, enum error_code code, const char *file,
+     raft_index index, uint64_t offset, const char *format, ...)
 {
     struct store_finding finding = {part, code, file, index, offset, ""};
     va_list arguments;
@@ -46,14 +47,16 @@ static void find_row(struct check *check, enum error_code code, raft_index index
     int size = snprintf(name, sizeof name, "entry %" PRIu64 ": ", index);
     if (strncmp(text, name, (size_t)size) == 0) text += size;
     check->file = journal_span(check->inspection->store, index).file;
-    if (check->alike++ < STORE_FINDINGS_ALIKE) find(check, STORE_PART_LOG, code, check->file, index, 0, "%s", text);
+    if (check->alike++ < STORE_FINDINGS_ALIKE)
+        find(check, STORE_PART_LOG, code, check->file, index, 0, "%s", text);
 }
 
-static void find_rest(struct check *check, enum store_part part, const char *file, const char *things)
+static void find_rest(struct check *check, enum store_part part, const char *file,
+                      const char *things)
 {
     if (check->alike > STORE_FINDINGS_ALIKE)
-        find(check, part, ERROR_CORRUPT, file, 0, 0, "%zu more %s are damaged", check->alike - STORE_FINDINGS_ALIKE,
-             things);
+        find(check, part, ERROR_CORRUPT, file, 0, 0, "%zu more %s are damaged",
+             check->alike - STORE_FINDINGS_ALIKE, things);
     check->alike = 0;
 }
 
@@ -61,13 +64,15 @@ static void advance(struct check *check, uint64_t bytes)
 {
     uint64_t total = check->inspection->overview.bytes;
     check->done = check->done + bytes < total ? check->done + bytes : total;
-    if (check->inspector->progress) check->inspector->progress(check->inspector->context, check->done, total);
+    if (check->inspector->progress)
+        check->inspector->progress(check->inspector->context, check->done, total);
 }
 
 /* ---- the log ---- */
 
 /* After a damaged entry the chain starts over. */
-static bool check_row(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
+static bool check_row(void *context, raft_index index, const struct raft_entry *entry,
+                      const struct error *damage)
 {
     struct check *check = context;
     const struct raft_snapshot_meta *snapshot = &check->inspection->overview.meta.snapshot;
@@ -83,7 +88,8 @@ static bool check_row(void *context, raft_index index, const struct raft_entry *
         check->chained = false;
         return true;
     }
-    const char *wrong = store_entry_problem(entry, check->chained ? &check->before : NULL, snapshot);
+    const char *wrong =
+        store_entry_problem(entry, check->chained ? &check->before : NULL, snapshot);
     if (wrong) find_row(check, ERROR_CORRUPT, index, wrong);
     check->chained = true;
     check->before = (struct raft_log_base){index, entry->term, entry->chain};
@@ -95,18 +101,21 @@ static bool check_row(void *context, raft_index index, const struct raft_entry *
     return true;
 }
 
-/* One file may be older than the others: then nothing is damaged, but acknowledged data is missing. */
+/* One file may be older than the others: then nothing is damaged, but acknowledged data is
+ * missing. */
 static void check_watermark_agrees(struct check *check, const struct store_tail *tail)
 {
     const struct store_overview *overview = &check->inspection->overview;
     const struct store_watermark *watermark = &check->inspection->store->watermark;
     const struct store_meta *meta = &overview->meta;
-    uint64_t fingerprint = store_fingerprint(&check->inspection->store->journal, meta->identity.cluster,
-                                             &meta->hard_state, *tail, &meta->snapshot, meta->base.index);
-    if (tail->index >= watermark->committed && (watermark->fingerprint == 0 || watermark->fingerprint == fingerprint))
+    uint64_t fingerprint =
+        store_fingerprint(&check->inspection->store->journal, meta->identity.cluster,
+                          &meta->hard_state, *tail, &meta->snapshot, meta->base.index);
+    if (tail->index >= watermark->committed &&
+        (watermark->fingerprint == 0 || watermark->fingerprint == fingerprint))
         return;
-    find(check, STORE_PART_LOG, ERROR_CORRUPT, check->inspection->store->names.database, tail->index, 0,
-         STORE_OLDER ": its log ends here, and it had reached %" PRIu64,
+    find(check, STORE_PART_LOG, ERROR_CORRUPT, check->inspection->store->names.database,
+         tail->index, 0, STORE_OLDER ": its log ends here, and it had reached %" PRIu64,
          watermark->fingerprint ? watermark->last : watermark->committed);
 }
 
@@ -120,15 +129,18 @@ static void check_end(struct check *check)
     if (map->code)
         find(check, STORE_PART_LOG, map->code, store->names.database, 0, 0, "%s", map->text);
     else if (torn->code)
-        find(check, STORE_PART_LOG, torn->code, journal_slot(store, open->slot)->name, end + 1, 0, "%s", torn->text);
+        find(check, STORE_PART_LOG, torn->code, journal_slot(store, open->slot)->name, end + 1, 0,
+             "%s", torn->text);
     else if (open && overview->has[STORE_META_BASE] && open->last != end)
-        find(check, STORE_PART_LOG, ERROR_CORRUPT, store->names.database, end + 1, 0, STORE_OTHER_END);
+        find(check, STORE_PART_LOG, ERROR_CORRUPT, store->names.database, end + 1, 0,
+             STORE_OTHER_END);
     else if (overview->has[STORE_META_BASE] && overview->has[STORE_META_SNAPSHOT] &&
              end < overview->meta.snapshot.index)
-        find(check, STORE_PART_LOG, ERROR_CORRUPT, check->inspection->store->names.database, end + 1, 0,
-             "the log ends before its snapshot, which is at %" PRIu64, overview->meta.snapshot.index);
-    else if (check->chained && overview->has[STORE_META_IDENTITY] && overview->has[STORE_META_HARD_STATE] &&
-             overview->has[STORE_META_SNAPSHOT])
+        find(check, STORE_PART_LOG, ERROR_CORRUPT, check->inspection->store->names.database,
+             end + 1, 0, "the log ends before its snapshot, which is at %" PRIu64,
+             overview->meta.snapshot.index);
+    else if (check->chained && overview->has[STORE_META_IDENTITY] &&
+             overview->has[STORE_META_HARD_STATE] && overview->has[STORE_META_SNAPSHOT])
         check_watermark_agrees(check, &(struct store_tail){end, check->before.chain});
 }
 
@@ -143,7 +155,8 @@ static void check_log(struct check *check)
         check->before = overview->meta.base;
     }
     raft_index first = overview->has[STORE_META_BASE] ? overview->meta.base.index + 1 : 1;
-    enum error_code code = store_inspect_rows(inspection, first, INT64_MAX, false, check_row, check, &error);
+    enum error_code code =
+        store_inspect_rows(inspection, first, INT64_MAX, false, check_row, check, &error);
     if (code)
         find(check, STORE_PART_LOG, code, inspection->store->names.database, check->expected, 0,
              "from here on the log cannot be read: %s", error.text);
@@ -163,9 +176,11 @@ static void check_structure(struct check *check)
     while (result == SQLITE_OK && (result = sqlite3_step(statement)) == SQLITE_ROW) {
         char what[256];
         snprintf(what, sizeof what, "%s", (const char *)sqlite3_column_text(statement, 0));
-        for (char *at = what; *at; at++) *at = *at == '\n' ? ' ' : *at;
+        for (char *at = what; *at; at++)
+            *at = *at == '\n' ? ' ' : *at;
         if (strcmp(what, "ok") != 0)
-            find(check, STORE_PART_DATABASE, ERROR_CORRUPT, store->names.database, 0, 0, "%s", what);
+            find(check, STORE_PART_DATABASE, ERROR_CORRUPT, store->names.database, 0, 0, "%s",
+                 what);
         result = SQLITE_OK;
     }
     if (result != SQLITE_DONE)
@@ -182,10 +197,12 @@ static void check_snapshot(struct check *check)
     if (!inspection->overview.has[STORE_META_SNAPSHOT] || meta->index == 0) return;
     struct snapshot_slot *slot = inspect_snapshot_slot(inspection, &error);
     if (!slot) {
-        const char *text = error.code == ERROR_CORRUPT ? "the snapshot's file is missing or cut short, or its head is "
-                                                         "damaged, and the log alone is not enough"
-                                                       : error.text;
-        find(check, STORE_PART_SNAPSHOT, error.code, inspection->store->names.folder, meta->index, 0, "%s", text);
+        const char *text = error.code == ERROR_CORRUPT
+                               ? "the snapshot's file is missing or cut short, or its head is "
+                                 "damaged, and the log alone is not enough"
+                               : error.text;
+        find(check, STORE_PART_SNAPSHOT, error.code, inspection->store->names.folder, meta->index,
+             0, "%s", text);
         return;
     }
     struct buffer block = {0};
@@ -194,7 +211,8 @@ static void check_snapshot(struct check *check)
         enum error_code code = snapshot_read_block(slot, number, &block, &error);
         advance(check, block.size);
         if (!code || check->alike++ >= STORE_FINDINGS_ALIKE) continue;
-        find(check, STORE_PART_SNAPSHOT, code, slot->name, meta->index, snapshot_block_at(slot, number), "%s",
+        find(check, STORE_PART_SNAPSHOT, code, slot->name, meta->index,
+             snapshot_block_at(slot, number), "%s",
              code == ERROR_CORRUPT ? "a block's checksum does not match" : error.text);
     }
     find_rest(check, STORE_PART_SNAPSHOT, slot->name, "blocks");
@@ -203,18 +221,21 @@ static void check_snapshot(struct check *check)
 
 /* ---- all of it ---- */
 
-/* Reports a batch that the next start will drop, or that an earlier start dropped and no leader has replaced. */
+/* Reports a batch that the next start will drop, or that an earlier start dropped and no leader has
+ * replaced. */
 static void check_dropped(struct check *check)
 {
     struct store *store = check->inspection->store;
     const struct store_overview *overview = &check->inspection->overview;
     const struct journal_batch *batch = &store->journal.dropped;
-    struct raft_position end = {overview->last_term, overview->last_index}, dropped = store->watermark.dropped;
+    struct raft_position end = {overview->last_term, overview->last_index},
+                         dropped = store->watermark.dropped;
     if (end.index == 0) end.index = overview->meta.base.index;
     if (check->inspection->journal_end.code || raft_position_reaches(end, dropped)) return;
     if (batch->size > 0)
         find(check, STORE_PART_DROPPED, ERROR_CORRUPT,
-             journal_slot(store, journal_open_segment(&store->journal)->slot)->name, batch->first, batch->offset,
+             journal_slot(store, journal_open_segment(&store->journal)->slot)->name, batch->first,
+             batch->offset,
              "the last batch, entries %" PRIu64 " to %" PRIu64 ", is torn or damaged", batch->first,
              batch->first + batch->entries - 1);
     else if (dropped.index == RAFT_INDEX_UNKNOWN)
@@ -222,7 +243,8 @@ static void check_dropped(struct check *check)
              "an earlier start found the file lost");
     else
         find(check, STORE_PART_DROPPED, ERROR_CORRUPT, store->names.watermark, dropped.index, 0,
-             "an earlier start dropped a torn or damaged batch that ended with entry %" PRIu64, dropped.index);
+             "an earlier start dropped a torn or damaged batch that ended with entry %" PRIu64,
+             dropped.index);
 }
 
 static void check_meta(struct check *check)
@@ -243,13 +265,18 @@ static void check_meta(struct check *check)
     }
     bool named = overview->meta.identity.cluster != 0;
     const bool *has = overview->has;
-    if (has[STORE_META_IDENTITY] && has[STORE_META_FIRST] && named != (overview->meta.first.size > 0))
-        find(check, STORE_PART_FIRST, ERROR_CORRUPT, file, 0, 0, "a cluster without its first configuration");
-    if (has[STORE_META_BASE] && has[STORE_META_SNAPSHOT] && overview->meta.base.index > overview->meta.snapshot.index)
-        find(check, STORE_PART_BASE, ERROR_CORRUPT, file, 0, 0, "the log begins after its snapshot");
+    if (has[STORE_META_IDENTITY] && has[STORE_META_FIRST] &&
+        named != (overview->meta.first.size > 0))
+        find(check, STORE_PART_FIRST, ERROR_CORRUPT, file, 0, 0,
+             "a cluster without its first configuration");
+    if (has[STORE_META_BASE] && has[STORE_META_SNAPSHOT] &&
+        overview->meta.base.index > overview->meta.snapshot.index)
+        find(check, STORE_PART_BASE, ERROR_CORRUPT, file, 0, 0,
+             "the log begins after its snapshot");
 }
 
-void store_inspect_check(struct store_inspection *inspection, const struct store_inspector *inspector)
+void store_inspect_check(struct store_inspection *inspection,
+                         const struct store_inspector *inspector)
 {
     struct check check = {.inspection = inspection, .inspector = inspector};
     const struct store *store = inspection->store;
@@ -257,16 +284,17 @@ void store_inspect_check(struct store_inspection *inspection, const struct store
         find(&check, STORE_PART_WATERMARK, ERROR_CORRUPT, store->names.watermark, 0, 0,
              "the file is missing or damaged");
     if (inspection->wal.code)
-        find(&check, inspection->wal_stray ? STORE_PART_STRAY_WAL : STORE_PART_WAL, inspection->wal.code,
-             store->names.wal, 0, inspection->wal_damaged_at, "%s", inspection->wal.text);
+        find(&check, inspection->wal_stray ? STORE_PART_STRAY_WAL : STORE_PART_WAL,
+             inspection->wal.code, store->names.wal, 0, inspection->wal_damaged_at, "%s",
+             inspection->wal.text);
     if (inspection->readable) {
         check_meta(&check);
         check_log(&check);
         check_dropped(&check);
         check_structure(&check);
     } else {
-        find(&check, STORE_PART_DATABASE, inspection->database.code, inspection->store->names.database, 0, 0, "%s",
-             inspection->database.text);
+        find(&check, STORE_PART_DATABASE, inspection->database.code,
+             inspection->store->names.database, 0, 0, "%s", inspection->database.text);
     }
     check_snapshot(&check);
 }

@@ -1,5 +1,5 @@
-/* Copies a stopped node's folder (store.h). The copy gets its final name once it is complete. An interrupted copy keeps
- * the name FOLDER.before-recovery.partial, and the next run deletes it. */
+/* Copies a stopped node's folder (store.h). The copy gets its final name once it is complete. An
+ * interrupted copy keeps the name FOLDER.before-recovery.partial, and the next run deletes it. */
 #include "store/store.h"
 
 #include "base/memory.h"
@@ -25,7 +25,8 @@ static void remove_copy(const char *path)
 {
     DIR *files = opendir(path);
     struct dirent *entry;
-    while (files != NULL && (entry = readdir(files)) != NULL) (void)unlinkat(dirfd(files), entry->d_name, 0);
+    while (files != NULL && (entry = readdir(files)) != NULL)
+        (void)unlinkat(dirfd(files), entry->d_name, 0);
     if (files != NULL) closedir(files);
     (void)rmdir(path);
 }
@@ -42,28 +43,34 @@ static bool copy_bytes(int from, int to)
     char piece[65536];
     ssize_t got = 0, put = 1;
     while (put > 0 && (got = read(from, piece, sizeof piece)) > 0) {
-        for (ssize_t done = 0; put > 0 && done < got; done += put) put = write(to, piece + done, (size_t)(got - done));
+        for (ssize_t done = 0; put > 0 && done < got; done += put)
+            put = write(to, piece + done, (size_t)(got - done));
     }
     return put > 0 && got == 0;
 }
 
 /* Snapshots are hard-linked where possible: they are never changed, only deleted. */
-static enum error_code copy_file(int from_folder, int to_folder, const char *name, struct error *error)
+static enum error_code copy_file(int from_folder, int to_folder, const char *name,
+                                 struct error *error)
 {
     struct stat info;
-    if (fstatat(from_folder, name, &info, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(info.st_mode)) return ERROR_OK;
-    if (strncmp(name, "snapshot-", 9) == 0 && linkat(from_folder, name, to_folder, name, 0) == 0) return ERROR_OK;
+    if (fstatat(from_folder, name, &info, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(info.st_mode))
+        return ERROR_OK;
+    if (strncmp(name, "snapshot-", 9) == 0 && linkat(from_folder, name, to_folder, name, 0) == 0)
+        return ERROR_OK;
     int from = openat(from_folder, name, O_RDONLY | O_CLOEXEC);
     int to = openat(to_folder, name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     enum error_code code = ERROR_OK;
     if (to >= 0) copy_rights(to, &info);
-    if (from < 0 || to < 0 || !copy_bytes(from, to) || fsync(to) != 0) code = failed("cannot be copied", name, error);
+    if (from < 0 || to < 0 || !copy_bytes(from, to) || fsync(to) != 0)
+        code = failed("cannot be copied", name, error);
     if (from >= 0) close(from);
     if (to >= 0) close(to);
     return code;
 }
 
-/* The lock file is not copied: it is empty, and closing any descriptor of it would release the lock. */
+/* The lock file is not copied: it is empty, and closing any descriptor of it would release the
+ * lock. */
 static enum error_code copy_files(const char *from, const char *to, struct error *error)
 {
     struct stat info;
@@ -74,7 +81,8 @@ static enum error_code copy_files(const char *from, const char *to, struct error
     enum error_code code = copy < 0 ? failed("cannot be made", to, error) : ERROR_OK;
     struct dirent *entry;
     while (code == ERROR_OK && (entry = readdir(files)) != NULL) {
-        if (strcmp(entry->d_name, "lock") != 0) code = copy_file(dirfd(files), copy, entry->d_name, error);
+        if (strcmp(entry->d_name, "lock") != 0)
+            code = copy_file(dirfd(files), copy, entry->d_name, error);
     }
     if (code == ERROR_OK) copy_rights(copy, &info);
     if (code == ERROR_OK && fsync(copy) != 0) code = failed("cannot be synced", to, error);
@@ -84,11 +92,13 @@ static enum error_code copy_files(const char *from, const char *to, struct error
 }
 
 /* An existing folder that is not empty is not replaced. */
-static enum error_code name_copy(const char *folder, const char *partial, char *path, struct error *error)
+static enum error_code name_copy(const char *folder, const char *partial, char *path,
+                                 struct error *error)
 {
     int named = -1;
     for (int i = 1; named != 0 && i < COPIES_MAX; i++) {
-        snprintf(path, strlen(partial) + 1, i == 1 ? "%s.before-recovery" : "%s.before-recovery-%d", folder, i);
+        snprintf(path, strlen(partial) + 1, i == 1 ? "%s.before-recovery" : "%s.before-recovery-%d",
+                 folder, i);
         named = rename(partial, path);
         if (named != 0 && errno != EEXIST && errno != ENOTEMPTY && errno != ENOTDIR) break;
     }

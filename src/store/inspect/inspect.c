@@ -1,4 +1,5 @@
-/* Opening a folder for inspection, and reading what it holds: inspect.h. check.c reports the damage. */
+/* Opening a folder for inspection, and reading what it holds: inspect.h. check.c reports the
+ * damage. */
 #include "store/internal.h"
 
 #include "base/memory.h"
@@ -10,8 +11,8 @@
 
 /* ---- opening ---- */
 
-/* Scans the WAL before SQLite reads it, as at every start (walscan.h). A damaged WAL is hidden from SQLite: the
- * database is then shown as of its last checkpoint. */
+/* Scans the WAL before SQLite reads it, as at every start (walscan.h). A damaged WAL is hidden from
+ * SQLite: the database is then shown as of its last checkpoint. */
 static void scan_wal(struct store_inspection *inspection)
 {
     struct store *store = inspection->store;
@@ -29,10 +30,12 @@ static void scan_wal(struct store_inspection *inspection)
     enum error_code code = store_walscan(&wal, &store->watermark, &scan, error);
     inspection->wal_damaged_at = scan.damaged_at;
     inspection->wal_stray = scan.stray;
-    if (code || !store_wal_matches_watermark(&scan, &store->watermark)) store->watermark.fingerprint = 0;
+    if (code || !store_wal_matches_watermark(&scan, &store->watermark))
+        store->watermark.fingerprint = 0;
     if (code == ERROR_CORRUPT)
         error_set(error, code, "%s",
-                  scan.stray ? STORE_STRAY_WAL : "the file is damaged there, and acknowledged commits follow");
+                  scan.stray ? STORE_STRAY_WAL
+                             : "the file is damaged there, and acknowledged commits follow");
     store_file_close(&wal);
 }
 
@@ -42,7 +45,8 @@ static void read_meta(struct store_inspection *inspection)
     struct store_overview *overview = &inspection->overview;
     for (int key = STORE_META_IDENTITY; key < STORE_META_ROWS; key++) {
         struct error *error = &inspection->meta[key];
-        overview->has[key] = store_read_meta(store, (enum store_meta_key)key, &overview->meta, error) == ERROR_OK;
+        overview->has[key] =
+            store_read_meta(store, (enum store_meta_key)key, &overview->meta, error) == ERROR_OK;
     }
     if (!overview->has[STORE_META_SNAPSHOT]) return;
     store->durable.snapshot = overview->meta.snapshot;
@@ -63,7 +67,9 @@ static void open_database(struct store_inspection *inspection, bool hide_wal)
     store->failure.code = ERROR_OK;
     inspection->readable = code == ERROR_OK;
     if (inspection->readable) read_meta(inspection);
-    if (code) error_set(&inspection->database, code, "%s", store_text_without(error.text, store->names.database));
+    if (code)
+        error_set(&inspection->database, code, "%s",
+                  store_text_without(error.text, store->names.database));
 }
 
 static bool meta_is_sound(const struct store_inspection *inspection)
@@ -84,15 +90,18 @@ static void close_database(struct store_inspection *inspection)
     inspection->database.code = ERROR_OK;
 }
 
-/* From a damaged WAL, SQLite applies the part before the damage. That is right if the database file is as old as the
- * WAL's beginning. If later pages were already copied to the database file (after a clean stop: all of them), only the
- * file alone is consistent: it has the state of the last checkpoint. */
+/* From a damaged WAL, SQLite applies the part before the damage. That is right if the database file
+ * is as old as the WAL's beginning. If later pages were already copied to the database file (after
+ * a clean stop: all of them), only the file alone is consistent: it has the state of the last
+ * checkpoint. */
 static void open_best(struct store_inspection *inspection)
 {
     const struct store_watermark *watermark = &inspection->store->watermark;
-    bool damaged = inspection->wal.code != ERROR_OK, stopped = watermark->stopped || watermark->frames == 0;
+    bool damaged = inspection->wal.code != ERROR_OK,
+         stopped = watermark->stopped || watermark->frames == 0;
     open_database(inspection, damaged && stopped);
-    bool good = inspection->readable && meta_is_sound(inspection) && inspection->overview.meta.identity.cluster != 0;
+    bool good = inspection->readable && meta_is_sound(inspection) &&
+                inspection->overview.meta.identity.cluster != 0;
     if (good || !damaged || stopped) return;
     close_database(inspection);
     open_database(inspection, true);
@@ -107,7 +116,8 @@ static void read_journal(struct store_inspection *inspection)
         inspection->overview.bytes += store->journal.map.segments[i].end;
 }
 
-static bool note_last(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
+static bool note_last(void *context, raft_index index, const struct raft_entry *entry,
+                      const struct error *damage)
 {
     struct store_overview *overview = context;
     (void)damage;
@@ -130,11 +140,13 @@ static void read_ends(struct store_inspection *inspection)
     if (store_query_number(inspection->store, "SELECT min(idx) FROM log", &first, NULL) == ERROR_OK)
         overview->first_index = (raft_index)first;
     const struct journal_map *map = &inspection->store->journal.map;
-    if (map->count > 0 && (overview->first_index == 0 || map->segments[0].first < overview->first_index))
+    if (map->count > 0 &&
+        (overview->first_index == 0 || map->segments[0].first < overview->first_index))
         overview->first_index = map->segments[0].first;
 }
 
-static enum error_code open_parts(struct store_inspection *inspection, const char *folder, struct error *error)
+static enum error_code open_parts(struct store_inspection *inspection, const char *folder,
+                                  struct error *error)
 {
     struct store *store = inspection->store;
     bool snapshot = false;
@@ -146,8 +158,10 @@ static enum error_code open_parts(struct store_inspection *inspection, const cha
     inspection->overview.folder = store->names.folder;
     if ((code = store_names_check(&store->names, error))) return code;
     uint64_t database = 0, wal = 0;
-    code = store_file_measure(store->vfs, store->names.database, STORE_PLAIN_FILE, &database, error);
-    if (!code) code = store_file_measure(store->vfs, store->names.wal, SQLITE_OPEN_WAL, &wal, error);
+    code =
+        store_file_measure(store->vfs, store->names.database, STORE_PLAIN_FILE, &database, error);
+    if (!code)
+        code = store_file_measure(store->vfs, store->names.wal, SQLITE_OPEN_WAL, &wal, error);
     inspection->has_database = database > 0;
     inspection->has_wal = wal > 0;
     inspection->overview.bytes = database + wal;
@@ -157,20 +171,25 @@ static enum error_code open_parts(struct store_inspection *inspection, const cha
     struct error why;
     code = store_take_lock(store, &why);
     if (code == ERROR_UNAVAILABLE)
-        error_set(&why, code, "%s: a node is running on this folder (or another tool is using it): stop it first",
-                  store->names.folder);
+        error_set(
+            &why, code,
+            "%s: a node is running on this folder (or another tool is using it): stop it first",
+            store->names.folder);
     if (code) return error_set(error, code, "%s", why.text);
-    code = store_watermark_open(&store->watermark_file, store->vfs, store->names.watermark, &store->watermark, error);
+    code = store_watermark_open(&store->watermark_file, store->vfs, store->names.watermark,
+                                &store->watermark, error);
     if (code) return code;
     bool written = inspection->has_database || inspection->has_wal || snapshot;
     if (!written && store->watermark.frames == 0 && !store->watermark.stopped)
-        return error_set(error, ERROR_NOT_FOUND, "%s: there is no node data here", store->names.folder);
+        return error_set(error, ERROR_NOT_FOUND, "%s: there is no node data here",
+                         store->names.folder);
     scan_wal(inspection);
     open_best(inspection);
     if (inspection->readable) read_journal(inspection);
     if (inspection->readable) read_ends(inspection);
     struct store_overview *overview = &inspection->overview;
-    bool further = overview->has[STORE_META_SNAPSHOT] && overview->meta.snapshot.index > store->watermark.committed;
+    bool further = overview->has[STORE_META_SNAPSHOT] &&
+                   overview->meta.snapshot.index > store->watermark.committed;
     overview->committed = further ? overview->meta.snapshot.index : store->watermark.committed;
     return ERROR_OK;
 }
@@ -187,7 +206,8 @@ const char *store_part_name(enum store_part part)
     return names[part];
 }
 
-enum error_code store_inspect_open(const char *folder, struct store_inspection **out, struct error *error)
+enum error_code store_inspect_open(const char *folder, struct store_inspection **out,
+                                   struct error *error)
 {
     struct store_inspection *inspection = memory_zero(1, sizeof *inspection);
     inspection->store = memory_zero(1, sizeof *inspection->store);
@@ -222,7 +242,8 @@ struct gathered {
     struct error damage;          /* the last */
 };
 
-static bool gather(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
+static bool gather(void *context, raft_index index, const struct raft_entry *entry,
+                   const struct error *damage)
 {
     struct gathered *gathered = context;
     (void)index;
@@ -231,8 +252,10 @@ static bool gather(void *context, raft_index index, const struct raft_entry *ent
     return true;
 }
 
-/* A segment can only be read forwards, so its entries are gathered first. Returns false if `row` did. */
-static bool visit_backwards(struct store *store, const struct journal_span *span, store_inspect_row *row, void *context)
+/* A segment can only be read forwards, so its entries are gathered first. Returns false if `row`
+ * did. */
+static bool visit_backwards(struct store *store, const struct journal_span *span,
+                            store_inspect_row *row, void *context)
 {
     struct gathered gathered = {0};
     bool more = true;
@@ -245,8 +268,9 @@ static bool visit_backwards(struct store *store, const struct journal_span *span
     return more;
 }
 
-enum error_code store_inspect_rows(struct store_inspection *inspection, raft_index first, raft_index last,
-                                   bool descending, store_inspect_row *row, void *context, struct error *error)
+enum error_code store_inspect_rows(struct store_inspection *inspection, raft_index first,
+                                   raft_index last, bool descending, store_inspect_row *row,
+                                   void *context, struct error *error)
 {
     struct store *store = inspection->store;
     if (!inspection->readable) {
@@ -262,8 +286,10 @@ enum error_code store_inspect_rows(struct store_inspection *inspection, raft_ind
             enum store_statement statement = descending ? STORE_READ_BACKWARD : STORE_READ;
             int result = store_walk_rows(store, statement, span.first, span.last, row, context);
             if (result != SQLITE_DONE && result != SQLITE_ROW)
-                return error_set(error, store_error_of(result), "%s: its log cannot be read: %s (SQLite's code %d)",
-                                 store->names.database, sqlite3_errmsg(store->db), sqlite3_extended_errcode(store->db));
+                return error_set(error, store_error_of(result),
+                                 "%s: its log cannot be read: %s (SQLite's code %d)",
+                                 store->names.database, sqlite3_errmsg(store->db),
+                                 sqlite3_extended_errcode(store->db));
             more = result == SQLITE_DONE;
         } else if (descending) {
             more = visit_backwards(store, &span, row, context);
@@ -278,7 +304,8 @@ enum error_code store_inspect_rows(struct store_inspection *inspection, raft_ind
     return ERROR_OK;
 }
 
-struct snapshot_slot *inspect_snapshot_slot(struct store_inspection *inspection, struct error *error)
+struct snapshot_slot *inspect_snapshot_slot(struct store_inspection *inspection,
+                                            struct error *error)
 {
     struct store *store = inspection->store;
     const struct store_options options = {.folder = store->names.folder, .history = true};
@@ -303,8 +330,8 @@ const struct raft_snapshot_meta *store_inspect_oldest(struct store_inspection *i
 }
 
 enum error_code store_inspect_snapshot(struct store_inspection *inspection, bool oldest,
-                                       bool (*take)(void *context, struct slice bytes), void *context,
-                                       struct error *error)
+                                       bool (*take)(void *context, struct slice bytes),
+                                       void *context, struct error *error)
 {
     struct snapshot_slot *slot = inspect_snapshot_slot(inspection, error);
     if (!slot) return error ? error->code : ERROR_NOT_FOUND;

@@ -1,9 +1,9 @@
 /*
  * Inspecting a stopped node's folder: what it holds, and all damage in it.
  *
- * store_open stops at the first error; an inspection continues and reports each one, with file, entry and offset.
- * Nothing is written (vfs_overlay.h). The folder's lock is held meanwhile, so a running node's folder is refused, and
- * no node can start on it. One inspection at a time.
+ * store_open stops at the first error; an inspection continues and reports each one, with file,
+ * entry and offset. Nothing is written (vfs_overlay.h). The folder's lock is held meanwhile, so a
+ * running node's folder is refused, and no node can start on it. One inspection at a time.
  */
 #ifndef MOONCLAVE_STORE_INSPECT_INSPECT_H
 #define MOONCLAVE_STORE_INSPECT_INSPECT_H
@@ -14,7 +14,8 @@
 
 struct store_inspection;
 
-/* The parts that may be damaged. One row each: name, and text. A node starts despite WATERMARK and DROPPED. */
+/* The parts that may be damaged. One row each: name, and text. A node starts despite WATERMARK and
+ * DROPPED. */
 #define STORE_PART_TABLE(X) \
     X(DATABASE, "database") \
     X(WAL, "wal") \
@@ -39,8 +40,9 @@ const char *store_part_name(enum store_part part);
 /* One error. `index` and `offset` are 0 where they do not apply. */
 struct store_finding {
     enum store_part part;
-    enum error_code code; /* CORRUPT; VERSION: a newer program may know better; IO: it cannot be read */
-    const char *file;     /* its path; borrowed from the inspection */
+    /* CORRUPT; VERSION: a newer program may know better; IO: it cannot be read */
+    enum error_code code;
+    const char *file; /* its path; borrowed from the inspection */
     raft_index index;
     uint64_t offset;
     char text[ERROR_TEXT_MAX]; /* the error, without file and position */
@@ -53,13 +55,14 @@ struct store_overview {
     struct store_meta meta;             /* its configurations belong to the inspection */
     raft_index first_index, last_index; /* rows of the log; 0: there are none */
     raft_term last_term;                /* of the last one that can be read, or of the snapshot */
-    raft_index committed;               /* the log up to here was known to be committed: a lower bound */
-    uint64_t bytes;                     /* of database, WAL, journal and the snapshot */
+    raft_index committed; /* the log up to here was known to be committed: a lower bound */
+    uint64_t bytes;       /* of database, WAL, journal and the snapshot */
 };
 
-/* Opens a folder. OK even if everything in it is damaged. UNAVAILABLE: a process uses the folder; NOT_FOUND: it holds
- * no node's data; IO: it cannot be read. */
-enum error_code store_inspect_open(const char *folder, struct store_inspection **inspection, struct error *error);
+/* Opens a folder. OK even if everything in it is damaged. UNAVAILABLE: a process uses the folder;
+ * NOT_FOUND: it holds no node's data; IO: it cannot be read. */
+enum error_code store_inspect_open(const char *folder, struct store_inspection **inspection,
+                                   struct error *error);
 void store_inspect_close(struct store_inspection *inspection); /* null is allowed */
 
 /* Returns the overview, which is valid after opening, and complete after store_inspect_check. */
@@ -75,21 +78,25 @@ struct store_inspector {
 /* Checks everything. Of similar findings (entries, blocks of a snapshot) the first
  * STORE_FINDINGS_ALIKE are reported, then a last one with the number of the others. */
 #define STORE_FINDINGS_ALIKE 8
-void store_inspect_check(struct store_inspection *inspection, const struct store_inspector *inspector);
+void store_inspect_check(struct store_inspection *inspection,
+                         const struct store_inspector *inspector);
 
-/* Reads the log's rows from `first` to `last`, ascending or descending, until `row` returns false. For a damaged row
- * `entry` is null, and `damage` says what is wrong; otherwise its payload is borrowed for the call. Only the rows are
- * checked here, not the chain between them. An error: no (more) rows can be read. */
+/* Reads the log's rows from `first` to `last`, ascending or descending, until `row` returns false.
+ * For a damaged row `entry` is null, and `damage` says what is wrong; otherwise its payload is
+ * borrowed for the call. Only the rows are checked here, not the chain between them. An error: no
+ * (more) rows can be read. */
 typedef bool store_inspect_row(void *context, raft_index index, const struct raft_entry *entry,
                                const struct error *damage);
-enum error_code store_inspect_rows(struct store_inspection *inspection, raft_index first, raft_index last,
-                                   bool descending, store_inspect_row *row, void *context, struct error *error);
+enum error_code store_inspect_rows(struct store_inspection *inspection, raft_index first,
+                                   raft_index last, bool descending, store_inspect_row *row,
+                                   void *context, struct error *error);
 
 /* Returns the oldest snapshot that the log continues. It is borrowed from the inspection. */
 const struct raft_snapshot_meta *store_inspect_oldest(struct store_inspection *inspection);
-/* Reads the oldest or the current snapshot in verified pieces, until `take` returns false. NOT_FOUND, CORRUPT. */
+/* Reads the oldest or the current snapshot in verified pieces, until `take` returns false.
+ * NOT_FOUND, CORRUPT. */
 enum error_code store_inspect_snapshot(struct store_inspection *inspection, bool oldest,
-                                       bool (*take)(void *context, struct slice bytes), void *context,
-                                       struct error *error);
+                                       bool (*take)(void *context, struct slice bytes),
+                                       void *context, struct error *error);
 
 #endif

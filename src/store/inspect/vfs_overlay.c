@@ -1,4 +1,5 @@
-/* The overlay: vfs_overlay.h. Methods of version 1 have no shared memory: a WAL then needs an exclusive lock. */
+/* The overlay: vfs_overlay.h. Methods of version 1 have no shared memory: a WAL then needs an
+ * exclusive lock. */
 #include "store/inspect/vfs_overlay.h"
 
 #include "base/buffer.h"
@@ -34,7 +35,8 @@ static bool hides_wal;
 static int layer_close(sqlite3_file *base)
 {
     struct layer *layer = (struct layer *)base;
-    for (size_t i = 0; i < layer->patch_count; i++) blob_unref(layer->patches[i].bytes);
+    for (size_t i = 0; i < layer->patch_count; i++)
+        blob_unref(layer->patches[i].bytes);
     memory_free(layer->patches);
     int result = layer->below ? layer->below->pMethods->xClose(layer->below) : SQLITE_OK;
     *layer = (struct layer){0};
@@ -44,7 +46,8 @@ static int layer_close(sqlite3_file *base)
 static int layer_read(sqlite3_file *base, void *out, int size, sqlite3_int64 at)
 {
     struct layer *layer = (struct layer *)base;
-    uint64_t from = (uint64_t)at, end = from + (uint64_t)size, stop = end < layer->size ? end : layer->size;
+    uint64_t from = (uint64_t)at, end = from + (uint64_t)size,
+             stop = end < layer->size ? end : layer->size;
     memset(out, 0, (size_t)size);
     if (layer->below && from < stop) {
         int result = layer->below->pMethods->xRead(layer->below, out, (int)(stop - from), at);
@@ -53,8 +56,11 @@ static int layer_read(sqlite3_file *base, void *out, int size, sqlite3_int64 at)
     for (size_t i = 0; i < layer->patch_count; i++) {
         const struct patch *patch = &layer->patches[i];
         uint64_t patch_end = patch->at + patch->bytes->size;
-        uint64_t low = patch->at > from ? patch->at : from, high = patch_end < stop ? patch_end : stop;
-        if (low < high) memcpy((uint8_t *)out + (low - from), patch->bytes->data + (low - patch->at), high - low);
+        uint64_t low = patch->at > from ? patch->at : from,
+                 high = patch_end < stop ? patch_end : stop;
+        if (low < high)
+            memcpy((uint8_t *)out + (low - from), patch->bytes->data + (low - patch->at),
+                   high - low);
     }
     return end > layer->size ? SQLITE_IOERR_SHORT_READ : SQLITE_OK;
 }
@@ -63,8 +69,10 @@ static int layer_write(sqlite3_file *base, const void *bytes, int size, sqlite3_
 {
     struct layer *layer = (struct layer *)base;
     uint64_t end = (uint64_t)at + (uint64_t)size;
-    layer->patches = memory_grow(layer->patches, layer->patch_count, &layer->patch_capacity, sizeof *layer->patches);
-    layer->patches[layer->patch_count++] = (struct patch){(uint64_t)at, blob_new(bytes, (size_t)size)};
+    layer->patches = memory_grow(layer->patches, layer->patch_count, &layer->patch_capacity,
+                                 sizeof *layer->patches);
+    layer->patches[layer->patch_count++] =
+        (struct patch){(uint64_t)at, blob_new(bytes, (size_t)size)};
     if (end > layer->size) layer->size = end;
     return SQLITE_OK;
 }
@@ -161,8 +169,10 @@ static bool is_lock(const char *name)
     return size >= tail && strcmp(name + size - tail, LOCK_NAME) == 0;
 }
 
-/* Write access is always granted. stat finds the file, because the VFS below calls an empty one missing. */
-static int overlay_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *base, int flags, int *out_flags)
+/* Write access is always granted. stat finds the file, because the VFS below calls an empty one
+ * missing. */
+static int overlay_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *base, int flags,
+                        int *out_flags)
 {
     struct layer *layer = (struct layer *)base;
     struct stat found;
@@ -176,7 +186,8 @@ static int overlay_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *base, 
     if (exists) {
         sqlite3_file *file = (sqlite3_file *)(layer + 1);
         sqlite3_int64 size = 0;
-        /* Opened as a plain file, whatever its type; except the lock, because only a database file can be locked. */
+        /* Opened as a plain file, whatever its type; except the lock, because only a database file
+         * can be locked. */
         int how = layer->locks ? SQLITE_OPEN_READWRITE | SQLITE_OPEN_MAIN_DB
                                : SQLITE_OPEN_READONLY | SQLITE_OPEN_SUPER_JOURNAL;
         memset(file, 0, (size_t)below(vfs)->szOsFile);

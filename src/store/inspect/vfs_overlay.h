@@ -1,9 +1,10 @@
 /*
  * A read-only view of files, as a VFS.
  *
- * Reads go to the file, which is opened read-only. Written bytes are kept in memory until the file is closed. Deletions
- * are ignored. So the store's own code, with SQLite's recovery of a WAL, can run on a folder that must not change. Only
- * the folder's lock is really taken: no node can start on the folder meanwhile, and a running one is noticed.
+ * Reads go to the file, which is opened read-only. Written bytes are kept in memory until the file
+ * is closed. Deletions are ignored. So the store's own code, with SQLite's recovery of a WAL, can
+ * run on a folder that must not change. Only the folder's lock is really taken: no node can start
+ * on the folder meanwhile, and a running one is noticed.
  */
 #ifndef MOONCLAVE_STORE_INSPECT_VFS_OVERLAY_H
 #define MOONCLAVE_STORE_INSPECT_VFS_OVERLAY_H
@@ -11,11 +12,12 @@
 #include <sqlite3.h>
 #include <stdbool.h>
 
-/* Returns the overlay over SQLite's default VFS. The first call registers it under its own name. Do not free it. */
+/* Returns the overlay over SQLite's default VFS. The first call registers it under its own name. Do
+ * not free it. */
 sqlite3_vfs *store_overlay(void);
 
-/* Shows databases without their WAL, as of the last checkpoint, until called with false. Needed for a damaged WAL:
- * SQLite would apply a part of it to pages that may be newer. */
+/* Shows databases without their WAL, as of the last checkpoint, until called with false. Needed for
+ * a damaged WAL: SQLite would apply a part of it to pages that may be newer. */
 void store_overlay_hide_wal(bool hide);
 
 #endif

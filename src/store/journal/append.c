@@ -5,8 +5,8 @@
 
 #include <assert.h>
 
-/* Returns the bytes of the entries, or 0 if these writes are not a plain append. A configuration is not one: a node
- * that has dropped its last batch must still know who the voters are. */
+/* Returns the bytes of the entries, or 0 if these writes are not a plain append. A configuration is
+ * not one: a node that has dropped its last batch must still know who the voters are. */
 static uint64_t plain_bytes(const struct raft_persist *const *writes, size_t count)
 {
     uint64_t bytes = 0;
@@ -35,8 +35,8 @@ struct encoded {
 };
 
 /* Returns false if an entry does not continue the log. The transaction then reports that. */
-static bool encode(struct store *store, const struct raft_persist *const *writes, size_t count, uint64_t bytes,
-                   struct encoded *encoded)
+static bool encode(struct store *store, const struct raft_persist *const *writes, size_t count,
+                   uint64_t bytes, struct encoded *encoded)
 {
     struct journal_writer *writer = &store->journal.writer;
     const struct journal_segment *segment = journal_open_segment(&store->journal);
@@ -77,14 +77,16 @@ static void extend_log(struct store *store, const struct encoded *encoded)
     segment->bytes += batch->bytes;
     store->tail = (struct store_tail){segment->last, encoded->chain};
     store->journal.writer.committed = batch->committed;
-    if (batch->committed > store->watermark.committed) store->watermark.committed = batch->committed;
+    if (batch->committed > store->watermark.committed)
+        store->watermark.committed = batch->committed;
     store->counters.commits++;
 }
 
-/* A file system that copies on write may have no space even in a prepared file. Then a transaction closes the segment
- * before the batch. But if the batch can be read, it is the sync that has failed. `reason` is the write's errno. */
-static enum error_code give_up_segment(struct store *store, const struct journal_batch *batch, int reason,
-                                       struct error *error)
+/* A file system that copies on write may have no space even in a prepared file. Then a transaction
+ * closes the segment before the batch. But if the batch can be read, it is the sync that has
+ * failed. `reason` is the write's errno. */
+static enum error_code give_up_segment(struct store *store, const struct journal_batch *batch,
+                                       int reason, struct error *error)
 {
     struct journal_file *file = &store->journal.writer.file;
     struct error failure;
@@ -95,22 +97,25 @@ static enum error_code give_up_segment(struct store *store, const struct journal
     return store_fail(store, &failure, error);
 }
 
-enum error_code journal_persist(struct store *store, const struct raft_persist *const *writes, size_t count, bool *done,
-                                struct error *error)
+enum error_code journal_persist(struct store *store, const struct raft_persist *const *writes,
+                                size_t count, bool *done, struct error *error)
 {
     struct journal *journal = &store->journal;
     struct encoded encoded;
     *done = false;
     uint64_t bytes = plain_bytes(writes, count), size = journal_batch_size(bytes, journal->block);
     if (bytes == 0) return ERROR_OK;
-    enum error_code code = has_space(journal, size) ? ERROR_OK : journal_advance(store, size, error);
-    if (code || !has_space(journal, size) || !encode(store, writes, count, bytes, &encoded)) return code;
-    int reason = journal_file_write(store, &journal->writer.file, encoded.batch.offset, encoded.bytes);
+    enum error_code code =
+        has_space(journal, size) ? ERROR_OK : journal_advance(store, size, error);
+    if (code || !has_space(journal, size) || !encode(store, writes, count, bytes, &encoded))
+        return code;
+    int reason =
+        journal_file_write(store, &journal->writer.file, encoded.batch.offset, encoded.bytes);
     if (reason != 0) return give_up_segment(store, &encoded.batch, reason, error);
     *done = true;
     extend_log(store, &encoded);
     journal_seal(store);
-    /* The watermark covers a segment's first batch at once, so a segment that has lost everything never passes as
-     * new. */
+    /* The watermark covers a segment's first batch at once, so a segment that has lost everything
+     * never passes as new. */
     return encoded.batch.offset == 0 ? store_acknowledge(store, error) : ERROR_OK;
 }

@@ -1,8 +1,9 @@
 /*
  * The journal's bytes; no other file knows them. Little-endian.
  *
- * A segment is a row of batches from offset 0, followed by zeros or by the file's earlier content. A batch fills whole
- * blocks of 4096 bytes, so that no write touches a sector with acknowledged data:
+ * A segment is a row of batches from offset 0, followed by zeros or by the file's earlier content.
+ * A batch fills whole blocks of 4096 bytes, so that no write touches a sector with acknowledged
+ * data:
  *
  *    0  u32  "mcJ1"               24  u64  index of the first entry
  *    4  u32  its offset           32  u64  committed index
@@ -10,16 +11,18 @@
  *   12  u32  number of entries    48  u64  XXH3(bytes 0..47), seeded with the segment's salt
  *   16  u64  their bytes          56  the entries (raft/entry.h), then zeros
  *
- * These 56 bytes are the head. The batch ends with a copy of the head, and u64 XXH3(all bytes before), seeded likewise.
- * The copy says what was lost if the head of the last batch is damaged.
+ * These 56 bytes are the head. The batch ends with a copy of the head, and u64 XXH3(all bytes
+ * before), seeded likewise. The copy says what was lost if the head of the last batch is damaged.
  *
- * The map is row 6 of `meta`: u8 1 if the last segment is open, the segments, u64 XXH3 seeded with 6. A segment:
+ * The map is row 6 of `meta`: u8 1 if the last segment is open, the segments, u64 XXH3 seeded with
+ * 6. A segment:
  *
  *    0  u64  salt     16  u64  last    28  u32  size     36  u32  end        44  u32  bytes
  *    8  u64  first    24  u32  slot    32  u32  start    40  u32  entries
  *
- * The seal, in the watermark's file, says up to where the open segment is acknowledged: u32 offset, u32 the lower half
- * of XXH3(salt, offset). It is one word, so that a killed process never leaves half of it.
+ * The seal, in the watermark's file, says up to where the open segment is acknowledged: u32 offset,
+ * u32 the lower half of XXH3(salt, offset). It is one word, so that a killed process never leaves
+ * half of it.
  */
 #include "store/journal/journal.h"
 
@@ -60,22 +63,27 @@ void journal_batch_encode(const struct journal_batch *batch, uint64_t salt, uint
     put_u64(bytes + 32, batch->committed);
     put_u64(bytes + 40, batch->last_term);
     put_checksum(bytes, JOURNAL_HEAD_SIZE, salt);
-    memset(bytes + JOURNAL_HEAD_SIZE + batch->bytes, 0, batch->size - JOURNAL_HEAD_SIZE - batch->bytes);
+    memset(bytes + JOURNAL_HEAD_SIZE + batch->bytes, 0,
+           batch->size - JOURNAL_HEAD_SIZE - batch->bytes);
     memcpy(bytes + batch->size - TRAILER_SIZE, bytes, JOURNAL_HEAD_SIZE);
     put_checksum(bytes, batch->size, salt);
 }
 
-static bool decode_head(const uint8_t *bytes, const struct journal_segment *segment, struct journal_batch *batch)
+static bool decode_head(const uint8_t *bytes, const struct journal_segment *segment,
+                        struct journal_batch *batch)
 {
-    if (get_u32(bytes) != MAGIC || !has_checksum(bytes, JOURNAL_HEAD_SIZE, segment->salt)) return false;
-    *batch = (struct journal_batch){get_u32(bytes + 4),  get_u32(bytes + 8),  get_u32(bytes + 12), get_u32(bytes + 16),
-                                    get_u64(bytes + 24), get_u64(bytes + 32), get_u64(bytes + 40)};
-    return batch->size % JOURNAL_SECTOR == 0 && (uint64_t)batch->offset + batch->size <= segment->size &&
+    if (get_u32(bytes) != MAGIC || !has_checksum(bytes, JOURNAL_HEAD_SIZE, segment->salt))
+        return false;
+    *batch = (struct journal_batch){get_u32(bytes + 4),  get_u32(bytes + 8),  get_u32(bytes + 12),
+                                    get_u32(bytes + 16), get_u64(bytes + 24), get_u64(bytes + 32),
+                                    get_u64(bytes + 40)};
+    return batch->size % JOURNAL_SECTOR == 0 &&
+           (uint64_t)batch->offset + batch->size <= segment->size &&
            batch->size >= journal_batch_size(batch->bytes, JOURNAL_SECTOR);
 }
 
-bool journal_head_decode(const uint8_t *sector, const struct journal_segment *segment, uint32_t offset,
-                         struct journal_batch *batch)
+bool journal_head_decode(const uint8_t *sector, const struct journal_segment *segment,
+                         uint32_t offset, struct journal_batch *batch)
 {
     if (decode_head(sector, segment, batch) && batch->offset == offset) return true;
     return decode_head(sector + JOURNAL_SECTOR - TRAILER_SIZE, segment, batch) &&
@@ -119,10 +127,13 @@ bool journal_map_decode(struct slice bytes, struct journal_map *map)
     if (!has_checksum(bytes.data, bytes.size, JOURNAL_MAP_KEY)) return false;
     for (size_t i = 0; i < count; i++) {
         const uint8_t *at = bytes.data + 1 + i * SEGMENT_SIZE;
-        const struct journal_segment segment = {
-            get_u64(at),      get_u64(at + 8),  get_u64(at + 16), get_u32(at + 24), get_u32(at + 28),
-            get_u32(at + 32), get_u32(at + 36), get_u32(at + 40), get_u32(at + 44), 0};
-        if (segment.slot >= JOURNAL_SLOTS || segment.size > INT32_MAX || segment.end > segment.size) return false;
+        const struct journal_segment segment = {get_u64(at),      get_u64(at + 8),
+                                                get_u64(at + 16), get_u32(at + 24),
+                                                get_u32(at + 28), get_u32(at + 32),
+                                                get_u32(at + 36), get_u32(at + 40),
+                                                get_u32(at + 44), 0};
+        if (segment.slot >= JOURNAL_SLOTS || segment.size > INT32_MAX || segment.end > segment.size)
+            return false;
         if ((segment.size | segment.start | segment.end) % JOURNAL_SECTOR != 0) return false;
         map->segments[i] = segment;
     }

@@ -1,6 +1,7 @@
 /*
- * The stages of a segment: its file is prepared, it is opened and closed, and its entries are dropped after a snapshot
- * or moved into the database. Sizes are fractions of the largest segment, so that specs shrink all of them at once.
+ * The stages of a segment: its file is prepared, it is opened and closed, and its entries are
+ * dropped after a snapshot or moved into the database. Sizes are fractions of the largest segment,
+ * so that specs shrink all of them at once.
  */
 #include "store/internal.h"
 
@@ -9,22 +10,27 @@
 #include <assert.h>
 #include <sys/statvfs.h>
 
-#define SMALLEST_PART    64  /* 256 KiB: the first segment */
-#define STEP_PART        256 /* 64 KiB: the least that is prepared at a time */
-#define MOVE_PART        512 /* 32 KiB of entries: moved at a time */
-#define STOP_PART        4   /* 4 MiB of entries: a journal up to this is emptied at a clean stop */
-#define SLACK_TIMES      4   /* 64 MiB: closed segments may take this, and twice the bytes of their entries */
-#define FREE_SPACE_TIMES 16  /* 256 MiB: the journal leaves this free, and the size of the snapshot */
+#define SMALLEST_PART 64  /* 256 KiB: the first segment */
+#define STEP_PART     256 /* 64 KiB: the least that is prepared at a time */
+#define MOVE_PART     512 /* 32 KiB of entries: moved at a time */
+#define STOP_PART     4   /* 4 MiB of entries: a journal up to this is emptied at a clean stop */
+/* 64 MiB: closed segments may take this, and twice the bytes of their entries */
+#define SLACK_TIMES 4
+/* 256 MiB: the journal leaves this free, and the size of the snapshot */
+#define FREE_SPACE_TIMES 16
 
-#define STEP_BATCHES      16           /* the zeros for so many batches are written at a time */
-#define LARGE_BATCH_BYTES (128u << 10) /* from this size on, a batch's zeros cost more than a sync of metadata */
+#define STEP_BATCHES 16 /* the zeros for so many batches are written at a time */
+/* from this size on, a batch's zeros cost more than a sync of metadata */
+#define LARGE_BATCH_BYTES (128u << 10)
 
 void journal_init(struct journal *journal, const struct store_options *options)
 {
     journal->system = !options->vfs;
     journal->block = options->vfs && options->page_size ? options->page_size : JOURNAL_ALIGNMENT;
-    journal->segment_bytes = options->segment_bytes ? options->segment_bytes : JOURNAL_SEGMENT_BYTES;
-    journal->after_bytes = options->journal_after_bytes ? options->journal_after_bytes : JOURNAL_AFTER_BYTES;
+    journal->segment_bytes =
+        options->segment_bytes ? options->segment_bytes : JOURNAL_SEGMENT_BYTES;
+    journal->after_bytes =
+        options->journal_after_bytes ? options->journal_after_bytes : JOURNAL_AFTER_BYTES;
 }
 
 /* ---- the map ---- */
@@ -39,12 +45,14 @@ static void drop_empty(struct journal_map *map)
     size_t kept = 0;
     for (size_t i = 0; i < map->count; i++) {
         bool open = map->open && i == map->count - 1;
-        if (open || map->segments[i].first <= map->segments[i].last) map->segments[kept++] = map->segments[i];
+        if (open || map->segments[i].first <= map->segments[i].last)
+            map->segments[kept++] = map->segments[i];
     }
     map->count = kept;
 }
 
-/* The writer stays closed even if the transaction is refused: the next append opens another segment. */
+/* The writer stays closed even if the transaction is refused: the next append opens another
+ * segment. */
 void journal_end_at(struct journal *journal, raft_index last)
 {
     journal_file_close(&journal->writer.file);
@@ -82,7 +90,8 @@ int journal_write_map(struct store *store)
 static uint64_t used_slots(const struct journal *journal)
 {
     uint64_t used = 0;
-    for (size_t i = 0; i < journal->map.count; i++) used |= UINT64_C(1) << journal->map.segments[i].slot;
+    for (size_t i = 0; i < journal->map.count; i++)
+        used |= UINT64_C(1) << journal->map.segments[i].slot;
     return used;
 }
 
@@ -98,7 +107,8 @@ static uint32_t spare_slot(const struct journal *journal)
     return best;
 }
 
-/* Clamps `bytes` between 1/part of the largest segment and all of it, and rounds up to whole blocks. */
+/* Clamps `bytes` between 1/part of the largest segment and all of it, and rounds up to whole
+ * blocks. */
 static uint32_t bounded(const struct journal *journal, uint64_t bytes, uint32_t part)
 {
     if (bytes < journal->segment_bytes / part) bytes = journal->segment_bytes / part;
@@ -106,15 +116,17 @@ static uint32_t bounded(const struct journal *journal, uint64_t bytes, uint32_t 
     return (uint32_t)(bytes + journal->block - 1) / journal->block * journal->block;
 }
 
-/* Segments double as long as they fill before a snapshot reaches them. An append waits for the device while a piece
- * of the next file is prepared. So small batches get small pieces, although those cost more in total. */
+/* Segments double as long as they fill before a snapshot reaches them. An append waits for the
+ * device while a piece of the next file is prepared. So small batches get small pieces, although
+ * those cost more in total. */
 static void plan(struct journal *journal, uint64_t size)
 {
     const struct journal_writer *writer = &journal->writer;
     journal->demand += size;
     if (journal->demand < journal->after_bytes) return;
     uint64_t wanted = journal->wanted;
-    if (writer->file.file.name && journal_open_segment(journal)->first == writer->first) wanted *= 2;
+    if (writer->file.file.name && journal_open_segment(journal)->first == writer->first)
+        wanted *= 2;
     journal->wanted = bounded(journal, wanted > 4 * size ? wanted : 4 * size, SMALLEST_PART);
     journal->step = bounded(journal, STEP_BATCHES * size, STEP_PART);
     journal->reserves = journal->system && size >= LARGE_BATCH_BYTES;
@@ -129,10 +141,13 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
     uint32_t slot = spare_slot(journal);
     if (slot == JOURNAL_SLOTS || journal->slots[slot].size < size) return ERROR_OK;
     enum error_code code =
-        store_check_files(store, error); /* once the map names a lost file, no start accepts the folder */
+        /* once the map names a lost file, no start accepts the folder */
+        store_check_files(store, error);
     if (code) return code;
-    struct journal_segment segment = {
-        .first = store->tail.index + 1, .last = store->tail.index, .slot = slot, .size = journal->slots[slot].size};
+    struct journal_segment segment = {.first = store->tail.index + 1,
+                                      .last = store->tail.index,
+                                      .slot = slot,
+                                      .size = journal->slots[slot].size};
     sqlite3_randomness(sizeof segment.salt, &segment.salt);
     int result = store_begin(store);
     journal_end_at(journal, store->tail.index);
@@ -144,12 +159,13 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
     if (!store->failure.code) store_watermark_commit(store); /* synced with the first batch */
     writer->first = segment.first;
     struct error failure;
-    if (journal_file_open(store, slot, true, &writer->file, &failure)) return store_fail(store, &failure, error);
+    if (journal_file_open(store, slot, true, &writer->file, &failure))
+        return store_fail(store, &failure, error);
     return ERROR_OK;
 }
 
-/* The spare gets its zeros while the open segment fills, so that the pieces are spread over the appends. The spare is
- * complete when three quarters of that segment are full. */
+/* The spare gets its zeros while the open segment fills, so that the pieces are spread over the
+ * appends. The spare is complete when three quarters of that segment are full. */
 static bool lacks_spare(const struct journal *journal)
 {
     if (journal->wanted == 0) return false;
@@ -169,14 +185,17 @@ enum error_code journal_free_space(struct store *store, struct error *error)
     return journal_delete_unused(store, error);
 }
 
-/* A disk that padding has filled would stay full: moving entries and taking a snapshot both need space first. */
+/* A disk that padding has filled would stay full: moving entries and taking a snapshot both need
+ * space first. */
 void journal_check_space(struct store *store)
 {
     struct journal *journal = &store->journal;
     struct statvfs disk;
     if (!journal->system || journal->wanted == 0) return;
-    if (statvfs(store->names.folder, &disk) != 0 || disk.f_blocks == 0) return; /* its size is unknown */
-    uint64_t min = (uint64_t)FREE_SPACE_TIMES * journal->segment_bytes + store->durable.snapshot.size;
+    /* its size is unknown */
+    if (statvfs(store->names.folder, &disk) != 0 || disk.f_blocks == 0) return;
+    uint64_t min =
+        (uint64_t)FREE_SPACE_TIMES * journal->segment_bytes + store->durable.snapshot.size;
     if ((uint64_t)disk.f_bavail * disk.f_frsize < min) journal->demand = journal->wanted = 0;
 }
 
@@ -211,18 +230,22 @@ enum error_code journal_delete_unused(struct store *store, struct error *error)
 
 /* ---- moving entries into the database ---- */
 
-/* Estimates the bytes of the entries that still count, from the mean size of the segment's entries. */
+/* Estimates the bytes of the entries that still count, from the mean size of the segment's
+ * entries. */
 static uint64_t live_bytes(const struct journal_segment *segment)
 {
-    return segment->entries ? (segment->last + 1 - segment->first) * segment->bytes / segment->entries : 0;
+    return segment->entries
+               ? (segment->last + 1 - segment->first) * segment->bytes / segment->entries
+               : 0;
 }
 
-/* Returns the closed segment that is cheapest to empty, if slots run out or the journal is mostly padding. Otherwise
- * -1. */
+/* Returns the closed segment that is cheapest to empty, if slots run out or the journal is mostly
+ * padding. Otherwise -1. */
 static int segment_to_move(const struct journal *journal)
 {
     const struct journal_map *map = &journal->map;
-    uint64_t taken = 0, allowed = (uint64_t)SLACK_TIMES * journal->segment_bytes, min_bytes = UINT64_MAX;
+    uint64_t taken = 0, allowed = (uint64_t)SLACK_TIMES * journal->segment_bytes,
+             min_bytes = UINT64_MAX;
     int cheapest = -1;
     for (size_t i = 0; i + map->open < map->count; i++) {
         uint64_t bytes = live_bytes(&map->segments[i]);
@@ -242,7 +265,8 @@ struct move {
     raft_index next;
 };
 
-static bool move_entry(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
+static bool move_entry(void *context, raft_index index, const struct raft_entry *entry,
+                       const struct error *damage)
 {
     struct move *move = context;
     if (!entry) {
@@ -255,8 +279,10 @@ static bool move_entry(void *context, raft_index index, const struct raft_entry 
     return move->result == SQLITE_OK && move->bytes_left > 0;
 }
 
-/* Ends a transaction by moving about bytes_left from the segments `from` up to `to`. A full disk is not an error. */
-static enum error_code move_and_commit(struct move *move, size_t from, size_t to, struct error *error)
+/* Ends a transaction by moving about bytes_left from the segments `from` up to `to`. A full disk is
+ * not an error. */
+static enum error_code move_and_commit(struct move *move, size_t from, size_t to,
+                                       struct error *error)
 {
     struct store *store = move->store;
     for (bool more = move->result == SQLITE_OK; more && from < to; from++) {
@@ -298,7 +324,8 @@ void journal_stop(struct store *store)
     struct move move = {store, INT64_MAX, store_begin(store), 0};
     journal_end_at(journal, store->tail.index);
     uint64_t bytes = 0;
-    for (size_t i = 0; i < journal->map.count; i++) bytes += live_bytes(&journal->map.segments[i]);
+    for (size_t i = 0; i < journal->map.count; i++)
+        bytes += live_bytes(&journal->map.segments[i]);
     size_t count = bytes <= journal->segment_bytes / STOP_PART ? journal->map.count : 0;
     if (move_and_commit(&move, 0, count, NULL) == ERROR_OK) journal_delete_unused(store, NULL);
 }

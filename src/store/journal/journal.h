@@ -1,10 +1,12 @@
 /*
- * The journal: preallocated files that take plain appends, one synced write a batch. Private to src/store.
+ * The journal: preallocated files that take plain appends, one synced write a batch. Private to
+ * src/store.
  *
- * Each entry of the log is either a row of the database or in one segment. The database's map says which segment holds
- * which entries, and it changes in the same transaction as the rows. Only the last segment may be open: then the log
- * goes on in it, beyond what the map says. Whatever is not a plain append is a transaction, and closes the open segment
- * if it changes the log's end. A closed segment is never written again; its file is reused under a new salt.
+ * Each entry of the log is either a row of the database or in one segment. The database's map says
+ * which segment holds which entries, and it changes in the same transaction as the rows. Only the
+ * last segment may be open: then the log goes on in it, beyond what the map says. Whatever is not a
+ * plain append is a transaction, and closes the open segment if it changes the log's end. A closed
+ * segment is never written again; its file is reused under a new salt.
  */
 #ifndef MOONCLAVE_STORE_JOURNAL_JOURNAL_H
 #define MOONCLAVE_STORE_JOURNAL_JOURNAL_H
@@ -23,10 +25,10 @@
 #define JOURNAL_MAP_KEY       6 /* of its row in `meta` */
 
 struct journal_segment {
-    uint64_t salt;             /* random; seeds the checksums, so that the file's earlier content is invalid */
-    raft_index first, last;    /* the entries that count. Only the open segment may have none */
-    uint32_t slot, size;       /* its file */
-    uint32_t start, end;       /* offsets: of a batch at or before `first`, and after the last batch */
+    uint64_t salt; /* random; seeds the checksums, so that the file's earlier content is invalid */
+    raft_index first, last; /* the entries that count. Only the open segment may have none */
+    uint32_t slot, size;    /* its file */
+    uint32_t start, end;    /* offsets: of a batch at or before `first`, and after the last batch */
     uint32_t entries, bytes;   /* ever written to it; bytes: without heads and padding */
     uint32_t seek_point_count; /* not stored */
 };
@@ -58,7 +60,8 @@ struct journal_slot {
     struct store_file_number number;
 };
 
-/* On the system's own file system a descriptor, otherwise a file of the VFS. `file.name` null: not open. */
+/* On the system's own file system a descriptor, otherwise a file of the VFS. `file.name` null: not
+ * open. */
 struct journal_file {
     struct store_file file;
     int descriptor;
@@ -79,10 +82,10 @@ struct journal {
     struct journal_map map, before; /* before: when the transaction began */
     struct journal_slot slots[JOURNAL_SLOTS];
     struct journal_writer writer;
-    uint64_t demand;               /* bytes of batches since the open, or since the disk was full */
-    uint32_t wanted;               /* the next segment's size; 0: none is prepared */
-    uint32_t step;                 /* bytes to prepare at a time */
-    bool reserves;                 /* batches are large: space for them is reserved, and not filled with zeros */
+    uint64_t demand; /* bytes of batches since the open, or since the disk was full */
+    uint32_t wanted; /* the next segment's size; 0: none is prepared */
+    uint32_t step;   /* bytes to prepare at a time */
+    bool reserves;   /* batches are large: space for them is reserved, and not filled with zeros */
     struct journal_batch dropped;  /* found at open, torn or damaged; size 0: none */
     struct journal_batch unsealed; /* found at open, and perhaps not synced; size 0: none */
     struct {
@@ -98,33 +101,42 @@ struct journal {
 uint64_t journal_batch_size(uint64_t entry_bytes, uint32_t block);
 /* Fills in everything around the entries, which are at `bytes` + JOURNAL_HEAD_SIZE. */
 void journal_batch_encode(const struct journal_batch *batch, uint64_t salt, uint8_t *bytes);
-/* Reads a head, or its copy, from the sector at this offset. false: no batch of this segment begins or ends there. */
-bool journal_head_decode(const uint8_t *sector, const struct journal_segment *segment, uint32_t offset,
-                         struct journal_batch *batch);
+/* Reads a head, or its copy, from the sector at this offset. false: no batch of this segment begins
+ * or ends there. */
+bool journal_head_decode(const uint8_t *sector, const struct journal_segment *segment,
+                         uint32_t offset, struct journal_batch *batch);
 bool journal_batch_is_whole(const struct journal_batch *batch, uint64_t salt, const uint8_t *bytes);
 void journal_map_encode(const struct journal_map *map, struct buffer *out);
 bool journal_map_decode(struct slice bytes, struct journal_map *map);
-uint64_t journal_seal_encode(const struct journal_segment *segment); /* its bytes, in the order of the file */
-uint32_t journal_seal_decode(const uint8_t *bytes, uint64_t salt);   /* 0: damaged, or another segment's */
+/* its bytes, in the order of the file */
+uint64_t journal_seal_encode(const struct journal_segment *segment);
+/* 0: damaged, or another segment's */
+uint32_t journal_seal_decode(const uint8_t *bytes, uint64_t salt);
 
 /* ---- files (file.c). Errors name the file, and do not break the store ---- */
 
 struct journal_slot *journal_slot(struct store *store, uint32_t slot);
-uint8_t *journal_aligned(struct buffer *memory, size_t size); /* empties it; returns aligned space at memory->size */
-/* Opens a slot's file. A new file is created for writing. CORRUPT: a file for reading is missing. */
-enum error_code journal_file_open(struct store *store, uint32_t slot, bool writing, struct journal_file *file,
-                                  struct error *error);
+/* empties it; returns aligned space at memory->size */
+uint8_t *journal_aligned(struct buffer *memory, size_t size);
+/* Opens a slot's file. A new file is created for writing. CORRUPT: a file for reading is
+ * missing. */
+enum error_code journal_file_open(struct store *store, uint32_t slot, bool writing,
+                                  struct journal_file *file, struct error *error);
 void journal_file_close(struct journal_file *file); /* allowed when not open */
 /* Bytes past the end read as zeros. */
-enum error_code journal_file_read(struct store *store, struct journal_file *file, uint32_t at, uint8_t *data,
-                                  size_t size, struct error *error);
+enum error_code journal_file_read(struct store *store, struct journal_file *file, uint32_t at,
+                                  uint8_t *data, size_t size, struct error *error);
 /* Writes and syncs. Returns 0 or an errno; a short write is ENOSPC. */
-int journal_file_write(struct store *store, struct journal_file *file, uint32_t at, struct slice bytes);
-enum error_code journal_file_error(const char *name, const char *doing, int reason, struct error *error); /* 0: OK */
-/* Makes bytes durable that were read from this file. */
-enum error_code journal_file_adopt(struct store *store, uint32_t slot, uint32_t at, struct slice bytes,
+int journal_file_write(struct store *store, struct journal_file *file, uint32_t at,
+                       struct slice bytes);
+/* 0: OK */
+enum error_code journal_file_error(const char *name, const char *doing, int reason,
                                    struct error *error);
-enum error_code journal_file_grow(struct store *store, uint32_t slot, uint32_t size, struct error *error);
+/* Makes bytes durable that were read from this file. */
+enum error_code journal_file_adopt(struct store *store, uint32_t slot, uint32_t at,
+                                   struct slice bytes, struct error *error);
+enum error_code journal_file_grow(struct store *store, uint32_t slot, uint32_t size,
+                                  struct error *error);
 enum error_code journal_file_delete(struct store *store, uint32_t slot, struct error *error);
 /* Records the open segment's end in the watermark, without a sync. A failure breaks the store. */
 void journal_seal(struct store *store);
@@ -138,37 +150,41 @@ struct journal_span {
     raft_index first, last;
     const char *file;
 };
-struct journal_span journal_span(struct store *store, raft_index index); /* the longest around this index */
+/* the longest around this index */
+struct journal_span journal_span(struct store *store, raft_index index);
 void journal_add_seek_point(struct journal_segment *segment, struct journal_seek_point *seek_points,
                             const struct journal_batch *batch);
 uint32_t journal_seek(struct store *store, const struct journal_segment *segment, raft_index index);
-/* Visits entries of one segment in ascending order, as store_inspect_rows does. An unreadable file counts as damage.
- * Returns false if `row` did. */
-bool journal_walk(struct store *store, struct journal_segment *segment, raft_index first, raft_index last,
-                  store_inspect_row *row, void *context);
+/* Visits entries of one segment in ascending order, as store_inspect_rows does. An unreadable file
+ * counts as damage. Returns false if `row` did. */
+bool journal_walk(struct store *store, struct journal_segment *segment, raft_index first,
+                  raft_index last, store_inspect_row *row, void *context);
 /* Reads the map. The text of an error names the row, not the file. */
 enum error_code journal_load_map(struct store *store, struct error *error);
-/* Finds where the open segment ends, if there is one, and notes a dropped batch in the watermark's fields. The text of
- * an error does not name the file. */
+/* Finds where the open segment ends, if there is one, and notes a dropped batch in the watermark's
+ * fields. The text of an error does not name the file. */
 enum error_code journal_find_end(struct store *store, struct error *error);
 /* Makes what journal_find_end has found durable. */
 enum error_code journal_adopt(struct store *store, struct error *error);
-/* Can this batch of the open segment be read, although its write has failed? True, too, if that cannot be told. */
+/* Can this batch of the open segment be read, although its write has failed? True, too, if that
+ * cannot be told. */
 bool journal_has_failed_batch(struct store *store, const struct journal_batch *batch);
 
 /* ---- appending (append.c) ---- */
 
-/* Appends the writes as one batch, and sets *done. OK without *done means that the writes need a transaction. */
-enum error_code journal_persist(struct store *store, const struct raft_persist *const *writes, size_t count, bool *done,
-                                struct error *error);
+/* Appends the writes as one batch, and sets *done. OK without *done means that the writes need a
+ * transaction. */
+enum error_code journal_persist(struct store *store, const struct raft_persist *const *writes,
+                                size_t count, bool *done, struct error *error);
 
 /* ---- the map, and work in the background (journal.c) ---- */
 
 void journal_init(struct journal *journal, const struct store_options *options);
 struct journal_segment *journal_open_segment(struct journal *journal); /* null: none */
 /* Call the next three within a transaction. */
-void journal_end_at(struct journal *journal, raft_index last);        /* closes the open segment */
-uint64_t journal_begin_at(struct journal *journal, raft_index first); /* returns how many entries it has dropped */
+void journal_end_at(struct journal *journal, raft_index last); /* closes the open segment */
+/* returns how many entries it has dropped */
+uint64_t journal_begin_at(struct journal *journal, raft_index first);
 /* Writes the map's row, and returns SQLite's result. */
 int journal_write_map(struct store *store);
 /* Opens the next segment for a batch of this size, if a file is ready for it. */
@@ -176,9 +192,11 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
 bool journal_is_maintained(const struct journal *journal);
 enum error_code journal_maintain(struct store *store, struct error *error);
 enum error_code journal_delete_unused(struct store *store, struct error *error);
-/* Deletes unused files, because on a full disk the database needs the space more. The journal restarts small. */
+/* Deletes unused files, because on a full disk the database needs the space more. The journal
+ * restarts small. */
 enum error_code journal_free_space(struct store *store, struct error *error);
-void journal_check_space(struct store *store); /* on a nearly full disk, has journal_maintain delete unused files */
-void journal_stop(struct store *store);        /* at a clean stop */
+/* on a nearly full disk, has journal_maintain delete unused files */
+void journal_check_space(struct store *store);
+void journal_stop(struct store *store); /* at a clean stop */
 
 #endif

@@ -1,10 +1,11 @@
 /*
  * Reading the journal, and finding its end after a crash.
  *
- * A batch is written only after the one before is durable, and nothing is written to a segment after a failure or a
- * restart. So only the last batch that has a head may be torn, and whatever is wrong before it is damage. The seal and
- * the watermark cover the last batch too, but after a power loss they may be older than it. A last batch that is not
- * whole and not covered may be torn, or acknowledged and damaged. It is dropped, and the core is told so.
+ * A batch is written only after the one before is durable, and nothing is written to a segment
+ * after a failure or a restart. So only the last batch that has a head may be torn, and whatever is
+ * wrong before it is damage. The seal and the watermark cover the last batch too, but after a power
+ * loss they may be older than it. A last batch that is not whole and not covered may be torn, or
+ * acknowledged and damaged. It is dropped, and the core is told so.
  */
 #include "store/internal.h"
 
@@ -25,7 +26,8 @@ struct journal_span journal_span(struct store *store, raft_index index)
             break;
         }
         if (index <= its->last)
-            return (struct journal_span){its, its->first, its->last, journal_slot(store, its->slot)->name};
+            return (struct journal_span){its, its->first, its->last,
+                                         journal_slot(store, its->slot)->name};
         rows.first = its->last + 1;
     }
     return rows;
@@ -36,9 +38,12 @@ void journal_add_seek_point(struct journal_segment *segment, struct journal_seek
                             const struct journal_batch *batch)
 {
     uint32_t count = segment->seek_point_count;
-    if (count > 0 && batch->offset < seek_points[count - 1].offset + segment->size / JOURNAL_SEEK_POINTS) return;
+    if (count > 0 &&
+        batch->offset < seek_points[count - 1].offset + segment->size / JOURNAL_SEEK_POINTS)
+        return;
     assert(count < JOURNAL_SEEK_POINTS);
-    seek_points[segment->seek_point_count++] = (struct journal_seek_point){batch->first, batch->offset};
+    seek_points[segment->seek_point_count++] =
+        (struct journal_seek_point){batch->first, batch->offset};
 }
 
 uint32_t journal_seek(struct store *store, const struct journal_segment *segment, raft_index index)
@@ -69,7 +74,8 @@ static void keep_error(struct reader *reader, const struct error *error)
 static const uint8_t *bytes_at(struct reader *reader, uint32_t at, uint32_t size)
 {
     struct journal *journal = &reader->store->journal;
-    if (journal->window.salt == reader->segment->salt && at >= journal->window.from && at + size <= journal->window.to)
+    if (journal->window.salt == reader->segment->salt && at >= journal->window.from &&
+        at + size <= journal->window.to)
         return journal->window.data + (at - journal->window.from);
     uint32_t from = at - at % journal->block, to = from + journal->segment_bytes / 32;
     if (to > reader->limit) to = reader->limit;
@@ -77,7 +83,8 @@ static const uint8_t *bytes_at(struct reader *reader, uint32_t at, uint32_t size
     uint8_t *data = journal_aligned(&journal->window.memory, to - from);
     struct journal_file file;
     struct error error;
-    enum error_code code = journal_file_open(reader->store, reader->segment->slot, false, &file, &error);
+    enum error_code code =
+        journal_file_open(reader->store, reader->segment->slot, false, &file, &error);
     if (!code) code = journal_file_read(reader->store, &file, from, data, to - from, &error);
     journal_file_close(&file);
     if (code) keep_error(reader, &error);
@@ -118,7 +125,8 @@ static bool visit_lost(struct walk *walk, raft_index end, uint32_t at, const str
 {
     if (walk->next >= end) return true;
     struct error damage = *cause;
-    if (!damage.code) error_set(&damage, ERROR_CORRUPT, "offset %u: its batch's checksum does not match", at);
+    if (!damage.code)
+        error_set(&damage, ERROR_CORRUPT, "offset %u: its batch's checksum does not match", at);
     while (walk->next < end && walk->next <= walk->last) {
         if (!walk->row(walk->context, walk->next++, NULL, &damage)) return false;
     }
@@ -139,13 +147,14 @@ static bool visit_batch(struct walk *walk, struct reader *reader, const struct j
         if (raft_entry_decode(rest, &entry, &size, &damage) || entry.index != index)
             return visit_lost(walk, end, batch->offset, &damage);
         rest = slice_of(rest.data + size, rest.size - size);
-        if (index == walk->next && !walk->row(walk->context, walk->next++, &entry, &damage)) return false;
+        if (index == walk->next && !walk->row(walk->context, walk->next++, &entry, &damage))
+            return false;
     }
     return true;
 }
 
-bool journal_walk(struct store *store, struct journal_segment *segment, raft_index first, raft_index last,
-                  store_inspect_row *row, void *context)
+bool journal_walk(struct store *store, struct journal_segment *segment, raft_index first,
+                  raft_index last, store_inspect_row *row, void *context)
 {
     assert(first >= segment->first && last <= segment->last);
     struct reader reader = {store, segment, segment->end, {0}};
@@ -154,7 +163,9 @@ bool journal_walk(struct store *store, struct journal_segment *segment, raft_ind
     uint32_t at = journal_seek(store, segment, first);
     for (; walk.next <= last && next_head(&reader, at, &batch); at = batch.offset + batch.size) {
         journal_add_seek_point(segment, journal_slot(store, segment->slot)->seek_points, &batch);
-        if (!visit_lost(&walk, batch.first, at, &reader.error) || !visit_batch(&walk, &reader, &batch)) return false;
+        if (!visit_lost(&walk, batch.first, at, &reader.error) ||
+            !visit_batch(&walk, &reader, &batch))
+            return false;
     }
     return visit_lost(&walk, last + 1, at, &reader.error);
 }
@@ -181,7 +192,8 @@ enum error_code journal_load_map(struct store *store, struct error *error)
     return code;
 }
 
-/* Returns the last batch after the segment's known end that has a head (size 0: none), and counts those before it. */
+/* Returns the last batch after the segment's known end that has a head (size 0: none), and counts
+ * those before it. */
 static struct journal_batch last_head(struct reader *reader, struct journal_segment *segment)
 {
     struct journal_batch last = {.offset = segment->end}, batch;
@@ -209,7 +221,8 @@ enum error_code journal_find_end(struct store *store, struct error *error)
     struct reader reader = {store, segment, segment->size, {0}};
     uint8_t seal[8] = {0};
     uint64_t size = 0;
-    if (store_file_measure(store->vfs, journal_slot(store, segment->slot)->name, STORE_PLAIN_FILE, &size, error) ||
+    if (store_file_measure(store->vfs, journal_slot(store, segment->slot)->name, STORE_PLAIN_FILE,
+                           &size, error) ||
         store_file_read(&store->watermark_file, STORE_WATERMARK_SEAL_AT, seal, sizeof seal, error))
         keep_error(&reader, error);
     uint32_t sealed = journal_seal_decode(seal, segment->salt);
@@ -224,11 +237,13 @@ enum error_code journal_find_end(struct store *store, struct error *error)
     if (last.committed > store->watermark.committed) store->watermark.committed = last.committed;
     if (reader.error.code) return error_set(error, reader.error.code, "%s", reader.error.text);
     if (size < segment->size)
-        return error_set(error, ERROR_CORRUPT, "offset %u: the file is cut short there", (uint32_t)size);
+        return error_set(error, ERROR_CORRUPT, "offset %u: the file is cut short there",
+                         (uint32_t)size);
     bool behind = store->watermark.fingerprint != 0 &&
                   segment->last < store->watermark.last; /* in case the seal is damaged too */
     if (segment->end >= sealed && !behind) return ERROR_OK;
-    return error_set(error, ERROR_CORRUPT, "offset %u: what follows was acknowledged, but is damaged or missing",
+    return error_set(error, ERROR_CORRUPT,
+                     "offset %u: what follows was acknowledged, but is damaged or missing",
                      segment->end);
 }
 
@@ -239,8 +254,11 @@ enum error_code journal_adopt(struct store *store, struct error *error)
     if (batch->size == 0) return ERROR_OK;
     struct reader reader = {store, segment, segment->end, {0}};
     const uint8_t *bytes = whole_batch(&reader, batch);
-    if (!bytes) return error_set(error, ERROR_IO, "%s: cannot be read again", journal_slot(store, segment->slot)->name);
-    enum error_code code = journal_file_adopt(store, segment->slot, batch->offset, slice_of(bytes, batch->size), error);
+    if (!bytes)
+        return error_set(error, ERROR_IO, "%s: cannot be read again",
+                         journal_slot(store, segment->slot)->name);
+    enum error_code code = journal_file_adopt(store, segment->slot, batch->offset,
+                                              slice_of(bytes, batch->size), error);
     if (code) return code;
     journal_seal(store);
     return store_check(store, error);

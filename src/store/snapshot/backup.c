@@ -112,7 +112,8 @@ static size_t part_size(const struct backup_reader *reader)
     return 0;
 }
 
-/* Magic and format level come before the checksum, which only a program of that level can verify. */
+/* Magic and format level come before the checksum, which only a program of that level can
+ * verify. */
 static enum error_code take_fixed(struct backup_reader *reader, struct error *error)
 {
     const uint8_t *fixed = reader->part.data;
@@ -120,7 +121,8 @@ static enum error_code take_fixed(struct backup_reader *reader, struct error *er
         return error_set(error, ERROR_CORRUPT, "at byte 0: this is not a backup of Moonclave");
     if (format_check(fixed[AT_FORMAT], "the backup", error) != ERROR_OK) return ERROR_VERSION;
     uint32_t meta = get_u32(fixed + AT_META_SIZE);
-    if (get_u32(fixed + AT_BLOCK) != BACKUP_BLOCK || meta < RAFT_SNAPSHOT_META_HEADER_SIZE || meta > META_SIZE_MAX)
+    if (get_u32(fixed + AT_BLOCK) != BACKUP_BLOCK || meta < RAFT_SNAPSHOT_META_HEADER_SIZE ||
+        meta > META_SIZE_MAX)
         return error_set(error, ERROR_CORRUPT, "at byte %d: its head is damaged", AT_BLOCK);
     buffer_append(&reader->meta, fixed, FIXED_SIZE);
     reader->stage = BACKUP_META;
@@ -136,7 +138,8 @@ static enum error_code take_meta(struct backup_reader *reader, struct error *err
     struct backup_head *head = &reader->head;
     head->checksum = get_u64(fixed + AT_CHECKSUM);
     if (head->checksum != head_checksum(fixed, meta))
-        return error_set(error, ERROR_CORRUPT, "at byte 0: its head is damaged: the checksum does not match");
+        return error_set(error, ERROR_CORRUPT,
+                         "at byte 0: its head is damaged: the checksum does not match");
     enum error_code code = raft_snapshot_meta_decode(meta, &head->meta, &why);
     if (code != ERROR_OK) return error_set(error, code, "at byte %d: %.400s", FIXED_SIZE, why.text);
     head->cluster = get_u64(fixed + AT_CLUSTER);
@@ -147,13 +150,15 @@ static enum error_code take_meta(struct backup_reader *reader, struct error *err
     return ERROR_OK;
 }
 
-static enum error_code take_block(struct backup_reader *reader, struct slice *data, struct error *error)
+static enum error_code take_block(struct backup_reader *reader, struct slice *data,
+                                  struct error *error)
 {
     struct slice block = slice_of(reader->part.data + 8, reader->part.size - 8);
     uint64_t checksum = get_u64(reader->part.data);
     if (checksum != raft_chunk_checksum(reader->offset, block)) {
         return error_set(error, ERROR_CORRUPT,
-                         "at byte %" PRIu64 ": a block of its data is damaged (block %" PRIu64 " of %" PRIu64 ")",
+                         "at byte %" PRIu64 ": a block of its data is damaged (block %" PRIu64
+                         " of %" PRIu64 ")",
                          reader->position - reader->part.size, reader->offset / BACKUP_BLOCK + 1,
                          (reader->head.meta.size + BACKUP_BLOCK - 1) / BACKUP_BLOCK);
     }
@@ -167,7 +172,8 @@ static enum error_code take_block(struct backup_reader *reader, struct slice *da
 static enum error_code take_trailer(struct backup_reader *reader, struct error *error)
 {
     const uint8_t *trailer = reader->part.data;
-    if (get_u32(trailer) != TRAILER_MAGIC || get_u32(trailer + 4) != 0 || get_u64(trailer + 8) != reader->sum) {
+    if (get_u32(trailer) != TRAILER_MAGIC || get_u32(trailer + 4) != 0 ||
+        get_u64(trailer + 8) != reader->sum) {
         return error_set(error, ERROR_CORRUPT, "at byte %" PRIu64 ": its trailer is damaged",
                          reader->position - TRAILER_SIZE);
     }
@@ -175,15 +181,16 @@ static enum error_code take_trailer(struct backup_reader *reader, struct error *
     return ERROR_OK;
 }
 
-enum error_code backup_reader_feed(struct backup_reader *reader, struct slice bytes, size_t *used, struct slice *data,
-                                   struct error *error)
+enum error_code backup_reader_feed(struct backup_reader *reader, struct slice bytes, size_t *used,
+                                   struct slice *data, struct error *error)
 {
     size_t size = part_size(reader), had = reader->part.size;
     *data = (struct slice){0};
     *used = 0;
     if (reader->stage == BACKUP_WHOLE) {
         if (bytes.size == 0) return ERROR_OK;
-        return error_set(error, ERROR_CORRUPT, "at byte %" PRIu64 ": there are bytes after its end", reader->position);
+        return error_set(error, ERROR_CORRUPT, "at byte %" PRIu64 ": there are bytes after its end",
+                         reader->position);
     }
     size_t taken = size - had < bytes.size ? size - had : bytes.size;
     buffer_append(&reader->part, bytes.data, taken);
@@ -201,8 +208,10 @@ enum error_code backup_reader_feed(struct backup_reader *reader, struct slice by
 enum error_code backup_reader_end(const struct backup_reader *reader, struct error *error)
 {
     if (reader->stage == BACKUP_WHOLE) return ERROR_OK;
-    if (reader->stage == BACKUP_FIXED && reader->position == 0) return error_set(error, ERROR_CORRUPT, "it is empty");
-    return error_set(error, ERROR_CORRUPT, "at byte %" PRIu64 ": it ends in the middle of its %s", reader->position,
+    if (reader->stage == BACKUP_FIXED && reader->position == 0)
+        return error_set(error, ERROR_CORRUPT, "it is empty");
+    return error_set(error, ERROR_CORRUPT, "at byte %" PRIu64 ": it ends in the middle of its %s",
+                     reader->position,
                      reader->stage < BACKUP_DATA    ? "head"
                      : reader->stage == BACKUP_DATA ? "data"
                                                     : "trailer");

@@ -1,5 +1,6 @@
 /*
- * A backup's bytes: a snapshot as a separate file, for operators. The same bytes on every node. Little-endian:
+ * A backup's bytes: a snapshot as a separate file, for operators. The same bytes on every node.
+ * Little-endian:
  *
  *    0  u32  "mcB1"
  *    4  u8   format level
@@ -10,17 +11,20 @@
  *   24  u64  time_ms: the replicated clock at its index
  *   32  u64  the hash of the app's bundle
  *   40  u64  checksum = XXH3(meta, seed XXH3(bytes 0..39))
- *   48  meta: raft/snapshot_meta.h: index, term, members, the hashes of both trees, how much data there is
- *       blocks, each: u64 checksum (raft_chunk_checksum of its offset in the data), data; the last one is as
- *       long as the size leaves it. The data is a snapshot's: host/replica/restore.c
- *       trailer: u32 "mcBE", u32 0, u64 checksum: the head's, then hash_pair(so far, the block's) for each block
+ *   48  meta: raft/snapshot_meta.h: index, term, members, the hashes of both trees, how much data
+ *       there is blocks, each: u64 checksum (raft_chunk_checksum of its offset in the data), data;
+ *       the last one is as long as the size leaves it. The data is a snapshot's:
+ *       host/replica/restore.c
+ *       trailer: u32 "mcBE", u32 0, u64 checksum: the head's, then hash_pair(so far, the block's)
+ *       for each block
  *
  * So every byte is covered, damage is located, and a truncated file is recognised.
  *
- * If the meta says has_tables, the file of the SQL tables follows in the same form, with its own size in the meta.
+ * If the meta says has_tables, the file of the SQL tables follows in the same form, with its own
+ * size in the meta.
  *
- * `moonclave backup --history` appends "mcH1", u64 XXH3 of the rest, and a history (lua/moonclave/cli/history.lua).
- * src/bindings/archive.c reads that part.
+ * `moonclave backup --history` appends "mcH1", u64 XXH3 of the rest, and a history
+ * (lua/moonclave/cli/history.lua). src/bindings/archive.c reads that part.
  */
 #ifndef MOONCLAVE_STORE_SNAPSHOT_BACKUP_H
 #define MOONCLAVE_STORE_SNAPSHOT_BACKUP_H
@@ -49,7 +53,8 @@ struct backup_writer {
 uint64_t backup_file_size(const struct backup_head *head);
 /* Appends the head, and sets its checksum. Without data the trailer follows at once. */
 void backup_write_begin(struct backup_writer *writer, struct backup_head *head, struct buffer *out);
-/* Appends the next bytes of the data, as blocks. Give whole blocks, except at the end, where the trailer follows. */
+/* Appends the next bytes of the data, as blocks. Give whole blocks, except at the end, where the
+ * trailer follows. */
 void backup_write(struct backup_writer *writer, struct slice data, struct buffer *out);
 
 /* ---- reading, in pieces of any size ---- */
@@ -66,10 +71,11 @@ struct backup_reader {
 
 void backup_reader_init(struct backup_reader *reader);
 void backup_reader_deinit(struct backup_reader *reader);
-/* Takes bytes up to the end of the next part; *used says how many. A block's data is then in *data, borrowed until the
- * next call; otherwise *data is empty. CORRUPT, with the position; VERSION. After an error only deinit is allowed. */
-enum error_code backup_reader_feed(struct backup_reader *reader, struct slice bytes, size_t *used, struct slice *data,
-                                   struct error *error);
+/* Takes bytes up to the end of the next part; *used says how many. A block's data is then in *data,
+ * borrowed until the next call; otherwise *data is empty. CORRUPT, with the position; VERSION.
+ * After an error only deinit is allowed. */
+enum error_code backup_reader_feed(struct backup_reader *reader, struct slice bytes, size_t *used,
+                                   struct slice *data, struct error *error);
 /* At the end of the file: OK if the backup is complete. */
 enum error_code backup_reader_end(const struct backup_reader *reader, struct error *error);
 

@@ -1,5 +1,6 @@
 /*
- * The format of a snapshot's file, for snapshot.c and inspect/ only. FOLDER/snapshot-N, little-endian:
+ * The format of a snapshot's file, for snapshot.c and inspect/ only. FOLDER/snapshot-N,
+ * little-endian:
  *
  *    0  u32  "mcS1"
  *    4  u8   format level
@@ -9,12 +10,13 @@
  *   12  u32  meta size
  *   16  u64  checksum = XXH3(meta, seed XXH3(bytes 0..15))
  *   24  meta: raft/snapshot_meta.h
- *       blocks, each: u64 checksum (raft_chunk_checksum of its offset in the data), data; the last one
+ *       blocks, each: u64 checksum (raft_chunk_checksum of its offset in the data), data; the last
+ *       one
  *       is as long as meta's size leaves it
  *
- * A snapshot taken here gets its head last, when its size is known: without a valid head the file is an orphan. A
- * received snapshot has its head first, and is valid up to its last valid block. The meta in the log's database decides
- * which file the node starts from.
+ * A snapshot taken here gets its head last, when its size is known: without a valid head the file
+ * is an orphan. A received snapshot has its head first, and is valid up to its last valid block.
+ * The meta in the log's database decides which file the node starts from.
  */
 #ifndef MOONCLAVE_STORE_SNAPSHOT_FILE_H
 #define MOONCLAVE_STORE_SNAPSHOT_FILE_H
@@ -45,9 +47,12 @@ struct snapshot_slot {
     uint64_t unsynced;
 };
 
-struct snapshot_slot *snapshots_from(struct store_snapshots *snapshots, raft_index index); /* store_snapshot_from */
-uint64_t snapshot_block_at(const struct snapshot_slot *slot, uint64_t number);             /* its offset in the file */
-/* Replaces the content of `out` by one verified block. The caller may continue after CORRUPT only. */
+/* store_snapshot_from */
+struct snapshot_slot *snapshots_from(struct store_snapshots *snapshots, raft_index index);
+/* its offset in the file */
+uint64_t snapshot_block_at(const struct snapshot_slot *slot, uint64_t number);
+/* Replaces the content of `out` by one verified block. The caller may continue after CORRUPT
+ * only. */
 enum error_code snapshot_read_block(struct snapshot_slot *slot, uint64_t number, struct buffer *out,
                                     struct error *error);
 

@@ -8,7 +8,14 @@
 
 #include <assert.h>
 
-enum { AT_MAGIC = 0, AT_FORMAT = 4, AT_KIND = 5, AT_BLOCK = 8, AT_META_SIZE = 12, AT_CHECKSUM = 16 };
+enum {
+    AT_MAGIC = 0,
+    AT_FORMAT = 4,
+    AT_KIND = 5,
+    AT_BLOCK = 8,
+    AT_META_SIZE = 12,
+    AT_CHECKSUM = 16
+};
 
 #define META_SIZE_MAX (16u << 20) /* the most that a damaged head can make us read */
 
@@ -28,7 +35,8 @@ struct store_snapshots *store_snapshots(struct store *store)
 /* ---- failing ---- */
 
 /* IO and CORRUPT break the handle. Returns the code, with the text in *error. */
-static enum error_code fail(struct store_snapshots *snapshots, const struct error *failure, struct error *error)
+static enum error_code fail(struct store_snapshots *snapshots, const struct error *failure,
+                            struct error *error)
 {
     bool final = failure->code != ERROR_DISK_FULL && failure->code != ERROR_UNAVAILABLE;
     if (final && snapshots->failure.code == ERROR_OK) snapshots->failure = *failure;
@@ -48,7 +56,8 @@ static uint64_t head_checksum(const uint8_t *head, struct slice meta)
     return hash_seeded(meta.data, meta.size, hash_bytes(head, AT_CHECKSUM));
 }
 
-static void encode_head(struct snapshot_slot *slot, const struct raft_snapshot_meta *meta, enum snapshot_kind kind)
+static void encode_head(struct snapshot_slot *slot, const struct raft_snapshot_meta *meta,
+                        enum snapshot_kind kind)
 {
     struct buffer head = {0};
     uint8_t fixed[STORE_SNAPSHOT_HEAD] = {0};
@@ -99,7 +108,8 @@ struct snapshot_slot *snapshots_from(struct store_snapshots *snapshots, raft_ind
     return oldest;
 }
 
-const struct raft_snapshot_meta *store_snapshot_from(struct store_snapshots *snapshots, raft_index index)
+const struct raft_snapshot_meta *store_snapshot_from(struct store_snapshots *snapshots,
+                                                     raft_index index)
 {
     const struct snapshot_slot *slot = snapshots_from(snapshots, index);
     return slot ? &slot->meta : NULL;
@@ -107,16 +117,18 @@ const struct raft_snapshot_meta *store_snapshot_from(struct store_snapshots *sna
 
 /* Creates the file of a free slot, with its head in memory. UNAVAILABLE: no slot is free. */
 static enum error_code take_slot(struct store_snapshots *snapshots, enum snapshot_use use,
-                                 const struct raft_snapshot_meta *meta, struct snapshot_slot **out, struct error *error)
+                                 const struct raft_snapshot_meta *meta, struct snapshot_slot **out,
+                                 struct error *error)
 {
     struct snapshot_slot *slot = find_slot(snapshots, SLOT_FREE);
     if (!slot) {
-        return error_set(error, ERROR_UNAVAILABLE, "%d snapshots are kept for others: no file is free for one more",
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "%d snapshots are kept for others: no file is free for one more",
                          STORE_SNAPSHOT_SLOTS);
     }
     struct error failure;
-    enum error_code code =
-        store_file_open(&slot->file, snapshots->vfs, slot->name, STORE_CREATE | STORE_PLAIN_FILE, &failure);
+    enum error_code code = store_file_open(&slot->file, snapshots->vfs, slot->name,
+                                           STORE_CREATE | STORE_PLAIN_FILE, &failure);
     if (code) return fail(snapshots, &failure, error);
     slot->use = use;
     slot->block = snapshots->block;
@@ -135,7 +147,8 @@ static void close_slot(struct snapshot_slot *slot)
     *slot = (struct snapshot_slot){.name = slot->name};
 }
 
-static enum error_code free_slot(struct store_snapshots *snapshots, struct snapshot_slot *slot, struct error *error)
+static enum error_code free_slot(struct store_snapshots *snapshots, struct snapshot_slot *slot,
+                                 struct error *error)
 {
     close_slot(slot);
     struct error failure;
@@ -145,9 +158,10 @@ static enum error_code free_slot(struct store_snapshots *snapshots, struct snaps
 
 /* ---- at open ---- */
 
-/* Reads a file's head. VERSION: complete, but of another version. A damaged or missing head only means *whole = false:
- * the caller decides whether the file was needed. */
-static enum error_code read_head(struct snapshot_slot *slot, enum snapshot_kind *kind, bool *whole, struct error *error)
+/* Reads a file's head. VERSION: complete, but of another version. A damaged or missing head only
+ * means *whole = false: the caller decides whether the file was needed. */
+static enum error_code read_head(struct snapshot_slot *slot, enum snapshot_kind *kind, bool *whole,
+                                 struct error *error)
 {
     struct buffer *head = &slot->head;
     *whole = false;
@@ -159,12 +173,14 @@ static enum error_code read_head(struct snapshot_slot *slot, enum snapshot_kind 
     if (size > META_SIZE_MAX || head->data[AT_KIND] > SNAPSHOT_RECEIVED) return ERROR_OK;
     buffer_reserve(head, STORE_SNAPSHOT_HEAD + size);
     head->size = STORE_SNAPSHOT_HEAD + size;
-    code = store_file_read(&slot->file, STORE_SNAPSHOT_HEAD, head->data + STORE_SNAPSHOT_HEAD, size, error);
+    code = store_file_read(&slot->file, STORE_SNAPSHOT_HEAD, head->data + STORE_SNAPSHOT_HEAD, size,
+                           error);
     if (code) return code;
     struct slice meta = slice_of(head->data + STORE_SNAPSHOT_HEAD, size);
     *kind = (enum snapshot_kind)head->data[AT_KIND];
     slot->block = get_u32(head->data + AT_BLOCK);
-    if (slot->block == 0 || get_u64(head->data + AT_CHECKSUM) != head_checksum(head->data, meta)) return ERROR_OK;
+    if (slot->block == 0 || get_u64(head->data + AT_CHECKSUM) != head_checksum(head->data, meta))
+        return ERROR_OK;
     struct error failure;
     code = raft_snapshot_meta_decode(meta, &slot->meta, &failure);
     if (code == ERROR_VERSION) return error_set(error, code, "%s: %s", slot->name, failure.text);
@@ -172,8 +188,10 @@ static enum error_code read_head(struct snapshot_slot *slot, enum snapshot_kind 
     return ERROR_OK;
 }
 
-/* Adopts the file if it has the snapshot that the node starts from. Its blocks are verified when they are read. */
-static enum error_code adopt_found(struct store *store, struct snapshot_slot *slot, bool *found, struct error *error)
+/* Adopts the file if it has the snapshot that the node starts from. Its blocks are verified when
+ * they are read. */
+static enum error_code adopt_found(struct store *store, struct snapshot_slot *slot, bool *found,
+                                   struct error *error)
 {
     uint64_t size;
     if (*found || !raft_snapshot_meta_equal(&slot->meta, &store->durable.snapshot)) return ERROR_OK;
@@ -190,20 +208,23 @@ static void keep_history(struct store *store, struct snapshot_slot *slot)
 {
     uint64_t size;
     raft_index index = slot->meta.index;
-    if (index == 0 || index < store->durable.base.index || index >= store->durable.snapshot.index) return;
+    if (index == 0 || index < store->durable.base.index || index >= store->durable.snapshot.index)
+        return;
     if (store_file_size(&slot->file, &size, NULL) || size < file_size_of(slot)) return;
     slot->use = SLOT_COMPLETE;
     slot->size = slot->meta.size;
 }
 
-static enum error_code scan_slot(struct store *store, struct snapshot_slot *slot, bool *found, struct error *error)
+static enum error_code scan_slot(struct store *store, struct snapshot_slot *slot, bool *found,
+                                 struct error *error)
 {
     struct store_snapshots *snapshots = store->snapshots;
     bool exists, whole;
     enum snapshot_kind kind;
     enum error_code code = store_file_exists(store->vfs, slot->name, &exists, error);
     if (code || !exists) return code;
-    code = store_file_open(&slot->file, store->vfs, slot->name, STORE_CREATE | STORE_PLAIN_FILE, error);
+    code = store_file_open(&slot->file, store->vfs, slot->name, STORE_CREATE | STORE_PLAIN_FILE,
+                           error);
     if (code) return code;
     slot->use = SLOT_TAKING; /* an orphan, unless the following finds otherwise */
     if ((code = read_head(slot, &kind, &whole, error))) return code;
@@ -214,16 +235,19 @@ static enum error_code scan_slot(struct store *store, struct snapshot_slot *slot
     return ERROR_OK;
 }
 
-/* This runs only after the node's snapshot was found, so that nothing is deleted from a damaged folder. */
+/* This runs only after the node's snapshot was found, so that nothing is deleted from a damaged
+ * folder. */
 static enum error_code delete_orphans(struct store_snapshots *snapshots, struct error *error)
 {
     struct snapshot_slot *orphan;
     enum error_code code = ERROR_OK;
-    while (!code && (orphan = find_slot(snapshots, SLOT_TAKING))) code = free_slot(snapshots, orphan, error);
+    while (!code && (orphan = find_slot(snapshots, SLOT_TAKING)))
+        code = free_slot(snapshots, orphan, error);
     return code;
 }
 
-enum error_code store_snapshots_open(struct store *store, const struct store_options *options, struct error *error)
+enum error_code store_snapshots_open(struct store *store, const struct store_options *options,
+                                     struct error *error)
 {
     struct store_snapshots *snapshots = memory_zero(1, sizeof *snapshots);
     store->snapshots = snapshots;
@@ -246,15 +270,17 @@ enum error_code store_snapshots_open(struct store *store, const struct store_opt
 void store_snapshots_close(struct store_snapshots *snapshots)
 {
     if (!snapshots) return;
-    for (int i = 0; i < STORE_SNAPSHOT_SLOTS; i++) close_slot(&snapshots->slots[i]);
+    for (int i = 0; i < STORE_SNAPSHOT_SLOTS; i++)
+        close_slot(&snapshots->slots[i]);
     buffer_deinit(&snapshots->scratch);
     memory_free(snapshots);
 }
 
 /* ---- reading ---- */
 
-enum error_code store_snapshot_read(struct store_snapshots *snapshots, raft_index index, uint64_t offset,
-                                    size_t max_bytes, struct buffer *out, struct error *error)
+enum error_code store_snapshot_read(struct store_snapshots *snapshots, raft_index index,
+                                    uint64_t offset, size_t max_bytes, struct buffer *out,
+                                    struct error *error)
 {
     enum error_code code = check_handle(snapshots, error);
     if (code) return code;
@@ -279,45 +305,54 @@ enum error_code snapshot_read_block(struct snapshot_slot *slot, uint64_t number,
                                     struct error *error)
 {
     uint8_t checksum[8];
-    uint64_t at = snapshot_block_at(slot, number), offset = number * slot->block, left = slot->meta.size - offset;
+    uint64_t at = snapshot_block_at(slot, number), offset = number * slot->block,
+             left = slot->meta.size - offset;
     buffer_clear(out);
     buffer_reserve(out, slot->block);
     out->size = left < slot->block ? (size_t)left : slot->block;
     enum error_code code = store_file_read(&slot->file, at, checksum, sizeof checksum, error);
-    if (!code) code = store_file_read(&slot->file, at + sizeof checksum, out->data, out->size, error);
+    if (!code)
+        code = store_file_read(&slot->file, at + sizeof checksum, out->data, out->size, error);
     if (code || raft_chunk_checksum(offset, buffer_slice(out)) == get_u64(checksum)) return code;
-    return error_set(error, ERROR_CORRUPT, "%s: offset %" PRIu64 ": its checksum does not match: " STORE_REBUILD,
+    return error_set(error, ERROR_CORRUPT,
+                     "%s: offset %" PRIu64 ": its checksum does not match: " STORE_REBUILD,
                      slot->name, at);
 }
 
-/* Deletes complete snapshots with an index from `from` to before `to`, except the ones in `kept`. */
-static enum error_code delete_complete(struct store_snapshots *snapshots, raft_index from, raft_index to,
-                                       const raft_index *kept, size_t count, struct error *error)
+/* Deletes complete snapshots with an index from `from` to before `to`, except the ones in
+ * `kept`. */
+static enum error_code delete_complete(struct store_snapshots *snapshots, raft_index from,
+                                       raft_index to, const raft_index *kept, size_t count,
+                                       struct error *error)
 {
     enum error_code code = check_handle(snapshots, error);
     for (int i = 0; i < STORE_SNAPSHOT_SLOTS && !code; i++) {
         struct snapshot_slot *slot = &snapshots->slots[i];
-        bool meant = slot->use == SLOT_COMPLETE && slot->meta.index >= from && slot->meta.index < to;
-        for (size_t k = 0; k < count; k++) meant = meant && slot->meta.index != kept[k];
+        bool meant =
+            slot->use == SLOT_COMPLETE && slot->meta.index >= from && slot->meta.index < to;
+        for (size_t k = 0; k < count; k++)
+            meant = meant && slot->meta.index != kept[k];
         if (meant) code = free_slot(snapshots, slot, error);
     }
     return code;
 }
 
-enum error_code store_snapshot_discard(struct store_snapshots *snapshots, raft_index index, struct error *error)
+enum error_code store_snapshot_discard(struct store_snapshots *snapshots, raft_index index,
+                                       struct error *error)
 {
     return delete_complete(snapshots, index, index + 1, NULL, 0, error);
 }
 
-enum error_code store_snapshots_forget(struct store_snapshots *snapshots, raft_index from, const raft_index *kept,
-                                       size_t count, struct error *error)
+enum error_code store_snapshots_forget(struct store_snapshots *snapshots, raft_index from,
+                                       const raft_index *kept, size_t count, struct error *error)
 {
     return delete_complete(snapshots, 0, from, kept, count, error);
 }
 
 /* ---- writing blocks ---- */
 
-/* Snapshots that are taken here and received ones both gather blocks, and write each block once, with its checksum. */
+/* Snapshots that are taken here and received ones both gather blocks, and write each block once,
+ * with its checksum. */
 static enum error_code write_block(struct snapshot_slot *slot, uint64_t number, struct slice data,
                                    struct error *failure)
 {
@@ -369,12 +404,14 @@ static enum error_code finish(struct snapshot_slot *slot, struct error *failure)
     return ERROR_OK;
 }
 
-/* Finds the valid blocks that an earlier process has received, and rewrites each of them. If that process died of a
- * failed sync, the page cache may consider the blocks clean, and the final sync would not cover them. */
+/* Finds the valid blocks that an earlier process has received, and rewrites each of them. If that
+ * process died of a failed sync, the page cache may consider the blocks clean, and the final sync
+ * would not cover them. */
 static enum error_code verify_partial(struct store_snapshots *snapshots, struct snapshot_slot *slot,
                                       struct error *failure)
 {
-    enum error_code code = store_file_write(&slot->file, 0, slot->head.data, slot->head.size, failure);
+    enum error_code code =
+        store_file_write(&slot->file, 0, slot->head.data, slot->head.size, failure);
     struct buffer *block = &snapshots->scratch;
     slot->size = 0;
     while (!code && slot->size < slot->meta.size) {
@@ -392,16 +429,17 @@ static enum error_code verify_partial(struct store_snapshots *snapshots, struct 
     return code;
 }
 
-static enum error_code give_up_taking(struct store_snapshots *snapshots, const struct error *failure,
-                                      struct error *error)
+static enum error_code give_up_taking(struct store_snapshots *snapshots,
+                                      const struct error *failure, struct error *error)
 {
     if (failure->code == ERROR_DISK_FULL) store_snapshot_abort(snapshots);
     return fail(snapshots, failure, error);
 }
 
 /* The next store_incoming_begin finds the valid part of the file. */
-static enum error_code forget_progress(struct store_snapshots *snapshots, struct snapshot_slot *slot,
-                                       const struct error *failure, struct error *error)
+static enum error_code forget_progress(struct store_snapshots *snapshots,
+                                       struct snapshot_slot *slot, const struct error *failure,
+                                       struct error *error)
 {
     slot->verified = false;
     slot->size = 0;
@@ -411,8 +449,8 @@ static enum error_code forget_progress(struct store_snapshots *snapshots, struct
 
 /* ---- taken here ---- */
 
-enum error_code store_snapshot_begin(struct store_snapshots *snapshots, const struct raft_snapshot_meta *meta,
-                                     struct error *error)
+enum error_code store_snapshot_begin(struct store_snapshots *snapshots,
+                                     const struct raft_snapshot_meta *meta, struct error *error)
 {
     enum error_code code = check_handle(snapshots, error);
     if (code) return code;
@@ -421,7 +459,8 @@ enum error_code store_snapshot_begin(struct store_snapshots *snapshots, const st
     return take_slot(snapshots, SLOT_TAKING, meta, &slot, error);
 }
 
-enum error_code store_snapshot_write(struct store_snapshots *snapshots, struct slice bytes, struct error *error)
+enum error_code store_snapshot_write(struct store_snapshots *snapshots, struct slice bytes,
+                                     struct error *error)
 {
     enum error_code code = check_handle(snapshots, error);
     if (code) return code;
@@ -433,8 +472,8 @@ enum error_code store_snapshot_write(struct store_snapshots *snapshots, struct s
 }
 
 /* The head is written last, because it contains the size. */
-enum error_code store_snapshot_finish(struct store_snapshots *snapshots, struct raft_snapshot_meta *meta,
-                                      struct error *error)
+enum error_code store_snapshot_finish(struct store_snapshots *snapshots,
+                                      struct raft_snapshot_meta *meta, struct error *error)
 {
     enum error_code code = check_handle(snapshots, error);
     if (code) return code;
@@ -458,8 +497,10 @@ void store_snapshot_abort(struct store_snapshots *snapshots)
 
 /* ---- received ---- */
 
-/* Finds this snapshot if it was received completely but not installed, and makes it the incoming one again. */
-static struct snapshot_slot *complete_of(struct store_snapshots *snapshots, const struct raft_snapshot_meta *meta)
+/* Finds this snapshot if it was received completely but not installed, and makes it the incoming
+ * one again. */
+static struct snapshot_slot *complete_of(struct store_snapshots *snapshots,
+                                         const struct raft_snapshot_meta *meta)
 {
     for (int i = 0; i < STORE_SNAPSHOT_SLOTS; i++) {
         struct snapshot_slot *slot = &snapshots->slots[i];
@@ -470,8 +511,9 @@ static struct snapshot_slot *complete_of(struct store_snapshots *snapshots, cons
     return NULL;
 }
 
-enum error_code store_incoming_begin(struct store_snapshots *snapshots, const struct raft_snapshot_meta *meta,
-                                     uint64_t *have, struct error *error)
+enum error_code store_incoming_begin(struct store_snapshots *snapshots,
+                                     const struct raft_snapshot_meta *meta, uint64_t *have,
+                                     struct error *error)
 {
     *have = 0;
     enum error_code code = check_handle(snapshots, error);
@@ -495,8 +537,8 @@ enum error_code store_incoming_begin(struct store_snapshots *snapshots, const st
     return ERROR_OK;
 }
 
-enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t offset, struct slice bytes,
-                                     uint64_t *have, struct error *error)
+enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t offset,
+                                     struct slice bytes, uint64_t *have, struct error *error)
 {
     *have = 0;
     enum error_code code = check_handle(snapshots, error);

@@ -1,15 +1,17 @@
 /*
  * Snapshot files, separate from the log, so that a vote never waits for a large snapshot.
  *
- * struct store_snapshots is a separate handle: all functions here may run on another thread than the store's, one
- * thread at a time, between store_open and store_close. Once a snapshot's file is complete and synced, store_adopt or
- * store_install (store.h) makes the node start from it. Each call does a bounded piece of work, with two exceptions:
- * finishing syncs what was written since the last sync (at most some megabytes), and store_incoming_begin after a
- * restart reads what is there of an unfinished snapshot.
+ * struct store_snapshots is a separate handle: all functions here may run on another thread than
+ * the store's, one thread at a time, between store_open and store_close. Once a snapshot's file is
+ * complete and synced, store_adopt or store_install (store.h) makes the node start from it. Each
+ * call does a bounded piece of work, with two exceptions: finishing syncs what was written since
+ * the last sync (at most some megabytes), and store_incoming_begin after a restart reads what is
+ * there of an unfinished snapshot.
  *
- * Errors: DISK_FULL: not done; a snapshot being taken is abandoned and its file deleted, one being received keeps what
- * was written. UNAVAILABLE: too many snapshots are kept for other nodes. CORRUPT: the file is damaged. After CORRUPT or
- * IO every call returns the same error, and the process must stop.
+ * Errors: DISK_FULL: not done; a snapshot being taken is abandoned and its file deleted, one being
+ * received keeps what was written. UNAVAILABLE: too many snapshots are kept for other nodes.
+ * CORRUPT: the file is damaged. After CORRUPT or IO every call returns the same error, and the
+ * process must stop.
  */
 #ifndef MOONCLAVE_STORE_SNAPSHOT_SNAPSHOT_H
 #define MOONCLAVE_STORE_SNAPSHOT_SNAPSHOT_H
@@ -25,40 +27,51 @@ struct store_snapshots *store_snapshots(struct store *store); /* the store's */
 
 /* ---- taking a snapshot of this node ---- */
 
-/* Begins a snapshot; one at a time. meta's hashes and size need not be known yet. Borrowed for the call. */
-enum error_code store_snapshot_begin(struct store_snapshots *snapshots, const struct raft_snapshot_meta *meta,
+/* Begins a snapshot; one at a time. meta's hashes and size need not be known yet. Borrowed for the
+ * call. */
+enum error_code store_snapshot_begin(struct store_snapshots *snapshots,
+                                     const struct raft_snapshot_meta *meta, struct error *error);
+enum error_code store_snapshot_write(struct store_snapshots *snapshots, struct slice bytes,
                                      struct error *error);
-enum error_code store_snapshot_write(struct store_snapshots *snapshots, struct slice bytes, struct error *error);
-/* Completes and syncs the file. `meta` is as at the beginning, but with the hashes; its size is set here. */
-enum error_code store_snapshot_finish(struct store_snapshots *snapshots, struct raft_snapshot_meta *meta,
-                                      struct error *error);
+/* Completes and syncs the file. `meta` is as at the beginning, but with the hashes; its size is set
+ * here. */
+enum error_code store_snapshot_finish(struct store_snapshots *snapshots,
+                                      struct raft_snapshot_meta *meta, struct error *error);
 void store_snapshot_abort(struct store_snapshots *snapshots); /* allowed when none is being taken */
-/* Deletes a complete snapshot that store_adopt refused (disk full). Otherwise it would stay until a later one is
- * adopted, and after some refusals there would be no free file for that one. */
-enum error_code store_snapshot_discard(struct store_snapshots *snapshots, raft_index index, struct error *error);
+/* Deletes a complete snapshot that store_adopt refused (disk full). Otherwise it would stay until a
+ * later one is adopted, and after some refusals there would be no free file for that one. */
+enum error_code store_snapshot_discard(struct store_snapshots *snapshots, raft_index index,
+                                       struct error *error);
 
 /* ---- receiving a snapshot ---- */
 
-/* Continues a partial file of the same snapshot (all fields of the meta are equal); otherwise starts a new one, and
- * deletes a partial file of any other. *have: the bytes already written. */
-enum error_code store_incoming_begin(struct store_snapshots *snapshots, const struct raft_snapshot_meta *meta,
-                                     uint64_t *have, struct error *error);
+/* Continues a partial file of the same snapshot (all fields of the meta are equal); otherwise
+ * starts a new one, and deletes a partial file of any other. *have: the bytes already written. */
+enum error_code store_incoming_begin(struct store_snapshots *snapshots,
+                                     const struct raft_snapshot_meta *meta, uint64_t *have,
+                                     struct error *error);
 /* Bytes that do not continue what was written are dropped; *have is the size written. */
-enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t offset, struct slice bytes,
-                                     uint64_t *have, struct error *error);
-enum error_code store_incoming_discard(struct store_snapshots *snapshots, struct error *error); /* if there is one */
+enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t offset,
+                                     struct slice bytes, uint64_t *have, struct error *error);
+/* if there is one */
+enum error_code store_incoming_discard(struct store_snapshots *snapshots, struct error *error);
 /* Call this after the last byte. The file is complete and synced when it returns OK. */
 enum error_code store_incoming_finish(struct store_snapshots *snapshots, struct error *error);
 
 /* ---- reading ---- */
 
-/* Returns the oldest complete snapshot with at least this index, or null. Valid until that snapshot is deleted. */
-const struct raft_snapshot_meta *store_snapshot_from(struct store_snapshots *snapshots, raft_index index);
-/* Appends a complete snapshot's verified bytes from offset on, at most max_bytes. NOT_FOUND: no such snapshot. */
-enum error_code store_snapshot_read(struct store_snapshots *snapshots, raft_index index, uint64_t offset,
-                                    size_t max_bytes, struct buffer *out, struct error *error);
-/* Deletes complete snapshots with a lower index than `from`, except the `count` indexes in `kept`. */
-enum error_code store_snapshots_forget(struct store_snapshots *snapshots, raft_index from, const raft_index *kept,
-                                       size_t count, struct error *error);
+/* Returns the oldest complete snapshot with at least this index, or null. Valid until that snapshot
+ * is deleted. */
+const struct raft_snapshot_meta *store_snapshot_from(struct store_snapshots *snapshots,
+                                                     raft_index index);
+/* Appends a complete snapshot's verified bytes from offset on, at most max_bytes. NOT_FOUND: no
+ * such snapshot. */
+enum error_code store_snapshot_read(struct store_snapshots *snapshots, raft_index index,
+                                    uint64_t offset, size_t max_bytes, struct buffer *out,
+                                    struct error *error);
+/* Deletes complete snapshots with a lower index than `from`, except the `count` indexes in
+ * `kept`. */
+enum error_code store_snapshots_forget(struct store_snapshots *snapshots, raft_index from,
+                                       const raft_index *kept, size_t count, struct error *error);
 
 #endif

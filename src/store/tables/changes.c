@@ -1,4 +1,5 @@
-/* Turns the changes of base/types/rows.h into SQL. The machine has checked them, so they are read without checks. */
+/* Turns the changes of base/types/rows.h into SQL. The machine has checked them, so they are read
+ * without checks. */
 #include "store/tables/internal.h"
 
 #include "base/memory.h"
@@ -70,7 +71,8 @@ static const char *type_of(struct slice column)
     struct slice type = field(column, "type");
     if (slice_is_word(type, "string")) return "TEXT";
     if (slice_is_word(type, "bytes")) return "BLOB";
-    if (slice_is_word(type, "boolean")) return "BOOLEAN"; /* holds 0 or 1, which reader.c turns back */
+    /* holds 0 or 1, which reader.c turns back */
+    if (slice_is_word(type, "boolean")) return "BOOLEAN";
     return slice_is_word(type, "number") ? "REAL" : "INTEGER";
 }
 
@@ -84,13 +86,15 @@ static void append_names(struct buffer *sql, struct mp_reader names, const char 
 }
 
 /* An index is named after its table and its columns, as in "entries:account,time". */
-static void append_indexes(struct buffer *sql, struct slice name, struct slice of, struct slice except, bool creates)
+static void append_indexes(struct buffer *sql, struct slice name, struct slice of,
+                           struct slice except, bool creates)
 {
     struct slice index;
     for (struct mp_reader indexes = list(of, "indexes"); mp_skip(&indexes, &index);) {
         if (has_element(list(except, "indexes"), index)) continue;
-        buffer_append_format(sql, "%s \"%.*s:", creates ? "CREATE INDEX IF NOT EXISTS" : "DROP INDEX IF EXISTS",
-                             TEXT(name));
+        buffer_append_format(
+            sql, "%s \"%.*s:", creates ? "CREATE INDEX IF NOT EXISTS" : "DROP INDEX IF EXISTS",
+            TEXT(name));
         append_names(sql, inside(index), "");
         if (creates) buffer_append_format(sql, "\" ON " NAME " (", TEXT(name));
         if (creates) append_names(sql, inside(index), "\"");
@@ -98,7 +102,8 @@ static void append_indexes(struct buffer *sql, struct slice name, struct slice o
     }
 }
 
-/* The key's columns come first. No column is NOT NULL, because SQLite cannot make it optional later. */
+/* The key's columns come first. No column is NOT NULL, because SQLite cannot make it optional
+ * later. */
 static void append_create(struct buffer *sql, struct slice name, struct slice table)
 {
     struct slice part, column, quoted;
@@ -111,17 +116,20 @@ static void append_create(struct buffer *sql, struct slice name, struct slice ta
     }
     buffer_append_text(sql, "_index INTEGER, _number INTEGER, PRIMARY KEY (");
     append_names(sql, list(table, "key"), "\"");
-    buffer_append_format(sql, ")) WITHOUT ROWID; CREATE INDEX \"%.*s:_index\" ON " NAME " (_index, _number);",
-                         TEXT(name), TEXT(name));
+    buffer_append_format(
+        sql, ")) WITHOUT ROWID; CREATE INDEX \"%.*s:_index\" ON " NAME " (_index, _number);",
+        TEXT(name), TEXT(name));
 }
 
-static void append_columns(struct buffer *sql, struct slice name, struct slice of, struct slice except, bool adds)
+static void append_columns(struct buffer *sql, struct slice name, struct slice of,
+                           struct slice except, bool adds)
 {
     struct slice column;
     for (struct mp_reader columns = list(of, "columns"); mp_skip(&columns, &column);) {
         if (find_column(except, field(column, "name")).size > 0) continue;
-        buffer_append_format(sql, "ALTER TABLE " NAME " %s COLUMN " NAME " %s;", TEXT(name), adds ? "ADD" : "DROP",
-                             TEXT(field(column, "name")), adds ? type_of(column) : "");
+        buffer_append_format(sql, "ALTER TABLE " NAME " %s COLUMN " NAME " %s;", TEXT(name),
+                             adds ? "ADD" : "DROP", TEXT(field(column, "name")),
+                             adds ? type_of(column) : "");
     }
 }
 
@@ -130,7 +138,8 @@ int store_tables_migrate(sqlite3 *db, struct slice from, struct slice to)
     struct buffer sql = {0};
     struct slice name, table;
     for (struct mp_reader tables = inside(from); next_table(&tables, &name, &table);) {
-        if (find_table(to, name).size == 0) buffer_append_format(&sql, "DROP TABLE " NAME ";", TEXT(name));
+        if (find_table(to, name).size == 0)
+            buffer_append_format(&sql, "DROP TABLE " NAME ";", TEXT(name));
     }
     for (struct mp_reader tables = inside(to); next_table(&tables, &name, &table);) {
         struct slice old = find_table(from, name);
@@ -166,8 +175,10 @@ static int change_schema(struct tables_writer *writer, struct slice schema)
     int result = store_tables_migrate(writer->db, buffer_slice(&writer->schema), schema);
     tables_set_schema(writer, schema);
     if (result == SQLITE_OK)
-        result = sqlite3_prepare_v2(writer->db, "UPDATE _moonclave SET schema = ?", -1, &statement, NULL);
-    if (result == SQLITE_OK) result = sqlite3_bind_blob(statement, 1, schema.data, (int)schema.size, SQLITE_STATIC);
+        result = sqlite3_prepare_v2(writer->db, "UPDATE _moonclave SET schema = ?", -1, &statement,
+                                    NULL);
+    if (result == SQLITE_OK)
+        result = sqlite3_bind_blob(statement, 1, schema.data, (int)schema.size, SQLITE_STATIC);
     if (result == SQLITE_OK) sqlite3_step(statement);
     int ended = sqlite3_finalize(statement);
     return result != SQLITE_OK ? result : ended;
@@ -175,7 +186,8 @@ static int change_schema(struct tables_writer *writer, struct slice schema)
 
 /* ---- changing rows ---- */
 
-/* A string points into the changes, so even an empty one is not a null pointer, which SQLite would take for NULL. */
+/* A string points into the changes, so even an empty one is not a null pointer, which SQLite would
+ * take for NULL. */
 static int bind(sqlite3_stmt *statement, int at, const struct mp_item *value, bool is_blob)
 {
     switch (value->type) {
@@ -184,20 +196,24 @@ static int bind(sqlite3_stmt *statement, int at, const struct mp_item *value, bo
     case MP_FLOAT: return sqlite3_bind_double(statement, at, value->number);
     case MP_STRING:
         if (is_blob)
-            return sqlite3_bind_blob(statement, at, value->string.data, (int)value->string.size, SQLITE_STATIC);
-        return sqlite3_bind_text(statement, at, (const char *)value->string.data, (int)value->string.size,
-                                 SQLITE_STATIC);
+            return sqlite3_bind_blob(statement, at, value->string.data, (int)value->string.size,
+                                     SQLITE_STATIC);
+        return sqlite3_bind_text(statement, at, (const char *)value->string.data,
+                                 (int)value->string.size, SQLITE_STATIC);
     default: return sqlite3_bind_null(statement, at);
     }
 }
 
-/* Binds the next `count` values, and runs the statement. Values beyond its parameters are skipped. */
-static int run(sqlite3_stmt *statement, struct mp_reader *values, uint32_t count, struct slice is_blob)
+/* Binds the next `count` values, and runs the statement. Values beyond its parameters are
+ * skipped. */
+static int run(sqlite3_stmt *statement, struct mp_reader *values, uint32_t count,
+               struct slice is_blob)
 {
     int result = SQLITE_OK, parameters = sqlite3_bind_parameter_count(statement);
     struct mp_item value;
     for (uint32_t i = 0; i < count && result == SQLITE_OK && mp_read(values, &value); i++) {
-        if ((int)i < parameters) result = bind(statement, (int)i + 1, &value, i < is_blob.size && is_blob.data[i]);
+        if ((int)i < parameters)
+            result = bind(statement, (int)i + 1, &value, i < is_blob.size && is_blob.data[i]);
     }
     if (result != SQLITE_OK) return result;
     sqlite3_step(statement);
@@ -217,36 +233,42 @@ static int prepare_put(struct tables_writer *writer, struct slice wanted)
     struct slice table = {0}, column;
     struct buffer sql = {0};
     struct mp_reader tables = inside(buffer_slice(&writer->schema));
-    while (next_table(&tables, &put.name, &table) && !slice_equal(put.name, wanted)) continue;
+    while (next_table(&tables, &put.name, &table) && !slice_equal(put.name, wanted))
+        continue;
     buffer_append_format(&sql, "INSERT OR REPLACE INTO " NAME " (_index, _number", TEXT(wanted));
     buffer_append(&put.is_blob, "\0", 2);
     for (struct mp_reader columns = list(table, "columns"); mp_skip(&columns, &column);) {
         buffer_append_format(&sql, ", " NAME, TEXT(field(column, "name")));
         buffer_append_byte(&put.is_blob, slice_is_word(field(column, "type"), "bytes"));
     }
-    for (size_t i = 0; i < put.is_blob.size; i++) buffer_append_text(&sql, i == 0 ? ") VALUES (?" : ", ?");
+    for (size_t i = 0; i < put.is_blob.size; i++)
+        buffer_append_text(&sql, i == 0 ? ") VALUES (?" : ", ?");
     buffer_append_text(&sql, ")");
     int result = prepare(writer->db, &sql, &put.statement);
     if (result != SQLITE_OK) {
         buffer_deinit(&put.is_blob);
         return result;
     }
-    writer->puts = memory_grow(writer->puts, writer->put_count, &writer->put_capacity, sizeof *writer->puts);
+    writer->puts =
+        memory_grow(writer->puts, writer->put_count, &writer->put_capacity, sizeof *writer->puts);
     writer->puts[writer->put_count++] = put;
     return SQLITE_OK;
 }
 
-static int put_row(struct tables_writer *writer, struct slice name, struct mp_reader *values, uint32_t count)
+static int put_row(struct tables_writer *writer, struct slice name, struct mp_reader *values,
+                   uint32_t count)
 {
     size_t at = 0;
-    while (at < writer->put_count && !slice_equal(writer->puts[at].name, name)) at++;
+    while (at < writer->put_count && !slice_equal(writer->puts[at].name, name))
+        at++;
     int result = at < writer->put_count ? SQLITE_OK : prepare_put(writer, name);
     if (result != SQLITE_OK) return result;
     return run(writer->puts[at].statement, values, count, buffer_slice(&writer->puts[at].is_blob));
 }
 
 /* The parameters are numbered as the values are: the two bounds, then the beginning of the key. */
-static void append_range(struct buffer *sql, struct slice table, struct mp_reader values, uint32_t count)
+static void append_range(struct buffer *sql, struct slice table, struct mp_reader values,
+                         uint32_t count)
 {
     struct mp_reader key = list(table, "key");
     struct slice column = {0};
@@ -255,13 +277,14 @@ static void append_range(struct buffer *sql, struct slice table, struct mp_reade
         buffer_append_format(sql, " AND " NAME " = ?%u", TEXT(column), (unsigned)at);
     for (int at = 1; at <= 2 && mp_read(&values, &bound); at++) {
         if (bound.type != MP_NIL)
-            buffer_append_format(sql, " AND " NAME " %s ?%d", TEXT(column), at == 1 ? ">=" : "<=", at);
+            buffer_append_format(sql, " AND " NAME " %s ?%d", TEXT(column),
+                                 at == 1 ? ">=" : "<=", at);
     }
 }
 
 /* Only some builds of SQLite have DELETE with LIMIT. */
-static int delete_rows(struct tables_writer *writer, struct slice name, bool expires, struct mp_reader *values,
-                       uint32_t count, int64_t rows_max)
+static int delete_rows(struct tables_writer *writer, struct slice name, bool expires,
+                       struct mp_reader *values, uint32_t count, int64_t rows_max)
 {
     const struct slice table = find_table(buffer_slice(&writer->schema), name);
     struct buffer sql = {0};
@@ -273,7 +296,8 @@ static int delete_rows(struct tables_writer *writer, struct slice name, bool exp
         buffer_append_text(&sql, ") IN (SELECT ");
         append_names(&sql, list(table, "key"), "\"");
     }
-    buffer_append_format(&sql, " FROM " NAME " WHERE %s", TEXT(name), expires ? "_index <= ?" : "1");
+    buffer_append_format(&sql, " FROM " NAME " WHERE %s", TEXT(name),
+                         expires ? "_index <= ?" : "1");
     if (!expires) append_range(&sql, table, *values, count);
     if (rows_max < INT64_MAX) buffer_append_format(&sql, " LIMIT %lld)", (long long)rows_max);
     int result = prepare(writer->db, &sql, &statement);
@@ -282,16 +306,19 @@ static int delete_rows(struct tables_writer *writer, struct slice name, bool exp
     return result;
 }
 
-int tables_change(struct tables_writer *writer, struct slice changes, size_t *done, int64_t rows_max)
+int tables_change(struct tables_writer *writer, struct slice changes, size_t *done,
+                  int64_t rows_max)
 {
     int result = SQLITE_OK;
     for (int64_t left = rows_max; result == SQLITE_OK && *done < changes.size && left > 0;) {
-        struct mp_reader reader = mp_reader_of(slice_of(changes.data + *done, changes.size - *done));
+        struct mp_reader reader =
+            mp_reader_of(slice_of(changes.data + *done, changes.size - *done));
         uint32_t count;
         uint64_t kind;
         struct slice name; /* of a ROWS_SCHEMA: the schema */
-        bool valid = mp_read_array(&reader, &count) && mp_read_u64(&reader, &kind) &&
-                     (kind == ROWS_SCHEMA ? mp_skip(&reader, &name) : mp_read_string(&reader, &name));
+        bool valid =
+            mp_read_array(&reader, &count) && mp_read_u64(&reader, &kind) &&
+            (kind == ROWS_SCHEMA ? mp_skip(&reader, &name) : mp_read_string(&reader, &name));
         assert(valid);
         if (kind == ROWS_SCHEMA)
             result = change_schema(writer, name);
@@ -300,7 +327,8 @@ int tables_change(struct tables_writer *writer, struct slice changes, size_t *do
         else
             result = delete_rows(writer, name, kind == ROWS_EXPIRE, &reader, count - 2, left);
         if (left < INT64_MAX) left -= sqlite3_changes64(writer->db);
-        if (left > 0 || kind == ROWS_SCHEMA || kind == ROWS_PUT) *done = (size_t)(reader.at - changes.data);
+        if (left > 0 || kind == ROWS_SCHEMA || kind == ROWS_PUT)
+            *done = (size_t)(reader.at - changes.data);
     }
     return result;
 }

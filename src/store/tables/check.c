@@ -26,7 +26,8 @@ static int add_rows(sqlite3 *db, const char *table, struct tables_digest *digest
             if (sqlite3_column_type(row, i) == SQLITE_NULL) continue;
             buffer_clear(&value);
             write_value(&value, row, i);
-            cells += tables_cell_hash(slice_text(sqlite3_column_name(row, i)), buffer_slice(&value));
+            cells +=
+                tables_cell_hash(slice_text(sqlite3_column_name(row, i)), buffer_slice(&value));
         }
         digest->rows++;
         digest->hash += tables_row_hash(slice_text(table), cells);
@@ -42,8 +43,9 @@ int store_tables_digest(sqlite3 *db, struct tables_digest *digest)
     *digest = (struct tables_digest){0};
     int result = tables_read_position(db, &digest->position, NULL);
     if (result != SQLITE_OK) return result;
-    result = sqlite3_prepare_v2(db, "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT GLOB '_*'", -1,
-                                &names, NULL);
+    result = sqlite3_prepare_v2(
+        db, "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT GLOB '_*'", -1,
+        &names, NULL);
     while (result == SQLITE_OK && sqlite3_step(names) == SQLITE_ROW)
         result = add_rows(db, (const char *)sqlite3_column_text(names, 0), digest);
     int ended = sqlite3_finalize(names);

@@ -24,16 +24,21 @@ struct tables_writer {
 
 /* ---- tables.c ---- */
 /* Reads the row of `_moonclave`. `writer` gets the schema, unless it is null. */
-int tables_read_position(sqlite3 *db, struct tables_position *position, struct tables_writer *writer);
+int tables_read_position(sqlite3 *db, struct tables_position *position,
+                         struct tables_writer *writer);
 
 /* ---- changes.c ---- */
-/* Makes the changes from the offset *done on, within the caller's transaction, and advances it past those that are
- * complete. Stops after rows_max rows, also within a delete, unless that is INT64_MAX. */
-int tables_change(struct tables_writer *writer, struct slice changes, size_t *done, int64_t rows_max);
-void tables_set_schema(struct tables_writer *writer, struct slice schema); /* Also finalizes all statements. */
+/* Makes the changes from the offset *done on, within the caller's transaction, and advances it past
+ * those that are complete. Stops after rows_max rows, also within a delete, unless that is
+ * INT64_MAX. */
+int tables_change(struct tables_writer *writer, struct slice changes, size_t *done,
+                  int64_t rows_max);
+/* Also finalizes all statements. */
+void tables_set_schema(struct tables_writer *writer, struct slice schema);
 
 /* ---- vfs_paced.c ---- */
-/* Returns the name of a VFS over SQLite's default one, which keeps the disk from being busy for long at a time. */
+/* Returns the name of a VFS over SQLite's default one, which keeps the disk from being busy for
+ * long at a time. */
 const char *tables_paced_vfs(void);
 
 #endif

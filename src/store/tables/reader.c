@@ -1,7 +1,8 @@
 /*
- * See reader.h. A read-only connection does not refuse enough: SQLite also calls transactions, ATTACH and settings
- * read-only. So an authorizer allows only what a SELECT needs. Every table may be read: SQLite does not ask about all
- * reads, and the file has only the app's rows, their schema and a log position.
+ * See reader.h. A read-only connection does not refuse enough: SQLite also calls transactions,
+ * ATTACH and settings read-only. So an authorizer allows only what a SELECT needs. Every table may
+ * be read: SQLite does not ask about all reads, and the file has only the app's rows, their schema
+ * and a log position.
  */
 #include "store/tables/reader.h"
 
@@ -21,25 +22,28 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#define BUSY_MS             1000       /* a reader waits only while another connection recovers the WAL */
-#define COLUMNS_MAX         256        /* of a result */
-#define MEMORY_VALUES       4          /* a SELECT may hold so many values of the largest size, */
+#define BUSY_MS             1000 /* a reader waits only while another connection recovers the WAL */
+#define COLUMNS_MAX         256  /* of a result */
+#define MEMORY_VALUES       4    /* a SELECT may hold so many values of the largest size, */
 #define MEMORY_BYTES        (32 << 20) /* and this much for pages and sorting */
 #define SIMULATED_STEPS_MAX 20000000   /* of SQLite's virtual machine: about a second */
-#define ONLY_SELECT         "only SELECT is allowed: commands write rows with ctx.sql.put and ctx.sql.delete"
-#define PAIRS_MAX           (INT64_C(1) << 32) /* of bytes that one call of a function may compare: some seconds */
-#define PATTERN_BYTES_MAX   256                /* of LIKE and GLOB: PAIRS_MAX for a value of 16 MiB */
-#define PRINTF_VALUES_MAX   32                 /* arguments, with the format; each call pays for all of them */
-#define PRINTF_DIGITS_MAX   (1 << 24)          /* the sum of the precisions in one format: about a tenth of a second */
+#define ONLY_SELECT \
+    "only SELECT is allowed: commands write rows with ctx.sql.put and ctx.sql.delete"
+/* of bytes that one call of a function may compare: some seconds */
+#define PAIRS_MAX         (INT64_C(1) << 32)
+#define PATTERN_BYTES_MAX 256 /* of LIKE and GLOB: PAIRS_MAX for a value of 16 MiB */
+#define PRINTF_VALUES_MAX 32  /* arguments, with the format; each call pays for all of them */
+/* the sum of the precisions in one format: about a tenth of a second */
+#define PRINTF_DIGITS_MAX (1 << 24)
 
 struct tables_reader {
     const char *path;     /* null: the connection is borrowed */
     sqlite3_mutex *mutex; /* guards changes of `db` against tables_reader_interrupt */
     sqlite3 *db;          /* null: not open */
-    sqlite3 *plain;       /* an empty database, on which SQLite's own functions run for call_plain */
-    bool is_restricted;   /* the connection has the authorizer */
-    int64_t spare_bytes;  /* that SQLite may still allocate for the statement */
-    const char *denied;   /* why the authorizer has refused the statement, or null */
+    sqlite3 *plain;      /* an empty database, on which SQLite's own functions run for call_plain */
+    bool is_restricted;  /* the connection has the authorizer */
+    int64_t spare_bytes; /* that SQLite may still allocate for the statement */
+    const char *denied;  /* why the authorizer has refused the statement, or null */
 };
 
 struct column {
@@ -50,8 +54,9 @@ struct column {
 
 /* ---- memory ----
  *
- * SQLite limits each value, but not how many a statement holds at once. Its limit for the heap is for the whole
- * process, so it would also fail the writes of the log. These functions limit only the thread that runs a SELECT. */
+ * SQLite limits each value, but not how many a statement holds at once. Its limit for the heap is
+ * for the whole process, so it would also fail the writes of the log. These functions limit only
+ * the thread that runs a SELECT. */
 
 static sqlite3_mem_methods allocator;      /* SQLite's own */
 static _Thread_local int64_t *spare_bytes; /* null: this thread has no limit now */
@@ -90,8 +95,8 @@ void tables_reader_limit_memory(void)
     assert(status == SQLITE_OK);
 }
 
-static int compile(struct tables_reader *reader, const char *text, size_t size, sqlite3_stmt **statement,
-                   const char **rest)
+static int compile(struct tables_reader *reader, const char *text, size_t size,
+                   sqlite3_stmt **statement, const char **rest)
 {
     spare_bytes = &reader->spare_bytes;
     int status = sqlite3_prepare_v2(reader->db, text, (int)size, statement, rest);
@@ -109,15 +114,17 @@ static int step(struct tables_reader *reader, sqlite3_stmt *statement)
 
 /* ---- slow functions ----
  *
- * SQLite does not interrupt a function. Some compare each byte of one argument with each byte of another, and printf
- * counts up to each precision in its format, even if the result is too long already. Either could take hours. They are
- * replaced by functions that look at the arguments first, and then let SQLite compute the result. */
+ * SQLite does not interrupt a function. Some compare each byte of one argument with each byte of
+ * another, and printf counts up to each precision in its format, even if the result is too long
+ * already. Either could take hours. They are replaced by functions that look at the arguments
+ * first, and then let SQLite compute the result. */
 
 static void call_plain(sqlite3_context *context, int count, sqlite3_value **values)
 {
     sqlite3_stmt *call = sqlite3_user_data(context);
     int status = SQLITE_OK;
-    for (int i = 0; i < count && status == SQLITE_OK; i++) status = sqlite3_bind_value(call, i + 1, values[i]);
+    for (int i = 0; i < count && status == SQLITE_OK; i++)
+        status = sqlite3_bind_value(call, i + 1, values[i]);
     if (status == SQLITE_OK && (status = sqlite3_step(call)) == SQLITE_ROW)
         sqlite3_result_value(context, sqlite3_column_value(call, 0));
     else
@@ -129,7 +136,9 @@ static void call_plain(sqlite3_context *context, int count, sqlite3_value **valu
 static void call_search(sqlite3_context *context, int count, sqlite3_value **values)
 {
     if ((int64_t)sqlite3_value_bytes(values[0]) * sqlite3_value_bytes(values[1]) > PAIRS_MAX)
-        sqlite3_result_error(context, "a function would search a long value for too long a text: shorten either", -1);
+        sqlite3_result_error(
+            context, "a function would search a long value for too long a text: shorten either",
+            -1);
     else
         call_plain(context, count, values);
 }
@@ -140,8 +149,10 @@ static double sum_precisions(const char *at, int count, sqlite3_value **values)
     double sum = 0;
     for (int next = 1; (at = strchr(at, '%')) != NULL; at += *at != 0) {
         for (at++; *at != 0 && strchr("-+ #!,l*.0123456789", *at) != NULL; at++) {
-            if (at[0] == '.' && isdigit((unsigned char)at[1])) sum += (double)strtoull(at + 1, NULL, 10);
-            if (at[0] == '*' && at[-1] == '.' && next < count) sum += fabs((double)sqlite3_value_int64(values[next]));
+            if (at[0] == '.' && isdigit((unsigned char)at[1]))
+                sum += (double)strtoull(at + 1, NULL, 10);
+            if (at[0] == '*' && at[-1] == '.' && next < count)
+                sum += fabs((double)sqlite3_value_int64(values[next]));
             next += at[0] == '*';
         }
         next += *at != '%' && *at != 'n';
@@ -149,14 +160,17 @@ static double sum_precisions(const char *at, int count, sqlite3_value **values)
     return sum;
 }
 
-/* The statement has more parameters than most calls. Those are NULL, which printf treats like missing arguments. */
+/* The statement has more parameters than most calls. Those are NULL, which printf treats like
+ * missing arguments. */
 static void call_printf(sqlite3_context *context, int count, sqlite3_value **values)
 {
     const char *format = count > 0 ? (const char *)sqlite3_value_text(values[0]) : NULL;
     if (count > PRINTF_VALUES_MAX)
-        sqlite3_result_error(context, "printf has too many arguments: join the results of several calls", -1);
+        sqlite3_result_error(
+            context, "printf has too many arguments: join the results of several calls", -1);
     else if (format != NULL && sum_precisions(format, count, values) > PRINTF_DIGITS_MAX)
-        sqlite3_result_error(context, "the precisions in a format of printf are too large: lower them", -1);
+        sqlite3_result_error(context,
+                             "the precisions in a format of printf are too large: lower them", -1);
     else
         call_plain(context, count, values);
 }
@@ -173,23 +187,28 @@ static int bound_functions(struct tables_reader *reader)
         int count; /* of arguments; -1: any */
         void (*call)(sqlite3_context *, int, sqlite3_value **);
     } functions[] = {
-        {"format", -1, call_printf}, {"instr", 2, call_search}, {"ltrim", 2, call_search}, {"printf", -1, call_printf},
-        {"replace", 3, call_search}, {"rtrim", 2, call_search}, {"trim", 2, call_search},  {"unhex", 2, call_search},
+        {"format", -1, call_printf}, {"instr", 2, call_search},   {"ltrim", 2, call_search},
+        {"printf", -1, call_printf}, {"replace", 3, call_search}, {"rtrim", 2, call_search},
+        {"trim", 2, call_search},    {"unhex", 2, call_search},
     };
     struct buffer sql = {0};
-    int status = sqlite3_open_v2(":memory:", &reader->plain, SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX, NULL);
+    int status = sqlite3_open_v2(":memory:", &reader->plain,
+                                 SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX, NULL);
     for (size_t i = 0; status == SQLITE_OK && i < sizeof functions / sizeof *functions; i++) {
         const int count = functions[i].count;
         sqlite3_stmt *call;
         buffer_clear(&sql);
         buffer_append_format(&sql, "SELECT %s(?", functions[i].name);
-        for (int more = count < 0 ? PRINTF_VALUES_MAX : count; more > 1; more--) buffer_append_format(&sql, ", ?");
+        for (int more = count < 0 ? PRINTF_VALUES_MAX : count; more > 1; more--)
+            buffer_append_format(&sql, ", ?");
         buffer_append_format(&sql, ")");
         /* Older releases lack format and unhex. */
-        if (sqlite3_prepare_v2(reader->plain, (const char *)sql.data, (int)sql.size, &call, NULL) != SQLITE_OK)
+        if (sqlite3_prepare_v2(reader->plain, (const char *)sql.data, (int)sql.size, &call, NULL) !=
+            SQLITE_OK)
             continue;
-        status = sqlite3_create_function_v2(reader->db, functions[i].name, count, SQLITE_UTF8 | SQLITE_DETERMINISTIC,
-                                            call, functions[i].call, NULL, NULL, finalize_call);
+        status = sqlite3_create_function_v2(reader->db, functions[i].name, count,
+                                            SQLITE_UTF8 | SQLITE_DETERMINISTIC, call,
+                                            functions[i].call, NULL, NULL, finalize_call);
     }
     buffer_deinit(&sql);
     return status;
@@ -197,17 +216,19 @@ static int bound_functions(struct tables_reader *reader)
 
 /* ---- the connection ---- */
 
-static int authorize(void *context, int action, const char *first, const char *second, const char *database,
-                     const char *view)
+static int authorize(void *context, int action, const char *first, const char *second,
+                     const char *database, const char *view)
 {
     (void)first, (void)database, (void)view;
     struct tables_reader *reader = context;
-    const bool reads = action == SQLITE_SELECT || action == SQLITE_RECURSIVE || action == SQLITE_READ;
+    const bool reads =
+        action == SQLITE_SELECT || action == SQLITE_RECURSIVE || action == SQLITE_READ;
     const char *denied = reads || action == SQLITE_FUNCTION ? NULL : ONLY_SELECT;
     const struct slice function = slice_text(action == SQLITE_FUNCTION ? second : "-");
     if (slice_is_listed(function, "fts3_tokenizer, load_extension")) denied = ONLY_SELECT;
     if (slice_is_listed(function, "json_patch, jsonb_patch"))
-        denied = "json_patch could run for hours without a way to end it: use json_set and json_remove";
+        denied =
+            "json_patch could run for hours without a way to end it: use json_set and json_remove";
     if (reader->denied == NULL) reader->denied = denied;
     return denied != NULL ? SQLITE_DENY : SQLITE_OK;
 }
@@ -220,7 +241,8 @@ static void set_connection(struct tables_reader *reader, sqlite3 *db)
     sqlite3_mutex_leave(reader->mutex);
 }
 
-/* Some releases ask the authorizer for a write when they first use json_each, so that happens before it is set. */
+/* Some releases ask the authorizer for a write when they first use json_each, so that happens
+ * before it is set. */
 static int restrict_connection(struct tables_reader *reader)
 {
     static const char *kept[] = {"json_each", "json_tree", NULL};
@@ -239,7 +261,8 @@ static int restrict_connection(struct tables_reader *reader)
 static int open_connection(struct tables_reader *reader)
 {
     sqlite3 *db = NULL;
-    int status = sqlite3_open_v2(reader->path, &db, SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX, NULL);
+    int status =
+        sqlite3_open_v2(reader->path, &db, SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX, NULL);
     if (status != SQLITE_OK) {
         sqlite3_close(db);
         return status;
@@ -288,17 +311,23 @@ static enum error_code fail(const struct tables_reader *reader, int status, stru
     const char *text = reader->db != NULL ? sqlite3_errmsg(reader->db) : sqlite3_errstr(status);
     switch (status & 0xff) {
     case SQLITE_AUTH:
-    case SQLITE_ERROR: return error_set(error, ERROR_COMMAND_FAILED, "%s", reader->denied ? reader->denied : text);
-    case SQLITE_MISMATCH: return error_set(error, ERROR_BAD_REQUEST, "LIMIT and OFFSET take only integers");
-    case SQLITE_TOOBIG: return error_set(error, ERROR_TOO_LARGE, "a value is larger than block_bytes_max");
+    case SQLITE_ERROR:
+        return error_set(error, ERROR_COMMAND_FAILED, "%s", reader->denied ? reader->denied : text);
+    case SQLITE_MISMATCH:
+        return error_set(error, ERROR_BAD_REQUEST, "LIMIT and OFFSET take only integers");
+    case SQLITE_TOOBIG:
+        return error_set(error, ERROR_TOO_LARGE, "a value is larger than block_bytes_max");
     case SQLITE_NOMEM:
-        return error_set(error, ERROR_TOO_LARGE, "the SELECT needs too much memory: let it read fewer large values");
+        return error_set(error, ERROR_TOO_LARGE,
+                         "the SELECT needs too much memory: let it read fewer large values");
     case SQLITE_INTERRUPT:
         return error_set(error, ERROR_TIMEOUT,
                          "the SELECT ran until its time limit: let it read less, or add an index");
     case SQLITE_CORRUPT:
     case SQLITE_NOTADB: return error_set(error, ERROR_CORRUPT, "%s", text);
-    default: return error_set(error, ERROR_UNAVAILABLE, "this node cannot read its tables now (%s): try again", text);
+    default:
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "this node cannot read its tables now (%s): try again", text);
     }
 }
 
@@ -313,17 +342,21 @@ static enum error_code prepare(struct tables_reader *reader, struct slice sql, s
     if (sql.size == 0 || memchr(text, 0, sql.size) != NULL || !utf8_valid(sql))
         return error_set(error, ERROR_COMMAND_FAILED, "the statement is empty, or is not text");
     /* SQLite would create an empty WAL, and so hide the loss from the writer. */
-    if (reader->path != NULL && (access(reader->path, F_OK) || access(sqlite3_filename_wal(reader->path), F_OK)) &&
+    if (reader->path != NULL &&
+        (access(reader->path, F_OK) || access(sqlite3_filename_wal(reader->path), F_OK)) &&
         errno == ENOENT)
-        return error_set(error, ERROR_CORRUPT, "%s, or its WAL, was deleted or moved", reader->path);
+        return error_set(error, ERROR_CORRUPT, "%s, or its WAL, was deleted or moved",
+                         reader->path);
     int status = reader->db == NULL ? open_connection(reader) : SQLITE_OK;
     if (status == SQLITE_OK && !reader->is_restricted) status = restrict_connection(reader);
     if (status != SQLITE_OK) return fail(reader, status, error);
     sqlite3_limit(reader->db, SQLITE_LIMIT_LENGTH, (int)bytes_max);
     status = compile(reader, text, sql.size, statement, &rest);
     if (status != SQLITE_OK) return fail(reader, status, error);
-    if (*statement == NULL || !sqlite3_stmt_readonly(*statement) || sqlite3_column_count(*statement) == 0)
-        return error_set(error, ERROR_COMMAND_FAILED, ONLY_SELECT); /* VACUUM does not ask the authorizer */
+    if (*statement == NULL || !sqlite3_stmt_readonly(*statement) ||
+        sqlite3_column_count(*statement) == 0)
+        /* VACUUM does not ask the authorizer */
+        return error_set(error, ERROR_COMMAND_FAILED, ONLY_SELECT);
     status = compile(reader, rest, (size_t)(text + sql.size - rest), &second, NULL);
     sqlite3_finalize(second);
     if (status == SQLITE_INTERRUPT) return fail(reader, status, error);
@@ -331,8 +364,9 @@ static enum error_code prepare(struct tables_reader *reader, struct slice sql, s
     return error_set(error, ERROR_COMMAND_FAILED, "give one statement at a time");
 }
 
-/* Returns the set of the tables whose names are words of the statement. The authorizer cannot collect them, because it
- * is not asked about a table that is read only for USING or NATURAL JOIN. */
+/* Returns the set of the tables whose names are words of the statement. The authorizer cannot
+ * collect them, because it is not asked about a table that is read only for USING or NATURAL
+ * JOIN. */
 static uint64_t named_tables(sqlite3 *db, struct slice sql)
 {
     uint64_t set = 0;
@@ -343,29 +377,33 @@ static uint64_t named_tables(sqlite3 *db, struct slice sql)
             if (size < sizeof word - 1) word[size++] = (char)tolower(sql.data[at]);
         }
         word[size] = 0;
-        if (size > 0 &&
-            sqlite3_table_column_metadata(db, NULL, word, NULL, NULL, NULL, NULL, NULL, NULL) != SQLITE_ERROR)
+        if (size > 0 && sqlite3_table_column_metadata(db, NULL, word, NULL, NULL, NULL, NULL, NULL,
+                                                      NULL) != SQLITE_ERROR)
             set |= tables_bit(slice_text(word));
     }
     return set;
 }
 
 /* Finds the value of a parameter. An empty value means NULL. */
-static enum error_code find_argument(struct slice select, const char *name, int number, struct slice *value,
-                                     struct error *error)
+static enum error_code find_argument(struct slice select, const char *name, int number,
+                                     struct slice *value, struct error *error)
 {
     struct slice arguments = {0};
     struct mp_reader list;
     (void)mp_map_get(select, "arguments", &arguments);
     if (name == NULL || name[0] == '?') {
         if (mp_get_array(select, "arguments", &list) < (uint32_t)number)
-            return error_set(error, ERROR_BAD_REQUEST, "the list of arguments has no value for ?%d", number);
-        for (int i = 0; i < number; i++) mp_skip(&list, value);
+            return error_set(error, ERROR_BAD_REQUEST, "the list of arguments has no value for ?%d",
+                             number);
+        for (int i = 0; i < number; i++)
+            mp_skip(&list, value);
     } else if (name[0] != ':') {
-        return error_set(error, ERROR_COMMAND_FAILED, "write the parameter %s as :%s", name, name + 1);
+        return error_set(error, ERROR_COMMAND_FAILED, "write the parameter %s as :%s", name,
+                         name + 1);
     } else if (strcmp(name, ":user") == 0) {
         if (mp_map_get(arguments, "user", value))
-            return error_set(error, ERROR_BAD_REQUEST, ":user is the signed-in user's id, and cannot be an argument");
+            return error_set(error, ERROR_BAD_REQUEST,
+                             ":user is the signed-in user's id, and cannot be an argument");
         if (!mp_map_get(select, "user", value)) *value = (struct slice){0};
     } else if (!mp_map_get(arguments, name + 1, value)) {
         *value = (struct slice){0};
@@ -375,8 +413,8 @@ static enum error_code find_argument(struct slice select, const char *name, int 
     return ERROR_OK;
 }
 
-static enum error_code bind(struct tables_reader *reader, sqlite3_stmt *statement, int number, struct slice select,
-                            struct error *error)
+static enum error_code bind(struct tables_reader *reader, sqlite3_stmt *statement, int number,
+                            struct slice select, struct error *error)
 {
     const char *name = sqlite3_bind_parameter_name(statement, number);
     struct slice value;
@@ -386,15 +424,19 @@ static enum error_code bind(struct tables_reader *reader, sqlite3_stmt *statemen
     int status = SQLITE_OK;
     if (value.size > 0) mp_read(&values, &item);
     if (item.type == MP_BOOLEAN || item.type == MP_INTEGER)
-        status = sqlite3_bind_int64(statement, number, item.type == MP_BOOLEAN ? item.boolean : item.integer);
-    else if (item.type == MP_FLOAT && item.number == item.number) /* SQLite would make NULL of NaN */
+        status = sqlite3_bind_int64(statement, number,
+                                    item.type == MP_BOOLEAN ? item.boolean : item.integer);
+    /* SQLite would make NULL of NaN */
+    else if (item.type == MP_FLOAT && item.number == item.number)
         status = sqlite3_bind_double(statement, number, item.number);
     else if (item.type == MP_STRING) /* also of an empty string whose pointer is null */
-        status = sqlite3_bind_text(statement, number, item.string.size > 0 ? (const char *)item.string.data : "",
+        status = sqlite3_bind_text(statement, number,
+                                   item.string.size > 0 ? (const char *)item.string.data : "",
                                    (int)item.string.size, SQLITE_STATIC);
     else if (item.type != MP_NIL)
         return error_set(error, ERROR_BAD_REQUEST,
-                         "the value of %s must be a number, a string or a boolean: pass a list as JSON text, and "
+                         "the value of %s must be a number, a string or a boolean: pass a list as "
+                         "JSON text, and "
                          "read it with json_each",
                          name != NULL ? name : "?");
     return status == SQLITE_OK ? ERROR_OK : fail(reader, status, error);
@@ -407,22 +449,26 @@ static int compare_columns(const void *one, const void *other)
     return slice_compare(*(const struct slice *)one, *(const struct slice *)other);
 }
 
-/* Call it after the first step, which prepares the statement again if the schema has changed. The columns of a map are
- * sorted, as canonical msgpack wants. */
-static enum error_code list_columns(sqlite3_stmt *statement, bool for_map, struct column *columns, struct error *error)
+/* Call it after the first step, which prepares the statement again if the schema has changed. The
+ * columns of a map are sorted, as canonical msgpack wants. */
+static enum error_code list_columns(sqlite3_stmt *statement, bool for_map, struct column *columns,
+                                    struct error *error)
 {
     const int count = sqlite3_column_count(statement);
     for (int i = 0; i < count; i++) {
-        const char *name = sqlite3_column_name(statement, i), *type = sqlite3_column_decltype(statement, i);
+        const char *name = sqlite3_column_name(statement, i),
+                   *type = sqlite3_column_decltype(statement, i);
         if (name != NULL)
-            columns[i] = (struct column){slice_text(name), i, type != NULL && strcmp(type, "BOOLEAN") == 0};
+            columns[i] =
+                (struct column){slice_text(name), i, type != NULL && strcmp(type, "BOOLEAN") == 0};
         else
             memory_fail(0);
     }
     if (for_map) qsort(columns, (size_t)count, sizeof *columns, compare_columns);
     for (int i = 1; for_map && i < count; i++) {
         if (!slice_equal(columns[i - 1].name, columns[i].name)) continue;
-        return error_set(error, ERROR_COMMAND_FAILED, "two columns of the result are named %s: rename one with AS",
+        return error_set(error, ERROR_COMMAND_FAILED,
+                         "two columns of the result are named %s: rename one with AS",
                          (const char *)columns[i].name.data);
     }
     return ERROR_OK;
@@ -448,21 +494,23 @@ static void write_value(sqlite3_stmt *statement, const struct column *column, st
     }
 }
 
-static void write_row(sqlite3_stmt *statement, const struct column *columns, bool as_map, size_t bytes_max,
-                      struct buffer *out)
+static void write_row(sqlite3_stmt *statement, const struct column *columns, bool as_map,
+                      size_t bytes_max, struct buffer *out)
 {
     const int count = sqlite3_column_count(statement);
     struct mp_map map = as_map ? mp_map_begin(out) : (struct mp_map){0};
     if (!as_map) mp_write_array(out, (uint32_t)count);
-    for (const struct column *column = columns; column < columns + count && out->size <= bytes_max; column++) {
+    for (const struct column *column = columns; column < columns + count && out->size <= bytes_max;
+         column++) {
         if (as_map && sqlite3_column_type(statement, column->number) == SQLITE_NULL) continue;
         if (as_map) mp_write_string(mp_put_pair(&map), column->name);
         write_value(statement, column, out);
     }
 }
 
-static enum error_code write_result(struct tables_reader *reader, sqlite3_stmt *statement, bool as_maps,
-                                    size_t bytes_max, struct buffer *out, struct error *error)
+static enum error_code write_result(struct tables_reader *reader, sqlite3_stmt *statement,
+                                    bool as_maps, size_t bytes_max, struct buffer *out,
+                                    struct error *error)
 {
     struct column columns[COLUMNS_MAX];
     struct buffer rows = {0};
@@ -474,7 +522,8 @@ static enum error_code write_result(struct tables_reader *reader, sqlite3_stmt *
         write_row(statement, columns, as_maps, bytes_max, &rows);
         if (++count > SELECT_ROWS_MAX || rows.size > bytes_max)
             code = error_set(error, ERROR_TOO_LARGE,
-                             "the result has more than %d rows or %zu bytes (block_bytes_max): read it in pages, with "
+                             "the result has more than %d rows or %zu bytes (block_bytes_max): "
+                             "read it in pages, with "
                              "WHERE and LIMIT",
                              SELECT_ROWS_MAX, bytes_max);
         else
@@ -484,7 +533,8 @@ static enum error_code write_result(struct tables_reader *reader, sqlite3_stmt *
     if (code == ERROR_OK && !as_maps) {
         struct mp_map map = mp_map_begin(out);
         mp_write_array(mp_put(&map, "columns"), (uint32_t)sqlite3_column_count(statement));
-        for (int i = 0; i < sqlite3_column_count(statement); i++) mp_write_string(out, columns[i].name);
+        for (int i = 0; i < sqlite3_column_count(statement); i++)
+            mp_write_string(out, columns[i].name);
         mp_put(&map, "rows");
     }
     if (code == ERROR_OK) {
@@ -507,13 +557,16 @@ void tables_reader_select(struct tables_reader *reader, struct slice select, siz
     for (int i = 1; code == ERROR_OK && i <= sqlite3_bind_parameter_count(statement); i++)
         code = bind(reader, statement, i, select, &error);
     if (code == ERROR_OK)
-        code = write_result(reader, statement, !mp_is_true(select, "columns"), bytes_max, &outcome->body, &error);
+        code = write_result(reader, statement, !mp_is_true(select, "columns"), bytes_max,
+                            &outcome->body, &error);
     if (statement != NULL) outcome->tables = named_tables(reader->db, sql);
     sqlite3_finalize(statement);
     outcome->code = code == ERROR_COMMAND_FAILED && name.size == 0 ? ERROR_BAD_REQUEST : code;
     if (code == ERROR_OK) return;
     struct error shown = error;
-    if (name.size > 0) error_set(&shown, code, "%.*s: %.400s", (int)name.size, (const char *)name.data, error.text);
+    if (name.size > 0)
+        error_set(&shown, code, "%.*s: %.400s", (int)name.size, (const char *)name.data,
+                  error.text);
     reply_write_error(&outcome->body, outcome->code, shown.text);
 }
 
@@ -523,7 +576,8 @@ static int end_now(void *context)
     return 1;
 }
 
-void tables_select_on(sqlite3 *db, struct slice select, size_t bytes_max, struct select_outcome *outcome)
+void tables_select_on(sqlite3 *db, struct slice select, size_t bytes_max,
+                      struct select_outcome *outcome)
 {
     const int length_max = sqlite3_limit(db, SQLITE_LIMIT_LENGTH, -1);
     sqlite3_progress_handler(db, SIMULATED_STEPS_MAX, end_now, NULL);
@@ -533,8 +587,8 @@ void tables_select_on(sqlite3 *db, struct slice select, size_t bytes_max, struct
     sqlite3_limit(db, SQLITE_LIMIT_LENGTH, length_max);
 }
 
-static enum error_code write_plan(struct tables_reader *reader, sqlite3_stmt *statement, struct buffer *out,
-                                  struct error *error)
+static enum error_code write_plan(struct tables_reader *reader, sqlite3_stmt *statement,
+                                  struct buffer *out, struct error *error)
 {
     sqlite3_stmt *plan = NULL;
     struct buffer sql = {0};
@@ -546,15 +600,16 @@ static enum error_code write_plan(struct tables_reader *reader, sqlite3_stmt *st
     return code;
 }
 
-enum error_code tables_check_select(struct slice schema, struct slice sql, struct buffer *out, struct error *error)
+enum error_code tables_check_select(struct slice schema, struct slice sql, struct buffer *out,
+                                    struct error *error)
 {
     struct tables_reader reader = {0};
     struct column columns[COLUMNS_MAX];
     sqlite3_stmt *statement = NULL;
     int status = sqlite3_open(":memory:", &reader.db);
     if (status == SQLITE_OK) status = store_tables_migrate(reader.db, (struct slice){0}, schema);
-    enum error_code code =
-        status == SQLITE_OK ? prepare(&reader, sql, INT32_MAX, &statement, error) : fail(&reader, status, error);
+    enum error_code code = status == SQLITE_OK ? prepare(&reader, sql, INT32_MAX, &statement, error)
+                                               : fail(&reader, status, error);
     if (code == ERROR_OK) code = list_columns(statement, true, columns, error);
     if (code == ERROR_OK) code = write_plan(&reader, statement, out, error);
     sqlite3_finalize(statement);

@@ -1,8 +1,9 @@
 /*
- * A read-only connection to the tables' file, which runs SELECTs (base/types/select.h). All calls are synchronous, and
- * one thread at a time makes them, except for tables_reader_interrupt.
+ * A read-only connection to the tables' file, which runs SELECTs (base/types/select.h). All calls
+ * are synchronous, and one thread at a time makes them, except for tables_reader_interrupt.
  *
- * A result is copied completely before a call returns. So no client can keep a snapshot of the file open.
+ * A result is copied completely before a call returns. So no client can keep a snapshot of the file
+ * open.
  */
 #ifndef MOONCLAVE_STORE_TABLES_READER_H
 #define MOONCLAVE_STORE_TABLES_READER_H
@@ -12,27 +13,32 @@
 struct sqlite3;
 struct tables_reader;
 
-/* Limits the memory that SQLite may take for one SELECT. Call it once, before the process first uses SQLite. */
+/* Limits the memory that SQLite may take for one SELECT. Call it once, before the process first
+ * uses SQLite. */
 void tables_reader_limit_memory(void);
 
-struct tables_reader *tables_reader_new(const char *folder); /* A SELECT opens the file if necessary. */
-void tables_reader_close(struct tables_reader *reader);      /* Closes the file. */
+/* A SELECT opens the file if necessary. */
+struct tables_reader *tables_reader_new(const char *folder);
+void tables_reader_close(struct tables_reader *reader); /* Closes the file. */
 void tables_reader_free(struct tables_reader *reader);
 
-/* Runs a SELECT, and fills in *outcome, except for took_us. The caller frees outcome->body. bytes_max limits the result
- * and every value on the way to it. */
+/* Runs a SELECT, and fills in *outcome, except for took_us. The caller frees outcome->body.
+ * bytes_max limits the result and every value on the way to it. */
 void tables_reader_select(struct tables_reader *reader, struct slice select, size_t bytes_max,
                           struct select_outcome *outcome);
 
-/* Any thread may end the running SELECT with TIMEOUT. SQLite forgets an interrupt that comes before a statement's first
- * step, so repeat the call until the SELECT has returned. */
+/* Any thread may end the running SELECT with TIMEOUT. SQLite forgets an interrupt that comes before
+ * a statement's first step, so repeat the call until the SELECT has returned. */
 void tables_reader_interrupt(struct tables_reader *reader);
 
-/* Works like tables_reader_select on the writer's connection, for a simulated disk. It limits steps instead of time. */
-void tables_select_on(struct sqlite3 *db, struct slice select, size_t bytes_max, struct select_outcome *outcome);
+/* Works like tables_reader_select on the writer's connection, for a simulated disk. It limits steps
+ * instead of time. */
+void tables_select_on(struct sqlite3 *db, struct slice select, size_t bytes_max,
+                      struct select_outcome *outcome);
 
-/* Prepares the statement of a named query on empty tables of this schema (base/types/rows.h), without running it.
- * Appends the rows of EXPLAIN QUERY PLAN. COMMAND_FAILED: it is not valid. */
-enum error_code tables_check_select(struct slice schema, struct slice sql, struct buffer *out, struct error *error);
+/* Prepares the statement of a named query on empty tables of this schema (base/types/rows.h),
+ * without running it. Appends the rows of EXPLAIN QUERY PLAN. COMMAND_FAILED: it is not valid. */
+enum error_code tables_check_select(struct slice schema, struct slice sql, struct buffer *out,
+                                    struct error *error);
 
 #endif

@@ -1,9 +1,10 @@
 /*
  * The jobs of base/types/tables.h.
  *
- * A commit is not synced unless the job says so: a crash takes the file back to an earlier commit, and the log has the
- * rest. Only this connection makes checkpoints. After a complete one, the database file alone has all rows, and it does
- * not change until the next one. That is how the file is frozen: its bytes are a copy, while writes go on in the WAL.
+ * A commit is not synced unless the job says so: a crash takes the file back to an earlier commit,
+ * and the log has the rest. Only this connection makes checkpoints. After a complete one, the
+ * database file alone has all rows, and it does not change until the next one. That is how the file
+ * is frozen: its bytes are a copy, while writes go on in the WAL.
  */
 #include "store/tables/internal.h"
 
@@ -19,41 +20,46 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
-#define CHECKPOINT_PAGES   8192       /* the length of the WAL at which a checkpoint is made: 32 MiB */
-#define SIMULATED_PAGES    24         /* the same on a simulated disk */
-#define CHECKPOINT_WAIT_MS 20         /* how long an ordinary checkpoint waits for readers */
-#define INSIST_WAIT_MS     400        /* how long the next one waits, which is enough for all short SELECTs */
-#define FREEZE_WAIT_MS     3000       /* how long one waits that must be complete */
-#define SYNC_BYTES         (8u << 20) /* a received file is synced in such steps, so that no sync holds up the log */
-#define PROGRESS_STEPS     100000
-#define PAGE_BYTES         4096
-#define ROW_PAGES          8 /* that changing one row may write, with its indexes */
-#define STEP_PAGES_MIN     256
+#define CHECKPOINT_PAGES   8192 /* the length of the WAL at which a checkpoint is made: 32 MiB */
+#define SIMULATED_PAGES    24   /* the same on a simulated disk */
+#define CHECKPOINT_WAIT_MS 20   /* how long an ordinary checkpoint waits for readers */
+/* how long the next one waits, which is enough for all short SELECTs */
+#define INSIST_WAIT_MS 400
+#define FREEZE_WAIT_MS 3000 /* how long one waits that must be complete */
+/* a received file is synced in such steps, so that no sync holds up the log */
+#define SYNC_BYTES     (8u << 20)
+#define PROGRESS_STEPS 100000
+#define PAGE_BYTES     4096
+#define ROW_PAGES      8 /* that changing one row may write, with its indexes */
+#define STEP_PAGES_MIN 256
 
-static const char *const file_names[TABLES_FILES] = {TABLES_FILE, "tables.damaged", "tables.incoming", "tables.restore",
-                                                     "tables.queue"};
+static const char *const file_names[TABLES_FILES] = {
+    TABLES_FILE, "tables.damaged", "tables.incoming", "tables.restore", "tables.queue"};
 
 struct store_tables {
     struct store_tables_options options;
     sqlite3_vfs *vfs;
     const char *names[TABLES_FILES];
     struct tables_writer writer;
-    int wal_pages, tried_pages; /* the length of the WAL now, and at the last checkpoint that could not empty it */
-    uint64_t copy, copy_size;   /* the frozen file; copy 0: none */
-    bool unfinished;            /* the file may have a part of a write, so readers are excluded */
-    size_t done;                /* the bytes of that write's changes that are committed */
-    atomic_bool failed;         /* the disk has failed, so closing must write nothing */
+    /* the length of the WAL now, and at the last checkpoint that could not empty it */
+    int wal_pages, tried_pages;
+    uint64_t copy, copy_size; /* the frozen file; copy 0: none */
+    bool unfinished;          /* the file may have a part of a write, so readers are excluded */
+    size_t done;              /* the bytes of that write's changes that are committed */
+    atomic_bool failed;       /* the disk has failed, so closing must write nothing */
 };
 
 /* ---- connections ---- */
 
-/* SQLITE_ERROR means that the tables are not what the file says. That is damage only if it shows at the opening. */
+/* SQLITE_ERROR means that the tables are not what the file says. That is damage only if it shows at
+ * the opening. */
 static enum error_code failure(const char *name, sqlite3 *db, int result, struct error *error)
 {
     enum error_code code = result == SQLITE_INTERRUPT ? ERROR_UNAVAILABLE : store_error_of(result);
     if (code == ERROR_OK) return code;
     bool is_last = db != NULL && (sqlite3_errcode(db) & 0xff) == (result & 0xff);
-    return error_set(error, code, "%s: %s", name, is_last ? sqlite3_errmsg(db) : sqlite3_errstr(result));
+    return error_set(error, code, "%s: %s", name,
+                     is_last ? sqlite3_errmsg(db) : sqlite3_errstr(result));
 }
 
 static int execute(sqlite3 *db, const char *sql)
@@ -86,44 +92,52 @@ static int connect(struct store_tables *tables, enum tables_file file, sqlite3 *
     sqlite3_progress_handler(*db, PROGRESS_STEPS, is_stopping, tables);
     sqlite3_busy_timeout(*db, simulated ? 0 : FREEZE_WAIT_MS);
     if (simulated || file != TABLES_OWN) result = execute(*db, "PRAGMA locking_mode = EXCLUSIVE");
-    if (simulated && result == SQLITE_OK) result = execute(*db, "PRAGMA page_size = 512; PRAGMA temp_store = MEMORY");
+    if (simulated && result == SQLITE_OK)
+        result = execute(*db, "PRAGMA page_size = 512; PRAGMA temp_store = MEMORY");
     if (result != SQLITE_OK) return result;
-    return execute(*db,
-                   "PRAGMA synchronous = FULL; PRAGMA journal_mode = WAL; PRAGMA cache_size = -32768;"
-                   "PRAGMA journal_size_limit = 67108864; PRAGMA cell_size_check = ON; PRAGMA secure_delete = FAST");
+    return execute(
+        *db, "PRAGMA synchronous = FULL; PRAGMA journal_mode = WAL; PRAGMA cache_size = -32768;"
+             "PRAGMA journal_size_limit = 67108864; PRAGMA cell_size_check = ON; PRAGMA "
+             "secure_delete = FAST");
 }
 
-int tables_read_position(sqlite3 *db, struct tables_position *position, struct tables_writer *writer)
+int tables_read_position(sqlite3 *db, struct tables_position *position,
+                         struct tables_writer *writer)
 {
     sqlite3_stmt *row;
-    int result = sqlite3_prepare_v2(db, "SELECT log_index, state_hash, schema FROM _moonclave", -1, &row, NULL);
+    int result = sqlite3_prepare_v2(db, "SELECT log_index, state_hash, schema FROM _moonclave", -1,
+                                    &row, NULL);
     if (result == SQLITE_OK) result = sqlite3_step(row);
     if (result == SQLITE_ROW) {
-        *position =
-            (struct tables_position){(uint64_t)sqlite3_column_int64(row, 0), (uint64_t)sqlite3_column_int64(row, 1)};
+        *position = (struct tables_position){(uint64_t)sqlite3_column_int64(row, 0),
+                                             (uint64_t)sqlite3_column_int64(row, 1)};
         const void *schema = sqlite3_column_blob(row, 2);
-        if (writer != NULL) tables_set_schema(writer, slice_of(schema, (size_t)sqlite3_column_bytes(row, 2)));
+        if (writer != NULL)
+            tables_set_schema(writer, slice_of(schema, (size_t)sqlite3_column_bytes(row, 2)));
     }
     sqlite3_finalize(row);
     return result == SQLITE_ROW ? SQLITE_OK : result == SQLITE_DONE ? SQLITE_CORRUPT : result;
 }
 
-/* SQLite neither writes nor syncs a commit that changes no byte. `commits` makes sure that there is one. */
+/* SQLite neither writes nor syncs a commit that changes no byte. `commits` makes sure that there is
+ * one. */
 static int write_position(sqlite3 *db, struct tables_position position)
 {
     char sql[160];
     snprintf(sql, sizeof sql,
-             "UPDATE _moonclave SET log_index = %" PRId64 ", state_hash = %" PRId64 ", commits = commits + 1",
+             "UPDATE _moonclave SET log_index = %" PRId64 ", state_hash = %" PRId64
+             ", commits = commits + 1",
              (int64_t)position.index, (int64_t)position.hash);
     return execute(db, sql);
 }
 
 static int create_position(sqlite3 *db)
 {
-    return execute(db,
-                   "BEGIN; CREATE TABLE IF NOT EXISTS _moonclave (log_index INTEGER, state_hash INTEGER,"
-                   " commits INTEGER, schema BLOB);"
-                   "INSERT INTO _moonclave SELECT 0, 0, 0, x'' WHERE NOT EXISTS (SELECT 1 FROM _moonclave); COMMIT");
+    return execute(
+        db, "BEGIN; CREATE TABLE IF NOT EXISTS _moonclave (log_index INTEGER, state_hash INTEGER,"
+            " commits INTEGER, schema BLOB);"
+            "INSERT INTO _moonclave SELECT 0, 0, 0, x'' WHERE NOT EXISTS (SELECT 1 FROM "
+            "_moonclave); COMMIT");
 }
 
 static int checkpoint(struct store_tables *tables, int mode, int wait_ms)
@@ -132,7 +146,8 @@ static int checkpoint(struct store_tables *tables, int mode, int wait_ms)
     sqlite3_busy_timeout(db, tables->options.vfs != NULL ? 0 : wait_ms);
     int result = sqlite3_wal_checkpoint_v2(db, NULL, mode, NULL, NULL);
     if (result == SQLITE_OK && mode == SQLITE_CHECKPOINT_TRUNCATE) tables->wal_pages = 0;
-    tables->tried_pages = result == SQLITE_OK && mode != SQLITE_CHECKPOINT_FULL ? 0 : tables->wal_pages;
+    tables->tried_pages =
+        result == SQLITE_OK && mode != SQLITE_CHECKPOINT_FULL ? 0 : tables->wal_pages;
     return result;
 }
 
@@ -147,8 +162,9 @@ static void close_own(struct store_tables *tables, bool checkpoints)
     tables->wal_pages = tables->tried_pages = 0;
 }
 
-/* What a killed process wrote may be in the page cache only, even after a sync that failed. The checkpoint writes it
- * again. If another program is reading, the commit after it still syncs the WAL. */
+/* What a killed process wrote may be in the page cache only, even after a sync that failed. The
+ * checkpoint writes it again. If another program is reading, the commit after it still syncs the
+ * WAL. */
 static enum error_code open_own(struct store_tables *tables, struct tables_report *report)
 {
     struct tables_writer *writer = &tables->writer;
@@ -158,7 +174,8 @@ static enum error_code open_own(struct store_tables *tables, struct tables_repor
     if (result == SQLITE_OK) result = tables_read_position(writer->db, &report->position, writer);
     if (result == SQLITE_OK) {
         result = checkpoint(tables, SQLITE_CHECKPOINT_TRUNCATE, CHECKPOINT_WAIT_MS);
-        if (result == SQLITE_OK || result == SQLITE_BUSY) result = write_position(writer->db, report->position);
+        if (result == SQLITE_OK || result == SQLITE_BUSY)
+            result = write_position(writer->db, report->position);
     }
     enum error_code code = failure(tables->names[TABLES_OWN], writer->db, result, &report->error);
     if (code != ERROR_OK) close_own(tables, false);
@@ -167,10 +184,12 @@ static enum error_code open_own(struct store_tables *tables, struct tables_repor
 
 static void exclude_readers(struct store_tables *tables, bool excluded)
 {
-    if (tables->options.exclude_readers != NULL) tables->options.exclude_readers(tables->options.context, excluded);
+    if (tables->options.exclude_readers != NULL)
+        tables->options.exclude_readers(tables->options.context, excluded);
 }
 
-/* The file is read through SQLite's own descriptor, because closing another one would release SQLite's locks. */
+/* The file is read through SQLite's own descriptor, because closing another one would release
+ * SQLite's locks. */
 static struct store_file own_file(struct store_tables *tables)
 {
     struct store_file file = {.name = tables->names[TABLES_OWN]};
@@ -191,19 +210,21 @@ static uint64_t select_number(struct store_tables *tables, const char *sql)
 static uint64_t free_space(const struct store_tables *tables)
 {
     struct statvfs disk;
-    bool known = tables->options.vfs == NULL && statvfs(tables->options.folder, &disk) == 0 && disk.f_blocks > 0;
+    bool known = tables->options.vfs == NULL && statvfs(tables->options.folder, &disk) == 0 &&
+                 disk.f_blocks > 0;
     return known ? (uint64_t)disk.f_bavail * disk.f_frsize : UINT64_MAX;
 }
 
 /* ---- writing on a disk that is nearly full ----
  *
- * The WAL must hold every page that a transaction changes. So a batch of scattered rows might never fit, nor the very
- * delete that is to free space. Such a write takes several transactions. Meanwhile the file is at no index of the log,
- * so no SELECT runs. After a full disk the host repeats the same write, which goes on where it has stopped. For the
- * next process, the first row of the table `_unfinished` has the write, and each further row says how far it has come.
- */
+ * The WAL must hold every page that a transaction changes. So a batch of scattered rows might never
+ * fit, nor the very delete that is to free space. Such a write takes several transactions.
+ * Meanwhile the file is at no index of the log, so no SELECT runs. After a full disk the host
+ * repeats the same write, which goes on where it has stopped. For the next process, the first row
+ * of the table `_unfinished` has the write, and each further row says how far it has come. */
 
-/* Returns the number of pages after which a transaction should end, or 0 if the disk has space for any. */
+/* Returns the number of pages after which a transaction should end, or 0 if the disk has space for
+ * any. */
 static int64_t step_pages(struct store_tables *tables)
 {
     struct store_file file = own_file(tables);
@@ -219,23 +240,31 @@ static int pages_written(sqlite3 *db, bool resets)
     return pages;
 }
 
-static int keep_unfinished(sqlite3 *db, struct tables_position position, struct slice changes, size_t done)
+static int keep_unfinished(sqlite3 *db, struct tables_position position, struct slice changes,
+                           size_t done)
 {
-    const uint64_t values[] = {position.index, position.hash, hash_bytes(changes.data, changes.size), done};
+    const uint64_t values[] = {position.index, position.hash,
+                               hash_bytes(changes.data, changes.size), done};
     sqlite3_stmt *keep = NULL;
-    int result = execute(db, "CREATE TABLE IF NOT EXISTS _unfinished (log_index, state_hash, checksum, done, changes)");
+    int result = execute(
+        db,
+        "CREATE TABLE IF NOT EXISTS _unfinished (log_index, state_hash, checksum, done, changes)");
     if (result == SQLITE_OK)
         result = sqlite3_prepare_v2(
-            db, "INSERT INTO _unfinished SELECT ?, ?, ?, ?, iif(count(*), NULL, ?) FROM _unfinished", -1, &keep, NULL);
-    for (int i = 0; i < 4 && result == SQLITE_OK; i++) result = sqlite3_bind_int64(keep, i + 1, (int64_t)values[i]);
-    if (result == SQLITE_OK) result = sqlite3_bind_blob64(keep, 5, changes.data, changes.size, SQLITE_STATIC);
+            db,
+            "INSERT INTO _unfinished SELECT ?, ?, ?, ?, iif(count(*), NULL, ?) FROM _unfinished",
+            -1, &keep, NULL);
+    for (int i = 0; i < 4 && result == SQLITE_OK; i++)
+        result = sqlite3_bind_int64(keep, i + 1, (int64_t)values[i]);
+    if (result == SQLITE_OK)
+        result = sqlite3_bind_blob64(keep, 5, changes.data, changes.size, SQLITE_STATIC);
     if (result == SQLITE_OK) sqlite3_step(keep);
     int ended = sqlite3_finalize(keep);
     return result != SQLITE_OK ? result : ended;
 }
 
-static int next_transaction(struct store_tables *tables, struct tables_position position, struct slice changes,
-                            size_t done)
+static int next_transaction(struct store_tables *tables, struct tables_position position,
+                            struct slice changes, size_t done)
 {
     sqlite3 *db = tables->writer.db;
     tables->unfinished = true;
@@ -245,54 +274,62 @@ static int next_transaction(struct store_tables *tables, struct tables_position 
     if (result != SQLITE_OK) return result;
     tables->done = done;
     pages_written(db, true);
-    if (tables->copy == 0) result = checkpoint(tables, SQLITE_CHECKPOINT_RESTART, CHECKPOINT_WAIT_MS);
+    if (tables->copy == 0)
+        result = checkpoint(tables, SQLITE_CHECKPOINT_RESTART, CHECKPOINT_WAIT_MS);
     return result == SQLITE_OK || result == SQLITE_BUSY ? execute(db, "BEGIN IMMEDIATE") : result;
 }
 
 /* Begins and ends within a transaction, which is nearly always the same one. */
-static int change_in_steps(struct store_tables *tables, struct tables_position position, struct slice changes)
+static int change_in_steps(struct store_tables *tables, struct tables_position position,
+                           struct slice changes)
 {
     sqlite3 *db = tables->writer.db;
     int result = SQLITE_OK;
     pages_written(db, true);
     for (size_t done = tables->done; result == SQLITE_OK;) {
         const int64_t pages = step_pages(tables);
-        result = tables_change(&tables->writer, changes, &done, pages > 0 ? pages / ROW_PAGES : INT64_MAX);
+        result = tables_change(&tables->writer, changes, &done,
+                               pages > 0 ? pages / ROW_PAGES : INT64_MAX);
         if (result != SQLITE_OK || done >= changes.size) break;
         result = is_stopping(tables) ? SQLITE_INTERRUPT : sqlite3_db_cacheflush(db);
         if (result == SQLITE_OK && pages_written(db, false) >= pages)
             result = next_transaction(tables, position, changes, done);
     }
-    return result == SQLITE_OK && tables->unfinished ? execute(db, "DROP TABLE IF EXISTS _unfinished") : result;
+    return result == SQLITE_OK && tables->unfinished
+               ? execute(db, "DROP TABLE IF EXISTS _unfinished")
+               : result;
 }
 
 /* ---- writing ---- */
 
-/* Writes to a deleted file succeed, and are lost when it is closed. The WAL may be empty only if this connection has
- * emptied it. */
+/* Writes to a deleted file succeed, and are lost when it is closed. The WAL may be empty only if
+ * this connection has emptied it. */
 static bool is_in_place(struct store_tables *tables)
 {
     int moved = 0;
     struct stat wal;
     if (tables->options.vfs != NULL) return true;
     sqlite3_file_control(tables->writer.db, NULL, SQLITE_FCNTL_HAS_MOVED, &moved);
-    if (stat(sqlite3_filename_wal(tables->names[TABLES_OWN]), &wal) != 0) return !moved && errno != ENOENT;
+    if (stat(sqlite3_filename_wal(tables->names[TABLES_OWN]), &wal) != 0)
+        return !moved && errno != ENOENT;
     return !moved && (wal.st_size > 0 || tables->wal_pages == 0);
 }
 
 static int commit(struct store_tables *tables, const struct tables_job *job, struct slice changes)
 {
     struct tables_writer *writer = &tables->writer;
-    int result = execute(writer->db, job->sync || job->copy != 0 ? "PRAGMA synchronous = FULL; BEGIN IMMEDIATE"
-                                                                 : "PRAGMA synchronous = NORMAL; BEGIN IMMEDIATE");
+    int result = execute(writer->db, job->sync || job->copy != 0
+                                         ? "PRAGMA synchronous = FULL; BEGIN IMMEDIATE"
+                                         : "PRAGMA synchronous = NORMAL; BEGIN IMMEDIATE");
     if (result == SQLITE_OK) result = change_in_steps(tables, job->position, changes);
     if (result == SQLITE_OK) result = write_position(writer->db, job->position);
     return result == SQLITE_OK ? execute(writer->db, "COMMIT") : result;
 }
 
-/* Empties a WAL that has grown beside a frozen file, and takes much of the disk. The checkpoint needs space for the new
- * pages a second time, so the copy is given up while they still fit. SELECTs must yield, because a node that refuses
- * rows for lack of space would make no other attempt. */
+/* Empties a WAL that has grown beside a frozen file, and takes much of the disk. The checkpoint
+ * needs space for the new pages a second time, so the copy is given up while they still fit.
+ * SELECTs must yield, because a node that refuses rows for lack of space would make no other
+ * attempt. */
 static enum error_code reclaim_wal(struct store_tables *tables, struct tables_report *report)
 {
     uint64_t size = select_number(tables, "PRAGMA page_count") * PAGE_BYTES;
@@ -306,23 +343,27 @@ static enum error_code reclaim_wal(struct store_tables *tables, struct tables_re
     return failure(tables->names[TABLES_OWN], NULL, result, &report->error);
 }
 
-/* A checkpoint that a reader or a full disk prevents is tried again later. Readers that always overlap would keep the
- * WAL growing, so it waits a little for them. */
+/* A checkpoint that a reader or a full disk prevents is tried again later. Readers that always
+ * overlap would keep the WAL growing, so it waits a little for them. */
 static enum error_code after_commit(struct store_tables *tables, const struct tables_job *job,
                                     struct tables_report *report)
 {
     if ((tables->copy != 0 || job->kind == TABLES_THAW) && tables->wal_pages >= CHECKPOINT_PAGES &&
         (uint64_t)tables->wal_pages * PAGE_BYTES > free_space(tables) / 2)
         return reclaim_wal(tables, report);
-    int due = tables->tried_pages + (tables->options.vfs != NULL ? SIMULATED_PAGES : CHECKPOINT_PAGES);
+    int due =
+        tables->tried_pages + (tables->options.vfs != NULL ? SIMULATED_PAGES : CHECKPOINT_PAGES);
     if (job->copy == 0 && (tables->copy != 0 || tables->wal_pages < due)) return ERROR_OK;
     bool insists = job->copy == 0 && tables->tried_pages > 0 && tables->options.make_way != NULL;
     if (insists && !tables->options.make_way(tables->options.context)) return ERROR_OK;
     int mode = job->kind == TABLES_THAW ? SQLITE_CHECKPOINT_TRUNCATE : SQLITE_CHECKPOINT_RESTART;
-    int result = job->copy != 0 ? checkpoint(tables, SQLITE_CHECKPOINT_FULL, FREEZE_WAIT_MS)
-                                : checkpoint(tables, mode, insists ? INSIST_WAIT_MS : CHECKPOINT_WAIT_MS);
-    if (result == SQLITE_BUSY || result == SQLITE_FULL || result == SQLITE_INTERRUPT) return ERROR_OK;
-    if (result != SQLITE_OK || job->copy == 0) return failure(tables->names[TABLES_OWN], NULL, result, &report->error);
+    int result = job->copy != 0
+                     ? checkpoint(tables, SQLITE_CHECKPOINT_FULL, FREEZE_WAIT_MS)
+                     : checkpoint(tables, mode, insists ? INSIST_WAIT_MS : CHECKPOINT_WAIT_MS);
+    if (result == SQLITE_BUSY || result == SQLITE_FULL || result == SQLITE_INTERRUPT)
+        return ERROR_OK;
+    if (result != SQLITE_OK || job->copy == 0)
+        return failure(tables->names[TABLES_OWN], NULL, result, &report->error);
     struct store_file file = own_file(tables);
     enum error_code code = store_file_size(&file, &tables->copy_size, &report->error);
     tables->copy = job->copy;
@@ -338,21 +379,27 @@ static enum error_code read_queue(struct store_tables *tables, const struct tabl
     const char *name = tables->names[TABLES_QUEUE];
     buffer_reserve(&report->bytes, job->size);
     report->bytes.size = job->size;
-    bool read = store_file_open(&file, tables->vfs, name, SQLITE_OPEN_READONLY | STORE_PLAIN_FILE, NULL) == ERROR_OK &&
-                store_file_read(&file, job->offset, report->bytes.data, job->size, NULL) == ERROR_OK;
+    bool read =
+        store_file_open(&file, tables->vfs, name, SQLITE_OPEN_READONLY | STORE_PLAIN_FILE, NULL) ==
+            ERROR_OK &&
+        store_file_read(&file, job->offset, report->bytes.data, job->size, NULL) == ERROR_OK;
     store_file_close(&file);
     if (read && hash_bytes(report->bytes.data, job->size) == job->checksum) return ERROR_OK;
-    return error_set(&report->error, ERROR_IO, "%s: it is damaged or missing: start the node again", name);
+    return error_set(&report->error, ERROR_IO, "%s: it is damaged or missing: start the node again",
+                     name);
 }
 
-/* A statement that a sound file refuses would fail on every node. That is no reason to set all their files aside. */
+/* A statement that a sound file refuses would fail on every node. That is no reason to set all
+ * their files aside. */
 static enum error_code write_own(struct store_tables *tables, const struct tables_job *job,
                                  struct tables_report *report)
 {
     struct tables_writer *writer = &tables->writer;
-    if (job->copy != 0) tables->copy = 0; /* The host has forgotten the last copy, even if this write fails. */
+    /* The host has forgotten the last copy, even if this write fails. */
+    if (job->copy != 0) tables->copy = 0;
     if (!is_in_place(tables))
-        return error_set(&report->error, ERROR_CORRUPT, "%s: it was deleted or moved", tables->names[TABLES_OWN]);
+        return error_set(&report->error, ERROR_CORRUPT, "%s: it was deleted or moved",
+                         tables->names[TABLES_OWN]);
     if (job->size > 0 && read_queue(tables, job, report) != ERROR_OK) return report->error.code;
     int result = commit(tables, job, job->size > 0 ? buffer_slice(&report->bytes) : job->bytes);
     report->position = job->position;
@@ -375,22 +422,23 @@ static enum error_code write_own(struct store_tables *tables, const struct table
     return failure(tables->names[TABLES_OWN], writer->db, result, &report->error);
 }
 
-/* Completes the write that the last process has left in `_unfinished`, if there is one. Closes the file on failure. */
+/* Completes the write that the last process has left in `_unfinished`, if there is one. Closes the
+ * file on failure. */
 static enum error_code finish_write(struct store_tables *tables, struct tables_report *report)
 {
     struct tables_job job = {.kind = TABLES_WRITE, .sync = true};
     sqlite3_stmt *row;
-    int result =
-        sqlite3_prepare_v2(tables->writer.db,
-                           "SELECT log_index, state_hash, changes, checksum, (SELECT max(done) FROM _unfinished)"
-                           " FROM _unfinished ORDER BY rowid",
-                           -1, &row, NULL);
+    int result = sqlite3_prepare_v2(
+        tables->writer.db,
+        "SELECT log_index, state_hash, changes, checksum, (SELECT max(done) FROM _unfinished)"
+        " FROM _unfinished ORDER BY rowid",
+        -1, &row, NULL);
     tables->unfinished = result != SQLITE_ERROR;
     tables->done = 0;
     if (!tables->unfinished) return ERROR_OK;
     if (result == SQLITE_OK && (result = sqlite3_step(row)) == SQLITE_ROW) {
-        job.position =
-            (struct tables_position){(uint64_t)sqlite3_column_int64(row, 0), (uint64_t)sqlite3_column_int64(row, 1)};
+        job.position = (struct tables_position){(uint64_t)sqlite3_column_int64(row, 0),
+                                                (uint64_t)sqlite3_column_int64(row, 1)};
         const void *changes = sqlite3_column_blob(row, 2);
         buffer_append(&report->bytes, changes, (size_t)sqlite3_column_bytes(row, 2));
         job.bytes = buffer_slice(&report->bytes);
@@ -400,8 +448,9 @@ static enum error_code finish_write(struct store_tables *tables, struct tables_r
     }
     sqlite3_finalize(row);
     if (result == SQLITE_DONE) result = SQLITE_CORRUPT;
-    enum error_code code = result == SQLITE_ROW ? write_own(tables, &job, report)
-                                                : failure(tables->names[TABLES_OWN], NULL, result, &report->error);
+    enum error_code code = result == SQLITE_ROW
+                               ? write_own(tables, &job, report)
+                               : failure(tables->names[TABLES_OWN], NULL, result, &report->error);
     if (code != ERROR_OK) close_own(tables, false);
     return code;
 }
@@ -410,31 +459,34 @@ static enum error_code read_frozen(struct store_tables *tables, const struct tab
                                    struct tables_report *report)
 {
     if (tables->copy == 0 || job->copy != tables->copy || job->offset >= tables->copy_size)
-        return error_set(&report->error, ERROR_UNAVAILABLE,
-                         "the node no longer keeps this copy of the SQL tables: read it faster or while less is "
-                         "written, or give the node a larger disk");
+        return error_set(
+            &report->error, ERROR_UNAVAILABLE,
+            "the node no longer keeps this copy of the SQL tables: read it faster or while less is "
+            "written, or give the node a larger disk");
     uint64_t left = tables->copy_size - job->offset;
     struct store_file file = own_file(tables);
     buffer_reserve(&report->bytes, (size_t)(left < job->size ? left : job->size));
     report->bytes.size = (size_t)(left < job->size ? left : job->size);
-    return store_file_read(&file, job->offset, report->bytes.data, report->bytes.size, &report->error);
+    return store_file_read(&file, job->offset, report->bytes.data, report->bytes.size,
+                           &report->error);
 }
 
 /* ---- files ---- */
 
-static enum error_code delete_named(struct store_tables *tables, enum tables_file file, const char *ending,
-                                    struct error *error)
+static enum error_code delete_named(struct store_tables *tables, enum tables_file file,
+                                    const char *ending, struct error *error)
 {
     char *name = sqlite3_mprintf("%s%s", tables->names[file], ending);
     int result = tables->vfs->xDelete(tables->vfs, name, 1);
-    enum error_code code = failure(name, NULL, result == SQLITE_IOERR_DELETE_NOENT ? SQLITE_OK : result, error);
+    enum error_code code =
+        failure(name, NULL, result == SQLITE_IOERR_DELETE_NOENT ? SQLITE_OK : result, error);
     sqlite3_free(name);
     return code;
 }
 
 /* A database without its WAL may look sound and lack pages. So the database goes first. */
-static enum error_code delete_database(struct store_tables *tables, enum tables_file file, bool itself,
-                                       struct error *error)
+static enum error_code delete_database(struct store_tables *tables, enum tables_file file,
+                                       bool itself, struct error *error)
 {
     static const char *const endings[] = {"", "-wal", "-shm", "-journal"};
     enum error_code code = ERROR_OK;
@@ -450,15 +502,19 @@ static bool exists(struct store_tables *tables, const char *name)
 }
 
 /* The first sync keeps a deleted WAL from coming back beside another database. */
-static enum error_code move(struct store_tables *tables, const char *from, const char *to, struct error *error)
+static enum error_code move(struct store_tables *tables, const char *from, const char *to,
+                            struct error *error)
 {
     const struct store_tables_options *options = &tables->options;
-    bool moved = options->rename != NULL ? options->rename(options->context, from, to)
-                                         : store_sync_parent(to) && rename(from, to) == 0 && store_sync_parent(to);
-    return moved ? ERROR_OK : error_set(error, ERROR_IO, "%s: it cannot be renamed to %s", from, to);
+    bool moved = options->rename != NULL
+                     ? options->rename(options->context, from, to)
+                     : store_sync_parent(to) && rename(from, to) == 0 && store_sync_parent(to);
+    return moved ? ERROR_OK
+                 : error_set(error, ERROR_IO, "%s: it cannot be renamed to %s", from, to);
 }
 
-/* A damaged file may be the last one that has some rows, so it stays until another node sends a copy. */
+/* A damaged file may be the last one that has some rows, so it stays until another node sends a
+ * copy. */
 static enum error_code set_aside(struct store_tables *tables, struct error *error)
 {
     const char *own = tables->names[TABLES_OWN], *aside = tables->names[TABLES_ASIDE];
@@ -471,30 +527,39 @@ static enum error_code set_aside(struct store_tables *tables, struct error *erro
     return code != ERROR_OK ? code : delete_database(tables, TABLES_OWN, false, error);
 }
 
-/* Closing deletes the WAL, unless another program has the file open. A crash then leaves the old file or the new. */
-static enum error_code replace_own(struct store_tables *tables, enum tables_file by, struct error *error)
+/* Closing deletes the WAL, unless another program has the file open. A crash then leaves the old
+ * file or the new. */
+static enum error_code replace_own(struct store_tables *tables, enum tables_file by,
+                                   struct error *error)
 {
     close_own(tables, true);
     if (exists(tables, sqlite3_filename_wal(tables->names[by])))
-        return error_set(error, ERROR_DISK_FULL, "%s: its checkpoint is not complete", tables->names[by]);
-    enum error_code code =
-        delete_database(tables, TABLES_OWN, exists(tables, sqlite3_filename_wal(tables->names[TABLES_OWN])), error);
-    return code != ERROR_OK ? code : move(tables, tables->names[by], tables->names[TABLES_OWN], error);
+        return error_set(error, ERROR_DISK_FULL, "%s: its checkpoint is not complete",
+                         tables->names[by]);
+    enum error_code code = delete_database(
+        tables, TABLES_OWN, exists(tables, sqlite3_filename_wal(tables->names[TABLES_OWN])), error);
+    return code != ERROR_OK ? code
+                            : move(tables, tables->names[by], tables->names[TABLES_OWN], error);
 }
 
 /* ---- receiving ---- */
 
-static enum error_code receive(struct store_tables *tables, const struct tables_job *job, struct error *error)
+static enum error_code receive(struct store_tables *tables, const struct tables_job *job,
+                               struct error *error)
 {
-    enum error_code code = job->offset == 0 ? delete_database(tables, job->file, true, error) : ERROR_OK;
+    enum error_code code =
+        job->offset == 0 ? delete_database(tables, job->file, true, error) : ERROR_OK;
     if (code != ERROR_OK) return code;
     struct store_file file;
     uint64_t end = job->offset + job->bytes.size;
-    code = store_file_open(&file, tables->vfs, tables->names[job->file], STORE_CREATE | STORE_PLAIN_FILE, error);
-    for (size_t at = 0; code == ERROR_OK && at < job->bytes.size; at += 65536) /* the most that a VFS takes at once */
+    code = store_file_open(&file, tables->vfs, tables->names[job->file],
+                           STORE_CREATE | STORE_PLAIN_FILE, error);
+    /* the most that a VFS takes at once */
+    for (size_t at = 0; code == ERROR_OK && at < job->bytes.size; at += 65536)
         code = store_file_write(&file, job->offset + at, job->bytes.data + at,
                                 job->bytes.size - at < 65536 ? job->bytes.size - at : 65536, error);
-    if (code == ERROR_OK && job->offset / SYNC_BYTES != end / SYNC_BYTES) code = store_file_sync(&file, error);
+    if (code == ERROR_OK && job->offset / SYNC_BYTES != end / SYNC_BYTES)
+        code = store_file_sync(&file, error);
     store_file_close(&file);
     return code;
 }
@@ -506,19 +571,22 @@ static int note_damage(void *damaged, int count, char **values, char **names)
     return 0;
 }
 
-static enum error_code check_received(struct store_tables *tables, enum tables_file which, struct tables_report *report)
+static enum error_code check_received(struct store_tables *tables, enum tables_file which,
+                                      struct tables_report *report)
 {
     struct store_file file;
     sqlite3 *db = NULL;
     bool damaged = false;
-    enum error_code code =
-        store_file_open(&file, tables->vfs, tables->names[which], STORE_CREATE | STORE_PLAIN_FILE, &report->error);
+    enum error_code code = store_file_open(&file, tables->vfs, tables->names[which],
+                                           STORE_CREATE | STORE_PLAIN_FILE, &report->error);
     if (code == ERROR_OK) code = store_file_sync(&file, &report->error);
     store_file_close(&file);
     if (code != ERROR_OK) return code;
     int result = connect(tables, which, &db);
-    if (result == SQLITE_OK) result = sqlite3_exec(db, "PRAGMA quick_check(1)", note_damage, &damaged, NULL);
-    if (result == SQLITE_OK) result = damaged ? SQLITE_CORRUPT : tables_read_position(db, &report->position, NULL);
+    if (result == SQLITE_OK)
+        result = sqlite3_exec(db, "PRAGMA quick_check(1)", note_damage, &damaged, NULL);
+    if (result == SQLITE_OK)
+        result = damaged ? SQLITE_CORRUPT : tables_read_position(db, &report->position, NULL);
     code = failure(tables->names[which], db, result, &report->error);
     sqlite3_close(db);
     return code;
@@ -530,14 +598,17 @@ static bool same_position(struct tables_position a, struct tables_position b)
 }
 
 /* The file has the new position already if a crash has interrupted this job before. */
-static enum error_code restore(struct store_tables *tables, const struct tables_job *job, struct error *error)
+static enum error_code restore(struct store_tables *tables, const struct tables_job *job,
+                               struct error *error)
 {
     enum tables_file which = job->from.index == 0 ? TABLES_INCOMING : TABLES_OF_BACKUP;
     struct tables_position found = {0};
     struct tables_writer writer = {0};
-    if (which == TABLES_INCOMING && delete_database(tables, which, true, error) != ERROR_OK) return error->code;
+    if (which == TABLES_INCOMING && delete_database(tables, which, true, error) != ERROR_OK)
+        return error->code;
     if (which == TABLES_OF_BACKUP && !exists(tables, tables->names[which]))
-        return error_set(error, ERROR_CORRUPT, "this node was not sent the SQL tables of the backup");
+        return error_set(error, ERROR_CORRUPT,
+                         "this node was not sent the SQL tables of the backup");
     int result = connect(tables, which, &writer.db);
     if (result == SQLITE_OK && which == TABLES_INCOMING) result = create_position(writer.db);
     if (result == SQLITE_OK && which == TABLES_INCOMING)
@@ -555,7 +626,8 @@ static enum error_code restore(struct store_tables *tables, const struct tables_
 
 /* ---- jobs ---- */
 
-static enum error_code reopen(struct store_tables *tables, const struct tables_job *job, struct tables_report *report)
+static enum error_code reopen(struct store_tables *tables, const struct tables_job *job,
+                              struct tables_report *report)
 {
     enum error_code code = ERROR_OK;
     exclude_readers(tables, true);
@@ -571,12 +643,14 @@ static enum error_code reopen(struct store_tables *tables, const struct tables_j
     return code;
 }
 
-void store_tables_run(struct store_tables *tables, const struct tables_job *job, struct tables_report *report)
+void store_tables_run(struct store_tables *tables, const struct tables_job *job,
+                      struct tables_report *report)
 {
     enum error_code code = ERROR_OK;
     *report = (struct tables_report){0};
     if (tables->failed) {
-        error_set(&report->error, ERROR_IO, "%s: the disk has failed before", tables->names[TABLES_OWN]);
+        error_set(&report->error, ERROR_IO, "%s: the disk has failed before",
+                  tables->names[TABLES_OWN]);
         return;
     }
     switch (job->kind) {
@@ -595,8 +669,9 @@ void store_tables_run(struct store_tables *tables, const struct tables_job *job,
     case TABLES_DELETE: code = delete_database(tables, job->file, true, &report->error); break;
     }
     if (code == ERROR_OK && job->kind <= TABLES_RESTORE)
-        report->unused_bytes =
-            select_number(tables, "SELECT freelist_count * page_size FROM pragma_freelist_count, pragma_page_size");
+        report->unused_bytes = select_number(
+            tables,
+            "SELECT freelist_count * page_size FROM pragma_freelist_count, pragma_page_size");
     report->error.code = code;
     if (code == ERROR_IO) tables->failed = true;
 }
@@ -606,7 +681,8 @@ struct store_tables *store_tables_new(const struct store_tables_options *options
     struct store_tables *tables = memory_zero(1, sizeof *tables);
     tables->options = *options;
     tables->vfs = sqlite3_vfs_find(options->vfs);
-    for (int i = 0; i < TABLES_FILES; i++) tables->names[i] = store_name_in(options->folder, file_names[i]);
+    for (int i = 0; i < TABLES_FILES; i++)
+        tables->names[i] = store_name_in(options->folder, file_names[i]);
     return tables;
 }
 
@@ -614,7 +690,8 @@ void store_tables_free(struct store_tables *tables)
 {
     if (tables == NULL) return;
     close_own(tables, !tables->failed);
-    for (int i = 0; i < TABLES_FILES; i++) sqlite3_free_filename((char *)(uintptr_t)tables->names[i]);
+    for (int i = 0; i < TABLES_FILES; i++)
+        sqlite3_free_filename((char *)(uintptr_t)tables->names[i]);
     buffer_deinit(&tables->writer.schema);
     memory_free(tables->writer.puts);
     memory_free(tables);
@@ -639,7 +716,8 @@ bool store_tables_exist(const char *folder, enum tables_file file)
 }
 
 /* The overlay keeps what SQLite writes when it recovers a WAL. */
-enum error_code store_tables_inspect(const char *folder, struct tables_digest *digest, struct error *error)
+enum error_code store_tables_inspect(const char *folder, struct tables_digest *digest,
+                                     struct error *error)
 {
     const char *name = store_name_in(folder, TABLES_FILE);
     sqlite3 *db = NULL;
@@ -647,7 +725,8 @@ enum error_code store_tables_inspect(const char *folder, struct tables_digest *d
     int result = sqlite3_open_v2(name, &db, SQLITE_OPEN_READWRITE, store_overlay()->zName);
     if (result == SQLITE_OK) sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1, NULL);
     if (result == SQLITE_OK) result = execute(db, "PRAGMA locking_mode = EXCLUSIVE");
-    if (result == SQLITE_OK) result = sqlite3_exec(db, "PRAGMA integrity_check(1)", note_damage, &damaged, NULL);
+    if (result == SQLITE_OK)
+        result = sqlite3_exec(db, "PRAGMA integrity_check(1)", note_damage, &damaged, NULL);
     if (result == SQLITE_OK) result = damaged ? SQLITE_CORRUPT : store_tables_digest(db, digest);
     enum error_code code = failure(TABLES_FILE, db, result, error);
     sqlite3_close(db);

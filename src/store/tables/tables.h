@@ -1,6 +1,7 @@
 /*
- * The file of the app's SQL tables, and its only writer. Calls are synchronous, and are made by one thread at a time,
- * except that another thread may do the jobs on TABLES_QUEUE. README.md describes the files.
+ * The file of the app's SQL tables, and its only writer. Calls are synchronous, and are made by one
+ * thread at a time, except that another thread may do the jobs on TABLES_QUEUE. README.md describes
+ * the files.
  */
 #ifndef MOONCLAVE_STORE_TABLES_TABLES_H
 #define MOONCLAVE_STORE_TABLES_TABLES_H
@@ -17,34 +18,42 @@ struct store_tables;
 struct store_tables_options {
     const char *folder; /* borrowed until store_tables_free, like the other pointers */
     void *context;
-    /* Called with true before the file is closed, replaced, opened, or changed in several transactions, and before a
-     * checkpoint that cannot wait. It must return only when this process has no other connection to the file, and none
-     * may be opened until the call with false. May be null. */
+    /* Called with true before the file is closed, replaced, opened, or changed in several
+     * transactions, and before a checkpoint that cannot wait. It must return only when this process
+     * has no other connection to the file, and none may be opened until the call with false. May be
+     * null. */
     void (*exclude_readers)(void *context, bool excluded);
-    /* Called after each commit while readers keep the WAL from being emptied. Returns false while a long SELECT
-     * is running. After true, none starts for a while. May be null. */
+    /* Called after each commit while readers keep the WAL from being emptied. Returns false while a
+     * long SELECT is running. After true, none starts for a while. May be null. */
     bool (*make_way)(void *context);
-    const atomic_bool *stopping; /* ends long statements with UNAVAILABLE once it is set. May be null */
+    /* ends long statements with UNAVAILABLE once it is set. May be null */
+    const atomic_bool *stopping;
 
-    /* For a simulated disk. The file is then locked exclusively, and has small pages and frequent checkpoints. */
+    /* For a simulated disk. The file is then locked exclusively, and has small pages and frequent
+     * checkpoints. */
     const char *vfs;
-    bool (*rename)(void *context, const char *from, const char *to); /* durably; false: the disk has failed */
+    /* durably; false: the disk has failed */
+    bool (*rename)(void *context, const char *from, const char *to);
 };
 
-struct store_tables *store_tables_new(const struct store_tables_options *options); /* Touches no file. */
-void store_tables_free(struct store_tables *tables);                               /* Null is allowed. */
+/* Touches no file. */
+struct store_tables *store_tables_new(const struct store_tables_options *options);
+void store_tables_free(struct store_tables *tables); /* Null is allowed. */
 
 /* Does a job and fills in the report. The caller frees report->bytes. */
-void store_tables_run(struct store_tables *tables, const struct tables_job *job, struct tables_report *report);
+void store_tables_run(struct store_tables *tables, const struct tables_job *job,
+                      struct tables_report *report);
 
-/* Returns the writer's connection, for reading between jobs on a simulated disk. Returns null if the file is closed. */
+/* Returns the writer's connection, for reading between jobs on a simulated disk. Returns null if
+ * the file is closed. */
 struct sqlite3 *store_tables_connection(struct store_tables *tables);
 
-/* Changes the tables of a database from one schema (base/types/rows.h) to another. An empty slice is a schema without
- * tables. Returns SQLite's result code. */
+/* Changes the tables of a database from one schema (base/types/rows.h) to another. An empty slice
+ * is a schema without tables. Returns SQLite's result code. */
 int store_tables_migrate(struct sqlite3 *db, struct slice from, struct slice to);
 
-/* A summary of a file. The hash is the sum of the rows' hashes, so it does not depend on the file's layout. */
+/* A summary of a file. The hash is the sum of the rows' hashes, so it does not depend on the file's
+ * layout. */
 struct tables_digest {
     struct tables_position position;
     uint64_t rows, hash;
@@ -61,13 +70,17 @@ static inline uint64_t tables_row_hash(struct slice table, uint64_t cells)
     return hash_seeded(table.data, table.size, cells);
 }
 
-int store_tables_digest(struct sqlite3 *db, struct tables_digest *digest); /* Returns SQLite's result code. */
-/* Checks and reads the whole file of a stopped node, and changes nothing. Fails with CORRUPT or IO. */
-enum error_code store_tables_inspect(const char *folder, struct tables_digest *digest, struct error *error);
+/* Returns SQLite's result code. */
+int store_tables_digest(struct sqlite3 *db, struct tables_digest *digest);
+/* Checks and reads the whole file of a stopped node, and changes nothing. Fails with CORRUPT or
+ * IO. */
+enum error_code store_tables_inspect(const char *folder, struct tables_digest *digest,
+                                     struct error *error);
 
 /* Returns whether a folder on the system's file system has this file. */
 bool store_tables_exist(const char *folder, enum tables_file file);
-/* Makes SQLite keep this process's temporary files in a folder. Call it once, before other threads use SQLite. */
+/* Makes SQLite keep this process's temporary files in a folder. Call it once, before other threads
+ * use SQLite. */
 void store_tables_set_temporary_folder(const char *folder);
 
 #endif

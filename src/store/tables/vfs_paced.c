@@ -1,8 +1,9 @@
 /*
  * A VFS that syncs a database and its WAL after every few megabytes.
  *
- * SQLite syncs only at the end of a transaction or a checkpoint. After an index was built, or a copy was sent, that
- * sync has gigabytes to write. The log's writes would wait behind it for seconds, and a leader would step down.
+ * SQLite syncs only at the end of a transaction or a checkpoint. After an index was built, or a
+ * copy was sent, that sync has gigabytes to write. The log's writes would wait behind it for
+ * seconds, and a leader would step down.
  */
 #include "store/tables/internal.h"
 
@@ -78,12 +79,15 @@ static const sqlite3_io_methods methods = {.iVersion = 2,
 
 /* ---- the file system ---- */
 
-static int paced_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int flags, int *out_flags)
+static int paced_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int flags,
+                      int *out_flags)
 {
     sqlite3_vfs *usual = vfs->pAppData;
-    if (!(flags & (SQLITE_OPEN_MAIN_DB | SQLITE_OPEN_WAL))) return usual->xOpen(usual, name, file, flags, out_flags);
+    if (!(flags & (SQLITE_OPEN_MAIN_DB | SQLITE_OPEN_WAL)))
+        return usual->xOpen(usual, name, file, flags, out_flags);
     int result = usual->xOpen(usual, name, below(file), flags, out_flags);
-    *(struct paced *)file = (struct paced){.base.pMethods = below(file)->pMethods != NULL ? &methods : NULL};
+    *(struct paced *)file =
+        (struct paced){.base.pMethods = below(file)->pMethods != NULL ? &methods : NULL};
     return result;
 }
 

@@ -1,15 +1,17 @@
--- The keys and algorithms of JSON Web Signatures (RFC 7515, 7517, 7518, 8037). OpenSSL makes and checks the signatures.
--- This file only converts between their formats and the DER that OpenSSL reads and writes.
+-- The keys and algorithms of JSON Web Signatures (RFC 7515, 7517, 7518, 8037). OpenSSL makes and
+-- checks the signatures. This file only converts between their formats and the DER that OpenSSL
+-- reads and writes.
 --
--- A key is { kind, handle, id, algorithm }. `id` and `algorithm` are nil unless its key set names them.
+-- A key is { kind, handle, id, algorithm }. `id` and `algorithm` are nil unless its key set names
+-- them.
 local native = ...
 local base64 = require "moonclave.base64"
 local M = {}
 
 local RSA_BITS_MIN = 2048 -- RFC 7518, section 3.3
 
--- Each kind of key has its own algorithms, so no token can have a public key used as a secret. `half` is the size of
--- each of the two numbers in a signature of ECDSA.
+-- Each kind of key has its own algorithms, so no token can have a public key used as a secret.
+-- `half` is the size of each of the two numbers in a signature of ECDSA.
 local ED25519 = { kind = "ED25519" }
 M.ALGORITHMS = {
   HS256 = { kind = "secret" },
@@ -19,9 +21,16 @@ M.ALGORITHMS = {
   PS256 = { kind = "RSA", digest = "SHA256", pss = true },
   ES256 = { kind = "prime256v1", digest = "SHA256", half = 32 },
   ES384 = { kind = "secp384r1", digest = "SHA384", half = 48 },
-  EdDSA = ED25519, Ed25519 = ED25519, -- RFC 9864 has added the second name
+  EdDSA = ED25519,
+  Ed25519 = ED25519, -- RFC 9864 has added the second name
 }
-M.USUAL = { secret = "HS256", RSA = "RS256", prime256v1 = "ES256", secp384r1 = "ES384", ED25519 = "EdDSA" }
+M.USUAL = {
+  secret = "HS256",
+  RSA = "RS256",
+  prime256v1 = "ES256",
+  secp384r1 = "ES384",
+  ED25519 = "EdDSA",
+}
 
 -- ---- DER ----
 
@@ -55,8 +64,12 @@ local function der_of(jwk)
     return bytes ~= "" and bytes
   end
   local n, e, x, y, curve = field "n", field "e", field "x", field "y", CURVES[jwk.crv]
-  if jwk.kty == "RSA" and n and e then return public_key(RSA, sequence(unsigned(n), unsigned(e))) end
-  if jwk.kty == "OKP" and jwk.crv == "Ed25519" and x then return public_key(sequence(oid "\x2b\x65\x70"), x) end
+  if jwk.kty == "RSA" and n and e then
+    return public_key(RSA, sequence(unsigned(n), unsigned(e)))
+  end
+  if jwk.kty == "OKP" and jwk.crv == "Ed25519" and x then
+    return public_key(sequence(oid "\x2b\x65\x70"), x)
+  end
   if jwk.kty == "EC" and curve and x and y and #x == curve.size and #y == curve.size then
     return public_key(curve.algorithm, "\4", x, y)
   end
@@ -69,7 +82,9 @@ function M.from_secret(secret) return { kind = "secret", handle = secret } end
 ---Reads PEM or DER. Returns nil unless it is a key for one of the algorithms.
 function M.read(bytes)
   local handle, kind, bits = native.read_key(bytes)
-  if M.USUAL[kind] and (kind ~= "RSA" or bits >= RSA_BITS_MIN) then return { kind = kind, handle = handle } end
+  if M.USUAL[kind] and (kind ~= "RSA" or bits >= RSA_BITS_MIN) then
+    return { kind = kind, handle = handle }
+  end
 end
 
 local function verifies(jwk)
@@ -79,13 +94,16 @@ local function verifies(jwk)
   end
 end
 
----Returns the keys of a key set's list that can check signatures, and skips the others (RFC 7517, section 5).
+---Returns the keys of a key set's list that can check signatures, and skips the others (RFC 7517,
+---section 5).
 function M.from_set(list)
   local keys = {}
   for _, jwk in ipairs(list) do
     local bytes = type(jwk) == "table" and verifies(jwk) and der_of(jwk)
     local key = bytes and M.read(bytes)
-    if key then keys[#keys + 1], key.id, key.algorithm = key, jwk.kid, jwk.alg end
+    if key then
+      keys[#keys + 1], key.id, key.algorithm = key, jwk.kid, jwk.alg
+    end
   end
   return keys
 end
@@ -93,20 +111,24 @@ end
 -- ---- signatures: `algorithm` is a row of ALGORITHMS ----
 
 function M.fits(key, algorithm)
-  return key.kind == algorithm.kind and (key.algorithm == nil or M.ALGORITHMS[key.algorithm] == algorithm)
+  return key.kind == algorithm.kind
+    and (key.algorithm == nil or M.ALGORITHMS[key.algorithm] == algorithm)
 end
 
 ---Returns nil if the key is not private.
 function M.sign(key, algorithm, text)
   if key.kind == "secret" then return native.hmac(key.handle, text) end
-  local signature, half = native.sign(key.handle, algorithm.digest, algorithm.pss, text), algorithm.half
+  local signature, half =
+    native.sign(key.handle, algorithm.digest, algorithm.pss, text), algorithm.half
   if not (signature and half) then return signature end
   local r, s = ("xx xs1 xs1"):unpack(signature)
   return (("\0"):rep(half) .. r):sub(-half) .. (("\0"):rep(half) .. s):sub(-half)
 end
 
 function M.verify(key, algorithm, text, signature)
-  if key.kind == "secret" then return native.equal(assert(native.hmac(key.handle, text)), signature) end
+  if key.kind == "secret" then
+    return native.equal(assert(native.hmac(key.handle, text)), signature)
+  end
   local half = algorithm.half
   if half then
     if #signature ~= 2 * half then return false end

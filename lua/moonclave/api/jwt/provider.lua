@@ -1,15 +1,16 @@
--- The keys of an OpenID provider, as one worker knows them. They are fetched when they are first needed, again when
--- they are old, and when a token names a key that is not among them. One request at a time goes to the provider, and a
--- pause follows each that has not helped. So no client can make the worker flood the provider.
+-- The keys of an OpenID provider, as one worker knows them. They are fetched when they are first
+-- needed, again when they are old, and when a token names a key that is not among them. One request
+-- at a time goes to the provider, and a pause follows each that has not helped. So no client can
+-- make the worker flood the provider.
 local native, keys = ...
 local http = require "moonclave.http"
 local log = require("moonclave.cluster").log
 
-local FRESH_S = 300          -- after this time, a key that the provider has removed stops working
-local USABLE_S = 86400       -- unless the provider is down: then its keys stay in use for this long
-local STALE_PAUSE_S = 60     -- between two attempts to replace keys that are still usable
-local FAILURE_PAUSE_S = 2    -- after a failure
-local UNKNOWN_PAUSE_S = 10   -- after the provider did not have a token's key
+local FRESH_S = 300 -- after this time, a key that the provider has removed stops working
+local USABLE_S = 86400 -- unless the provider is down: then its keys stay in use for this long
+local STALE_PAUSE_S = 60 -- between two attempts to replace keys that are still usable
+local FAILURE_PAUSE_S = 2 -- after a failure
+local UNKNOWN_PAUSE_S = 10 -- after the provider did not have a token's key
 local TIMEOUT_MS, BYTES_MAX = 2000, 1 << 20
 
 local M = {}
@@ -17,7 +18,9 @@ local Provider = {}
 Provider.__index = Provider
 
 -- The clock may have been set back.
-local function is_within(seconds, time) return time ~= nil and math.abs(os.time() - time) < seconds end
+local function is_within(seconds, time)
+  return time ~= nil and math.abs(os.time() - time) < seconds
+end
 
 ---Is the URL safe from tampering on the network? It is if it uses HTTPS or stays on this machine.
 function M.is_safe(url)
@@ -31,10 +34,17 @@ end
 -- ---- fetching: a failure is nil and a text ----
 
 function Provider:get(url)
-  local response, err = http.request { url = url, timeout_ms = TIMEOUT_MS, bytes_max = BYTES_MAX,
-    ca_file = self.ca_file, headers = { accept = "application/json, application/jwk-set+json" } }
+  local response, err = http.request {
+    url = url,
+    timeout_ms = TIMEOUT_MS,
+    bytes_max = BYTES_MAX,
+    ca_file = self.ca_file,
+    headers = { accept = "application/json, application/jwk-set+json" },
+  }
   if not response then return nil, ("%s: %s"):format(url, err.message) end
-  if response.status ~= 200 then return nil, ("%s has answered with the status %d"):format(url, response.status) end
+  if response.status ~= 200 then
+    return nil, ("%s has answered with the status %d"):format(url, response.status)
+  end
   local value = response:json()
   if type(value) == "table" then return value end
   return nil, url .. " has not answered with a JSON object"
@@ -46,7 +56,8 @@ function Provider:discover()
   local about, problem = self:get(url)
   if not about then return nil, problem end
   if about.issuer ~= self.issuer then
-    return nil, ("%s names the issuer %s, not %s"):format(url, tostring(about.issuer), self.issuer)
+    return nil,
+      ("%s names the issuer %s, not %s"):format(url, tostring(about.issuer), self.issuer)
   end
   if M.is_safe(about.jwks_uri) then return about.jwks_uri end
   return nil, url .. " has no jwks_uri that begins with https://"
@@ -54,22 +65,30 @@ end
 
 function Provider:download()
   local url, set, problem = self.keys_url
-  if not url then url, problem = self:discover() end
-  if url then set, problem = self:get(url) end
+  if not url then
+    url, problem = self:discover()
+  end
+  if url then
+    set, problem = self:get(url)
+  end
   if not set then return nil, problem end
   if type(set.keys) == "table" then return keys.from_set(set.keys) end
   return nil, url .. " has not answered with a key set"
 end
 
--- Waits for the fetch that is under way, or for a new one. A fetch belongs to no request: a client that leaves could
--- otherwise make it fail for all. `waiting` is empty unless a fetch is under way.
+-- Waits for the fetch that is under way, or for a new one. A fetch belongs to no request: a client
+-- that leaves could otherwise make it fail for all. `waiting` is empty unless a fetch is under way.
 function Provider:fetch()
   if self.waiting[1] then return native.suspend(self.waiting) end
   native.suspend(self.waiting, function()
     local ended, list, problem = pcall(self.download, self)
-    for _, id in ipairs(self.waiting) do native.wake(id) end
+    for _, id in ipairs(self.waiting) do
+      native.wake(id)
+    end
     self.waiting, self.tried_at, self.failed = {}, os.time(), not (ended and list)
-    if self.failed then return log("warn", "the keys that sign tokens cannot be fetched:", problem or list) end
+    if self.failed then
+      return log("warn", "the keys that sign tokens cannot be fetched:", problem or list)
+    end
     self.list, self.fetched_at = list, os.time()
   end)
 end
@@ -78,18 +97,25 @@ end
 
 function Provider:usable() return is_within(USABLE_S, self.fetched_at) and self.list or nil end
 
----Calls `try(keys)`, which returns nil if the token's key is not in the list, and then again if there are newer keys.
----Returns whether the provider's keys are known, and the result of `try`.
+---Calls `try(keys)`, which returns nil if the token's key is not in the list, and then again if
+---there are newer keys. Returns whether the provider's keys are known, and the result of `try`.
 function Provider:with_keys(try)
   local before = self.list
-  if self:usable() and not (self.waiting[1] or is_within(FRESH_S, self.fetched_at)
-    or is_within(STALE_PAUSE_S, self.tried_at)) then
+  if
+    self:usable()
+    and not (
+      self.waiting[1]
+      or is_within(FRESH_S, self.fetched_at)
+      or is_within(STALE_PAUSE_S, self.tried_at)
+    )
+  then
     self:fetch()
   end
   local result = self:usable() and try(self.list)
   if result then return true, result end
   if self.waiting[1] then self:fetch() end
-  local paused = self.failed and is_within(FAILURE_PAUSE_S, self.tried_at) or is_within(UNKNOWN_PAUSE_S, self.missed_at)
+  local paused = self.failed and is_within(FAILURE_PAUSE_S, self.tried_at)
+    or is_within(UNKNOWN_PAUSE_S, self.missed_at)
   if self.list == before and not paused then self:fetch() end
   if self.list ~= before then
     result = try(self.list)
@@ -100,11 +126,20 @@ end
 
 local known = {}
 
----Returns the provider that the options of a verifier name. Verifiers of the same provider share its keys.
+---Returns the provider that the options of a verifier name. Verifiers of the same provider share
+---its keys.
 function M.of(options)
   local name = ("%s\n%s\n%s"):format(options.issuer, options.keys_url, options.ca_file)
-  known[name] = known[name] or setmetatable(
-    { issuer = options.issuer, keys_url = options.keys_url, ca_file = options.ca_file, waiting = {} }, Provider)
+  known[name] = known[name]
+    or setmetatable(
+      {
+        issuer = options.issuer,
+        keys_url = options.keys_url,
+        ca_file = options.ca_file,
+        waiting = {},
+      },
+      Provider
+    )
   return known[name]
 end
 

@@ -2,13 +2,15 @@
 --
 --   cluster-ID          says whose archive this is
 --   INDEX-TIME.backup   a snapshot: an ordinary backup. TIME is the replicated time at its index
---   INDEX.log           HEAD, its checksum, and the entries (src/raft/entry.h) from that index on. Files may overlap
---   INDEX.skip          a copy of a SKIP entry, which a replay must know before it gets to the skipped entry
+--   INDEX.log           HEAD, its checksum, and the entries (src/raft/entry.h) from that index on.
+--                       Files may overlap
+--   INDEX.skip          a copy of a SKIP entry, which a replay must know before it gets to the
+--                       skipped entry
 --   INDEX-TIME.rewind   is empty, and says that this entry has set the replicated time back to TIME
 --   lock, owner         keep a second archiver out (storage.lua)
 --
--- An open archive has `storage`, `cluster` (nil if no file says it), and the lists `snapshots`, `logs`, `skips` and
--- `rewinds` of { name, index }. Snapshots and rewinds also have time_ms.
+-- An open archive has `storage`, `cluster` (nil if no file says it), and the lists `snapshots`,
+-- `logs`, `skips` and `rewinds` of { name, index }. Snapshots and rewinds also have time_ms.
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local dates = require "moonclave.dates"
@@ -20,29 +22,43 @@ local storages = require "moonclave.cli.archive.storage"
 local M = {}
 M.__index = M
 
--- The magic, the cluster, the first and the last index, the chain at the last, and the least index that a snapshot must
--- have so that the last entry can be restored. A file may have no entries.
+-- The magic, the cluster, the first and the last index, the chain at the last, and the least index
+-- that a snapshot must have so that the last entry can be restored. A file may have no entries.
 local HEAD, MAGIC = "<c4c16i8i8i8i8", "mcL1"
 local HEAD_BYTES = HEAD:packsize() + 8
-local ENTRY_HEAD, META = 72, "<xxxxxxxxi8xxxxxxxxi8" -- the index and the chain (src/raft/snapshot_meta.h)
+-- the index and the chain (src/raft/snapshot_meta.h)
+local ENTRY_HEAD, META = 72, "<xxxxxxxxi8xxxxxxxxi8"
 
 -- The flag of the commands that use an archive.
 M.VIA = { "via", "reach the archive through this command, such as rclone", value = "COMMAND" }
 
 -- ---- times ----
 
-function M.time_text(ms) return os.date("!%Y-%m-%dT%H:%M:%S", ms // 1000) .. (".%03dZ"):format(ms % 1000) end
+function M.time_text(ms)
+  return os.date("!%Y-%m-%dT%H:%M:%S", ms // 1000) .. (".%03dZ"):format(ms % 1000)
+end
 
--- Reads a time of ISO 8601, which is in UTC unless it has an offset. Returns milliseconds since 1970, or nil.
+-- Reads a time of ISO 8601, which is in UTC unless it has an offset. Returns milliseconds since
+-- 1970, or nil.
 function M.parse_time(text)
-  local year, month, day, hour, min, rest = text:match "^(%d%d%d%d)%-?(%d%d)%-?(%d%d)[T ](%d%d):?(%d%d)(.*)$"
+  local year, month, day, hour, min, rest =
+    text:match "^(%d%d%d%d)%-?(%d%d)%-?(%d%d)[T ](%d%d):?(%d%d)(.*)$"
   if not year then return nil end
   local sec, fraction, zone = rest:match "^:?(%d?%d?)(%.?%d*) ?(.*)$"
-  local sign, hours, minutes = ((zone == "" or zone == "Z" or zone == "UTC") and "+0000" or zone):match
-    "^([+-])([01]%d):?([0-5]%d)$"
-  if not sign or #sec == 1 or fraction ~= "" and (#sec < 2 or not fraction:find "^%.%d") then return nil end
-  local date = { year = tonumber(year), month = tonumber(month), day = tonumber(day), hour = tonumber(hour),
-    min = tonumber(min), sec = tonumber(sec) or 0 }
+  local sign, hours, minutes = (
+    (zone == "" or zone == "Z" or zone == "UTC") and "+0000" or zone
+  ):match "^([+-])([01]%d):?([0-5]%d)$"
+  if not sign or #sec == 1 or fraction ~= "" and (#sec < 2 or not fraction:find "^%.%d") then
+    return nil
+  end
+  local date = {
+    year = tonumber(year),
+    month = tonumber(month),
+    day = tonumber(day),
+    hour = tonumber(hour),
+    min = tonumber(min),
+    sec = tonumber(sec) or 0,
+  }
   local seconds = dates.time(date)
   if os.date("!%Y%m%d%H%M", seconds) ~= year .. month .. day .. hour .. min then return nil end
   local offset = tonumber(sign .. hours) * 3600 + tonumber(sign .. minutes) * 60
@@ -55,13 +71,21 @@ local function cluster_of(name) return name:match("^cluster%-(" .. ("%x"):rep(16
 
 function M:list()
   local lists, place = { backup = {}, log = {}, skip = {}, rewind = {} }, self.storage.place
-  self.snapshots, self.logs, self.skips, self.rewinds = lists.backup, lists.log, lists.skip, lists.rewind
+  self.snapshots, self.logs, self.skips, self.rewinds =
+    lists.backup, lists.log, lists.skip, lists.rewind
   for _, name in ipairs(self.storage:list()) do
-    local cluster, index, time, kind = cluster_of(name), name:match("^(" .. ("%d"):rep(16) .. ")%-?(.-)%.(%l+)$")
+    local cluster, index, time, kind =
+      cluster_of(name), name:match("^(" .. ("%d"):rep(16) .. ")%-?(.-)%.(%l+)$")
     local has_time = kind == "backup" or kind == "rewind"
     local time_ms = has_time and M.parse_time(time) or nil
     if cluster and cluster ~= (self.cluster or cluster) then
-      fail("conflict", "%s has files of two clusters, %s and %s: give each its own place", place, self.cluster, cluster)
+      fail(
+        "conflict",
+        "%s has files of two clusters, %s and %s: give each its own place",
+        place,
+        self.cluster,
+        cluster
+      )
     end
     self.cluster = cluster or self.cluster
     if time_ms or time == "" and not has_time and lists[kind] then
@@ -72,7 +96,8 @@ end
 
 function M:__close() local _ <close> = self.storage end
 
--- Opens an archive, which must be closed. A reader needs a snapshot in it. For the archiver, `writing` is
+-- Opens an archive, which must be closed. A reader needs a snapshot in it. For the archiver,
+-- `writing` is
 -- { timeout = the seconds that a command may take }.
 function M.open(place, via, writing)
   local self = setmetatable({ storage = storages.open(place, via) }, M)
@@ -80,7 +105,12 @@ function M.open(place, via, writing)
     if writing then self.storage:prepare(writing.timeout) end
     self:list()
     if writing or self.snapshots[1] then return end
-    fail("not_found", "%s is not an archive with a snapshot: `%s backup --follow` makes one", place, arg[0])
+    fail(
+      "not_found",
+      "%s is not an archive with a snapshot: `%s backup --follow` makes one",
+      place,
+      arg[0]
+    )
   end)
   if done then return self end
   self:__close()
@@ -100,30 +130,49 @@ end
 local function write(self, name, head, pieces)
   self.storage:write("log", function(append)
     append(head)
-    for _, bytes in ipairs(pieces) do append(bytes) end
+    for _, bytes in ipairs(pieces) do
+      append(bytes)
+    end
     return name
   end)
 end
 
--- Makes this process the archiver of the place, and an empty archive that of a cluster. Raises if it is another's.
+-- Makes this process the archiver of the place, and an empty archive that of a cluster. Raises if
+-- it is another's.
 function M:claim(cluster)
   local place = self.storage.place
   if self.cluster ~= cluster and (self.cluster or self.logs[1] or self.snapshots[1]) then
-    fail("conflict", "%s is the archive of %s, and this is cluster %s: give it another place. A new or recovered " ..
-      "cluster needs a new archive", place,
-      self.cluster and "cluster " .. self.cluster or "an unknown cluster", cluster)
+    fail(
+      "conflict",
+      "%s is the archive of %s, and this is cluster %s: give it another place. A new or recovered "
+        .. "cluster needs a new archive",
+      place,
+      self.cluster and "cluster " .. self.cluster or "an unknown cluster",
+      cluster
+    )
   end
   self.storage:take_over()
   if self.cluster then return self:list() end -- An earlier archiver may have written until now.
-  write(self, "cluster-" .. cluster, "This is an archive of a Moonclave cluster: see `moonclave help restore`.\n", {})
+  write(
+    self,
+    "cluster-" .. cluster,
+    "This is an archive of a Moonclave cluster: see `moonclave help restore`.\n",
+    {}
+  )
   self.cluster = cluster
 end
 
--- Writes or replaces a file of the log. `log` has first, last, chain, due (see HEAD), and a list of entries' bytes.
+-- Writes or replaces a file of the log. `log` has first, last, chain, due (see HEAD), and a list of
+-- entries' bytes.
 function M:write_log(log)
   local head = HEAD:pack(MAGIC, self.cluster, log.first, log.last, log.chain, log.due)
   self.storage:check_owner()
-  write(self, ("%016d.log"):format(log.first), head .. ("<i8"):pack(archive.checksum(head)), log)
+  write(
+    self,
+    ("%016d.log"):format(log.first),
+    head .. ("<i8"):pack(archive.checksum(head)),
+    log
+  )
 end
 
 function M:write_skip(entry) write(self, ("%016d.skip"):format(entry.index), entry.bytes, {}) end
@@ -138,16 +187,20 @@ end
 
 function M.snapshot_name(about) return timed_name(about.index, about.time_ms, "backup") end
 
--- Does this entry switch to a restored backup? Its rows are not in the log, so a replay needs a new snapshot then.
+-- Does this entry switch to a restored backup? Its rows are not in the log, so a replay needs a new
+-- snapshot then.
 function M.needs_snapshot(entry) return entry.type == "restore" and entry.payload[1] == "commit" end
 
 -- ---- reading ----
 
--- Returns the bytes of a file, or none and the reason. A file that the disk cannot read counts as damaged.
+-- Returns the bytes of a file, or none and the reason. A file that the disk cannot read counts as
+-- damaged.
 local function read(self, name)
   local file <close>, why = io.open(self.storage:fetch(name), "rb")
   local bytes
-  if file then bytes, why = file:read "a" end
+  if file then
+    bytes, why = file:read "a"
+  end
   return bytes or "", why
 end
 
@@ -155,23 +208,28 @@ local function entry_size(bytes, at)
   return at + ENTRY_HEAD <= #bytes + 1 and ENTRY_HEAD + ("<I4"):unpack(bytes, at + 4)
 end
 
--- Reads those entries of a file of the log that follow the entry with this index and chain; `chain` may be nil. Returns
--- the sound ones, as archive.check_log does, with their `bytes` and the head's `due`. `problem` names the file.
+-- Reads those entries of a file of the log that follow the entry with this index and chain; `chain`
+-- may be nil. Returns the sound ones, as archive.check_log does, with their `bytes` and the head's
+-- `due`. `problem` names the file.
 function M:read_log(file, index, chain)
   local at, problem, bytes, why = HEAD_BYTES + 1, nil, read(self, file.name)
   local head = bytes:sub(1, HEAD:packsize())
   local has_head = bytes:sub(#head + 1, HEAD_BYTES) == ("<i8"):pack(archive.checksum(head))
-  local magic, cluster, first, last, last_chain, due = HEAD:unpack(has_head and head or ("\0"):rep(HEAD_BYTES))
+  local magic, cluster, first, last, last_chain, due =
+    HEAD:unpack(has_head and head or ("\0"):rep(HEAD_BYTES))
   if magic ~= MAGIC or first ~= file.index then
     problem = why and "cannot be read: " .. why or "is damaged in its head"
   elseif cluster ~= (self.cluster or cluster) then
     problem = "is of another cluster, " .. cluster
   end
-  for _ = file.index, problem and 0 or math.min(index, last) do at = at + (entry_size(bytes, at) or #bytes) end
+  for _ = file.index, problem and 0 or math.min(index, last) do
+    at = at + (entry_size(bytes, at) or #bytes)
+  end
   bytes = (problem or index >= last) and "" or bytes:sub(at)
   local log = archive.check_log(bytes, index, chain)
   if not problem and log.index < last then
-    problem = log.foreign and "is of another history" or "is damaged: " .. (log.problem or "it is cut short")
+    problem = log.foreign and "is of another history"
+      or "is damaged: " .. (log.problem or "it is cut short")
   end
   log.bytes, log.due = log.size == #bytes and bytes or bytes:sub(1, log.size), due
   log.chain = log.chain or not problem and last_chain or nil
@@ -182,18 +240,25 @@ end
 -- Returns the position in `logs` of the file that would have this entry.
 local function find(self, index)
   local at = 1
-  while self.logs[at + 1] and self.logs[at + 1].index <= index do at = at + 1 end
+  while self.logs[at + 1] and self.logs[at + 1].index <= index do
+    at = at + 1
+  end
   return at
 end
 
-function M.gap(first, last) return ("entries %d to %d are not in the archive"):format(first, last) end
+function M.gap(first, last)
+  return ("entries %d to %d are not in the archive"):format(first, last)
+end
 
--- Calls take(log) for each piece of the log after the entry with this index and chain (see M:read_log), until that
--- returns true. Returns nothing then, or at the archive's end. Before that end it returns an error: { code, message }.
+-- Calls take(log) for each piece of the log after the entry with this index and chain (see
+-- M:read_log), until that returns true. Returns nothing then, or at the archive's end. Before that
+-- end it returns an error: { code, message }.
 function M:walk(index, chain, take)
   for at = find(self, index + 1), #self.logs do
     local file = self.logs[at]
-    if file.index > index + 1 then return { code = "not_found", message = M.gap(index + 1, file.index - 1) } end
+    if file.index > index + 1 then
+      return { code = "not_found", message = M.gap(index + 1, file.index - 1) }
+    end
     local log = self:read_log(file, index, chain)
     if log.size > 0 and take(log) then return end
     if log.problem then return { code = "corrupt", message = log.problem } end
@@ -218,14 +283,20 @@ function M:skips_after(index)
   for _, file in ipairs(self.skips) do
     local bytes = file.index > index and read(self, file.name)
     if bytes and not archive.check_log(bytes, file.index - 1).unusual[1] then
-      fail("corrupt", "%s is damaged: it should be a copy of entry %d", self.storage:path(file.name), file.index)
+      fail(
+        "corrupt",
+        "%s is damaged: it should be a copy of entry %d",
+        self.storage:path(file.name),
+        file.index
+      )
     end
     list[#list + 1] = bytes or nil
   end
   return list
 end
 
--- Returns { index, chain, meta, cluster = an integer } of the backup that a reader has read (src/bindings/archive.c).
+-- Returns { index, chain, meta, cluster = an integer } of the backup that a reader has read
+-- (src/bindings/archive.c).
 function M.origin(reader)
   local cluster, meta = reader:origin()
   local index, chain = META:unpack(meta)
@@ -244,8 +315,12 @@ function M:read_snapshot(terminal, file, reader, take)
   end)
   local origin = M.origin(reader)
   local hex = ("%016x"):format(origin.cluster)
-  if hex ~= (self.cluster or hex) then fail("corrupt", "%s is of another cluster, %s", name, hex) end
-  if origin.index ~= file.index then fail("corrupt", "%s is of index %d", name, origin.index) end
+  if hex ~= (self.cluster or hex) then
+    fail("corrupt", "%s is of another cluster, %s", name, hex)
+  end
+  if origin.index ~= file.index then
+    fail("corrupt", "%s is of index %d", name, origin.index)
+  end
   return origin
 end
 
@@ -253,8 +328,12 @@ end
 
 function M:about()
   local first, last = self.logs[1], self.logs[#self.logs]
-  return { cluster = self.cluster, is_archive = true, first_entry = first and first.index,
-    last_entry = last and self:read_log(last, last.index - 1).index }
+  return {
+    cluster = self.cluster,
+    is_archive = true,
+    first_entry = first and first.index,
+    last_entry = last and self:read_log(last, last.index - 1).index,
+  }
 end
 
 -- A gap, or the rest of a damaged file, is one damaged entry.
@@ -263,9 +342,13 @@ function M:entries(first, last, take, backwards)
   for at = backwards and to or from, backwards and from or to, backwards and -1 or 1 do
     local file, after, list = self.logs[at], self.logs[at + 1], {}
     local index = math.max(file.index, first)
-    local log, limit = self:read_log(file, index - 1), after and math.min(after.index - 1, last) or last
-    for bytes in M.each(log) do list[#list + 1] = index + #list <= limit and bytes or nil end
-    local damaged = log.index < limit and (log.problem or after and M.gap(log.index + 1, after.index - 1))
+    local log, limit =
+      self:read_log(file, index - 1), after and math.min(after.index - 1, last) or last
+    for bytes in M.each(log) do
+      list[#list + 1] = index + #list <= limit and bytes or nil
+    end
+    local damaged = log.index < limit
+      and (log.problem or after and M.gap(log.index + 1, after.index - 1))
     list[#list + 1] = damaged and { index = log.index + 1, damaged = damaged } or nil
     for i = 1, #list do
       local item = list[backwards and #list + 1 - i or i]

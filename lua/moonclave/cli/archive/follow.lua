@@ -1,6 +1,7 @@
--- The archiver, `moonclave backup --follow`. In each round it tells all nodes how far the archive has come, and learns
--- what they have committed. Then it reads the new entries, from a follower if it can, and stores them. A child process
--- takes the snapshots and deletes old files, so the log does not wait for that.
+-- The archiver, `moonclave backup --follow`. In each round it tells all nodes how far the archive
+-- has come, and learns what they have committed. Then it reads the new entries, from a follower if
+-- it can, and stores them. A child process takes the snapshots and deletes old files, so the log
+-- does not wait for that.
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
@@ -12,26 +13,36 @@ local retry = require "moonclave.client.retry"
 local terminal = require "moonclave.cli.shell.terminal"
 local workers = require "moonclave.workers"
 
-local ROUND_S, ROUND_S_VIA = 0.5, 1.0 -- object stores charge for each write, and limit the writes to one name
-local ANSWER_S, READ_S = 0.5, 2.0     -- how long to wait for a node, unless the network has shown to be slower
-local MEMBERS_S, QUIET_S = 5.0, 5.0   -- how often to ask for the members; how long a problem lasts before it is printed
+-- object stores charge for each write, and limit the writes to one name
+local ROUND_S, ROUND_S_VIA = 0.5, 1.0
+-- how long to wait for a node, unless the network has shown to be slower
+local ANSWER_S, READ_S = 0.5, 2.0
+-- how often to ask for the members; how long a problem lasts before it is printed
+local MEMBERS_S, QUIET_S = 5.0, 5.0
 local ANSWER_S_MAX, RETRY_S_MAX = 8.0, 60.0
-local SHORT_BYTES = 1 << 19           -- a node that sends less has no more
+local SHORT_BYTES = 1 << 19 -- a node that sends less has no more
 local FILE_BYTES = 16 << 20
-local OPEN_BYTES, OPEN_S = 256 << 10, 60.0 -- a file that is smaller and younger is replaced by a longer one
-local REPLAY_BYTES = 1 << 30          -- a snapshot is due after so much log, unless the last one was larger
-local TAKEN = "<i8i8i8"               -- the child's message: the index, the size and the chain of its snapshot
+-- a file that is smaller and younger is replaced by a longer one
+local OPEN_BYTES, OPEN_S = 256 << 10, 60.0
+-- a snapshot is due after so much log, unless the last one was larger
+local REPLAY_BYTES = 1 << 30
+-- the child's message: the index, the size and the chain of its snapshot
+local TAKEN = "<i8i8i8"
 
 -- An archiver has:
 --   last, chain     of the last entry that is stored. `chain` is nil if that entry was not read
 --   due             the least index of a snapshot from which that entry can be restored
---   open            the newest file of the log, as for write_log, with its `size` and when it `began`
+--   open            the newest file of the log, as for write_log, with its `size` and when it
+--                   `began`
 --   snapshot        the newest: { index, size, at, chain or nil }; `log_bytes` counts the log since
---   complete_at     when the archive last had all committed entries. Times are those of channel.clock()
+--   complete_at     when the archive last had all committed entries. Times are those of
+--                   channel.clock()
 local Archiver = {}
 Archiver.__index = Archiver
 
-local function say(text, ...) io.stderr:write(os.date "!%Y-%m-%dT%H:%M:%SZ ", text:format(...), "\n") end
+local function say(text, ...)
+  io.stderr:write(os.date "!%Y-%m-%dT%H:%M:%SZ ", text:format(...), "\n")
+end
 
 -- Like pcall, for errors that have a code. Returns the error, or nil.
 local function failure_of(action, ...)
@@ -49,14 +60,17 @@ end
 
 -- ---- snapshots, in the child ----
 
--- Keeps the newest snapshot that is older than the retention, and everything after it. Older ones may have later times,
--- from before a `repair time`. Snapshots go first, so that no snapshot is ever left without its log.
--- The retention counts back from the newest snapshot, or from this machine's time if that is earlier.
+-- Keeps the newest snapshot that is older than the retention, and everything after it. Older ones
+-- may have later times, from before a `repair time`. Snapshots go first, so that no snapshot is
+-- ever left without its log.
+-- The retention counts back from the newest snapshot, or from this machine's time if that is
+-- earlier.
 local function delete_old(self)
   local kept, base = self.archive, 0
   kept:list()
   if not kept.snapshots[1] then return end
-  local time_ms = math.min(kept.snapshots[#kept.snapshots].time_ms, os.time() * 1000) - self.options.keep * 1000
+  local time_ms = math.min(kept.snapshots[#kept.snapshots].time_ms, os.time() * 1000)
+    - self.options.keep * 1000
   for _, file in ipairs(kept.snapshots) do
     if file.time_ms <= time_ms then base = file.index end
   end
@@ -71,12 +85,17 @@ local function delete_old(self)
 end
 
 local function take_snapshot(self, address, send)
-  local node <close> = terminal.connect { addr = address, timeout = self.options.timeout, json = true }
+  local node <close> =
+    terminal.connect { addr = address, timeout = self.options.timeout, json = true }
   local taken
   self.archive.storage:write("snapshot", function(write)
-    local reader <close>, about, size = backups.fetch(node, { what = "snapshot", timeout = self.options.timeout,
-      tables = true, keep = write })
-    if about.cluster ~= self.archive.cluster then fail("conflict", "%s is of another cluster", address) end
+    local reader <close>, about, size = backups.fetch(
+      node,
+      { what = "snapshot", timeout = self.options.timeout, tables = true, keep = write }
+    )
+    if about.cluster ~= self.archive.cluster then
+      fail("conflict", "%s is of another cluster", address)
+    end
     taken = { index = about.index, size = size, chain = files.origin(reader).chain }
     return files.snapshot_name(about)
   end)
@@ -88,8 +107,12 @@ end
 
 function Archiver:snapshot_is_due()
   local newest = self.snapshot
-  return newest.index < self.due or newest.index < self.last and
-    (channel.clock() - newest.at >= self.options.every or self.log_bytes >= math.max(REPLAY_BYTES, newest.size))
+  return newest.index < self.due
+    or newest.index < self.last
+      and (channel.clock() - newest.at >= self.options.every or self.log_bytes >= math.max(
+        REPLAY_BYTES,
+        newest.size
+      ))
 end
 
 -- After each failure the next node is asked.
@@ -103,7 +126,8 @@ function Archiver:start_snapshot(nodes)
   end)
 end
 
--- Old files are normally deleted after a new snapshot. A full disk has no room for one, so a failed write deletes them.
+-- Old files are normally deleted after a new snapshot. A full disk has no room for one, so a failed
+-- write deletes them.
 function Archiver:make_room(err)
   if not err or err.code ~= "io_error" or self.made_room or self.child then return end
   self.made_room = not failure_of(delete_old, self)
@@ -122,15 +146,18 @@ function Archiver:collect_snapshot()
   if not ended then return end
   self.child = nil
   if ended.status == 0 then return end
-  self.retry_at, self.failures = channel.clock() + math.min(2 ^ self.failures, RETRY_S_MAX), self.failures + 1
-  say("a snapshot, or the deletion of old files, has failed: %s",
-    ended.signal and "signal " .. ended.signal or ended.output:match "^(.-)%s*$")
+  self.retry_at, self.failures =
+    channel.clock() + math.min(2 ^ self.failures, RETRY_S_MAX), self.failures + 1
+  say(
+    "a snapshot, or the deletion of old files, has failed: %s",
+    ended.signal and "signal " .. ended.signal or ended.output:match "^(.-)%s*$"
+  )
 end
 
 -- ---- the log ----
 
--- Goes on after the last sound entry of the archive. A damaged file at its end is replaced, if the nodes still have its
--- entries.
+-- Goes on after the last sound entry of the archive. A damaged file at its end is replaced, if the
+-- nodes still have its entries.
 function Archiver:resume()
   local logs, newest = self.archive.logs, self.archive.snapshots[#self.archive.snapshots]
   local age = newest and math.max(os.time() - newest.time_ms / 1000, 0) or 0
@@ -139,21 +166,31 @@ function Archiver:resume()
     local log = self.archive:read_log(logs[at], logs[at].index - 1)
     if log.problem then say("%s", log.problem) end
     if log.chain or at == 1 then
-      self.last, self.chain, self.due = log.index, log.chain, log.chain and log.due or log.index + 1
-      self.open = log.problem and { log.bytes, first = logs[at].index, began = channel.clock(), is_damaged = true }
+      self.last, self.chain, self.due =
+        log.index, log.chain, log.chain and log.due or log.index + 1
+      self.open = log.problem
+        and { log.bytes, first = logs[at].index, began = channel.clock(), is_damaged = true }
       return
     end
   end
 end
 
--- Reports to all nodes. Returns those that answer, as { address, committed }, with the leader last. Also returns the
--- index that the leader has committed, or nil and what the other nodes have said.
+-- Reports to all nodes. Returns those that answer, as { address, committed }, with the leader last.
+-- Also returns the index that the leader has committed, or nil and what the other nodes have said.
 function Archiver:report()
   local addresses, nodes, reasons, goal = {}, {}, {}, nil
-  for i, node in ipairs(self.client:nodes()) do addresses[i] = node.address end
+  for i, node in ipairs(self.client:nodes()) do
+    addresses[i] = node.address
+  end
   local age_ms = self.complete_at and math.ceil((channel.clock() - self.complete_at) * 1000)
   local params = channel.pack { channel.object { index = self.last, age_ms = age_ms } }
-  local answers = retry.ask_each(self.client, addresses, "backup/archived", channel.clock() + self.answer_s, params)
+  local answers = retry.ask_each(
+    self.client,
+    addresses,
+    "backup/archived",
+    channel.clock() + self.answer_s,
+    params
+  )
   self.answer_s = math.min(self.answer_s * 2, ANSWER_S_MAX)
   for i, answer in ipairs(answers) do
     local node = answer.result
@@ -172,67 +209,115 @@ function Archiver:report()
   return nodes, goal, table.concat(reasons, "; ")
 end
 
--- Adds what a node has to the batch, which is like an archiver's `open`. Returns an error if the node fails.
+-- Adds what a node has to the batch, which is like an archiver's `open`. Returns an error if the
+-- node fails.
 function Archiver:read(node, batch)
   repeat
-    local bytes, err = self.client:call("backup/log", { { from = batch.last + 1 } },
-      { address = node.address, timeout = self.read_s })
-    if err and err.code == "timeout" then self.read_s = math.min(self.read_s * 2, RETRY_S_MAX) end
+    local bytes, err = self.client:call(
+      "backup/log",
+      { { from = batch.last + 1 } },
+      { address = node.address, timeout = self.read_s }
+    )
+    if err and err.code == "timeout" then
+      self.read_s = math.min(self.read_s * 2, RETRY_S_MAX)
+    end
     if err then return err end
     local log = archive.check_log(bytes, batch.last, batch.chain)
     if log.foreign then
-      fail("conflict", "entry %d of %s does not continue the log in %s. The cluster has gone back to older data, as " ..
-        "after a restore of its disks: give it a new archive", log.index + 1, node.address, self.archive.storage.place)
+      fail(
+        "conflict",
+        "entry %d of %s does not continue the log in %s. The cluster has gone back to "
+          .. "older data, as "
+          .. "after a restore of its disks: give it a new archive",
+        log.index + 1,
+        node.address,
+        self.archive.storage.place
+      )
     end
-    if log.problem then return { message = ("what %s sent is damaged: %s"):format(node.address, log.problem) } end
+    if log.problem then
+      return { message = ("what %s sent is damaged: %s"):format(node.address, log.problem) }
+    end
     for _, unusual in ipairs(log.unusual) do
       local entry = folders.entry(unusual)
       if entry.type == "skip" then self.archive:write_skip(entry) end
       if entry.type == "rewind" then self.archive:write_rewind(entry) end
       if files.needs_snapshot(entry) then batch.due = entry.index end
     end
-    batch[#batch + 1], batch.size, batch.last, batch.chain = bytes, batch.size + #bytes, log.index, log.chain
-  until #bytes == 0 or batch.size >= FILE_BYTES or #bytes < SHORT_BYTES and batch.last >= node.committed
+    batch[#batch + 1], batch.size, batch.last, batch.chain =
+      bytes, batch.size + #bytes, log.index, log.chain
+  until #bytes == 0
+    or batch.size >= FILE_BYTES
+    or #bytes < SHORT_BYTES and batch.last >= node.committed
 end
 
 -- Nothing changes in the archiver if the file cannot be written.
 function Archiver:store(batch)
   local open, size = self.open, batch.size
-  if open and (open.is_damaged or open.size + size <= OPEN_BYTES and channel.clock() - open.began < OPEN_S) then
+  if
+    open
+    and (
+      open.is_damaged
+      or open.size + size <= OPEN_BYTES and channel.clock() - open.began < OPEN_S
+    )
+  then
     table.insert(batch, 1, table.concat(open))
     batch.first, batch.size, batch.began = open.first, #batch[1] + size, open.began
   end
   self.archive:write_log(batch)
   self.open = batch.size < OPEN_BYTES and batch or nil
-  self.last, self.chain, self.due, self.log_bytes = batch.last, batch.chain, batch.due, self.log_bytes + size
+  self.last, self.chain, self.due, self.log_bytes =
+    batch.last, batch.chain, batch.due, self.log_bytes + size
 end
 
--- Begins a log that needs a new snapshot. It begins with the entry at `goal`, or after it if that is gone too.
+-- Begins a log that needs a new snapshot. It begins with the entry at `goal`, or after it if that
+-- is gone too.
 function Archiver:begin(goal)
-  self.last, self.chain, self.due, self.open = self.last == goal - 1 and goal or goal - 1, nil, goal, nil
+  self.last, self.chain, self.due, self.open =
+    self.last == goal - 1 and goal or goal - 1, nil, goal, nil
 end
 
--- Returns true if the next round should begin at once. Raises if the archive is not complete for another reason.
+-- Returns true if the next round should begin at once. Raises if the archive is not complete for
+-- another reason.
 function Archiver:round()
   local began = channel.clock()
   self:collect_snapshot()
   local nodes, goal, reasons = self:report()
   if goal and goal < math.max(self.last or 1, self.snapshot.index) then
-    fail("unavailable", "the leader has committed fewer entries than the archive has. If the cluster has gone back " ..
-      "to older data, give it a new archive")
+    fail(
+      "unavailable",
+      "the leader has committed fewer entries than the archive has. If the cluster has gone back "
+        .. "to older data, give it a new archive"
+    )
   end
   if goal and not self.last then self:begin(goal) end
-  local batch = { first = (self.last or 0) + 1, last = self.last, chain = self.chain, due = self.due, size = 0,
-    began = began }
+  local batch = {
+    first = (self.last or 0) + 1,
+    last = self.last,
+    chain = self.chain,
+    due = self.due,
+    size = 0,
+    began = began,
+  }
   local dropped, problem = false, nil
   for _, node in ipairs(self.last and nodes or {}) do
-    local wanted = node.committed > batch.last and batch.size < FILE_BYTES and batch.last < (goal or math.huge)
+    local wanted = node.committed > batch.last
+      and batch.size < FILE_BYTES
+      and batch.last < (goal or math.huge)
     local err = wanted and self:read(node, batch)
-    if err and err.code == "not_found" then dropped = true elseif err then problem = err end
+    if err and err.code == "not_found" then
+      dropped = true
+    elseif err then
+      problem = err
+    end
   end
-  if not batch.chain and batch.last == self.snapshot.index then batch.chain = self.snapshot.chain end
-  if batch.chain ~= self.chain then self:store(batch) end -- also without entries, so that a later start has the chain
-  if not goal then fail("unavailable", "no leader answers%s", reasons ~= "" and ": " .. reasons or "") end
+  if not batch.chain and batch.last == self.snapshot.index then
+    batch.chain = self.snapshot.chain
+  end
+  -- also without entries, so that a later start has the chain
+  if batch.chain ~= self.chain then self:store(batch) end
+  if not goal then
+    fail("unavailable", "no leader answers%s", reasons ~= "" and ": " .. reasons or "")
+  end
   if batch.size > 0 or self.last >= goal then self:start_snapshot(nodes) end
   if self.last >= goal then
     if self.snapshot.index >= self.due then self.complete_at = began end
@@ -241,7 +326,10 @@ function Archiver:round()
   if batch.size == 0 and (problem or not dropped) then
     fail("unavailable", "%s", problem and problem.message or "the nodes send no entries")
   elseif batch.size == 0 then
-    say("no node has entry %d any more: the archive has a gap from there to its next snapshot", self.last + 1)
+    say(
+      "no node has entry %d any more: the archive has a gap from there to its next snapshot",
+      self.last + 1
+    )
     self:begin(goal)
   end
   return true
@@ -252,7 +340,9 @@ function Archiver:note(err)
   self.failing_since = err and (self.failing_since or channel.clock())
   if not err and self.said then say("archiving again, at index %d", self.last) end
   if err and channel.clock() - self.failing_since < QUIET_S then return end
-  if err and err.message ~= self.said then say("the archive is falling behind: %s", err.message) end
+  if err and err.message ~= self.said then
+    say("the archive is falling behind: %s", err.message)
+  end
   self.said = err and err.message
 end
 
@@ -260,18 +350,36 @@ function Archiver:__close()
   if self.child then self.child:kill() end
 end
 
--- Archives until a signal arrives, and then makes one more round. `options` has follow (the place), via, timeout, and
--- `keep` and `every` in seconds. Returns the index of the last entry that is archived.
+-- Archives until a signal arrives, and then makes one more round. `options` has follow (the place),
+-- via, timeout, and `keep` and `every` in seconds. Returns the index of the last entry that is
+-- archived.
 return function(options, cluster)
   workers.take_signal()
   program.protect_output()
   local kept <close> = files.open(options.follow, options.via, options)
   cluster.client:members()
-  kept:claim(cluster.client.cluster or fail("unavailable", "%s does not belong to a cluster yet", cluster.address))
-  local self <close> = setmetatable({ options = options, archive = kept, client = cluster.client, log_bytes = 0,
-    failures = 0, retry_at = 0, members_at = 0, answer_s = ANSWER_S, read_s = READ_S }, Archiver)
+  kept:claim(
+    cluster.client.cluster
+      or fail("unavailable", "%s does not belong to a cluster yet", cluster.address)
+  )
+  local self <close> = setmetatable({
+    options = options,
+    archive = kept,
+    client = cluster.client,
+    log_bytes = 0,
+    failures = 0,
+    retry_at = 0,
+    members_at = 0,
+    answer_s = ANSWER_S,
+    read_s = READ_S,
+  }, Archiver)
   self:resume()
-  say("archiving cluster %s to %s%s", kept.cluster, options.follow, self.last and ", after index " .. self.last or "")
+  say(
+    "archiving cluster %s to %s%s",
+    kept.cluster,
+    options.follow,
+    self.last and ", after index " .. self.last or ""
+  )
   repeat
     local next_at = channel.clock() + (options.via and ROUND_S_VIA or ROUND_S)
     local stops, hurries = workers.take_signal(), false
@@ -282,7 +390,10 @@ return function(options, cluster)
     if not hurries and not stops then pause(next_at - channel.clock()) end
   until stops
   if self.snapshot.index < self.due then
-    say("the entries from %d on cannot be restored: stopped before their snapshot was complete", self.due)
+    say(
+      "the entries from %d on cannot be restored: stopped before their snapshot was complete",
+      self.due
+    )
   end
   return self.last
 end

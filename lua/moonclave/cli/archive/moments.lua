@@ -1,4 +1,5 @@
--- The moments that an archive can restore. A moment is the state after one entry: a snapshot, and the log up to there.
+-- The moments that an archive can restore. A moment is the state after one entry: a snapshot, and
+-- the log up to there.
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local fail = require "moonclave.cli.cluster".fail
@@ -11,22 +12,28 @@ local temporary_rows = require "moonclave.cli.export.rows"
 
 local M = {}
 
-local BATCH_BYTES, BATCH_FILES = 8 << 20, 32 -- small files are applied together, since their rows are synced then
+-- small files are applied together, since their rows are synced then
+local BATCH_BYTES, BATCH_FILES = 8 << 20, 32
 local LAST = math.maxinteger
 
 local function text_of(moment)
-  return "index " .. moment.index .. (moment.time_ms and (" (%s)"):format(files.time_text(moment.time_ms)) or "")
+  return "index "
+    .. moment.index
+    .. (moment.time_ms and (" (%s)"):format(files.time_text(moment.time_ms)) or "")
 end
 
 -- Reads the value of --to. Returns the limits { index, before_ms }, or nil if it is not valid.
 function M.parse(text)
-  local index = text == "latest" and LAST or text:find "^%d+$" and math.tointeger(tonumber(text))
+  local index = text == "latest" and LAST
+    or text:find "^%d+$" and math.tointeger(tonumber(text))
   local before_ms = not index and files.parse_time(text)
-  return (index or before_ms) and { index = index or LAST, before_ms = before_ms or LAST } or nil
+  return (index or before_ms) and { index = index or LAST, before_ms = before_ms or LAST }
+    or nil
 end
 
--- Times occur again after a `repair time`, and their last occurrence counts. Returns the index of the last entry that
--- has set the time back to before this one, or 0. All entries up to there are earlier, whatever their times say.
+-- Times occur again after a `repair time`, and their last occurrence counts. Returns the index of
+-- the last entry that has set the time back to before this one, or 0. All entries up to there are
+-- earlier, whatever their times say.
 local function last_rewind(kept, before_ms)
   local index = 0
   for _, file in ipairs(kept.rewinds) do
@@ -45,7 +52,8 @@ end
 
 -- ---- one moment ----
 
--- Returns a snapshot as read_snapshot does, with a `replica` that has its state. Writes its SQL tables to a file.
+-- Returns a snapshot as read_snapshot does, with a `replica` that has its state. Writes its SQL
+-- tables to a file.
 local function load(terminal, kept, file, tables_path)
   local reader <close>, pieces = archive.reader(true), {}
   local tables <close> = storages.create(tables_path)
@@ -72,10 +80,23 @@ local function load_base(terminal, kept, to, tables_path)
     end
   end
   if not damage then
-    fail("not_found", "the archive begins later: its oldest moment is %s", text_of(kept.snapshots[1]))
+    fail(
+      "not_found",
+      "the archive begins later: its oldest moment is %s",
+      text_of(kept.snapshots[1])
+    )
   end
-  fail("corrupt", "%s, and there is no older snapshot to begin with%s", damage.why,
-    damage.after and (". The next snapshot is at %s: --to %d"):format(text_of(damage.after), damage.after.index) or "")
+  fail(
+    "corrupt",
+    "%s, and there is no older snapshot to begin with%s",
+    damage.why,
+    damage.after
+        and (". The next snapshot is at %s: --to %d"):format(
+          text_of(damage.after),
+          damage.after.index
+        )
+      or ""
+  )
 end
 
 local function snapshot_after(kept, index)
@@ -84,17 +105,23 @@ local function snapshot_after(kept, index)
   end
 end
 
--- Applies the log after the base, within the limits. Returns the last moment, and an error if that is too early.
+-- Applies the log after the base, within the limits. Returns the last moment, and an error if that
+-- is too early.
 local function replay(terminal, kept, base, to, folder)
   local moment, batch, size = base, {}, 0
   local function apply()
-    if batch[1] then moment = base.replica:advance(table.concat(batch), to.index, to.before_ms, to.rewind, folder) end
+    if batch[1] then
+      moment =
+        base.replica:advance(table.concat(batch), to.index, to.before_ms, to.rewind, folder)
+    end
     batch, size = {}, 0
     terminal:wait_text("replaying: " .. text_of(moment))
     return moment.stopped or moment.restored or moment.index == to.index
   end
   if base.index == to.index then return base end
-  for _, bytes in ipairs(kept:skips_after(base.index)) do base.replica:skip(bytes) end
+  for _, bytes in ipairs(kept:skips_after(base.index)) do
+    base.replica:skip(bytes)
+  end
   local err = kept:walk(base.index, base.chain, function(log)
     batch[#batch + 1], size = log.bytes, size + log.size
     return (size >= BATCH_BYTES or #batch == BATCH_FILES or log.index >= to.index) and apply()
@@ -102,12 +129,22 @@ local function replay(terminal, kept, base, to, folder)
   local arrived, later = apply(), snapshot_after(kept, moment.index)
   terminal:wait_text(nil)
   if moment.restored then
-    return { index = moment.index - 1 }, { code = "not_found",
-      message = ("entry %d restores a backup, whose SQL tables are not in the log"):format(moment.index) }
+    return { index = moment.index - 1 }, {
+      code = "not_found",
+      message = ("entry %d restores a backup, whose SQL tables are not in the log"):format(
+        moment.index
+      ),
+    }
   end
-  if arrived or not err and not later and to.index == LAST and to.before_ms == LAST then return moment end
-  return moment, err or { code = "not_found",
-    message = later and files.gap(moment.index + 1, later.index) or "the archive ends before that moment" }
+  if arrived or not err and not later and to.index == LAST and to.before_ms == LAST then
+    return moment
+  end
+  return moment,
+    err or {
+      code = "not_found",
+      message = later and files.gap(moment.index + 1, later.index)
+        or "the archive ends before that moment",
+    }
 end
 
 local function has_bytes(path)
@@ -115,21 +152,34 @@ local function has_bytes(path)
   return file and file:read(0) ~= nil
 end
 
--- Writes the backup of a moment into a temporary folder, and returns its path. If the archive lacks that moment, the
--- error says why, and which moments it has instead.
+-- Writes the backup of a moment into a temporary folder, and returns its path. If the archive lacks
+-- that moment, the error says why, and which moments it has instead.
 -- With `verifies`, SQLite checks the tables.
 function M.make_backup(terminal, kept, to, folder, verifies)
   local path, tables = folder .. "/backup", folder .. "/tables.db"
-  program.protect_output(path, tables, tables .. "-wal", tables .. "-shm", folder,
-    kept.storage.via and kept.storage.scratch .. "/fetched", kept.storage.via and kept.storage.scratch)
+  program.protect_output(
+    path,
+    tables,
+    tables .. "-wal",
+    tables .. "-shm",
+    folder,
+    kept.storage.via and kept.storage.scratch .. "/fetched",
+    kept.storage.via and kept.storage.scratch
+  )
   to = { index = to.index, before_ms = to.before_ms, rewind = last_rewind(kept, to.before_ms) }
   local base = load_base(terminal, kept, to, tables)
   collectgarbage()
   local moment, err = replay(terminal, kept, base, to, folder)
   if err then
     local later = snapshot_after(kept, moment.index)
-    fail(err.code, "%s. The last whole moment is %s: --to %d%s", err.message, text_of(moment), moment.index,
-      later and (". The next snapshot is at %s"):format(text_of(later)) or "")
+    fail(
+      err.code,
+      "%s. The last whole moment is %s: --to %d%s",
+      err.message,
+      text_of(moment),
+      moment.index,
+      later and (". The next snapshot is at %s"):format(text_of(later)) or ""
+    )
   end
   local file <close> = storages.create(path)
   storages.written(path, base.replica:write_backup(file, base.cluster, tables))
@@ -154,7 +204,8 @@ local function check_snapshot(terminal, kept, file)
   return base
 end
 
--- Returns the moments that follow from a snapshot, as { from, to }, and the error that ends them, if any.
+-- Returns the moments that follow from a snapshot, as { from, to }, and the error that ends them,
+-- if any.
 local function check_range(kept, base, notes)
   local last, rewind_ms = nil, base.rewind_ms
   local err = kept:walk(base.index, base.chain, function(log)
@@ -164,19 +215,27 @@ local function check_range(kept, base, notes)
       if entry.type == "rewind" then
         rewind_ms = math.max(rewind_ms, entry.payload.total_ms)
       elseif files.needs_snapshot(entry) then
-        notes[#notes + 1] = ("entry %d restores a backup: SQL tables can be restored again from the next snapshot on")
-          :format(entry.index)
+        notes[#notes + 1] = (
+          "entry %d restores a backup: SQL tables can be restored again from "
+          .. "the next snapshot on"
+        ):format(entry.index)
       end
     end
   end)
   local from, final = { index = base.index, time_ms = base.time_ms }, nil
   if not last then return { from = from, to = from }, err end
-  for bytes in files.each(last) do final = bytes end
-  return { from = from, to = { index = last.index, time_ms = folders.entry(final).time_ms - rewind_ms } }, err
+  for bytes in files.each(last) do
+    final = bytes
+  end
+  return {
+    from = from,
+    to = { index = last.index, time_ms = folders.entry(final).time_ms - rewind_ms },
+  },
+    err
 end
 
--- Reads all snapshots, and the log after them. Returns { cluster, snapshots, ranges, problems }, the same as text, and
--- the exit code: 70 for damage, and 1 for a gap.
+-- Reads all snapshots, and the log after them. Returns { cluster, snapshots, ranges, problems },
+-- the same as text, and the exit code: 70 for damage, and 1 for a gap.
 function M.verify(terminal, kept)
   local ranges, problems, notes, status = {}, {}, {}, 0
   local function add(code, message)
@@ -195,16 +254,32 @@ function M.verify(terminal, kept)
   end
   local skips, damage = unless_damaged(kept.skips_after, kept, 0)
   if not skips then add("corrupt", damage) end
-  local lines = { ("%s: an archive of cluster %s, with %d snapshot%s%s"):format(kept.storage.place,
-    kept.cluster or "unknown", #kept.snapshots, kept.snapshots[2] and "s" or "",
-    problems[1] and "" or "; all checksums match") }
+  local lines = {
+    ("%s: an archive of cluster %s, with %d snapshot%s%s"):format(
+      kept.storage.place,
+      kept.cluster or "unknown",
+      #kept.snapshots,
+      kept.snapshots[2] and "s" or "",
+      problems[1] and "" or "; all checksums match"
+    ),
+  }
   for _, range in ipairs(ranges) do
     lines[#lines + 1] = ("restores  %s to %s"):format(text_of(range.from), text_of(range.to))
   end
-  for _, note in ipairs(notes) do lines[#lines + 1] = "note      " .. note end
-  for _, problem in ipairs(problems) do lines[#lines + 1] = "problem   " .. problem end
-  return { cluster = kept.cluster, snapshots = #kept.snapshots, ranges = ranges, problems = problems },
-    table.concat(lines, "\n  "), status
+  for _, note in ipairs(notes) do
+    lines[#lines + 1] = "note      " .. note
+  end
+  for _, problem in ipairs(problems) do
+    lines[#lines + 1] = "problem   " .. problem
+  end
+  return {
+    cluster = kept.cluster,
+    snapshots = #kept.snapshots,
+    ranges = ranges,
+    problems = problems,
+  },
+    table.concat(lines, "\n  "),
+    status
 end
 
 return M

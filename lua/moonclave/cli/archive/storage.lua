@@ -1,5 +1,5 @@
--- Where the files of an archive are kept: in a folder, or through an operator's command that has rclone's verbs. Also
--- temporary folders. Failures are raised as { code, message }.
+-- Where the files of an archive are kept: in a folder, or through an operator's command that has
+-- rclone's verbs. Also temporary folders. Failures are raised as { code, message }.
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 local program = require "moonclave.program"
@@ -8,10 +8,13 @@ local workers = require "moonclave.workers"
 local M = {}
 
 local ENOENT, NO_SUCH_FOLDER = 2, 3 -- the second is rclone's exit code
-local BYTES_PER_S_MIN = 100000      -- a command that stores a file more slowly counts as hanging
+local BYTES_PER_S_MIN = 100000 -- a command that stores a file more slowly counts as hanging
 
--- Returns `done`, or raises an error that names the file. It takes the results of a function of `io`.
-function M.written(path, done, why) return done or fail("io_error", "%s cannot be written: %s", path, why) end
+-- Returns `done`, or raises an error that names the file. It takes the results of a function of
+-- `io`.
+function M.written(path, done, why)
+  return done or fail("io_error", "%s cannot be written: %s", path, why)
+end
 
 -- Creates a file that only its owner may read.
 function M.create(path) return M.written(path, program.open_private(path, "w")) end
@@ -26,10 +29,12 @@ end
 function M.temporary()
   local prefix = ((os.getenv "TMPDIR" or ""):match ".+" or "/tmp") .. "/moonclave-archive"
   local path = M.written(prefix, program.temporary_folder(prefix .. "-XXXXXX"))
-  return setmetatable({ path = path }, { __close = function()
-    empty(path, "^%w")
-    os.remove(path)
-  end })
+  return setmetatable({ path = path }, {
+    __close = function()
+      empty(path, "^%w")
+      os.remove(path)
+    end,
+  })
 end
 
 -- ---- a folder ----
@@ -38,7 +43,9 @@ local folder = {}
 
 function folder:list()
   local names, why, number = program.folder(self.place)
-  return names or number == ENOENT and {} or fail("io_error", "%s cannot be read: %s", self.place, why)
+  return names
+    or number == ENOENT and {}
+    or fail("io_error", "%s cannot be read: %s", self.place, why)
 end
 
 function folder:prepare()
@@ -46,7 +53,9 @@ function folder:prepare()
   M.written(self.place, made or number == program.EEXIST, why)
   M.written(self.place, program.sync_parent((self.place:gsub("(.)/+$", "%1"))))
   self.lock = M.create(self:path "lock")
-  if not program.lock(self.lock) then fail("conflict", "another `backup --follow` is writing to %s", self.place) end
+  if not program.lock(self.lock) then
+    fail("conflict", "another `backup --follow` is writing to %s", self.place)
+  end
   empty(self.place, "^%a+%.partial$")
 end
 
@@ -57,7 +66,11 @@ function folder.take_over() end
 function folder:check_owner()
   local _ <close>, _, number = io.open(self:path "lock")
   if number ~= ENOENT then return end
-  fail("conflict", "%s was emptied, moved or unmounted: check it, and start the archiver again", self.place)
+  fail(
+    "conflict",
+    "%s was emptied, moved or unmounted: check it, and start the archiver again",
+    self.place
+  )
 end
 
 function folder:fetch(name) return self:path(name) end
@@ -77,12 +90,13 @@ end
 
 local command = {}
 
--- Runs the command to send so many bytes, and returns what it has printed. It has no input, so it cannot wait for a
--- password. The shell stays, so that the output ends only with the command, even if that redirects its own. Errors do
--- not quote `via`, which may contain a password.
+-- Runs the command to send so many bytes, and returns what it has printed. It has no input, so it
+-- cannot wait for a password. The shell stays, so that the output ends only with the command, even
+-- if that redirects its own. Errors do not quote `via`, which may contain a password.
 local function run(self, bytes, verb, ...)
   local script, printed = "exec </dev/null; " .. self.via .. ' "$@"; exit', {}
-  local child, began = workers.run("/bin/sh", { "sh", "-c", script, "sh", verb, ... }), channel.clock()
+  local child, began =
+    workers.run("/bin/sh", { "sh", "-c", script, "sh", verb, ... }), channel.clock()
   local limit_s, ended = self.timeout_s + bytes / BYTES_PER_S_MIN
   repeat
     workers.wait({ child }, 1)
@@ -91,21 +105,32 @@ local function run(self, bytes, verb, ...)
   child:kill()
   if ended and ended.status == 0 then return table.concat(printed) end
   if ended and verb == "lsf" and ended.status == NO_SUCH_FOLDER then return "" end
-  local why = not ended and "it did not end in time, and was killed. If it is only slow, raise --timeout"
-    or table.concat(printed):match "([^\n]+)%s*$" or ended.status and "exit code " .. ended.status or "it was killed"
-  fail("io_error", "the command of --via has failed at `%s`: %s", table.concat({ verb, ... }, " "), why)
+  local why = not ended
+      and "it did not end in time, and was killed. If it is only slow, raise --timeout"
+    or table.concat(printed):match "([^\n]+)%s*$"
+    or ended.status and "exit code " .. ended.status
+    or "it was killed"
+  fail(
+    "io_error",
+    "the command of --via has failed at `%s`: %s",
+    table.concat({ verb, ... }, " "),
+    why
+  )
 end
 
 function command:list()
   local names = {}
-  for line in run(self, 0, "lsf", self.place):gmatch "[^\n]+" do names[#names + 1] = line end
+  for line in run(self, 0, "lsf", self.place):gmatch "[^\n]+" do
+    names[#names + 1] = line
+  end
   table.sort(names)
   return names
 end
 
 function command:prepare(timeout_s) self.timeout_s = timeout_s end
 
--- These verbs cannot lock a place, and cannot tell whether an earlier archiver is still alive. So the newest one wins.
+-- These verbs cannot lock a place, and cannot tell whether an earlier archiver is still alive. So
+-- the newest one wins.
 function command:take_over()
   self.owner = ("%016x\n"):format(math.floor(channel.random() * 2 ^ 53))
   self:write("owner", function(write)
@@ -116,8 +141,11 @@ end
 
 function command:check_owner()
   local file <close> = io.open(self:fetch "owner", "rb")
-  local owner = file and file:read "a" or fail("io_error", "the command of --via did not fetch %s", self:path "owner")
-  if owner ~= self.owner then fail("conflict", "another `backup --follow` has taken over %s", self.place) end
+  local owner = file and file:read "a"
+    or fail("io_error", "the command of --via did not fetch %s", self:path "owner")
+  if owner ~= self.owner then
+    fail("conflict", "another `backup --follow` has taken over %s", self.place)
+  end
 end
 
 function command:fetch(name)
@@ -154,20 +182,31 @@ for _, kind in ipairs { folder, command } do
   end
 end
 
--- Opens a place: a folder, or with `via` whatever that command makes of it. The result must be closed. It has:
+-- Opens a place: a folder, or with `via` whatever that command makes of it. The result must be
+-- closed. It has:
 --   list() -> names      sorted; none if the place does not exist
 --   path(name) -> text   names a file for people
 --   fetch(name) -> path  returns a local file, which is valid until the next fetch
---   prepare(timeout_s)   must be called before writing. Takes a folder's lock, or limits the time of each command
+--   prepare(timeout_s)   must be called before writing. Takes a folder's lock, or limits the time
+--                        of each command
 --   take_over()          makes check_owner() raise "conflict" in every earlier archiver
---   write(draft, fill)   calls fill(write), which returns the file's name, and stores the file whole and durably.
---                        Processes that write at the same time give different words as `draft`
+--   write(draft, fill)   calls fill(write), which returns the file's name, and stores the file
+--                        whole and durably. Processes that write at the same time give different
+--                        words as `draft`
 --   delete(name)
 function M.open(place, via)
   if not via then return setmetatable({ place = place, scratch = place }, folder) end
   local temporary = M.temporary()
-  return setmetatable({ place = place, via = via, temporary = temporary, scratch = temporary.path,
-    timeout_s = math.huge }, command)
+  return setmetatable(
+    {
+      place = place,
+      via = via,
+      temporary = temporary,
+      scratch = temporary.path,
+      timeout_s = math.huge,
+    },
+    command
+  )
 end
 
 return M

@@ -1,5 +1,5 @@
--- `moonclave check`: finds what is wrong with an app before it runs in a cluster. command/check.lua reads the flags and
--- calls main.
+-- `moonclave check`: finds what is wrong with an app before it runs in a cluster. command/check.lua
+-- reads the flags and calls main.
 local apps = require "moonclave.sim.app"
 local core = require "moonclave.simcore"
 local fsm = require "moonclave.fsm"
@@ -33,13 +33,24 @@ return { commands = {}, queries = { fields = function()
   return list
 end } }]]
 
-local READ = { version = true, init = true, migrate = true, arguments = true, commands = true, queries = true,
-  redis = true, sql = true, on_deploy = true }
+local READ = {
+  version = true,
+  init = true,
+  migrate = true,
+  arguments = true,
+  commands = true,
+  queries = true,
+  redis = true,
+  sql = true,
+  on_deploy = true,
+}
 
 -- Returns the names of the fields of the table that fsm.lua returns.
 local function fields_of(files)
   local around = { ["fsm.lua"] = FIELDS, ["the app.lua"] = files["fsm.lua"] }
-  for path, text in pairs(files) do around[path] = around[path] or path:find "%.lua$" and text or nil end
+  for path, text in pairs(files) do
+    around[path] = around[path] or path:find "%.lua$" and text or nil
+  end
   local machine = fsm.new()
   if machine:load(fsm.bundle(around), {}, { index = 1, term = 1 }) ~= "ok" then return {} end
   return (select(2, machine:query "fields"))
@@ -49,20 +60,30 @@ end
 local function check_fields(files, findings)
   for _, name in ipairs(fields_of(files)) do
     if not READ[name] then
-      findings[#findings + 1] = finding_of("fsm.lua", "unread", ("nothing reads `%s`: a state machine has version, " ..
-        "init, commands, queries, arguments, sql, redis and migrate"):format(name))
+      findings[#findings + 1] = finding_of(
+        "fsm.lua",
+        "unread",
+        (
+          "nothing reads `%s`: a state machine has version, "
+          .. "init, commands, queries, arguments, sql, redis and migrate"
+        ):format(name)
+      )
     end
   end
 end
 
--- Adds an error of the sandbox that no arguments excuse, once for each line. Returns false for any other error.
+-- Adds an error of the sandbox that no arguments excuse, once for each line. Returns false for any
+-- other error.
 local function forbidden(text, findings)
-  local is_missing = text:find " not available in a state machine" or text:find " was not loaded with the app"
+  local is_missing = text:find " not available in a state machine"
+    or text:find " was not loaded with the app"
   local rule = text:find " outside the state" and "kept outside" or is_missing and "not there"
   if not rule then return false end
   local finding = finding_of("fsm.lua", rule, text)
   for _, one in ipairs(findings) do
-    if one.rule == finding.rule and one.file == finding.file and one.line == finding.line then return true end
+    if one.rule == finding.rule and one.file == finding.file and one.line == finding.line then
+      return true
+    end
   end
   findings[#findings + 1] = finding
   return true
@@ -74,16 +95,24 @@ local function check_loading(bundle, files, findings)
   local code, text = machine:load(bundle, {}, { index = 1, term = 1 })
   if code == "ok" then
     check_fields(files, findings)
-    for _, finding in ipairs(selects.check(machine, files)) do findings[#findings + 1] = finding end
+    for _, finding in ipairs(selects.check(machine, files)) do
+      findings[#findings + 1] = finding
+    end
   elseif not forbidden(text, findings) then
     findings[#findings + 1] = finding_of("fsm.lua", "loading", (text:gsub("^fsm%.lua: ", "")))
   end
   local function log(line)
-    if line:find "^api%.lua: nothing reads" then findings[#findings + 1] = finding_of("api.lua", "unread", line) end
+    if line:find "^api%.lua: nothing reads" then
+      findings[#findings + 1] = finding_of("api.lua", "unread", line)
+    end
   end
-  source.load_scripts(bundle, EMPTY_MAP, code == "ok" and machine:names() or nil, { log = log }, function(file, why)
-    findings[#findings + 1] = finding_of(file, "loading", why)
-  end)
+  source.load_scripts(
+    bundle,
+    EMPTY_MAP,
+    code == "ok" and machine:names() or nil,
+    { log = log },
+    function(file, why) findings[#findings + 1] = finding_of(file, "loading", why) end
+  )
   return code == "ok"
 end
 
@@ -91,9 +120,16 @@ end
 local function check_done(app, tally, findings)
   for _, one in ipairs(tallies.never_done(tally)) do
     local finding = finding_of("fsm.lua", "never done", one.text)
-    finding.text = ("every %s %s, %d of %d: %s%s"):format(one.what, one.raised and "fails" or "is refused", one.tried,
-      one.tried, finding.text, app.scenario_path and "" or ". Its arguments are made up: write real ones in a sim.lua")
-    finding.note = not one.raised and not app.scenario_path -- refusing made-up arguments may be right
+    finding.text = ("every %s %s, %d of %d: %s%s"):format(
+      one.what,
+      one.raised and "fails" or "is refused",
+      one.tried,
+      one.tried,
+      finding.text,
+      app.scenario_path and "" or ". Its arguments are made up: write real ones in a sim.lua"
+    )
+    -- refusing made-up arguments may be right
+    finding.note = not one.raised and not app.scenario_path
     if not forbidden(one.text, findings) then findings[#findings + 1] = finding end
   end
 end
@@ -103,22 +139,37 @@ local function check_statuses(tally, findings)
   for _, key in ipairs(names.of(tally)) do
     local status = tally[key].status
     if status ~= nil then
-      findings[#findings + 1] = finding_of("fsm.lua", "status", ("%s: an error has the status %s: it is a whole number "
-        .. "from 400 to 599, or the client gets 409"):format(key, tostring(status)))
+      findings[#findings + 1] = finding_of(
+        "fsm.lua",
+        "status",
+        (
+          "%s: an error has the status %s: it is a whole number "
+          .. "from 400 to 599, or the client gets 409"
+        ):format(key, tostring(status))
+      )
     end
   end
 end
 
--- These are notes, because an app may return whatever its clients have stored. An app for Redis clients gets none,
--- because it writes some replies as tables with one field, such as { ok = "OK" }.
+-- These are notes, because an app may return whatever its clients have stored. An app for Redis
+-- clients gets none, because it writes some replies as tables with one field, such as { ok = "OK"
+-- }.
 local function check_json_types(app, results, findings)
   for _, field in ipairs(fields_of(fsm.files(app.bundle))) do
     if field == "redis" then return end
   end
   for _, name in ipairs(names.of(results.unstable)) do
-    findings[#findings + 1] = { file = "fsm.lua", line = 0, rule = "json type", note = true,
-      text = ("%s: %s is a JSON array in one call and an object in another: make it with moonclave.object {} or " ..
-        "moonclave.array {}"):format(name, results.unstable[name]) }
+    findings[#findings + 1] = {
+      file = "fsm.lua",
+      line = 0,
+      rule = "json type",
+      note = true,
+      text = (
+        "%s: %s is a JSON array in one call and an object in another: "
+        .. "make it with moonclave.object {} or "
+        .. "moonclave.array {}"
+      ):format(name, results.unstable[name]),
+    }
   end
 end
 
@@ -131,12 +182,15 @@ local function check_replay(path, options, findings)
     return 0
   end
   local results = json_types.new()
-  local fine, differs, failures, tally = pcall(replay.run, app, options.entries, options.seed, results)
+  local fine, differs, failures, tally =
+    pcall(replay.run, app, options.entries, options.seed, results)
   if not fine then
     findings[#findings + 1] = finding_of("fsm.lua", "replay", differs)
     return 0
   end
-  if differs then findings[#findings + 1] = { file = "fsm.lua", line = 0, rule = "diverges", text = differs } end
+  if differs then
+    findings[#findings + 1] = { file = "fsm.lua", line = 0, rule = "diverges", text = differs }
+  end
   -- Without a sim.lua the arguments are guessed, and raising may be right, though not every time.
   for _, name in ipairs(names.of(failures)) do
     if not forbidden(failures[name], findings) and app.scenario_path then
@@ -153,7 +207,8 @@ end
 
 local function position(path, one)
   local is_file = path:match "%.lua$" or not one.file:match "%.lua$"
-  local file = is_file and one.file == "fsm.lua" and path or path:gsub("/+$", "") .. "/" .. one.file
+  local file = is_file and one.file == "fsm.lua" and path
+    or path:gsub("/+$", "") .. "/" .. one.file
   if one.file:sub(1, #path) == path then file = one.file end
   file = one.file == "" and path or file:gsub("^%./", "")
   return one.line > 0 and ("%s:%d"):format(file, one.line) or file
@@ -161,23 +216,47 @@ end
 
 local function report(path, options, findings, files, entries)
   local count, found = #names.of(source.own_files(files)), 0
-  for _, one in ipairs(findings) do found = found + (one.note and 0 or 1) end
+  for _, one in ipairs(findings) do
+    found = found + (one.note and 0 or 1)
+  end
   if options.json then
     local list = {}
     for i, one in ipairs(findings) do
-      list[i] = { file = one.file, line = one.line, rule = one.rule, text = one.text, note = one.note or nil }
+      list[i] = {
+        file = one.file,
+        line = one.line,
+        rule = one.rule,
+        text = one.text,
+        note = one.note or nil,
+      }
     end
     print(json.encode(core.object { files = count, entries = entries, findings = list }))
   else
     for _, one in ipairs(findings) do
-      print(("%s: %s%s [%s]"):format(position(path, one), one.note and "note: " or "", one.text, one.rule))
+      print(
+        ("%s: %s%s [%s]"):format(
+          position(path, one),
+          one.note and "note: " or "",
+          one.text,
+          one.rule
+        )
+      )
     end
-    local applied = entries > 0 and ("; %d entries applied alike by three machines"):format(entries) or ""
+    local applied = entries > 0
+        and ("; %d entries applied alike by three machines"):format(entries)
+      or ""
     for _, one in ipairs(findings) do
       if one.rule == "diverges" then applied = "; machines differ" end
     end
-    print(("check: %d file%s, %d finding%s%s"):format(count, count == 1 and "" or "s", found, found == 1 and "" or "s",
-      applied))
+    print(
+      ("check: %d file%s, %d finding%s%s"):format(
+        count,
+        count == 1 and "" or "s",
+        found,
+        found == 1 and "" or "s",
+        applied
+      )
+    )
   end
   return found == 0 and DONE or FOUND
 end
@@ -186,11 +265,16 @@ end
 function M.find(bundle, options)
   local files = fsm.files(bundle)
   local findings, entries = {}, 0
-  if source.check(files, findings) and check_loading(bundle, files, findings) and options.entries > 0 then
+  if
+    source.check(files, findings)
+    and check_loading(bundle, files, findings)
+    and options.entries > 0
+  then
     entries = check_replay(options.app, options, findings)
   end
   local left_out = source.left_out(options.app)
-  findings[#findings + 1] = left_out and { file = "", line = 0, rule = "left out", text = left_out, note = true }
+  findings[#findings + 1] = left_out
+    and { file = "", line = 0, rule = "left out", text = left_out, note = true }
   return findings, files, entries
 end
 

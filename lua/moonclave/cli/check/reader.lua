@@ -1,11 +1,12 @@
--- Parses Lua source and reports to a listener, in the order of the text: names and their variables, assignments, calls
--- and fields. Only for text that compiles; Lua itself has refused everything else.
+-- Parses Lua source and reports to a listener, in the order of the text: names and their variables,
+-- assignments, calls and fields. Only for text that compiles; Lua itself has refused everything
+-- else.
 --
--- An expression is { kind =, line = } with kind "name" (name, variable: nil for a global), "index" (base, key: the text
--- of a constant key, or nil), "call" (target, arguments, method), "table" (items), "function" (scope),
--- "value", "other" (operator, with left and right or with operand).
--- A variable is { name, line, scope, attribute, value: its first value }. A scope is a function: { parent, line,
--- parameters, name: as it is written }; parent is nil for the file itself.
+-- An expression is { kind =, line = } with kind "name" (name, variable: nil for a global), "index"
+-- (base, key: the text of a constant key, or nil), "call" (target, arguments, method), "table"
+-- (items), "function" (scope), "value", "other" (operator, with left and right or with operand).
+-- A variable is { name, line, scope, attribute, value: its first value }. A scope is a function: {
+-- parent, line, parameters, name: as it is written }; parent is nil for the file itself.
 local keywords = require "moonclave.cli.printer".keywords
 
 local M = {}
@@ -63,9 +64,14 @@ local function tokens_of(text)
       local last, opening = long_bracket(text, at)
       add("string", last, text:sub(at + opening, last - opening):gsub("^\n", ""))
     else
-      local symbol = text:match("^%.%.%.", at) or text:match("^[=~<>]=", at) or text:match("^<<", at) or
-        text:match("^>>", at) or text:match("^//", at) or text:match("^::", at) or text:match("^%.%.", at) or
-        text:sub(at, at)
+      local symbol = text:match("^%.%.%.", at)
+        or text:match("^[=~<>]=", at)
+        or text:match("^<<", at)
+        or text:match("^>>", at)
+        or text:match("^//", at)
+        or text:match("^::", at)
+        or text:match("^%.%.", at)
+        or text:sub(at, at)
       add(symbol, at + #symbol - 1)
     end
   end
@@ -77,12 +83,37 @@ end
 
 local UNARY = { ["not"] = true, ["#"] = true, ["-"] = true, ["~"] = true }
 -- The left and right priorities of the operators, as in Lua's manual.
-local BINARY = { ["+"] = { 10, 10 }, ["-"] = { 10, 10 }, ["*"] = { 11, 11 }, ["/"] = { 11, 11 }, ["//"] = { 11, 11 },
-  ["%"] = { 11, 11 }, ["^"] = { 14, 13 }, [".."] = { 9, 8 }, ["<<"] = { 7, 7 }, [">>"] = { 7, 7 }, ["&"] = { 6, 6 },
-  ["~"] = { 5, 5 }, ["|"] = { 4, 4 }, ["=="] = { 3, 3 }, ["~="] = { 3, 3 }, ["<"] = { 3, 3 }, [">"] = { 3, 3 },
-  ["<="] = { 3, 3 }, [">="] = { 3, 3 }, ["and"] = { 2, 2 }, ["or"] = { 1, 1 } }
+local BINARY = {
+  ["+"] = { 10, 10 },
+  ["-"] = { 10, 10 },
+  ["*"] = { 11, 11 },
+  ["/"] = { 11, 11 },
+  ["//"] = { 11, 11 },
+  ["%"] = { 11, 11 },
+  ["^"] = { 14, 13 },
+  [".."] = { 9, 8 },
+  ["<<"] = { 7, 7 },
+  [">>"] = { 7, 7 },
+  ["&"] = { 6, 6 },
+  ["~"] = { 5, 5 },
+  ["|"] = { 4, 4 },
+  ["=="] = { 3, 3 },
+  ["~="] = { 3, 3 },
+  ["<"] = { 3, 3 },
+  [">"] = { 3, 3 },
+  ["<="] = { 3, 3 },
+  [">="] = { 3, 3 },
+  ["and"] = { 2, 2 },
+  ["or"] = { 1, 1 },
+}
 local UNARY_PRIORITY = 12
-local BLOCK_ENDS = { ["end"] = true, ["else"] = true, ["elseif"] = true, ["until"] = true, ["end of file"] = true }
+local BLOCK_ENDS = {
+  ["end"] = true,
+  ["else"] = true,
+  ["elseif"] = true,
+  ["until"] = true,
+  ["end of file"] = true,
+}
 
 local reader = {}
 reader.__index = reader
@@ -134,7 +165,8 @@ local function close(self) self.block = self.block.outer end
 local expression, statements
 
 local function name_expression(self, token)
-  local node = { kind = "name", name = token.text, line = token.line, variable = find(self, token.text) }
+  local node =
+    { kind = "name", name = token.text, line = token.line, variable = find(self, token.text) }
   say(self, "name", node)
   return node
 end
@@ -191,7 +223,9 @@ end
 
 local function arguments(self)
   local token = self.tokens[self.at]
-  if token.type == "string" then return { { kind = "value", value = take(self).text, line = token.line } } end
+  if token.type == "string" then
+    return { { kind = "value", value = take(self).text, line = token.line } }
+  end
   if token.type == "{" then return { constructor(self) } end
   take(self, "(")
   local list = {}
@@ -222,12 +256,23 @@ local function suffixed(self)
       take(self)
       local key = expression(self)
       take(self, "]")
-      node = { kind = "index", base = node, key = key.kind == "value" and tostring(key.value) or nil, line = line }
+      node = {
+        kind = "index",
+        base = node,
+        key = key.kind == "value" and tostring(key.value) or nil,
+        line = line,
+      }
       say(self, "index", node)
     elseif kind == ":" then
       take(self)
       local method = take(self, "name").text
-      node = { kind = "call", target = node, method = method, arguments = arguments(self), line = line }
+      node = {
+        kind = "call",
+        target = node,
+        method = method,
+        arguments = arguments(self),
+        line = line,
+      }
       say(self, "call", node)
     elseif kind == "(" or kind == "string" or kind == "{" then
       node = { kind = "call", target = node, arguments = arguments(self), line = line }
@@ -263,7 +308,12 @@ function expression(self, limit)
   local token, node = self.tokens[self.at]
   if UNARY[token.type] then
     take(self)
-    node = { kind = "other", line = token.line, operator = token.type, operand = expression(self, UNARY_PRIORITY) }
+    node = {
+      kind = "other",
+      line = token.line,
+      operator = token.type,
+      operand = expression(self, UNARY_PRIORITY),
+    }
   else
     node = simple(self)
   end
@@ -272,7 +322,13 @@ function expression(self, limit)
     take(self)
     local right = expression(self, BINARY[operator.type][2])
     -- The value of `a or {}` may be either operand.
-    node = { kind = "other", line = token.line, left = node, right = right, operator = operator.type }
+    node = {
+      kind = "other",
+      line = token.line,
+      left = node,
+      right = right,
+      operator = operator.type,
+    }
     say(self, "binary", node)
     operator = self.tokens[self.at]
   end
@@ -281,7 +337,9 @@ end
 
 local function expressions(self)
   local list = { expression(self) }
-  while accept(self, ",") do list[#list + 1] = expression(self) end
+  while accept(self, ",") do
+    list[#list + 1] = expression(self)
+  end
   return list
 end
 
@@ -290,7 +348,9 @@ local function block_until(self, ...)
   local block = self.block
   statements(self)
   close(self)
-  for _, word in ipairs { ... } do take(self, word) end
+  for _, word in ipairs { ... } do
+    take(self, word)
+  end
   return block
 end
 
@@ -338,13 +398,17 @@ end
 statement["for"] = function(self)
   take(self)
   local names = { take(self, "name") }
-  while accept(self, ",") do names[#names + 1] = take(self, "name") end
+  while accept(self, ",") do
+    names[#names + 1] = take(self, "name")
+  end
   local generic = take(self).type == "in"
   local values = expressions(self)
   take(self, "do")
   open(self)
   self.block.loop = generic and values
-  for _, token in ipairs(names) do declare(self, token.text, token.line, { kind = "walked", of = values[1] }) end
+  for _, token in ipairs(names) do
+    declare(self, token.text, token.line, { kind = "walked", of = values[1] })
+  end
   statements(self)
   close(self)
   take(self, "end")
@@ -415,13 +479,18 @@ statement["::"] = function(self)
   take(self, "::")
 end
 
--- Reads a call or an assignment. Names on the left are read first, so a listener gets them as names, then as assigned.
+-- Reads a call or an assignment. Names on the left are read first, so a listener gets them as
+-- names, then as assigned.
 local function expression_statement(self)
   local targets = { suffixed(self) }
-  while accept(self, ",") do targets[#targets + 1] = suffixed(self) end
+  while accept(self, ",") do
+    targets[#targets + 1] = suffixed(self)
+  end
   if not accept(self, "=") then return end
   local values = expressions(self)
-  for i, target in ipairs(targets) do say(self, "assign", target, values[i], self.scope) end
+  for i, target in ipairs(targets) do
+    say(self, "assign", target, values[i], self.scope)
+  end
 end
 
 function statements(self)
@@ -431,17 +500,18 @@ function statements(self)
   end
 end
 
----Parses `text` and calls the listener's methods: name(node), index(node), call(node), field(key, line, value),
----declare(variable, scope), assign(target, value, scope), enter(scope), test(condition), length(node, line),
----binary(node), tail_call(node, the values of a generic `for` around it). Then it calls those of
----`listener.second`.
+---Parses `text` and calls the listener's methods: name(node), index(node), call(node), field(key,
+---line, value), declare(variable, scope), assign(target, value, scope), enter(scope),
+---test(condition), length(node, line), binary(node), tail_call(node, the values of a generic `for`
+---around it). Then it calls those of `listener.second`.
 ---@param text string
 ---@param listener table
 ---@return table<integer, string> comments  by line
 function M.read(text, listener)
   local tokens, comments = tokens_of(text)
   local file = { parameters = {}, line = 1 }
-  local self = setmetatable({ tokens = tokens, at = 1, listener = listener, scope = file }, reader)
+  local self =
+    setmetatable({ tokens = tokens, at = 1, listener = listener, scope = file }, reader)
   listener.reader = self
   open(self)
   statements(self)
@@ -457,7 +527,9 @@ function M.scope(listener) return listener.reader.scope end
 function M.facts(listener)
   local facts, block = {}, listener.reader.block
   while block do
-    for condition, outcome in pairs(block.facts) do facts[condition] = outcome end
+    for condition, outcome in pairs(block.facts) do
+      facts[condition] = outcome
+    end
     block = block.outer
   end
   return facts

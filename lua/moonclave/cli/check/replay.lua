@@ -1,6 +1,6 @@
--- Applies one log on three machines. One only applies; one also answers queries; one is restored from its snapshot
--- every few entries. All three must give the same replies and the same state. If not, the nodes of a cluster would
--- differ too.
+-- Applies one log on three machines. One only applies; one also answers queries; one is restored
+-- from its snapshot every few entries. All three must give the same replies and the same state. If
+-- not, the nodes of a cluster would differ too.
 local fsm = require "moonclave.fsm"
 local randoms = require "moonclave.sim.random"
 local tallies = require "moonclave.sim.tally"
@@ -8,8 +8,10 @@ local values = require "moonclave.linearizable.values"
 
 local M = {}
 
-local RESTORE_EVERY_MIN, RESTORE_EVERY_MAX = 3, 20 -- the range of the random number of entries between two restores
-local PAUSE_EVERY, PAUSE_MS = 100, 86400000 -- a day passes now and then, so that distant timers run too
+-- the range of the random number of entries between two restores
+local RESTORE_EVERY_MIN, RESTORE_EVERY_MAX = 3, 20
+-- a day passes now and then, so that distant timers run too
+local PAUSE_EVERY, PAUSE_MS = 100, 86400000
 local INIT = { index = 1, term = 1, time = 1700000000000, seed = 1 }
 
 -- Returns a machine that has loaded the app and created its first state.
@@ -23,12 +25,18 @@ end
 -- Returns a copy of a machine, restored from its snapshot.
 local function restored(app, machine, last)
   local hash, parts, more = machine:snapshot_begin(), {}, true
-  while more do parts[#parts + 1], more = machine:snapshot_step(100000) end
+  while more do
+    parts[#parts + 1], more = machine:snapshot_step(100000)
+  end
   machine:snapshot_end()
   local fresh = fsm.new()
   local code, text = fresh:restore_begin(app.bundle, INIT)
-  if code == "ok" then code, text = fresh:restore_feed(table.concat(parts)) end
-  if code == "ok" then code, text = fresh:restore_finish(last, hash) end
+  if code == "ok" then
+    code, text = fresh:restore_feed(table.concat(parts))
+  end
+  if code == "ok" then
+    code, text = fresh:restore_finish(last, hash)
+  end
   if code ~= "ok" then error(("its snapshot cannot be restored: %s"):format(text), 0) end
   return fresh
 end
@@ -57,18 +65,31 @@ local function difference(a, b)
 end
 
 local function found(index, command, what, where)
-  return ("entry %d, %s %s: %s%s"):format(index, command.name, say(command.arguments), what, where)
+  return ("entry %d, %s %s: %s%s"):format(
+    index,
+    command.name,
+    say(command.arguments),
+    what,
+    where
+  )
 end
 
 local function note(tally, kind, name, code, reply)
-  local err = code ~= "ok" and { code = code, message = type(reply) == "table" and reply.message or tostring(reply),
-    rejected = code == "rejected" or nil, status = type(reply) == "table" and reply.status or nil } or nil
+  local err = code ~= "ok"
+      and {
+        code = code,
+        message = type(reply) == "table" and reply.message or tostring(reply),
+        rejected = code == "rejected" or nil,
+        status = type(reply) == "table" and reply.status or nil,
+      }
+    or nil
   if code == "rejected" and type(reply) == "table" then err.code = reply.code or code end
   tallies.note(tally, kind, name, err)
 end
 
----Applies `entries` random commands. Returns nil or the first difference; the errors that commands raised, by name
----(refusals are not errors); and how often each succeeded, as moonclave.sim.tally counts it.
+---Applies `entries` random commands. Returns nil or the first difference; the errors that commands
+---raised, by name (refusals are not errors); and how often each succeeded, as moonclave.sim.tally
+---counts it.
 ---@param app moonclave.sim.app
 ---@param entries integer
 ---@param seed integer
@@ -86,7 +107,9 @@ function M.run(app, entries, seed, results)
     operation[code == "ok" and "result" or "error"] = reply
     if scenario.answered then scenario.answered(operation) end
   end
-  for _, one in ipairs(scenario.list) do table.insert(list[one.kind], one) end
+  for _, one in ipairs(scenario.list) do
+    table.insert(list[one.kind], one)
+  end
   if #list.command == 0 then return nil, failures, tally end
   local random = randoms.new(seed)
   local plain, asked, moved = loaded(app), loaded(app), loaded(app)
@@ -95,24 +118,42 @@ function M.run(app, entries, seed, results)
     local chosen = random:weighted(list.command)
     local command = { name = chosen.name, arguments = chosen.draw(random) }
     command.user = scenario.user and scenario.user(random)
-    local time, dice = INIT.time + index * 7 + random(5) + index // PAUSE_EVERY * PAUSE_MS, random(1 << 40)
+    local time, dice =
+      INIT.time + index * 7 + random(5) + index // PAUSE_EVERY * PAUSE_MS, random(1 << 40)
     local entry = { index = index, term = 1 + index // 500, time = time, seed = dice }
     local first = apply(plain, entry, command)
     answered("command", command.name, command.arguments, command.user, first.code, first.reply)
-    if type(first.reply) == "table" and first.reply.traceback then failures[command.name] = first.reply.message end
+    if type(first.reply) == "table" and first.reply.traceback then
+      failures[command.name] = first.reply.message
+    end
     for _, timer in ipairs(first.timers) do
-      if timer.code ~= "ok" and timer.code ~= "rejected" then failures[timer.command] = timer.reply.message end
+      if timer.code ~= "ok" and timer.code ~= "rejected" then
+        failures[timer.command] = timer.reply.message
+      end
       note(tally, "command", timer.command, timer.code, timer.reply)
     end
     local why = difference(first, apply(asked, entry, command))
     if why then
-      return found(index, command, why, " on a node that answers queries: a query changes something outside the " ..
-        "state"), failures, tally
+      return found(
+        index,
+        command,
+        why,
+        " on a node that answers queries: a query changes something outside the " .. "state"
+      ),
+        failures,
+        tally
     end
     why = difference(first, apply(moved, entry, command))
     if why then
-      return found(index, command, why, " on a node that was restored from a snapshot: something is kept outside " ..
-        "the state"), failures, tally
+      return found(
+        index,
+        command,
+        why,
+        " on a node that was restored from a snapshot: something is kept outside "
+          .. "the state"
+      ),
+        failures,
+        tally
     end
     for _ = 1, math.min(#list.query, 2) do
       local query = random:weighted(list.query)

@@ -1,8 +1,9 @@
--- Finds mistakes in an app's source text. Each finding has a file, a line and what to do. The comment `check: ignore`
--- at the end of a line ignores that line; `check: ignore file` ignores the file, for example a library.
+-- Finds mistakes in an app's source text. Each finding has a file, a line and what to do. The
+-- comment `check: ignore` at the end of a line ignores that line; `check: ignore file` ignores the
+-- file, for example a library.
 --
--- fsm.lua and what it requires run in the sandbox. Which globals exist there, and what to use instead, is asked of the
--- sandbox itself, so that the two cannot disagree.
+-- fsm.lua and what it requires run in the sandbox. Which globals exist there, and what to use
+-- instead, is asked of the sandbox itself, so that the two cannot disagree.
 local reader = require "moonclave.cli.check.reader"
 local releases = require "moonclave.cli.check.releases"
 
@@ -14,23 +15,29 @@ local M = {}
 ---@field rule string
 ---@field text string
 
-local WRITERS = { insert = true, remove = true, sort = true, move = true } -- table.NAME(t, ...) changes t
-local NOUNS = { at = true, count = true, key = true, range = true, rank = true } -- functions named like variables
+-- table.NAME(t, ...) changes t
+local WRITERS = { insert = true, remove = true, sort = true, move = true }
+-- functions named like variables
+local NOUNS = { at = true, count = true, key = true, range = true, rank = true }
 
-local OLD_NAMES = { unpack = "table.unpack", loadstring = "load" } -- of Lua 5.1; they are nil, as in Lua 5.4
+-- of Lua 5.1; they are nil, as in Lua 5.4
+local OLD_NAMES = { unpack = "table.unpack", loadstring = "load" }
 
 -- ---- expressions ----
 
 -- Returns the name at the beginning of an expression: `a` of a.b[c].d
 local function root_of(node)
-  while node and (node.kind == "index" or (node.kind == "call" and node.method)) do node = node.base or node.target end
+  while node and (node.kind == "index" or (node.kind == "call" and node.method)) do
+    node = node.base or node.target
+  end
   return node and node.kind == "name" and node or nil
 end
 
 local function path_of(node)
   if node.kind == "name" then return node.name end
   if node.kind ~= "index" then return "..." end
-  return path_of(node.base) .. (node.key and node.key:match "^[%a_][%w_]*$" and "." .. node.key or "[...]")
+  return path_of(node.base)
+    .. (node.key and node.key:match "^[%a_][%w_]*$" and "." .. node.key or "[...]")
 end
 
 -- Is this variable the state, or a part of the state?
@@ -53,14 +60,17 @@ local function is_of_state(variable, depth)
   return is_of_state(root.variable, (depth or 0) + 1)
 end
 
--- Returns the variable that a local's value comes from, by name, field or loop: `cache` of `local item = cache[key]`.
+-- Returns the variable that a local's value comes from, by name, field or loop: `cache` of
+-- `local item = cache[key]`.
 local function origin_of(variable)
   for _ = 1, 20 do
     local value = variable.value
     while value and (value.operator == "or" or value.operator == "and") do
       value = value.operator == "or" and value.left or value.right
     end
-    if value and value.kind == "walked" then value = value.of.kind == "call" and value.of.arguments[1] or nil end
+    if value and value.kind == "walked" then
+      value = value.of.kind == "call" and value.of.arguments[1] or nil
+    end
     local root = value and (value.kind == "name" or value.kind == "index") and root_of(value)
     if not root or not root.variable or root.variable == variable then break end
     variable = root.variable
@@ -74,11 +84,12 @@ local listener = {}
 listener.__index = listener
 
 local function find(self, line, rule, format, ...)
-  self.findings[#self.findings + 1] = { file = self.file, line = line, rule = rule, text = format:format(...) }
+  self.findings[#self.findings + 1] =
+    { file = self.file, line = line, rule = rule, text = format:format(...) }
 end
 
--- Does a function use a variable that is declared outside of all functions? Each process has its own, and it is not a
--- part of the state.
+-- Does a function use a variable that is declared outside of all functions? Each process has its
+-- own, and it is not a part of the state.
 local function is_module_level(self, variable)
   return variable and variable.scope.parent == nil and reader.scope(self).parent ~= nil
 end
@@ -87,15 +98,24 @@ function listener.enter(_, scope)
   -- The first parameter of commands and of migrate is the state.
   local name = scope.name or ""
   local first = scope.parameters[1]
-  if first and (first.name == "state" or name:find "^[%w_.]*commands%." or name:find "^[%w_.]*queries%.") then
+  if
+    first
+    and (
+      first.name == "state"
+      or name:find "^[%w_.]*commands%."
+      or name:find "^[%w_.]*queries%."
+    )
+  then
     first.is_state = true
   end
 end
 
--- Notes the use of a global. A required module may test for globals while it is loaded: missing ones are nil then.
+-- Notes the use of a global. A required module may test for globals while it is loaded: missing
+-- ones are nil then.
 local function note_global(self, node, path)
   if self.file == "fsm.lua" or reader.scope(self).parent then
-    self.globals[#self.globals + 1] = { node = node, path = path, nested = reader.scope(self).parent ~= nil }
+    self.globals[#self.globals + 1] =
+      { node = node, path = path, nested = reader.scope(self).parent ~= nil }
   end
 end
 
@@ -114,7 +134,8 @@ function listener:index(node)
   end
 end
 
--- Compilers write `unpack or table.unpack` and `math.maxinteger or math.pow(2, 53)` for other versions of Lua.
+-- Compilers write `unpack or table.unpack` and `math.maxinteger or math.pow(2, 53)` for other
+-- versions of Lua.
 function listener.binary(_, node)
   if node.operator ~= "or" then return end
   local first, other = root_of(node.left), root_of(node.right.target or node.right)
@@ -123,12 +144,20 @@ function listener.binary(_, node)
 end
 
 local function kept_outside(self, node, variable, what)
-  find(self, node.line, "kept outside", "%s changes %s, which is not in the state. Nodes refuse that after " ..
-    "loading. Keep the value in `state`, or in a local of the command", what, variable.name)
+  find(
+    self,
+    node.line,
+    "kept outside",
+    "%s changes %s, which is not in the state. Nodes refuse that after "
+      .. "loading. Keep the value in `state`, or in a local of the command",
+    what,
+    variable.name
+  )
   self.findings[#self.findings].scope = reader.scope(self)
 end
 
--- Does a function run only while its file loads? Then its name is only called, and only by such functions.
+-- Does a function run only while its file loads? Then its name is only called, and only by such
+-- functions.
 local function only_loads(scope, seen)
   if not scope.parent or scope.is_hook or seen[scope] then return true end
   seen[scope] = true
@@ -142,7 +171,9 @@ local function changes(self, node, root, what)
   local variable = root.variable
   if not variable then return end
   local origin = origin_of(variable)
-  if is_module_level(self, origin) and not is_of_state(variable) then kept_outside(self, node, origin, what) end
+  if is_module_level(self, origin) and not is_of_state(variable) then
+    kept_outside(self, node, origin, what)
+  end
 end
 
 function listener:assign(target, value)
@@ -158,9 +189,13 @@ function listener:assign(target, value)
   end
   local root = root_of(target)
   if not root then return end
-  if root.variable and is_of_state(root.variable) then return self.second:store(value, target.line) end
+  if root.variable and is_of_state(root.variable) then
+    return self.second:store(value, target.line)
+  end
   if not root.variable then
-    if target.base == root then self.written[#self.written + 1] = { name = path_of(target), line = target.line } end
+    if target.base == root then
+      self.written[#self.written + 1] = { name = path_of(target), line = target.line }
+    end
     return
   end
   changes(self, target, root, ("`%s = ...`"):format(path_of(target)))
@@ -170,9 +205,23 @@ end
 local function check_clock(self, node)
   local key, arguments = node.target.key, node.arguments
   if key == "time" and #arguments == 0 then
-    find(self, node.line, "not there", "os.time() is not available in a state machine: use ctx.time")
-  elseif key == "date" and #arguments < 2 and (not arguments[1] or arguments[1].kind == "value") then
-    find(self, node.line, "not there", "os.date without a time is not available in a state machine: use ctx.time")
+    find(
+      self,
+      node.line,
+      "not there",
+      "os.time() is not available in a state machine: use ctx.time"
+    )
+  elseif
+    key == "date"
+    and #arguments < 2
+    and (not arguments[1] or arguments[1].kind == "value")
+  then
+    find(
+      self,
+      node.line,
+      "not there",
+      "os.date without a time is not available in a state machine: use ctx.time"
+    )
   end
 end
 
@@ -180,16 +229,26 @@ end
 function listener:call(node)
   local target = node.target
   target.called = true
-  local callee = (target.name == "pcall" or target.name == "xpcall") and node.arguments[1] or target
+  local callee = (target.name == "pcall" or target.name == "xpcall") and node.arguments[1]
+    or target
   callee.is_function = not node.method
-  if node.method or target.kind ~= "index" or target.base.kind ~= "name" or target.base.variable then return end
+  if
+    node.method
+    or target.kind ~= "index"
+    or target.base.kind ~= "name"
+    or target.base.variable
+  then
+    return
+  end
   if target.base.name == "os" then check_clock(self, node) end
   if target.base.name ~= "table" or not WRITERS[target.key or ""] then return end
   local changed = node.arguments[target.key == "move" and #node.arguments or 1]
   local root = changed and root_of(changed)
   if not root then return end
   if root.variable and is_of_state(root.variable) then
-    if target.key == "insert" then self.second:store(node.arguments[#node.arguments], node.line) end
+    if target.key == "insert" then
+      self.second:store(node.arguments[#node.arguments], node.line)
+    end
     return
   end
   if target.key == "move" and #node.arguments < 5 then return end
@@ -211,7 +270,9 @@ local function sort_and_filter(findings, comments)
   for _, one in ipairs(findings) do
     local key = one.line .. one.text
     local legal = one.scope and only_loads(one.scope, {})
-    if not (legal or seen[key] or (comments[one.line] or ""):find "check: ignore") then list[#list + 1] = one end
+    if not (legal or seen[key] or (comments[one.line] or ""):find "check: ignore") then
+      list[#list + 1] = one
+    end
     seen[key] = true
   end
   return list
@@ -224,22 +285,49 @@ local function check_globals(self, sandbox)
     written[target.name] = true
     local library = target.name:match "^(%l%w*)%."
     if library and not sandbox(library) then
-      find(self, target.line, "global", "%s cannot be set: the libraries are read-only. Use a local", target.name)
+      find(
+        self,
+        target.line,
+        "global",
+        "%s cannot be set: the libraries are read-only. Use a local",
+        target.name
+      )
     else
-      find(self, target.line, "global", "%s is a global here. A state machine has no globals after loading: declare " ..
-        "it `local`, or keep it in the state", target.name)
+      find(
+        self,
+        target.line,
+        "global",
+        "%s is a global here. A state machine has no globals after loading: declare "
+          .. "it `local`, or keep it in the state",
+        target.name
+      )
     end
   end
   for _, one in ipairs(self.globals) do
     -- A library's member is checked only if the library exists.
     local name = one.node.name
-    local problem = not written[name] and (sandbox(name) or not written[one.path] and sandbox(one.path))
-    if problem and OLD_NAMES[name] then problem = not one.node.is_tested and problem .. ": use " .. OLD_NAMES[name] end
-    if problem and one.node.fallback_for and exists(one.node.fallback_for) then problem = nil end
+    local problem = not written[name]
+      and (sandbox(name) or not written[one.path] and sandbox(one.path))
+    if problem and OLD_NAMES[name] then
+      problem = not one.node.is_tested and problem .. ": use " .. OLD_NAMES[name]
+    end
+    if problem and one.node.fallback_for and exists(one.node.fallback_for) then
+      problem = nil
+    end
     if problem then find(self, one.node.line, "not there", "%s", problem) end
-    if NOUNS[name] and one.nested and not (problem or written[name] or one.node.is_function) then
-      find(self, one.node.line, "not there", "there is no variable %s here, only the function %s(...): declare it " ..
-        "`local`", name, name)
+    if
+      NOUNS[name]
+      and one.nested
+      and not (problem or written[name] or one.node.is_function)
+    then
+      find(
+        self,
+        one.node.line,
+        "not there",
+        "there is no variable %s here, only the function %s(...): declare it `local`",
+        name,
+        name
+      )
     end
   end
 end
@@ -247,11 +335,16 @@ end
 ---Finds mistakes in a file of the state machine. The file must compile.
 ---@param file string
 ---@param text string
----@param sandbox fun(path: string): string?  what is wrong with a global or its member; nil: it exists
+---@param sandbox fun(path: string): string? what is wrong with a global or its member; nil: it
+---  exists
 ---@return moonclave.cli.check.finding[]
 function M.check(file, text, sandbox)
-  local self = setmetatable({ file = file, findings = {}, globals = {}, written = {} }, listener)
-  self.second = releases.new(self, function(line, rule, what) find(self, line, rule, "%s", what) end)
+  local self =
+    setmetatable({ file = file, findings = {}, globals = {}, written = {} }, listener)
+  self.second = releases.new(
+    self,
+    function(line, rule, what) find(self, line, rule, "%s", what) end
+  )
   local comments = reader.read(text, self)
   check_globals(self, sandbox)
   self.second:finish()
@@ -260,14 +353,18 @@ end
 
 -- ---- api.lua ----
 
-local HOOKS = { start = true, stop = true, on_event = true } -- they may set globals (api/globals.lua)
-local api_listener = { name = listener.name, call = function(_, node) node.target.called = true end }
+-- they may set globals (api/globals.lua)
+local HOOKS = { start = true, stop = true, on_event = true }
+local api_listener =
+  { name = listener.name, call = function(_, node) node.target.called = true end }
 api_listener.__index = api_listener
 
 function api_listener:field(key, _, value)
   value = value.variable and value.variable.value or value
   if HOOKS[key] and value.scope then value.scope.is_hook = true end
-  for _, item in ipairs(key == "globals" and value.items or {}) do self.shared[item.value or ""] = true end
+  for _, item in ipairs(key == "globals" and value.items or {}) do
+    self.shared[item.value or ""] = true
+  end
 end
 
 function api_listener:assign(target, value, scope)
@@ -280,12 +377,21 @@ end
 ---@param shared table<string, true>  the names of api.globals; those that this file lists are added
 ---@return moonclave.cli.check.finding[]
 function M.check_api(file, text, shared)
-  local self = setmetatable({ file = file, findings = {}, globals = {}, written = {}, shared = shared }, api_listener)
+  local self = setmetatable(
+    { file = file, findings = {}, globals = {}, written = {}, shared = shared },
+    api_listener
+  )
   local comments = reader.read(text, self)
   for _, one in ipairs(self.written) do
     if not (shared[one.name] or only_loads(one.scope, {})) then
-      find(self, one.line, "global", "%s is a global, which all requests share: declare it `local`, or list it in " ..
-        "api.globals", one.name)
+      find(
+        self,
+        one.line,
+        "global",
+        "%s is a global, which all requests share: declare it `local`, or list it in "
+          .. "api.globals",
+        one.name
+      )
     end
   end
   return sort_and_filter(self.findings, comments)
@@ -296,12 +402,19 @@ end
 ---@return string[]
 function M.requires(text)
   local names = {}
-  reader.read(text, { call = function(_, node)
-    local first = node.arguments[1]
-    if node.target.kind == "name" and node.target.name == "require" and first and first.kind == "value" then
-      names[#names + 1] = first.value
-    end
-  end })
+  reader.read(text, {
+    call = function(_, node)
+      local first = node.arguments[1]
+      if
+        node.target.kind == "name"
+        and node.target.name == "require"
+        and first
+        and first.kind == "value"
+      then
+        names[#names + 1] = first.value
+      end
+    end,
+  })
   return names
 end
 

@@ -1,5 +1,5 @@
--- Checks an app's source: compiles each file and applies the rules; and loads api.lua and policy.lua. For `moonclave
--- check` and `moonclave deploy`.
+-- Checks an app's source: compiles each file and applies the rules; and loads api.lua and
+-- policy.lua. For `moonclave check` and `moonclave deploy`.
 local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsm"
 local names = require "moonclave.sim.names"
@@ -20,17 +20,24 @@ local function ask(_, path)
 end
 return { commands = {}, queries = { ask = ask } }]]
 
--- Returns a function that says what is wrong with a global or its member, or returns nil if that exists.
+-- Returns a function that says what is wrong with a global or its member, or returns nil if that
+-- exists.
 local function sandbox()
   local machine = fsm.new()
-  local code, text = machine:load(fsm.bundle { ["fsm.lua"] = PROBE }, {}, { index = 1, term = 1 })
+  local code, text = machine:load(
+    fsm.bundle { ["fsm.lua"] = PROBE },
+    {},
+    { index = 1, term = 1 }
+  )
   assert(code == "ok", text)
   local answers = {}
   return function(path)
     if answers[path] == nil then
       local _, answer = machine:query("ask", path)
       local problem_text = answer.problem and tostring(answer.problem):gsub("^.-:%d+: ", "")
-      if not problem_text and not answer.is_there then problem_text = path .. " does not exist in a state machine" end
+      if not problem_text and not answer.is_there then
+        problem_text = path .. " does not exist in a state machine"
+      end
       answers[path] = problem_text or false
     end
     return answers[path] or nil
@@ -39,8 +46,9 @@ end
 
 -- ---- the files ----
 
----Returns the app's own files, without its rocks and the runtime of TypeScriptToLua. An app uses only a part of a
----library, so the rules for source text do not apply to it: loading and replaying find what the app reaches there.
+---Returns the app's own files, without its rocks and the runtime of TypeScriptToLua. An app uses
+---only a part of a library, so the rules for source text do not apply to it: loading and replaying
+---find what the app reaches there.
 ---@param files table<string, string>
 ---@return table<string, string>
 function M.own_files(files)
@@ -71,23 +79,32 @@ end
 -- Turns an error text "fsm.lua:3: what is wrong" into a finding.
 function M.finding_of(file, rule, text)
   local at, line, what = tostring(text):match "^(.-%.lua):(%d+): (.*)$"
-  return { file = at or file, line = math.tointeger(line) or 0, rule = rule, text = what or tostring(text) }
+  return {
+    file = at or file,
+    line = math.tointeger(line) or 0,
+    rule = rule,
+    text = what or tostring(text),
+  }
 end
 
 -- Returns the set of the names that the source of the API's files gives to actions.
 local function actions_of(files, of_api)
   local actions = {}
   for path in pairs(of_api) do
-    for name in files[path]:gmatch "%f[%w_]actions%.([%w_]+)" do actions[name] = true end
+    for name in files[path]:gmatch "%f[%w_]actions%.([%w_]+)" do
+      actions[name] = true
+    end
     for fields in files[path]:gmatch "%f[%w_]actions%s*=%s*(%b{})" do
-      for name in fields:gmatch "([%w_]+)%s*=%s*function" do actions[name] = true end
+      for name in fields:gmatch "([%w_]+)%s*=%s*function" do
+        actions[name] = true
+      end
     end
   end
   return actions
 end
 
--- An action that api.lua lacks may have a worker elsewhere. So it is noted only if api.lua has one with a similar name
--- that no workflow calls.
+-- An action that api.lua lacks may have a worker elsewhere. So it is noted only if api.lua has one
+-- with a similar name that no workflow calls.
 local function check_actions(files, of_fsm, of_api, findings)
   local actions, unused, lacking = actions_of(files, of_api), actions_of(files, of_api), {}
   for _, path in ipairs(names.of(of_fsm)) do
@@ -106,18 +123,30 @@ local function check_actions(files, of_fsm, of_api, findings)
     local similar = require "moonclave.program".nearest(call.name, names.of(unused))
     if similar then
       local _, breaks = files[call.path]:sub(1, call.at):gsub("\n", "")
-      findings[#findings + 1] = { file = call.path, line = breaks + 1, rule = "action", note = true,
-        text = ("api.actions has no `%s`, and nothing calls its `%s`: correct the name"):format(call.name, similar) }
+      findings[#findings + 1] = {
+        file = call.path,
+        line = breaks + 1,
+        rule = "action",
+        note = true,
+        text = ("api.actions has no `%s`, and nothing calls its `%s`: correct the name"):format(
+          call.name,
+          similar
+        ),
+      }
     end
   end
 end
 
--- Adds the findings in `files`, which maps paths to contents. Returns false if a file does not compile.
+-- Adds the findings in `files`, which maps paths to contents. Returns false if a file does not
+-- compile.
 function M.check(files, findings)
   files = M.own_files(files)
-  local ask, of_fsm, of_api, compiles = sandbox(), reached(files, "fsm.lua"), reached(files, "api.lua"), true
+  local ask, of_fsm, of_api, compiles =
+    sandbox(), reached(files, "fsm.lua"), reached(files, "api.lua"), true
   local shared = {} -- api.globals, which the other files need first
-  if of_api["api.lua"] and load(files["api.lua"], "=", "t") then rules.check_api("", files["api.lua"], shared) end
+  if of_api["api.lua"] and load(files["api.lua"], "=", "t") then
+    rules.check_api("", files["api.lua"], shared)
+  end
   for _, path in ipairs(names.of(files)) do
     local chunk, problem = load(path:find "%.lua$" and files[path] or "", "@" .. path, "t")
     if not chunk then
@@ -125,7 +154,8 @@ function M.check(files, findings)
       compiles = false
     elseif of_fsm[path] or of_api[path] then
       local text = files[path]
-      local found = of_fsm[path] and rules.check(path, text, ask) or rules.check_api(path, text, shared)
+      local found = of_fsm[path] and rules.check(path, text, ask)
+        or rules.check_api(path, text, shared)
       table.move(found, 1, #found, #findings + 1, findings)
     end
   end
@@ -133,7 +163,8 @@ function M.check(files, findings)
   return compiles
 end
 
----Says which files of the app's folder are not deployed, apart from Markdown, tests, tools and hidden files, or nil.
+---Says which files of the app's folder are not deployed, apart from Markdown, tests, tools and
+---hidden files, or nil.
 ---@param path string  of the app
 ---@return string?
 function M.left_out(path)
@@ -141,7 +172,10 @@ function M.left_out(path)
   local bundle, lines = fsm.bundle(path, true)
   for file in (bundle and lines or ""):gmatch "[^\n]+" do
     local top = file:match "^[^/]*"
-    local of_luarocks = file == "lua" or file == "luarocks" or top == "lua_modules" or file:find "%.rockspec$"
+    local of_luarocks = file == "lua"
+      or file == "luarocks"
+      or top == "lua_modules"
+      or file:find "%.rockspec$"
     in_c[#in_c + 1] = file:match "^lua_modules/lib/lua/5%.4/(.*)%.so$"
     if not file:find "%.md$" and not of_luarocks then
       groups[top] = groups[top] or {}
@@ -155,8 +189,10 @@ function M.left_out(path)
   end
   table.sort(in_c)
   texts[1] = list[1] and table.concat(list, ", ") .. ": only Lua files and public/ are deployed"
-  texts[#texts + 1] = in_c[1] and table.concat(in_c, ", "):gsub("/", ".") .. ": modules in C are not deployed. " ..
-    "fsm.lua cannot use them. For api.lua, install them on every node"
+  texts[#texts + 1] = in_c[1]
+    and table.concat(in_c, ", "):gsub("/", ".")
+      .. ": modules in C are not deployed. "
+      .. "fsm.lua cannot use them. For api.lua, install them on every node"
   return texts[1] and table.concat(texts, "; ")
 end
 
@@ -173,7 +209,8 @@ function M.lines(files)
   return lines
 end
 
----Returns the names that api.lua and its modules spell out in a list `secrets = { ... }`. None of their code runs.
+---Returns the names that api.lua and its modules spell out in a list `secrets = { ... }`. None of
+---their code runs.
 ---@param bundle string
 ---@return string[]
 function M.listed_secrets(bundle)
@@ -181,7 +218,9 @@ function M.listed_secrets(bundle)
   for path in pairs(reached(files, "api.lua")) do
     local code = files[path]:gsub("%-%-%[(=*)%[.-%]%1%]", ""):gsub("%-%-[^\n]*", "")
     for list in code:gmatch "%f[%w_]secrets%s*=%s*(%b{})" do
-      for name in list:gmatch "[{,]%s*[\"'](%u[%u%d_]*)[\"']%s*%f[,}]" do found[name] = true end
+      for name in list:gmatch "[{,]%s*[\"'](%u[%u%d_]*)[\"']%s*%f[,}]" do
+        found[name] = true
+      end
     end
   end
   return names.of(found)
@@ -190,8 +229,10 @@ end
 ---Loads api.lua, with its start(config), and policy.lua, each in the VM that runs it on a node.
 ---@param bundle string
 ---@param config string      msgpack
----@param served? table     the names of the app's commands and queries, from machine:names(); nil: not known
----@param ports table        log(text), and optionally status(), members() and config(), which return msgpack
+---@param served? table the names of the app's commands and queries, from machine:names(); nil: not
+---  known
+---@param ports table log(text), and optionally status(), members() and config(), which return
+---  msgpack
 ---@param problem fun(file: string, why: string)  called for a file that does not load
 ---@return string[] secrets  the names of those that api.lua needs. It has got stand-ins for them
 function M.load_scripts(bundle, config, served, ports, problem)
@@ -200,7 +241,8 @@ function M.load_scripts(bundle, config, served, ports, problem)
     secrets[#secrets + 1] = what:match "^secret/(.*)"
     return ports[what] and ports[what](text)
   end
-  local fine, _, why = scripts.check_api(bundle, config, served and channel.pack(served) or "", node)
+  local fine, _, why =
+    scripts.check_api(bundle, config, served and channel.pack(served) or "", node)
   if not fine then problem("api.lua", why) end
   fine, _, why = scripts.check_policy(bundle)
   if not fine then problem("policy.lua", why) end

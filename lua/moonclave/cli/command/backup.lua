@@ -11,7 +11,9 @@ local UNIT_S = { s = 1, m = 60, h = 3600, d = 86400 }
 
 local function seconds_of(flag, text)
   local count, unit = text:match "^(%d%d?%d?%d?%d?%d?)([smhd])$"
-  if not count then flags.usage("--%s %s: give a number and a unit, as in 30s, 15m, 6h or 7d", flag, text) end
+  if not count then
+    flags.usage("--%s %s: give a number and a unit, as in 30s, 15m, 6h or 7d", flag, text)
+  end
   return tonumber(count) * UNIT_S[unit]
 end
 
@@ -20,8 +22,11 @@ local function check_follow(options)
   for _, flag in ipairs { "history", "tables", "verify" } do
     if options[flag] then flags.usage("--%s cannot be used with --follow", flag) end
   end
-  if options.consistency == "stale" then flags.usage "--consistency stale cannot be used with --follow" end
-  options.keep, options.every = seconds_of("keep", options.keep or "7d"), seconds_of("every", options.every or "6h")
+  if options.consistency == "stale" then
+    flags.usage "--consistency stale cannot be used with --follow"
+  end
+  options.keep, options.every =
+    seconds_of("keep", options.keep or "7d"), seconds_of("every", options.every or "6h")
 end
 
 return {
@@ -47,17 +52,33 @@ Exit code 70: the file is damaged.
   connects = true,
   arguments = { "FILE" },
   flags = {
-    { "consistency", "linearizable: everything acknowledged before is in it (the default); stale: what the node " ..
-      "has, even without a leader", value = "WORD", one_of = { "linearizable", "stale" }, default = "linearizable" },
+    {
+      "consistency",
+      "linearizable: everything acknowledged before is in it (the default); stale: what the node "
+        .. "has, even without a leader",
+      value = "WORD",
+      one_of = { "linearizable", "stale" },
+      default = "linearizable",
+    },
     { "follow", "keep writing to this archive", value = "DIR" },
     { "keep", "with --follow: how far back every moment is kept (7d)", value = "DURATION" },
     { "every", "with --follow: the longest time between snapshots (6h)", value = "DURATION" },
     files.VIA,
     { "history", "add an older state and the log since, for `moonclave inspect replay FILE`" },
     { "json", "print what is in it as JSON" },
-    { "tables", "with --verify: write the SQL tables of FILE to this SQLite database", value = "PATH" },
-    { "timeout", "how long the node may take to begin, and the command of --via to end (60)", value = "SECONDS",
-      min = 1, max = 86400, default = 60 },
+    {
+      "tables",
+      "with --verify: write the SQL tables of FILE to this SQLite database",
+      value = "PATH",
+    },
+    {
+      "timeout",
+      "how long the node may take to begin, and the command of --via to end (60)",
+      value = "SECONDS",
+      min = 1,
+      max = 86400,
+      default = 60,
+    },
     { "verify", "check an existing FILE; asks no node" },
   },
   check = function(options)
@@ -68,11 +89,22 @@ Exit code 70: the file is damaged.
     end
     if not path then flags.usage("FILE is missing: %s backup FILE", arg[0]) end
     if options.verify and files.is_archive(path) then
-      flags.usage("%s is an archive: check it with `%s restore --verify %s`", path, arg[0], path)
+      flags.usage(
+        "%s is an archive: check it with `%s restore --verify %s`",
+        path,
+        arg[0],
+        path
+      )
     end
-    if options.verify then return backups.verify(terminal.alone(options), path, options.tables) end
-    if options.tables then flags.usage "--tables goes with --verify: a backup always has the SQL tables" end
-    if program.folder(path) then flags.usage("%s is a folder: name a file, as in %s/kv.backup", path, path) end
+    if options.verify then
+      return backups.verify(terminal.alone(options), path, options.tables)
+    end
+    if options.tables then
+      flags.usage "--tables goes with --verify: a backup always has the SQL tables"
+    end
+    if program.folder(path) then
+      flags.usage("%s is a folder: name a file, as in %s/kv.backup", path, path)
+    end
     if path == "-" and tty.isatty(1) then
       flags.usage "stdout is a terminal: name a FILE, or send it somewhere"
     end
@@ -85,8 +117,16 @@ Exit code 70: the file is damaged.
     local path = options[1]
     local file <close> = backups.create(path)
     local node, past = backups.one_node(cluster), nil
-    local _ <close>, about, size = backups.fetch(node, { what = "backup", consistency = options.consistency,
-      timeout = options.timeout, tables = true, keep = function(bytes) file:write(bytes) end })
+    local _ <close>, about, size = backups.fetch(
+      node,
+      {
+        what = "backup",
+        consistency = options.consistency,
+        timeout = options.timeout,
+        tables = true,
+        keep = function(bytes) file:write(bytes) end,
+      }
+    )
     if options.history then
       past = history.fetch(node)
       local head = backups.history_head(past.bytes)
@@ -95,8 +135,12 @@ Exit code 70: the file is damaged.
       about.history, size = past:range(about.index), size + #head + #past.bytes
     end
     file:keep()
-    local text = ("%s: index %d, %s, %s"):format(path == "-" and "backup" or path, about.index, backups.items(about),
-      backups.bytes(size)) .. (past and "; history: " .. about.history or "")
+    local text = ("%s: index %d, %s, %s"):format(
+      path == "-" and "backup" or path,
+      about.index,
+      backups.items(about),
+      backups.bytes(size)
+    ) .. (past and "; history: " .. about.history or "")
     if path ~= "-" then return about, text end
     io.stderr:write(text, "\n") -- stdout is the file
   end,

@@ -29,14 +29,30 @@ bundled library. Exits with 1 if there are findings. A note is not a finding: th
 ]],
   arguments = { "APP" },
   flags = {
-    { "entries", "how many commands to replay (2000; 0: none)", value = "N", min = 0, max = 10000000,
-      default = 2000 },
-    { "seed", "the seed they are drawn from (1)", value = "S", min = 0, max = math.maxinteger, default = 1 },
+    {
+      "entries",
+      "how many commands to replay (2000; 0: none)",
+      value = "N",
+      min = 0,
+      max = 10000000,
+      default = 2000,
+    },
+    {
+      "seed",
+      "the seed they are drawn from (1)",
+      value = "S",
+      min = 0,
+      max = math.maxinteger,
+      default = 1,
+    },
     { "json", "one JSON object: {files, entries, findings}" },
   },
   run = function(options)
-    options.app = options[1] or require "moonclave.cli.shell.flags".usage(
-      "which app? `%s check APP`, a folder with an fsm.lua or a .lua file", arg[0])
+    options.app = options[1]
+      or require "moonclave.cli.shell.flags".usage(
+        "which app? `%s check APP`, a folder with an fsm.lua or a .lua file",
+        arg[0]
+      )
     return nil, nil, require "moonclave.cli.check.command".main(options)
   end,
 }

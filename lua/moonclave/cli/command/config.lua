@@ -4,29 +4,44 @@ local program = require "moonclave.program"
 
 local COLUMNS = { "name", "value", "default", "limits", "from", "" }
 local SOURCES = {
-  default = "the default", file = "from its config file", flag = "from its command line",
-  cluster = "set when the cluster was created", changed = "changed while running, until it is restarted",
+  default = "the default",
+  file = "from its config file",
+  flag = "from its command line",
+  cluster = "set when the cluster was created",
+  changed = "changed while running, until it is restarted",
 }
 
--- Formats a setting's value in its largest exact unit, or as a plain number if this program does not know the setting.
-local function shown(name, value) return value and (program.format(name, value) or tostring(value)) end
+-- Formats a setting's value in its largest exact unit, or as a plain number if this program does
+-- not know the setting.
+local function shown(name, value)
+  return value and (program.format(name, value) or tostring(value))
+end
 
 -- ---- the table ----
 
 local function row_of(name, setting)
-  return { name, shown(name, setting.value), shown(name, setting.default),
+  return {
+    name,
+    shown(name, setting.value),
+    shown(name, setting.default),
     shown(name, setting.min) .. ".." .. shown(name, setting.max),
-    setting.index and "index " .. setting.index or setting.source, setting.restart and "restart" or "" }
+    setting.index and "index " .. setting.index or setting.source,
+    setting.restart and "restart" or "",
+  }
 end
 
 local function aligned(rows)
   local widths, lines = {}, {}
   for _, row in ipairs(rows) do
-    for c, cell in ipairs(row) do widths[c] = math.max(widths[c] or 0, #cell) end
+    for c, cell in ipairs(row) do
+      widths[c] = math.max(widths[c] or 0, #cell)
+    end
   end
   for r, row in ipairs(rows) do
     local cells = {}
-    for c, cell in ipairs(row) do cells[c] = cell .. (" "):rep(widths[c] - #cell) end
+    for c, cell in ipairs(row) do
+      cells[c] = cell .. (" "):rep(widths[c] - #cell)
+    end
     lines[r] = table.concat(cells, "  "):gsub(" +$", "")
   end
   return table.concat(lines, "\n")
@@ -37,15 +52,24 @@ local function scope_text(answer, scope, changed)
   for _, name in ipairs(printer.sorted_keys(answer.settings)) do
     local setting = answer.settings[name]
     if setting.scope == scope then
-      if not changed or setting.value ~= setting.default then rows[#rows + 1] = row_of(name, setting) end
+      if not changed or setting.value ~= setting.default then
+        rows[#rows + 1] = row_of(name, setting)
+      end
       if setting.started_with then
-        ignored[#ignored + 1] = ("\n%s was started with %s = %s, which has no effect: the cluster's applies"):format(
-          answer.id, name, shown(name, setting.started_with))
+        ignored[#ignored + 1] = string.format(
+          "\n%s was started with %s = %s, which has no effect: the cluster's applies",
+          answer.id,
+          name,
+          shown(name, setting.started_with)
+        )
       end
     end
   end
-  local head = scope == "node" and ("\nsettings of %s"):format(answer.id) or
-    ("settings of the cluster, as %s has them at index %d"):format(answer.id, answer.applied_index)
+  local head = scope == "node" and ("\nsettings of %s"):format(answer.id)
+    or ("settings of the cluster, as %s has them at index %d"):format(
+      answer.id,
+      answer.applied_index
+    )
   if #rows == 1 then return head .. ": the defaults" end
   return head .. "\n" .. aligned(rows) .. table.concat(ignored)
 end
@@ -57,15 +81,26 @@ local function setting_text(answer, name, setting)
   local plain = value ~= tostring(setting.value) and setting.value .. " " or ""
   lines[1] = ("%s = %s (%s%s)"):format(name, value, plain, setting.unit)
   lines[2] = "  " .. setting.help
-  lines[3] = ("  from %s to %s; the default is %s"):format(shown(name, setting.min), shown(name, setting.max),
-    shown(name, setting.default))
-  lines[4] = ("  %s, %s"):format(setting.scope == "cluster" and "the cluster's" or "this node's own",
-    setting.index and "changed at index " .. setting.index or SOURCES[setting.source] or "from elsewhere")
+  lines[3] = ("  from %s to %s; the default is %s"):format(
+    shown(name, setting.min),
+    shown(name, setting.max),
+    shown(name, setting.default)
+  )
+  lines[4] = ("  %s, %s"):format(
+    setting.scope == "cluster" and "the cluster's" or "this node's own",
+    setting.index and "changed at index " .. setting.index
+      or SOURCES[setting.source]
+      or "from elsewhere"
+  )
   if setting.started_with then
-    lines[5] = ("  %s was started with %s, which has no effect: the cluster's applies"):format(answer.id,
-      shown(name, setting.started_with))
+    lines[5] = ("  %s was started with %s, which has no effect: the cluster's applies"):format(
+      answer.id,
+      shown(name, setting.started_with)
+    )
   end
-  if setting.restart then lines[#lines + 1] = "  changes only with a restart: " .. setting.restart end
+  if setting.restart then
+    lines[#lines + 1] = "  changes only with a restart: " .. setting.restart
+  end
   return table.concat(lines, "\n")
 end
 
@@ -91,7 +126,10 @@ local function check_set(options)
   for i = 2, #options do
     local name, text = options[i]:match "^([^=]+)=(.+)$"
     if not name then
-      flags.usage("set %s: must be NAME=VALUE, as in config set request_timeout_ms=2s", options[i])
+      flags.usage(
+        "set %s: must be NAME=VALUE, as in config set request_timeout_ms=2s",
+        options[i]
+      )
     end
     options[i] = { (name:gsub("-", "_")), text }
   end
@@ -99,15 +137,23 @@ end
 
 local function set(options, cluster)
   local changes, lines = {}, {}
-  for i = 2, #options do changes[options[i][1]] = options[i][2] end
+  for i = 2, #options do
+    changes[options[i][1]] = options[i][2]
+  end
   local answer = cluster:admin("config", changes)
   for i = 2, #options do
     local name, text = table.unpack(options[i])
     local value = program.setting(name, text)
-    lines[i - 1] = ("%s is %s %s"):format(name, value and program.format(name, value) or text, answer.index and
-      ("in the cluster, from index %d on"):format(answer.index) or
-      ("on %s until it is restarted; to keep it, add to its config file:\n  %s = %s"):format(answer.id, name,
-        value or ""))
+    lines[i - 1] = ("%s is %s %s"):format(
+      name,
+      value and program.format(name, value) or text,
+      answer.index and ("in the cluster, from index %d on"):format(answer.index)
+        or ("on %s until it is restarted; to keep it, add to its config file:\n  %s = %s"):format(
+          answer.id,
+          name,
+          value or ""
+        )
+    )
   end
   return answer, table.concat(lines, "\n")
 end
@@ -134,14 +180,23 @@ the flags of `start` accept the same.
   arguments = { "list|get|set", "NAME..." },
   flags = {
     { "changed", "list: only settings that differ from the default" },
-    { "timeout", "how long to wait (10)", value = "SECONDS", min = 1, max = 86400, default = 10 },
+    {
+      "timeout",
+      "how long to wait (10)",
+      value = "SECONDS",
+      min = 1,
+      max = 86400,
+      default = 10,
+    },
   },
   check = function(options)
     local action = options[1] or "list"
     if action ~= "list" and action ~= "get" and action ~= "set" then
       flags.usage('"%s" is not list, get or set: see `%s help config`', action, arg[0])
     end
-    if action == "list" and options[2] then flags.usage "list takes no names: `config get NAME` shows one" end
+    if action == "list" and options[2] then
+      flags.usage "list takes no names: `config get NAME` shows one"
+    end
     if action ~= "list" and not options[2] then
       flags.usage "name the settings: config get NAME ..., config set NAME=VALUE ..."
     end
@@ -151,7 +206,11 @@ the flags of `start` accept the same.
     if options[1] == "get" then return get(options, cluster) end
     if options[1] == "set" then return set(options, cluster) end
     local answer = cluster:call "config"
-    return answer, scope_text(answer, "cluster", options.changed) .. "\n" ..
-      scope_text(answer, "node", options.changed)
+    return answer,
+      scope_text(answer, "cluster", options.changed) .. "\n" .. scope_text(
+        answer,
+        "node",
+        options.changed
+      )
   end,
 }

@@ -1,9 +1,10 @@
--- Tries the new version on a copy of the state in this process, and shows what it would change. What the cluster would
--- refuse is not sent. If the user agrees, the new version goes to the leader.
+-- Tries the new version on a copy of the state in this process, and shows what it would change.
+-- What the cluster would refuse is not sent. If the user agrees, the new version goes to the
+-- leader.
 --
--- The request names the app that it replaces, the one it was tried on: if somebody else has deployed in the meantime,
--- the cluster refuses it. Deploying the same bundle twice does nothing, so requests can be retried, and repeating the
--- command reports an unknown outcome.
+-- The request names the app that it replaces, the one it was tried on: if somebody else has
+-- deployed in the meantime, the cluster refuses it. Deploying the same bundle twice does nothing,
+-- so requests can be retried, and repeating the command reports an unknown outcome.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
@@ -20,7 +21,8 @@ local PAUSE_S = 0.2
 
 -- ---- what the cluster runs ----
 
--- Is `hash` that of the new version? An app that did not load never counts as the same, so it can be deployed again.
+-- Is `hash` that of the new version? An app that did not load never counts as the same, so it can
+-- be deployed again.
 local function is_same(found, hash)
   found.report.replaces = hash
   found.report.same = hash == found.report.hash and (found.status.app.error or "") == ""
@@ -29,11 +31,24 @@ end
 
 local function begin_report(options, cluster)
   local contents, hash = fsm.files(options.bundle)
-  local report = { app = options[1], deployed = false, hash = ("%016x"):format(hash), problems = {}, warnings = {} }
+  local report = {
+    app = options[1],
+    deployed = false,
+    hash = ("%016x"):format(hash),
+    problems = {},
+    warnings = {},
+  }
   report.left_out = source.left_out(options[1])
-  local found = { report = report, bundle = options.bundle, contents = contents, status = cluster:ask_leader "status" }
+  local found = {
+    report = report,
+    bundle = options.bundle,
+    contents = contents,
+    status = cluster:ask_leader "status",
+  }
   local runs = (found.status.app or {}).hash or ""
-  if runs:find "^0*$" then fail("conflict", "the cluster has no app yet: its first one comes with the nodes' start") end
+  if runs:find "^0*$" then
+    fail("conflict", "the cluster has no app yet: its first one comes with the nodes' start")
+  end
   is_same(found, runs)
   return found
 end
@@ -58,12 +73,14 @@ end
 local function check_space(options, cluster, found, machine)
   local tables = not options.force and (machine:sql() or {}).tables
   local why = tables and space.check(cluster, tables, found.report.warnings, options.timeout)
-  if why then fail("disk_full", "nothing was sent: %s: free some space; --force sends it anyway", why) end
+  if why then
+    fail("disk_full", "nothing was sent: %s: free some space; --force sends it anyway", why)
+  end
 end
 
 local function dry_run(options, cluster, found)
-  local fetched, reader, about = pcall(backups.fetch, cluster,
-    { what = "fetching the state", timeout = options.timeout })
+  local fetched, reader, about =
+    pcall(backups.fetch, cluster, { what = "fetching the state", timeout = options.timeout })
   if not fetched then
     if type(reader) ~= "table" then error(reader, 0) end
     fail(reader.code, "the state cannot be fetched for the dry run: %s", reader.message)
@@ -82,8 +99,8 @@ local function dry_run(options, cluster, found)
   check_source(found)
 end
 
--- Checks the app without the state, and so without the cluster's budgets and config. Problems are only shown, except
--- that fsm.lua must load, and its tables must fit.
+-- Checks the app without the state, and so without the cluster's budgets and config. Problems are
+-- only shown, except that fsm.lua must load, and its tables must fit.
 local function check_without_state(options, cluster, found)
   local machine = fsm.new()
   local code, text = machine:restore_begin(found.bundle)
@@ -104,48 +121,79 @@ local function review(options, found)
   if options.json then print(require "moonclave.cli.printer".json(report)) end
   io.stdout:flush()
   if refused then
-    if report.traceback and not options.json then io.stderr:write(table.concat(report.traceback, "\n"), "\n") end
+    if report.traceback and not options.json then
+      io.stderr:write(table.concat(report.traceback, "\n"), "\n")
+    end
     fail("script_error", "the cluster would refuse this app, nothing was sent: %s", refused)
   elseif problem then
-    fail("script_error", "nothing was sent: %s: nodes that cannot load this file run without it; --force sends it " ..
-      "anyway", table.concat(report.problems, "\n"))
+    fail(
+      "script_error",
+      "nothing was sent: %s: nodes that cannot load this file run without it; --force sends it "
+        .. "anyway",
+      table.concat(report.problems, "\n")
+    )
   end
-  fail("script_error", "nothing was sent: every %s fails with the new version, %d of %d, and %d with the one that " ..
-    "runs: %s: does migrate give the state what the new code needs? --force sends it anyway", broken.name, broken.after,
-    broken.tried, broken.before, broken.error)
+  fail(
+    "script_error",
+    "nothing was sent: every %s fails with the new version, %d of %d, and %d with the one that "
+      .. "runs: %s: does migrate give the state what the new code needs? --force sends it anyway",
+    broken.name,
+    broken.after,
+    broken.tried,
+    broken.before,
+    broken.error
+  )
 end
 
 -- ---- to the cluster ----
 
--- A retry may succeed after these errors, and is harmless. The value is true if the deploy may have been done.
-local RETRYABLE = { timeout = true, commit_unknown = true, unavailable = false, not_leader = false,
-  shutting_down = false, overloaded = false, disk_full = false }
+-- A retry may succeed after these errors, and is harmless. The value is true if the deploy may have
+-- been done.
+local RETRYABLE = {
+  timeout = true,
+  commit_unknown = true,
+  unavailable = false,
+  not_leader = false,
+  shutting_down = false,
+  overloaded = false,
+  disk_full = false,
+}
 
 -- Raises why the app was not deployed, as far as that is known.
 local function explain(found, err, unsure)
   local text = err.message
   if err.code == "conflict" then
-    text = text .. ": nothing has changed; run `moonclave deploy` again to compare with the app that runs now"
+    text = text
+      .. ": nothing has changed; run `moonclave deploy` again to compare with the app that runs now"
   elseif unsure then
-    text = text .. ": the app may or may not be deployed: repeat the command, nothing is done twice"
+    text = text
+      .. ": the app may or may not be deployed: repeat the command, nothing is done twice"
   elseif err.code == "too_large" then
-    text = ("%s: the app has %d bytes, and the nodes take entries of entry_bytes_max (`moonclave config list`)"):format(
-      text, #found.bundle)
+    text = (
+      "%s: the app has %d bytes, and the nodes take entries of entry_bytes_max "
+      .. "(`moonclave config list`)"
+    ):format(text, #found.bundle)
   end
   fail(err.code, "%s", text)
 end
 
 -- Sends the app directly to the leader, so that a crash of the leader is noticed at once.
 local function send(options, cluster, found)
-  local body = { bundle = found.bundle, replaces = found.report.replaces, drop_data = options.drop_data }
+  local body =
+    { bundle = found.bundle, replaces = found.report.replaces, drop_data = options.drop_data }
   local deadline, unsure = channel.clock() + (options.timeout or 60), false
   while true do
     local _, address = cluster.client:leader()
-    local answer, err = cluster.client:admin("deploy", body,
-      { address = address, timeout = math.max(deadline - channel.clock(), 0.1) })
+    local answer, err = cluster.client:admin(
+      "deploy",
+      body,
+      { address = address, timeout = math.max(deadline - channel.clock(), 0.1) }
+    )
     if answer then return answer end
     unsure = unsure or RETRYABLE[err.code]
-    if RETRYABLE[err.code] == nil or channel.clock() + PAUSE_S >= deadline then explain(found, err, unsure) end
+    if RETRYABLE[err.code] == nil or channel.clock() + PAUSE_S >= deadline then
+      explain(found, err, unsure)
+    end
     cluster.sleep(PAUSE_S)
   end
 end
@@ -153,15 +201,22 @@ end
 -- Completes the report after the deploy. `answer.from` is nil if an earlier attempt had done it.
 local function describe_result(found, answer, unconfirmed)
   local report = found.report
-  report.deployed, report.index, report.unconfirmed = true, answer.index, unconfirmed[1] and unconfirmed
-  local rest = unconfirmed[1] and ("\nnot confirmed by %s: a node serves the new version when it has caught up"):format(
-    table.concat(unconfirmed, ", "))
+  report.deployed, report.index, report.unconfirmed =
+    true, answer.index, unconfirmed[1] and unconfirmed
+  local rest = unconfirmed[1]
+    and ("\nnot confirmed by %s: a node serves the new version when it has caught up"):format(
+      table.concat(unconfirmed, ", ")
+    )
   if answer.from then report.version = { from = answer.from, to = answer.to } end
   local version = report.version
-  return report, ("deployed at index %d: %s (app %s)"):format(answer.index,
-    not version and "an earlier attempt had done it" or
-    version.from == version.to and "version " .. version.to or ("version %d -> %d"):format(version.from, version.to),
-    report.hash) .. (rest or "")
+  return report,
+    ("deployed at index %d: %s (app %s)"):format(
+      answer.index,
+      not version and "an earlier attempt had done it"
+        or version.from == version.to and "version " .. version.to
+        or ("version %d -> %d"):format(version.from, version.to),
+      report.hash
+    ) .. (rest or "")
 end
 
 return {
@@ -200,28 +255,45 @@ timeout you can safely repeat the command: nothing is done twice.
   flags = {
     { "drop-data", "even if the new version drops rows or columns of SQL tables" },
     { "dry-run", "only show what would change" },
-    { "force", "even if api.lua or policy.lua does not load here, commands fail, or a disk is too small" },
+    {
+      "force",
+      "even if api.lua or policy.lua does not load here, commands fail, or a disk is too small",
+    },
     { "json", "print everything as one JSON object; needs --yes or --dry-run" },
-    { "no-dry-run", "do not fetch the state and try the app on it: for a state that is too large" },
+    {
+      "no-dry-run",
+      "do not fetch the state and try the app on it: for a state that is too large",
+    },
     { "yes", "do not ask for confirmation" },
   },
   check = function(options)
-    if not options[1] then flags.usage "which app? `moonclave deploy APP`, a folder with an fsm.lua or a .lua file" end
-    if options.dry_run and options.no_dry_run then flags.usage "--dry-run and --no-dry-run: give one of them" end
+    if not options[1] then
+      flags.usage "which app? `moonclave deploy APP`, a folder with an fsm.lua or a .lua file"
+    end
+    if options.dry_run and options.no_dry_run then
+      flags.usage "--dry-run and --no-dry-run: give one of them"
+    end
     if options.json and not options.yes and not options.dry_run then
       flags.usage "--json cannot ask for confirmation: add --yes or --dry-run"
     end
     local bundle, code, text = fsm.bundle(options[1])
     options.bundle = bundle
-    if bundle then code, text = fsm.verify(bundle) end
+    if bundle then
+      code, text = fsm.verify(bundle)
+    end
     if code ~= "ok" then fail(code, "%s", text) end
   end,
   run = function(options, cluster)
     local found = begin_report(options, cluster)
-    if not found.report.same and options.no_dry_run then check_without_state(options, cluster, found) end
-    if not found.report.same and not options.no_dry_run then dry_run(options, cluster, found) end
+    if not found.report.same and options.no_dry_run then
+      check_without_state(options, cluster, found)
+    end
+    if not found.report.same and not options.no_dry_run then
+      dry_run(options, cluster, found)
+    end
     if found.report.same then
-      local since = "the cluster runs this app already (app %s, since index %d): there is nothing to do"
+      local since =
+        "the cluster runs this app already (app %s, since index %d): there is nothing to do"
       local left_out = found.report.left_out and "\nleft out  " .. found.report.left_out or ""
       return found.report, since:format(found.report.hash, found.status.app.version) .. left_out
     end

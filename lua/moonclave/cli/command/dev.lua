@@ -12,11 +12,14 @@ local workers = require "moonclave.workers"
 
 local FLAGS = { { "no-open", "do not open the page in a browser" } }
 for _, row in ipairs(require "moonclave.cli.command.cluster".flags) do
-  if row[1] ~= "data" and row[1] ~= "log-level" and not row.hidden then table.insert(FLAGS, #FLAGS, row) end
+  if row[1] ~= "data" and row[1] ~= "log-level" and not row.hidden then
+    table.insert(FLAGS, #FLAGS, row)
+  end
 end
 
 -- Without a display, xdg-open would start a text browser.
-local OPEN = 'if [ -n "$BROWSER$DISPLAY$WAYLAND_DISPLAY" ]; then ${BROWSER:-xdg-open} %s >/dev/null 2>&1 & fi'
+local OPEN =
+  'if [ -n "$BROWSER$DISPLAY$WAYLAND_DISPLAY" ]; then ${BROWSER:-xdg-open} %s >/dev/null 2>&1 & fi'
 
 local dev = {}
 dev.__index = dev
@@ -25,18 +28,36 @@ dev.__index = dev
 function dev:loads()
   local fine, err = pcall(setup.read_app, self.options[1], self.options)
   if fine then return true end
-  self.show:problem("error", err.message:gsub("^the app .- is not valid: ", ""), (fsm.bundle(self.options[1])))
+  self.show:problem(
+    "error",
+    err.message:gsub("^the app .- is not valid: ", ""),
+    (fsm.bundle(self.options[1]))
+  )
   self.show:say("waiting", "a new cluster needs an app that loads")
 end
 
 function dev:welcome()
   local page = ("http://127.0.0.1:%d/ui/"):format(self.http_ports[1])
   local secret = credentials.secret_file and " --secret-file " .. credentials.secret_file
-  local token = secret and
-    ("\nThe page and curl need a token: %s token --name me --role admin%s"):format(arg[0], secret)
-  self.show:say("ready", page .. (token or "") .. "\nSave a file to reload. " .. (self.has_prompt and
-    'Type reset for a fresh state, or kill "n1" to try a failure.' or
-    ("For a prompt: %s repl 127.0.0.1:%d%s\nCtrl-C ends it."):format(arg[0], self.ports[1], secret or "")))
+  local token = secret
+    and ("\nThe page and curl need a token: %s token --name me --role admin%s"):format(
+      arg[0],
+      secret
+    )
+  self.show:say(
+    "ready",
+    page
+      .. (token or "")
+      .. "\nSave a file to reload. "
+      .. (
+        self.has_prompt and 'Type reset for a fresh state, or kill "n1" to try a failure.'
+        or ("For a prompt: %s repl 127.0.0.1:%d%s\nCtrl-C ends it."):format(
+          arg[0],
+          self.ports[1],
+          secret or ""
+        )
+      )
+  )
   if not self.options.no_open and not self.opened then os.execute(OPEN:format(page)) end
   self.opened = true
 end
@@ -45,9 +66,20 @@ end
 function dev:run_cluster()
   local folder <close> = setup.make_folder()
   local reload, show, addresses, held, restart_wanted = self.reload, self.show, {}, {}, false
-  local plan = { nodes = setup.plan_nodes(self.options, folder.path, self.ports, self.http_ports, self.has_prompt),
-    stop_s = 10, prompt = self.has_prompt }
-  for i, node in ipairs(plan.nodes) do addresses[i] = node.address end
+  local plan = {
+    nodes = setup.plan_nodes(
+      self.options,
+      folder.path,
+      self.ports,
+      self.http_ports,
+      self.has_prompt
+    ),
+    stop_s = 10,
+    prompt = self.has_prompt,
+  }
+  for i, node in ipairs(plan.nodes) do
+    addresses[i] = node.address
+  end
   reload.running, reload.refused = fsm.bundle(self.options[1]), false
   reload.saved = nil -- makes the reloader check this version, too
   function plan.ready() self:welcome() end
@@ -67,11 +99,16 @@ function dev:run_cluster()
   function plan.tick()
     show.out = plan.news or io.stdout
     reload:listen()
-    while held[1] and not reload.deploying do show_line(table.unpack(table.remove(held, 1))) end
+    while held[1] and not reload.deploying do
+      show_line(table.unpack(table.remove(held, 1)))
+    end
     if reload:is_saved() then reload:start(table.concat(addresses, ",")) end
     if show.closed then plan:stop() end
   end
-  show:say("starting", ("%s on %d node%s"):format(self.options[1], #addresses, addresses[2] and "s" or ""))
+  show:say(
+    "starting",
+    ("%s on %d node%s"):format(self.options[1], #addresses, addresses[2] and "s" or "")
+  )
   local status = children.run(plan)
   show.out = io.stdout
   reload:cancel()
@@ -95,7 +132,8 @@ commands, queries, timers, handlers and tasks. If the new version does not load,
   moonclave dev shop
   moonclave dev counter.lua --nodes 1 --no-open
 ]],
-  arguments = { "APP" }, needs = 1,
+  arguments = { "APP" },
+  needs = 1,
   flags = FLAGS,
   settings = true,
   run = function(options)
@@ -105,15 +143,24 @@ commands, queries, timers, handlers and tasks. If the new version does not load,
     setup.read_config(options)
     options.log_level = "debug" -- this level logs the failures of commands and queries
     local show = shows.new(options[1], io.stdout)
-    local self = setmetatable({ options = options, show = show, reload = reloads.new(options[1], show),
-      has_prompt = not options.no_repl and tty.isatty(0) and tty.isatty(1) }, dev)
+    local self = setmetatable(
+      {
+        options = options,
+        show = show,
+        reload = reloads.new(options[1], show),
+        has_prompt = not options.no_repl and tty.isatty(0) and tty.isatty(1),
+      },
+      dev
+    )
     while not (self.reload:is_saved() and self:loads()) do
       if workers.take_signal() or show.closed then return end
       cluster.sleep(0.05)
     end
     self.ports, self.http_ports = setup.choose_ports(options)
     local status
-    repeat status = self:run_cluster() until status
+    repeat
+      status = self:run_cluster()
+    until status
     return nil, nil, status
   end,
 }

@@ -2,8 +2,9 @@ local program = require "moonclave.program"
 
 local function quoted(text) return "'" .. text:gsub("'", "'\\''") .. "'" end
 
--- Puts entries before those that Lua 5.4 has now; an empty entry stands for its default path. Only 5.4 reads the
--- variable with the version in its name, and it then ignores the one without, which LuaJIT, Neovim and nginx read.
+-- Puts entries before those that Lua 5.4 has now; an empty entry stands for its default path. Only
+-- 5.4 reads the variable with the version in its name, and it then ignores the one without, which
+-- LuaJIT, Neovim and nginx read.
 local function list(name, entries)
   return ('export %s_5_4=%s";${%s_5_4:-${%s:-;}}"'):format(name, quoted(entries), name, name)
 end
@@ -12,8 +13,14 @@ end
 local function folder_of(module, paths, variable)
   local file = package.searchpath(module, paths)
   if not file then
-    error(("%s is not found: other Lua programs need the library as files, where `make install` and luarocks put "
-      .. "them, or in %s"):format(module, variable), 0)
+    error(
+      (
+        "%s is not found: other Lua programs need the library as files, "
+        .. "where `make install` and luarocks put "
+        .. "them, or in %s"
+      ):format(module, variable),
+      0
+    )
   end
   return program.path(file):match "^(.*)/[^/]*/[^/]*$"
 end
@@ -32,7 +39,11 @@ if Moonclave is not installed where Lua looks: in a source tree, or a tree of lu
     local lua = folder_of("moonclave.sim", package.path, "LUA_PATH")
     local compiled = folder_of("moonclave.simcore", package.cpath, "LUA_CPATH")
     local own = program.path():match "^(.*)/"
-    return nil, table.concat({ ("export PATH=%s:\"$PATH\""):format(quoted(own)),
-      list("LUA_PATH", lua .. "/?.lua;" .. lua .. "/?/init.lua"), list("LUA_CPATH", compiled .. "/?.so") }, "\n")
+    return nil,
+      table.concat({
+        ('export PATH=%s:"$PATH"'):format(quoted(own)),
+        list("LUA_PATH", lua .. "/?.lua;" .. lua .. "/?/init.lua"),
+        list("LUA_CPATH", compiled .. "/?.so"),
+      }, "\n")
   end,
 }

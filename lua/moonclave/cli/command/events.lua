@@ -3,30 +3,44 @@ local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 
 local WAIT_S, AGAIN_S = 20, 1
-local RETRYABLE = { unavailable = true, timeout = true, overloaded = true } -- a retry may succeed after these errors
+-- a retry may succeed after these errors
+local RETRYABLE = { unavailable = true, timeout = true, overloaded = true }
 
 -- Formats an event, as in "2026-11-26T05:20:11.123Z n1 leader leader=n2 role=follower term=4".
 local function line(event)
   local ms = event.time_ms or 0
-  local parts = { os.date("!%Y-%m-%dT%H:%M:%S", ms // 1000) .. (".%03dZ"):format(ms % 1000), event.node, event.type }
+  local parts = {
+    os.date("!%Y-%m-%dT%H:%M:%S", ms // 1000) .. (".%03dZ"):format(ms % 1000),
+    event.node,
+    event.type,
+  }
   for _, name in ipairs(printer.sorted_keys(event.data or {})) do
     local value = event.data[name]
-    parts[#parts + 1] = name .. "=" .. (type(value) == "string" and value or printer.json(value))
+    parts[#parts + 1] = name
+      .. "="
+      .. (type(value) == "string" and value or printer.json(value))
   end
   return table.concat(parts, " ")
 end
 
 local function print_answer(cursor, answer, options)
   if cursor.boot_id and answer.boot_id ~= cursor.boot_id then
-    io.stderr:write "moonclave: events: the node has restarted: the last events before that may be missing\n"
+    io.stderr:write(
+      "moonclave: events: the node has restarted: the last events before that "
+        .. "may be missing\n"
+    )
   elseif (answer.lost or 0) > 0 and (cursor.after or 0) > 0 then
-    io.stderr:write(("moonclave: events: %d are lost: the node keeps only the newest\n"):format(answer.lost))
+    io.stderr:write(
+      ("moonclave: events: %d are lost: the node keeps only the newest\n"):format(answer.lost)
+    )
   end
   cursor.boot_id, cursor.after = answer.boot_id, answer.next
   for _, event in ipairs(answer.events) do
     io.stdout:write(options.json and printer.json(event) or line(event), "\n")
   end
-  if not io.stdout:flush() then error({ code = "failed", message = "cannot write to stdout" }, 0) end
+  if not io.stdout:flush() then
+    error({ code = "failed", message = "cannot write to stdout" }, 0)
+  end
 end
 
 return {
@@ -54,14 +68,21 @@ divergence, timer_failed, worker_failed, disk_full, disk_recovered, denied, audi
     local known = table.concat(program.event_types(), " ") .. " "
     for name in (options.type or ""):gmatch "[^,]+" do
       if not known:find(name .. " ", 1, true) then
-        flags.usage('--type %s: there is no type "%s": `%s help events` lists them', options.type, name, arg[0])
+        flags.usage(
+          '--type %s: there is no type "%s": `%s help events` lists them',
+          options.type,
+          name,
+          arg[0]
+        )
       end
     end
   end,
   run = function(options, cluster)
-    local cursor, reached, warned = { types = options.type, after = not options.new and 0 or nil }, false, false
+    local cursor, reached, warned =
+      { types = options.type, after = not options.new and 0 or nil }, false, false
     while true do
-      -- For --new, the first request does not wait: its answer tells the number of the newest event.
+      -- For --new, the first request does not wait: its answer tells the number of the newest
+      -- event.
       cursor.wait_ms = (options.once or not cursor.after) and 0 or WAIT_S * 1000
       local answer, err = cluster.client:call("events", { cursor }, cluster:where(WAIT_S + 5))
       if answer then
@@ -71,7 +92,9 @@ divergence, timer_failed, worker_failed, disk_full, disk_recovered, denied, audi
       elseif not reached or options.once or not RETRYABLE[err.code] then
         error(err, 0)
       else
-        if not warned then io.stderr:write("moonclave: events: ", err.message, ": retrying\n") end
+        if not warned then
+          io.stderr:write("moonclave: events: ", err.message, ": retrying\n")
+        end
         warned = true
         cluster.sleep(AGAIN_S)
       end

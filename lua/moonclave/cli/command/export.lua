@@ -9,7 +9,9 @@ local rows = require "moonclave.cli.export.rows"
 local tty = require "moonclave.tty"
 local writer = require "moonclave.cli.export.writer"
 
-local function plural(count, one, many) return ("%d %s"):format(count, count == 1 and one or many) end
+local function plural(count, one, many)
+  return ("%d %s"):format(count, count == 1 and one or many)
+end
 
 -- Returns the sorted names of the SQL tables that are to be exported.
 local function sql_tables(node, keys)
@@ -43,19 +45,37 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
   arguments = { "FILE" },
   flags = {
     { "table", "only this table: items, or dbs[1].keys", value = "PATH" },
-    { "consistency", "linearizable: everything acknowledged before is in it (the default); stale: what the node " ..
-      "has, even without a leader", value = "WORD", one_of = { "linearizable", "stale" }, default = "linearizable" },
+    {
+      "consistency",
+      "linearizable: everything acknowledged before is in it (the default); stale: what the node "
+        .. "has, even without a leader",
+      value = "WORD",
+      one_of = { "linearizable", "stale" },
+      default = "linearizable",
+    },
     { "json", "print the summary as JSON; needs a FILE" },
-    { "timeout", "how long the node may take to begin (60)", value = "SECONDS", min = 1, max = 86400, default = 60 },
-    redis.MODE, redis.DB,
+    {
+      "timeout",
+      "how long the node may take to begin (60)",
+      value = "SECONDS",
+      min = 1,
+      max = 86400,
+      default = 60,
+    },
+    redis.MODE,
+    redis.DB,
     { "yes", "for a Redis: do not ask before --mode replace deletes keys" },
   },
   check = function(options)
     if redis.check(options) then return end
     local path = options[1] or "-"
     options.keys = parse_path(options.table)
-    if program.folder(path) then flags.usage("%s is a folder: name a file, as in %s/state.jsonl", path, path) end
-    if path == "-" and options.json then flags.usage "--json needs a FILE, because the lines would go to stdout" end
+    if program.folder(path) then
+      flags.usage("%s is a folder: name a file, as in %s/state.jsonl", path, path)
+    end
+    if path == "-" and options.json then
+      flags.usage "--json needs a FILE, because the lines would go to stdout"
+    end
   end,
   run = function(options, cluster)
     if options.redis then return redis.run(options, cluster, false) end
@@ -69,35 +89,70 @@ two. That needs the role `admin`. `moonclave help migrating` describes the move.
     end
     local feed, counts = writer.new(options.keys, write)
     local node = backups.one_node(cluster)
-    if path == "-" and tty.isatty(1) then node = setmetatable({ wait_text = function() end }, { __index = node }) end
+    if path == "-" and tty.isatty(1) then
+      node = setmetatable({ wait_text = function() end }, { __index = node })
+    end
     local names = sql_tables(node, options.keys)
     local tables <close> = rows.new(path)
-    local _ <close>, about = backups.fetch(node, { what = "export", consistency = options.consistency,
-      timeout = options.timeout, stream = feed, tables = names[1] ~= nil,
-      rows = function(bytes) tables:feed(bytes) end,
-      begin = function(index) first_line = printer.json { export = { index = index } } .. "\n" end })
+    local _ <close>, about = backups.fetch(
+      node,
+      {
+        what = "export",
+        consistency = options.consistency,
+        timeout = options.timeout,
+        stream = feed,
+        tables = names[1] ~= nil,
+        rows = function(bytes) tables:feed(bytes) end,
+        begin = function(index)
+          first_line = printer.json { export = { index = index } } .. "\n"
+        end,
+      }
+    )
     feed(nil)
     if table.concat(sql_tables(node, options.keys), " ") ~= table.concat(names, " ") then
-      fail("conflict", "a deploy has added or dropped SQL tables during the export: repeat the command")
+      fail(
+        "conflict",
+        "a deploy has added or dropped SQL tables during the export: repeat the command"
+      )
     end
     counts.rows = names[1] and 0
-    for _, name in ipairs(names) do counts.rows = counts.rows + tables:write(name, write) end
+    for _, name in ipairs(names) do
+      counts.rows = counts.rows + tables:write(name, write)
+    end
     if options.table and counts.value == 0 and not names[1] then
-      fail("not_found", "the state has no %s: `state` at the prompt shows what it has", printer.path(options.keys))
+      fail(
+        "not_found",
+        "the state has no %s: `state` at the prompt shows what it has",
+        printer.path(options.keys)
+      )
     end
     local timers, modules, top = counts.timers, counts.module_timers, options.keys[1]
-    if top then timers, modules = modules[top] or 0, { [top] = modules[top] } end
+    if top then
+      timers, modules = modules[top] or 0, { [top] = modules[top] }
+    end
     local lacking = timers > 0 and { timers = timers, modules = next(modules) and modules }
     write(printer.json { ["end"] = lacking or true } .. "\n")
     file:keep()
-    local text = ("%s: index %d, %s, %s, %s%s"):format(path == "-" and "export" or path, about.index,
-      plural(counts.value, "value", "values"), plural(counts.expires, "expiry", "expiries"),
-      counts.rows and plural(counts.rows, "row", "rows") .. ", " or "", backups.bytes(size))
+    local text = ("%s: index %d, %s, %s, %s%s"):format(
+      path == "-" and "export" or path,
+      about.index,
+      plural(counts.value, "value", "values"),
+      plural(counts.expires, "expiry", "expiries"),
+      counts.rows and plural(counts.rows, "row", "rows") .. ", " or "",
+      backups.bytes(size)
+    )
     if lacking then
       text = ("%s; not exported: %s"):format(text, plural(timers, "timer", "timers"))
     end
     if path == "-" then return cluster:print(text) end
-    return { index = about.index, values = counts.value, expiries = counts.expires, timers = counts.timers,
-      rows = counts.rows, bytes = size }, text
+    return {
+      index = about.index,
+      values = counts.value,
+      expiries = counts.expires,
+      timers = counts.timers,
+      rows = counts.rows,
+      bytes = size,
+    },
+      text
   end,
 }

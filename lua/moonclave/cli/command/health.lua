@@ -8,10 +8,13 @@ local function ask(cluster, address)
   return cluster.client:call("health", nil, { address = address, timeout = ANSWER_S })
 end
 
--- Is this problem listed already? Without `code`, this looks for any problem that makes the server unusable.
+-- Is this problem listed already? Without `code`, this looks for any problem that makes the server
+-- unusable.
 local function is_listed(report, code, id)
   for _, problem in ipairs(report.problems) do
-    if problem.id == id and (problem.code == code or not code and problem.disables) then return true end
+    if problem.id == id and (problem.code == code or not code and problem.disables) then
+      return true
+    end
   end
 end
 
@@ -24,10 +27,19 @@ local function add(report, problem)
 end
 
 local function add_silent(report, code, id, disables, text, err)
-  add(report, { code = code, id = id, disables = disables, text = text .. " (" .. err.message:sub(1, 100) .. ")" })
+  add(
+    report,
+    {
+      code = code,
+      id = id,
+      disables = disables,
+      text = text .. " (" .. err.message:sub(1, 100) .. ")",
+    }
+  )
 end
 
--- Asks the leader through the node that answers, for a user who reaches only that one, as through a tunnel.
+-- Asks the leader through the node that answers, for a user who reaches only that one, as through a
+-- tunnel.
 local function ask_through_node(cluster)
   local overview = cluster.client:call("cluster/overview", nil, cluster:where(ANSWER_S))
   return overview and type(overview.leader) == "table" and overview.leader.health
@@ -40,7 +52,14 @@ local function ask_leader(cluster, report)
     local other, err = ask(cluster, report.leader_address)
     other = other or ask_through_node(cluster)
     if not other then
-      add_silent(report, "leader_silent", report.leader, false, "leads, but cannot be reached from here", err)
+      add_silent(
+        report,
+        "leader_silent",
+        report.leader,
+        false,
+        "leads, but cannot be reached from here",
+        err
+      )
       break
     end
     report = other
@@ -48,7 +67,8 @@ local function ask_leader(cluster, report)
   return report
 end
 
--- Asks the other members about their problems. Returns a list of { id, result, err } that includes the given report.
+-- Asks the other members about their problems. Returns a list of { id, result, err } that includes
+-- the given report.
 local function ask_members(cluster, report)
   local ids, addresses = {}, {}
   for _, server in ipairs(report.servers) do
@@ -63,24 +83,42 @@ local function ask_members(cluster, report)
   return answers
 end
 
--- If the leader hears a member that cannot be reached from here, the fault is on this side: a tunnel, or a resolver.
+-- If the leader hears a member that cannot be reached from here, the fault is on this side: a
+-- tunnel, or a resolver.
 local function add_answers(report, answers)
   local unasked = {}
   for _, answer in ipairs(answers) do
-    for _, problem in ipairs(answer.id ~= report.id and answer.result and answer.result.problems or {}) do
+    for _, problem in
+      ipairs(answer.id ~= report.id and answer.result and answer.result.problems or {})
+    do
       if problem.id == answer.id or problem.id == "" then add(report, problem) end
     end
     if not answer.result and not is_listed(report, nil, answer.id) then
       if report.leads then
         unasked[#unasked + 1] = answer.id
       else
-        add_silent(report, "no_answer", answer.id, true, "cannot be reached from here", answer.err)
+        add_silent(
+          report,
+          "no_answer",
+          answer.id,
+          true,
+          "cannot be reached from here",
+          answer.err
+        )
       end
     end
   end
   if not unasked[1] then return end
-  add(report, { code = "unasked", id = "", note = true,
-    text = table.concat(unasked, ", ") .. " cannot be reached from here, so this is the leader's view" })
+  add(
+    report,
+    {
+      code = "unasked",
+      id = "",
+      note = true,
+      text = table.concat(unasked, ", ")
+        .. " cannot be reached from here, so this is the leader's view",
+    }
+  )
 end
 
 return {
@@ -105,12 +143,17 @@ state is wrong or disputed, the leader has stopped applying, no voter is healthy
     local first = cluster:call "health"
     local answers = ask_members(cluster, first)
     -- The leader is asked last: by then it has noticed a member that hangs.
-    local report = ask_leader(cluster, cluster.client:call("health", nil, cluster:where(ANSWER_S)) or first)
+    local report =
+      ask_leader(cluster, cluster.client:call("health", nil, cluster:where(ANSWER_S)) or first)
     add_answers(report, answers)
     report = program.judge(report)
     local lines = { report.text }
     for i, problem in ipairs(#report.problems > 1 and report.problems or {}) do
-      lines[i + 1] = ("  %s%s%s"):format(problem.id, problem.id ~= "" and " " or "", problem.text)
+      lines[i + 1] = ("  %s%s%s"):format(
+        problem.id,
+        problem.id ~= "" and " " or "",
+        problem.text
+      )
     end
     lines[#lines + 1] = view.keys(report)
     return report, table.concat(lines, "\n"), STATUS[report.state]

@@ -4,12 +4,17 @@ local tty = require "moonclave.tty"
 
 local WIDTH_MAX = 100
 
--- Text that is longer than the screen goes to the pager. Returns the text that is still to be printed.
+-- Text that is longer than the screen goes to the pager. Returns the text that is still to be
+-- printed.
 local function paged(text)
   local pager = os.getenv "PAGER" or "less"
   local _, lines = text:gsub("\n", "")
-  if not tty.isatty(0) or not tty.isatty(1) or lines < select(2, tty.size()) then return text end
-  if pager == "" or not os.execute(("command -v %s >/dev/null"):format(pager:match "%S*")) then return text end
+  if not tty.isatty(0) or not tty.isatty(1) or lines < select(2, tty.size()) then
+    return text
+  end
+  if pager == "" or not os.execute(("command -v %s >/dev/null"):format(pager:match "%S*")) then
+    return text
+  end
   local pipe <close> = assert(io.popen('LESS="${LESS-FX} -R" ' .. pager, "w"))
   pipe:write(text, "\n")
 end
@@ -17,17 +22,28 @@ end
 -- Returns a topic, a section, or the result of a search; nil if nothing is found.
 local function from_guide(words)
   local guide, text = require "moonclave.cli.docs.guide", require "moonclave.cli.docs.text"
-  local width = math.min(tty.isatty(1) and tty.size() or tonumber(os.getenv "COLUMNS" or "") or WIDTH_MAX, WIDTH_MAX)
+  local width = math.min(
+    tty.isatty(1) and tty.size() or tonumber(os.getenv "COLUMNS" or "") or WIDTH_MAX,
+    WIDTH_MAX
+  )
   local colours = tty.isatty(1) and (os.getenv "NO_COLOR" or "") == ""
-  if words == "guide" then return help.topics(width) .. "\n\n" .. text.render(guide.questions(), width, colours) end
+  if words == "guide" then
+    return help.topics(width) .. "\n\n" .. text.render(guide.questions(), width, colours)
+  end
   local blocks = guide.blocks(words)
   if blocks then return text.render(blocks, width, colours) end
-  return help.search(words, width, colours, function(name) return arg[0] .. " help " .. name end)
+  return help.search(
+    words,
+    width,
+    colours,
+    function(name) return arg[0] .. " help " .. name end
+  )
 end
 
 return {
   summary = "show the help of a command, or read and search the guide",
-  usage = "[COMMAND | settings | TOPIC | WORD...] [--man] [--completion bash|zsh] [--commands] [--topics]",
+  usage = "[COMMAND | settings | TOPIC | WORD...] [--man] [--completion bash|zsh] "
+    .. "[--commands] [--topics]",
   help = [[
 Explains a command and its flags, or shows a topic of the guide. TOPIC/SECTION is one section. guide/TOPIC is the topic
 even if a command has the same name. Other words are searched for in the guide, its reference and the help of the
@@ -48,28 +64,42 @@ Also prints manual pages and completion scripts, for systems where they are not 
   arguments = { "TOPIC", "WORD..." },
   flags = {
     { "man", "as a manual page, in man(7)" },
-    { "completion", "a completion script for bash or zsh", value = "SHELL", one_of = { "bash", "zsh" } },
+    {
+      "completion",
+      "a completion script for bash or zsh",
+      value = "SHELL",
+      one_of = { "bash", "zsh" },
+    },
     { "commands", "only the names of the commands and groups, one per line" },
     { "topics", "only the names of the guide's topics, one per line" },
   },
   run = function(options)
-    if options.completion then return nil, require "moonclave.cli.shell.completion".script(options.completion) end
+    if options.completion then
+      return nil, require "moonclave.cli.shell.completion".script(options.completion)
+    end
     if options.commands then return nil, table.concat(commands.names(), "\n") end
     if options.topics then return nil, table.concat(help.topic_names(), "\n") end
     local manual = options.man and require "moonclave.cli.shell.manual"
     if not options[1] then return nil, manual and manual.page() or help.overview() end
     local words = table.concat(options, " ")
-    if words == "settings" then return nil, manual and manual.settings() or paged(help.settings()) end
+    if words == "settings" then
+      return nil, manual and manual.settings() or paged(help.settings())
+    end
     local name = commands.load(words) and words or commands.full_name(words)
     if name then return nil, manual and manual.page(name) or help.command(name) end
     local text = (manual and manual.topic or from_guide)(words)
     if text then return nil, manual and text or paged(text) end
     local nearest = require "moonclave.program".nearest
-    local meant = nearest(words, commands.names()) or nearest(words, { "settings", table.unpack(help.topic_names()) })
+    local meant = nearest(words, commands.names())
+      or nearest(words, { "settings", table.unpack(help.topic_names()) })
     local group = options[2] and (commands.load(options[1]) or {}).subcommands and options[1]
-    if group then meant = commands.suggest(options[2], group) end -- the group's name makes all its commands seem near
-    require "moonclave.cli.shell.flags".usage('there is no command or topic "%s": %s', words:sub(1, 64),
-      meant and ("did you mean %s?"):format(meant) or
-      ("`%s help%s` lists them"):format(arg[0], group and " " .. group or ""))
+    -- the group's name makes all its commands seem near
+    if group then meant = commands.suggest(options[2], group) end
+    require "moonclave.cli.shell.flags".usage(
+      'there is no command or topic "%s": %s',
+      words:sub(1, 64),
+      meant and ("did you mean %s?"):format(meant)
+        or ("`%s help%s` lists them"):format(arg[0], group and " " .. group or "")
+    )
   end,
 }

@@ -1,5 +1,6 @@
--- Checks the whole file before anything is sent or asked, and keeps its writes in a temporary file meanwhile. Then
--- sends them in batches, one after the other. Each batch is a command with an idempotency key.
+-- Checks the whole file before anything is sent or asked, and keeps its writes in a temporary file
+-- meanwhile. Then sends them in batches, one after the other. Each batch is a command with an
+-- idempotency key.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local errors = require "moonclave.client.errors"
@@ -12,17 +13,19 @@ local redis = require "moonclave.cli.redis.copy"
 local tty = require "moonclave.tty"
 local workers = require "moonclave.workers"
 
-local BATCH_BYTES = 65536      -- a batch takes some milliseconds to apply
+local BATCH_BYTES = 65536 -- a batch takes some milliseconds to apply
 local LINE_BYTES_MAX = 1 << 27 -- no longer line can fit into a command
-local COMMAND_BYTES = 32       -- what a command has besides its writes
+local COMMAND_BYTES = 32 -- what a command has besides its writes
 local TABLES_SHOWN = 10
-local RECORD = "<jI4s4"        -- a line in the temporary file: its number, the number of its writes, and their bytes
+-- a line in the temporary file: its number, the number of its writes, and their bytes
+local RECORD = "<jI4s4"
 
 -- After these errors the batch was not done, and a smaller one may succeed.
 local DIVISIBLE = { too_large = true, command_failed = true, state_full = true }
 
 local function spooled(done, why)
-  return done or fail("io_error", "a temporary file cannot be written, and nothing was imported: %s", why)
+  return done
+    or fail("io_error", "a temporary file cannot be written, and nothing was imported: %s", why)
 end
 
 -- ---- checking ----
@@ -34,7 +37,8 @@ local function is_within(path, keys)
   return true
 end
 
--- Returns how many timers an export lacks, by its last line: all, or those of the module whose table is `top`.
+-- Returns how many timers an export lacks, by its last line: all, or those of the module whose
+-- table is `top`.
 local function lost_timers(ending, top)
   if type(ending) ~= "table" then return nil end
   if not top then return ending.timers end
@@ -42,7 +46,9 @@ local function lost_timers(ending, top)
 end
 
 local function end_batch(plan)
-  if plan.batch[1] then spooled(plan.spool:write(string.pack("<s4", table.concat(plan.batch)))) end
+  if plan.batch[1] then
+    spooled(plan.spool:write(string.pack("<s4", table.concat(plan.batch))))
+  end
   plan.batch, plan.batch_bytes = {}, 0
 end
 
@@ -51,7 +57,9 @@ local function add_line(plan, text)
   if not text:find "%S" then return end
   local line, writes, count = reader.read(text, plan.keys)
   if not writes then
-    if line.export and plan.is_open then error("an export begins before the previous one has ended", 0) end
+    if line.export and plan.is_open then
+      error("an export begins before the previous one has ended", 0)
+    end
     plan.is_open = line.export ~= nil
     plan.timers = lost_timers(line["end"], plan.keys[1]) or plan.timers
     return
@@ -60,17 +68,29 @@ local function add_line(plan, text)
   if plan.number < plan.from or not is_within(path, plan.keys) then return end
   if line.row then reader.check_columns(line, plan.sql_tables) end
   if #writes + COMMAND_BYTES > plan.bytes_max then
-    error(("it takes %d bytes, which is more than a command may have: raise entry_bytes_max (%d) on all nodes"):format(
-      #writes + COMMAND_BYTES, plan.bytes_max), 0)
+    error(
+      (
+        "it takes %d bytes, which is more than a command may have: "
+        .. "raise entry_bytes_max (%d) on all nodes"
+      ):format(#writes + COMMAND_BYTES, plan.bytes_max),
+      0
+    )
   end
-  local begins_table = plan.lines == 0 and type(line.value) == "table" and next(line.value) == nil
+  local begins_table = plan.lines == 0
+    and type(line.value) == "table"
+    and next(line.value) == nil
   if begins_table or (#path == 1 or #path == #plan.keys) and line.value ~= nil then
-    if #plan.tables < TABLES_SHOWN then table.insert(plan.tables, path) else plan.not_shown = plan.not_shown + 1 end
+    if #plan.tables < TABLES_SHOWN then
+      table.insert(plan.tables, path)
+    else
+      plan.not_shown = plan.not_shown + 1
+    end
   end
   if expires and expires <= plan.now_ms then
     plan.expired, plan.first_expired = plan.expired + 1, plan.first_expired or plan.number
   end
-  plan.lines, plan.bytes, plan.batch_bytes = plan.lines + 1, plan.bytes + #writes, plan.batch_bytes + #writes
+  plan.lines, plan.bytes, plan.batch_bytes =
+    plan.lines + 1, plan.bytes + #writes, plan.batch_bytes + #writes
   plan.batch[#plan.batch + 1] = RECORD:pack(plan.number, count, writes)
   if plan.batch_bytes >= BATCH_BYTES then end_batch(plan) end
 end
@@ -81,19 +101,27 @@ local function read_file(plan, cluster, path)
     local at, last = 1, bytes:find("\n", 1, true)
     while last do
       local text = bytes:sub(at, last - 1)
-      if begun[1] then text, begun, begun_bytes = table.concat(begun) .. text, {}, 0 end
+      if begun[1] then
+        text, begun, begun_bytes = table.concat(begun) .. text, {}, 0
+      end
       add_line(plan, text)
       at, last, plan.number = last + 1, bytes:find("\n", last + 1, true), plan.number + 1
     end
     begun[#begun + 1], begun_bytes = bytes:sub(at), begun_bytes + #bytes - at + 1
-    if begun_bytes > LINE_BYTES_MAX then error("it is too long: write each record on a line of its own", 0) end
+    if begun_bytes > LINE_BYTES_MAX then
+      error("it is too long: write each record on a line of its own", 0)
+    end
   end
   backups.each_piece(cluster, "checking", path, function(bytes)
     local fine, why = pcall(add_lines, bytes or "\n")
     if type(why) == "table" then error(why, 0) end
-    if not fine then return nil, "bad_request", ("line %d: %s. Nothing was imported"):format(plan.number, why) end
+    if not fine then
+      return nil, "bad_request", ("line %d: %s. Nothing was imported"):format(plan.number, why)
+    end
     if bytes or not plan.is_open then return true end
-    return nil, "bad_request", 'the export is cut short: its last line, {"end":true}, is missing. Nothing was imported'
+    return nil,
+      "bad_request",
+      'the export is cut short: its last line, {"end":true}, is missing. Nothing was imported'
   end)
   end_batch(plan)
   spooled(plan.spool:flush())
@@ -103,48 +131,79 @@ local function print_what_is_replaced(plan, cluster)
   for _, path in ipairs(plan.tables) do
     local page = cluster.client:call("state/page", { path = path, limit = 1 })
     if page and page.count > 0 then
-      cluster:print(("replaces: %s, which has %d key%s"):format(printer.path { "state", table.unpack(path) },
-        page.count, page.count == 1 and "" or "s"))
+      cluster:print(
+        ("replaces: %s, which has %d key%s"):format(
+          printer.path { "state", table.unpack(path) },
+          page.count,
+          page.count == 1 and "" or "s"
+        )
+      )
     end
   end
-  if plan.not_shown > 0 then cluster:print(("may replace: %d more at the top of the state"):format(plan.not_shown)) end
+  if plan.not_shown > 0 then
+    cluster:print(("may replace: %d more at the top of the state"):format(plan.not_shown))
+  end
   if plan.expired == 0 then return end
-  cluster:print(("deletes: %d key%s whose expiry has passed, first in line %d. Expiries are in milliseconds since 1970")
-    :format(plan.expired, plan.expired == 1 and "" or "s", plan.first_expired))
+  cluster:print(
+    (
+      "deletes: %d key%s whose expiry has passed, first in line %d. "
+      .. "Expiries are in milliseconds since 1970"
+    ):format(plan.expired, plan.expired == 1 and "" or "s", plan.first_expired)
+  )
 end
 
 -- ---- sending ----
 
--- Raises an error that says which lines are imported. `first` is the first line that is not known to be. If the lines
--- from there to `unsure` may have been imported, that is given.
+-- Raises an error that says which lines are imported. `first` is the first line that is not known
+-- to be. If the lines from there to `unsure` may have been imported, that is given.
 local function stop(job, code, why, first, unsure)
   local done = job.sent > 0 and ("The lines before line %d are imported"):format(first)
   if unsure then
     done = ("%s %d to %d may or may not be imported, all or none. No later line is"):format(
-      done and done .. ". Lines" or "Lines", first, unsure)
+      done and done .. ". Lines" or "Lines",
+      first,
+      unsure
+    )
   elseif done then
     done = done .. ", and no others"
   end
-  fail(code, "%s. %s", why, done and ("%s. To go on, add --from %d"):format(done, first) or "Nothing was imported")
+  fail(
+    code,
+    "%s. %s",
+    why,
+    done and ("%s. To go on, add --from %d"):format(done, first) or "Nothing was imported"
+  )
 end
 
--- Sends the lines from `first` to `last` of a batch. If they are refused, sends each half, down to the line at fault.
+-- Sends the lines from `first` to `last` of a batch. If they are refused, sends each half, down to
+-- the line at fault.
 local function send(job, batch, first, last)
-  if workers.take_signal() then stop(job, "unavailable", "interrupted", batch.numbers[first]) end
+  if workers.take_signal() then
+    stop(job, "unavailable", "interrupted", batch.numbers[first])
+  end
   local count = 0
-  for i = first, last do count = count + batch.counts[i] end
+  for i = first, last do
+    count = count + batch.counts[i]
+  end
   local writes = table.concat(batch.writes, "", first, last)
   job.commands = job.commands + 1
-  local _, err = job.client:call("state/import", { string.pack(">BI4", 0xdd, count) .. writes,
-    { key = job.tag .. job.commands } }, { again = true, timeout = job.timeout })
+  local _, err = job.client:call(
+    "state/import",
+    { string.pack(">BI4", 0xdd, count) .. writes, { key = job.tag .. job.commands } },
+    { again = true, timeout = job.timeout }
+  )
   if not err then
     job.sent = job.sent + #writes
     return job.progress(job.sent)
   end
   local number = batch.numbers[first]
-  if errors.meaning(err) == "unknown" then stop(job, err.code, err.message, number, batch.numbers[last]) end
+  if errors.meaning(err) == "unknown" then
+    stop(job, err.code, err.message, number, batch.numbers[last])
+  end
   if not DIVISIBLE[err.code] then stop(job, err.code, err.message, number) end
-  if first == last then stop(job, err.code, ("%s: line %d: %s"):format(job.name, number, err.message), number) end
+  if first == last then
+    stop(job, err.code, ("%s: line %d: %s"):format(job.name, number, err.message), number)
+  end
   send(job, batch, first, (first + last) // 2)
   send(job, batch, (first + last) // 2 + 1, last)
 end
@@ -187,16 +246,33 @@ names each key that was not copied or differs, and then exits with 1. REDISCLI_A
 This needs the role `admin`.
 ]],
   connects = true,
-  arguments = { "FILE" }, needs = 1,
+  arguments = { "FILE" },
+  needs = 1,
   flags = {
     { "table", "only the lines of this table: items, or dbs[1].keys", value = "PATH" },
-    { "from", "begin at this line, to go on with an import that has stopped", value = "LINE", min = 1,
-      max = math.maxinteger, default = 1 },
-    { "without-timers", "import a state or a module's table although its pending timers are lost" },
-    redis.MODE, redis.DB,
+    {
+      "from",
+      "begin at this line, to go on with an import that has stopped",
+      value = "LINE",
+      min = 1,
+      max = math.maxinteger,
+      default = 1,
+    },
+    {
+      "without-timers",
+      "import a state or a module's table although its pending timers are lost",
+    },
+    redis.MODE,
+    redis.DB,
     { "json", "print the answer as JSON; needs --yes" },
-    { "timeout", "give up after this long without an answer (60)", value = "SECONDS", min = 1, max = 150,
-      default = 60 },
+    {
+      "timeout",
+      "give up after this long without an answer (60)",
+      value = "SECONDS",
+      min = 1,
+      max = 150,
+      default = 60,
+    },
     { "yes", "do not ask for confirmation" },
   },
   check = function(options)
@@ -210,24 +286,54 @@ This needs the role `admin`.
     if options.redis then return redis.run(options, cluster, true) end
     local spool <close> = spooled(io.tmpfile())
     local name = options[1] == "-" and "stdin" or options[1]
-    local plan = { spool = spool, keys = options.keys, from = options.from, number = 1, lines = 0, bytes = 0,
-      batch = {}, batch_bytes = 0, tables = {}, not_shown = 0, expired = 0, now_ms = os.time() * 1000,
+    local plan = {
+      spool = spool,
+      keys = options.keys,
+      from = options.from,
+      number = 1,
+      lines = 0,
+      bytes = 0,
+      batch = {},
+      batch_bytes = 0,
+      tables = {},
+      not_shown = 0,
+      expired = 0,
+      now_ms = os.time() * 1000,
       sql_tables = (cluster:call "app".sql or {}).tables or {},
-      bytes_max = cluster:call "config".settings.entry_bytes_max.value }
+      bytes_max = cluster:call "config".settings.entry_bytes_max.value,
+    }
     read_file(plan, cluster, options[1])
     if plan.lines == 0 then
-      fail("not_found", "%s has no lines to import%s", name, options.table and " into " .. options.table or "")
+      fail(
+        "not_found",
+        "%s has no lines to import%s",
+        name,
+        options.table and " into " .. options.table or ""
+      )
     end
     if plan.timers and not options.without_timers then
-      fail("bad_request", "%s lacks the pending timers (%s) of its state, so workflows, jobs and schedules would " ..
-        "wait for ever. Restore a backup instead, or add --without-timers. Nothing was imported", name, plan.timers)
+      fail(
+        "bad_request",
+        "%s lacks the pending timers (%s) of its state, so workflows, jobs and schedules would "
+          .. "wait for ever. Restore a backup instead, or add --without-timers. "
+          .. "Nothing was imported",
+        name,
+        plan.timers
+      )
     end
     local lines = ("%d line%s"):format(plan.lines, plan.lines == 1 and "" or "s")
     print_what_is_replaced(plan, cluster)
     if not options.yes then cluster:confirm(("this writes %s into the state"):format(lines)) end
     local progress <close> = backups.progress(cluster, "import", plan.bytes)
-    send_all({ client = cluster.client, name = name, timeout = options.timeout, progress = progress, sent = 0,
-      commands = 0, tag = ("import-%x-"):format(math.floor(channel.random() * 2 ^ 53)) }, spool)
+    send_all({
+      client = cluster.client,
+      name = name,
+      timeout = options.timeout,
+      progress = progress,
+      sent = 0,
+      commands = 0,
+      tag = ("import-%x-"):format(math.floor(channel.random() * 2 ^ 53)),
+    }, spool)
     return { lines = plan.lines }, ("imported %s from %s"):format(lines, name)
   end,
 }

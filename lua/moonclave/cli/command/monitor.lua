@@ -8,7 +8,9 @@ local function rows_of(heading)
   local page, rows = require "moonclave.library".read "moonclave/guide/monitoring.md", {}
   for line in page:match("\n## " .. heading .. "\n.-\n|%-[-|]+\n(.-\n)\n"):gmatch "[^\n]+" do
     local cells = {}
-    for cell in line:gmatch " ([^|]*) |" do cells[#cells + 1] = cell end
+    for cell in line:gmatch " ([^|]*) |" do
+      cells[#cells + 1] = cell
+    end
     rows[#rows + 1] = cells
   end
   return rows
@@ -16,9 +18,13 @@ end
 
 -- Limits each metric of an expression to the series that match.
 local function scoped(expression, matcher)
-  return (expression:gsub("([%w_]+)({?)", function(name, brace)
-    if name == "up" or name:find "^moonclave_" then return name .. "{" .. matcher .. (brace == "" and "}" or ",") end
-  end))
+  return (
+    expression:gsub("([%w_]+)({?)", function(name, brace)
+      if name == "up" or name:find "^moonclave_" then
+        return name .. "{" .. matcher .. (brace == "" and "}" or ",")
+      end
+    end)
+  )
 end
 
 -- ---- the rules ----
@@ -36,8 +42,13 @@ local function alerts(job)
   local parts = { "groups:\n  - name: " .. json(job) .. "\n    rules:" }
   for _, row in ipairs(rows_of "Alerts") do
     local name, severity, expression, lasts, advice = table.unpack(row)
-    parts[#parts + 1] = RULE:format(name, scoped(expression:sub(2, -2), "job=" .. json(job)), lasts, severity,
-      json(advice))
+    parts[#parts + 1] = RULE:format(
+      name,
+      scoped(expression:sub(2, -2), "job=" .. json(job)),
+      lasts,
+      severity,
+      json(advice)
+    )
   end
   return table.concat(parts, "\n")
 end
@@ -46,19 +57,32 @@ end
 
 local SOURCE = { type = "prometheus", uid = "${source}" }
 local FIGURES = { -- title, expression, unit, legend
-  { "Leader", 'moonclave_info and on (instance) moonclave_role{role="leader"} == 1', "none", "{{id}}" },
+  {
+    "Leader",
+    'moonclave_info and on (instance) moonclave_role{role="leader"} == 1',
+    "none",
+    "{{id}}",
+  },
   { "Nodes ready", "sum(moonclave_ready)", "none" },
   { "Voters", "max(moonclave_voters)", "none" },
   { "Entries applied", "max(rate(moonclave_entries_applied_total[$__rate_interval]))", "ops" },
-  { "Elections in the last hour", "max(moonclave_term - min_over_time(moonclave_term[1h]))", "none" },
+  {
+    "Elections in the last hour",
+    "max(moonclave_term - min_over_time(moonclave_term[1h]))",
+    "none",
+  },
   { "State", 'max(moonclave_limit_used{limit="state"})', "bytes" },
 }
-local OVERVIEW = "`proposals_total` `proposal_duration_seconds` `disk_persist_duration_seconds` " ..
-  "`peer_lag_entries{peer}` `http_responses_total{code}` `process_resident_memory_bytes` " ..
-  "`app_seconds_total{kind,name}` `app_errors_total{kind,name}` `app_table_bytes{name}`"
+local OVERVIEW = "`proposals_total` `proposal_duration_seconds` `disk_persist_duration_seconds` "
+  .. "`peer_lag_entries{peer}` `http_responses_total{code}` `process_resident_memory_bytes` "
+  .. "`app_seconds_total{kind,name}` `app_errors_total{kind,name}` `app_table_bytes{name}`"
 local UNITS = { -- the first pattern that matches counts
-  { "_bytes_total$", "Bps" }, { "_seconds_total$", "percentunit" }, { "_total$", "cps" }, { "_bytes", "bytes" },
-  { "_seconds$", "s" }, { "", "none" },
+  { "_bytes_total$", "Bps" },
+  { "_seconds_total$", "percentunit" },
+  { "_total$", "cps" },
+  { "_bytes", "bytes" },
+  { "_seconds$", "s" },
+  { "", "none" },
 }
 
 local function target(id, expression, legend)
@@ -66,22 +90,39 @@ local function target(id, expression, legend)
 end
 
 local function panel(kind, title, unit, targets)
-  return { type = kind, title = title, datasource = SOURCE, targets = targets,
-    fieldConfig = { defaults = { unit = unit }, overrides = {} } }
+  return {
+    type = kind,
+    title = title,
+    datasource = SOURCE,
+    targets = targets,
+    fieldConfig = { defaults = { unit = unit }, overrides = {} },
+  }
 end
 
 -- A metric's name tells its type and its unit.
 local function graph(name, labels)
-  local metric, legend, targets = "moonclave_" .. name, "{{instance}}" .. labels:gsub(",?(%l+)", " {{%1}}"), {}
+  local metric, legend, targets =
+    "moonclave_" .. name, "{{instance}}" .. labels:gsub(",?(%l+)", " {{%1}}"), {}
   if name:find "_duration_seconds$" then
     for i, percent in ipairs { 50, 99 } do
-      local quantile = ("histogram_quantile(0.%d, rate(%s_bucket[$__rate_interval]))"):format(percent, metric)
+      local quantile = ("histogram_quantile(0.%d, rate(%s_bucket[$__rate_interval]))"):format(
+        percent,
+        metric
+      )
       targets[i] = target("p" .. percent, quantile, legend .. " p" .. percent)
     end
   else
-    targets[1] = target("A", name:find "_total$" and ("rate(%s[$__rate_interval])"):format(metric) or metric, legend)
+    targets[1] = target(
+      "A",
+      name:find "_total$" and ("rate(%s[$__rate_interval])"):format(metric) or metric,
+      legend
+    )
   end
-  local title = name:gsub("_seconds$", ""):gsub("_total$", " per second"):gsub("_", " "):gsub("^.", string.upper)
+  local title = name
+    :gsub("_seconds$", "")
+    :gsub("_total$", " per second")
+    :gsub("_", " ")
+    :gsub("^.", string.upper)
   for _, unit in ipairs(UNITS) do
     if name:find(unit[1]) then return panel("timeseries", title, unit[2], targets) end
   end
@@ -102,7 +143,8 @@ local function board(job)
   end
   for i, row in ipairs(FIGURES) do
     local figure = panel("stat", row[1], row[3], { target("A", row[2], row[4]) })
-    figure.targets[1].instant, figure.options = true, { colorMode = "none", textMode = row[4] and "name" or "value" }
+    figure.targets[1].instant, figure.options =
+      true, { colorMode = "none", textMode = row[4] and "name" or "value" }
     put(panels, figure, (i - 1) * 4, 0, 4, 4)
   end
   put_graphs(panels, OVERVIEW, 4)
@@ -111,12 +153,29 @@ local function board(job)
     put(panels, group, 0, 27 + i, 24, 1)
     put_graphs(group.panels, row[2], 28 + i)
   end
-  return json { title = "Moonclave", uid = "moonclave", schemaVersion = 39, refresh = "30s", graphTooltip = 1,
-    time = { from = "now-1h", to = "now" }, panels = panels, templating = { list = {
-      { name = "source", label = "Data source", type = "datasource", query = "prometheus" },
-      { name = "job", label = "Cluster", type = "query", datasource = SOURCE, refresh = 2,
-        query = "label_values(moonclave_info, job)", current = { text = job, value = job } },
-    } } }
+  return json {
+    title = "Moonclave",
+    uid = "moonclave",
+    schemaVersion = 39,
+    refresh = "30s",
+    graphTooltip = 1,
+    time = { from = "now-1h", to = "now" },
+    panels = panels,
+    templating = {
+      list = {
+        { name = "source", label = "Data source", type = "datasource", query = "prometheus" },
+        {
+          name = "job",
+          label = "Cluster",
+          type = "query",
+          datasource = SOURCE,
+          refresh = 2,
+          query = "label_values(moonclave_info, job)",
+          current = { text = job, value = job },
+        },
+      },
+    },
+  }
 end
 
 return {
@@ -130,11 +189,22 @@ of every metric. Both expect one Prometheus job for each cluster. Neither needs 
   moonclave monitor board > moonclave.json
 ]],
   arguments = { "alerts|board" },
-  flags = { { "job", "the job_name of the cluster in Prometheus (moonclave)", value = "NAME", default = "moonclave" } },
+  flags = {
+    {
+      "job",
+      "the job_name of the cluster in Prometheus (moonclave)",
+      value = "NAME",
+      default = "moonclave",
+    },
+  },
   run = function(options)
     local make = ({ alerts = alerts, board = board })[options[1]]
-    if not make then flags.usage("say what to print: `%s monitor alerts`, or `board`", arg[0]) end
-    if not options.job:find "^[%w_./-]+$" then flags.usage "--job: use only letters, digits and _ . / -" end
+    if not make then
+      flags.usage("say what to print: `%s monitor alerts`, or `board`", arg[0])
+    end
+    if not options.job:find "^[%w_./-]+$" then
+      flags.usage "--job: use only letters, digits and _ . / -"
+    end
     return nil, make(options.job)
   end,
 }

@@ -1,17 +1,36 @@
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
 
--- The templates in ../new, and their names in the app. The templates have no dot in front, so that they are visible.
+-- The templates in ../new, and their names in the app. The templates have no dot in front, so that
+-- they are visible.
 local FILES = {
-  { "README.txt", "README.md" }, { "fsm.lua", "fsm.lua" }, { "api.lua", "api.lua" }, { "sim.lua", "sim.lua" },
-  { "app_spec.lua", "spec/app_spec.lua" }, { "busted.lua", ".busted" }, { "luacheckrc.txt", ".luacheckrc" },
-  { "editorconfig.txt", ".editorconfig" }, { "luarc.txt", ".luarc.json" },
+  { "README.txt", "README.md" },
+  { "fsm.lua", "fsm.lua" },
+  { "api.lua", "api.lua" },
+  { "sim.lua", "sim.lua" },
+  { "app_spec.lua", "spec/app_spec.lua" },
+  { "busted.lua", ".busted" },
+  { "luacheckrc.txt", ".luacheckrc" },
+  { "editorconfig.txt", ".editorconfig" },
+  { "luarc.txt", ".luarc.json" },
 }
 
--- The annotations of these modules go into .types. That folder is hidden, so it is not a part of the deployed app.
+-- The annotations of these modules go into .types. That folder is hidden, so it is not a part of
+-- the deployed app.
 local TYPES = {
-  "meta.fsm", "meta.api", "meta.cluster", "meta.http", "meta.crypto", "meta.jwt", "meta.policy", "meta.sim",
-  "sim", "sim.app", "sim.cluster", "sim.random", "linearizable.model",
+  "meta.fsm",
+  "meta.api",
+  "meta.cluster",
+  "meta.http",
+  "meta.crypto",
+  "meta.jwt",
+  "meta.policy",
+  "meta.sim",
+  "sim",
+  "sim.app",
+  "sim.cluster",
+  "sim.random",
+  "linearizable.model",
 }
 
 local function fail(text, ...) error({ code = "io_error", message = text:format(...) }, 0) end
@@ -26,12 +45,21 @@ end
 local function make_file(path, text)
   local file, why = io.open(path, "wb")
   local written
-  if file then written, why = file:write(text) end
-  if written then written, why = file:close() elseif file then file:close() end
-  if not written then fail("%s cannot be written: %s", path, why:match "[^:]+$":gsub("^ ", "")) end
+  if file then
+    written, why = file:write(text)
+  end
+  if written then
+    written, why = file:close()
+  elseif file then
+    file:close()
+  end
+  if not written then
+    fail("%s cannot be written: %s", path, why:match "[^:]+$":gsub("^ ", ""))
+  end
 end
 
--- Returns a module without its code: the annotations, and the tables and functions that they describe.
+-- Returns a module without its code: the annotations, and the tables and functions that they
+-- describe.
 local function declarations(module, text)
   if text:find "^%-%-%-@meta" then return text end
   local parts = { ("---@meta moonclave.%s\nlocal M = {}"):format(module) }
@@ -48,7 +76,8 @@ local function declarations(module, text)
   return table.concat(parts, "\n\n") .. "\n\nreturn M\n"
 end
 
--- Returns how the app's .busted calls this program: by its name if that is on the PATH, and otherwise by its path.
+-- Returns how the app's .busted calls this program: by its name if that is on the PATH, and
+-- otherwise by its path.
 local function program_name()
   for folder in (os.getenv "PATH" or ""):gmatch "[^:]+" do
     local file <close> = io.open(folder .. "/moonclave")
@@ -62,12 +91,18 @@ local function make_files(path, name)
   local words = { NAME = name, PROGRAM = ("%q"):format(program_name()):sub(2, -2) }
   make_folder(path .. "/spec")
   for _, row in ipairs(FILES) do
-    make_file(path .. "/" .. row[2], (library.read("moonclave/cli/new/" .. row[1]):gsub("@(%u+)@", words)))
+    make_file(
+      path .. "/" .. row[2],
+      (library.read("moonclave/cli/new/" .. row[1]):gsub("@(%u+)@", words))
+    )
   end
   make_folder(path .. "/.types")
   for _, module in ipairs(TYPES) do
     local text = library.read(("moonclave/%s.lua"):format(module:gsub("%.", "/")))
-    make_file(("%s/.types/%s.lua"):format(path, module:gsub("%.", "_")), declarations(module, text))
+    make_file(
+      ("%s/.types/%s.lua"):format(path, module:gsub("%.", "_")),
+      declarations(module, text)
+    )
   end
 end
 
@@ -84,12 +119,16 @@ and checks Moonclave's functions.
   moonclave new shop
   moonclave dev shop
 ]],
-  arguments = { "NAME" }, needs = 1,
+  arguments = { "NAME" },
+  needs = 1,
   run = function(options)
     local path = options[1]
     local name = path:match "[^/]*$"
     if #name > 64 or not name:find "^%a[%w_-]*$" then
-      flags.usage('"%s": a name is 1 to 64 letters, digits, - and _, and begins with a letter, as in shop', path)
+      flags.usage(
+        '"%s": a name is 1 to 64 letters, digits, - and _, and begins with a letter, as in shop',
+        path
+      )
     end
     make_folder(path)
     local done, err = pcall(make_files, path, name)
@@ -98,9 +137,14 @@ and checks Moonclave's functions.
       error(err, 0)
     end
     local lines = { "created " .. path .. ":" }
-    for i, row in ipairs(FILES) do lines[i + 1] = ("  %s/%s"):format(path, row[2]) end
+    for i, row in ipairs(FILES) do
+      lines[i + 1] = ("  %s/%s"):format(path, row[2])
+    end
     lines[#lines + 1] = ("  %s/.types/"):format(path)
-    lines[#lines + 1] = ("Next: %s dev %s    (its README.md explains more)"):format(arg[0], path)
+    lines[#lines + 1] = ("Next: %s dev %s    (its README.md explains more)"):format(
+      arg[0],
+      path
+    )
     return nil, table.concat(lines, "\n")
   end,
 }

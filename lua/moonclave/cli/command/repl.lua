@@ -28,10 +28,19 @@ history. NO_COLOR is respected.
   flags = {
     { "json", "print each result as a line of JSON, errors too (on standard error)" },
     { "yes", "do not ask for confirmation; same as -y" },
-    flags.SECRET, flags.CONFIG,
-    { "nodes", hidden = true, value = "FOLDER" }, { "reset", hidden = true }, -- from nodes/children.lua
-    { "expressions", hidden = true, short = "e", list = true, value = "EXPR",
-      missing = "-e needs an expression: -e 'members()'" },
+    flags.SECRET,
+    flags.CONFIG,
+    -- from nodes/children.lua
+    { "nodes", hidden = true, value = "FOLDER" },
+    { "reset", hidden = true },
+    {
+      "expressions",
+      hidden = true,
+      short = "e",
+      list = true,
+      value = "EXPR",
+      missing = "-e needs an expression: -e 'members()'",
+    },
   },
   run = function(options)
     options.address = options[1] or options.addr

@@ -1,6 +1,6 @@
--- Checks the whole file before anything is sent or asked. Then sends it piece by piece. Lost pieces are sent again, to
--- any member that answers, also after a change of leader: the same piece twice is harmless
--- (src/host/replica/restore_log.c).
+-- Checks the whole file before anything is sent or asked. Then sends it piece by piece. Lost pieces
+-- are sent again, to any member that answers, also after a change of leader: the same piece twice
+-- is harmless (src/host/replica/restore_log.c).
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
@@ -20,19 +20,29 @@ local ATTEMPT_S, PAUSE_S, CHECK_S = 10.0, 0.2, 3600
 local PIECE_BYTES, PIECE_BYTES_MIN = 131072, 512 -- a piece takes some milliseconds to apply
 
 -- A retry may succeed after these errors. The value is true if the step may have been done.
-local RETRYABLE = { timeout = true, commit_unknown = true, unavailable = false, shutting_down = false,
-  not_leader = false, overloaded = false, disk_full = false }
+local RETRYABLE = {
+  timeout = true,
+  commit_unknown = true,
+  unavailable = false,
+  shutting_down = false,
+  not_leader = false,
+  overloaded = false,
+  disk_full = false,
+}
 
--- Sends one step until there is a final answer. Returns the answer; or nil, err. An interrupt is checked only between
--- attempts, so an answer that has arrived counts.
+-- Sends one step until there is a final answer. Returns the answer; or nil, err. An interrupt is
+-- checked only between attempts, so an answer that has arrived counts.
 local function ask(job, ...)
   while true do
     if workers.take_signal() then
       return nil, { code = "unavailable", message = "interrupted: the cluster is as it was" }
     end
     local left = job.answered_at + job.timeout - channel.clock()
-    local answer, err = job.client:admin("restore", { ... },
-      { again = true, timeout = math.max(0.1, math.min(left, ATTEMPT_S)) })
+    local answer, err = job.client:admin(
+      "restore",
+      { ... },
+      { again = true, timeout = math.max(0.1, math.min(left, ATTEMPT_S)) }
+    )
     if answer then job.answered_at = channel.clock() end
     if err and RETRYABLE[err.code] then job.unsure = true end
     local timed_out = channel.clock() > job.answered_at + job.timeout
@@ -43,8 +53,8 @@ end
 
 local function must(answer, err) return answer or error(err, 0) end
 
--- Sends data in pieces, until less than `bytes_min` bytes are left. If a node refuses a piece as too large, all further
--- pieces are smaller. Returns the rest, and its offset.
+-- Sends data in pieces, until less than `bytes_min` bytes are left. If a node refuses a piece as
+-- too large, all further pieces are smaller. Returns the rest, and its offset.
 local function send(job, data, offset, bytes_min)
   while #data >= bytes_min do
     local piece = data:sub(1, job.piece)
@@ -60,7 +70,8 @@ local function send(job, data, offset, bytes_min)
   return data, offset
 end
 
--- Reads the file again and sends it. If the file has changed since the check, that is reported as damage.
+-- Reads the file again and sends it. If the file has changed since the check, that is reported as
+-- damage.
 local function send_file(job, cluster, path)
   local reader <close>, data, offset = archive.reader(), "", 0
   backups.each_piece(cluster, "restore", path, function(bytes)
@@ -75,27 +86,39 @@ local function send_file(job, cluster, path)
   end)
 end
 
--- Sends a piece of the SQL tables to each member that has taken all pieces so far. No bytes end the file, which the
--- node then checks.
+-- Sends a piece of the SQL tables to each member that has taken all pieces so far. No bytes end the
+-- file, which the node then checks.
 local function send_rows(job, members, offset, bytes)
   local timeout = bytes == "" and CHECK_S or job.timeout
   for _, member in ipairs(members) do
-    if workers.take_signal() then fail("unavailable", "interrupted: the cluster is as it was") end
-    member.err = member.err or select(2, job.client:call("admin/tables",
-      { { id = job.upload, offset = offset, bytes = bytes }, { timeout = timeout } },
-      { address = member.address, timeout = timeout + 2 }))
+    if workers.take_signal() then
+      fail("unavailable", "interrupted: the cluster is as it was")
+    end
+    member.err = member.err
+      or select(
+        2,
+        job.client:call(
+          "admin/tables",
+          { { id = job.upload, offset = offset, bytes = bytes }, { timeout = timeout } },
+          { address = member.address, timeout = timeout + 2 }
+        )
+      )
   end
 end
 
--- The rows go to each node's disk, and not through the log. A majority of the voters must have them.
+-- The rows go to each node's disk, and not through the log. A majority of the voters must have
+-- them.
 local function send_tables(job, cluster, path)
   local reader <close>, members, offset = archive.reader(true), cluster:call "members", 0
-  local piece = math.min(PIECE_BYTES * 2, cluster:call "config".settings.entry_bytes_max.value // 2)
+  local piece =
+    math.min(PIECE_BYTES * 2, cluster:call "config".settings.entry_bytes_max.value // 2)
   job.upload = math.floor(channel.random() * 2 ^ 53) + 1
   backups.each_piece(cluster, "tables", path, function(bytes)
     if not bytes then return true end
     local data, rows, text = reader:feed(bytes)
-    for at = 1, data and #rows or 0, piece do send_rows(job, members, offset + at - 1, rows:sub(at, at + piece - 1)) end
+    for at = 1, data and #rows or 0, piece do
+      send_rows(job, members, offset + at - 1, rows:sub(at, at + piece - 1))
+    end
     offset = offset + (data and #rows or 0)
     return data, rows, text
   end)
@@ -105,26 +128,42 @@ local function send_tables(job, cluster, path)
     if member.role ~= "learner" then lead = lead + (member.err and -1 or 1) end
     if member.err then
       failed = member
-      cluster:print(("%s did not take the SQL tables, and will need a copy: %s"):format(member.id, member.err.message))
+      cluster:print(
+        ("%s did not take the SQL tables, and will need a copy: %s"):format(
+          member.id,
+          member.err.message
+        )
+      )
     end
   end
   if lead > 0 then return end
-  fail(failed.err.code, "no majority of the voters has taken the SQL tables, so nothing has changed; %s: %s", failed.id,
-    failed.err.message)
+  fail(
+    failed.err.code,
+    "no majority of the voters has taken the SQL tables, so nothing has changed; %s: %s",
+    failed.id,
+    failed.err.message
+  )
 end
 
 local function commit(job)
   job.unsure = false
   local answer, err = ask(job, "commit", job.id)
   if answer or not job.unsure then return must(answer, err) end
-  fail(err.code, "%s; the cluster may or may not have switched: check with `%s status`",
-    err.message:match "^interrupted" or err.message, arg[0])
+  fail(
+    err.code,
+    "%s; the cluster may or may not have switched: check with `%s status`",
+    err.message:match "^interrupted" or err.message,
+    arg[0]
+  )
 end
 
--- Restores the backup. After a failure, tries once to cancel it; if that fails too, the cluster gives up by itself.
+-- Restores the backup. After a failure, tries once to cancel it; if that fails too, the cluster
+-- gives up by itself.
 local function restore(job, cluster, path, reader)
   local origin, meta = reader:origin(job.without_rows)
-  job.id = must(ask(job, "begin", math.floor(channel.random() * 2 ^ 53), origin, meta, job.settings)).id
+  job.id = must(
+    ask(job, "begin", math.floor(channel.random() * 2 ^ 53), origin, meta, job.settings)
+  ).id
   reader:close()
   local done, result = pcall(function()
     send_file(job, cluster, path)
@@ -135,33 +174,55 @@ local function restore(job, cluster, path, reader)
   error(result, 0)
 end
 
--- Prints what the cluster has now, and what replaces it. A backup is about as large as the last snapshot.
+-- Prints what the cluster has now, and what replaces it. A backup is about as large as the last
+-- snapshot.
 local function print_what_is_replaced(cluster, status, about)
   local app, snapshot = (status.app or {}).hash or "", (status.snapshot or {}).size or 0
-  cluster:print(("replaces: cluster %s at index %s, app %s%s"):format(status.cluster, status.applied_index,
-    app:find "^0*$" and "none" or app, snapshot > 0 and ", last snapshot " .. backups.bytes(snapshot) or ""))
-  cluster:print(("with:     cluster %s at index %d, app %s%s, %s, %s"):format(about.cluster, about.index,
-    about.app, about.app == app and " (the same)" or "", backups.items(about), backups.bytes(about.bytes)))
+  cluster:print(
+    ("replaces: cluster %s at index %s, app %s%s"):format(
+      status.cluster,
+      status.applied_index,
+      app:find "^0*$" and "none" or app,
+      snapshot > 0 and ", last snapshot " .. backups.bytes(snapshot) or ""
+    )
+  )
+  cluster:print(
+    ("with:     cluster %s at index %d, app %s%s, %s, %s"):format(
+      about.cluster,
+      about.index,
+      about.app,
+      about.app == app and " (the same)" or "",
+      backups.items(about),
+      backups.bytes(about.bytes)
+    )
+  )
 end
 
--- Does the backup's value of a setting replace the cluster's? A memory limit that suited the old servers may be too
--- high for these, so state_bytes_max is never raised. Its value 0 means no limit.
+-- Does the backup's value of a setting replace the cluster's? A memory limit that suited the old
+-- servers may be too high for these, so state_bytes_max is never raised. Its value 0 means no
+-- limit.
 local function is_taken(name, value, present)
   return name ~= "state_bytes_max" or value ~= 0 and (present == 0 or value < present)
 end
 
--- Compares the backup's settings with the cluster's, and prints each that differs. `from` says whose settings hold
--- afterwards: "backup" or "cluster". Returns { taken, dropped }, each a map of the backup's values.
+-- Compares the backup's settings with the cluster's, and prints each that differs. `from` says
+-- whose settings hold afterwards: "backup" or "cluster". Returns { taken, dropped }, each a map of
+-- the backup's values.
 local function plan_settings(cluster, status, about, from)
-  local settings, present = { taken = channel.object {}, dropped = channel.object {} }, cluster:call "config".settings
-  local has_app = not ((status.app or {}).hash or ""):find "^0*$" -- a cluster without an app takes all settings
+  local settings, present =
+    { taken = channel.object {}, dropped = channel.object {} }, cluster:call "config".settings
+  -- a cluster without an app takes all settings
+  local has_app = not ((status.app or {}).hash or ""):find "^0*$"
   for _, name in ipairs(printer.sorted_keys(about.settings)) do
     local value, own = about.settings[name], present[name] and present[name].value
     if own and own ~= value then
       local taken = not has_app or from == "backup" and is_taken(name, value, own)
       settings[taken and "taken" or "dropped"][name] = value
-      cluster:print(taken and ("setting:  %s becomes %d as in the backup; it is %d"):format(name, value, own) or
-        ("setting:  %s stays %d; the backup has %d"):format(name, own, value))
+      cluster:print(
+        taken
+            and ("setting:  %s becomes %d as in the backup; it is %d"):format(name, value, own)
+          or ("setting:  %s stays %d; the backup has %d"):format(name, own, value)
+      )
     end
   end
   return settings
@@ -175,16 +236,24 @@ local function check_file(cluster, path, name, without_rows)
   return reader, about
 end
 
--- The backup's api.lua must not run here: it has no sandbox, so its author would get the rights of the operator.
+-- The backup's api.lua must not run here: it has no sandbox, so its author would get the rights of
+-- the operator.
 local function check_secrets(cluster, app)
   local report = { problems = {}, warnings = {} }
   scripts.check_secrets(report, cluster, source.listed_secrets(app.bundle))
-  for _, warning in ipairs(report.warnings) do cluster:print("warning:  " .. warning) end
+  for _, warning in ipairs(report.warnings) do
+    cluster:print("warning:  " .. warning)
+  end
   if not report.problems[1] then return end
-  fail("script_error", "nothing was sent: %s; --force restores it anyway", table.concat(report.problems, "\n"))
+  fail(
+    "script_error",
+    "nothing was sent: %s; --force restores it anyway",
+    table.concat(report.problems, "\n")
+  )
 end
 
--- Makes the backup of the moment that --to names. Returns its path, which is in the temporary folder.
+-- Makes the backup of the moment that --to names. Returns its path, which is in the temporary
+-- folder.
 local function make_moment(options, cluster, temporary)
   local kept <close> = files.open(options[1], options.via)
   return moments.make_backup(cluster, kept, options.moment, temporary.path, options.verify)
@@ -202,7 +271,12 @@ local function use_archive(options)
   local about, text = backups.describe(alone, path)
   if options.output then
     local file <close> = backups.create(options.output)
-    backups.each_piece(alone, "writing", path, function(bytes) return not bytes or file:write(bytes) or true end)
+    backups.each_piece(
+      alone,
+      "writing",
+      path,
+      function(bytes) return not bytes or file:write(bytes) or true end
+    )
     file:keep()
   end
   return about, (options.output or options[1] .. " at " .. options.to) .. text:sub(#path + 1)
@@ -210,11 +284,18 @@ end
 
 local function check_archive(options)
   if options.output == "-" then flags.usage "--output needs the name of a file" end
-  if options.output and options.verify then flags.usage "--output cannot be used with --verify" end
+  if options.output and options.verify then
+    flags.usage "--output cannot be used with --verify"
+  end
   if options.verify and not options.to then return end
-  if not options.to then flags.usage("say which moment of the archive %s: --to TIME, INDEX or latest", options[1]) end
-  options.moment = moments.parse(options.to) or
-    flags.usage("--to %s: give an index, latest, or a time such as 2026-12-26T14:30:05Z", options.to)
+  if not options.to then
+    flags.usage("say which moment of the archive %s: --to TIME, INDEX or latest", options[1])
+  end
+  options.moment = moments.parse(options.to)
+    or flags.usage(
+      "--to %s: give an index, latest, or a time such as 2026-12-26T14:30:05Z",
+      options.to
+    )
 end
 
 return {
@@ -249,10 +330,21 @@ Exit code 70: a file is damaged.
     { "to", "the moment of the archive: a time, an index, or latest", value = "MOMENT" },
     { "output", "with --to: only write that moment as a backup; asks no node", value = "FILE" },
     files.VIA,
-    { "settings", "whose settings hold afterwards: backup or cluster (default: backup, if it is of another cluster)",
-      value = "WORD", one_of = { "backup", "cluster" } },
-    { "timeout", "give up after this long without an answer (60)", value = "SECONDS", min = 1, max = 86400,
-      default = 60 },
+    {
+      "settings",
+      "whose settings hold afterwards: backup or cluster (default: backup, "
+        .. "if it is of another cluster)",
+      value = "WORD",
+      one_of = { "backup", "cluster" },
+    },
+    {
+      "timeout",
+      "give up after this long without an answer (60)",
+      value = "SECONDS",
+      min = 1,
+      max = 86400,
+      default = 60,
+    },
     { "verify", "only check FILE or DIR and print what is in it; asks no node" },
     { "without-rows", "leave the SQL tables empty; FILE need not have their rows" },
     { "yes", "do not ask for confirmation" },
@@ -264,32 +356,54 @@ Exit code 70: a file is damaged.
     if not path then flags.usage("FILE is missing: %s restore FILE", arg[0]) end
     if options.via or program.folder(path) then return check_archive(options) end
     if options.to or options.output then
-      flags.usage("%s is not the folder of an archive, which --%s needs", path, options.to and "to" or "output")
+      flags.usage(
+        "%s is not the folder of an archive, which --%s needs",
+        path,
+        options.to and "to" or "output"
+      )
     end
     if options.verify then return backups.verify(terminal.alone(options), path) end
     if path == "-" then flags.usage "FILE is read twice, so it cannot be stdin" end
-    options.reader, options.about = check_file(terminal.alone(options), path, path, options.without_rows)
+    options.reader, options.about =
+      check_file(terminal.alone(options), path, path, options.without_rows)
   end,
   run = function(options, cluster)
     if not cluster then return use_archive(options) end
     local path, about = options[1], options.about
-    local job = { client = cluster.client, timeout = options.timeout, piece = PIECE_BYTES,
-      without_rows = options.without_rows, answered_at = channel.clock() }
+    local job = {
+      client = cluster.client,
+      timeout = options.timeout,
+      piece = PIECE_BYTES,
+      without_rows = options.without_rows,
+      answered_at = channel.clock(),
+    }
     if options.abort then
       local given_up = must(ask(job, "abort", 0))
-      return given_up, ("the restore that began at index %d is cancelled: nothing has changed"):format(given_up.id)
+      return given_up,
+        ("the restore that began at index %d is cancelled: nothing has changed"):format(
+          given_up.id
+        )
     end
     local temporary <close> = options.moment and storages.temporary()
     if temporary then
       path = make_moment(options, cluster, temporary)
       options.reader, about = check_file(cluster, path, options[1])
-      cluster:print(("moment:   index %d, %s, state hash %s"):format(about.index, files.time_text(about.time_ms),
-        about.state_hash))
+      cluster:print(
+        ("moment:   index %d, %s, state hash %s"):format(
+          about.index,
+          files.time_text(about.time_ms),
+          about.state_hash
+        )
+      )
     end
     local status = cluster:call "status"
     print_what_is_replaced(cluster, status, about)
-    local settings = plan_settings(cluster, status, about,
-      options.settings or status.cluster == about.cluster and "cluster" or "backup")
+    local settings = plan_settings(
+      cluster,
+      status,
+      about,
+      options.settings or status.cluster == about.cluster and "cluster" or "backup"
+    )
     job.settings = next(settings.taken) and settings.taken
     if not options.yes then cluster:confirm "this replaces all data of the cluster" end
     if not options.force then check_secrets(cluster, options.reader:system()) end
@@ -297,6 +411,10 @@ Exit code 70: a file is damaged.
     job.answered_at = channel.clock()
     local index = restore(job, cluster, path, options.reader).index
     return { from_index = about.index, index = index, items = about.items, settings = settings },
-      ("restored at index %d: %s, as of index %d of the backup"):format(index, backups.items(about), about.index)
+      ("restored at index %d: %s, as of index %d of the backup"):format(
+        index,
+        backups.items(about),
+        about.index
+      )
   end,
 }

@@ -13,7 +13,5 @@ without the secret.
 To change the secret of a running cluster, add the new one as the last line of each machine's file. When all nodes have
 it, move it to the first line on each machine. Then remove the old line. Nodes notice each change within seconds.
 ]],
-  run = function()
-    return nil, require "moonclave.secret".make()
-  end,
+  run = function() return nil, require "moonclave.secret".make() end,
 }

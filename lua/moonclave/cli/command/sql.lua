@@ -2,16 +2,25 @@ local flags = require "moonclave.cli.shell.flags"
 local sql = require "moonclave.cli.sql"
 local printer = require "moonclave.cli.printer"
 
--- Returns the value that a word of the command line stands for. A column of strings takes a number as its plain text,
--- so a number that is written in another way could mean either.
+-- Returns the value that a word of the command line stands for. A column of strings takes a number
+-- as its plain text, so a number that is written in another way could mean either.
 local function value_of(word)
   if word == "true" or word == "false" then return word == "true" end
   local number = word:find "^[-+]?[%d.]+[eE]?[-+]?%d*$" and tonumber(word)
   if not number then return word:match "^'(.*)'$" or word end
   for _, format in ipairs { "%s", "%.15g", "%.16g", "%.17g" } do
-    if format:format(number) == word and (math.type(number) == "integer" or word:find "[.e]") then return number end
+    if
+      format:format(number) == word and (math.type(number) == "integer" or word:find "[.e]")
+    then
+      return number
+    end
   end
-  flags.usage([[%s may be a number or text: write %s for the number, or "'%s'" for the text]], word, number, word)
+  flags.usage(
+    [[%s may be a number or text: write %s for the number, or "'%s'" for the text]],
+    word,
+    number,
+    word
+  )
 end
 
 return {
@@ -32,14 +41,22 @@ This needs the role `operate`.
   connects = true,
   arguments = { "STATEMENT", "VALUE..." },
   flags = {
-    { "consistency", "linearizable: it sees everything that was acknowledged before (the default); stale: what the " ..
-      "node has, even without a leader", value = "WORD", one_of = { "linearizable", "stale" },
-      default = "linearizable" },
+    {
+      "consistency",
+      "linearizable: it sees everything that was acknowledged before (the default); "
+        .. "stale: what the "
+        .. "node has, even without a leader",
+      value = "WORD",
+      one_of = { "linearizable", "stale" },
+      default = "linearizable",
+    },
   },
   check = function(options)
     if options[1] == "" then flags.usage "the statement is empty" end
     options.values = {}
-    for i = 2, #options do options.values[i - 1] = value_of(options[i]) end
+    for i = 2, #options do
+      options.values[i - 1] = value_of(options[i])
+    end
   end,
   run = function(options, cluster)
     if not options[1] then
@@ -48,6 +65,7 @@ This needs the role `operate`.
     end
     local rows, columns = sql.select(cluster, options[1], options.values, options)
     local count = ("%d row%s"):format(#rows, #rows == 1 and "" or "s")
-    return rows, rows[1] and printer.columns(rows, { columns = columns }) .. "\n" .. count or count
+    return rows,
+      rows[1] and printer.columns(rows, { columns = columns }) .. "\n" .. count or count
   end,
 }

@@ -9,10 +9,15 @@ local PEERS_MAX = 64
 
 -- ---- the config file ----
 
--- Returns a value of the config file as text, as on the command line. Returns nil or false if the value is not valid.
+-- Returns a value of the config file as text, as on the command line. Returns nil or false if the
+-- value is not valid.
 local function text_of(value)
   if type(value) ~= "table" then
-    return (type(value) == "string" or math.type(value) == "integer" or type(value) == "boolean") and tostring(value)
+    return (
+      type(value) == "string"
+      or math.type(value) == "integer"
+      or type(value) == "boolean"
+    ) and tostring(value)
   end
   for _, text in ipairs(value) do
     if type(text) ~= "string" then return nil end
@@ -29,8 +34,14 @@ local function set_from_file(command, options, name, value)
     return
   end
   local text = text_of(value)
-  if not text then usage("%s: must be a string, a whole number, a boolean or a list of strings", name) end
-  if name == "app" then options[1] = text else flags.set("start", command, options, name, text) end
+  if not text then
+    usage("%s: must be a string, a whole number, a boolean or a list of strings", name)
+  end
+  if name == "app" then
+    options[1] = text
+  else
+    flags.set("start", command, options, name, text)
+  end
 end
 
 -- Returns the options in the config file.
@@ -46,8 +57,8 @@ local function read_file(command, path)
   return options
 end
 
--- Lists the settings of the file, then those of the command line, which override them. Each is { name, value, whether
--- it is from the command line }.
+-- Lists the settings of the file, then those of the command line, which override them. Each is {
+-- name, value, whether it is from the command line }.
 local function list_settings(file, given)
   local settings, values = {}, {}
   for _, from in ipairs { file, given } do
@@ -83,11 +94,16 @@ local function check_own(options)
   if #options.id > 64 or not options.id:find "^[%w_.-]+$" then
     usage("--id %s: must be 1 to 64 letters, digits, - _ .", options.id)
   end
-  if not options.addr then usage "--addr is missing: where to listen, as in --addr 127.0.0.1:5001" end
-  for _, flag in ipairs { "addr", "advertise", "http", "redis" } do check_address("--" .. flag, options[flag]) end
+  if not options.addr then
+    usage "--addr is missing: where to listen, as in --addr 127.0.0.1:5001"
+  end
+  for _, flag in ipairs { "addr", "advertise", "http", "redis" } do
+    check_address("--" .. flag, options[flag])
+  end
 end
 
--- Is the address reachable only from this machine? An address that cannot be resolved is reported elsewhere.
+-- Is the address reachable only from this machine? An address that cannot be resolved is reported
+-- elsewhere.
 local function is_local(address)
   for _, numeric in ipairs(channel.resolve(address) or {}) do
     if not numeric:find "^127%." and not numeric:find "^%[::1%]" then return false end
@@ -99,16 +115,27 @@ end
 local function check_exposure(options)
   local advertised = options.advertise or options.addr
   if advertised:find "^0%.0%.0%.0:" or advertised:find "^%[::%]:" then
-    usage("%s stands for all addresses of this machine, and no other node can connect to it: add --advertise "
-      .. "HOST:PORT, the address at which others reach this node", advertised)
+    usage(
+      "%s stands for all addresses of this machine, and no other node can connect to it: "
+        .. "add --advertise "
+        .. "HOST:PORT, the address at which others reach this node",
+      advertised
+    )
   end
   if options.secret_file or options.insecure then return end
   for _, flag in ipairs { "addr", "http", "redis" } do
     if options[flag] and not is_local(options[flag]) then
-      usage("other machines can reach --%s %s, and without a secret they could take over the cluster. Make one, and "
-        .. "start each node with it:\n  %s secret > cluster.secret\n  %s start ... --secret-file cluster.secret\n"
-        .. "(--insecure starts without one, for networks where you trust everybody.)", flag, options[flag], arg[0],
-        arg[0])
+      usage(
+        "other machines can reach --%s %s, and without a secret they could take over the "
+          .. "cluster. Make one, and "
+          .. "start each node with it:\n  %s secret > cluster.secret\n"
+          .. "  %s start ... --secret-file cluster.secret\n"
+          .. "(--insecure starts without one, for networks where you trust everybody.)",
+        flag,
+        options[flag],
+        arg[0],
+        arg[0]
+      )
     end
   end
 end
@@ -117,7 +144,10 @@ local function read_origins(options)
   local list = {}
   for origin in (options.http_origins or ""):gmatch "[^,]+" do
     if not origin:find "^https?://[^/]+$" then
-      usage("--http-origins %s: an origin is a scheme and a host, as in https://shop.example", origin)
+      usage(
+        "--http-origins %s: an origin is a scheme and a host, as in https://shop.example",
+        origin
+      )
     end
     list[#list + 1] = origin
   end
@@ -160,39 +190,89 @@ A config file has the same names, with _ for -. `peers` may be a list, `app` nam
     { "id", "this node's name: 1 to 64 letters, digits, - _ .", value = "ID" },
     { "addr", "address for other nodes and RPC clients", value = "HOST:PORT" },
     { "advertise", "address announced to others, if it differs (--addr)", value = "HOST:PORT" },
-    { "peers", "all nodes of a new cluster, this one included: HOST:PORT or ID=HOST:PORT", value = "A,B,C" },
-    { "join", "members of a running cluster that a new node joins: HOST:PORT", value = "A,B,C" },
+    {
+      "peers",
+      "all nodes of a new cluster, this one included: HOST:PORT or ID=HOST:PORT",
+      value = "A,B,C",
+    },
+    {
+      "join",
+      "members of a running cluster that a new node joins: HOST:PORT",
+      value = "A,B,C",
+    },
     { "auto-join", "with --peers: join if the cluster exists, and again after being removed" },
-    { "policy", "the membership policy: default, or statefulset for Kubernetes", value = "NAME",
-      one_of = { "default", "statefulset" } },
+    {
+      "policy",
+      "the membership policy: default, or statefulset for Kubernetes",
+      value = "NAME",
+      one_of = { "default", "statefulset" },
+    },
     { "label", "with --join: labels of this node, as in zone=a", value = "NAME=TEXT,..." },
-    { "http-port", "port for HTTP, on the host of --addr", value = "PORT", min = 1, max = 65535 },
+    {
+      "http-port",
+      "port for HTTP, on the host of --addr",
+      value = "PORT",
+      min = 1,
+      max = 65535,
+    },
     { "http", "address for HTTP, if the host differs", value = "HOST:PORT" },
-    { "redis-port", "port for Redis clients, on the host of --addr", value = "PORT", min = 1, max = 65535 },
+    {
+      "redis-port",
+      "port for Redis clients, on the host of --addr",
+      value = "PORT",
+      min = 1,
+      max = 65535,
+    },
     { "redis", "address for Redis clients, if the host differs", value = "HOST:PORT" },
     { "data", "data folder (./data/ID)", value = "DIR" },
     { "config", "a Lua file that returns a table of these flags", value = "FILE" },
     { "secret-file", "the cluster's secret, from `moonclave secret`", value = "FILE" },
-    { "app-secrets", "a folder with a file for each of api.secrets that is not in the environment", value = "DIR" },
-    { "tls-cert", "TLS for the HTTP and Redis ports: a certificate, PEM; read again when it changes", value = "FILE" },
+    {
+      "app-secrets",
+      "a folder with a file for each of api.secrets that is not in the environment",
+      value = "DIR",
+    },
+    {
+      "tls-cert",
+      "TLS for the HTTP and Redis ports: a certificate, PEM; read again when it changes",
+      value = "FILE",
+    },
     { "tls-key", "the private key of --tls-cert, PEM", value = "FILE" },
-    { "http-origins", "allow web pages from these sites, as in https://shop.example", value = "A,B,C" },
-    { "api-user", "run api.lua as this user, who cannot read the data or the secret", value = "NAME" },
-    { "temporary-data", "do not warn about a data folder on tmpfs or on a container's overlay" },
+    {
+      "http-origins",
+      "allow web pages from these sites, as in https://shop.example",
+      value = "A,B,C",
+    },
+    {
+      "api-user",
+      "run api.lua as this user, who cannot read the data or the secret",
+      value = "NAME",
+    },
+    {
+      "temporary-data",
+      "do not warn about a data folder on tmpfs or on a container's overlay",
+    },
     { "insecure", "give full control to every client, even from other machines" },
-    { "log-level", "debug, info, warn or error (info)", value = "LEVEL",
-      one_of = { "debug", "info", "warn", "error" } },
+    {
+      "log-level",
+      "debug, info, warn or error (info)",
+      value = "LEVEL",
+      one_of = { "debug", "info", "warn", "error" },
+    },
     { "log-json", "write the log as JSON objects, one per line" },
     { "stop-with-stdin", "stop when standard input ends", hidden = true },
   },
   settings = true,
 }
 
--- Returns the options for running the node in C: struct node_options of src/node/node.h, read in src/cli/cli.c.
+-- Returns the options for running the node in C: struct node_options of src/node/node.h, read in
+-- src/cli/cli.c.
 function start.run(options)
   local file = options.config and read_file(start, options.config) or { settings = {} }
   local given = options.settings
-  for name in pairs(options.defaults) do file.settings[name] = nil end
+  for name in pairs(options.defaults) do
+    file.settings[name] = nil
+  end
   for name, value in pairs(file) do
     if options[name] == nil then options[name] = value end
   end
@@ -201,26 +281,50 @@ function start.run(options)
   if options.peers and options.join and not options.auto_join then
     usage "--peers starts a new cluster, --join joins one: give one of them, or add --auto-join"
   end
-  if options.auto_join and not options.peers then usage "--auto-join needs --peers, which names the first nodes" end
+  if options.auto_join and not options.peers then
+    usage "--auto-join needs --peers, which names the first nodes"
+  end
   options.secret_file = options.secret_file or os.getenv "MOONCLAVE_SECRET_FILE"
   for _, protocol in ipairs { "http", "redis" } do
     local port = options[protocol .. "_port"]
     options[protocol] = options[protocol] or port and options.addr:match "^(.*:)" .. port
   end
-  if (options.tls_cert == nil) ~= (options.tls_key == nil) then usage "--tls-cert and --tls-key go together" end
+  if (options.tls_cert == nil) ~= (options.tls_key == nil) then
+    usage "--tls-cert and --tls-key go together"
+  end
   check_exposure(options)
-  return nil, nil, 0, { start = {
-    id = options.id, address = options.addr, advertise = options.advertise or options.addr, peers = peers, join = join,
-    auto_join = options.auto_join, policy = options.policy == "statefulset" and "moonclave.policy.statefulset" or nil,
-    labels = read_labels(options), settings = list_settings(file.settings, given),
-    http = options.http, secret_file = options.secret_file, tls_cert = options.tls_cert, tls_key = options.tls_key,
-    temporary_data = options.temporary_data or os.getenv "MOONCLAVE_TEMPORARY_DATA" ~= nil,
-    redis = options.redis, app_secrets = options.app_secrets, insecure = options.insecure and not options.secret_file,
-    data = options.data or "./data/" .. options.id,
-    app = options[1] or (options.peers or not options.join) and "examples/kv" or nil,
-    origins = read_origins(options), config = options.app_config, log_level = options.log_level,
-    log_json = options.log_json, stop_with_stdin = options.stop_with_stdin, api_user = options.api_user,
-  } }
+  return nil,
+    nil,
+    0,
+    {
+      start = {
+        id = options.id,
+        address = options.addr,
+        advertise = options.advertise or options.addr,
+        peers = peers,
+        join = join,
+        auto_join = options.auto_join,
+        policy = options.policy == "statefulset" and "moonclave.policy.statefulset" or nil,
+        labels = read_labels(options),
+        settings = list_settings(file.settings, given),
+        http = options.http,
+        secret_file = options.secret_file,
+        tls_cert = options.tls_cert,
+        tls_key = options.tls_key,
+        temporary_data = options.temporary_data or os.getenv "MOONCLAVE_TEMPORARY_DATA" ~= nil,
+        redis = options.redis,
+        app_secrets = options.app_secrets,
+        insecure = options.insecure and not options.secret_file,
+        data = options.data or "./data/" .. options.id,
+        app = options[1] or (options.peers or not options.join) and "examples/kv" or nil,
+        origins = read_origins(options),
+        config = options.app_config,
+        log_level = options.log_level,
+        log_json = options.log_json,
+        stop_with_stdin = options.stop_with_stdin,
+        api_user = options.api_user,
+      },
+    }
 end
 
 return start

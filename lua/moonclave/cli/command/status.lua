@@ -3,25 +3,38 @@ local view = require "moonclave.cli.shell.view"
 local LEADER_S = 2.0
 
 local function about_cluster(status)
-  local leader = (status.leader or "") == "" and ("no leader is known to %s"):format(status.id) or
-    ("leader %s (%s)"):format(status.leader, status.leader_address)
-  return ("cluster %s: %s, term %d, commit %d"):format(status.cluster or "", leader, status.term or 0,
-    status.commit_index or 0)
+  local leader = (status.leader or "") == "" and ("no leader is known to %s"):format(status.id)
+    or ("leader %s (%s)"):format(status.leader, status.leader_address)
+  return ("cluster %s: %s, term %d, commit %d"):format(
+    status.cluster or "",
+    leader,
+    status.term or 0,
+    status.commit_index or 0
+  )
 end
 
 local function add_latency(lines, status, leader)
   local latency = view.latency(leader)
-  if (status.leader or "") ~= "" and latency then lines[#lines + 1] = "commits of the last seconds: " .. latency end
+  if (status.leader or "") ~= "" and latency then
+    lines[#lines + 1] = "commits of the last seconds: " .. latency
+  end
 end
 
 -- Describes the snapshot of the node that was asked.
 local function add_snapshot(lines, status)
   local snapshot = status.snapshot or {}
   local has_one = (snapshot.index or 0) > 0
-  local text = has_one and ("%s: snapshot at index %d, %d bytes; its log begins at %d"):format(status.id,
-    snapshot.index, snapshot.size, status.first_index) or ""
+  local text = has_one
+      and ("%s: snapshot at index %d, %d bytes; its log begins at %d"):format(
+        status.id,
+        snapshot.index,
+        snapshot.size,
+        status.first_index
+      )
+    or ""
   if snapshot.taking then
-    text = text .. (has_one and "; taking a new snapshot now" or status.id .. " takes a snapshot now")
+    text = text
+      .. (has_one and "; taking a new snapshot now" or status.id .. " takes a snapshot now")
   end
   if text ~= "" then lines[#lines + 1] = text end
 end
@@ -29,14 +42,21 @@ end
 local function add_timers(lines, status)
   local timers = status.timers
   if not timers or timers.pending + timers.expiring + timers.failed == 0 then return end
-  lines[#lines + 1] = ("timers: %d pending, %d failed; keys that will expire: %d%s"):format(timers.pending,
-    timers.failed, timers.expiring, timers.next_ms and os.date("!; next at %F %T UTC", timers.next_ms // 1000) or "")
+  lines[#lines + 1] = ("timers: %d pending, %d failed; keys that will expire: %d%s"):format(
+    timers.pending,
+    timers.failed,
+    timers.expiring,
+    timers.next_ms and os.date("!; next at %F %T UTC", timers.next_ms // 1000) or ""
+  )
 end
 
 local function add_tasks(lines, leader)
   for _, task in ipairs(leader.tasks or {}) do
-    lines[#lines + 1] = ("task %s: %s%s"):format(task.name, task.state,
-      task.error and (" (errors: %d; the last: %s)"):format(task.failures, task.error) or "")
+    lines[#lines + 1] = ("task %s: %s%s"):format(
+      task.name,
+      task.state,
+      task.error and (" (errors: %d; the last: %s)"):format(task.failures, task.error) or ""
+    )
   end
 end
 
@@ -45,23 +65,52 @@ local function add_warnings(lines, status)
     if holds then lines[#lines + 1] = status.id .. text:format(...) end
   end
   local app, policy = status.app or {}, status.policy or {}
-  warn(status.role == "uninitialized",
-    " waits until every node of its --peers has answered, or one of --join lets it in: start them")
+  warn(
+    status.role == "uninitialized",
+    " waits until every node of its --peers has answered, or one of --join lets it in: start them"
+  )
   warn((app.error or "") ~= "", " cannot run the app: %s", app.error)
-  warn((status.consistency or "consistent") ~= "consistent", " does not serve from its state: %s (`%s health`)",
-    status.consistency, arg[0])
-  warn((status.halted_at or 0) > 0,
-    " has stopped applying entries: it crashed twice on entry %d (`%s help repair skip`)", status.halted_at, arg[0])
-  warn((status.deploying_at or 0) > 0, " is upgrading the app (entry %d): requests wait until it is done",
-    status.deploying_at)
-  warn((policy.problem or "") ~= "", ": the membership policy fails, and nothing is changed: %s", policy.problem)
+  warn(
+    (status.consistency or "consistent") ~= "consistent",
+    " does not serve from its state: %s (`%s health`)",
+    status.consistency,
+    arg[0]
+  )
+  warn(
+    (status.halted_at or 0) > 0,
+    " has stopped applying entries: it crashed twice on entry %d (`%s help repair skip`)",
+    status.halted_at,
+    arg[0]
+  )
+  warn(
+    (status.deploying_at or 0) > 0,
+    " is upgrading the app (entry %d): requests wait until it is done",
+    status.deploying_at
+  )
+  warn(
+    (policy.problem or "") ~= "",
+    ": the membership policy fails, and nothing is changed: %s",
+    policy.problem
+  )
   warn(status.disk_full, " has a full disk: free some space, and it resumes by itself")
-  warn(status.tables == "lacking", " lacks rows of the SQL tables, and applies nothing without a copy (`%s health`)",
-    arg[0])
-  warn(status.tables == "full", " has no disk space for the rows of the SQL tables: free some space")
-  warn(status.tables == "delayed", " is behind with the SQL tables, as while it builds an index: SELECTs wait")
+  warn(
+    status.tables == "lacking",
+    " lacks rows of the SQL tables, and applies nothing without a copy (`%s health`)",
+    arg[0]
+  )
+  warn(
+    status.tables == "full",
+    " has no disk space for the rows of the SQL tables: free some space"
+  )
+  warn(
+    status.tables == "delayed",
+    " is behind with the SQL tables, as while it builds an index: SELECTs wait"
+  )
   warn(status.wiped, " has lost its data: remove it, then let it join again")
-  warn(status.insecure, " was started with --insecure: every client that reaches it has full control")
+  warn(
+    status.insecure,
+    " was started with --insecure: every client that reaches it has full control"
+  )
   warn(status.stopping, " is stopping")
 end
 
@@ -82,7 +131,11 @@ Only the leader knows these three. Each task of api.lua has a line: running, don
   run = function(_, cluster)
     local status = cluster:call "status"
     local members, leader = cluster:call "members", nil
-    if (status.leader or "") ~= "" and status.leader ~= status.id and (status.leader_address or "") ~= "" then
+    if
+      (status.leader or "") ~= ""
+      and status.leader ~= status.id
+      and (status.leader_address or "") ~= ""
+    then
       -- If the leader cannot be reached, the first node's own answer is used, which has less in it.
       local there = { address = status.leader_address, timeout = LEADER_S }
       local richer = cluster.client:call("members", nil, there)

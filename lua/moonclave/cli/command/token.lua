@@ -20,19 +20,37 @@ leadership, snapshots, backups, settings), admin (deploy, restore, skip).
 ]],
   connects = true,
   flags = {
-    { "days", "how long the token is valid (90)", value = "N", min = 1, max = 36500, default = 90 },
+    {
+      "days",
+      "how long the token is valid (90)",
+      value = "N",
+      min = 1,
+      max = 36500,
+      default = 90,
+    },
     { "name", "who uses the token: letters, digits, - and _", value = "NAME" },
     { "revoke", "refuse all tokens with that name from now on", value = "NAME" },
-    { "role", "what the token allows (read)", value = "ROLE", one_of = { "read", "write", "operate", "admin" },
-      default = "read" },
+    {
+      "role",
+      "what the token allows (read)",
+      value = "ROLE",
+      one_of = { "read", "write", "operate", "admin" },
+      default = "read",
+    },
   },
   check = function(options)
     if options.revoke then return nil end
     local path = credentials.secret_file
     if not options.name then flags.usage "--name is missing: who uses the token?" end
-    if not path then flags.usage "--secret-file is missing: a token is made from the cluster's secret" end
-    local token, code, text = require "moonclave.secret".token(path, options.role, options.name,
-      os.time() + options.days * 86400)
+    if not path then
+      flags.usage "--secret-file is missing: a token is made from the cluster's secret"
+    end
+    local token, code, text = require "moonclave.secret".token(
+      path,
+      options.role,
+      options.name,
+      os.time() + options.days * 86400
+    )
     if not token then error({ code = code, message = text }, 0) end
     return token, token
   end,

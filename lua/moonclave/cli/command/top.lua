@@ -44,10 +44,18 @@ local function perform(top, doing, id, operation)
   show_message(top, ("%s %s ..."):format(doing, id))
   local done, err = tty.interruptible(operation)
   if err == tty.interrupted then err = "stopped waiting; it may still be done" end
-  show_message(top, ("%s %s: %s"):format(doing, id, done and "done" or type(err) == "table" and err.message or err))
+  show_message(
+    top,
+    ("%s %s: %s"):format(
+      doing,
+      id,
+      done and "done" or type(err) == "table" and err.message or err
+    )
+  )
 end
 
--- Describes the consequence of losing the selected member's vote. The text is empty if the member does not vote.
+-- Describes the consequence of losing the selected member's vote. The text is empty if the member
+-- does not vote.
 local function describe_loss_of_vote(top)
   local stay, answer, chosen = 0, 0, top.nodes[top.selected]
   if chosen.member.role ~= "voter" then return "" end
@@ -56,19 +64,30 @@ local function describe_loss_of_vote(top)
       stay, answer = stay + 1, answer + (node.status and 1 or 0)
     end
   end
-  return ("%d voter%s stay%s, %d answer%s, %d must "):format(stay, stay == 1 and "" or "s", stay == 1 and "s" or "",
-    answer, answer == 1 and "s" or "", stay // 2 + 1)
+  return ("%d voter%s stay%s, %d answer%s, %d must "):format(
+    stay,
+    stay == 1 and "" or "s",
+    stay == 1 and "s" or "",
+    answer,
+    answer == 1 and "s" or "",
+    stay // 2 + 1
+  )
 end
 
 local ACTIONS = {
-  t = { "transfer leadership to", cluster.transfer }, p = { "make a voter of", cluster.promote },
+  t = { "transfer leadership to", cluster.transfer },
+  p = { "make a voter of", cluster.promote },
   d = { "make a learner of", cluster.demote, describe_loss_of_vote },
   x = { "remove", cluster.remove, describe_loss_of_vote },
 }
 
 local function act_on_selected(top, doing, operation, meaning)
   local id = top.nodes[top.selected].id
-  if not ask_yes(top, ("%s %s? %s[y/N] "):format(doing, id, meaning and meaning(top) or "")) then return end
+  if
+    not ask_yes(top, ("%s %s? %s[y/N] "):format(doing, id, meaning and meaning(top) or ""))
+  then
+    return
+  end
   perform(top, doing, id, function() operation(top.cluster, id) end)
 end
 
@@ -76,7 +95,9 @@ local function add(top)
   local answer = ask_line(top, "add (ID HOST:PORT of a node started with --join): ")
   if not answer then return end
   local id, address = answer:match "^(%S+) (.+)$"
-  if not id then return show_message(top, "not done: type ID HOST:PORT, as in n4 127.0.0.1:5004") end
+  if not id then
+    return show_message(top, "not done: type ID HOST:PORT, as in n4 127.0.0.1:5004")
+  end
   perform(top, "add", id, function() top.cluster:add { id = id, address = address } end)
 end
 
@@ -84,7 +105,9 @@ local STEPS = { k = -1, ["\27[A"] = -1, ["\27OA"] = -1, j = 1, ["\27[B"] = 1, ["
 
 local function handle_key(top, key)
   top.message = nil
-  if STEPS[key] then top.selected = math.max(1, math.min(top.selected + STEPS[key], #top.nodes)) end
+  if STEPS[key] then
+    top.selected = math.max(1, math.min(top.selected + STEPS[key], #top.nodes))
+  end
   if ACTIONS[key] then act_on_selected(top, table.unpack(ACTIONS[key])) end
   if key == "a" then add(top) end
 end
@@ -123,20 +146,36 @@ is not a terminal, use `moonclave status`. NO_COLOR is respected.
   moonclave top --addr 127.0.0.1:5002
 ]],
   flags = {
-    { "addr", "addresses of nodes; asks the first that answers (127.0.0.1:5001)", value = "HOST:PORT,...",
-      default = "127.0.0.1:5001" },
-    { "interval", "time between updates (1000)", value = "MS", min = 100, max = 60000, default = 1000 },
-    flags.SECRET, flags.CONFIG,
+    {
+      "addr",
+      "addresses of nodes; asks the first that answers (127.0.0.1:5001)",
+      value = "HOST:PORT,...",
+      default = "127.0.0.1:5001",
+    },
+    {
+      "interval",
+      "time between updates (1000)",
+      value = "MS",
+      min = 100,
+      max = 60000,
+      default = 1000,
+    },
+    flags.SECRET,
+    flags.CONFIG,
   },
   run = function(options)
     local connected <close> = terminal.connect { addr = options.addr, timeout = 0, yes = true }
     connected.deadline = nil -- each operation has its own deadline
     local top = nodes.new(connected)
     function connected.print(_, text) show_message(top, text) end
-    function connected.wait_text(_, text) if text then show_message(top, text) end end
+    function connected.wait_text(_, text)
+      if text then show_message(top, text) end
+    end
     top:ask()
     local screen <close> = screens.open()
-    if not screen then cluster.fail("usage", "stdout and stdin must be a terminal: use `%s status`", arg[0]) end
+    if not screen then
+      cluster.fail("usage", "stdout and stdin must be a terminal: use `%s status`", arg[0])
+    end
     top.screen = screen
     watch(top, options.interval / 1000)
   end,

@@ -1,23 +1,27 @@
--- The differences between the states of two machines. Both trees are walked side by side in the order of their keys.
--- This takes linear time, and memory only for the differences that will be shown.
+-- The differences between the states of two machines. Both trees are walked side by side in the
+-- order of their keys. This takes linear time, and memory only for the differences that will be
+-- shown.
 --
--- Items are counted and shown. An item is a value that is not a table, an empty table, or a record: a table of at most
--- RECORD_MAX plain values, two or more levels below the root. So `items.k1` is one item with all its fields, and so is
--- each key of a flat `settings`.
+-- Items are counted and shown. An item is a value that is not a table, an empty table, or a record:
+-- a table of at most RECORD_MAX plain values, two or more levels below the root. So `items.k1` is
+-- one item with all its fields, and so is each key of a flat `settings`.
 local M = {}
 
 local RECORD_MAX, RECORD_DEPTH = 8, 2
 local SHOWN_MAX = 10
 local ENCODED_MAX = 8192 -- for a larger table only the number of its keys is shown
 
--- ---- a side: the position of the walk in one table. `count` is nil unless the value there is a table ----
+-- ---- a side: the position of the walk in one table. `count` is nil unless the value there is a
+-- table ----
 
 local function advance(side)
   side.key, side.value, side.count, side.height, side.is_object = side.next()
   return side
 end
 
-local function begin(machine, pointer) return advance { machine = machine, next = machine:scan(pointer) } end
+local function begin(machine, pointer)
+  return advance { machine = machine, next = machine:scan(pointer) }
+end
 
 -- `depth` is the number of keys in the path of the side's value.
 local function is_item(side, depth)
@@ -35,7 +39,8 @@ local function count_items(side, depth)
   return count
 end
 
--- Does the key of `one` come before that of `other`? Integers come before strings, and the end comes last.
+-- Does the key of `one` come before that of `other`? Integers come before strings, and the end
+-- comes last.
 local function precedes(one, other)
   if not one.key or not other.key then return one.key ~= nil end
   if type(one.key) ~= type(other.key) then return type(one.key) == "number" end
@@ -44,9 +49,13 @@ end
 
 -- Compares as the state's hash does: 2 is not 2.0, and a NaN is equal to itself.
 local function are_equal(old, new)
-  if old.count ~= new.count or math.type(old.value) ~= math.type(new.value) then return false end
+  if old.count ~= new.count or math.type(old.value) ~= math.type(new.value) then
+    return false
+  end
   if old.count then return old.machine:encode(old.value) == new.machine:encode(new.value) end
-  if math.type(old.value) == "float" then return ("d"):pack(old.value) == ("d"):pack(new.value) end
+  if math.type(old.value) == "float" then
+    return ("d"):pack(old.value) == ("d"):pack(new.value)
+  end
   return old.value == new.value
 end
 
@@ -76,7 +85,8 @@ end
 
 local compare_tables
 
--- Two tables are compared as items only if both are items: one may have just become too large for a record.
+-- Two tables are compared as items only if both are items: one may have just become too large for a
+-- record.
 local function compare_values(found, path, old, new)
   if old.count and new.count and not (is_item(old, #path) and is_item(new, #path)) then
     -- Clients notice when an object becomes an array, even if its items stay the same.
@@ -106,13 +116,21 @@ function compare_tables(found, path, old, new)
   path[depth] = nil
 end
 
----Returns `added`, `removed` and `changed`, which are numbers of items; `expiries_before` and `expiries_after`;
----`first`, a list of { change, path = keys, before, after }; and `more`, if that list is cut. A new or removed table is
----one element of the list. A large table has `before_keys` or `after_keys` in place of its value. If a table changes
----its JSON type, the element has only the new type, as `becomes`.
+---Returns `added`, `removed` and `changed`, which are numbers of items; `expiries_before` and
+---`expiries_after`; `first`, a list of { change, path = keys, before, after }; and `more`, if that
+---list is cut. A new or removed table is one element of the list. A large table has `before_keys`
+---or `after_keys` in place of its value. If a table changes its JSON type, the element has only the
+---new type, as `becomes`.
 function M.between(old, new)
-  local found = { added = 0, removed = 0, changed = 0, first = {}, more = false, expiries_before = old:expiries(),
-    expiries_after = new:expiries() }
+  local found = {
+    added = 0,
+    removed = 0,
+    changed = 0,
+    first = {},
+    more = false,
+    expiries_before = old:expiries(),
+    expiries_after = new:expiries(),
+  }
   compare_tables(found, {}, begin(old), begin(new))
   return found
 end

@@ -1,9 +1,10 @@
 -- Compares two versions of an app: which files are new, removed or changed, and by how many lines.
 --
--- Lines are counted by Myers's greedy algorithm ("An O(ND) Difference Algorithm and Its Variations", 1986, section 4).
--- It only needs the distance: the shortest edit script has `distance` steps, each adding or removing a line, and the
--- difference between added and removed lines is known. For very different texts the search stops early: then all lines
--- between the first and the last difference count as replaced.
+-- Lines are counted by Myers's greedy algorithm ("An O(ND) Difference Algorithm and Its
+-- Variations", 1986, section 4). It only needs the distance: the shortest edit script has
+-- `distance` steps, each adding or removing a line, and the difference between added and removed
+-- lines is known. For very different texts the search stops early: then all lines between the first
+-- and the last difference count as replaced.
 local sorted_keys = require "moonclave.cli.printer".sorted_keys
 
 local M = {}
@@ -13,19 +14,24 @@ local DISTANCE_MAX = 4000
 -- Lines include their newline, so that a missing one at the end is a difference.
 local function lines_of(text)
   local list = {}
-  for line in text:gmatch "[^\n]*\n?" do list[#list + 1] = line ~= "" and line or nil end
+  for line in text:gmatch "[^\n]*\n?" do
+    list[#list + 1] = line ~= "" and line or nil
+  end
   return list
 end
 
--- Returns the distance between the lines first..last_a of `a` and first..last_b of `b`. reach[k] is the furthest line
--- of `a` that can be reached in so many steps on the diagonal k (lines of `a` minus lines of `b`).
+-- Returns the distance between the lines first..last_a of `a` and first..last_b of `b`. reach[k] is
+-- the furthest line of `a` that can be reached in so many steps on the diagonal k (lines of `a`
+-- minus lines of `b`).
 local function distance(a, b, first, last_a, last_b)
   local count_a, count_b, reach = last_a - first + 1, last_b - first + 1, { [1] = 0 }
   for steps = 0, math.min(count_a + count_b, DISTANCE_MAX) do
     for k = -steps, steps, 2 do
       local down = k == -steps or k ~= steps and reach[k - 1] < reach[k + 1]
       local x = down and reach[k + 1] or reach[k - 1] + 1
-      while x < count_a and x - k < count_b and a[first + x] == b[first + x - k] do x = x + 1 end
+      while x < count_a and x - k < count_b and a[first + x] == b[first + x - k] do
+        x = x + 1
+      end
       reach[k] = x
       if x >= count_a and x - k >= count_b then return steps end
     end
@@ -37,8 +43,12 @@ end
 function M.lines(before, after)
   local a, b, first = lines_of(before), lines_of(after), 1
   local last_a, last_b = #a, #b
-  while first <= last_a and first <= last_b and a[first] == b[first] do first = first + 1 end
-  while last_a >= first and last_b >= first and a[last_a] == b[last_b] do last_a, last_b = last_a - 1, last_b - 1 end
+  while first <= last_a and first <= last_b and a[first] == b[first] do
+    first = first + 1
+  end
+  while last_a >= first and last_b >= first and a[last_a] == b[last_b] do
+    last_a, last_b = last_a - 1, last_b - 1
+  end
   local steps = distance(a, b, first, last_a, last_b)
   local removed = (steps + last_a - last_b) // 2
   return steps - removed, removed
@@ -49,25 +59,32 @@ local function join_rocks(files)
   local joined = {}
   for _, path in ipairs(sorted_keys(files)) do
     local folder = path:match "^lua_modules/share/lua/5%.4/[^/]+/"
-    joined[folder or path] = folder and (joined[folder] or "") .. path .. " " .. files[path] or files[path]
+    joined[folder or path] = folder and (joined[folder] or "") .. path .. " " .. files[path]
+      or files[path]
   end
   return joined
 end
 
--- Returns { change, path, lines_added, lines_removed } for each file that differs. Both arguments map paths to
--- contents. A folder of a rock counts as one file.
+-- Returns { change, path, lines_added, lines_removed } for each file that differs. Both arguments
+-- map paths to contents. A folder of a rock counts as one file.
 function M.compare(before, after)
   before, after = join_rocks(before), join_rocks(after)
   local all, list = {}, {}
   for _, files in ipairs { before, after } do
-    for path in pairs(files) do all[path] = true end
+    for path in pairs(files) do
+      all[path] = true
+    end
   end
   for _, path in ipairs(sorted_keys(all)) do
     local old, new = before[path], after[path]
     if old ~= new then
       local added, removed = M.lines(old or "", new or "")
-      list[#list + 1] = { change = not old and "added" or not new and "removed" or "changed", path = path,
-        lines_added = added, lines_removed = removed }
+      list[#list + 1] = {
+        change = not old and "added" or not new and "removed" or "changed",
+        path = path,
+        lines_added = added,
+        lines_removed = removed,
+      }
     end
   end
   return list

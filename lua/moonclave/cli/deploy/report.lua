@@ -1,8 +1,8 @@
 -- Reports what a deploy would change, or has changed: as a table for --json, and as text.
 --
--- `found` holds what the deploy has found out: `report` (the table), `bundle`, and `contents` (its files). After a
--- trial it also has `app` (reader:system() of the backup), `about` (the description of the backup) and `trial` (the
--- result of trial.lua).
+-- `found` holds what the deploy has found out: `report` (the table), `bundle`, and `contents` (its
+-- files). After a trial it also has `app` (reader:system() of the backup), `about` (the description
+-- of the backup) and `trial` (the result of trial.lua).
 local backups = require "moonclave.cli.backups"
 local files = require "moonclave.cli.deploy.files"
 local fsm = require "moonclave.fsm"
@@ -17,7 +17,10 @@ local LONG_MS = 100 -- from this time on the text says that requests wait
 
 local function cut(text)
   if #text <= SHOWN_MAX then return text end
-  return text:sub(1, (utf8.len(text) and utf8.offset(text, 0, SHOWN_MAX + 1) or SHOWN_MAX + 1) - 1) .. " ..."
+  return text:sub(
+    1,
+    (utf8.len(text) and utf8.offset(text, 0, SHOWN_MAX + 1) or SHOWN_MAX + 1) - 1
+  ) .. " ..."
 end
 
 -- Formats one value of a difference between two states (changes.lua). Returns nil if it is absent.
@@ -32,53 +35,81 @@ local function differences(changes)
   for i, one in ipairs(changes.first) do
     local before, after = shown(one, "before"), shown(one, "after")
     if one.becomes then
-      before, after = one.becomes == "array" and "a JSON object" or "a JSON array", "a JSON " .. one.becomes
+      before, after =
+        one.becomes == "array" and "a JSON object" or "a JSON array", "a JSON " .. one.becomes
     elseif before == after and one.before then -- The values differ only in a JSON type.
       before, after = printer.json(one.before), printer.json(one.after)
     end
-    list[i] = { change = one.change, path = printer.path(one.path), before = before, after = after }
+    list[i] =
+      { change = one.change, path = printer.path(one.path), before = before, after = after }
   end
   return list
 end
 
 local function missing(of, without)
   local there, list = {}, {}
-  for _, name in ipairs(without) do there[name] = true end
-  for _, name in ipairs(of) do list[#list + 1] = not there[name] and name or nil end
+  for _, name in ipairs(without) do
+    there[name] = true
+  end
+  for _, name in ipairs(of) do
+    list[#list + 1] = not there[name] and name or nil
+  end
   return list
 end
 
 -- Returns the commands that fail more often with the new version.
 local function failing(trial)
   local list = {}
-  for _, one in ipairs(trial.commands) do list[#list + 1] = one.after > one.before and one or nil end
+  for _, one in ipairs(trial.commands) do
+    list[#list + 1] = one.after > one.before and one or nil
+  end
   return list
 end
 
 -- Fills the table after the trial.
 function M.complete(found)
   local report, trial = found.report, found.trial
-  report.files, report.logged = files.compare((fsm.files(found.app.bundle)), found.contents), trial.logged
+  report.files, report.logged =
+    files.compare((fsm.files(found.app.bundle)), found.contents), trial.logged
   report.refused, report.traceback = trial.refused, trial.traceback
   if trial.had_app then report.version = { from = trial.from, to = trial.to } end
   if trial.refused then return end
   for _, kind in ipairs { "commands", "queries" } do
-    report[kind] = { added = missing(trial.after[kind], trial.before[kind]),
-      removed = missing(trial.before[kind], trial.after[kind]) }
+    report[kind] = {
+      added = missing(trial.after[kind], trial.before[kind]),
+      removed = missing(trial.before[kind], trial.after[kind]),
+    }
   end
-  if trial.sql.adds[1] or trial.sql.drops[1] then report.sql = { added = trial.sql.adds, removed = trial.sql.drops } end
+  if trial.sql.adds[1] or trial.sql.drops[1] then
+    report.sql = { added = trial.sql.adds, removed = trial.sql.drops }
+  end
   local changes, commands, worst = trial.changes, trial.commands, failing(trial)[1]
-  report.state = { added = changes.added, removed = changes.removed, changed = changes.changed,
-    index = found.about.index, bytes_before = trial.bytes_before, bytes_after = trial.bytes_after,
-    first = differences(changes), more = changes.more or false }
+  report.state = {
+    added = changes.added,
+    removed = changes.removed,
+    changed = changes.changed,
+    index = found.about.index,
+    bytes_before = trial.bytes_before,
+    bytes_after = trial.bytes_after,
+    first = differences(changes),
+    more = changes.more or false,
+  }
   if changes.expiries_after < changes.expiries_before then
-    table.insert(report.warnings, ("keys that will expire: %d now, %d after migrate. A value that is assigned to " ..
-      "another key loses its expiry: add expire(u, j, expires(t, k))"):format(changes.expiries_before,
-      changes.expiries_after))
+    table.insert(
+      report.warnings,
+      (
+        "keys that will expire: %d now, %d after migrate. A value that is assigned to "
+        .. "another key loses its expiry: add expire(u, j, expires(t, k))"
+      ):format(changes.expiries_before, changes.expiries_after)
+    )
   end
   report.takes_ms = trial.took_ms
-  report.tried = { commands = commands.tried, failed_after = commands.after, failed_before = commands.before,
-    error = worst and worst.error }
+  report.tried = {
+    commands = commands.tried,
+    failed_after = commands.after,
+    failed_before = commands.before,
+    error = worst and worst.error,
+  }
 end
 
 -- ---- the lines ----
@@ -89,37 +120,66 @@ local function add(lines, text, ...) lines[#lines + 1] = text:format(...) end
 
 -- Adds texts under a label, which is shown only once.
 local function add_all(lines, label, texts)
-  for i, text in ipairs(texts) do add(lines, "%-9s %s", i == 1 and label or "", text) end
+  for i, text in ipairs(texts) do
+    add(lines, "%-9s %s", i == 1 and label or "", text)
+  end
 end
 
 local function add_files(lines, report)
   local texts = {}
   for i, file in ipairs(report.files) do
-    texts[i] = ("%s %s %s%s"):format(SIGNS[file.change], file.path,
+    texts[i] = ("%s %s %s%s"):format(
+      SIGNS[file.change],
+      file.path,
       file.change ~= "removed" and " +" .. file.lines_added or "",
-      file.change ~= "added" and " -" .. file.lines_removed or "")
+      file.change ~= "added" and " -" .. file.lines_removed or ""
+    )
   end
   add_all(lines, "files", texts)
 end
 
 local function add_names(lines, label, names)
   local texts = {}
-  for _, name in ipairs(names.added) do texts[#texts + 1] = "+ " .. name end
-  for _, name in ipairs(names.removed) do texts[#texts + 1] = "- " .. name end
+  for _, name in ipairs(names.added) do
+    texts[#texts + 1] = "+ " .. name
+  end
+  for _, name in ipairs(names.removed) do
+    texts[#texts + 1] = "- " .. name
+  end
   add_all(lines, label, texts)
 end
 
 local function add_state(lines, found)
   local state = found.report.state
   if state.added + state.removed + state.changed == 0 then
-    return add(lines, "state     stays as it is (%s, %s, as of index %d)", backups.items(found.about),
-      backups.bytes(state.bytes_before), state.index)
+    return add(
+      lines,
+      "state     stays as it is (%s, %s, as of index %d)",
+      backups.items(found.about),
+      backups.bytes(state.bytes_before),
+      state.index
+    )
   end
-  add(lines, "state     items: %d added, %d removed, %d changed; %s -> %s (as of index %d)", state.added, state.removed,
-    state.changed, backups.bytes(state.bytes_before), backups.bytes(state.bytes_after), state.index)
+  add(
+    lines,
+    "state     items: %d added, %d removed, %d changed; %s -> %s (as of index %d)",
+    state.added,
+    state.removed,
+    state.changed,
+    backups.bytes(state.bytes_before),
+    backups.bytes(state.bytes_after),
+    state.index
+  )
   for _, one in ipairs(state.first) do
-    add(lines, "          %s %s  %s%s%s", SIGNS[one.change], cut(one.path), cut(one.before or ""),
-      one.change == "changed" and " -> " or "", cut(one.after or ""))
+    add(
+      lines,
+      "          %s %s  %s%s%s",
+      SIGNS[one.change],
+      cut(one.path),
+      cut(one.before or ""),
+      one.change == "changed" and " -> " or "",
+      cut(one.after or "")
+    )
   end
   if state.more then add(lines, "            ... and more") end
 end
@@ -129,9 +189,17 @@ local function add_commands(lines, found)
   if tried.commands == 0 then
     return add(lines, "tried     no commands: the node has none in memory")
   end
-  add(lines, "tried     the log's last %d command%s: %s", tried.commands, tried.commands == 1 and "" or "s",
-    tried.failed_after == 0 and "none fails" or
-    ("%d fail, and %d with the version that runs"):format(tried.failed_after, tried.failed_before))
+  add(
+    lines,
+    "tried     the log's last %d command%s: %s",
+    tried.commands,
+    tried.commands == 1 and "" or "s",
+    tried.failed_after == 0 and "none fails"
+      or ("%d fail, and %d with the version that runs"):format(
+        tried.failed_after,
+        tried.failed_before
+      )
+  )
   for _, one in ipairs(failing(found.trial)) do
     add(lines, "          ! %s  %d of %d: %s", one.name, one.after, one.tried, one.error)
   end
@@ -140,11 +208,22 @@ end
 function M.text(found)
   local report, lines = found.report, {}
   local version = report.version
-  add(lines, "app       %s (%s, %s) follows %s", report.hash, report.app, backups.bytes(#found.bundle), report.replaces)
+  add(
+    lines,
+    "app       %s (%s, %s) follows %s",
+    report.hash,
+    report.app,
+    backups.bytes(#found.bundle),
+    report.replaces
+  )
   -- With 0, it may have failed before its version was known.
   if version and not (report.refused and version.to == 0) then
-    add(lines, "version   %s", version.from == version.to and version.to .. ", as before: migrate is not called" or
-      ("%d -> %d"):format(version.from, version.to))
+    add(
+      lines,
+      "version   %s",
+      version.from == version.to and version.to .. ", as before: migrate is not called"
+        or ("%d -> %d"):format(version.from, version.to)
+    )
   end
   if report.files then add_files(lines, report) end
   if report.left_out then add(lines, "left out  %s", report.left_out) end
@@ -153,12 +232,20 @@ function M.text(found)
     add_names(lines, "queries", report.queries)
     if report.sql then add_names(lines, "sql", report.sql) end
     add_state(lines, found)
-    add(lines, "takes     %.1f ms here%s", report.takes_ms,
-      report.takes_ms >= LONG_MS and ": commands and queries wait for about as long" or "")
+    add(
+      lines,
+      "takes     %.1f ms here%s",
+      report.takes_ms,
+      report.takes_ms >= LONG_MS and ": commands and queries wait for about as long" or ""
+    )
     if version then add_commands(lines, found) end
   end
-  for _, line in ipairs(report.logged or {}) do add(lines, "it logs   %s", line) end
-  for _, line in ipairs(report.warnings) do add(lines, "warning   %s", line) end
+  for _, line in ipairs(report.logged or {}) do
+    add(lines, "it logs   %s", line)
+  end
+  for _, line in ipairs(report.warnings) do
+    add(lines, "warning   %s", line)
+  end
   return table.concat(lines, "\n")
 end
 

@@ -1,4 +1,5 @@
--- Loads api.lua and policy.lua in this process, and asks the nodes for the secrets that api.lua needs.
+-- Loads api.lua and policy.lua in this process, and asks the nodes for the secrets that api.lua
+-- needs.
 local channel = require "moonclave.channel"
 local source = require "moonclave.cli.check.source"
 
@@ -10,31 +11,52 @@ local ANSWER_S = 2
 function M.check_secrets(report, cluster, secrets)
   if not secrets[1] then return end
   local members, addresses = cluster:members(), {}
-  for i, member in ipairs(members) do addresses[i] = member.address end
+  for i, member in ipairs(members) do
+    addresses[i] = member.address
+  end
   for _, name in ipairs(secrets) do
     local lacking, silent = {}, {}
     for i, answer in ipairs(cluster.client:ask_each(addresses, "secret/" .. name, ANSWER_S)) do
-      if not answer.result then table.insert(answer.err and silent or lacking, members[i].id) end
+      if not answer.result then
+        table.insert(answer.err and silent or lacking, members[i].id)
+      end
     end
     if lacking[1] then
-      table.insert(report.problems, ("api.lua: the secret %s is missing on %s (set it in the node's environment, or " ..
-        "put a file of that name into the folder of --app-secrets)"):format(name, table.concat(lacking, ", ")))
+      table.insert(
+        report.problems,
+        (
+          "api.lua: the secret %s is missing on %s (set it in the node's environment, or "
+          .. "put a file of that name into the folder of --app-secrets)"
+        ):format(name, table.concat(lacking, ", "))
+      )
     end
     if silent[1] then
-      table.insert(report.warnings, ("api.lua needs the secret %s, and %s did not say whether it is there"):format(name,
-        table.concat(silent, ", ")))
+      table.insert(
+        report.warnings,
+        ("api.lua needs the secret %s, and %s did not say whether it is there"):format(
+          name,
+          table.concat(silent, ", ")
+        )
+      )
     end
   end
 end
 
--- Adds missing secrets to found.report.problems, doubts to found.report.warnings, and to `list` why a script of
--- found.bundle does not load. `names` are those of the app's commands and queries.
+-- Adds missing secrets to found.report.problems, doubts to found.report.warnings, and to `list` why
+-- a script of found.bundle does not load. `names` are those of the app's commands and queries.
 function M.check(found, cluster, config, names, list)
-  local function packed(method) return function() return channel.pack(cluster:call(method)) end end
+  local function packed(method)
+    return function() return channel.pack(cluster:call(method)) end
+  end
   local function log(line)
     if line:find "^api%.lua: nothing reads" then table.insert(found.report.warnings, line) end
   end
-  local ports = { status = packed "status", members = packed "members", config = packed "config", log = log }
+  local ports = {
+    status = packed "status",
+    members = packed "members",
+    config = packed "config",
+    log = log,
+  }
   local function problem(_, why) list[#list + 1] = why end
   local secrets = source.load_scripts(found.bundle, channel.pack(config), names, ports, problem)
   M.check_secrets(found.report, cluster, secrets)

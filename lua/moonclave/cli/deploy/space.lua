@@ -1,5 +1,5 @@
--- Estimates whether the nodes have the disk space for a change of the SQL tables. A node cannot refuse a deploy that is
--- committed, and writes no rows until it has made the change.
+-- Estimates whether the nodes have the disk space for a change of the SQL tables. A node cannot
+-- refuse a deploy that is committed, and writes no rows until it has made the change.
 local backups = require "moonclave.cli.backups"
 local sql = require "moonclave.cli.sql"
 
@@ -9,15 +9,26 @@ local ANSWER_S = 2
 local INDEX_COPIES = 3 -- in the files of the sort, in the WAL, and in the database
 local ROW_BYTES = 8 -- what a row takes beside its values
 local OF_STRING = 'length(CAST("%s" AS BLOB))'
-local VALUE_BYTES = { boolean = "0", number = "8", integer = 'length("%s") / 2', string = OF_STRING, bytes = OF_STRING }
+local VALUE_BYTES = {
+  boolean = "0",
+  number = "8",
+  integer = 'length("%s") / 2',
+  string = OF_STRING,
+  bytes = OF_STRING,
+}
 
--- Returns an SQL expression for the space that the change of a table needs for each row, or nil if it needs none.
+-- Returns an SQL expression for the space that the change of a table needs for each row, or nil if
+-- it needs none.
 local function bytes_per_row(old, new)
   local copies, rows, had, kept = {}, 0, {}, {}
   local function add(names, count)
-    for _, name in ipairs(names) do copies[name] = (copies[name] or 0) + count end
+    for _, name in ipairs(names) do
+      copies[name] = (copies[name] or 0) + count
+    end
   end
-  for _, index in ipairs(old.indexes) do had[table.concat(index, " ")] = true end
+  for _, index in ipairs(old.indexes) do
+    had[table.concat(index, " ")] = true
+  end
   for _, index in ipairs(new.indexes) do
     if not had[table.concat(index, " ")] then
       add(index, INDEX_COPIES)
@@ -26,12 +37,19 @@ local function bytes_per_row(old, new)
     end
   end
   local rewrites = 0 -- Dropping columns writes the whole table to the WAL.
-  for _, column in ipairs(new.columns) do kept[column.name] = true end
-  for _, column in ipairs(old.columns) do rewrites = kept[column.name] and rewrites or 1 end
+  for _, column in ipairs(new.columns) do
+    kept[column.name] = true
+  end
+  for _, column in ipairs(old.columns) do
+    rewrites = kept[column.name] and rewrites or 1
+  end
   local terms = { (rows + rewrites) * ROW_BYTES }
   for _, column in ipairs(old.columns) do
-    local count, bytes = (copies[column.name] or 0) + rewrites, VALUE_BYTES[column.type]:format(column.name)
-    if count > 0 then terms[#terms + 1] = ("%d * (1 + coalesce(%s, 0))"):format(count, bytes) end
+    local count, bytes =
+      (copies[column.name] or 0) + rewrites, VALUE_BYTES[column.type]:format(column.name)
+    if count > 0 then
+      terms[#terms + 1] = ("%d * (1 + coalesce(%s, 0))"):format(count, bytes)
+    end
   end
   return terms[2] and table.concat(terms, " + ")
 end
@@ -48,21 +66,32 @@ local function needed_bytes(cluster, tables, timeout)
   return needed
 end
 
--- Returns why the change to the schema `tables` does not fit, or nil. Adds to `warnings` what it could not find out.
+-- Returns why the change to the schema `tables` does not fit, or nil. Adds to `warnings` what it
+-- could not find out.
 function M.check(cluster, tables, warnings, timeout)
   local measured, needed = pcall(needed_bytes, cluster, tables, timeout)
   if not measured then
     if type(needed) ~= "table" then error(needed, 0) end
-    table.insert(warnings, "the disk space for the change of the SQL tables is not checked: " .. needed.message)
+    table.insert(
+      warnings,
+      "the disk space for the change of the SQL tables is not checked: " .. needed.message
+    )
   end
   if not measured or needed == 0 then return nil end
-  local needs = ("the change of the SQL tables needs about %s of free disk space"):format(backups.bytes(needed))
+  local needs = ("the change of the SQL tables needs about %s of free disk space"):format(
+    backups.bytes(needed)
+  )
   local members, addresses, short = cluster:members(), {}, {}
-  for i, member in ipairs(members) do addresses[i] = member.address end
+  for i, member in ipairs(members) do
+    addresses[i] = member.address
+  end
   for i, answer in ipairs(cluster.client:ask_each(addresses, "status", ANSWER_S)) do
     local free = answer.result and answer.result.disk_free_bytes
     if not free then
-      table.insert(warnings, ("%s, and %s did not say how much it has"):format(needs, members[i].id))
+      table.insert(
+        warnings,
+        ("%s, and %s did not say how much it has"):format(needs, members[i].id)
+      )
     elseif free < needed then
       short[#short + 1] = ("%s has %s"):format(members[i].id, backups.bytes(free))
     end

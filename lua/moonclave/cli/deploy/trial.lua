@@ -1,6 +1,7 @@
--- Tries the new version of an app on a copy of the cluster's state, in this process: with the same code as on the
--- nodes, and with the cluster's settings. Then it repeats the last commands of the log, since a version whose code does
--- not fit the state may load without errors, and then fail in every write.
+-- Tries the new version of an app on a copy of the cluster's state, in this process: with the same
+-- code as on the nodes, and with the cluster's settings. Then it repeats the last commands of the
+-- log, since a version whose code does not fit the state may load without errors, and then fail in
+-- every write.
 local changes = require "moonclave.cli.deploy.changes"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
@@ -15,14 +16,18 @@ local TRY_S = 5.0 -- how long to try commands
 
 -- Returns the results of a machine's call, without the code. Raises unless the code is `ok`.
 local function check(what, code, ...)
-  if code == "internal" then fail(code, "not enough memory for the state here: use --no-dry-run") end
+  if code == "internal" then
+    fail(code, "not enough memory for the state here: use --no-dry-run")
+  end
   if code ~= "ok" then fail(code, "%s%s", what, (...)) end
   return ...
 end
 
 local function lines_of(text)
   local lines = {}
-  for line in text:gmatch "[^\n]+" do lines[#lines + 1] = line end
+  for line in text:gmatch "[^\n]+" do
+    lines[#lines + 1] = line
+  end
   return lines
 end
 
@@ -39,10 +44,14 @@ local function each_piece(machine, take)
   return hash
 end
 
--- Returns a machine with the cluster's app and the state that `each(take)` gives, and the size of the state.
+-- Returns a machine with the cluster's app and the state that `each(take)` gives, and the size of
+-- the state.
 local function restored(app, settings, each)
   local machine, size = fsm.new(settings), 0
-  check("the cluster's app does not load in this program: ", machine:restore_begin(app.bundle, app.init))
+  check(
+    "the cluster's app does not load in this program: ",
+    machine:restore_begin(app.bundle, app.init)
+  )
   local hash = each(function(bytes)
     size = size + #bytes
     check("", machine:restore_feed(bytes))
@@ -54,24 +63,34 @@ end
 -- ---- commands ----
 
 -- Converts an unsigned 64-bit number, which arrives as a float if it is large.
-local function integer(number) return math.tointeger(number) or math.tointeger(number - 2.0 ^ 64) end
+local function integer(number)
+  return math.tointeger(number) or math.tointeger(number - 2.0 ^ 64)
+end
 
--- Applies the log's commands, and calls note(i, name, code, reply) for each, until that returns true. Each call in a
--- batch of the Redis port counts as a command.
+-- Applies the log's commands, and calls note(i, name, code, reply) for each, until that returns
+-- true. Each call in a batch of the Redis port counts as a command.
 local function apply_each(machine, log, last, note)
   local count = 0
   local function apply(entry, name, arguments, call, user)
     local code, reply, bytes = machine:apply(entry, name, arguments, user)
     if code == "internal" then check("", code) end
     local inner = call and code == "ok" and fsm.batch_replies(bytes)[1]
-    if inner then code, reply = inner.code, inner.answer end
+    if inner then
+      code, reply = inner.code, inner.answer
+    end
     count = count + 1
     return note(count, call and call[1] or name, code, reply)
   end
   for i, logged in ipairs(log) do
     local _, time, seed, session, command = table.unpack(logged)
-    local entry = { index = last.index + i, term = last.term, fence_offset = last.fence_offset, time = time,
-      seed = integer(seed), session = integer(session) }
+    local entry = {
+      index = last.index + i,
+      term = last.term,
+      fence_offset = last.fence_offset,
+      time = time,
+      seed = integer(seed),
+      session = integer(session),
+    }
     local name, arguments = command[1], command[2]
     if name == fsm.BATCH and type(arguments) == "table" then
       for at = 2, #arguments do
@@ -85,12 +104,13 @@ local function apply_each(machine, log, last, note)
   end
 end
 
--- Tries the log's commands on both machines. `log` is the answer of the RPC method log/commands. Both states already
--- include these commands, so a command that both refuse now has not failed. Returns a list of { name, tried, before,
--- after, error }: `before` and `after` count the failures with each version, and `error` is the first. The list itself
--- has the totals in the same fields.
+-- Tries the log's commands on both machines. `log` is the answer of the RPC method log/commands.
+-- Both states already include these commands, so a command that both refuse now has not failed.
+-- Returns a list of { name, tried, before, after, error }: `before` and `after` count the failures
+-- with each version, and `error` is the first. The list itself has the totals in the same fields.
 local function try_commands(old, new, log, last)
-  local list, refused, deadline = { tried = 0, before = 0, after = 0 }, {}, channel.clock() + TRY_S
+  local list, refused, deadline =
+    { tried = 0, before = 0, after = 0 }, {}, channel.clock() + TRY_S
   apply_each(new, log, last, function(i, name, code, reply)
     local one = list[name]
     if not one then
@@ -107,7 +127,9 @@ local function try_commands(old, new, log, last)
   end)
   local function sum(field)
     list[field] = 0
-    for _, one in ipairs(list) do list[field] = list[field] + one[field] end
+    for _, one in ipairs(list) do
+      list[field] = list[field] + one[field]
+    end
     return list[field]
   end
   if sum "after" == 0 then return list end
@@ -127,36 +149,50 @@ end
 
 -- ---- all of it ----
 
--- Tries `bundle` on the backup in `reader` and `about` (../backups.lua), then tries the commands in `log`. Returns {
--- had_app, from, to, took_ms, logged }. If the cluster would refuse the version, the result also has `refused` and
--- `traceback`. Otherwise it has `before` and `after` (the names that each version serves), `changes` (between the
--- states, as in changes.lua), `bytes_before`, `bytes_after`, `commands`, `sql` (the result of schema.compare), and the
--- new version's `machine`. `may_drop` allows a version that drops data of SQL tables.
+-- Tries `bundle` on the backup in `reader` and `about` (../backups.lua), then tries the commands in
+-- `log`. Returns { had_app, from, to, took_ms, logged }. If the cluster would refuse the version,
+-- the result also has `refused` and `traceback`. Otherwise it has `before` and `after` (the names
+-- that each version serves), `changes` (between the states, as in changes.lua), `bytes_before`,
+-- `bytes_after`, `commands`, `sql` (the result of schema.compare), and the new version's `machine`.
+-- `may_drop` allows a version that drops data of SQL tables.
 function M.run(reader, about, bundle, log, may_drop)
   local app, trial = reader:system(), { bytes_before = 0, bytes_after = 0 }
   local old, new = fsm.new(about.settings), fsm.new(about.settings)
-  trial.had_app = not app.error -- if the old app does not load, the new one starts with its first state
+  -- if the old app does not load, the new one starts with its first state
+  trial.had_app = not app.error
   if trial.had_app then
-    old, trial.bytes_before = restored(app, about.settings, function(take) return reader:state(take) end)
+    old, trial.bytes_before = restored(
+      app,
+      about.settings,
+      function(take) return reader:state(take) end
+    )
     reader:close()
     new = restored(app, about.settings, function(take) return each_piece(old, take) end)
     new:logged()
   end
   -- The real index, time and seed of the deploy's entry are not known yet.
   local now_ms, began = os.time() * 1000, channel.clock()
-  local entry = { index = about.index + 1, term = about.term, fence_offset = app.fence_offset,
-    time = math.max(now_ms, about.time_ms), seed = now_ms, may_drop = may_drop }
+  local entry = {
+    index = about.index + 1,
+    term = about.term,
+    fence_offset = app.fence_offset,
+    time = math.max(now_ms, about.time_ms),
+    seed = now_ms,
+    may_drop = may_drop,
+  }
   local code, text
   if trial.had_app then
     code, text, trial.from, trial.to = new:upgrade(bundle, entry)
   else
     code, text = new:load(bundle, app.config, entry)
   end
-  trial.took_ms, trial.logged = math.floor((channel.clock() - began) * 1e6) / 1000, lines_of(new:logged())
+  trial.took_ms, trial.logged =
+    math.floor((channel.clock() - began) * 1e6) / 1000, lines_of(new:logged())
   if code == "internal" then check("", code) end
   if code ~= "ok" then
     local frames = new:traceback() -- It helps only if it has a line of the app.
-    trial.refused, trial.traceback = text, failures.positions(frames, true) and lines_of(frames) or nil
+    trial.refused, trial.traceback =
+      text, failures.positions(frames, true) and lines_of(frames) or nil
     return trial
   end
   trial.before, trial.after, trial.changes = old:names(), new:names(), changes.between(old, new)
@@ -167,14 +203,20 @@ function M.run(reader, about, bundle, log, may_drop)
   return trial
 end
 
--- Returns a command that worked before and always fails with the new version, or nil. Commands that the new version
--- does not have were removed on purpose.
+-- Returns a command that worked before and always fails with the new version, or nil. Commands that
+-- the new version does not have were removed on purpose.
 function M.broken(trial)
   local there, worst = {}, nil
-  for _, name in ipairs(trial.after.commands) do there[name] = true end
+  for _, name in ipairs(trial.after.commands) do
+    there[name] = true
+  end
   for _, one in ipairs(trial.commands) do
-    if there[one.name] and one.after == one.tried and one.before < one.tried and
-      (not worst or one.tried > worst.tried) then
+    if
+      there[one.name]
+      and one.after == one.tried
+      and one.before < one.tried
+      and (not worst or one.tried > worst.tried)
+    then
       worst = one
     end
   end

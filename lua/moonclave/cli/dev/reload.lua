@@ -1,7 +1,8 @@
 -- Notices that an app was saved, deploys it, and checks it.
 --
--- The files are read again and again, not watched: so renames, new folders and shared folders of virtual machines need
--- no care. A child process deploys and checks, because api.lua and sim.lua may hang or crash while they load.
+-- The files are read again and again, not watched: so renames, new folders and shared folders of
+-- virtual machines need no care. A child process deploys and checks, because api.lua and sim.lua
+-- may hang or crash while they load.
 local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsm"
 local workers = require "moonclave.workers"
@@ -12,15 +13,21 @@ reload.__index = reload
 local PAUSE_S, SLOW_S = 0.1, 3
 local ENTRIES = 300 -- how many entries a check replays
 
--- In a reloader, `bundle` is the app as last saved (nil if it cannot be read), and `running` is the cluster's app.
-function reload.new(app, show) return setmetatable({ app = app, show = show, read_at = 0 }, reload) end
+-- In a reloader, `bundle` is the app as last saved (nil if it cannot be read), and `running` is the
+-- cluster's app.
+function reload.new(app, show)
+  return setmetatable({ app = app, show = show, read_at = 0 }, reload)
+end
 
--- Has the app changed? Two reads in a row must agree, since an editor may be half way through a save.
+-- Has the app changed? Two reads in a row must agree, since an editor may be half way through a
+-- save.
 function reload:is_saved()
   local began = channel.clock()
   if began < self.read_at then return false end
   local bundle, _, problem = fsm.bundle(self.app)
-  local sim <close> = io.open(self.app:find "%.lua$" and self.app:gsub("lua$", "sim.lua") or self.app .. "/sim.lua")
+  local sim <close> = io.open(
+    self.app:find "%.lua$" and self.app:gsub("lua$", "sim.lua") or self.app .. "/sim.lua"
+  )
   local read, before = (bundle or problem) .. (sim and sim:read "a" or ""), self.read
   self.read, self.read_at = read, began + math.min(PAUSE_S + 10 * (channel.clock() - began), 2)
   if read ~= before or read == self.saved then return false end
@@ -34,12 +41,19 @@ end
 local function summary(report)
   local files, version, state = {}, report.version or {}, report.state
   for i, file in ipairs(report.files) do
-    files[i] = file.change == "changed" and file.path or ("%s (%s)"):format(file.path, file.change)
+    files[i] = file.change == "changed" and file.path
+      or ("%s (%s)"):format(file.path, file.change)
   end
-  return ("%s; %s%s"):format(table.concat(files, ", "),
+  return ("%s; %s%s"):format(
+    table.concat(files, ", "),
     version.from ~= version.to and ("version %d -> %d, "):format(version.from, version.to) or "",
-    state.added + state.removed + state.changed == 0 and "state kept" or
-    ("state migrated: %d added, %d removed, %d changed"):format(state.added, state.removed, state.changed))
+    state.added + state.removed + state.changed == 0 and "state kept"
+      or ("state migrated: %d added, %d removed, %d changed"):format(
+        state.added,
+        state.removed,
+        state.changed
+      )
+  )
 end
 
 local function deploy(options)
@@ -48,13 +62,20 @@ local function deploy(options)
 end
 
 function reload:work(addresses, send)
-  local options = { self.app, bundle = self.bundle, addr = addresses, yes = true, json = true, timeout = 60 }
+  local options =
+    { self.app, bundle = self.bundle, addr = addresses, yes = true, json = true, timeout = 60 }
   local done, result = pcall(deploy, options)
   -- The deploy of the previous save has won.
-  if not done and result.code == "conflict" then done, result = pcall(deploy, options) end
+  if not done and result.code == "conflict" then
+    done, result = pcall(deploy, options)
+  end
   if not done then
-    local why = (result.message or result):gsub("^.-nothing was sent: ", ""):gsub(": nodes that cannot load .*", "")
-    return send("refused " .. why:gsub(" %-%-force sends.*", ""):gsub("\nstack traceback:.*", ""))
+    local why = (result.message or result)
+      :gsub("^.-nothing was sent: ", "")
+      :gsub(": nodes that cannot load .*", "")
+    return send(
+      "refused " .. why:gsub(" %-%-force sends.*", ""):gsub("\nstack traceback:.*", "")
+    )
   end
   send(result.same and "same " or "reloaded " .. summary(result))
   if result.left_out then send("omitted " .. result.left_out) end
@@ -91,7 +112,9 @@ function reload:handle_message(kind, text)
   else
     self.running = self.sent
     if kind == "reloaded" then self.show:say(kind, text) end
-    if kind == "same" and self.refused then self.show:say("ready", "the files match the running version again") end
+    if kind == "same" and self.refused then
+      self.show:say("ready", "the files match the running version again")
+    end
   end
   self.deploying, self.refused = false, kind == "refused"
 end
@@ -101,7 +124,9 @@ function reload:listen()
   local child = self.child
   if not child then return end
   workers.wait({ child }, 0)
-  for message in child.take, child do self:handle_message(message:match "^(%l+) (.*)$") end
+  for message in child.take, child do
+    self:handle_message(message:match "^(%l+) (.*)$")
+  end
   if self.deploying and channel.clock() > self.slow_at then
     self.slow_at = math.huge
     self.show:say("waiting", "the new version is still loading: save another one to cancel it")
@@ -110,8 +135,10 @@ function reload:listen()
   if not ending then return end
   if self.deploying or ending.status ~= 0 then
     local how = ending.signal and "signal " .. ending.signal or "exit code " .. ending.status
-    self:handle_message(self.deploying and "refused" or "finding",
-      ("the app ended the process that tried it (%s) %s"):format(how, ending.output))
+    self:handle_message(
+      self.deploying and "refused" or "finding",
+      ("the app ended the process that tried it (%s) %s"):format(how, ending.output)
+    )
   end
   self.child = nil
 end

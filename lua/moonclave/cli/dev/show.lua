@@ -1,4 +1,5 @@
--- What `moonclave dev` prints: errors with their source lines, and the app's part of the nodes' logs.
+-- What `moonclave dev` prints: errors with their source lines, and the app's part of the nodes'
+-- logs.
 local fsm = require "moonclave.fsm"
 local tty = require "moonclave.tty"
 
@@ -39,44 +40,63 @@ end
 -- Prints the text, then the lines of `bundle` that the text and its traceback name.
 function show:problem(label, text, bundle, traceback)
   local files, seen = bundle and fsm.files(bundle) or {}, {}
-  local lines = { (text:gsub(POSITION .. ": ", function(file, number)
-    return files[file] and line_of(files[file], tonumber(number)) and ""
-  end, POSITIONS_MAX)) }
+  local lines = {
+    (text:gsub(
+      POSITION .. ": ",
+      function(file, number)
+        return files[file] and line_of(files[file], tonumber(number)) and ""
+      end,
+      POSITIONS_MAX
+    )),
+  }
   for file, number in (text .. " " .. (traceback or ""):gsub("%b<>", "")):gmatch(POSITION) do
     local source = files[file] and line_of(files[file], tonumber(number))
     local line = source and ("%s:%s: %s"):format(self:path(file), number, source)
-    if line and not seen[line] and #lines <= POSITIONS_MAX then lines[#lines + 1], seen[line] = line, true end
+    if line and not seen[line] and #lines <= POSITIONS_MAX then
+      lines[#lines + 1], seen[line] = line, true
+    end
   end
   self:say(label, table.concat(lines, "\n"))
 end
 
--- Was this text printed a moment ago? Every node runs each command and logs the same lines, and a timer or a task may
--- fail many times a second.
+-- Was this text printed a moment ago? Every node runs each command and logs the same lines, and a
+-- timer or a task may fail many times a second.
 function show:is_repeated(node, text, is_problem, now)
-  if now > (self.swept or 0) + REPEAT_S then self.older, self.seen, self.swept = self.seen, {}, now end
+  if now > (self.swept or 0) + REPEAT_S then
+    self.older, self.seen, self.swept = self.seen, {}, now
+  end
   local last = self.seen[text] or self.older and self.older[text]
-  if last and now < last.at + REPEAT_S and (is_problem or last.node ~= node) then return true end
+  if last and now < last.at + REPEAT_S and (is_problem or last.node ~= node) then
+    return true
+  end
   self.seen[text] = { node = node, at = now }
 end
 
 -- Returns the label for a line of a log, or nil if the line is not shown.
 local function label_of(level, component, text)
-  if text == "the app is loaded" or text:find "^the app in .* is not the cluster's" then return end
-  if text:find "^timer .*: command_failed: " then return end -- the command's own line has a traceback
+  if text == "the app is loaded" or text:find "^the app in .* is not the cluster's" then
+    return
+  end
+  -- the command's own line has a traceback
+  if text:find "^timer .*: command_failed: " then return end
   if level == "ERROR" or level == "DEBUG" and component == "fsm" then return "error" end
   if level == "WARN" then return "warning" end
   if component == "fsm" or component == "app" then return "log" end
 end
 
--- Handles a line of a node's log. `bundle` is the app that runs, and `now` is in seconds. While a node `replays` its
--- log after a restart, the lines of its state machine are old.
+-- Handles a line of a node's log. `bundle` is the app that runs, and `now` is in seconds. While a
+-- node `replays` its log after a restart, the lines of its state machine are old.
 function show:log(node, line, bundle, now, replays)
   local level, component, text = line:match "^%d%S+Z (%u+) +(%S+) +(.*)$"
   -- The line is from print, or a node that cannot start.
-  if not level then level, component, text = "INFO", "app", line end
+  if not level then
+    level, component, text = "INFO", "app", line
+  end
   if replays and component == "fsm" then return end
   local label = label_of(level, component, text)
-  if not label or self:is_repeated(node, (text:gsub("^id %x+: ", "")), label ~= "log", now) then return end
+  if not label or self:is_repeated(node, (text:gsub("^id %x+: ", "")), label ~= "log", now) then
+    return
+  end
   if label == "log" then return self:say(label, text) end
   if component == "host" or component == "raft" then text = ("n%d: %s"):format(node, text) end
   local message, traceback = text:match "^(.-) | (.*)$"

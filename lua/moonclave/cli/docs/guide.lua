@@ -5,9 +5,28 @@ local M = {}
 
 -- The topics, in the order of reading.
 local NAMES = {
-  "tutorial", "install", "apps", "modules", "workflows", "sql", "libraries", "developing", "debugging", "reference",
-  "http", "clients", "redis", "migrating", "operating", "balancers", "page", "backup", "monitoring", "security",
-  "users", "design",
+  "tutorial",
+  "install",
+  "apps",
+  "modules",
+  "workflows",
+  "sql",
+  "libraries",
+  "developing",
+  "debugging",
+  "reference",
+  "http",
+  "clients",
+  "redis",
+  "migrating",
+  "operating",
+  "balancers",
+  "page",
+  "backup",
+  "monitoring",
+  "security",
+  "users",
+  "design",
 }
 
 -- Only the program has the guide. In another Lua interpreter there are no topics.
@@ -34,11 +53,14 @@ end
 -- Returns the heading at `from`, and the blocks up to the next heading of at most `level`.
 local function section(blocks, from, level)
   local to = from
-  while blocks[to + 1] and (blocks[to + 1].level or 7) > level do to = to + 1 end
+  while blocks[to + 1] and (blocks[to + 1].level or 7) > level do
+    to = to + 1
+  end
   return table.move(blocks, from, to, 1, {})
 end
 
--- Returns the blocks of "TOPIC", "guide/TOPIC" or "TOPIC/ANCHOR", or nil if there is no such topic or section.
+-- Returns the blocks of "TOPIC", "guide/TOPIC" or "TOPIC/ANCHOR", or nil if there is no such topic
+-- or section.
 function M.blocks(path)
   local name, anchor = path:gsub("^guide/", ""):match "^([^/#]*).?(.*)$"
   local source = read(name)
@@ -53,24 +75,29 @@ end
 -- Returns the common questions: a heading and a list.
 function M.questions() return M.blocks "README/how-do-i-" end
 
--- Returns the reference's entries for a name, such as "expire", "ctx.after" or just "after"; or nil if there is none.
+-- Returns the reference's entries for a name, such as "expire", "ctx.after" or just "after"; or nil
+-- if there is none.
 function M.entries(name)
   local blocks, found = M.blocks "reference" or {}, {}
   for i, block in ipairs(blocks) do
     if block.level == 3 and (block.text == name or block.text:match "[%w_]+$" == name) then
-      for _, part in ipairs(section(blocks, i, 3)) do found[#found + 1] = part end
+      for _, part in ipairs(section(blocks, i, 3)) do
+        found[#found + 1] = part
+      end
     end
   end
   return found[1] and found
 end
 
--- Says where a link leads: "topic" and [TOPIC][#ANCHOR], "web" and an address, or "source" and a path in the source
--- tree.
+-- Says where a link leads: "topic" and [TOPIC][#ANCHOR], "web" and an address, or "source" and a
+-- path in the source tree.
 function M.target(link)
   if link:find "^https?://" then return "web", link end
   if link:find "^#" or link:find "^%l+%.md" then return "topic", (link:gsub("%.md", "")) end
   local path, ups = "lua/moonclave/guide/" .. link:gsub("#.*", ""), 1
-  while ups > 0 do path, ups = path:gsub("%w+/%.%./", "", 1) end
+  while ups > 0 do
+    path, ups = path:gsub("%w+/%.%./", "", 1)
+  end
   return "source", path
 end
 
@@ -88,17 +115,23 @@ end
 -- Returns how often the rarest of the patterns occurs.
 local function hits(value, patterns)
   local text, fewest = text_of(value):lower(), math.huge
-  for _, pattern in ipairs(patterns) do fewest = math.min(fewest, select(2, text:gsub(pattern, ""))) end
+  for _, pattern in ipairs(patterns) do
+    fewest = math.min(fewest, select(2, text:gsub(pattern, "")))
+  end
   return fewest
 end
 
--- Makes patterns of the words' stems, so that "expire" also finds "expiry", and "servers" finds "server".
+-- Makes patterns of the words' stems, so that "expire" also finds "expiry", and "servers" finds
+-- "server".
 local function patterns_of(words)
   local patterns = {}
   for word in words:lower():gmatch "%S+" do
     local stem = #word > 5 and word:gsub("ing$", ""):gsub("e?s?$", "", 1) or word
-    if not (" a an the how to what do does i is mean means "):find(" " .. word .. " ", 1, true) then
-      patterns[#patterns + 1] = (stem:find "^%w" and "%f[%w]" or "") .. stem:gsub("%p", "%%%0")
+    if
+      not (" a an the how to what do does i is mean means "):find(" " .. word .. " ", 1, true)
+    then
+      patterns[#patterns + 1] = (stem:find "^%w" and "%f[%w]" or "")
+        .. stem:gsub("%p", "%%%0")
         .. (stem:find "%d$" and "%f[%D]" or "")
     end
   end
@@ -120,8 +153,9 @@ local function narrow(block, patterns)
   if rows[2] then block.rows = rows end
 end
 
--- Returns the sections that have all the words, best first, as { section, blocks }. A heading that equals the words
--- ranks highest, then the answer to a common question, then a heading that contains the words.
+-- Returns the sections that have all the words, best first, as { section, blocks }. A heading that
+-- equals the words ranks highest, then the answer to a common question, then a heading that
+-- contains the words.
 function M.search(words)
   local patterns, found, answers = patterns_of(words), {}, {}
   for question, name, anchor in text_of(M.questions() or {}):gmatch "(%b[])%((%l+)%.md#(.-)%)" do
@@ -135,9 +169,15 @@ function M.search(words)
       local path = blocks and topic.name .. "/" .. heading.anchor
       if count > 0 or answers[path] then
         local titled = hits(heading, patterns) > 0
-        local rank = heading.text:lower() == words:lower() and 3 or answers[path] and 2 or titled and 1 or 0
-        for _, block in ipairs(titled and {} or blocks) do narrow(block, patterns) end
-        found[#found + 1] = { section = path, blocks = blocks, score = rank * 1000 + count - #found / 1000 }
+        local rank = heading.text:lower() == words:lower() and 3
+          or answers[path] and 2
+          or titled and 1
+          or 0
+        for _, block in ipairs(titled and {} or blocks) do
+          narrow(block, patterns)
+        end
+        found[#found + 1] =
+          { section = path, blocks = blocks, score = rank * 1000 + count - #found / 1000 }
       end
     end
   end

@@ -1,4 +1,5 @@
--- The guide as web pages, for src/server/http/static.c. They have no script, and all their links are relative.
+-- The guide as web pages, for src/server/http/static.c. They have no script, and all their links
+-- are relative.
 local guide = require "moonclave.cli.docs.guide"
 local markdown = require "moonclave.cli.docs.markdown"
 
@@ -24,12 +25,18 @@ $body</main>
 local ESCAPES = { ["&"] = "&amp;", ["<"] = "&lt;", [">"] = "&gt;", ['"'] = "&quot;" }
 
 local function escape(text) return (text:gsub('[&<>"]', ESCAPES)) end
-local function tag(name, inner, more) return "<" .. name .. (more or "") .. ">" .. inner .. "</" .. name .. ">" end
-local function anchor(inner, href, more) return tag("a", inner, ' href="' .. escape(href) .. '"' .. (more or "")) end
+local function tag(name, inner, more)
+  return "<" .. name .. (more or "") .. ">" .. inner .. "</" .. name .. ">"
+end
+local function anchor(inner, href, more)
+  return tag("a", inner, ' href="' .. escape(href) .. '"' .. (more or ""))
+end
 
 local function each(list, make)
   local parts = {}
-  for i, item in ipairs(list) do parts[i] = make(item, i) or "" end
+  for i, item in ipairs(list) do
+    parts[i] = make(item, i) or ""
+  end
   return table.concat(parts)
 end
 
@@ -42,16 +49,23 @@ function style.emphasis(inner) return tag("em", inner) end
 function style.link(inner, link)
   local kind, target = guide.target(link)
   if kind ~= "source" then return anchor(inner, target) end
-  return inner .. (inner:find(target, 1, true) and "" or tag("small", " (" .. escape(target) .. " in the source)"))
+  return inner
+    .. (
+      inner:find(target, 1, true) and ""
+      or tag("small", " (" .. escape(target) .. " in the source)")
+    )
 end
 
 function style.image(inner, link)
-  return link:find "/" and style.link(inner, link) or ('<img src="%s" alt="%s" />'):format(escape(link), inner)
+  return link:find "/" and style.link(inner, link)
+    or ('<img src="%s" alt="%s" />'):format(escape(link), inner)
 end
 
 local show = {}
 
-local function render(blocks) return each(blocks, function(block) return show[block.kind](block) .. "\n" end) end
+local function render(blocks)
+  return each(blocks, function(block) return show[block.kind](block) .. "\n" end)
+end
 
 function show.paragraph(block) return tag("p", markdown.inline(block.text, style)) end
 function show.quote(block) return tag("blockquote", render(block.blocks)) end
@@ -62,9 +76,10 @@ function show.heading(block)
 end
 
 function show.code(block)
-  local lines = each(block.lines, function(line)
-    return (line:find "^%$ " and tag("b", escape(line)) or escape(line)) .. "\n"
-  end)
+  local lines = each(
+    block.lines,
+    function(line) return (line:find "^%$ " and tag("b", escape(line)) or escape(line)) .. "\n" end
+  )
   return tag("pre", tag("code", lines), ' tabindex="0"')
 end
 
@@ -75,46 +90,67 @@ end
 
 -- On a phone a row becomes a list, in which each cell shows the name of its column.
 function show.table(block)
-  return tag("table", each(block.rows, function(row, n)
-    return tag("tr", each(block.rows[1], function(head, i)
-      local label = ' data-name="' .. escape(markdown.plain(head)) .. '"'
-      return tag(n == 1 and "th" or "td", markdown.inline(row[i] or "", style), label)
-    end))
-  end))
+  return tag(
+    "table",
+    each(block.rows, function(row, n)
+      return tag(
+        "tr",
+        each(block.rows[1], function(head, i)
+          local label = ' data-name="' .. escape(markdown.plain(head)) .. '"'
+          return tag(n == 1 and "th" or "td", markdown.inline(row[i] or "", style), label)
+        end)
+      )
+    end)
+  )
 end
 
 local function menu(topics, name, blocks)
-  local sections = each(blocks, function(block)
-    return block.level == 2 and tag("li", anchor(escape(markdown.plain(block.text)), "#" .. block.anchor))
-  end)
-  return tag("ul", each(topics, function(topic)
-    if topic.name ~= name then return tag("li", anchor(escape(topic.title), topic.name)) end
-    return tag("li", anchor(escape(topic.title), name, ' aria-current="page"') .. tag("ul", sections))
-  end))
+  local sections = each(
+    blocks,
+    function(block)
+      return block.level == 2
+        and tag("li", anchor(escape(markdown.plain(block.text)), "#" .. block.anchor))
+    end
+  )
+  return tag(
+    "ul",
+    each(topics, function(topic)
+      if topic.name ~= name then return tag("li", anchor(escape(topic.title), topic.name)) end
+      return tag(
+        "li",
+        anchor(escape(topic.title), name, ' aria-current="page"') .. tag("ul", sections)
+      )
+    end)
+  )
 end
 
 -- The first page lists every section, so that the browser's own search finds it.
 local function contents(topics)
-  return tag("h1", "The guide") .. render(guide.questions()) .. each(topics, function(topic)
-    local sections = each(guide.blocks(topic.name), function(block)
-      local target = block.level == 2 and topic.name .. "#" .. block.anchor
-      return target and tag("li", anchor(escape(markdown.plain(block.text)), target))
+  return tag("h1", "The guide")
+    .. render(guide.questions())
+    .. each(topics, function(topic)
+      local sections = each(guide.blocks(topic.name), function(block)
+        local target = block.level == 2 and topic.name .. "#" .. block.anchor
+        return target and tag("li", anchor(escape(markdown.plain(block.text)), target))
+      end)
+      return tag("h2", anchor(escape(topic.title), topic.name))
+        .. tag("p", escape(topic.summary))
+        .. tag("ul", sections, ' class="sections"')
     end)
-    return tag("h2", anchor(escape(topic.title), topic.name)) .. tag("p", escape(topic.summary))
-      .. tag("ul", sections, ' class="sections"')
-  end)
 end
 
 -- Returns 0 and the page of `options.topic`, which is "" for the first page.
 function M.main(options)
   local name, topics = options.topic, guide.topics()
   local blocks = guide.blocks(name)
-  return 0, (PAGE:gsub("%$(%l+)", {
-    title = blocks and escape(markdown.plain(blocks[1].text)) or "The guide",
-    menu = menu(topics, name, blocks or {}),
-    body = blocks and render(blocks) or contents(topics),
-    footer = "In a terminal: " .. style.code("moonclave help guide" .. (blocks and "/" .. name or "")),
-  }))
+  return 0,
+    (PAGE:gsub("%$(%l+)", {
+      title = blocks and escape(markdown.plain(blocks[1].text)) or "The guide",
+      menu = menu(topics, name, blocks or {}),
+      body = blocks and render(blocks) or contents(topics),
+      footer = "In a terminal: "
+        .. style.code("moonclave help guide" .. (blocks and "/" .. name or "")),
+    }))
 end
 
 return M

@@ -1,31 +1,45 @@
--- Reads the part of GitHub's Markdown that the guide uses: headings, paragraphs, fenced and indented code, lists,
--- quotes and tables; code spans, links, images, *emphasis* and **strong emphasis**. HTML is text.
+-- Reads the part of GitHub's Markdown that the guide uses: headings, paragraphs, fenced and
+-- indented code, lists, quotes and tables; code spans, links, images, *emphasis* and **strong
+-- emphasis**. HTML is text.
 local M = {}
 
 -- ---- within a line ----
 
--- Calls style.text(text), code(text), strong(inner), emphasis(inner), link(inner, target) and image(inner, target), and
--- joins what they return. A function that is missing returns its first argument.
+-- Calls style.text(text), code(text), strong(inner), emphasis(inner), link(inner, target) and
+-- image(inner, target), and joins what they return. A function that is missing returns its first
+-- argument.
 function M.inline(source, style)
   local parts, at = {}, 1
   local function add(kind, ...) parts[#parts + 1] = (style[kind] or tostring)(...) end
   -- Markup characters do not count within code, or when they are escaped.
-  local bare = source:gsub("(`+)(.-)%1", function(ticks, code) return ticks .. ("x"):rep(#code) .. ticks end)
+  local bare = source
+    :gsub("(`+)(.-)%1", function(ticks, code) return ticks .. ("x"):rep(#code) .. ticks end)
     :gsub("\\%p", "\\x")
   local function take(kind, pattern)
     local _, last, from, to, target = bare:find(pattern, at)
     if not last then return false end
     local inner = source:sub(from, to - 1)
-    add(kind, (kind == "code" or kind == "text") and inner or M.inline(inner, style), target or inner)
+    add(
+      kind,
+      (kind == "code" or kind == "text") and inner or M.inline(inner, style),
+      target or inner
+    )
     at = last + 1
     return true
   end
   while at <= #source do
-    assert(take("text", "^()[^`*<[!\\]+()") or take("code", "^``()x+()``") or take("code", "^`()x+()`")
-      or take("strong", "^%*%*()%S.-()%*%*") or take("emphasis", "^%*()[^%s*][^*]-()%*")
-      or take("link", "^%[()[^][]*()%]%(([^%s)]*)%)") or take("image", "^!%[()[^]]*()%]%(([^%s)]*)%)")
-      or take("link", "^<()https?://[^%s>]*()>")
-      or source:find("^\\%p", at) and take("text", "^.().()") or take("text", "^().()"))
+    assert(
+      take("text", "^()[^`*<[!\\]+()")
+        or take("code", "^``()x+()``")
+        or take("code", "^`()x+()`")
+        or take("strong", "^%*%*()%S.-()%*%*")
+        or take("emphasis", "^%*()[^%s*][^*]-()%*")
+        or take("link", "^%[()[^][]*()%]%(([^%s)]*)%)")
+        or take("image", "^!%[()[^]]*()%]%(([^%s)]*)%)")
+        or take("link", "^<()https?://[^%s>]*()>")
+        or source:find("^\\%p", at) and take("text", "^.().()")
+        or take("text", "^().()")
+    )
   end
   return table.concat(parts)
 end
@@ -37,18 +51,25 @@ function M.plain(source) return M.inline(source, {}) end
 local function marker(line) return line:match "^[-*] +" or line:match "^%d+%. +" end
 
 local function ends_paragraph(line)
-  return line == "" or line:find "^#+ " or line:find "^```" or line:find "^[-*>|] " or line:find "^1%. "
+  return line == ""
+    or line:find "^#+ "
+    or line:find "^```"
+    or line:find "^[-*>|] "
+    or line:find "^1%. "
 end
 
 local function cells(line)
   local row = {}
-  for cell in line:gsub("\\|", "\0"):sub(2):gmatch " *(.-) *|" do row[#row + 1] = cell:gsub("\0", "|") end
+  for cell in line:gsub("\\|", "\0"):sub(2):gmatch " *(.-) *|" do
+    row[#row + 1] = cell:gsub("\0", "|")
+  end
   return row
 end
 
 local function blocks_of(lines)
   local blocks, at = {}, 1
-  -- Skips a line. Returns `first`, and what `keep` returns for the next lines, up to the first that it refuses.
+  -- Skips a line. Returns `first`, and what `keep` returns for the next lines, up to the first that
+  -- it refuses.
   local function take(first, keep)
     local kept = { first }
     repeat
@@ -59,23 +80,32 @@ local function blocks_of(lines)
     return kept
   end
   local function indented(width)
-    return function(line) return (line == "" or line:find("^" .. (" "):rep(width))) and line:sub(width + 1) end
+    return function(line)
+      return (line == "" or line:find("^" .. (" "):rep(width))) and line:sub(width + 1)
+    end
   end
   while lines[at] do
     local first, block = lines[at], nil
     if first == "" then
       at = at + 1
     elseif first:find "^#+ " then
-      block, at = { kind = "heading", level = #first:match "#+", text = first:match " (.*)" }, at + 1
+      block, at =
+        { kind = "heading", level = #first:match "#+", text = first:match " (.*)" }, at + 1
     elseif first:find "^```" then
-      block = { kind = "code", lines = take(nil, function(line) return line ~= "```" and line end) }
+      block =
+        { kind = "code", lines = take(nil, function(line) return line ~= "```" and line end) }
       at = at + 1
     elseif first:find "^    " then
       block = { kind = "code", lines = take(first:sub(5), indented(4)) }
-      while block.lines[#block.lines] == "" do table.remove(block.lines) end
+      while block.lines[#block.lines] == "" do
+        table.remove(block.lines)
+      end
     elseif first:find "^|" then
       at = at + 1
-      block = { kind = "table", rows = take(cells(first), function(line) return line:find "^|" and cells(line) end) }
+      block = {
+        kind = "table",
+        rows = take(cells(first), function(line) return line:find "^|" and cells(line) end),
+      }
     elseif first:find "^> " then
       local quoted = take(first:sub(3), function(line) return line:match "^> ?(.*)" end)
       block = { kind = "quote", blocks = blocks_of(quoted) }
@@ -86,7 +116,10 @@ local function blocks_of(lines)
         table.insert(block.items, blocks_of(take(lines[at]:sub(width + 1), indented(width))))
       end
     else
-      local text = take(first, function(line) return not ends_paragraph(line) and line:match "^ *(.*)" end)
+      local text = take(
+        first,
+        function(line) return not ends_paragraph(line) and line:match "^ *(.*)" end
+      )
       block = { kind = "paragraph", text = table.concat(text, " ") }
     end
     blocks[#blocks + 1] = block
@@ -94,11 +127,14 @@ local function blocks_of(lines)
   return blocks
 end
 
--- Returns a list of blocks, by `kind`: heading { level, text, anchor }, paragraph { text }, code { lines }, table {
--- rows }, quote { blocks }, list { start, items }. Anchors are the same as on GitHub.
+-- Returns a list of blocks, by `kind`: heading { level, text, anchor }, paragraph { text }, code {
+-- lines }, table { rows }, quote { blocks }, list { start, items }. Anchors are the same as on
+-- GitHub.
 function M.parse(source)
   local lines, seen = {}, {}
-  for line in source:gmatch "([^\n]*)\n" do lines[#lines + 1] = line end
+  for line in source:gmatch "([^\n]*)\n" do
+    lines[#lines + 1] = line
+  end
   local blocks = blocks_of(lines)
   for _, block in ipairs(blocks) do
     if block.kind == "heading" then

@@ -1,10 +1,24 @@
--- Makes guide/reference.md from the LuaLS annotations in moonclave/meta. The long comment at the top of a file opens
--- its chapter. Each function, value, class and alias gets an entry.
+-- Makes guide/reference.md from the LuaLS annotations in moonclave/meta. The long comment at the
+-- top of a file opens its chapter. Each function, value, class and alias gets an entry.
 local M = {}
 
-local FILES = { "fsm", "app", "pure", "lua51", "api", "cluster", "http", "crypto", "jwt", "workflows", "policy", "sim" }
+local FILES = {
+  "fsm",
+  "app",
+  "pure",
+  "lua51",
+  "api",
+  "cluster",
+  "http",
+  "crypto",
+  "jwt",
+  "workflows",
+  "policy",
+  "sim",
+}
 
--- The types of sim.lua are declared beside their code: a file, and patterns for the names of its entries.
+-- The types of sim.lua are declared beside their code: a file, and patterns for the names of its
+-- entries.
 local SIM = {
   { "sim/app", "^moonclave%.sim%.scenario" },
   { "linearizable/model", "^moonclave%.model$", "^moonclave%.model%.operation$" },
@@ -34,7 +48,12 @@ The functions, tables and fields of `fsm.lua`, `api.lua`, `policy.lua` and `sim.
 made from the annotations that editors read (`lua/moonclave/meta`).]]
 
 local function escape(text)
-  return (text:gsub("([^`]*)(`?[^`]*`?)", function(prose, code) return prose:gsub("[*<]", "\\%0") .. code end))
+  return (
+    text:gsub(
+      "([^`]*)(`?[^`]*`?)",
+      function(prose, code) return prose:gsub("[*<]", "\\%0") .. code end
+    )
+  )
 end
 
 -- A type ends at the first space outside brackets that does not follow a comma or colon.
@@ -60,10 +79,13 @@ local function add_tag(entry, tag, rest)
     kind, rest = split_type(rest)
     name, rest = rest:match "^(%S*) *(.*)"
   end
-  if kind then table.insert(entry.parts, { tag = tag, name = name, type = kind, text = rest }) end
+  if kind then
+    table.insert(entry.parts, { tag = tag, name = name, type = kind, text = rest })
+  end
 end
 
--- Returns the entries of a file: { name, signature, class, text, parts = { { tag, name, type, text } } }.
+-- Returns the entries of a file: { name, signature, class, text, parts = { { tag, name, type, text
+-- } } }.
 function M.entries(source)
   local entries = {}
   for lines in (source:gsub("%-%-%[%[.-%]%]", "") .. "\n"):gmatch "(.-\n)\n" do
@@ -82,7 +104,9 @@ function M.entries(source)
         entry.name = entry.name or line:match "^([%w_.]+) = "
       end
     end
-    if entry.name and (entry.signature or entry.parts[1] or entry.text ~= "") then entries[#entries + 1] = entry end
+    if entry.name and (entry.signature or entry.parts[1] or entry.text ~= "") then
+      entries[#entries + 1] = entry
+    end
   end
   return entries
 end
@@ -105,7 +129,9 @@ end
 local function add_declared(entries, folder, sources)
   for _, wanted in ipairs(sources) do
     for _, entry in ipairs(M.entries(read(folder .. "/..", wanted[1]))) do
-      for i = 2, #wanted do entries[#entries + 1] = entry.name:find(wanted[i]) and entry or nil end
+      for i = 2, #wanted do
+        entries[#entries + 1] = entry.name:find(wanted[i]) and entry or nil
+      end
     end
   end
   return entries
@@ -117,19 +143,25 @@ local function client_entries(folder)
   for _, entry in ipairs(add_declared({}, folder, CLIENT)) do
     entry.name = entry.name:gsub("^client%.", "moonclave.")
     entry.signature = entry.signature and entry.signature:gsub("^client%.", "moonclave.")
-    if not entry.is_private and (entry.parts[1] or entry.text ~= "") then entries[#entries + 1] = entry end
+    if not entry.is_private and (entry.parts[1] or entry.text ~= "") then
+      entries[#entries + 1] = entry
+    end
   end
   return entries
 end
 
 local function add_chapter(out, head, entries)
   local links = {}
-  for i, entry in ipairs(entries) do links[i] = link(entry.name) end
+  for i, entry in ipairs(entries) do
+    links[i] = link(entry.name)
+  end
   out[#out + 1] = head
   if #links > 5 then out[#out + 1] = "Entries: " .. table.concat(links, ", ") .. "." end
   for _, entry in ipairs(entries) do
     local items = {}
-    for i, part in ipairs(entry.parts) do items[i] = item(part) end
+    for i, part in ipairs(entry.parts) do
+      items[i] = item(part)
+    end
     out[#out + 1] = "### " .. entry.name
     if entry.signature then out[#out + 1] = "    " .. entry.signature end
     if entry.text ~= "" then out[#out + 1] = escape(entry.text:sub(1, -2)) end
@@ -142,8 +174,11 @@ function M.page(folder)
   local out = { HEAD }
   for _, name in ipairs(FILES) do
     local source = read(folder, name)
-    add_chapter(out, source:match "%-%-%[%[\n(.-)\n%]%]",
-      add_declared(M.entries(source), folder, name == "sim" and SIM or {}))
+    add_chapter(
+      out,
+      source:match "%-%-%[%[\n(.-)\n%]%]",
+      add_declared(M.entries(source), folder, name == "sim" and SIM or {})
+    )
   end
   add_chapter(out, CLIENT_HEAD, client_entries(folder))
   return table.concat(out, "\n\n") .. "\n"

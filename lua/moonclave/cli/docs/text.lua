@@ -26,23 +26,31 @@ local function wrap(text, width)
   return lines
 end
 
-local function hang(head, text) return head .. text:gsub("\n([^\n])", "\n" .. (" "):rep(#head) .. "%1") end
+local function hang(head, text)
+  return head .. text:gsub("\n([^\n])", "\n" .. (" "):rep(#head) .. "%1")
+end
 
 -- Returns `text` after `head`, wrapped and indented.
-function M.entry(head, text, width) return hang(head, table.concat(wrap(text, width - #head), "\n")) end
+function M.entry(head, text, width)
+  return hang(head, table.concat(wrap(text, width - #head), "\n"))
+end
 
 -- Formats a link for readers who cannot click.
 function M.link(text, link)
   local kind, target = guide.target(link)
-  if kind == "topic" then target = "help " .. (target:find "#" and target:gsub("#", "/") or "guide/" .. target) end
-  return (link:find "^#" or text:find(target, 1, true)) and text or ("%s (%s)"):format(text, target)
+  if kind == "topic" then
+    target = "help " .. (target:find "#" and target:gsub("#", "/") or "guide/" .. target)
+  end
+  return (link:find "^#" or text:find(target, 1, true)) and text
+    or ("%s (%s)"):format(text, target)
 end
 
 local function inline(source, colours)
   return markdown.inline(source, {
     code = function(text) return colours and paint(colours, 36, text) or "`" .. text .. "`" end,
     strong = function(text) return paint(colours, 1, text) end,
-    link = M.link, image = M.link,
+    link = M.link,
+    image = M.link,
   })
 end
 
@@ -55,7 +63,9 @@ local function widths_of(rows, width)
     widths[i], widths_min[i] = 0, COLUMN_MIN
     for _, row in ipairs(rows) do
       widths[i] = math.max(widths[i], width_of(row[i]))
-      for word in row[i]:gmatch "%S+" do widths_min[i] = math.max(widths_min[i], width_of(word)) end
+      for word in row[i]:gmatch "%S+" do
+        widths_min[i] = math.max(widths_min[i], width_of(word))
+      end
     end
     total = total + widths[i] + 2
   end
@@ -84,7 +94,9 @@ end
 local function add_record(lines, row, head, width)
   for i, cell in ipairs(row) do
     local label = i > 1 and head[i] ~= "" and head[i] .. ": " or ""
-    if cell ~= "" then lines[#lines + 1] = M.entry(i == 1 and "- " or "  ", label .. cell, width) end
+    if cell ~= "" then
+      lines[#lines + 1] = M.entry(i == 1 and "- " or "  ", label .. cell, width)
+    end
   end
 end
 
@@ -96,26 +108,42 @@ function show.table(block, width, colours)
   local rows, lines, rule = {}, {}, {}
   for n, row in ipairs(block.rows) do
     rows[n] = {}
-    for i in ipairs(block.rows[1]) do rows[n][i] = inline(row[i] or "", colours) end
+    for i in ipairs(block.rows[1]) do
+      rows[n][i] = inline(row[i] or "", colours)
+    end
   end
   local widths = widths_of(rows, width)
   if widths then
-    for i, its in ipairs(widths) do rule[i] = paint(colours, 2, ("-"):rep(its)) end
+    for i, its in ipairs(widths) do
+      rule[i] = paint(colours, 2, ("-"):rep(its))
+    end
     table.insert(rows, 2, rule)
-    for _, row in ipairs(rows) do add_row(lines, row, widths) end
+    for _, row in ipairs(rows) do
+      add_row(lines, row, widths)
+    end
   else
-    for n = 2, #rows do add_record(lines, rows[n], rows[1], width) end
+    for n = 2, #rows do
+      add_record(lines, rows[n], rows[1], width)
+    end
   end
   return table.concat(lines, "\n")
 end
 
 function show.heading(block, width, colours)
-  return paint(colours, 1, M.entry(("#"):rep(block.level) .. " ", markdown.plain(block.text), width))
+  return paint(
+    colours,
+    1,
+    M.entry(("#"):rep(block.level) .. " ", markdown.plain(block.text), width)
+  )
 end
 
-function show.paragraph(block, width, colours) return M.entry("", inline(block.text, colours), width) end
+function show.paragraph(block, width, colours)
+  return M.entry("", inline(block.text, colours), width)
+end
 function show.code(block) return hang("    ", table.concat(block.lines, "\n")) end
-function show.quote(block, width, colours) return hang("  ", M.render(block.blocks, width - 2, colours)) end
+function show.quote(block, width, colours)
+  return hang("  ", M.render(block.blocks, width - 2, colours))
+end
 
 function show.list(block, width, colours)
   local items = {}
@@ -128,7 +156,9 @@ end
 
 function M.render(blocks, width, colours)
   local parts = {}
-  for i, block in ipairs(blocks) do parts[i] = show[block.kind](block, width, colours) end
+  for i, block in ipairs(blocks) do
+    parts[i] = show[block.kind](block, width, colours)
+  end
   return table.concat(parts, "\n\n")
 end
 

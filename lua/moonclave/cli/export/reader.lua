@@ -23,13 +23,16 @@ local function from_pairs(list)
     if type(pair) ~= "table" or #pair ~= 2 or not is_key(pair[1]) then
       refuse 'each element of "$pairs" must be [key, value], with a string or an integer as its key'
     end
-    if map[pair[1]] ~= nil then refuse('"$pairs" has the key %s twice', printer.line(pair[1])) end
+    if map[pair[1]] ~= nil then
+      refuse('"$pairs" has the key %s twice', printer.line(pair[1]))
+    end
     map[pair[1]] = pair[2]
   end
   return map
 end
 
--- Returns the value without its tags. Undecided tables become empty objects, and their paths are added to `undecided`.
+-- Returns the value without its tags. Undecided tables become empty objects, and their paths are
+-- added to `undecided`.
 local function untagged(value, path, undecided)
   if type(value) ~= "table" then return value end
   local tag, content = next(value)
@@ -47,14 +50,16 @@ local function untagged(value, path, undecided)
   return value
 end
 
--- A small table is exported within the line of an outer one. If the line's value contains the value at `keys`, returns
--- a line for that value alone.
+-- A small table is exported within the line of an outer one. If the line's value contains the value
+-- at `keys`, returns a line for that value alone.
 local function inner_line(line, keys)
   local path, value = line.path, line.value
   for i, key in ipairs(keys) do
     if i > #path then
       if type(value) ~= "table" then return nil end
-      if next(value) == "$pairs" and next(value, "$pairs") == nil then value = from_pairs(value["$pairs"]) end
+      if next(value) == "$pairs" and next(value, "$pairs") == nil then
+        value = from_pairs(value["$pairs"])
+      end
       value = value[key]
     elseif path[i] ~= key then
       return nil
@@ -74,7 +79,10 @@ local function check_integers(text)
   if not text:find(LONG_NUMBER) then return end
   for word in text:gsub("\\.", ""):gsub('"[^"]*"', ""):gmatch "[%d.eE+-]+" do
     if word:find "^%-?%d+$" and math.type(tonumber(word)) ~= "integer" then
-      refuse("the integer %s does not fit 64 bits: write it as a string, or add .0 for a float", word)
+      refuse(
+        "the integer %s does not fit 64 bits: write it as a string, or add .0 for a float",
+        word
+      )
     end
   end
 end
@@ -82,17 +90,24 @@ end
 local function check(line)
   for name in pairs(line) do
     if not FIELDS[name] then
-      refuse('there is no field %s: a line has "path", and "value" or "expires"', printer.line(name))
+      refuse(
+        'there is no field %s: a line has "path", and "value" or "expires"',
+        printer.line(name)
+      )
     end
   end
   local path, expires = line.path, line.expires
-  if type(path) ~= "table" or path[1] == nil then refuse '"path" must be a list of keys, as in ["items", "a"]' end
+  if type(path) ~= "table" or path[1] == nil then
+    refuse '"path" must be a list of keys, as in ["items", "a"]'
+  end
   for i = 1, #path do
     if not is_key(path[i]) then refuse('key %d of "path" must be a string or an integer', i) end
   end
   if #path > PATH_MAX then refuse('"path" has more than %d keys', PATH_MAX) end
   if line.value == nil and expires == nil then refuse '"value" or "expires" is missing' end
-  if expires ~= nil and (math.type(expires) ~= "integer" or expires < 0 or expires > TIME_MAX) then
+  if
+    expires ~= nil and (math.type(expires) ~= "integer" or expires < 0 or expires > TIME_MAX)
+  then
     refuse '"expires" must be an integer: the milliseconds since 1970'
   end
 end
@@ -100,31 +115,50 @@ end
 local function check_row(line)
   for name in pairs(line) do
     if name ~= "table" and name ~= "row" then
-      refuse('there is no field %s: a line for an SQL table has "table" and "row"', printer.line(name))
+      refuse(
+        'there is no field %s: a line for an SQL table has "table" and "row"',
+        printer.line(name)
+      )
     end
   end
   if type(line.table) ~= "string" then refuse '"table" must be the name of an SQL table' end
-  if type(line.row) ~= "table" or line.row[1] ~= nil then refuse '"row" must be an object with the values by column' end
+  if type(line.row) ~= "table" or line.row[1] ~= nil then
+    refuse '"row" must be an object with the values by column'
+  end
 end
 
--- By the type of a column: what it takes, and the test for that. The nodes apply the same rules, in script/fsm/rows.c.
+-- By the type of a column: what it takes, and the test for that. The nodes apply the same rules, in
+-- script/fsm/rows.c.
 local TYPES = {
   boolean = { "true or false", function(value) return type(value) == "boolean" end },
   bytes = { "a string", function(value) return type(value) == "string" end },
-  integer = { "an integer", function(value) return math.type(value) and math.tointeger(value) end },
-  number = { "a finite number that a float holds exactly", function(value)
-    if math.type(value) == "integer" then return -(1 << 53) <= value and value <= 1 << 53 end
-    return math.type(value) and math.abs(value) < math.huge
-  end },
-  string = { "a string of UTF-8 without a zero byte", function(value)
-    return type(value) == "string" and utf8.len(value) and not value:find("\0", 1, true)
-  end },
+  integer = {
+    "an integer",
+    function(value) return math.type(value) and math.tointeger(value) end,
+  },
+  number = {
+    "a finite number that a float holds exactly",
+    function(value)
+      if math.type(value) == "integer" then return -(1 << 53) <= value and value <= 1 << 53 end
+      return math.type(value) and math.abs(value) < math.huge
+    end,
+  },
+  string = {
+    "a string of UTF-8 without a zero byte",
+    function(value)
+      return type(value) == "string" and utf8.len(value) and not value:find("\0", 1, true)
+    end,
+  },
 }
 
--- Raises a text if the row of a line does not fit its table. `tables` has the app's SQL tables, as /v1/app lists them.
+-- Raises a text if the row of a line does not fit its table. `tables` has the app's SQL tables, as
+-- /v1/app lists them.
 function M.check_columns(line, tables)
-  local declared, known = tables[line.table] or refuse("the app has no SQL table %s", printer.line(line.table)), {}
-  for _, column in ipairs(declared.columns) do known[column.name] = true end
+  local declared, known =
+    tables[line.table] or refuse("the app has no SQL table %s", printer.line(line.table)), {}
+  for _, column in ipairs(declared.columns) do
+    known[column.name] = true
+  end
   for name in pairs(line.row) do
     if not known[name] then refuse("%s has no column %s", line.table, printer.line(name)) end
   end
@@ -132,19 +166,26 @@ function M.check_columns(line, tables)
     local value, wanted, fits = line.row[column.name], table.unpack(TYPES[column.type])
     local is_missing = value == nil or value == channel.null
     if not (is_missing and column.optional or fits(value)) then
-      refuse("%s.%s must be %s, but it is %s", line.table, column.name, wanted,
-        is_missing and "missing" or type(value) == "number" and value or "a " .. type(value))
+      refuse(
+        "%s.%s must be %s, but it is %s",
+        line.table,
+        column.name,
+        wanted,
+        is_missing and "missing" or type(value) == "number" and value or "a " .. type(value)
+      )
     end
   end
 end
 
--- Returns the line as a table. If it has a `path` or a `row`, also returns its writes as msgpack, and their number.
--- Otherwise it is the first or the last line of an export. Raises a text that says what is wrong. `keys` is the path of
--- the table that is wanted.
+-- Returns the line as a table. If it has a `path` or a `row`, also returns its writes as msgpack,
+-- and their number. Otherwise it is the first or the last line of an export. Raises a text that
+-- says what is wrong. `keys` is the path of the table that is wanted.
 function M.read(text, keys)
   local bytes, line, why = archive.from_json(text)
   if not bytes then refuse("this is not JSON: %s", (why:gsub("^line 1 ", ""))) end
-  if type(line) ~= "table" or line[1] ~= nil then refuse 'a line must be an object: {"path": [...], "value": ...}' end
+  if type(line) ~= "table" or line[1] ~= nil then
+    refuse 'a line must be an object: {"path": [...], "value": ...}'
+  end
   check_integers(text)
   if (line.export or line["end"]) and next(line, (next(line))) == nil then return line end
   if line.table ~= nil or line.row ~= nil then
@@ -153,12 +194,16 @@ function M.read(text, keys)
   end
   check(line)
   local inner = #line.path < #keys and inner_line(line, keys)
-  if not (inner or text:find("$", 1, true) or text:find("\\u0024", 1, true)) then return line, bytes, 1 end
+  if not (inner or text:find("$", 1, true) or text:find("\\u0024", 1, true)) then
+    return line, bytes, 1
+  end
   line = inner or line
   local undecided, expires = {}, line.expires
   line.value, line.expires = untagged(line.value, line.path, undecided), nil
   local writes = { line.value ~= nil and pack(line) or nil }
-  for _, path in ipairs(undecided) do writes[#writes + 1] = channel.pack { path = path } end
+  for _, path in ipairs(undecided) do
+    writes[#writes + 1] = channel.pack { path = path }
+  end
   writes[#writes + 1] = expires and channel.pack { path = line.path, expires = expires }
   line.expires = expires
   return line, table.concat(writes), #writes

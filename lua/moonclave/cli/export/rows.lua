@@ -1,5 +1,6 @@
--- Turns the rows of SQL tables into JSON lines. The backup's file of tables waits in a temporary folder, and is read in
--- pages, in the order in which the rows were written. `backup --verify` checks the file in such a folder too.
+-- Turns the rows of SQL tables into JSON lines. The backup's file of tables waits in a temporary
+-- folder, and is read in pages, in the order in which the rows were written. `backup --verify`
+-- checks the file in such a folder too.
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
@@ -8,13 +9,20 @@ local program = require "moonclave.program"
 local M = {}
 
 local PAGE_ROWS = 1000
-local PAGE = 'SELECT * FROM "%s" WHERE (_index, _number) > (?, ?) ORDER BY _index, _number LIMIT ?'
+local PAGE =
+  'SELECT * FROM "%s" WHERE (_index, _number) > (?, ?) ORDER BY _index, _number LIMIT ?'
 
 local rows = {}
 rows.__index = rows
 
 local function written(self, done, why)
-  return done or fail("io_error", "the SQL tables cannot be written to a temporary file in %s: %s", self.prefix, why)
+  return done
+    or fail(
+      "io_error",
+      "the SQL tables cannot be written to a temporary file in %s: %s",
+      self.prefix,
+      why
+    )
 end
 
 -- Appends a piece of the file.
@@ -24,7 +32,8 @@ function rows:feed(bytes)
     local path = self.folder .. "/tables.db"
     self.paths = { path, path .. "-wal", path .. "-shm", self.folder }
     program.protect_output(self.output, table.unpack(self.paths))
-    written(self, program.open_private(path .. "-wal", "w")):close() -- A reader takes a missing WAL for damage.
+    -- A reader takes a missing WAL for damage.
+    written(self, program.open_private(path .. "-wal", "w")):close()
     self.file = written(self, program.open_private(path, "w"))
     self.file:setvbuf "no"
   end
@@ -33,15 +42,20 @@ end
 
 function rows:__close()
   if self.file then self.file:close() end
-  for _, path in ipairs(self.paths) do os.remove(path) end
+  for _, path in ipairs(self.paths) do
+    os.remove(path)
+  end
 end
 
 -- Calls write(text) with the lines of one table, when the file is complete. Returns their number.
 function rows:write(name, write)
-  local head, count, index, number, limit = ('{"table":"%s","row":'):format(name), 0, 0, 0, PAGE_ROWS
+  local head, count, index, number, limit =
+    ('{"table":"%s","row":'):format(name), 0, 0, 0, PAGE_ROWS
   while true do
-    local page, code, text = archive.select(self.folder,
-      { sql = PAGE:format(name), arguments = { index, number, limit } })
+    local page, code, text = archive.select(
+      self.folder,
+      { sql = PAGE:format(name), arguments = { index, number, limit } }
+    )
     if code == "too_large" and limit > 1 then
       limit = limit // 2
     elseif not page then
@@ -58,11 +72,18 @@ function rows:write(name, write)
   end
 end
 
--- `path` is the export's file, or "-". The temporary folder is beside it, where there is space for as much data.
+-- `path` is the export's file, or "-". The temporary folder is beside it, where there is space for
+-- as much data.
 function M.new(path)
   local temporary = ((os.getenv "TMPDIR" or ""):match ".+" or "/tmp") .. "/moonclave-export"
-  return setmetatable({ prefix = path == "-" and temporary or path, output = path ~= "-" and path .. ".partial" or nil,
-    paths = {} }, rows)
+  return setmetatable(
+    {
+      prefix = path == "-" and temporary or path,
+      output = path ~= "-" and path .. ".partial" or nil,
+      paths = {},
+    },
+    rows
+  )
 end
 
 return M

@@ -1,26 +1,31 @@
--- Turns the data of a backup into JSON lines. The data is three trees in msgpack (src/host/replica/restore.c), of which
--- the last is the state. Only a window of it is in memory.
+-- Turns the data of a backup into JSON lines. The data is three trees in msgpack
+-- (src/host/replica/restore.c), of which the last is the state. Only a window of it is in memory.
 local to_json = require "moonclave.archive".to_json
 local fail = require "moonclave.cli.cluster".fail
 local pack = require "moonclave.channel".pack
 
-local byte, concat, find, sub, unpack = string.byte, table.concat, string.find, string.sub, string.unpack
+local byte, concat, find, sub, unpack =
+  string.byte, table.concat, string.find, string.sub, string.unpack
 
 local M = {}
 
 local LINE_BYTES = 65536 -- a table with more bytes of msgpack gets a line for each key
-local LINE_LEVELS = 6    -- so does one with tags and more levels, since a level can take three of JSON's 24
-local HEAD_BYTES = 9     -- the longest head of a msgpack value
+-- so does one with tags and more levels, since a level can take three of JSON's 24
+local LINE_LEVELS = 6
+local HEAD_BYTES = 9 -- the longest head of a msgpack value
 local LINES_HELD = 1024
-local QUEUE, TIMERS, EXPIRIES, SHIFT = 1, 2, 3, 5 -- parts of the system root (src/script/fsm/timers.c)
-local TIMER_COMMAND_AT = 18 -- the name of a timer's command follows two times and the head of a list
+-- parts of the system root (src/script/fsm/timers.c)
+local QUEUE, TIMERS, EXPIRIES, SHIFT = 1, 2, 3, 5
+-- the name of a timer's command follows two times and the head of a list
+local TIMER_COMMAND_AT = 18
 
 local QUOTE, DOLLAR = byte('"$', 1, 2)
 local UNDECIDED = '{"$table":"undecided"}'
 
 -- ---- msgpack ----
 
--- By its first byte, a value has a kind, and either a number or the format of the number that follows.
+-- By its first byte, a value has a kind, and either a number or the format of the number that
+-- follows.
 local KINDS, NUMBERS, FORMATS = {}, {}, {}
 for first = 0, 255 do
   if first < 0x80 or first >= 0xe0 then
@@ -34,15 +39,20 @@ for first, word in pairs { [0xc0] = "null", [0xc2] = "false", [0xc3] = "true" } 
   KINDS[first], NUMBERS[first] = "word", word
 end
 for first, row in pairs {
-  [0xc4] = { "string", "I1", "I2", "I4" }, [0xcb] = { "float", "d" }, [0xd9] = { "string", "I1", "I2", "I4" },
+  [0xc4] = { "string", "I1", "I2", "I4" },
+  [0xcb] = { "float", "d" },
+  [0xd9] = { "string", "I1", "I2", "I4" },
   [0xcc] = { "integer", "I1", "I2", "I4", "i8", "i1", "i2", "i4", "i8" },
-  [0xdc] = { "array", "I2", "I4" }, [0xde] = { "map", "I2", "I4" },
+  [0xdc] = { "array", "I2", "I4" },
+  [0xde] = { "map", "I2", "I4" },
 } do
-  for i = 2, #row do KINDS[first + i - 2], FORMATS[first + i - 2] = row[1], ">" .. row[i] end
+  for i = 2, #row do
+    KINDS[first + i - 2], FORMATS[first + i - 2] = row[1], ">" .. row[i]
+  end
 end
 
--- Returns the kind of the value at `at`, its number (the size of a string or a table), and the position after its head.
--- An undecided table is an empty map with a long head (src/state/state.h).
+-- Returns the kind of the value at `at`, its number (the size of a string or a table), and the
+-- position after its head. An undecided table is an empty map with a long head (src/state/state.h).
 local function head(bytes, at)
   local first = byte(bytes, at)
   local number = NUMBERS[first]
@@ -53,9 +63,10 @@ end
 
 -- ---- JSON ----
 
--- Might the JSON of a node (src/protocol/http/json.h) be inexact? It writes integer keys as text, an undecided table as
--- {}, and a map with the key $bytes as if it were bytes. Parsers refuse NUL in a key. Integer keys come first in a map.
--- A search for a pattern would take longer than the conversion, so only plain text is searched for.
+-- Might the JSON of a node (src/protocol/http/json.h) be inexact? It writes integer keys as text,
+-- an undecided table as {}, and a map with the key $bytes as if it were bytes. Parsers refuse NUL
+-- in a key. Integer keys come first in a map. A search for a pattern would take longer than the
+-- conversion, so only plain text is searched for.
 local function may_be_inexact(text)
   local at = find(text, "{", 1, true)
   if not at then return false end
@@ -66,7 +77,8 @@ local function may_be_inexact(text)
   return find(text, '"$', 1, true) or find(text, "\\u0000", 1, true)
 end
 
--- Returns the value at `at` as exact JSON, and the position after it. Returns nil if it has more than so many levels.
+-- Returns the value at `at` as exact JSON, and the position after it. Returns nil if it has more
+-- than so many levels.
 local function convert(bytes, at, levels)
   local kind, count, after = head(bytes, at)
   if kind == "undecided" then return UNDECIDED, after end
@@ -83,7 +95,9 @@ local function convert(bytes, at, levels)
   end
   if count == 1 and byte(parts[1], 2) == DOLLAR then is_plain = false end
   local between = is_plain and ":" or ","
-  for i = 1, count do parts[i] = parts[2 * i - 1] .. between .. parts[2 * i] end
+  for i = 1, count do
+    parts[i] = parts[2 * i - 1] .. between .. parts[2 * i]
+  end
   if is_plain then return "{" .. concat(parts, ",", 1, count) .. "}", after end
   return '{"$pairs":[[' .. concat(parts, "],[", 1, count) .. "]]}", after
 end
@@ -156,13 +170,15 @@ end
 
 local function joined(path, key) return path == "" and key or path .. "," .. key end
 
--- Writes the next value. `path` has its keys as JSON, with commas between them. So many `split_levels` of tables get a
--- line for each key, however small they are.
+-- Writes the next value. `path` has its keys as JSON, with commas between them. So many
+-- `split_levels` of tables get a line for each key, however small they are.
 function writer:value(path, split_levels)
   self:need(LINE_BYTES)
   if split_levels <= 0 then
     local text, after = to_json(self.bytes, self.at, LINE_BYTES)
-    if text and may_be_inexact(text) then text, after = convert(self.bytes, self.at, LINE_LEVELS) end
+    if text and may_be_inexact(text) then
+      text, after = convert(self.bytes, self.at, LINE_LEVELS)
+    end
     if text then
       self.at = after
       return self:line(path, "value", text)
@@ -186,7 +202,11 @@ function writer:find(path, depth)
   local kind, number = self:next()
   for i = 1, (kind == "map" or kind == "array") and number or 0 do
     local key = self:key(kind, i)
-    if key == self.wanted[depth] then self:find(joined(path, key), depth + 1) else self:skip(1) end
+    if key == self.wanted[depth] then
+      self:find(joined(path, key), depth + 1)
+    else
+      self:skip(1)
+    end
   end
 end
 
@@ -196,13 +216,17 @@ function writer:queue_item()
   local kind, timer = self:next()
   if kind ~= "string" then return end
   local _, size, at = head(timer, TIMER_COMMAND_AT)
-  local module, counts = sub(timer, at, at + size - 1):match "^([%w_]+)%.", self.counts.module_timers
+  local module, counts =
+    sub(timer, at, at + size - 1):match "^([%w_]+)%.", self.counts.module_timers
   if module then counts[module] = (counts[module] or 0) + 1 end
 end
 
--- The times of the expiries depend on the shift, which follows them. So they wait in a temporary file.
+-- The times of the expiries depend on the shift, which follows them. So they wait in a temporary
+-- file.
 function writer:system_root()
-  local function check(done, why) return done or fail("io_error", "a temporary file cannot be written: %s", why) end
+  local function check(done, why)
+    return done or fail("io_error", "a temporary file cannot be written: %s", why)
+  end
   local held <close>, shift = check(io.tmpfile()), 0
   local prefix = concat(self.wanted, ",") .. (self.wanted[1] and "," or "")
   for part = 1, select(2, self:next()) do
@@ -210,7 +234,9 @@ function writer:system_root()
     if part == TIMERS then self.counts.timers = count end
     if part == SHIFT then shift = count end
     if part ~= QUEUE and part ~= EXPIRIES and kind == "map" then self:skip(2 * count) end
-    for _ = 1, part == QUEUE and count or 0 do self:queue_item() end
+    for _ = 1, part == QUEUE and count or 0 do
+      self:queue_item()
+    end
     for _ = 1, part == EXPIRIES and count or 0 do
       local keys, path, at = select(2, self:next()), "", 1
       while at <= #keys do
@@ -218,7 +244,9 @@ function writer:system_root()
         path, at = path .. key .. ",", after
       end
       local _, time = self:next()
-      if sub(path, 1, #prefix) == prefix then check(held:write(time, " ", sub(path, 1, -2), "\n")) end
+      if sub(path, 1, #prefix) == prefix then
+        check(held:write(time, " ", sub(path, 1, -2), "\n"))
+      end
     end
   end
   check(held:flush())
@@ -232,7 +260,9 @@ end
 function writer:run()
   self:skip(2)
   self:need(1)
-  if self.at > #self.bytes then fail("script_error", "the cluster has no state, because its app did not load") end
+  if self.at > #self.bytes then
+    fail("script_error", "the cluster has no state, because its app did not load")
+  end
   local has_system_root = byte(self.bytes, self.at) == 0xc3
   if has_system_root then self:skip(1) end
   self:find("", 1)
@@ -240,13 +270,25 @@ function writer:run()
   self:flush()
 end
 
--- Returns a function that takes the data piece by piece, and nil at its end; and the counts { value, expires, timers,
--- module_timers }, which are complete then. The first two count lines, and the last is by the name of the module.
--- `keys` is the path of the table to write, and write(text) gets the lines.
+-- Returns a function that takes the data piece by piece, and nil at its end; and the counts {
+-- value, expires, timers, module_timers }, which are complete then. The first two count lines, and
+-- the last is by the name of the module. `keys` is the path of the table to write, and write(text)
+-- gets the lines.
 function M.new(keys, write)
-  local self = setmetatable({ bytes = "", at = 1, wanted = {}, lines = {}, write = write,
-    counts = { value = 0, expires = 0, timers = 0, module_timers = {} } }, writer)
-  for i, key in ipairs(keys) do self.wanted[i] = to_json(pack(key), 1, math.maxinteger) end
+  local self = setmetatable(
+    {
+      bytes = "",
+      at = 1,
+      wanted = {},
+      lines = {},
+      write = write,
+      counts = { value = 0, expires = 0, timers = 0, module_timers = {} },
+    },
+    writer
+  )
+  for i, key in ipairs(keys) do
+    self.wanted[i] = to_json(pack(key), 1, math.maxinteger)
+  end
   local thread = coroutine.create(writer.run)
   local function feed(piece)
     if coroutine.status(thread) == "dead" then return end

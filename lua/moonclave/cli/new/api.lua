@@ -1,6 +1,7 @@
 -- @NAME@: the HTTP routes, and a task.
--- A handler is a coroutine: propose and query look like ordinary calls, and wait for the cluster. Without this file
--- every command and query is still served: POST /v1/command/add, GET /v1/query/get.
+-- A handler is a coroutine: propose and query look like ordinary calls, and wait for the cluster.
+-- Without this file every command and query is still served: POST /v1/command/add, GET
+-- /v1/query/get.
 local cluster = require "moonclave.cluster"
 local http = require "moonclave.http"
 
@@ -9,13 +10,15 @@ local routes = {}
 ---@type moonclave.api
 local api = { routes = routes, tasks = {} }
 
--- The HTTP response for what propose and query return. Status 503: certainly not done; 504: may or may not be done.
+-- The HTTP response for what propose and query return. Status 503: certainly not done; 504: may or
+-- may not be done.
 local function answer(result, err)
   if err then return cluster.http_status(err), { error = err } end
   return 200, result
 end
 
--- The body is {"count": 3}; the path names the item. relay is propose, with the command's result as the response.
+-- The body is {"count": 3}; the path names the item. relay is propose, with the command's result as
+-- the response.
 local function change(command)
   return function(request)
     local body, err = request:json()
@@ -30,21 +33,30 @@ routes["POST /items/:name/take"] = change "take"
 
 -- The read is linearizable, unless the client asks for ?consistency=stale.
 routes["GET /items/:name"] = function(request)
-  return answer(cluster.query("get", { name = request.params.name }, { consistency = request.query.consistency }))
+  return answer(
+    cluster.query(
+      "get",
+      { name = request.params.name },
+      { consistency = request.query.consistency }
+    )
+  )
 end
 
--- ?limit=10, and &after=LAST_NAME for the next page. fsm.arguments checks them, and makes a number of the limit.
+-- ?limit=10, and &after=LAST_NAME for the next page. fsm.arguments checks them, and makes a number
+-- of the limit.
 routes["GET /items"] = function(request)
   local range = { after = request.query.after, limit = request.query.limit }
   return answer(cluster.query("list", range, { consistency = request.query.consistency }))
 end
 
--- A task runs on the leader, and starts again if it raises. If the app's config has a `webhook`, this task tells that
--- URL how many kinds of items are in stock, whenever the number changes.
+-- A task runs on the leader, and starts again if it raises. If the app's config has a `webhook`,
+-- this task tells that URL how many kinds of items are in stock, whenever the number changes.
 function api.tasks.report(task)
   for summary in task:live "summary" do
     if not summary.webhook then return end
-    local response = assert(http.request { url = summary.webhook, method = "POST", json = { kinds = summary.kinds } })
+    local response = assert(
+      http.request { url = summary.webhook, method = "POST", json = { kinds = summary.kinds } }
+    )
     assert(response.status < 300, "the webhook has refused the report")
   end
 end

@@ -1,22 +1,34 @@
 -- @NAME@ in simulated clusters: `busted` in the app's folder.
--- Each node runs api.lua. Tasks run while virtual time passes, and the spec answers the calls of moonclave.http.
+-- Each node runs api.lua. Tasks run while virtual time passes, and the spec answers the calls of
+-- moonclave.http.
 local sim = require "moonclave.sim"
 
 describe("@NAME@", function()
   it("counts items, and refuses what it does not have", function()
     local cluster <close> = sim.cluster { app = ".", nodes = 3, seed = 1 }
-    assert.same({ name = "apple", count = 3 }, cluster:propose("add", { name = "apple", count = 3 }))
-    assert.same({ name = "apple", count = 1 }, cluster:propose("take", { name = "apple", count = 2 }))
+    assert.same(
+      { name = "apple", count = 3 },
+      cluster:propose("add", { name = "apple", count = 3 })
+    )
+    assert.same(
+      { name = "apple", count = 1 },
+      cluster:propose("take", { name = "apple", count = 2 })
+    )
     local taken, err = cluster:propose("take", { name = "apple", count = 2 })
     assert.is_nil(taken)
     assert.equal("not_enough", err and err.code)
     assert.same({ name = "apple", count = 1 }, cluster:query("get", { name = "apple" }))
-    assert.equal("bad_request", select(2, cluster:propose("add", { name = "apple", count = "many" })).code)
+    assert.equal(
+      "bad_request",
+      select(2, cluster:propose("add", { name = "apple", count = "many" })).code
+    )
   end)
 
   it("lists items in the order of their names, page by page", function()
     local cluster <close> = sim.cluster { app = ".", nodes = 1, seed = 2 }
-    for _, name in ipairs { "pear", "apple", "fig" } do cluster:propose("add", { name = name, count = 1 }) end
+    for _, name in ipairs { "pear", "apple", "fig" } do
+      cluster:propose("add", { name = name, count = 1 })
+    end
     local first, second = { name = "apple", count = 1 }, { name = "fig", count = 1 }
     assert.same({ first, second }, cluster:query("list", { limit = 2 }))
     assert.same({ { name = "pear", count = 1 } }, cluster:query("list", { after = "fig" }))
@@ -27,7 +39,11 @@ describe("@NAME@", function()
     local headers = { ["idempotency-key"] = "order-1" }
     for _, node in ipairs { "n1", "n2" } do
       local response = assert(cluster:request {
-        method = "POST", path = "/items/apple/add", json = { count = 3 }, headers = headers, node = node,
+        method = "POST",
+        path = "/items/apple/add",
+        json = { count = 3 },
+        headers = headers,
+        node = node,
       })
       assert.same({ 200, { name = "apple", count = 3 } }, { response.status, response:json() })
     end
@@ -42,7 +58,8 @@ describe("@NAME@", function()
       if status == 204 then reported = call:json() end
       return { status = status }
     end
-    local cluster <close> = sim.cluster { app = ".", config = { webhook = "https://example.com" }, http = webhook }
+    local cluster <close> =
+      sim.cluster { app = ".", config = { webhook = "https://example.com" }, http = webhook }
     cluster:propose("add", { name = "apple", count = 3 })
     cluster:run(5)
     status = 204
@@ -58,7 +75,8 @@ describe("@NAME@", function()
     assert.linearizable(cluster:history())
   end)
 
-  it("survives seeds of crashes, partitions, full disks and jumping clocks", function()
-    sim.check(".", { seeds = 10 })
-  end)
+  it(
+    "survives seeds of crashes, partitions, full disks and jumping clocks",
+    function() sim.check(".", { seeds = 10 }) end
+  )
 end)

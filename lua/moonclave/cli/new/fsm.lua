@@ -1,11 +1,12 @@
 -- @NAME@: the replicated state machine.
 -- Every node runs these functions with the same log, and so has the same state.
--- Increase `version` when the structure of the state changes: `moonclave deploy` then calls fsm.migrate(state,
--- from_version), if you define it, which returns the converted state.
+-- Increase `version` when the structure of the state changes: `moonclave deploy` then calls
+-- fsm.migrate(state, from_version), if you define it, which returns the converted state.
 ---@type moonclave.fsm
 local fsm = { version = 1, commands = {}, queries = {} }
 
--- The arguments of the commands and queries. Other calls are refused (400), and the error names the argument.
+-- The arguments of the commands and queries. Other calls are refused (400), and the error names the
+-- argument.
 local NAME = { type = "string", required = true, min = 1, max = 200 }
 local COUNT = { type = "integer", required = true, min = 1, max = 1000000000 }
 fsm.arguments = {
@@ -22,17 +23,22 @@ end
 
 local function refuse(code, message) return nil, { code = code, message = message } end
 
--- Commands change the state, through the log. They return the answer, or nil and an error to refuse.
+-- Commands change the state, through the log. They return the answer, or nil and an error to
+-- refuse.
 function fsm.commands.add(state, command)
   local count = (state.items[command.name] or 0) + command.count
-  if count > state.count_max then return refuse("too_many", ("at most %d of an item"):format(state.count_max)) end
+  if count > state.count_max then
+    return refuse("too_many", ("at most %d of an item"):format(state.count_max))
+  end
   state.items[command.name] = count
   return { name = command.name, count = count }
 end
 
 function fsm.commands.take(state, command)
   local count = (state.items[command.name] or 0) - command.count
-  if count < 0 then return refuse("not_enough", ("there are %d"):format(count + command.count)) end
+  if count < 0 then
+    return refuse("not_enough", ("there are %d"):format(count + command.count))
+  end
   state.items[command.name] = count > 0 and count or nil
   return { name = command.name, count = count }
 end
@@ -50,7 +56,9 @@ end
 function fsm.queries.list(state, query)
   local list = {}
   local page = { after = query.after, limit = query.limit }
-  for name, count in range(state.items, page) do list[#list + 1] = { name = name, count = count } end
+  for name, count in range(state.items, page) do
+    list[#list + 1] = { name = name, count = count }
+  end
   return list
 end
 

@@ -1,4 +1,5 @@
--- For `moonclave sim .`: what simulated clients ask, and how to check the answers. Nodes do not use this file.
+-- For `moonclave sim .`: what simulated clients ask, and how to check the answers. Nodes do not use
+-- this file.
 
 local function some(random) return { name = random:key(), count = random(5) } end
 
@@ -12,15 +13,19 @@ return {
   },
   weights = { add = 3, take = 3, get = 4, list = 1 },
 
-  -- A model of one item, since items are independent. The model's state is the item's count. `step` returns whether an
-  -- answer is right for that count, and the count afterwards. An operation that is `unknown` got no answer: it may or
-  -- may not have been done.
+  -- A model of one item, since items are independent. The model's state is the item's count. `step`
+  -- returns whether an answer is right for that count, and the count afterwards. An operation that
+  -- is `unknown` got no answer: it may or may not have been done.
   model = {
     init = function() return 0 end,
-    partition = function(operation) return operation.name ~= "list" and operation.arguments.name end,
+    partition = function(operation)
+      return operation.name ~= "list" and operation.arguments.name
+    end,
     step = function(count, operation)
       local result, err = operation.result, operation.error
-      if operation.name == "get" then return operation.unknown or result.count == count, count end
+      if operation.name == "get" then
+        return operation.unknown or result.count == count, count
+      end
       local by = operation.arguments.count
       local after = operation.name == "add" and count + by or count - by
       if operation.unknown then return after >= 0, after end

@@ -1,6 +1,6 @@
--- The nodes of `moonclave cluster`, as child processes: starts them, shows their logs, opens a prompt when all are
--- ready, and stops them. Each node stops when its standard input ends. That is a pipe from this process, so no node
--- survives this process, even if it is killed.
+-- The nodes of `moonclave cluster`, as child processes: starts them, shows their logs, opens a
+-- prompt when all are ready, and stops them. Each node stops when its standard input ends. That is
+-- a pipe from this process, so no node survives this process, even if it is killed.
 local channel = require "moonclave.channel"
 local credentials = require "moonclave.client.credentials"
 local faults = require "moonclave.cli.nodes.faults"
@@ -13,23 +13,29 @@ local workers = require "moonclave.workers"
 
 local M = {}
 
-local POLL_S = 0.05      -- the pause between two checks whether the nodes are ready, or the prompt has a request
-local ASK_S = 1.0        -- how long to wait for a node's answer
+-- the pause between two checks whether the nodes are ready, or the prompt has a request
+local POLL_S = 0.05
+local ASK_S = 1.0 -- how long to wait for a node's answer
 local KILL_AFTER_S = 5.0 -- added to the nodes' own stop_timeout_ms
 local SIGINT, SIGTERM = 2, 15
 
--- A relay needs two descriptors for each client of its node, so it raises its limit as the node does.
+-- A relay needs two descriptors for each client of its node, so it raises its limit as the node
+-- does.
 local RELAY = 'ulimit -Sn "$(ulimit -Hn)" 2>/dev/null; exec "$0" cluster "$1"'
 
 ---@class moonclave.cli.nodes.children
----@field nodes { id: string, address: string, port: integer, words: string[] }[]  words: the command line of the node
+---@field nodes { id: string, address: string, port: integer, words: string[] }[] words: the command
+---  line of the node
 ---@field stop_s number     how long a node may take to stop
 ---@field ready fun()       called when all nodes are ready
----@field prompt boolean    true to open a REPL once all nodes are ready; when the REPL ends, the nodes stop
+---@field prompt boolean true to open a REPL once all nodes are ready; when the REPL ends, the nodes
+---  stop
 ---@field log? string       the file for the nodes' logs while there is a REPL
----@field reset? fun(self): string?, string?  the REPL's reset(); returns what an action of faults.lua does
----@field news? file*       is set while there is a REPL, which shows the lines that are written to it
----@field print? fun(self, number: integer, line: string)  takes the lines of the logs, in place of the terminal
+---@field reset? fun(self): string?, string? the REPL's reset(); returns what an action of
+---  faults.lua does
+---@field news? file* is set while there is a REPL, which shows the lines that are written to it
+---@field print? fun(self, number: integer, line: string) takes the lines of the logs, in place of
+---  the terminal
 ---@field tick? fun(self)   called in each step while the cluster runs
 ---@field signal? integer   is set to the signal that asked this process to end
 local children = {}
@@ -63,27 +69,40 @@ local function command_line(node)
   for i = 2, #node.words do
     local word = node.words[i]
     local plain = not word:find "[^%w_./,:=@%%+-]"
-    if word ~= "--stop-with-stdin" then words[#words + 1] = plain and word or "'" .. word .. "'" end
+    if word ~= "--stop-with-stdin" then
+      words[#words + 1] = plain and word or "'" .. word .. "'"
+    end
   end
   return table.concat(words, " ")
 end
 
 function children:explain(node, ending)
-  if self.kill_at and (ending.status == 0 or ending.signal == SIGTERM) then return end -- the node was asked to stop
-  local how = ending.signal and "by signal " .. ending.signal or "with exit code " .. ending.status
+  -- the node was asked to stop
+  if self.kill_at and (ending.status == 0 or ending.signal == SIGTERM) then return end
+  local how = ending.signal and "by signal " .. ending.signal
+    or "with exit code " .. ending.status
   if self.kill_at then
     self.status = complain("%s ended %s", node.id, how)
   elseif not self.all_ready then
-    self.status = complain("%s ended %s before all nodes were ready: its log above says why", node.id, how)
+    self.status =
+      complain("%s ended %s before all nodes were ready: its log above says why", node.id, how)
     self:stop()
   elseif self.repl then
     local why = ending.status and node.last_line and ("\n  %s"):format(node.last_line) or ""
-    self.mailbox:send("news", ('%s ended %s; start "%s" starts it again%s'):format(node.id, how, node.id, why))
+    self.mailbox:send(
+      "news",
+      ('%s ended %s; start "%s" starts it again%s'):format(node.id, how, node.id, why)
+    )
   else
     self.status = 1
     io.stdout:flush()
-    io.stderr:write(("%s ended %s; to start it again, type in another terminal:\n  %s\n"):format(node.id, how,
-      command_line(node)))
+    io.stderr:write(
+      ("%s ended %s; to start it again, type in another terminal:\n  %s\n"):format(
+        node.id,
+        how,
+        command_line(node)
+      )
+    )
   end
 end
 
@@ -91,15 +110,26 @@ end
 
 function children:print(number, line)
   local id = self.nodes[number].id
-  local head = self.colour and not self.output and ("\27[%dm%s |\27[0m "):format(31 + number % 6, id) or id .. " | "
-  if not (self.output or io.stdout):write(head, line, "\n") then self:stop() end -- the output was closed
+  local head = self.colour
+      and not self.output
+      and ("\27[%dm%s |\27[0m "):format(31 + number % 6, id)
+    or id .. " | "
+  -- the output was closed
+  if not (self.output or io.stdout):write(head, line, "\n") then self:stop() end
 end
 
 -- A node whose relay has ended cannot be reached, so it is stopped.
 function children:check_relay(node)
   if not node.relay or not node.relay:ended() then return end
-  local text = ("the relay of %s ended: %s"):format(node.id, node.relay:printed():match "[^\n]*")
-  if self.repl then self.mailbox:send("news", text) else complain("%s", text) end
+  local text = ("the relay of %s ended: %s"):format(
+    node.id,
+    node.relay:printed():match "[^\n]*"
+  )
+  if self.repl then
+    self.mailbox:send("news", text)
+  else
+    complain("%s", text)
+  end
   node.relay = nil
   node.worker:kill()
 end
@@ -110,7 +140,8 @@ function children:listen(node)
   for line in text:gmatch "([^\n]*)\n" do
     self:print(number, line)
     node.last_line = line
-    -- A node that was started again `replays` its log, and its state machine prints old lines again.
+    -- A node that was started again `replays` its log, and its state machine prints old lines
+    -- again.
     node.replays = node.replays and not line:find "host +has replayed its log"
   end
   node.rest = text:match "[^\n]*$"
@@ -134,14 +165,26 @@ end
 -- ---- starting ----
 
 function children:launch(node)
-  node.worker, node.over, self.running = workers.run(program.path(), node.words), false, self.running + 1
-  node.relay = self.prompt and workers.run("/bin/sh", { "sh", "-c", RELAY, program.path(),
-    ("--relay=%d,%d,%s"):format(node.port, node.worker:pid(), self.partition_file) })
+  node.worker, node.over, self.running =
+    workers.run(program.path(), node.words), false, self.running + 1
+  node.relay = self.prompt
+    and workers.run(
+      "/bin/sh",
+      {
+        "sh",
+        "-c",
+        RELAY,
+        program.path(),
+        ("--relay=%d,%d,%s"):format(node.port, node.worker:pid(), self.partition_file),
+      }
+    )
 end
 
 local function is_ready(node)
-  local client <close> = moonclave.connect { addresses = { node.address }, timeout = ASK_S, session = false }
-  local status = client and client:call("status", nil, { address = node.address, timeout = ASK_S })
+  local client <close> =
+    moonclave.connect { addresses = { node.address }, timeout = ASK_S, session = false }
+  local status = client
+    and client:call("status", nil, { address = node.address, timeout = ASK_S })
   return status and status.ready
 end
 
@@ -154,10 +197,21 @@ function children:await()
   self.ready()
   if not self.prompt then return end
   local addresses = {}
-  for i, node in ipairs(self.nodes) do addresses[i] = node.address end
-  self.repl = workers.run(program.path(), { arg[0], "repl", table.concat(addresses, ","),
-    "--nodes=" .. self.folder, "--reset=" .. tostring(self.reset ~= nil),
-    credentials.secret_file and "--secret-file=" .. credentials.secret_file or nil }, true)
+  for i, node in ipairs(self.nodes) do
+    addresses[i] = node.address
+  end
+  self.repl = workers.run(
+    program.path(),
+    {
+      arg[0],
+      "repl",
+      table.concat(addresses, ","),
+      "--nodes=" .. self.folder,
+      "--reset=" .. tostring(self.reset ~= nil),
+      credentials.secret_file and "--secret-file=" .. credentials.secret_file or nil,
+    },
+    true
+  )
   self.output, self.news = self.log and io.open(self.log, "a"), self.mailbox.news
 end
 
@@ -168,8 +222,12 @@ function children:serve(request)
   local named = {}
   for id in ids:gmatch "%S+" do
     local node = self.nodes[tonumber(id:match "^n([1-9])$")]
-    if not node then return nil, ("there is no node %s: this command runs n1 to n%d"):format(id, #self.nodes) end
-    if not named[id] then named[#named + 1], named[id] = node, true end
+    if not node then
+      return nil, ("there is no node %s: this command runs n1 to n%d"):format(id, #self.nodes)
+    end
+    if not named[id] then
+      named[#named + 1], named[id] = node, true
+    end
   end
   return (faults[name] or self.reset)(self, named)
 end
@@ -213,14 +271,15 @@ function children:step()
   if self.running == 0 and not self.kill_at and not self.repl then
     self.status, self.kill_at = complain "all nodes have ended", math.huge
   elseif self.running > 0 and self.kill_at and channel.clock() > self.kill_at then
-    self.status, self.kill_at = complain "killing the nodes that did not stop in time", math.huge
+    self.status, self.kill_at =
+      complain "killing the nodes that did not stop in time", math.huge
     self:each "kill"
   end
   workers.wait(all, POLL_S)
 end
 
--- Runs the nodes until all have ended. They are stopped by Ctrl-C, SIGTERM or the end of the REPL, or when one ends
--- before all are ready.
+-- Runs the nodes until all have ended. They are stopped by Ctrl-C, SIGTERM or the end of the REPL,
+-- or when one ends before all are ready.
 ---@param plan moonclave.cli.nodes.children
 ---@return integer status  the exit code
 function M.run(plan)
@@ -238,7 +297,9 @@ function M.run(plan)
     node.number = number
     self:launch(node)
   end
-  while self.running > 0 or self.repl do self:step() end
+  while self.running > 0 or self.repl do
+    self:step()
+  end
   return self.status
 end
 

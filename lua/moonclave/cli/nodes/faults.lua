@@ -1,15 +1,20 @@
--- What the prompt can do to the nodes of a local cluster (children.lua). Each action gets the cluster and the named
--- nodes. It returns a text for the user, or nil and the reason why it was not done.
+-- What the prompt can do to the nodes of a local cluster (children.lua). Each action gets the
+-- cluster and the named nodes. It returns a text for the user, or nil and the reason why it was not
+-- done.
 local relay = require "moonclave.cli.nodes.relay"
 
 local M = {}
 
 -- The signal goes to the node's process group, which has the process of its api.lua, too.
-local function signal(node, name) os.execute(("kill -s %s -- -%d 2>/dev/null"):format(name, node.worker:pid())) end
+local function signal(node, name)
+  os.execute(("kill -s %s -- -%d 2>/dev/null"):format(name, node.worker:pid()))
+end
 
 local function ids_of(nodes)
   local ids = {}
-  for i, node in ipairs(nodes) do ids[i] = node.id end
+  for i, node in ipairs(nodes) do
+    ids[i] = node.id
+  end
   return table.concat(ids, ", ")
 end
 
@@ -23,7 +28,11 @@ local function publish(cluster)
   local lines, path = {}, cluster.partition_file
   for _, node in ipairs(cluster.nodes) do
     if node.side and (node.is_starting or not node.over) then
-      lines[#lines + 1] = ("%d %d %d\n"):format(node.port, node.side, node.is_starting and 0 or node.worker:pid())
+      lines[#lines + 1] = ("%d %d %d\n"):format(
+        node.port,
+        node.side,
+        node.is_starting and 0 or node.worker:pid()
+      )
     end
   end
   if not lines[1] then return os.remove(path) end
@@ -33,20 +42,28 @@ end
 
 local function refuse_ended(nodes)
   for _, node in ipairs(nodes) do
-    if node.over then return ('%s is not running: start "%s" starts it'):format(node.id, node.id) end
+    if node.over then
+      return ('%s is not running: start "%s" starts it'):format(node.id, node.id)
+    end
   end
 end
 
 function M.kill(cluster, nodes)
   if refuse_ended(nodes) then return nil, refuse_ended(nodes) end
-  for _, node in ipairs(nodes) do signal(node, "KILL") end
-  for _, node in ipairs(nodes) do cluster:await_end(node) end
+  for _, node in ipairs(nodes) do
+    signal(node, "KILL")
+  end
+  for _, node in ipairs(nodes) do
+    cluster:await_end(node)
+  end
   return ""
 end
 
 function M.start(cluster, nodes)
   for _, node in ipairs(nodes) do
-    if not node.over and not node.is_paused then return nil, node.id .. " is running already" end
+    if not node.over and not node.is_paused then
+      return nil, node.id .. " is running already"
+    end
   end
   for _, node in ipairs(nodes) do
     resume(node)
@@ -72,14 +89,18 @@ end
 
 -- The named nodes become a side of their own, also if there is a partition already.
 function M.partition(cluster, nodes)
-  if #nodes == #cluster.nodes then return nil, "these are all nodes: name those to cut off from the others" end
+  if #nodes == #cluster.nodes then
+    return nil, "these are all nodes: name those to cut off from the others"
+  end
   local can_tell, sides, texts = false, {}, {}
   for _, node in ipairs(cluster.nodes) do
     can_tell = can_tell or node.over or next(relay.inodes_of(node.worker:pid(), {})) ~= nil
   end
   if not can_tell then return nil, "a partition needs /proc, and Linux 5.14 or later" end
   cluster.sides = (cluster.sides or 0) + 1
-  for _, node in ipairs(nodes) do node.side = cluster.sides end
+  for _, node in ipairs(nodes) do
+    node.side = cluster.sides
+  end
   for _, node in ipairs(cluster.nodes) do
     node.side = node.side or 0
     if not sides[node.side] then
@@ -89,8 +110,12 @@ function M.partition(cluster, nodes)
     table.insert(sides[node.side], node)
   end
   publish(cluster)
-  for i, side in ipairs(texts) do texts[i] = ids_of(side) end
-  return ("the sides are %s; clients reach all of them; heal() joins them"):format(table.concat(texts, " | "))
+  for i, side in ipairs(texts) do
+    texts[i] = ids_of(side)
+  end
+  return ("the sides are %s; clients reach all of them; heal() joins them"):format(
+    table.concat(texts, " | ")
+  )
 end
 
 function M.heal(cluster)
@@ -100,7 +125,8 @@ function M.heal(cluster)
     node.side, ended[#ended + 1] = nil, node.over and node or nil
   end
   publish(cluster)
-  return "no node is paused or cut off" .. (ended[1] and "; not running: " .. ids_of(ended) or "")
+  return "no node is paused or cut off"
+    .. (ended[1] and "; not running: " .. ids_of(ended) or "")
 end
 
 return M

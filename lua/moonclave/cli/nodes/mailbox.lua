@@ -1,5 +1,5 @@
--- How the prompt and the process that runs its nodes talk: through files in a private folder. One process appends lines
--- to a file, and the other reads them.
+-- How the prompt and the process that runs its nodes talk: through files in a private folder. One
+-- process appends lines to a file, and the other reads them.
 --
 --   requests   from the prompt: a name and the ids of nodes, as in "kill n2"
 --   replies    to the prompt, one for each request: "done TEXT" or "failed TEXT"
@@ -28,6 +28,8 @@ function mailbox:receive(name)
 end
 
 -- Iterates over the lines of a file that have arrived.
-function mailbox:lines(name) return function() return self:receive(name) end end
+function mailbox:lines(name)
+  return function() return self:receive(name) end
+end
 
 return mailbox

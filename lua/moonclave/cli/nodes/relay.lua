@@ -1,9 +1,11 @@
--- The relay of one node: a process that passes every connection to the node's advertised address on to the node. During
--- a partition it drops the bytes of connections from nodes of another side. It never looks at the bytes, so it works
--- with TLS, too: /proc tells it which process has opened a connection.
+-- The relay of one node: a process that passes every connection to the node's advertised address on
+-- to the node. During a partition it drops the bytes of connections from nodes of another side. It
+-- never looks at the bytes, so it works with TLS, too: /proc tells it which process has opened a
+-- connection.
 --
--- A partition is a file with a line "PORT SIDE PID" for each running node. The relay reads it before it passes anything
--- on, so a change holds as soon as the file is there. PID is 0 while a node is being started.
+-- A partition is a file with a line "PORT SIDE PID" for each running node. The relay reads it
+-- before it passes anything on, so a change holds as soon as the file is there. PID is 0 while a
+-- node is being started.
 local program = require "moonclave.program"
 local sockets = require "moonclave.sockets"
 
@@ -57,7 +59,11 @@ end
 
 function relay:flush(one)
   local sent = sockets.send(one.socket, one.unsent)
-  if sent then one.unsent = one.unsent:sub(sent + 1) else self:close(one) end
+  if sent then
+    one.unsent = one.unsent:sub(sent + 1)
+  else
+    self:close(one)
+  end
 end
 
 function relay:forward(one)
@@ -77,20 +83,25 @@ end
 
 -- Returns the inodes of the callers' sockets, by their ports.
 function relay:caller_inodes(callers)
-  local inodes, row = {}, (":(%%x+) 0100007F:%04X %%x+ %%S+ %%S+ %%S+ +%%d+ +%%d+ (%%d+)"):format(self.port)
+  local inodes, row =
+    {}, (":(%%x+) 0100007F:%04X %%x+ %%S+ %%S+ %%S+ +%%d+ +%%d+ (%%d+)"):format(self.port)
   for _ = 1, LOOKS do
     for port, inode in read_file "/proc/net/tcp":gmatch(row) do
-      if inode ~= "0" or not inodes[tonumber(port, 16)] then inodes[tonumber(port, 16)] = inode end
+      if inode ~= "0" or not inodes[tonumber(port, 16)] then
+        inodes[tonumber(port, 16)] = inode
+      end
     end
     local is_complete = true
-    for _, caller in ipairs(callers) do is_complete = is_complete and inodes[caller.port] end
+    for _, caller in ipairs(callers) do
+      is_complete = is_complete and inodes[caller.port]
+    end
     if is_complete then break end
   end
   return inodes
 end
 
--- Cuts those of the connections that cross the partition. One that was cut and no longer crosses it has lost bytes, so
--- it is closed.
+-- Cuts those of the connections that cross the partition. One that was cut and no longer crosses it
+-- has lost bytes, so it is closed.
 function relay:judge(callers)
   local own, foreign = ("\n" .. self.partition):match("\n" .. self.port .. " (%d+)"), {}
   local inodes = own and callers[1] and self:caller_inodes(callers) or {}
@@ -109,7 +120,9 @@ end
 function relay:read_partition()
   local partition, callers = read_file(self.path), {}
   if partition == self.partition then return end
-  for _, one in pairs(self.ends) do callers[#callers + 1] = one.port and one end
+  for _, one in pairs(self.ends) do
+    callers[#callers + 1] = one.port and one
+  end
   self.partition = partition
   self:judge(callers)
 end
@@ -120,7 +133,8 @@ end
 function relay:step()
   local wanted = { [STDIN] = READ, [self.listener] = READ }
   for socket, one in pairs(self.ends) do
-    local events = (one.unsent ~= "" and WRITE or 0) | ((one.ended or one.other.unsent ~= "") and 0 or READ)
+    local events = (one.unsent ~= "" and WRITE or 0)
+      | ((one.ended or one.other.unsent ~= "") and 0 or READ)
     wanted[socket] = events ~= 0 and events or nil
   end
   local ready = sockets.wait(wanted, IDLE_S)
@@ -129,7 +143,8 @@ function relay:step()
     if events & READ ~= 0 and self.ends[socket] then self:forward(self.ends[socket]) end
     if events & WRITE ~= 0 and self.ends[socket] then self:flush(self.ends[socket]) end
   end
-  if ready[self.listener] and self.partition:find " 0\n" then -- the caller may be the node whose pid is not known yet
+  if ready[self.listener] and self.partition:find " 0\n" then
+    -- the caller may be the node whose pid is not known yet
     sockets.wait({}, HOLD_S)
   elseif ready[self.listener] then
     local caller = self:accept()
@@ -138,8 +153,8 @@ function relay:step()
   return not ready[STDIN]
 end
 
--- Runs the relay until its standard input ends. `text` is "PORT,PID,FILE": the node's port and process, and the file of
--- the partition. Returns the exit code.
+-- Runs the relay until its standard input ends. `text` is "PORT,PID,FILE": the node's port and
+-- process, and the file of the partition. Returns the exit code.
 function M.run(text)
   local port, pid, path = text:match "^(%d+),(%d+),(.+)$"
   local listener, why = sockets.listen("127.0.0.1", tonumber(port))
@@ -147,10 +162,14 @@ function M.run(text)
     io.stderr:write(("cannot listen on 127.0.0.1:%s: %s\n"):format(port, why))
     return 1
   end
-  local self = setmetatable({ port = tonumber(port), path = path, listener = listener, ends = {}, partition = "" },
-    relay)
-  repeat until not self:step()
-  os.execute(("kill -s CONT -- -%s 2>/dev/null"):format(pid)) -- a paused node would never notice the parent's end
+  local self = setmetatable(
+    { port = tonumber(port), path = path, listener = listener, ends = {}, partition = "" },
+    relay
+  )
+  repeat
+  until not self:step()
+  -- a paused node would never notice the parent's end
+  os.execute(("kill -s CONT -- -%s 2>/dev/null"):format(pid))
   return 0
 end
 

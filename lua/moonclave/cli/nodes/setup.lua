@@ -1,4 +1,5 @@
--- Prepares a cluster on this machine, for `cluster` and `dev`: the app, ports, a folder, the nodes' command lines.
+-- Prepares a cluster on this machine, for `cluster` and `dev`: the app, ports, a folder, the nodes'
+-- command lines.
 local config = require "moonclave.cli.shell.config"
 local credentials = require "moonclave.client.credentials"
 local fsm = require "moonclave.fsm"
@@ -12,54 +13,77 @@ local M = {}
 
 -- ---- the app ----
 
--- Loads the app, so that an error is shown once, not by each node. Returns whether it serves /kv/KEY.
+-- Loads the app, so that an error is shown once, not by each node. Returns whether it serves
+-- /kv/KEY.
 function M.read_app(path, options)
   if not path then return true end
   local bundle, code, problem = fsm.bundle(path)
   if not bundle then fail(code, "%s", problem) end
   local machine = fsm.new(options.settings)
   code, problem = machine:load(bundle, {}, { index = 1, term = 1 })
-  if code ~= "ok" and not options.config then -- init may need what is in the config: then the nodes report errors
+  if code ~= "ok" and not options.config then
+    -- init may need what is in the config: then the nodes report errors
     fail(code, "the app %s is not valid: %s", path, problem)
   end
   local api = fsm.files(bundle)["api.lua"] or ""
   return api:find('"PUT /kv/:key"', 1, true) ~= nil
 end
 
--- Reads the nodes' config file, if there is one. From now on this process uses the secret that it names.
+-- Reads the nodes' config file, if there is one. From now on this process uses the secret that it
+-- names.
 function M.read_config(options)
   local file = options.config and config.read(options.config) or {}
   local secret_file = file.secret_file or file["secret-file"]
   if secret_file then credentials.use(secret_file) end
-  options.redis_port = options.redis_port or not file.redis and (file.redis_port or file["redis-port"]) or nil
+  options.redis_port = options.redis_port
+    or not file.redis and (file.redis_port or file["redis-port"])
+    or nil
 end
 
 -- ---- ports and folders ----
 
--- Chooses free ports. A default port that is in use is replaced. A port from a flag is not, and neither are the ports
--- of existing data: it has them in its configuration.
+-- Chooses free ports. A default port that is in use is replaced. A port from a flag is not, and
+-- neither are the ports of existing data: it has them in its configuration.
 function M.choose_ports(options)
   local wanted, chosen = {}, {}
   for i = 1, options.nodes do
-    wanted[#wanted + 1] = { flag = "port", port = (options.port or 5001) + i - 1, given = options.port }
-    wanted[#wanted + 1] = { flag = "http-port", port = (options.http_port or 9091) + i - 1, given = options.http_port }
+    wanted[#wanted + 1] =
+      { flag = "port", port = (options.port or 5001) + i - 1, given = options.port }
+    wanted[#wanted + 1] = {
+      flag = "http-port",
+      port = (options.http_port or 9091) + i - 1,
+      given = options.http_port,
+    }
   end
   local held = {} -- until the last port is chosen, so that none is chosen twice
   for i, one in ipairs(wanted) do
     local node, socket, port = (i + 1) // 2, sockets.listen("127.0.0.1", one.port)
     local why = not socket and port
-    if why then socket, port = assert(sockets.listen("127.0.0.1", 0)) end
+    if why then
+      socket, port = assert(sockets.listen("127.0.0.1", 0))
+    end
     held[i] = socket
     if why and (one.given or options.data) then
-      fail("unavailable", "n%d cannot listen on 127.0.0.1:%d: %s: give another --%s", node, one.port, why, one.flag)
+      fail(
+        "unavailable",
+        "n%d cannot listen on 127.0.0.1:%d: %s: give another --%s",
+        node,
+        one.port,
+        why,
+        one.flag
+      )
     elseif why then
       print(("port %d is taken: n%d uses %d for --%s"):format(one.port, node, port, one.flag))
     end
     chosen[i] = port
   end
-  for _, socket in ipairs(held) do sockets.close(socket) end
+  for _, socket in ipairs(held) do
+    sockets.close(socket)
+  end
   local ports, http_ports = {}, {}
-  for i = 1, options.nodes do ports[i], http_ports[i] = chosen[2 * i - 1], chosen[2 * i] end
+  for i = 1, options.nodes do
+    ports[i], http_ports[i] = chosen[2 * i - 1], chosen[2 * i]
+  end
   return ports, http_ports
 end
 
@@ -75,12 +99,15 @@ end
 local temporary = { is_temporary = true, __close = function(folder) M.remove(folder.path) end }
 temporary.__index = temporary
 
--- Creates the data folder, or a temporary one without `path`. Closing the result deletes a temporary folder.
+-- Creates the data folder, or a temporary one without `path`. Closing the result deletes a
+-- temporary folder.
 function M.make_folder(path)
   if path then
     local made, why, number = program.make_folder(path)
     local is_there = number == program.EEXIST
-    if not made and not is_there then fail("io_error", "%s: the folder cannot be created: %s", path, why) end
+    if not made and not is_there then
+      fail("io_error", "%s: the folder cannot be created: %s", path, why)
+    end
     if is_there and not program.folder(path) then
       fail("usage", "%s: this is a file, or a folder that cannot be read", path)
     end
@@ -89,7 +116,12 @@ function M.make_folder(path)
   local parent = (os.getenv "TMPDIR" or ""):match ".+" or "/tmp"
   local made, why = program.temporary_folder(parent .. "/moonclave-cluster-XXXXXX")
   if not made then
-    fail("io_error", "%s: no folder can be created there: %s: set TMPDIR, or give --data", parent, why)
+    fail(
+      "io_error",
+      "%s: no folder can be created there: %s: set TMPDIR, or give --data",
+      parent,
+      why
+    )
   end
   return setmetatable({ path = made }, temporary)
 end
@@ -97,20 +129,35 @@ end
 -- Returns the nodes for children.lua. With `has_relays`, they listen behind their relays.
 function M.plan_nodes(options, folder, ports, http_ports, has_relays)
   local nodes, peers = {}, {}
-  for i, port in ipairs(ports) do peers[i] = ("n%d=127.0.0.1:%d"):format(i, port) end
+  for i, port in ipairs(ports) do
+    peers[i] = ("n%d=127.0.0.1:%d"):format(i, port)
+  end
   for i, port in ipairs(ports) do
     local id, address = "n" .. i, "127.0.0.1:" .. port
-    local words = { "moonclave", "start", "--id=" .. id,
-      "--addr=" .. (has_relays and relay.NODE_HOST .. ":" .. port or address), "--http=127.0.0.1:" .. http_ports[i],
-      "--peers=" .. table.concat(peers, ","), "--data=" .. folder .. "/" .. id, "--stop-with-stdin" }
+    local words = {
+      "moonclave",
+      "start",
+      "--id=" .. id,
+      "--addr=" .. (has_relays and relay.NODE_HOST .. ":" .. port or address),
+      "--http=127.0.0.1:" .. http_ports[i],
+      "--peers=" .. table.concat(peers, ","),
+      "--data=" .. folder .. "/" .. id,
+      "--stop-with-stdin",
+    }
     if options[1] then table.insert(words, 3, options[1]) end
-    if options.redis_port then words[#words + 1] = "--redis=127.0.0.1:" .. options.redis_port + i - 1 end
+    if options.redis_port then
+      words[#words + 1] = "--redis=127.0.0.1:" .. options.redis_port + i - 1
+    end
     if has_relays then words[#words + 1] = "--advertise=" .. address end
     if not options.data then words[#words + 1] = "--temporary-data" end
     if options.log_level then words[#words + 1] = "--log-level=" .. options.log_level end
     if options.config then words[#words + 1] = "--config=" .. options.config end
-    for name, value in pairs(options.settings) do words[#words + 1] = ("--%s=%d"):format(name, value) end
-    for name in pairs(options.defaults) do words[#words + 1] = ("--%s=default"):format(name) end
+    for name, value in pairs(options.settings) do
+      words[#words + 1] = ("--%s=%d"):format(name, value)
+    end
+    for name in pairs(options.defaults) do
+      words[#words + 1] = ("--%s=default"):format(name)
+    end
     nodes[i] = { id = id, address = address, port = port, words = words }
   end
   return nodes

@@ -14,15 +14,28 @@ local PAGE_KEYS = 500 -- So many keys are worked on at once.
 local NAME_SHOWN_BYTES = 200
 
 -- The flags that `import` and `export` have for a Redis.
-M.MODE = { "mode", "for a Redis: if the target has keys, `merge` overwrites those of the same name, and `replace` " ..
-  "also deletes the others; `compare` writes nothing", value = "WORD", one_of = { "merge", "replace", "compare" } }
-M.DB = { "db", "for a Redis whose URL names a database: the cluster's database (the same number)", value = "NUMBER",
-  min = 0, max = app.DATABASES - 1 }
+M.MODE = {
+  "mode",
+  "for a Redis: if the target has keys, `merge` overwrites those of the same name, and `replace` "
+    .. "also deletes the others; `compare` writes nothing",
+  value = "WORD",
+  one_of = { "merge", "replace", "compare" },
+}
+M.DB = {
+  "db",
+  "for a Redis whose URL names a database: the cluster's database (the same number)",
+  value = "NUMBER",
+  min = 0,
+  max = app.DATABASES - 1,
+}
 
--- Checks the options of `import` or `export`. If they name a Redis, sets options.redis, and returns true.
+-- Checks the options of `import` or `export`. If they name a Redis, sets options.redis, and returns
+-- true.
 function M.check(options)
   if not (options[1] or ""):find "^rediss?://" then
-    if options.mode or options.db then flags.usage "--mode and --db are for a Redis, as in redis://127.0.0.1:6379" end
+    if options.mode or options.db then
+      flags.usage "--mode and --db are for a Redis, as in redis://127.0.0.1:6379"
+    end
     return false
   end
   options.redis = remote.parse(options[1])
@@ -39,29 +52,47 @@ local function keys_text(count) return ("%d key%s"):format(count, count == 1 and
 
 -- Quotes a name as redis-cli does.
 local function quoted(name)
-  local shown = name:sub(1, NAME_SHOWN_BYTES):gsub('["\\]', "\\%0")
+  local shown = name
+    :sub(1, NAME_SHOWN_BYTES)
+    :gsub('["\\]', "\\%0")
     :gsub("[^ -~]", function(byte) return ("\\x%02x"):format(byte:byte()) end)
   return ('"%s"%s'):format(shown, #name > NAME_SHOWN_BYTES and "..." or "")
 end
 
 -- ---- the plan ----
 
--- Returns the databases to work on: { from, to, keys, their_keys, named }. `named` is for the keys that are reported.
+-- Returns the databases to work on: { from, to, keys, their_keys, named }. `named` is for the keys
+-- that are reported.
 local function plan(job, from, to)
   local sizes, their_sizes, databases = job.source.sizes(), job.target.sizes(), {}
   local function add(source, target)
     if not (sizes[source] or their_sizes[target] and job.mode ~= "merge") then return end
-    databases[#databases + 1] = { from = source, to = target, keys = sizes[source] or 0,
-      their_keys = their_sizes[target] or 0, named = {} }
-    job.source.select(source) -- a database that a Redis lacks is an error before anything is written
+    databases[#databases + 1] = {
+      from = source,
+      to = target,
+      keys = sizes[source] or 0,
+      their_keys = their_sizes[target] or 0,
+      named = {},
+    }
+    -- a database that a Redis lacks is an error before anything is written
+    job.source.select(source)
     job.target.select(target)
   end
   if from then add(from, to) end
-  for number = 0, from and -1 or app.DATABASES - 1 do add(number, number) end
+  for number = 0, from and -1 or app.DATABASES - 1 do
+    add(number, number)
+  end
   for number in pairs(from and {} or sizes) do
     if number >= app.DATABASES then
-      fail("usage", "database %d has keys, and the cluster has only 0 to %d: copy each database alone, as with the " ..
-        "URL redis://HOST/%d and --db 1", number, app.DATABASES - 1, number)
+      fail(
+        "usage",
+        "database %d has keys, and the cluster has only 0 to %d: "
+          .. "copy each database alone, as with the "
+          .. "URL redis://HOST/%d and --db 1",
+        number,
+        app.DATABASES - 1,
+        number
+      )
     end
   end
   return databases
@@ -69,21 +100,35 @@ end
 
 local function sum(job, field)
   local total = 0
-  for _, database in ipairs(job.databases) do total = total + database[field] end
+  for _, database in ipairs(job.databases) do
+    total = total + database[field]
+  end
   return total
 end
 
--- Refuses to touch keys of the target unless the user has said how. An empty source is most likely the wrong one.
+-- Refuses to touch keys of the target unless the user has said how. An empty source is most likely
+-- the wrong one.
 local function check_target(job)
   local keys, their_keys = sum(job, "keys"), sum(job, "their_keys")
   if keys == 0 then fail("not_found", "%s has no keys to copy", job.source.name) end
   if their_keys == 0 then return end
   if not job.mode then
-    fail("conflict", "%s has %s already, and nothing was copied: add --mode merge to overwrite those of the same " ..
-      "name, or --mode replace to delete the others, too", job.target.name, keys_text(their_keys))
+    fail(
+      "conflict",
+      "%s has %s already, and nothing was copied: add --mode merge to overwrite those of the same "
+        .. "name, or --mode replace to delete the others, too",
+      job.target.name,
+      keys_text(their_keys)
+    )
   elseif job.mode == "replace" then
-    job.cluster:confirm(("this replaces the %s of %s by the %d of %s"):format(keys_text(their_keys), job.target.name,
-      keys, job.source.name))
+    job.cluster:confirm(
+      ("this replaces the %s of %s by the %d of %s"):format(
+        keys_text(their_keys),
+        job.target.name,
+        keys,
+        job.source.name
+      )
+    )
   end
 end
 
@@ -94,16 +139,25 @@ local function report(job, list, database, name, text)
   database.named[name] = true
   list[#list + 1] = { database = database.from, key = name, problem = text }
   job.cluster:wait_text(nil)
-  job.cluster:print(("%s: db%d %s: %s"):format(list == job.refused and "not copied" or "differs", database.from,
-    quoted(name), text))
+  job.cluster:print(
+    ("%s: db%d %s: %s"):format(
+      list == job.refused and "not copied" or "differs",
+      database.from,
+      quoted(name),
+      text
+    )
+  )
 end
 
 local function checked(side, reply)
-  if type(reply) == "table" and reply.err then fail("rejected", "%s answers: %s", side.name, reply.err) end
+  if type(reply) == "table" and reply.err then
+    fail("rejected", "%s answers: %s", side.name, reply.err)
+  end
   return reply
 end
 
--- Calls visit(names, database) for each page of the side's keys, under a progress bar. Returns the number of keys.
+-- Calls visit(names, database) for each page of the side's keys, under a progress bar. Returns the
+-- number of keys.
 local function walk(job, what, side, visit)
   local total, done = 0, 0
   local sizes = side.sizes()
@@ -116,10 +170,13 @@ local function walk(job, what, side, visit)
     job.target.select(database.to)
     local cursor = "0"
     repeat
-      local page = checked(side, side.scan { { "SCAN", cursor, "COUNT", tostring(PAGE_KEYS) } }[1])
+      local page =
+        checked(side, side.scan { { "SCAN", cursor, "COUNT", tostring(PAGE_KEYS) } }[1])
       local names, seen = {}, {}
       for _, name in ipairs(page[2]) do -- SCAN may return a name twice
-        if not seen[name] then names[#names + 1], seen[name] = name, true end
+        if not seen[name] then
+          names[#names + 1], seen[name] = name, true
+        end
       end
       if names[1] then visit(names, database) end
       cursor, done = page[1], done + #names
@@ -133,11 +190,13 @@ local function source_lacks(job, name)
   return select(2, rounds.try(rounds.ask, job.source.read, { "EXISTS", name })) == 0
 end
 
--- Calls work(name, database) in a coroutine for each key that only the target has. One EXISTS of many keys is a
--- shortcut, which a Redis Cluster refuses.
+-- Calls work(name, database) in a coroutine for each key that only the target has. One EXISTS of
+-- many keys is a shortcut, which a Redis Cluster refuses.
 local function walk_extra(job, what, work)
   walk(job, what, job.target, function(names, database)
-    if job.source.read { table.move(names, 1, #names, 2, { "EXISTS" }) }[1] == #names then return end
+    if job.source.read { table.move(names, 1, #names, 2, { "EXISTS" }) }[1] == #names then
+      return
+    end
     rounds.each(names, function(name)
       if source_lacks(job, name) then work(name, database) end
     end)
@@ -146,7 +205,8 @@ end
 
 -- ---- copying ----
 
--- A key that cannot be copied is deleted from the target, so that no part of it is taken for the whole.
+-- A key that cannot be copied is deleted from the target, so that no part of it is taken for the
+-- whole.
 local function copy_key(job, name, database)
   if database.their_keys > 0 then
     local problem, difference = rounds.try(values.difference, job.source, job.target, name)
@@ -173,8 +233,11 @@ local function copy_functions(job)
   if libraries.err then refuse("the libraries of functions", libraries.err) end
   for _, flat in ipairs(libraries) do
     local library = {}
-    for i = 1, #flat, 2 do library[flat[i]] = flat[i + 1] end
-    local reply = job.target.write { { "FUNCTION", "LOAD", "REPLACE", library.library_code } }[1]
+    for i = 1, #flat, 2 do
+      library[flat[i]] = flat[i + 1]
+    end
+    local reply =
+      job.target.write { { "FUNCTION", "LOAD", "REPLACE", library.library_code } }[1]
     if type(reply) == "table" then refuse("the library " .. library.library_name, reply.err) end
   end
 end
@@ -197,7 +260,9 @@ local function compare_all(job)
   local function is_equal(name, database)
     if database.named[name] then return false end
     local problem, difference = rounds.try(values.difference, job.source, job.target, name)
-    if problem or difference then report(job, job.different, database, name, problem or difference) end
+    if problem or difference then
+      report(job, job.different, database, name, problem or difference)
+    end
     return not (problem or difference)
   end
   walk(job, "comparing", job.source, function(names, database)
@@ -210,44 +275,75 @@ local function compare_all(job)
 end
 
 local function summary(job, equal)
-  local text = ("%s equal in %s and %s"):format(keys_text(equal) .. (equal == 1 and " is" or " are"), job.source.name,
-    job.target.name)
+  local text = ("%s equal in %s and %s"):format(
+    keys_text(equal) .. (equal == 1 and " is" or " are"),
+    job.source.name,
+    job.target.name
+  )
   if job.deleted > 0 then text = ("%d deleted; %s"):format(job.deleted, text) end
   if job.mode ~= "compare" then text = ("%s copied; %s"):format(keys_text(job.copied), text) end
   if job.refused[1] then text = ("%s; %d not copied"):format(text, #job.refused) end
   if not job.different[1] then return text end
   text = ("%s; %d %s"):format(text, #job.different, job.different[2] and "differ" or "differs")
   if job.mode == "compare" then return text end
-  return ("%s. If clients have written meanwhile, stop them, and repeat the command with --mode %s"):format(text,
-    job.mode or "replace")
+  return (
+    "%s. If clients have written meanwhile, stop them, "
+    .. "and repeat the command with --mode %s"
+  ):format(text, job.mode or "replace")
 end
 
--- Runs `import` (`inward` is true) or `export` for the options that M.check has accepted. Returns what a command does.
+-- Runs `import` (`inward` is true) or `export` for the options that M.check has accepted. Returns
+-- what a command does.
 function M.run(options, cluster, inward)
-  local ours, theirs <close> = app.connect(cluster, options.timeout), shards.connect(options.redis, options.timeout)
+  local ours, theirs <close> =
+    app.connect(cluster, options.timeout), shards.connect(options.redis, options.timeout)
   if theirs.cluster and theirs.cluster == cluster:call "status".cluster then
     fail("usage", "%s is this cluster itself: give the URL of the other side", theirs.name)
   end
-  local job = { cluster = cluster, mode = options.mode, source = inward and theirs or ours,
-    target = inward and ours or theirs, copied = 0, deleted = 0, refused = {}, different = {} }
+  local job = {
+    cluster = cluster,
+    mode = options.mode,
+    source = inward and theirs or ours,
+    target = inward and ours or theirs,
+    copied = 0,
+    deleted = 0,
+    refused = {},
+    different = {},
+  }
   local their_number = options.redis.database
   local our_number = options.db or their_number
   if our_number and our_number >= app.DATABASES then
-    fail("usage", "the cluster has only the databases 0 to %d: choose one with --db", app.DATABASES - 1)
+    fail(
+      "usage",
+      "the cluster has only the databases 0 to %d: choose one with --db",
+      app.DATABASES - 1
+    )
   end
-  job.databases = plan(job, inward and their_number or our_number, inward and our_number or their_number)
+  job.databases =
+    plan(job, inward and their_number or our_number, inward and our_number or their_number)
   if job.mode ~= "compare" then
     check_target(job)
     local copied, err = pcall(copy_all, job, not their_number)
     if not copied and type(err) == "table" then
-      fail(err.code, "%s. The copy is not complete: repeat the command with --mode %s", err.message:gsub("%.$", ""),
-        job.mode or "replace")
+      fail(
+        err.code,
+        "%s. The copy is not complete: repeat the command with --mode %s",
+        err.message:gsub("%.$", ""),
+        job.mode or "replace"
+      )
     end
     if not copied then error(err, 0) end
   end
   local equal = compare_all(job)
-  return { copied = job.copied, deleted = job.deleted, equal = equal, not_copied = job.refused,
-    different = job.different }, summary(job, equal), (job.refused[1] or job.different[1]) and 1 or 0
+  return {
+    copied = job.copied,
+    deleted = job.deleted,
+    equal = equal,
+    not_copied = job.refused,
+    different = job.different,
+  },
+    summary(job, equal),
+    (job.refused[1] or job.different[1]) and 1 or 0
 end
 
 return M

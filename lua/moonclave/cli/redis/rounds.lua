@@ -1,5 +1,5 @@
--- Works on many keys at once. Each key has a coroutine, which waits in `ask`. In each round, the requests of all
--- coroutines go to their sides together.
+-- Works on many keys at once. Each key has a coroutine, which waits in `ask`. In each round, the
+-- requests of all coroutines go to their sides together.
 local M = {}
 
 local PROBLEM = {}
@@ -17,16 +17,18 @@ end
 function M.try(body, ...) return outcome(pcall(body, ...)) end
 
 local queues = {} -- of the next round: send -> its requests
-local idle = {}   -- coroutines without a key. Making a new one costs more than copying a small key
+local idle = {} -- coroutines without a key. Making a new one costs more than copying a small key
 
--- Has `send`, which is a side's `read`, `write` or `scan`, run the requests in the next round. Returns their replies,
--- or raises the first error among them as a problem.
+-- Has `send`, which is a side's `read`, `write` or `scan`, run the requests in the next round.
+-- Returns their replies, or raises the first error among them as a problem.
 function M.ask(send, ...)
   local queue = queues[send] or {}
   local first = #queue + 1
   local last = #queue + select("#", ...)
   queues[send] = queue
-  for i = first, last do queue[i] = select(i - first + 1, ...) end
+  for i = first, last do
+    queue[i] = select(i - first + 1, ...)
+  end
   coroutine.yield()
   local replies = queue.replies
   for i = first, last do
@@ -57,7 +59,9 @@ function M.each(names, work)
   while waiting[1] do
     local sent, resumed = queues, waiting
     queues, waiting = {}, {}
-    for send, queue in pairs(sent) do queue.replies = send(queue) end
+    for send, queue in pairs(sent) do
+      queue.replies = send(queue)
+    end
     for _, resume in ipairs(resumed) do
       local list = resume() and idle or waiting
       list[#list + 1] = resume

@@ -1,5 +1,5 @@
--- The REPL without a terminal: runs expressions from the command line or from a pipe. Results go to standard output,
--- errors to standard error. It stops at the first error.
+-- The REPL without a terminal: runs expressions from the command line or from a pipe. Results go to
+-- standard output, errors to standard error. It stops at the first error.
 local commands = require "moonclave.cli.repl.commands"
 local hints = require "moonclave.cli.repl.hints"
 local reader = require "moonclave.cli.repl.reader"
@@ -24,12 +24,16 @@ end
 local function show(session, results)
   if session.style.format == "json" and results.n > 1 then
     local list = {}
-    for i = 1, results.n do list[i] = session:render(results[i]) end
+    for i = 1, results.n do
+      list[i] = session:render(results[i])
+    end
     return write("[" .. table.concat(list, ",") .. "]")
   end
   for i = 1, results.n do
     local value = results[i]
-    local as_is = type(value) == "string" and session.style.format ~= "json" and session.style.format ~= "lua"
+    local as_is = type(value) == "string"
+      and session.style.format ~= "json"
+      and session.style.format ~= "lua"
     write(as_is and value or session:render(value))
   end
 end
@@ -40,9 +44,12 @@ local function new_console(session)
   function console.run(text) return M.run(console, text) end
   local function terminal_only(what)
     return function()
-      error(setmetatable({ code = "usage", message = what .. " needs a terminal" }, {
-        __tostring = function(err) return err.code .. ": " .. err.message end,
-      }), 0)
+      error(
+        setmetatable({ code = "usage", message = what .. " needs a terminal" }, {
+          __tostring = function(err) return err.code .. ": " .. err.message end,
+        }),
+        0
+      )
     end
   end
   function console.detach() session.is_inside = false end
@@ -68,9 +75,14 @@ function M.run(console, text)
   if session.every then text = "all(" .. require "moonclave.cli.printer".quote(text) .. ")" end
   local ok, results = session:evaluate(text)
   local problem = results
-  if ok then ok, problem = pcall(show, session, results) end
+  if ok then
+    ok, problem = pcall(show, session, results)
+  end
   if ok then return true end
-  M.report_error(session, type(problem) == "table" and problem.err ~= nil and problem or { err = problem })
+  M.report_error(
+    session,
+    type(problem) == "table" and problem.err ~= nil and problem or { err = problem }
+  )
   console.failed = true
   return false
 end

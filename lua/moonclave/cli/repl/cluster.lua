@@ -1,5 +1,5 @@
--- The cluster's functions in the REPL's environment. They raise errors of the client library: tables with code and
--- message.
+-- The cluster's functions in the REPL's environment. They raise errors of the client library:
+-- tables with code and message.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
@@ -15,7 +15,8 @@ local workflows = require "moonclave.cli.repl.workflows"
 local M = {}
 
 local ANSWER_S = 1.0
-local HEALTH_COLUMNS = { "id", "address", "role", "state", "ready", "term", "applied", "behind" }
+local HEALTH_COLUMNS =
+  { "id", "address", "role", "state", "ready", "term", "applied", "behind" }
 
 local fail = cluster.fail
 
@@ -43,18 +44,22 @@ end
 -- Asks every member. Returns a row for each, and the leader's summary if a leader answers.
 function M.health(session, members)
   local rows, says, furthest, addresses, note = {}, {}, 0, {}, nil
-  for i, member in ipairs(members) do addresses[i] = member.address end
+  for i, member in ipairs(members) do
+    addresses[i] = member.address
+  end
   local answers = session.client:ask_each(addresses, "status", ANSWER_S)
   local healths = session.client:ask_each(addresses, "health", ANSWER_S)
   for i, member in ipairs(members) do
     local row = { id = member.id, address = member.address, role = member.role, ready = false }
     local status, health = answers[i].result, healths[i].result
     if status then
-      row.state, row.ready, row.term, row.applied = status.role, status.ready, status.term, status.applied_index
+      row.state, row.ready, row.term, row.applied =
+        status.role, status.ready, status.term, status.applied_index
       furthest = math.max(furthest, status.applied_index)
     else
       row.state = "gone"
-      says[member.id] = { answers[i].err.message:sub(#member.address + 3) } -- "127.0.0.1:5004: Connection refused"
+      -- "127.0.0.1:5004: Connection refused"
+      says[member.id] = { answers[i].err.message:sub(#member.address + 3) }
     end
     if status and health then
       add_problems(says, health)
@@ -76,9 +81,15 @@ local CONFIG_COLUMNS = { "name", "value", "default", "scope", "source" }
 local function config_rows(answer)
   local rows = {}
   for name, setting in pairs(answer.settings) do
-    local source = setting.source == "changed" and setting.index and "index " .. setting.index or setting.source
-    rows[#rows + 1] = { name = name, value = setting.value, default = setting.default, scope = setting.scope,
-      source = source }
+    local source = setting.source == "changed" and setting.index and "index " .. setting.index
+      or setting.source
+    rows[#rows + 1] = {
+      name = name,
+      value = setting.value,
+      default = setting.default,
+      scope = setting.scope,
+      source = source,
+    }
   end
   table.sort(rows, function(a, b)
     if a.scope ~= b.scope then return a.scope < b.scope end
@@ -87,28 +98,43 @@ local function config_rows(answer)
   return rows
 end
 
--- Describes a change, as in "trailing_entries becomes 5000 on n1 only, until it restarts". The node itself refuses
--- unknown settings.
+-- Describes a change, as in "trailing_entries becomes 5000 on n1 only, until it restarts". The node
+-- itself refuses unknown settings.
 local function consequence_of_config(changes, answer)
   local lines, names = {}, {}
-  for name in pairs(changes) do names[#names + 1] = tostring(name) end
+  for name in pairs(changes) do
+    names[#names + 1] = tostring(name)
+  end
   table.sort(names)
   for i, name in ipairs(names) do
     local setting = answer.settings[name] or {}
-    lines[i] = ("%s becomes %s %s"):format(name, printer.lua(changes[name]), setting.scope == "node" and
-      ("on %s only, until it restarts"):format(answer.id) or "in the whole cluster")
+    lines[i] = ("%s becomes %s %s"):format(
+      name,
+      printer.lua(changes[name]),
+      setting.scope == "node" and ("on %s only, until it restarts"):format(answer.id)
+        or "in the whole cluster"
+    )
   end
   return table.concat(lines, "\n")
 end
 
 -- Formats an event, as in "05:20:55.717 n2  leader  { term = 3 }".
 local function event_line(session, event)
-  if session.style.format == "json" or session.style.format == "lua" then return session:render(event) end
+  if session.style.format == "json" or session.style.format == "lua" then
+    return session:render(event)
+  end
   local ms = event.time_ms
   local time = ms and ("%s.%03d"):format(os.date("%H:%M:%S", ms // 1000), ms % 1000) or "-"
-  return ("%s %-4s %-14s %s"):format(time, event.node or "-", event.type, printer.lua(event.data, {
-    colours = session.style.colours, width = math.huge, whole = session.style.whole,
-  }))
+  return ("%s %-4s %-14s %s"):format(
+    time,
+    event.node or "-",
+    event.type,
+    printer.lua(event.data, {
+      colours = session.style.colours,
+      width = math.huge,
+      whole = session.style.whole,
+    })
+  )
 end
 
 -- ---- commands of the program ----
@@ -124,17 +150,30 @@ end
 
 -- ---- the past ----
 
--- The session keeps the history that it has fetched, so that it stays available when the node moves on.
+-- The session keeps the history that it has fetched, so that it stays available when the node moves
+-- on.
 local function state_at(session, index)
   local node, past = backups.one_node(session), session.past
   local status = node:call "status"
   local origin = status.cluster .. status.id
-  if not past or past.origin ~= origin or index < math.max(past.index, 1) or index > past.last then
+  if
+    not past
+    or past.origin ~= origin
+    or index < math.max(past.index, 1)
+    or index > past.last
+  then
     past = history.fetch(node)
   end
   local first = math.max(past.index, 1)
   if index < first or index > past.last then
-    fail("not_found", "%s has no state at index %d: choose an index from %d to %d", status.id, index, first, past.last)
+    fail(
+      "not_found",
+      "%s has no state at index %d: choose an index from %d to %d",
+      status.id,
+      index,
+      first,
+      past.last
+    )
   end
   collectgarbage() -- Lua does not see how large the last call's replica is
   local copy = past:state(index)
@@ -172,7 +211,11 @@ function M.install(session, env)
   end
 
   function env.add(server)
-    if type(server) ~= "table" or type(server.id) ~= "string" or type(server.address) ~= "string" then
+    if
+      type(server) ~= "table"
+      or type(server.id) ~= "string"
+      or type(server.address) ~= "string"
+    then
       fail("usage", 'add takes a server, as in add{ id = "n4", address = "127.0.0.1:5004" }')
     end
     return session:add(server)
@@ -190,14 +233,18 @@ function M.install(session, env)
     if type(ids) ~= "table" or #ids == 0 then
       fail("usage", 'voters takes a list of ids, as in voters{ "n1", "n4" }')
     end
-    for _, id in ipairs(ids) do check_id("voters", id) end
+    for _, id in ipairs(ids) do
+      check_id("voters", id)
+    end
     return session:set_voters(ids)
   end
 
   function env.transfer(id) return session:transfer(id and check_id("transfer", id)) end
 
   function env.choose(id)
-    session:confirm(("the state of %s will replace every state that differs"):format(check_id("choose", id)))
+    session:confirm(
+      ("the state of %s will replace every state that differs"):format(check_id("choose", id))
+    )
     return session:admin("choose", { id = id })
   end
 
@@ -229,7 +276,9 @@ function M.install(session, env)
   end
 
   function env.live(name, arguments, count)
-    if type(name) ~= "string" then fail("usage", "live takes a query, as in live top{ n = 10 }") end
+    if type(name) ~= "string" then
+      fail("usage", "live takes a query, as in live top{ n = 10 }")
+    end
     local next_result = session.client:live(name, arguments, { node = session.target })
     for _ = 1, count or math.maxinteger do
       local result, err = next_result()
@@ -243,40 +292,60 @@ function M.install(session, env)
       fail("usage", 'sql takes a SELECT, as in sql "SELECT count(*) FROM entries"')
     end
     if arguments ~= nil and type(arguments) ~= "table" then
-      fail("usage", 'sql takes the values in a table, as in sql("SELECT * FROM entries WHERE account = ?", { "ann" })')
+      fail(
+        "usage",
+        'sql takes the values in a table, as in sql("SELECT * FROM entries WHERE account '
+          .. '= ?", { "ann" })'
+      )
     end
     check_options("sql", options, { "consistency", "timeout" }, 0)
     local rows, columns = nil, sql.TABLE_COLUMNS
-    if statement then rows, columns = sql.select(session, statement, state.plain(arguments), options or {}) end
+    if statement then
+      rows, columns = sql.select(session, statement, state.plain(arguments), options or {})
+    end
     rows = rows or sql.tables(session)
     if rows[1] then session:hint(rows, { columns = columns }) end
     return rows
   end
 
   function env.deploy(app, options)
-    if type(app) ~= "string" then fail("usage", 'deploy takes the path of an app, as in deploy "examples/kv"') end
+    if type(app) ~= "string" then
+      fail("usage", 'deploy takes the path of an app, as in deploy "examples/kv"')
+    end
     check_options("deploy", options, { "dry_run", "drop_data" }, 0)
     local dry = options and options.dry_run
     if not dry and not session.ask_person then
       session:confirm("all nodes will switch to the app in " .. app)
     end
     local json = session.style.format == "json" and (dry or session.yes)
-    local answer = run_command(session, "deploy", { app, dry_run = dry, yes = session.yes, json = json,
-      drop_data = options and options.drop_data })
+    local answer = run_command(session, "deploy", {
+      app,
+      dry_run = dry,
+      yes = session.yes,
+      json = json,
+      drop_data = options and options.drop_data,
+    })
     if not dry then session:ask_app { timeout = 2.0 } end
     if answer then return answer end
   end
 
   function env.backup(file, options)
-    if type(file) ~= "string" then fail("usage", 'backup takes the name of a file, as in backup "kv.backup"') end
+    if type(file) ~= "string" then
+      fail("usage", 'backup takes the name of a file, as in backup "kv.backup"')
+    end
     check_options("backup", options, { "history" }, 0)
-    return run_command(session, "backup", { file, json = session.style.format == "json",
-      history = options and options.history })
+    return run_command(
+      session,
+      "backup",
+      { file, json = session.style.format == "json", history = options and options.history }
+    )
   end
 
   function env.at(index, ...)
     if type(index) == "table" and ... then return state.ranges.at(index, ...) end
-    if type(index) == "number" and math.tointeger(index) then return state_at(session, math.tointeger(index)) end
+    if type(index) == "number" and math.tointeger(index) then
+      return state_at(session, math.tointeger(index))
+    end
     fail("usage", "at takes an index of the log, as in at(120)")
   end
 
@@ -309,34 +378,48 @@ function M.install(session, env)
   function env.show(value) return session:render(value, { colours = false }) end
 
   function env.help(name)
-    if name == nil then return session:print(help.overview(session:app(), session.style.width, session.shadowed)) end
+    if name == nil then
+      return session:print(help.overview(session:app(), session.style.width, session.shadowed))
+    end
     for global, value in pairs(env) do -- help(status) is help "status"
-      if rawequal(value, name) and (session.reserved[global] or session.app_names[global]) then name = global end
+      if rawequal(value, name) and (session.reserved[global] or session.app_names[global]) then
+        name = global
+      end
     end
     local text = help.topic(tostring(name), session:app(), session.style.width)
-    if not text then fail("not_found", 'there is no help about "%s": help() lists all topics', tostring(name)) end
+    if not text then
+      fail("not_found", 'there is no help about "%s": help() lists all topics', tostring(name))
+    end
     session:print(text)
   end
 end
 
 -- ---- the app's own ----
 
--- The app's functions take one table. Anything else would be ignored, and a name without quotes would be nil: so both
--- are errors.
+-- The app's functions take one table. Anything else would be ignored, and a name without quotes
+-- would be nil: so both are errors.
 local function check_call(app, kind, name, ...)
   local arguments, options = ...
   local fields, given = help.fields(app, kind, name), select("#", ...)
-  local wrong = #fields > 0 and given > 0 and (type(arguments) ~= "table" or arguments[1] ~= nil)
+  local wrong = #fields > 0
+    and given > 0
+    and (type(arguments) ~= "table" or arguments[1] ~= nil)
   if not wrong and (options == nil or type(options) == "table") and given <= 2 then return end
-  local value = arguments ~= nil and type(arguments) ~= "table" and options == nil and printer.lua(arguments) or nil
+  local value = arguments ~= nil
+      and type(arguments) ~= "table"
+      and options == nil
+      and printer.lua(arguments)
+    or nil
   fail("usage", "%s takes one table: %s", name, help.call(app, name, value))
 end
 
 -- These functions of the prompt take a table first, as all functions of an app do.
-local TAKES_TABLE = { add = true, voters = true, config = true, at = true, json = true, show = true }
+local TAKES_TABLE =
+  { add = true, voters = true, config = true, at = true, json = true, show = true }
 
--- Returns the function for a name that both the prompt and the app have. A call with a table goes to the app, unless
--- the prompt's function takes one, too. If the prompt's function fails, its error says how to call the app's.
+-- Returns the function for a name that both the prompt and the app have. A call with a table goes
+-- to the app, unless the prompt's function takes one, too. If the prompt's function fails, its
+-- error says how to call the app's.
 local function shared(env, name, kind, builtin)
   return function(...)
     if type((...)) == "table" and not TAKES_TABLE[name] then return env[kind][name](...) end
@@ -352,15 +435,22 @@ end
 
 -- Returns an empty table for the functions of a module. A node does not list the internal ones.
 local function module_table(module)
-  return setmetatable({}, { __index = function(_, own)
-    if type(own) ~= "string" then return nil end
-    fail("usage", '%s.%s does not exist, or is internal to the app: help "%s" lists what clients can call', module, own,
-      module)
-  end })
+  return setmetatable({}, {
+    __index = function(_, own)
+      if type(own) ~= "string" then return nil end
+      fail(
+        "usage",
+        '%s.%s does not exist, or is internal to the app: help "%s" lists what clients can call',
+        module,
+        own,
+        module
+      )
+    end,
+  })
 end
 
--- Lets a module's `locks.take` be written as such, as `command.locks.take` and as `query.locks.holder`. If the module's
--- name is not free, it is noted in session.shadowed.
+-- Lets a module's `locks.take` be written as such, as `command.locks.take` and as
+-- `query.locks.holder`. If the module's name is not free, it is noted in session.shadowed.
 local function install_modules(session, env, app)
   local modules = {}
   for _, kind in ipairs { "query", "command" } do
@@ -380,11 +470,14 @@ local function install_modules(session, env, app)
   end
 end
 
--- Adds a function for each command and query, in the tables `command` and `query`, and as a global if the name is free.
--- Fills session.shadowed, which has the kind, "command" or "query", of each name that is not free.
+-- Adds a function for each command and query, in the tables `command` and `query`, and as a global
+-- if the name is free. Fills session.shadowed, which has the kind, "command" or "query", of each
+-- name that is not free.
 function M.install_app(session, env, app)
   local reserved = session.reserved
-  for name in pairs(session.app_names) do rawset(env, name, reserved[name]) end
+  for name in pairs(session.app_names) do
+    rawset(env, name, reserved[name])
+  end
   env.command, env.query, session.app_names, session.shadowed = {}, {}, {}, {}
   for _, name in ipairs(app.queries) do
     env.query[name] = function(...)

@@ -1,5 +1,5 @@
--- The commands that begin with a backslash. Each gets the console (of terminal.lua or batch.lua) and the rest of its
--- line, and raises { code = "usage", message } if that is wrong.
+-- The commands that begin with a backslash. Each gets the console (of terminal.lua or batch.lua)
+-- and the rest of its line, and raises { code = "usage", message } if that is wrong.
 local errors = require "moonclave.client.errors"
 local help = require "moonclave.cli.repl.help"
 local printer = require "moonclave.cli.printer"
@@ -8,12 +8,16 @@ local M = {}
 
 local commands = {}
 
-local function usage(text, ...) error(errors.of { code = "usage", message = text:format(...) }, 0) end
+local function usage(text, ...)
+  error(errors.of { code = "usage", message = text:format(...) }, 0)
+end
 
 function commands.help(console, rest)
   local app = console.session:app()
   local width = console.session.style.width
-  if rest == "" then return console.print(help.overview(app, width, console.session.shadowed)) end
+  if rest == "" then
+    return console.print(help.overview(app, width, console.session.shadowed))
+  end
   local text = help.topic(rest, app, width)
   if not text then usage('there is no help about "%s": \\help lists all topics', rest) end
   console.print(text)
@@ -38,7 +42,9 @@ end
 
 function commands.history(console, rest)
   local count = rest == "" and 20 or math.tointeger(tonumber(rest))
-  if not count or count < 1 then usage("\\history takes a number of inputs, as in \\history 50") end
+  if not count or count < 1 then
+    usage("\\history takes a number of inputs, as in \\history 50")
+  end
   local list = console.inputs
   for i = math.max(1, #list - count + 1), #list do
     console.print(("%4d  %s"):format(i, (list[i]:gsub("\n", "\n      "))))
@@ -73,7 +79,9 @@ function commands.all(console, rest)
 end
 
 function commands.attach(console, rest)
-  if rest == "" then usage("\\attach takes an address or a data folder, as in \\attach 127.0.0.1:5001") end
+  if rest == "" then
+    usage("\\attach takes an address or a data folder, as in \\attach 127.0.0.1:5001")
+  end
   console.attach(rest)
 end
 
@@ -88,13 +96,17 @@ function commands.watch(console, rest)
   local seconds, text = rest:match "^(%d+%.?%d*)%s+(.+)$"
   text = text or rest
   seconds = tonumber(seconds) or 2
-  if text == "" then usage("\\watch takes seconds and an expression, as in \\watch 1 members()") end
+  if text == "" then
+    usage("\\watch takes seconds and an expression, as in \\watch 1 members()")
+  end
   if seconds < 0.05 then usage("\\watch: at least 0.05 seconds") end
   console.watch(seconds, text)
 end
 
 M.names = {}
-for name in pairs(commands) do M.names[#M.names + 1] = name end
+for name in pairs(commands) do
+  M.names[#M.names + 1] = name
+end
 table.sort(M.names)
 
 function M.run(console, name, rest)

@@ -4,15 +4,25 @@ local keywords = require "moonclave.cli.printer".keywords
 local M = {}
 
 -- These functions take the id of a server.
-local TAKES_ID = { remove = true, promote = true, demote = true, transfer = true, on = true, priority = true,
-  kill = true, start = true, pause = true, partition = true }
+local TAKES_ID = {
+  remove = true,
+  promote = true,
+  demote = true,
+  transfer = true,
+  on = true,
+  priority = true,
+  kill = true,
+  start = true,
+  pause = true,
+  partition = true,
+}
 
 -- ---- where the cursor is ----
 
--- Reads the text up to the cursor, and returns what is still open there. First the calls and tables around the cursor,
--- innermost last: { open = "{", "(" or "[", name = the name before it, field = is a field's name expected, seen = the
--- fields so far, key = the last of those }. Then, within a comment or string, its kind; for a quoted string also its
--- text and the name before.
+-- Reads the text up to the cursor, and returns what is still open there. First the calls and tables
+-- around the cursor, innermost last: { open = "{", "(" or "[", name = the name before it, field =
+-- is a field's name expected, seen = the fields so far, key = the last of those }. Then, within a
+-- comment or string, its kind; for a quoted string also its text and the name before.
 local function scan(text)
   local stack, at, size = {}, 1, #text
   local name
@@ -35,8 +45,12 @@ local function scan(text)
       local next_at = from
       while next_at <= size do
         local c = text:sub(next_at, next_at)
-        if c == "\\" then next_at = next_at + 1
-        elseif c == char then stop = next_at break end
+        if c == "\\" then
+          next_at = next_at + 1
+        elseif c == char then
+          stop = next_at
+          break
+        end
         next_at = next_at + 1
       end
       if not stop then return stack, "string", text:sub(from), name end
@@ -86,7 +100,11 @@ local function keys_into(found, t, only_functions)
     if type(t) == "string" then t = string end
     if type(t) ~= "table" then return end
     for key, value in next, t do
-      if type(key) == "string" and key:find "^[%a_][%w_]*$" and (not only_functions or type(value) == "function") then
+      if
+        type(key) == "string"
+        and key:find "^[%a_][%w_]*$"
+        and (not only_functions or type(value) == "function")
+      then
         found[key] = value
       end
     end
@@ -121,14 +139,18 @@ end
 
 local function names_in(map)
   local list = {}
-  for name in next, map do list[#list + 1] = name end
+  for name in next, map do
+    list[#list + 1] = name
+  end
   return list
 end
 
 local function common_prefix(list)
   local common = list[1] or ""
   for _, one in ipairs(list) do
-    while one:sub(1, #common) ~= common do common = common:sub(1, -2) end
+    while one:sub(1, #common) ~= common do
+      common = common:sub(1, -2)
+    end
   end
   return common
 end
@@ -149,13 +171,20 @@ local function offer_fields(context, word)
   keys_into(found, value_of(context.environment, path), separator == ":")
   local list = matching(names_in(found), prefix)
   local callable = path == "command" or path == "query"
-  return prefix, list, function(name)
-    if callable and type(found[name]) == "function" or context.arguments[path .. "." .. name] then return "{" end
-    return type(found[name]) == "function" and "(" or ""
-  end
+  return prefix,
+    list,
+    function(name)
+      if
+        callable and type(found[name]) == "function" or context.arguments[path .. "." .. name]
+      then
+        return "{"
+      end
+      return type(found[name]) == "function" and "(" or ""
+    end
 end
 
--- Offers fields after an expression that is not a name. After a colon they can be a string's methods: ("x"):re.
+-- Offers fields after an expression that is not a name. After a colon they can be a string's
+-- methods: ("x"):re.
 local function offer_methods(separator, prefix)
   local found = {}
   if separator == ":" then keys_into(found, "", true) end
@@ -166,8 +195,12 @@ local function offer_globals(context, word)
   local found = {}
   keys_into(found, context.environment)
   local names = names_in(found)
-  for keyword in pairs(keywords) do names[#names + 1] = keyword end
-  return word, matching(names, word), function(name) return ending_of(context, name, found[name]) end
+  for keyword in pairs(keywords) do
+    names[#names + 1] = keyword
+  end
+  return word,
+    matching(names, word),
+    function(name) return ending_of(context, name, found[name]) end
 end
 
 local function offer_command(context, text)
@@ -182,7 +215,8 @@ end
 
 -- `callee` is a name such as "put", "command.put" or "locks.acquire".
 local function arguments_of(context, callee)
-  return context.arguments[callee:match "[^%.:]+%.[^%.:]+$"] or context.arguments[callee:match "[^%.:]+$"]
+  return context.arguments[callee:match "[^%.:]+%.[^%.:]+$"]
+    or context.arguments[callee:match "[^%.:]+$"]
 end
 
 local function offer_arguments(context, inner, word)
@@ -203,9 +237,22 @@ local function offer(context, text)
   local inner = stack[#stack]
   if within == "string" then
     callee = callee or inner and inner.name
-    local names = TAKES_ID[callee] and context.ids() or callee == "help" and context.topics() or {}
-    if context.values_of and inner and inner.name and inner.key and not inner.field and callee == inner.name then
-      names = context.values_of(callee:gsub("^command%.", ""):gsub("^query%.", ""), inner.key, quoted) or names
+    local names = TAKES_ID[callee] and context.ids()
+      or callee == "help" and context.topics()
+      or {}
+    if
+      context.values_of
+      and inner
+      and inner.name
+      and inner.key
+      and not inner.field
+      and callee == inner.name
+    then
+      names = context.values_of(
+        callee:gsub("^command%.", ""):gsub("^query%.", ""),
+        inner.key,
+        quoted
+      ) or names
     end
     return quoted, matching(names, quoted), function() return '"' end
   elseif within then
@@ -215,7 +262,13 @@ local function offer(context, text)
   local separator, field = text:match "[%)%]\"'%}]%s*([%.:])([%w_]*)$"
   if separator then return offer_methods(separator, field) end
   if word:find "[%.:]" then return offer_fields(context, word) end
-  if inner and inner.open == "{" and inner.field and inner.name and arguments_of(context, inner.name) then
+  if
+    inner
+    and inner.open == "{"
+    and inner.field
+    and inner.name
+    and arguments_of(context, inner.name)
+  then
     local prefix, list, ending = offer_arguments(context, inner, word)
     if #list > 0 then return prefix, list, ending end
   end
@@ -226,7 +279,9 @@ end
 -- Formats names in columns, as wide as the terminal. Every line ends with a newline.
 function M.list(names, width)
   local widest = 0
-  for _, name in ipairs(names) do widest = math.max(widest, #name) end
+  for _, name in ipairs(names) do
+    widest = math.max(widest, #name)
+  end
   local across = math.max(1, (width + 2) // (widest + 2))
   local down = (#names + across - 1) // across
   local lines = {}
@@ -241,15 +296,17 @@ function M.list(names, width)
   return table.concat(lines)
 end
 
--- Completes the text at the cursor. Returns how many bytes before the cursor to delete, the text to insert, and a list
--- of the possible names as text if there are several. `context` has these fields:
+-- Completes the text at the cursor. Returns how many bytes before the cursor to delete, the text to
+-- insert, and a list of the possible names as text if there are several. `context` has these
+-- fields:
 --   environment, width    the globals, and the width of the terminal
 --   arguments             the names of the arguments of each function that takes a table
 --   takes_table           the set of the other functions that take one table
 --   commands              the list of backslash commands
 --   ids(), topics()       return the ids of the members, and the topics of the help
 --   keys_of(path, prefix) (optional) returns the keys below a path that begins with `state`
---   values_of(name, argument, prefix)  (optional) returns the texts that an argument of the app's function may be
+--   values_of(name, argument, prefix)  (optional) returns the texts that an argument of the app's
+--                                      function may be
 function M.complete(context, text, cursor)
   local before = text:sub(1, cursor)
   local prefix, list, ending = offer(context, before)

@@ -1,15 +1,18 @@
--- The line editor: an input of one or more lines, with a history, search and completion. Keys are those of emacs, as in
--- other shells. A text is UTF-8; positions in it are numbers of bytes before the cursor.
+-- The line editor: an input of one or more lines, with a history, search and completion. Keys are
+-- those of emacs, as in other shells. A text is UTF-8; positions in it are numbers of bytes before
+-- the cursor.
 --
---   editor.new(handlers, history) -> editor    history: a list of texts, the newest last; the caller appends to it
---   editor:read() -> text                      nil, "end" (Ctrl-D) | "cancelled" (Ctrl-C) | "ended" (by a signal),
---                                              whether the input was empty
+--   editor.new(handlers, history) -> editor    history: a list of texts, the newest last; the
+--                                              caller appends to it
+--   editor:read() -> text                      nil, "end" (Ctrl-D) | "cancelled" (Ctrl-C) | "ended"
+--                                              (by a signal), whether the input was empty
 --
 -- handlers:
 --   prompt() -> text, which may have colours
 --   finished(text) -> whether Enter ends the input; otherwise it begins another line
---   complete(text, at) -> how many bytes before the cursor to remove, what to insert, a text to show below, or nil
---   idle() -> after how many seconds to call it again, a descriptor that wakes it earlier
+--   complete(text, at) -> how many bytes before the cursor to remove, what to insert, a text to
+--   show below, or nil idle() -> after how many seconds to call it again, a descriptor that wakes
+--   it earlier
 --   news() -> lines to print above the input, or nil; this handler is optional
 local tty = require "moonclave.tty"
 
@@ -32,8 +35,9 @@ local function shown(code, column)
   if code < 32 or code == 127 then return "^" .. string.char(code ~ 64) end
 end
 
--- Returns the prompt and the text as rows of the terminal, and the row and the column of the cursor. The terminal
--- breaks long lines itself, so that it can join them again when it becomes wider.
+-- Returns the prompt and the text as rows of the terminal, and the row and the column of the
+-- cursor. The terminal breaks long lines itself, so that it can join them again when it becomes
+-- wider.
 function editor:layout(columns)
   local rows, column = { self.prompt }, utf8.len((self.prompt:gsub("\27%[[%d;]*m", "")))
   local cursor_row, cursor_column
@@ -42,7 +46,9 @@ function editor:layout(columns)
     column = column - columns
   end
   local function put(text, width)
-    if column + width > columns then rows[#rows + 1], column = "", 0 end
+    if column + width > columns then
+      rows[#rows + 1], column = "", 0
+    end
     rows[#rows], column = rows[#rows] .. text, column + width
   end
   local function break_line()
@@ -59,7 +65,9 @@ function editor:layout(columns)
     if code == 10 then
       break_line()
     elseif at <= #text and instead then
-      for char in instead:gmatch "." do put(char, 1) end
+      for char in instead:gmatch "." do
+        put(char, 1)
+      end
     elseif at <= #text then
       put(utf8.char(code), code < 127 and 1 or tty.width(code))
     end
@@ -67,18 +75,28 @@ function editor:layout(columns)
   return rows, cursor_row, cursor_column
 end
 
-local function move(count, direction) return count > 0 and ("\27[%d%s"):format(count, direction) or "" end
+local function move(count, direction)
+  return count > 0 and ("\27[%d%s"):format(count, direction) or ""
+end
 
--- Draws the input. If there are more rows than the terminal has, shows those before the cursor. `self.row` is the
--- number of visible rows above the cursor.
+-- Draws the input. If there are more rows than the terminal has, shows those before the cursor.
+-- `self.row` is the number of visible rows above the cursor.
 function editor:draw()
   local columns, height = tty.size()
   local rows, row, column = self:layout(columns)
   local first = math.max(row - height + 1, 1)
   local last = math.min(first + height - 1, #rows)
   rows[last] = rows[last]:gsub("\r\n$", "")
-  io.stdout:write(move(self.row, "A"), "\r\27[J", table.concat(rows, "", first, last), move(last - row, "A"), "\r",
-    move(column, "C")):flush()
+  io.stdout
+    :write(
+      move(self.row, "A"),
+      "\r\27[J",
+      table.concat(rows, "", first, last),
+      move(last - row, "A"),
+      "\r",
+      move(column, "C")
+    )
+    :flush()
   self.row = row - first
 end
 
@@ -93,15 +111,16 @@ end
 
 -- ---- keys ----
 
--- Is this the beginning of a key: of a character, of an escape sequence, or of Ctrl-V and the key that it quotes?
+-- Is this the beginning of a key: of a character, of an escape sequence, or of Ctrl-V and the key
+-- that it quotes?
 local function is_partial(key)
   local lead = key:byte()
   if lead >= 0xc2 then return #key < (lead < 0xe0 and 2 or lead < 0xf0 and 3 or 4) end
   return key == "\22" or key:find "^\27O?$" ~= nil or key:find "^\27%[[%d;]*$" ~= nil
 end
 
--- Returns the next key's bytes, or nil and the reason. Keeps the prompt up to date meanwhile. Reads one byte at a time,
--- so that text that is typed ahead stays in the terminal for questions.
+-- Returns the next key's bytes, or nil and the reason. Keeps the prompt up to date meanwhile. Reads
+-- one byte at a time, so that text that is typed ahead stays in the terminal for questions.
 function editor:key()
   local key = ""
   repeat
@@ -154,8 +173,12 @@ local motions = {}
 
 function motions.left(text, at) return (utf8.offset(text, -1, at + 1) or 1) - 1 end
 function motions.right(text, at) return (utf8.offset(text, 2, at + 1) or #text + 1) - 1 end
-function motions.word(text, at) return (text:sub(1, at):match("()" .. WORD .. "+" .. GAP .. "*$") or 1) - 1 end
-function motions.word_end(text, at) return (text:match("^" .. GAP .. "*" .. WORD .. "+()", at + 1) or #text + 1) - 1 end
+function motions.word(text, at)
+  return (text:sub(1, at):match("()" .. WORD .. "+" .. GAP .. "*$") or 1) - 1
+end
+function motions.word_end(text, at)
+  return (text:match("^" .. GAP .. "*" .. WORD .. "+()", at + 1) or #text + 1) - 1
+end
 function motions.home(text, at) return at - #text:sub(1, at):match "[^\n]*$" end
 function motions.line_end(text, at) return at + #text:match("^[^\n]*", at + 1) end
 function motions.start() return 0 end
@@ -164,7 +187,10 @@ function motions.finish(text) return #text end
 -- Returns the position in the same column of the line that begins at `home`.
 local function column_of(text, at, home)
   local count = utf8.len(text, motions.home(text, at) + 1, at)
-  return math.min((utf8.offset(text, count + 1, home + 1) or #text + 1) - 1, motions.line_end(text, home))
+  return math.min(
+    (utf8.offset(text, count + 1, home + 1) or #text + 1) - 1,
+    motions.line_end(text, home)
+  )
 end
 
 -- ---- what keys do; a function that returns a text, or false and why, ends the input ----
@@ -172,14 +198,17 @@ end
 local keys = {}
 
 local function bind(list, run)
-  for _, key in ipairs(list) do keys[key] = run end
+  for _, key in ipairs(list) do
+    keys[key] = run
+  end
 end
 
 local function bind_move(list, motion)
   bind(list, function(self) self.at = motion(self.text, self.at) end)
 end
 
--- Binds keys that delete the text between two motions. With `keeps`, Ctrl-Y inserts that text again.
+-- Binds keys that delete the text between two motions. With `keeps`, Ctrl-Y inserts that text
+-- again.
 local function bind_delete(list, from, to, keeps)
   bind(list, function(self)
     local first, last = from(self.text, self.at), to(self.text, self.at)
@@ -222,7 +251,8 @@ bind({ "\12" }, function(self) -- Ctrl-L clears the screen
   io.stdout:write "\27[H"
   self.row = 0
 end)
-bind({ "\20" }, function(self) -- Ctrl-T swaps the characters around the cursor; at the end, the last two
+bind({ "\20" }, function(self)
+  -- Ctrl-T swaps the characters around the cursor; at the end, the last two
   local last = motions.right(self.text, self.at)
   local middle = motions.left(self.text, last)
   local first = motions.left(self.text, middle)
@@ -244,13 +274,15 @@ bind({ "\t" }, function(self)
   self:replace(self.at - gone, self.at, text)
 end)
 
--- The terminal puts pasted text between two escape sequences. Its line ends run nothing, and its tabs complete nothing.
+-- The terminal puts pasted text between two escape sequences. Its line ends run nothing, and its
+-- tabs complete nothing.
 bind({ "\27[200~" }, function(self)
   local bytes = {}
   repeat
     local byte, why = tty.keys(PASTE_S, 1)
     bytes[#bytes + 1] = byte
-    local is_whole = byte == "~" and table.concat(bytes, "", math.max(#bytes - 5, 1)) == "\27[201~"
+    local is_whole = byte == "~"
+      and table.concat(bytes, "", math.max(#bytes - 5, 1)) == "\27[201~"
   until is_whole or not byte and why ~= "resized"
   self:insert((table.concat(bytes):gsub("\27%[201~$", ""):gsub("\r", "\n"):gsub("\n+$", "")))
 end)
@@ -284,8 +316,8 @@ bind({ "\26" }, function(self) -- after Ctrl-Z the shell has the terminal until 
   take_terminal()
 end)
 
--- Searches the history while the text to search for is typed. Returns the key that ended the search, which the caller
--- still has to handle; or nil and the reason after a signal.
+-- Searches the history while the text to search for is typed. Returns the key that ended the
+-- search, which the caller still has to handle; or nil and the reason after a signal.
 local function search(self, step)
   local wanted, text, at, recalled = "", self.text, self.at, self.recalled
   local function find(from)
@@ -313,7 +345,9 @@ local function search(self, step)
       find(self.recalled)
     else
       self.below = nil
-      if not key or key == "\7" then self.text, self.at, self.recalled = text, at, recalled end
+      if not key or key == "\7" then
+        self.text, self.at, self.recalled = text, at, recalled
+      end
       if key ~= "\7" then return key, why end
       return ""
     end
@@ -327,12 +361,15 @@ local restored = setmetatable({}, { __close = return_terminal })
 function editor:read()
   take_terminal()
   local _ <close> = restored
-  -- Output may have ended within a line. So many spaces end in the next line then, and otherwise in the same one.
+  -- Output may have ended within a line. So many spaces end in the next line then, and otherwise in
+  -- the same one.
   io.stdout:write((" "):rep((tty.size())), "\r")
   self.text, self.at, self.row, self.recalled, self.prompt = "", 0, 0, #self.history + 1, nil
   while true do
     local key, why = self:key()
-    if key == "\18" or key == "\19" then key, why = search(self, key == "\18" and -1 or 1) end
+    if key == "\18" or key == "\19" then
+      key, why = search(self, key == "\18" and -1 or 1)
+    end
     if not key then
       self:leave()
       return nil, why == "interrupted" and "cancelled" or why, self.text == ""

@@ -1,25 +1,41 @@
--- Keeps the prompt up to date: the leader, its term and its applied index. Polls one node's status over a connection of
--- its own that never blocks, so that the user can go on typing while nodes fail. Follows other nodes' hints to the
--- leader; if the node does not answer, tries all known nodes in turn.
+-- Keeps the prompt up to date: the leader, its term and its applied index. Polls one node's status
+-- over a connection of its own that never blocks, so that the user can go on typing while nodes
+-- fail. Follows other nodes' hints to the leader; if the node does not answer, tries all known
+-- nodes in turn.
 local channel = require "moonclave.channel"
 local credentials = require "moonclave.client.credentials"
 
-local EVERY_S = 0.25      -- the pause between two polls
-local ANSWER_S = 1.0    -- how long to wait for an answer before asking another node
-local GRACE_S = 0.5       -- how much longer the last status is shown if there is no answer
-local AGAIN_S = 0.15      -- the pause between two attempts to connect
-local HINT_AGAIN_S = 1.0  -- the pause before following a hint to the same leader again
+local EVERY_S = 0.25 -- the pause between two polls
+local ANSWER_S = 1.0 -- how long to wait for an answer before asking another node
+local GRACE_S = 0.5 -- how much longer the last status is shown if there is no answer
+local AGAIN_S = 0.15 -- the pause between two attempts to connect
+local HINT_AGAIN_S = 1.0 -- the pause before following a hint to the same leader again
 local NO_PARAMS = "\x90"
 
 local follower = {}
 follower.__index = follower
 
--- `addresses` are the first nodes to ask. `fixed` (optional) is the only address to ask, a control socket. `cluster` is
--- the id of the cluster to follow; without it, the first that answers is followed.
+-- `addresses` are the first nodes to ask. `fixed` (optional) is the only address to ask, a control
+-- socket. `cluster` is the id of the cluster to follow; without it, the first that answers is
+-- followed.
 function follower.new(addresses, fixed, cluster)
-  local self = setmetatable({ addresses = {}, members = {}, next_at = 0, next_address = 0, hints = {}, fixed = fixed,
-    cluster = cluster, failures = {}, set = channel.set() }, follower)
-  for i, address in ipairs(addresses) do self.addresses[i] = address end
+  local self = setmetatable(
+    {
+      addresses = {},
+      members = {},
+      next_at = 0,
+      next_address = 0,
+      hints = {},
+      fixed = fixed,
+      cluster = cluster,
+      failures = {},
+      set = channel.set(),
+    },
+    follower
+  )
+  for i, address in ipairs(addresses) do
+    self.addresses[i] = address
+  end
   return self
 end
 
@@ -56,8 +72,12 @@ local function known_addresses(self)
       list[#list + 1] = address
     end
   end
-  for _, member in ipairs(self.members) do add(member.address) end
-  for _, address in ipairs(self.addresses) do add(address) end
+  for _, member in ipairs(self.members) do
+    add(member.address)
+  end
+  for _, address in ipairs(self.addresses) do
+    add(address)
+  end
   return list
 end
 
@@ -76,7 +96,8 @@ local function connect(self, now)
   self.next_at = now + AGAIN_S
   local address = choose(self)
   local resolved = address and channel.resolve(address)
-  local failed = self.failures[address] or 0 -- a name may stand for several addresses, the first of them dead
+  -- a name may stand for several addresses, the first of them dead
+  local failed = self.failures[address] or 0
   local made = resolved and channel.open(resolved[failed % #resolved + 1], credentials.get())
   if not made then return end
   self.set:add(made)
@@ -147,7 +168,8 @@ function follower:tick()
   take(self, now)
   if not self.channel then return 0 end
   local state = self.channel:state()
-  local late = now - (self.asked_at or self.connected_at) > ANSWER_S and (self.asked_at or state ~= "open")
+  local late = now - (self.asked_at or self.connected_at) > ANSWER_S
+    and (self.asked_at or state ~= "open")
   if state == "closed" or late then
     self.failures[self.address] = (self.failures[self.address] or 0) + 1
     disconnect(self)
@@ -165,11 +187,13 @@ end
 -- Returns the descriptor that becomes readable when there is something to do.
 function follower:descriptor() return self.set:fd() end
 
--- Waits up to `seconds` for a new status. It is called after a command, so that the prompt shows the command's effect.
+-- Waits up to `seconds` for a new status. It is called after a command, so that the prompt shows
+-- the command's effect.
 function follower:refresh(seconds)
   local deadline, answers = channel.clock() + seconds, self.answers or 0
   self.members_at = nil -- the members may have changed too
-  if self.asked_at and self.channel then -- the pending answer may be older than the command's effect
+  if self.asked_at and self.channel then
+    -- the pending answer may be older than the command's effect
     answers = answers + 1
   end
   repeat
@@ -182,7 +206,8 @@ function follower:refresh(seconds)
   return false
 end
 
--- Returns what the prompt shows: the node's id, role, term and applied index. Returns nil if no node answers.
+-- Returns what the prompt shows: the node's id, role, term and applied index. Returns nil if no
+-- node answers.
 function follower:view()
   local now, status = channel.clock(), self.status
   if not status or now - self.seen_at > ANSWER_S + GRACE_S then return nil end
@@ -195,7 +220,9 @@ function follower:view()
     end
   end
   local what = status.role
-  if what == "follower" and (status.leader == nil or status.leader == "") then what = "no leader" end
+  if what == "follower" and (status.leader == nil or status.leader == "") then
+    what = "no leader"
+  end
   return status.id, what, status.term, status.applied_index
 end
 

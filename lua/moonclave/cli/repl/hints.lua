@@ -1,5 +1,5 @@
--- Understands what new users type before they know that this is Lua: `exit`, `status`, `?`, `put a 1`. If the meaning
--- is clear, it is done; otherwise the error says how to write it.
+-- Understands what new users type before they know that this is Lua: `exit`, `status`, `?`,
+-- `put a 1`. If the meaning is clear, it is done; otherwise the error says how to write it.
 local errors = require "moonclave.client.errors"
 local help = require "moonclave.cli.repl.help"
 local reader = require "moonclave.cli.repl.reader"
@@ -8,11 +8,12 @@ local M = {}
 
 local ENDS = { exit = true, quit = true, q = true }
 
--- These functions of the prompt accept any table, as Lua's `next` or `type` do. If the app has a function of the same
--- name, a call that is meant for the app would succeed without reaching it.
+-- These functions of the prompt accept any table, as Lua's `next` or `type` do. If the app has a
+-- function of the same name, a call that is meant for the app would succeed without reaching it.
 local TAKES_ANY_VALUE = { json = true, show = true }
 
--- Returns the value of a global. The environment raises for an unknown name, and would ask the cluster first.
+-- Returns the value of a global. The environment raises for an unknown name, and would ask the
+-- cluster first.
 local function lookup(environment, name)
   local fallbacks = getmetatable(environment)
   return rawget(environment, name) or fallbacks and rawget(fallbacks.__index, name)
@@ -21,21 +22,30 @@ end
 -- Does this input end the session? Not if the name is a variable or a command of the app.
 function M.ends(environment, text)
   local before, word, call = text:match "^%s*([.:]?)(%a+)%s*([()]*)%s*;?%s*$"
-  return word ~= nil and ENDS[word] and (call == "" or call == "()") and (before ~= "" or not lookup(environment, word))
+  return word ~= nil
+    and ENDS[word]
+    and (call == "" or call == "()")
+    and (before ~= "" or not lookup(environment, word))
 end
 
-local function usage(text, ...) error(errors.of { code = "usage", message = text:format(...) }, 0) end
+local function usage(text, ...)
+  error(errors.of { code = "usage", message = text:format(...) }, 0)
+end
 
 local function needs_nothing(row) return row[2] == row[1] .. "()" or row[1] == "help" end
 
--- Returns the Lua text to run. If that cannot be guessed, raises an error that says how to write it.
+-- Returns the Lua text to run. If that cannot be guessed, raises an error that says how to write
+-- it.
 function M.meant(session, text)
   local environment, asked = session.environment, text:match "^%s*%?%s*(.-)%s*$"
   if asked then return asked == "" and "help()" or ("help(%q)"):format(asked) end
   local name, rest = text:match "^%s*([%a_][%w_]*)%s*(.-)%s*$"
   if not name or session.is_inside then return text end
-  if rest:find "^%." and session.app_names[name .. rest] then return ("help(%q)"):format(name .. rest) end
-  local row, known = help.row(help.functions, name), type(lookup(environment, name)) == "function"
+  if rest:find "^%." and session.app_names[name .. rest] then
+    return ("help(%q)"):format(name .. rest)
+  end
+  local row, known =
+    help.row(help.functions, name), type(lookup(environment, name)) == "function"
   local shadowed = session.shadowed[name]
   if shadowed and (not row or TAKES_ANY_VALUE[name]) and rest:find "^%(?%s*{" then
     usage("%s has another meaning here; the app's own is %s.%s{ ... }", name, shadowed, name)
@@ -44,7 +54,9 @@ function M.meant(session, text)
     if row and needs_nothing(row) then return name .. "()" end
     return ("help(%q)"):format(name)
   end
-  if rest == "" and known and session.shell[name] == lookup(environment, name) then return ("help(%q)"):format(name) end
+  if rest == "" and known and session.shell[name] == lookup(environment, name) then
+    return ("help(%q)"):format(name)
+  end
   if not rest:find "^[%w%?]" or reader.compile(text, environment) then return text end
   local query, arguments = rest:match "^([%a_][%w_.]*)%s*(.*)$"
   if name == "live" and query then
@@ -53,14 +65,23 @@ function M.meant(session, text)
   end
   if name == "help" then return ("help(%q)"):format(rest) end
   local command = help.row(help.commands, name)
-  if command and not known then usage("%s is a command that begins with a backslash: %s", name, command[2]) end
+  if command and not known then
+    usage("%s is a command that begins with a backslash: %s", name, command[2])
+  end
   if known and (row or session.app_names[name]) then
     local own = help.call(session:app(), name) or name .. "{ ... }"
     if shadowed then own = shadowed .. "." .. own end
-    usage("write %s%s", row and row[2] or own, row and shadowed and "; the app's own is " .. own or "")
+    usage(
+      "write %s%s",
+      row and row[2] or own,
+      row and shadowed and "; the app's own is " .. own or ""
+    )
   end
   if session.shell[name] and not session.app_names[name] then
-    usage('write the words of a shell command in quotes, and its flags in a table: help "%s" shows how', name)
+    usage(
+      'write the words of a shell command in quotes, and its flags in a table: help "%s" shows how',
+      name
+    )
   end
   return text
 end

@@ -1,5 +1,6 @@
--- The history file: one input per line; newlines and backslashes within an input are escaped. Each input is appended at
--- once, so that it survives a crash, and two sessions do not overwrite each other.
+-- The history file: one input per line; newlines and backslashes within an input are escaped. Each
+-- input is appended at once, so that it survives a crash, and two sessions do not overwrite each
+-- other.
 local program = require "moonclave.program"
 
 local M = {}
@@ -14,7 +15,9 @@ function M.path()
 end
 
 local function escape(text) return (text:gsub("\\", "\\\\"):gsub("\n", "\\n")) end
-local function unescape(line) return (line:gsub("\\(.)", function(c) return c == "n" and "\n" or c end)) end
+local function unescape(line)
+  return (line:gsub("\\(.)", function(c) return c == "n" and "\n" or c end))
+end
 
 -- Returns the newest inputs, oldest first.
 function M.load(path)
@@ -28,7 +31,9 @@ function M.load(path)
   if #list <= KEPT then return list end
   local newest = table.move(list, #list - KEPT + 1, #list, 1, {})
   if #list > 2 * KEPT and os.remove(path) then
-    for _, text in ipairs(newest) do M.append(path, text) end
+    for _, text in ipairs(newest) do
+      M.append(path, text)
+    end
   end
   return newest
 end

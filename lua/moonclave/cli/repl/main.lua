@@ -1,4 +1,5 @@
--- `moonclave repl`: connects, then runs the REPL at a terminal, or the input from the command line or a pipe.
+-- `moonclave repl`: connects, then runs the REPL at a terminal, or the input from the command line
+-- or a pipe.
 local batch = require "moonclave.cli.repl.batch"
 local cluster = require "moonclave.cli.cluster"
 local follower = require "moonclave.cli.repl.follower"
@@ -11,12 +12,14 @@ local M = {}
 local TIMEOUT_S = 5.0
 local SOCKET = "control.sock"
 
--- Returns the addresses to connect to. If `where` is a path (a node's data folder, or the socket), the second result is
--- the control socket.
+-- Returns the addresses to connect to. If `where` is a path (a node's data folder, or the socket),
+-- the second result is the control socket.
 local function parse_target(where)
   if not where:find "/" and where:find ":%d+$" then
     local list = {}
-    for address in where:gmatch "[^,%s]+" do list[#list + 1] = address end
+    for address in where:gmatch "[^,%s]+" do
+      list[#list + 1] = address
+    end
     return list
   end
   local path = where:gsub("^unix:", "")
@@ -26,7 +29,12 @@ local function parse_target(where)
 end
 
 local function open_client(addresses, cluster_id)
-  return moonclave.connect { addresses = addresses, timeout = TIMEOUT_S, session = false, cluster = cluster_id }
+  return moonclave.connect {
+    addresses = addresses,
+    timeout = TIMEOUT_S,
+    session = false,
+    cluster = cluster_id,
+  }
 end
 
 local function connect(where)
@@ -35,12 +43,19 @@ local function connect(where)
   if not client then
     if err.code == "unauthorized" then return nil, cluster.explain_refusal(err, where) end
     if socket then
-      err.message = ("%s: is the node running, and is this its data folder? (%s)"):format(where, err.message)
+      err.message = ("%s: is the node running, and is this its data folder? (%s)"):format(
+        where,
+        err.message
+      )
     end
     return nil, err
   end
-  return { client = client, addresses = addresses, socket = socket,
-    follower = follower.new(addresses, socket, client.cluster) }
+  return {
+    client = client,
+    addresses = addresses,
+    socket = socket,
+    follower = follower.new(addresses, socket, client.cluster),
+  }
 end
 
 -- Lets the terminal connect again, or connect to another cluster.
@@ -48,7 +63,8 @@ local function connection_of(session, made)
   local connection = { session = session, follower = made.follower, connect = connect }
   function connection.adopt(other)
     pcall(session.client.close, session.client)
-    session.client, session.addresses, session.socket = other.client, other.addresses, other.socket
+    session.client, session.addresses, session.socket =
+      other.client, other.addresses, other.socket
     session.is_inside, session.target, session.every = other.socket ~= nil, nil, false
     session.app_at, session.app_known = nil, nil
   end
@@ -62,7 +78,8 @@ local function connection_of(session, made)
       if not known[address] then list[#list + 1] = address end
     end
     pcall(session.client.close, session.client)
-    local client = open_client(session.socket and { session.socket } or list, session.client.cluster)
+    local client =
+      open_client(session.socket and { session.socket } or list, session.client.cluster)
     if client then session.client = client end
   end
   return connection
@@ -77,22 +94,35 @@ local function report(err, json)
   end
 end
 
--- Runs the REPL, and returns the exit code. `options` may have `address`, `expressions` (a list), `json` and `yes`;
--- and in a local cluster `nodes` and `reset`, for nodes.lua.
+-- Runs the REPL, and returns the exit code. `options` may have `address`, `expressions` (a list),
+-- `json` and `yes`; and in a local cluster `nodes` and `reset`, for nodes.lua.
 function M.main(options)
-  local interactive = not options.expressions and not options.json and tty.isatty(0) and tty.isatty(1)
+  local interactive = not options.expressions
+    and not options.json
+    and tty.isatty(0)
+    and tty.isatty(1)
   local no_colour = os.getenv "NO_COLOR"
-  local colours = interactive and not (no_colour and no_colour ~= "") and os.getenv "TERM" ~= "dumb"
+  local colours = interactive
+    and not (no_colour and no_colour ~= "")
+    and os.getenv "TERM" ~= "dumb"
   local made, err = connect(options.address or "127.0.0.1:5001")
   if not made then
     report(err, options.json)
     return 1
   end
   local session = sessions.new {
-    client = made.client, addresses = made.addresses, yes = options.yes, program = arg and arg[0],
-    nodes = options.nodes, can_reset = options.reset,
+    client = made.client,
+    addresses = made.addresses,
+    yes = options.yes,
+    program = arg and arg[0],
+    nodes = options.nodes,
+    can_reset = options.reset,
     print = function(text) io.stdout:write(text, "\n") end,
-    style = { format = options.json and "json" or "table", colours = colours, whole = not interactive },
+    style = {
+      format = options.json and "json" or "table",
+      colours = colours,
+      whole = not interactive,
+    },
   }
   session.socket, session.is_inside = made.socket, made.socket ~= nil
   local status
@@ -100,8 +130,10 @@ function M.main(options)
     status = batch.expressions(session, options.expressions)
   elseif interactive then
     local version = moonclave._VERSION:match "%S+$"
-    status = require "moonclave.cli.repl.terminal".run(connection_of(session, made),
-      { colours = colours, version = version })
+    status = require "moonclave.cli.repl.terminal".run(
+      connection_of(session, made),
+      { colours = colours, version = version }
+    )
   else
     status = batch.lines(session, io.stdin)
   end

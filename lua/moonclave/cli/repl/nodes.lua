@@ -1,5 +1,5 @@
--- The functions that the prompt has in `moonclave cluster` and `moonclave dev`. The process that runs the nodes does
--- the work (../nodes/faults.lua).
+-- The functions that the prompt has in `moonclave cluster` and `moonclave dev`. The process that
+-- runs the nodes does the work (../nodes/faults.lua).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local help = require "moonclave.cli.repl.help"
@@ -11,27 +11,55 @@ local POLL_S, ASK_S = 0.01, 0.5
 local REPLY_S, START_S = 30, 30
 
 local ROWS = {
-  { "kill", 'kill "n2"', "end a node at once, as a crash does", "The node gets SIGKILL, and keeps its data.",
-    { 'kill "n2"', "kill(leader())", 'kill("n1", "n2")' } },
-  { "start", 'start "n2"', "start a node again, or let a paused one go on", "Returns when the node answers.",
-    { 'start "n2"' } },
-  { "pause", 'pause "n2"', "freeze a node, as a stalled machine does",
-    "The node gets SIGSTOP. Its connections stay open, and it answers nothing.", { "pause(leader())", "heal()" } },
-  { "partition", 'partition "n2"', "cut nodes off from the others",
-    "The named nodes reach only each other. Clients still reach every node. Another call makes another side.",
-    { "partition(leader())", 'partition("n1", "n2")', "heal()" } },
+  {
+    "kill",
+    'kill "n2"',
+    "end a node at once, as a crash does",
+    "The node gets SIGKILL, and keeps its data.",
+    { 'kill "n2"', "kill(leader())", 'kill("n1", "n2")' },
+  },
+  {
+    "start",
+    'start "n2"',
+    "start a node again, or let a paused one go on",
+    "Returns when the node answers.",
+    { 'start "n2"' },
+  },
+  {
+    "pause",
+    'pause "n2"',
+    "freeze a node, as a stalled machine does",
+    "The node gets SIGSTOP. Its connections stay open, and it answers nothing.",
+    { "pause(leader())", "heal()" },
+  },
+  {
+    "partition",
+    'partition "n2"',
+    "cut nodes off from the others",
+    "The named nodes reach only each other. Clients still reach every node. "
+      .. "Another call makes another side.",
+    { "partition(leader())", 'partition("n1", "n2")', "heal()" },
+  },
   { "heal", "heal()", "end all partitions and pauses", nil, { "heal()" } },
 }
-local RESET = { "reset", "reset()", "start again with a fresh state", "All data is removed, and init runs again." }
+local RESET = {
+  "reset",
+  "reset()",
+  "start again with a fresh state",
+  "All data is removed, and init runs again.",
+}
 
 -- Returns the lines that the parent has sent since the last call, or nil.
 local function news(mailbox)
   local lines = {}
-  for line in mailbox:lines "news" do lines[#lines + 1] = line end
+  for line in mailbox:lines "news" do
+    lines[#lines + 1] = line
+  end
   return lines[1] and table.concat(lines, "\n")
 end
 
--- Puts the functions into `env`, and sets session.news. `folder` has the mailbox. `reset` exists only if `can_reset`.
+-- Puts the functions into `env`, and sets session.news. `folder` has the mailbox. `reset` exists
+-- only if `can_reset`.
 function M.install(session, env, folder, can_reset)
   local mailbox, unanswered = mailboxes.open(folder), 0
   function session.news() return news(mailbox) end
@@ -44,9 +72,15 @@ function M.install(session, env, folder, can_reset)
     unanswered = unanswered + 1 -- Ctrl-C may have ended the wait for an earlier reply
     mailbox:send("requests", name .. " " .. table.concat(ids, " "))
     while unanswered > 0 do
-      if channel.clock() > deadline then cluster.fail("timeout", "the process that runs the nodes does not answer") end
+      if channel.clock() > deadline then
+        cluster.fail("timeout", "the process that runs the nodes does not answer")
+      end
       reply = mailbox:receive "replies"
-      if reply then unanswered = unanswered - 1 else cluster.sleep(POLL_S) end
+      if reply then
+        unanswered = unanswered - 1
+      else
+        cluster.sleep(POLL_S)
+      end
     end
     local outcome, text = reply:match "^(%l+) (.*)$"
     show(news(mailbox))
@@ -89,7 +123,9 @@ function M.install(session, env, folder, can_reset)
 
   function env.heal() ask("heal", {}) end
 
-  if can_reset then function env.reset() ask("reset", {}) end end
+  if can_reset then
+    function env.reset() ask("reset", {}) end
+  end
 
   session.local_addresses = session.addresses
   table.move(ROWS, 1, #ROWS, #help.functions + 1, help.functions)

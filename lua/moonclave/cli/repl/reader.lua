@@ -1,27 +1,33 @@
 -- Reads inputs: says whether one is complete, and compiles it. An expression needs no `return`.
 local M = {}
 
--- Returns the name and the rest of a backslash command (`\watch 1 members()`), or nil if the line is Lua.
+-- Returns the name and the rest of a backslash command (`\watch 1 members()`), or nil if the line
+-- is Lua.
 function M.command(text)
   local name, rest = text:match "^%s*\\(%a*)%s*(.-)%s*$"
   return name, rest
 end
 
 local function is_cut_off(problem)
-  return problem ~= nil and problem:find "near <eof>$" ~= nil and not problem:find "unfinished string"
+  return problem ~= nil
+    and problem:find "near <eof>$" ~= nil
+    and not problem:find "unfinished string"
 end
 
--- Is the input complete? At a terminal an empty line always ends it, so that the user can leave an input that cannot be
--- completed.
+-- Is the input complete? At a terminal an empty line always ends it, so that the user can leave an
+-- input that cannot be completed.
 function M.finished(text, from_file)
-  if text:find "^%s*$" or M.command(text) or (not from_file and text:find "\n%s*$") then return true end
+  if text:find "^%s*$" or M.command(text) or (not from_file and text:find "\n%s*$") then
+    return true
+  end
   local as_expression, expression_problem = load("return " .. text, "=input", "t")
   if as_expression then return true end
   local as_statement, problem = load(text, "=input", "t")
   return as_statement ~= nil or not (is_cut_off(expression_problem) or is_cut_off(problem))
 end
 
--- Compiles an input to a function, or returns nil and the reason. `number` is the input's number, for error messages.
+-- Compiles an input to a function, or returns nil and the reason. `number` is the input's number,
+-- for error messages.
 function M.compile(text, environment, number)
   local name = "=input " .. (number or 0)
   local chunk, as_expression = load("return " .. text, name, "t", environment)
@@ -29,7 +35,8 @@ function M.compile(text, environment, number)
   local problem
   chunk, problem = load(text, name, "t", environment)
   if chunk then return chunk end
-  local token = problem:match "unexpected symbol near '(.*)'$" -- not a statement, so it was meant as an expression
+  -- not a statement, so it was meant as an expression
+  local token = problem:match "unexpected symbol near '(.*)'$"
   if token and text:match "^%s*(.*)":sub(1, #token) == token then problem = as_expression end
   return nil, problem
 end
@@ -37,7 +44,8 @@ end
 -- Is there nothing to run, only comments and white space?
 function M.is_empty(text)
   local chunk = load(text, "=input", "t")
-  return chunk ~= nil and text:gsub("%-%-%[(=*)%[.-%]%1%]", ""):gsub("%-%-[^\n]*", ""):find "^%s*$" ~= nil
+  return chunk ~= nil
+    and text:gsub("%-%-%[(=*)%[.-%]%1%]", ""):gsub("%-%-[^\n]*", ""):find "^%s*$" ~= nil
 end
 
 function M.line(text, number)

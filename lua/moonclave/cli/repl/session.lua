@@ -1,12 +1,12 @@
--- A session of the REPL: a cluster (../cluster.lua) with the environment for the user's inputs, and their results. It
--- works without a terminal: the functions that ask and print are given to it.
+-- A session of the REPL: a cluster (../cluster.lua) with the environment for the user's inputs, and
+-- their results. It works without a terminal: the functions that ask and print are given to it.
 --
 --   session.new { client, addresses, style, print, ask, yes } -> session
 --   session:evaluate(text) -> true, results (packed) | false, problem { err, line }
 --   session:render(value, style) -> text
 --
--- Inputs run in this process, and reach the cluster through functions (cluster.lua). If session.is_inside is set, they
--- run on the node whose control socket is attached (session.socket).
+-- Inputs run in this process, and reach the cluster through functions (cluster.lua). If
+-- session.is_inside is set, they run on the node whose control socket is attached (session.socket).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local errors = require "moonclave.client.errors"
@@ -26,18 +26,50 @@ session.__index = session
 local RESULTS_KEPT = 100
 local SOURCES_KEPT = 1000
 local APP_AGAIN_S = 5.0
-local INSIDE_S = 90.0 -- the node limits processor time, which can take much longer on a busy machine
-local CUT = "the result is not complete: a node returns only plain data, with up to 10000 keys and 8 levels of the " ..
-  "state in 4 MiB, and prints up to 64 KiB. Read a part with range(), or the whole state with at(INDEX), where " ..
-  "INDEX is the number that status().applied_index shows"
+-- the node limits processor time, which can take much longer on a busy machine
+local INSIDE_S = 90.0
+local CUT = "the result is not complete: a node returns only plain data, "
+  .. "with up to 10000 keys and 8 levels of the "
+  .. "state in 4 MiB, and prints up to 64 KiB. Read a part with range(), "
+  .. "or the whole state with at(INDEX), where "
+  .. "INDEX is the number that status().applied_index shows"
 
 local function new_environment()
   local env = { _VERSION = _VERSION }
-  for _, name in ipairs { "assert", "error", "getmetatable", "ipairs", "load", "next", "pairs", "pcall", "rawequal",
-    "rawget", "rawlen", "rawset", "require", "select", "setmetatable", "tonumber", "tostring", "type", "xpcall" } do
+  for _, name in ipairs {
+    "assert",
+    "error",
+    "getmetatable",
+    "ipairs",
+    "load",
+    "next",
+    "pairs",
+    "pcall",
+    "rawequal",
+    "rawget",
+    "rawlen",
+    "rawset",
+    "require",
+    "select",
+    "setmetatable",
+    "tonumber",
+    "tostring",
+    "type",
+    "xpcall",
+  } do
     env[name] = _G[name]
   end
-  for _, name in ipairs { "coroutine", "debug", "io", "math", "os", "package", "string", "table", "utf8" } do
+  for _, name in ipairs {
+    "coroutine",
+    "debug",
+    "io",
+    "math",
+    "os",
+    "package",
+    "string",
+    "table",
+    "utf8",
+  } do
     env[name] = _G[name]
   end
   env._G = env
@@ -48,60 +80,98 @@ local LOCAL_ONLY = { kill = true, start = true, pause = true, partition = true, 
 
 -- Returns what to say about an unknown global. `known` is the list of those that exist.
 local function advice(name, known)
-  if LOCAL_ONLY[name] then return "only the prompt of `moonclave cluster` and `moonclave dev` has it" end
-  if name == "expires" then return "`export` shows expiry times, and a query of the app can return them" end
+  if LOCAL_ONLY[name] then
+    return "only the prompt of `moonclave cluster` and `moonclave dev` has it"
+  end
+  if name == "expires" then
+    return "`export` shows expiry times, and a query of the app can return them"
+  end
   local meant, swapped = program.nearest(name, known), {}
-  for i = 1, #name - 1 do swapped[name:sub(1, i - 1) .. name:sub(i, i + 1):reverse() .. name:sub(i + 2)] = true end
-  for _, other in ipairs(known) do meant = swapped[other] and other or meant end -- stauts is status, not start
-  return meant and ("did you mean %s?"):format(meant) or ('assign it first, or write "%s" if it is a text'):format(name)
+  for i = 1, #name - 1 do
+    swapped[name:sub(1, i - 1) .. name:sub(i, i + 1):reverse() .. name:sub(i + 2)] = true
+  end
+  -- stauts is status, not start
+  for _, other in ipairs(known) do
+    meant = swapped[other] and other or meant
+  end
+  return meant and ("did you mean %s?"):format(meant)
+    or ('assign it first, or write "%s" if it is a text'):format(name)
 end
 
--- Gives the environment its `fallbacks`, which are the globals that the app's own names replace. Reading a global that
--- was never assigned is an error from now on.
+-- Gives the environment its `fallbacks`, which are the globals that the app's own names replace.
+-- Reading a global that was never assigned is an error from now on.
 local function close_environment(self, fallbacks)
   local env, assigned = self.environment, {}
-  setmetatable(fallbacks, { __index = function(_, name)
-    if assigned[name] or type(name) ~= "string" then return nil end
-    self:ask_app { timeout = 1.0 } -- a deploy may just have added the name
-    if rawget(env, name) then return rawget(env, name) end
-    local known = names.of(env)
-    for other in pairs(fallbacks) do known[#known + 1] = other end
-    error(("there is no name %s: %s"):format(name, advice(name, known)), 2)
-  end })
-  setmetatable(env, { __index = fallbacks, __newindex = function(_, name, value)
-    assigned[name] = true
-    rawset(env, name, value)
-  end })
+  setmetatable(fallbacks, {
+    __index = function(_, name)
+      if assigned[name] or type(name) ~= "string" then return nil end
+      self:ask_app { timeout = 1.0 } -- a deploy may just have added the name
+      if rawget(env, name) then return rawget(env, name) end
+      local known = names.of(env)
+      for other in pairs(fallbacks) do
+        known[#known + 1] = other
+      end
+      error(("there is no name %s: %s"):format(name, advice(name, known)), 2)
+    end,
+  })
+  setmetatable(env, {
+    __index = fallbacks,
+    __newindex = function(_, name, value)
+      assigned[name] = true
+      rawset(env, name, value)
+    end,
+  })
 end
 
--- `options` has `client`, `addresses`, `program` (the program's name, for messages that show a shell command),
--- `print(text)`, `ask(question)` (returns a boolean, or nil if there is no terminal), `yes` (do not ask), `style`
--- (as for printer.show), and in a local cluster `nodes` and `can_reset` (nodes.lua).
+-- `options` has `client`, `addresses`, `program` (the program's name, for messages that show a
+-- shell command), `print(text)`, `ask(question)` (returns a boolean, or nil if there is no
+-- terminal), `yes` (do not ask), `style` (as for printer.show), and in a local cluster `nodes` and
+-- `can_reset` (nodes.lua).
 function session.new(options)
   local self = setmetatable({
-    client = options.client, addresses = options.addresses, style = options.style or {}, print_line = options.print,
-    ask_person = options.ask, yes = options.yes, program_name = options.program or "moonclave",
-    count = 0, inputs = 0, sources = {}, app_names = {}, shadowed = {},
+    client = options.client,
+    addresses = options.addresses,
+    style = options.style or {},
+    print_line = options.print,
+    ask_person = options.ask,
+    yes = options.yes,
+    program_name = options.program or "moonclave",
+    count = 0,
+    inputs = 0,
+    sources = {},
+    app_names = {},
+    shadowed = {},
     table_styles = setmetatable({}, { __mode = "k" }),
   }, session)
-  self.tag = ("repl-%08x%08x-"):format(math.floor(channel.random() * 2 ^ 32), math.floor(channel.random() * 2 ^ 32))
+  self.tag = ("repl-%08x%08x-"):format(
+    math.floor(channel.random() * 2 ^ 32),
+    math.floor(channel.random() * 2 ^ 32)
+  )
   self.commands_sent = 0
   local env = new_environment()
   self.environment = env
   env.print = function(...)
     local parts = table.pack(...)
-    for i = 1, parts.n do parts[i] = type(parts[i]) == "string" and parts[i] or self:render(parts[i]) end
+    for i = 1, parts.n do
+      parts[i] = type(parts[i]) == "string" and parts[i] or self:render(parts[i])
+    end
     self:print(table.concat(parts, "\t"))
   end
   functions.install(self, env)
   state.install(self, env)
-  if options.nodes then require "moonclave.cli.repl.nodes".install(self, env, options.nodes, options.can_reset) end
+  if options.nodes then
+    require "moonclave.cli.repl.nodes".install(self, env, options.nodes, options.can_reset)
+  end
   local fallbacks
   self.shell, fallbacks = shell.functions(self)
-  for name, f in pairs(state.ranges) do fallbacks[name] = f end
+  for name, f in pairs(state.ranges) do
+    fallbacks[name] = f
+  end
   env.shell, env.command, env.query = self.shell, {}, {}
   self.reserved = {} -- the globals of Lua and of the prompt, which the app's names do not replace
-  for name, value in pairs(env) do self.reserved[name] = value end
+  for name, value in pairs(env) do
+    self.reserved[name] = value
+  end
   close_environment(self, fallbacks)
   return self
 end
@@ -109,8 +179,8 @@ end
 function session:print(text) self.print_line(text) end
 function session.wait_text() end
 
--- Says how a table is shown to people. `hint` has `columns`, and may have `rows(value)`, `note` and `remarks`; or it
--- has `text(value, style)`.
+-- Says how a table is shown to people. `hint` has `columns`, and may have `rows(value)`, `note` and
+-- `remarks`; or it has `text(value, style)`.
 function session:hint(value, hint) self.table_styles[value] = hint end
 
 -- ---- the cluster ----
@@ -126,12 +196,17 @@ end
 function session:command(name, arguments, options)
   self.commands_sent = self.commands_sent + 1
   local given = { key = self.tag .. self.commands_sent }
-  for key, value in pairs(options or {}) do given[key] = value end
+  for key, value in pairs(options or {}) do
+    given[key] = value
+  end
   local result, err
   arguments = state.plain(arguments)
   if self.target then
-    result, err = self.client:call("command/" .. name, { arguments or {}, given },
-      { node = self.target, again = true, timeout = given.timeout })
+    result, err = self.client:call(
+      "command/" .. name,
+      { arguments or {}, given },
+      { node = self.target, again = true, timeout = given.timeout }
+    )
   else
     result, err = self.client:propose(name, arguments, given)
   end
@@ -141,21 +216,27 @@ end
 
 function session:query(name, arguments, options)
   local given = { node = self.target }
-  for key, value in pairs(options or {}) do given[key] = value end
+  for key, value in pairs(options or {}) do
+    given[key] = value
+  end
   local result, err = self.client:query(name, state.plain(arguments), given)
   if err then raise(err) end
   return result
 end
 
--- Returns the app's commands and queries, or nil if they are not known. A node is asked at most every APP_AGAIN_S.
+-- Returns the app's commands and queries, or nil if they are not known. A node is asked at most
+-- every APP_AGAIN_S.
 function session:app()
   local now = channel.clock()
-  if self.app_known and (now - self.app_at < APP_AGAIN_S or self.is_inside) then return self.app_known end
+  if self.app_known and (now - self.app_at < APP_AGAIN_S or self.is_inside) then
+    return self.app_known
+  end
   if self.app_at and now - self.app_at < APP_AGAIN_S then return self.app_known end
   return self:ask_app { timeout = 2.0, again = true }
 end
 
--- Asks a node for the app's commands and queries now, and installs functions for them. `options` are those of the call.
+-- Asks a node for the app's commands and queries now, and installs functions for them. `options`
+-- are those of the call.
 function session:ask_app(options)
   self.app_at = channel.clock()
   local app = self.client:call("app", nil, options)
@@ -174,7 +255,7 @@ function session:on(id, what)
     f, problem = reader.compile(hints.meant(self, what), self.environment)
     if not f then raise { code = "usage", message = problem } end
   elseif type(what) ~= "function" then
-    raise { code = "usage", message = "on takes a function or a text, as in on(\"n2\", status)" }
+    raise { code = "usage", message = 'on takes a function or a text, as in on("n2", status)' }
   end
   local before = self.target
   self.target = id
@@ -198,7 +279,10 @@ function session:confirm(what)
   if self.ask_person then answer = self.ask_person(what) end
   if answer then return end
   if answer == nil then
-    raise { code = "unconfirmed", message = what .. ". Cannot ask without a terminal: add -y to confirm" }
+    raise {
+      code = "unconfirmed",
+      message = what .. ". Cannot ask without a terminal: add -y to confirm",
+    }
   end
   raise { code = "unconfirmed", message = "not done" }
 end
@@ -208,16 +292,29 @@ end
 -- Runs Lua on the node whose control socket is attached. Returns its results; raises its errors.
 function session:inside(text)
   if not self.socket then
-    raise { code = "unavailable",
-      message = "no control socket is attached: \\attach DATA_FOLDER, on the node's own machine" }
+    raise {
+      code = "unavailable",
+      message = "no control socket is attached: \\attach DATA_FOLDER, on the node's own machine",
+    }
   end
-  local result, err = self.client:call("console/eval", { text }, { address = self.socket, timeout = INSIDE_S })
-  if err and err.code == "script_error" and err.rejected == nil then -- the error is raised as if it had happened here
+  local result, err = self.client:call(
+    "console/eval",
+    { text },
+    { address = self.socket, timeout = INSIDE_S }
+  )
+  if err and err.code == "script_error" and err.rejected == nil then
+    -- the error is raised as if it had happened here
     local message = tostring(err.message):gsub("there is no name ([%w_]+)$", function(name)
       local meant = not rawget(self.environment, name) and advice(name, help.INSIDE)
-      return ("there is no name %s: %s"):format(name, meant or "the prompt has it, but Lua on a node does not")
+      return ("there is no name %s: %s"):format(
+        name,
+        meant or "the prompt has it, but Lua on a node does not"
+      )
     end)
-    error(self.is_inside and message:gsub("^input:", ("input %d:"):format(self.inputs)) or message, 0)
+    error(
+      self.is_inside and message:gsub("^input:", ("input %d:"):format(self.inputs)) or message,
+      0
+    )
   end
   if err then raise(err) end
   if result.output and result.output ~= "" then self:print((result.output:gsub("\n$", ""))) end
@@ -252,13 +349,15 @@ local function handler(err)
   return { err = err }
 end
 
--- Runs an input. Returns true and the packed results, or false and { err, input, line }; the last two may be nil.
+-- Runs an input. Returns true and the packed results, or false and { err, input, line }; the last
+-- two may be nil.
 function session:evaluate(text)
   self.was_cut = false
   self.inputs = self.inputs + 1
   local number = self.inputs
   self.sources[number], self.sources[number - SOURCES_KEPT] = text, nil
-  local f, inside = self.inside, self.is_inside and not text:find "^%s*at%s*%(%s*%d" -- at(INDEX) always runs here
+  -- at(INDEX) always runs here
+  local f, inside = self.inside, self.is_inside and not text:find "^%s*at%s*%(%s*%d"
   if not inside then
     self:app()
     local whole, problem = pcall(hints.meant, self, text)
@@ -278,7 +377,9 @@ end
 local function framed(text, hint, width)
   local lines = { text }
   if hint.note then table.insert(lines, 1, help.wrap(hint.note, width)) end
-  for _, remark in ipairs(hint.remarks or {}) do lines[#lines + 1] = help.wrap(remark, width, "  ") end
+  for _, remark in ipairs(hint.remarks or {}) do
+    lines[#lines + 1] = help.wrap(remark, width, "  ")
+  end
   return table.concat(lines, "\n")
 end
 
@@ -288,8 +389,10 @@ function session:render(value, style)
     local hint = self.table_styles[value]
     if hint and hint.text then return hint.text(value, used) end
     if hint then
-      local text = printer.columns(hint.rows and hint.rows(value) or value,
-        { columns = hint.columns, colours = used.colours, width = used.width })
+      local text = printer.columns(
+        hint.rows and hint.rows(value) or value,
+        { columns = hint.columns, colours = used.colours, width = used.width }
+      )
       if text then return framed(text, hint, used.width or math.huge) end
     end
   end
@@ -306,19 +409,23 @@ local function locate(problem)
     return message, problem.input, problem.line
   end
   local message = err.code == nil and printer.lua(err) or tostring(err)
-  local first = type(err.traceback) == "string" and
-    (err.traceback:match "[^\n]*fsm[^\n]*" or err.traceback:match "[^\n]+")
-  if first and not message:find(first, 1, true) then message = message .. "\n  " .. first:gsub("^%s+", "") end
+  local first = type(err.traceback) == "string"
+    and (err.traceback:match "[^\n]*fsm[^\n]*" or err.traceback:match "[^\n]+")
+  if first and not message:find(first, 1, true) then
+    message = message .. "\n  " .. first:gsub("^%s+", "")
+  end
   return message, problem.input, problem.line
 end
 
--- Returns a problem's text for people, and the line of this input or an earlier one in which it happened.
+-- Returns a problem's text for people, and the line of this input or an earlier one in which it
+-- happened.
 function session:explain(problem)
   local message, input, number = locate(problem)
   local source = self.sources[input]
   local line = source and number and reader.line(source, number)
   if not line then return message end
-  return message, { input = input, number = number, text = line, current = input == self.inputs }
+  return message,
+    { input = input, number = number, text = line, current = input == self.inputs }
 end
 
 -- Describes a problem as a table, for JSON.
@@ -326,7 +433,9 @@ function session:error_fields(problem)
   local err = problem.err
   local fields = {}
   if type(err) == "table" and err.code ~= nil then
-    for key, value in pairs(err) do fields[key] = value end
+    for key, value in pairs(err) do
+      fields[key] = value
+    end
     fields.message = fields.message or tostring(err.code)
   else
     fields.code, fields.message = "lua_error", (self:explain(problem))

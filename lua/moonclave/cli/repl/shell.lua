@@ -1,5 +1,6 @@
--- The program's commands as functions of the prompt: shell.member.label("n1", "zone=a") is `moonclave member label n1
--- zone=a`. Each runs in a process of its own, which has the terminal, and talks to the prompt's cluster.
+-- The program's commands as functions of the prompt: shell.member.label("n1", "zone=a") is
+-- `moonclave member label n1 zone=a`. Each runs in a process of its own, which has the terminal,
+-- and talks to the prompt's cluster.
 local archive = require "moonclave.archive"
 local commands = require "moonclave.cli.shell.commands"
 local credentials = require "moonclave.client.credentials"
@@ -29,32 +30,52 @@ end
 -- Returns the flags that the prompt gives to a command, by their names.
 local function implied_flags(session, command)
   local has = {}
-  for _, row in ipairs(command.flags or {}) do has[row[1]], has[row] = true, true end
+  for _, row in ipairs(command.flags or {}) do
+    has[row[1]], has[row] = true, true
+  end
   local connects = has[flags.SECRET]
-  return { addr = connects and has.addr and addresses_of(session) or nil,
-    secret_file = connects and credentials.secret_file or nil, yes = has.yes and session.yes or nil,
-    json = has.json and session.style.format == "json" or nil }
+  return {
+    addr = connects and has.addr and addresses_of(session) or nil,
+    secret_file = connects and credentials.secret_file or nil,
+    yes = has.yes and session.yes or nil,
+    json = has.json and session.style.format == "json" or nil,
+  }
 end
 
 -- Returns the words of the command line, and whether the caller wants the answer as a value.
 local function words_of(session, name, ...)
   local words, options, wants_value = {}, implied_flags(session, commands.load(name)), false
   local function add(value, prefix)
-    if type(value) ~= "string" and type(value) ~= "number" and not (prefix and type(value) == "boolean") then
+    if
+      type(value) ~= "string"
+      and type(value) ~= "number"
+      and not (prefix and type(value) == "boolean")
+    then
       fail("usage", "%s takes texts, numbers and a table of flags: see help %q", name, name)
     end
-    words[#words + 1] = (prefix or "") .. tostring(math.type(value) and math.tointeger(value) or value)
+    words[#words + 1] = (prefix or "")
+      .. tostring(math.type(value) and math.tointeger(value) or value)
   end
   for i = 1, select("#", ...) do
     local given = select(i, ...)
     for _, key in ipairs(type(given) == "table" and printer.sorted_keys(given) or {}) do
-      if type(key) == "string" then options[key:gsub("-", "_")] = given[key] else add(given[key]) end
+      if type(key) == "string" then
+        options[key:gsub("-", "_")] = given[key]
+      else
+        add(given[key])
+      end
     end
-    if type(given) == "table" then wants_value = wants_value or given.json else add(given) end
+    if type(given) == "table" then
+      wants_value = wants_value or given.json
+    else
+      add(given)
+    end
   end
   for _, flag in ipairs(printer.sorted_keys(options)) do
     local value = options[flag]
-    for _, one in ipairs(type(value) == "table" and value or { value }) do add(one, "--" .. flag .. "=") end
+    for _, one in ipairs(type(value) == "table" and value or { value }) do
+      add(one, "--" .. flag .. "=")
+    end
   end
   return words, wants_value
 end
@@ -63,9 +84,15 @@ local function quoted(word) return "'" .. word:gsub("'", "'\\''") .. "'" end
 
 local function run(session, name, ...)
   local words, wants_value = words_of(session, name, ...)
-  for i, word in ipairs(words) do words[i] = quoted(word) end
-  local line = ("exec %s %s %s%s"):format(quoted(program.path()), name, table.concat(words, " "),
-    session.ask_person and "" or " </dev/null") -- the prompt's own input may be a pipe
+  for i, word in ipairs(words) do
+    words[i] = quoted(word)
+  end
+  local line = ("exec %s %s %s%s"):format(
+    quoted(program.path()),
+    name,
+    table.concat(words, " "),
+    session.ask_person and "" or " </dev/null"
+  ) -- the prompt's own input may be a pipe
   local values, done, how, number = {}
   io.stdout:flush()
   if wants_value then
@@ -80,31 +107,46 @@ local function run(session, name, ...)
   end
   session.app_at, session.app_known = nil, nil -- the command may have replaced the app
   if how == "signal" and number == SIGINT then return session:print "\ncancelled" end
-  if not done then fail("command_failed", "%s ended with %s %d", name, how == "exit" and "exit code" or how, number) end
+  if not done then
+    fail(
+      "command_failed",
+      "%s ended with %s %d",
+      name,
+      how == "exit" and "exit code" or how,
+      number
+    )
+  end
   if wants_value then return values[2] ~= nil and values or values[1] end
 end
 
--- Returns a function for each command, and a table of them for each group. The second result has those that are also
--- globals, unless the prompt or the app has the name.
+-- Returns a function for each command, and a table of them for each group. The second result has
+-- those that are also globals, unless the prompt or the app has the name.
 function M.functions(session)
   local all, globals = {}, {}
   for _, name in ipairs(commands.names()) do
     local group, word = name:match "^(%S+) (%S+)$"
     local into = group and all[group] or all
-    into[(word or name):gsub("-", "_")] = commands.load(name).subcommands and {} or
-      function(...) return run(session, name, ...) end
+    into[(word or name):gsub("-", "_")] = commands.load(name).subcommands and {}
+      or function(...) return run(session, name, ...) end
   end
-  for name, value in pairs(all) do globals[name] = not NOT_GLOBAL[name] and value or nil end
+  for name, value in pairs(all) do
+    globals[name] = not NOT_GLOBAL[name] and value or nil
+  end
   return all, globals
 end
 
--- Returns the help of the command that a text such as "export" or "shell.member.label" names, or nil.
+-- Returns the help of the command that a text such as "export" or "shell.member.label" names, or
+-- nil.
 function M.help(text)
   local name = text:gsub("^shell%.", ""):gsub("%.", " "):gsub("_", "-")
   if not commands.load(name) then return nil end
-  local call = name:gsub(" ", "."):gsub("-", "_") .. (commands.load(name).subcommands and ".COMMAND" or "")
-  return ("shell.%s(ARGUMENT, ..., { FLAG = value })    runs this command of the shell:\n\n%s"):format(call,
-    require "moonclave.cli.shell.help".command(name))
+  local call = name:gsub(" ", "."):gsub("-", "_")
+    .. (commands.load(name).subcommands and ".COMMAND" or "")
+  return string.format(
+    "shell.%s(ARGUMENT, ..., { FLAG = value })    runs this command of the shell:\n\n%s",
+    call,
+    require "moonclave.cli.shell.help".command(name)
+  )
 end
 
 return M

@@ -1,5 +1,6 @@
--- `state` at the prompt: read-only handles to the tables of a node's state. A handle knows only its path. Each use asks
--- the leader, or the node chosen with \use, for one page of that table (src/server/browse.c).
+-- `state` at the prompt: read-only handles to the tables of a node's state. A handle knows only its
+-- path. Each use asks the leader, or the node chosen with \use, for one page of that table
+-- (src/server/browse.c).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local core = require "moonclave.simcore"
@@ -11,8 +12,9 @@ local M = {}
 
 local PAGE_SHOWN, PAGE_MAX = 20, 500
 
--- A handle has one key, which is not plain data: so a handle is never sent as if it were an empty table. Its value is
--- { session, path, count, copy, input }. A loop gets a `copy` of each small table, which holds during that `input`.
+-- A handle has one key, which is not plain data: so a handle is never sent as if it were an empty
+-- table. Its value is { session, path, count, copy, input }. A loop gets a `copy` of each small
+-- table, which holds during that `input`.
 local ABOUT = {}
 
 local handle = {}
@@ -26,7 +28,8 @@ local function keys(count) return ("%d key%s"):format(count, count == 1 and "" o
 local function page(about, options)
   local session = about.session
   options.path = about.path
-  local answer, err = session.client:call("state/page", options, { node = session.target, again = true })
+  local answer, err =
+    session.client:call("state/page", options, { node = session.target, again = true })
   if err and err.code == "not_found" and err.message:find "no table" then
     cluster.fail("not_found", "%s no longer exists: the state has changed", name_of(about))
   end
@@ -36,8 +39,18 @@ end
 local function child(about, key, count, copy)
   local path = { table.unpack(about.path) }
   path[#path + 1] = key
-  return setmetatable({ [ABOUT] = { session = about.session, path = path, count = count, copy = copy,
-    input = about.session.inputs } }, handle)
+  return setmetatable(
+    {
+      [ABOUT] = {
+        session = about.session,
+        path = path,
+        count = count,
+        copy = copy,
+        input = about.session.inputs,
+      },
+    },
+    handle
+  )
 end
 
 local function copy_of(about) return about.input == about.session.inputs and about.copy or nil end
@@ -49,11 +62,18 @@ end
 
 -- Iterates over the keys and values of a range, page by page.
 local function scan(about, range)
-  local asked = { from = range.from, to = range.to, prefix = range.prefix, reverse = not not range.reverse,
-    whole = true }
+  local asked = {
+    from = range.from,
+    to = range.to,
+    prefix = range.prefix,
+    reverse = not not range.reverse,
+    whole = true,
+  }
   local left, after, items, at, more = range.limit or math.maxinteger, range.after, {}, 0, true
   if after and range.reverse and range.to and is_before(range.to, after) then after = nil end
-  if after and not range.reverse and range.from and is_before(after, range.from) then after = nil end
+  if after and not range.reverse and range.from and is_before(after, range.from) then
+    after = nil
+  end
   return function()
     if left <= 0 then return nil end
     if at == #items and more then
@@ -75,27 +95,38 @@ function handle:__index(key)
   key = math.type(key) == "float" and math.tointeger(key) or key
   if type(key) ~= "string" and math.type(key) ~= "integer" then return nil end
   local copy = copy_of(about)
-  if copy then return type(copy[key]) == "table" and child(about, key, nil, copy[key]) or copy[key] end
+  if copy then
+    return type(copy[key]) == "table" and child(about, key, nil, copy[key]) or copy[key]
+  end
   local item = page(about, { from = key, to = key, limit = 1, whole = true }).items[1]
   return item and (item.count and child(about, key) or item.value)
 end
 
 function handle:__newindex()
-  error(name_of(self[ABOUT]) .. " cannot be written here: only commands of the app change the state", 2)
+  error(
+    name_of(self[ABOUT]) .. " cannot be written here: only commands of the app change the state",
+    2
+  )
 end
 
 function handle:__len() return page(self[ABOUT], { limit = 1 }).border end
 
 function handle:__pairs() return scan(self[ABOUT], {}) end
 
-function handle.__eq(a, b) return is_handle(a) and is_handle(b) and name_of(a[ABOUT]) == name_of(b[ABOUT]) end
+function handle.__eq(a, b)
+  return is_handle(a) and is_handle(b) and name_of(a[ABOUT]) == name_of(b[ABOUT])
+end
 
 function handle:__tostring()
   local about = self[ABOUT]
-  return ("%s (%s)"):format(name_of(about), keys(about.count or page(about, { limit = 1 }).count))
+  return ("%s (%s)"):format(
+    name_of(about),
+    keys(about.count or page(about, { limit = 1 }).count)
+  )
 end
 
--- Returns the value with a complete copy in place of each handle, at any depth. The value itself is not changed.
+-- Returns the value with a complete copy in place of each handle, at any depth. The value itself is
+-- not changed.
 function M.plain(value, seen)
   seen = seen or {}
   if type(value) ~= "table" or seen[value] then return value end
@@ -103,7 +134,9 @@ function M.plain(value, seen)
     local about = value[ABOUT]
     if copy_of(about) then return about.copy end
     local copy = page(about, { limit = 1 }).array and {} or channel.object {}
-    for key, inner in pairs(value) do copy[key] = M.plain(inner) end
+    for key, inner in pairs(value) do
+      copy[key] = M.plain(inner)
+    end
     return copy
   end
   local result = value
@@ -113,7 +146,9 @@ function M.plain(value, seen)
     if copy and not rawequal(copy, inner) then
       if result == value then
         result = setmetatable({}, debug.getmetatable(value))
-        for other, kept in next, value do rawset(result, other, kept) end
+        for other, kept in next, value do
+          rawset(result, other, kept)
+        end
       end
       rawset(result, key, copy)
     end
@@ -124,15 +159,18 @@ end
 
 local cut_string = { __tostring = function(self) return self.text end }
 
--- Returns the text of one page of a handle for a terminal, or nil if the value is not a handle. `after` is the last key
--- of the previous page, and `before` the number of keys up to it.
+-- Returns the text of one page of a handle for a terminal, or nil if the value is not a handle.
+-- `after` is the last key of the previous page, and `before` the number of keys up to it.
 function M.render(value, style, after, before)
   if not is_handle(value) then return nil end
   local about, shown = value[ABOUT], {}
   local answer = page(about, { after = after, limit = PAGE_SHOWN })
   for _, item in ipairs(answer.items) do
     if item.bytes then
-      local text = ("%s (the start of %d bytes)"):format(printer.quote(item.value:sub(1, 60)), item.bytes)
+      local text = ("%s (the start of %d bytes)"):format(
+        printer.quote(item.value:sub(1, 60)),
+        item.bytes
+      )
       item.value = setmetatable({ text = text }, cut_string)
     end
     if item.value == nil then item.value = child(about, item.key, item.count) end
@@ -141,20 +179,31 @@ function M.render(value, style, after, before)
   local last = (before or 0) + #answer.items
   about.session.next_page = answer.more and { value, after, last } or nil
   if not answer.more and not before then return printer.show(shown, style) end
-  local note = ("-- keys %d to %d of %d%s"):format((before or 0) + 1, last, answer.count,
-    answer.more and "; `more` shows the next" or "")
+  local note = ("-- keys %d to %d of %d%s"):format(
+    (before or 0) + 1,
+    last,
+    answer.count,
+    answer.more and "; `more` shows the next" or ""
+  )
   return printer.lua(shown, style) .. "\n" .. printer.painter(style.colours)(note, "dim")
 end
 
--- Returns up to 200 keys that begin with `prefix` and are names, of the table at a path such as "state.items". It waits
--- only briefly, since it is for Tab.
+-- Returns up to 200 keys that begin with `prefix` and are names, of the table at a path such as
+-- "state.items". It waits only briefly, since it is for Tab.
 function M.names_at(session, text, prefix)
   local path, list = {}, {}
-  for key in text:gmatch "%.([^.]+)" do path[#path + 1] = key end
-  local answer = session.client:call("state/page", { path = path, prefix = prefix, limit = 200 },
-    { node = session.target, timeout = 0.5 })
+  for key in text:gmatch "%.([^.]+)" do
+    path[#path + 1] = key
+  end
+  local answer = session.client:call(
+    "state/page",
+    { path = path, prefix = prefix, limit = 200 },
+    { node = session.target, timeout = 0.5 }
+  )
   for _, item in ipairs(answer and answer.items or {}) do
-    if type(item.key) == "string" and item.key:find "^[%a_][%w_]*$" then list[#list + 1] = item.key end
+    if type(item.key) == "string" and item.key:find "^[%a_][%w_]*$" then
+      list[#list + 1] = item.key
+    end
   end
   return list
 end
@@ -175,7 +224,9 @@ end
 local function one_level(t, range)
   if not is_handle(t) then return t end
   local copy = {}
-  for key, value in M.ranges.range(t, range) do copy[key] = value end
+  for key, value in M.ranges.range(t, range) do
+    copy[key] = value
+  end
   return copy
 end
 
@@ -198,13 +249,18 @@ function M.install(session, env)
   end
 
   local modules = {
-    ["moonclave.json"] = { decode = json.decode, encode = function(value) return json.encode(M.plain(value)) end },
+    ["moonclave.json"] = {
+      decode = json.decode,
+      encode = function(value) return json.encode(M.plain(value)) end,
+    },
   }
   function env.require(name) return modules[name] or require(name) end
 
   function env.more()
     local wanted = session.next_page
-    if not wanted then cluster.fail("usage", "there is no next page: show a table of the state first") end
+    if not wanted then
+      cluster.fail("usage", "there is no next page: show a table of the state first")
+    end
     session:print(M.render(wanted[1], session.style, wanted[2], wanted[3]))
   end
 end

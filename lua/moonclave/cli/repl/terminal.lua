@@ -1,4 +1,5 @@
--- The REPL at a terminal: reads inputs, runs them and shows the results. The prompt follows the leader meanwhile.
+-- The REPL at a terminal: reads inputs, runs them and shows the results. The prompt follows the
+-- leader meanwhile.
 local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.repl.commands"
 local completer = require "moonclave.cli.repl.completer"
@@ -15,15 +16,18 @@ local workflows = require "moonclave.cli.repl.workflows"
 
 local M = {}
 
-local FIRST_S, AFTER_S = 1.5, 0.3 -- how long a prompt waits for the cluster's status: the first one, and later ones
-local IDS_S = 0.5                 -- how long Tab waits for the list of members; then it offers the last known ones
-local TIME_COLUMN = 66            -- the column of the time after a result of one line
+-- how long a prompt waits for the cluster's status: the first one, and later ones
+local FIRST_S, AFTER_S = 1.5, 0.3
+-- how long Tab waits for the list of members; then it offers the last known ones
+local IDS_S = 0.5
+local TIME_COLUMN = 66 -- the column of the time after a result of one line
 
 local function write(text) io.stdout:write(text, "\n") end
 
 -- ---- the prompt ----
 
-local PROMPT_COLOURS = { leader = "32", follower = "33", learner = "33", candidate = "33", ["no leader"] = "1;31" }
+local PROMPT_COLOURS =
+  { leader = "32", follower = "33", learner = "33", candidate = "33", ["no leader"] = "1;31" }
 
 -- Colours text in the prompt.
 local function painted(console, text, colour)
@@ -34,9 +38,16 @@ end
 local function prompt(console)
   local id, what, term, index = console.follower:view()
   if not id then return painted(console, "no node answers", "1;31") .. "> " end
-  local inside = console.session.is_inside and " inside" or console.session.every and " all" or ""
-  return ("%s%s %s t%d #%d> "):format(painted(console, id, "1"), inside, painted(console, what, PROMPT_COLOURS[what]),
-    term or 0, index or 0)
+  local inside = console.session.is_inside and " inside"
+    or console.session.every and " all"
+    or ""
+  return ("%s%s %s t%d #%d> "):format(
+    painted(console, id, "1"),
+    inside,
+    painted(console, what, PROMPT_COLOURS[what]),
+    term or 0,
+    index or 0
+  )
 end
 
 -- ---- showing ----
@@ -54,7 +65,9 @@ end
 -- Shows results and the time they took: at the right of a single line, otherwise below.
 local function show(console, results, seconds)
   local session, texts = console.session, {}
-  for i = 1, results.n do texts[i] = session:render(results[i]) end
+  for i = 1, results.n do
+    texts[i] = session:render(results[i])
+  end
   local text = table.concat(texts, "\n")
   if not console.shows_time then
     if results.n > 0 then write(text) end
@@ -67,13 +80,17 @@ local function show(console, results, seconds)
     write(text .. (" "):rep(padding) .. timing(console, seconds))
   else
     if results.n > 0 then write(text) end
-    if results.n > 0 or seconds > 0.1 or session.was_cut then write(timing(console, seconds)) end
+    if results.n > 0 or seconds > 0.1 or session.was_cut then
+      write(timing(console, seconds))
+    end
   end
 end
 
 local function report_error(console, problem)
   local paint = printer.painter(console.colours)
-  if type(problem.err) == "table" and problem.err.code == "unconfirmed" then return write "not done" end
+  if type(problem.err) == "table" and problem.err.code == "unconfirmed" then
+    return write "not done"
+  end
   local message, position = console.session:explain(problem)
   write(paint("error: ", "error") .. message)
   if not position or #position.text > 200 then return end
@@ -91,7 +108,8 @@ end
 
 local function run_lua(console, text)
   local session = console.session
-  if session.client.closed then console.reconnect() end -- the last attempt to replace the client failed
+  -- the last attempt to replace the client failed
+  if session.client.closed then console.reconnect() end
   local began = channel.clock()
   local whole, ok, results = tty.interruptible(session.evaluate, session, text)
   local seconds = channel.clock() - began
@@ -101,7 +119,9 @@ local function run_lua(console, text)
   end
   if ok then
     local shown, problem = tty.interruptible(show, console, results, seconds)
-    if not shown and problem ~= tty.interrupted then report_error(console, { err = problem }) end
+    if not shown and problem ~= tty.interrupted then
+      report_error(console, { err = problem })
+    end
   elseif results.err == tty.interrupted then
     cancelled(console)
   else
@@ -134,18 +154,28 @@ local function watch(console, seconds, text)
     local columns, rows = tty.size()
     session.style.width = columns
     local ok, results = session:evaluate(text)
-    local head = ("every %s s (Enter or Ctrl-C ends it): %s"):format(seconds, (text:gsub("%s+", " ")))
+    local head = ("every %s s (Enter or Ctrl-C ends it): %s"):format(
+      seconds,
+      (text:gsub("%s+", " "))
+    )
     local lines = { head:sub(1, columns), "" }
     if ok then
       for i = 1, results.n do
-        for line in (session:render(results[i]) .. "\n"):gmatch "(.-)\n" do lines[#lines + 1] = line end
+        for line in (session:render(results[i]) .. "\n"):gmatch "(.-)\n" do
+          lines[#lines + 1] = line
+        end
       end
     else
       if results.err == tty.interrupted then error(results.err, 0) end
-      for line in ("error: " .. session:explain(results) .. "\n"):gmatch "(.-)\n" do lines[#lines + 1] = line end
+      for line in ("error: " .. session:explain(results) .. "\n"):gmatch "(.-)\n" do
+        lines[#lines + 1] = line
+      end
     end
-    for i = #lines, rows, -1 do lines[i] = nil end
-    -- Erases each line before writing it: after a line as wide as the window, some terminals erase its last character.
+    for i = #lines, rows, -1 do
+      lines[i] = nil
+    end
+    -- Erases each line before writing it: after a line as wide as the window, some terminals erase
+    -- its last character.
     io.stdout:write("\27[H\27[K", table.concat(lines, "\n\27[K"), "\n\27[J")
     io.stdout:flush()
     local typed, why = tty.keys(seconds)
@@ -168,16 +198,31 @@ end
 
 local function inside_context(session)
   local environment = {}
-  for _, name in ipairs(help.INSIDE) do environment[name] = _G[name] or function() end end
-  environment.state, environment.os = {}, { time = os.time, clock = os.clock, date = os.date, difftime = os.difftime }
+  for _, name in ipairs(help.INSIDE) do
+    environment[name] = _G[name] or function() end
+  end
+  environment.state, environment.os =
+    {}, { time = os.time, clock = os.clock, date = os.date, difftime = os.difftime }
   return {
-    environment = environment, arguments = {}, takes_table = {}, commands = commands.names, width = session.style.width,
-    ids = function() return {} end, topics = function() return {} end,
+    environment = environment,
+    arguments = {},
+    takes_table = {},
+    commands = commands.names,
+    width = session.style.width,
+    ids = function() return {} end,
+    topics = function() return {} end,
     keys_of = function(path, prefix)
       local list = {}
-      local text = ("local keys = {} for k in range(%s, { prefix = %q, limit = 200 }) do keys[#keys + 1] = k end " ..
-        "return keys"):format(path, prefix)
-      local result = session.client:call("console/eval", { text }, { address = session.socket, timeout = 0.5 })
+      local text = (
+        "local keys = {} for k in range(%s, { prefix = %q, limit = 200 }) do "
+        .. "keys[#keys + 1] = k end "
+        .. "return keys"
+      ):format(path, prefix)
+      local result = session.client:call(
+        "console/eval",
+        { text },
+        { address = session.socket, timeout = 0.5 }
+      )
       for _, key in ipairs(result and result.values[1] or {}) do
         if key:find "^[%a_][%w_]*$" then list[#list + 1] = key end
       end
@@ -193,22 +238,32 @@ local function context_of(console)
   local arguments, takes_table = {}, { add = true, voters = true, config = true }
   for _, kind in ipairs { "query", "command" } do
     for _, name in ipairs(app and (kind == "query" and app.queries or app.commands) or {}) do
-      arguments[name] = app.arguments and app.arguments[kind] and app.arguments[kind][name] or {}
+      arguments[name] = app.arguments and app.arguments[kind] and app.arguments[kind][name]
+        or {}
     end
   end
   arguments.add = arguments.add or { "id", "address", "learner", "labels" }
   return {
-    environment = session.environment, arguments = arguments, takes_table = takes_table, commands = commands.names,
-    width = session.style.width, topics = function() return help.topics(app) end,
+    environment = session.environment,
+    arguments = arguments,
+    takes_table = takes_table,
+    commands = commands.names,
+    width = session.style.width,
+    topics = function() return help.topics(app) end,
     keys_of = function(path, prefix) return state.names_at(session, path, prefix) end,
     values_of = function(name, argument, prefix)
       local declared = app and app.types and app.types[name] and app.types[name][argument]
-      if declared and declared.type == "string" and declared.one_of then return declared.one_of end
+      if declared and declared.type == "string" and declared.one_of then
+        return declared.one_of
+      end
       return declared and argument == "id" and workflows.ids(session, app, name, prefix, IDS_S)
     end,
     ids = function()
-      local members, ids = session.client:members { timeout = IDS_S } or console.follower.members, {}
-      for i, member in ipairs(members) do ids[i] = member.id end
+      local members, ids =
+        session.client:members { timeout = IDS_S } or console.follower.members, {}
+      for i, member in ipairs(members) do
+        ids[i] = member.id
+      end
       return ids
     end,
   }
@@ -218,7 +273,9 @@ local function open_editor(console)
   return editors.new({
     prompt = function() return prompt(console) end,
     finished = function(text) return reader.finished(text) end,
-    complete = function(text, cursor) return completer.complete(context_of(console), text, cursor) end,
+    complete = function(text, cursor)
+      return completer.complete(context_of(console), text, cursor)
+    end,
     news = console.session.news,
     idle = function()
       local seconds = console.follower:tick()
@@ -233,18 +290,31 @@ local function greet(console)
   for _, member in ipairs(members) do
     if member.state == "leader" then leader = member.id end
   end
-  write(("moonclave %s: %d member%s, %s leads. help() explains more, Ctrl-D ends it."):format(
-    console.version, #members, #members == 1 and "" or "s", leader))
+  write(
+    ("moonclave %s: %d member%s, %s leads. help() explains more, Ctrl-D ends it."):format(
+      console.version,
+      #members,
+      #members == 1 and "" or "s",
+      leader
+    )
+  )
   session:app()
   local note = help.shadowed_note(session.shadowed, (tty.size()))
   if note then write(note) end
 end
 
--- Runs the REPL, and returns the exit code. `connection` is from main.lua: { session, follower, connect, adopt,
--- reconnect }.
+-- Runs the REPL, and returns the exit code. `connection` is from main.lua: { session, follower,
+-- connect, adopt, reconnect }.
 function M.run(connection, options)
-  local console = { session = connection.session, follower = connection.follower, print = write, inputs = {},
-    shows_time = true, colours = options.colours, version = options.version }
+  local console = {
+    session = connection.session,
+    follower = connection.follower,
+    print = write,
+    inputs = {},
+    shows_time = true,
+    colours = options.colours,
+    version = options.version,
+  }
   local file = history.path()
   function console.run(text) return run_lua(console, text) end
   function console.follow(id) console.follower:follow(id) end

@@ -1,5 +1,6 @@
--- Workflows at the prompt. The functions are those of the app's module, and return its answers unchanged; this file
--- only decides how people see those. `app` is the answer of the RPC method `app`.
+-- Workflows at the prompt. The functions are those of the app's module, and return its answers
+-- unchanged; this file only decides how people see those. `app` is the answer of the RPC method
+-- `app`.
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -7,7 +8,8 @@ local M = {}
 local IDS_MAX = 100 -- that Tab offers
 local APP_S = 2.0 -- how long to wait for the app's lines; then the last known ones are shown
 
--- Returns the module and its own name for a command or query of moonclave.workflows, or nil for any other.
+-- Returns the module and its own name for a command or query of moonclave.workflows, or nil for any
+-- other.
 local function split(app, name)
   local module, own = name:match "^(.-)%.(.+)$"
   for _, one in ipairs(app.workflows and app.workflows.modules or {}) do
@@ -18,88 +20,139 @@ end
 -- ---- texts ----
 
 -- Clients choose ids and messages, so their control characters must not reach the terminal.
-local function safe(text) return utf8.len(text) and not text:find "%c" and text or printer.quote(text) end
+local function safe(text)
+  return utf8.len(text) and not text:find "%c" and text or printer.quote(text)
+end
 
 local function date(ms) return os.date("%Y-%m-%d %H:%M:%S", ms // 1000) end
 
-local function title(step) return step.name and step.kind .. " " .. printer.quote(step.name) or step.kind end
+local function title(step)
+  return step.name and step.kind .. " " .. printer.quote(step.name) or step.kind
+end
 
 local function status(run) return run.cancelling and run.status .. ", cancelling" or run.status end
 
--- Returns the position of a wait, with the text of that line; or the step, as far as those are not known.
+-- Returns the position of a wait, with the text of that line; or the step, as far as those are not
+-- known.
 local function position(app, wait)
   if not wait.line then return title(wait) end
   local at = wait.file .. ":" .. wait.line
-  return safe(at .. "  " .. (app.workflows and app.workflows.lines[at] or title(wait)):gsub("\t", " "))
+  return safe(
+    at .. "  " .. (app.workflows and app.workflows.lines[at] or title(wait)):gsub("\t", " ")
+  )
 end
 
 local function list_text(module, app, query, page, style)
   local rows = {}
   for _, run in ipairs(page.workflows) do
-    local row = { id = run.id, name = run.name, status = status(run), ["waits at"] = run.problem }
+    local row =
+      { id = run.id, name = run.name, status = status(run), ["waits at"] = run.problem }
     rows[#rows + 1] = row
     for i, wait in ipairs(run.problem and {} or run.waits) do
       if i > 1 then rows[#rows + 1] = { id = "", name = "", status = "" } end
       rows[#rows]["waits at"] = position(app, wait)
     end
   end
-  local text = printer.columns(rows, { columns = { "id", "name", "status", "waits at" }, colours = style.colours,
-    width = style.width }) or "no workflows"
+  local text = printer.columns(
+    rows,
+    {
+      columns = { "id", "name", "status", "waits at" },
+      colours = style.colours,
+      width = style.width,
+    }
+  ) or "no workflows"
   if not page.after then return text end
-  local rest = { after = page.after, status = query.status, prefix = query.prefix, limit = query.limit }
-  return ("%s\nnext page: %s.list%s"):format(text, module, printer.lua(rest, { width = math.huge }))
+  local rest =
+    { after = page.after, status = query.status, prefix = query.prefix, limit = query.limit }
+  return ("%s\nnext page: %s.list%s"):format(
+    text,
+    module,
+    printer.lua(rest, { width = math.huge })
+  )
 end
 
 local function outcome(step, waits)
   if step.failed then return "failed" end
   if step.error then return "refused" end
   if step.dropped then return "dropped" end
-  return step.done and "done" or (waits[step.place] or step.kind ~= "undo") and "waits" or "registered"
+  return step.done and "done"
+    or (waits[step.place] or step.kind ~= "undo") and "waits"
+    or "registered"
 end
 
 local function steps_text(run, style)
   local rows, waits = {}, {}
-  for _, wait in ipairs(run.waits) do waits[wait.place] = true end
+  for _, wait in ipairs(run.waits) do
+    waits[wait.place] = true
+  end
   for i, step in ipairs(run.steps) do
     local value = step.error or step.result
     if value == nil then value = step.input end
-    rows[i] = { step = step.place, kind = step.kind, name = step.name, state = outcome(step, waits), value = value }
+    rows[i] = {
+      step = step.place,
+      kind = step.kind,
+      name = step.name,
+      state = outcome(step, waits),
+      value = value,
+    }
   end
-  return printer.columns(rows, { columns = { "step", "kind", "name", "state", "value" }, colours = style.colours,
-    width = style.width })
+  return printer.columns(
+    rows,
+    {
+      columns = { "step", "kind", "name", "state", "value" },
+      colours = style.colours,
+      width = style.width,
+    }
+  )
 end
 
 local function run_text(app, _, run, style)
-  local lines = { ("%s: %s, version %d, %s"):format(safe(run.id), safe(run.name), run.version, status(run)) }
+  local lines = {
+    ("%s: %s, version %d, %s"):format(safe(run.id), safe(run.name), run.version, status(run)),
+  }
   local function add(label, text) lines[#lines + 1] = ("%-9s %s"):format(label, text) end
   add("started", date(run.started))
   if run.ended then add("ended", date(run.ended)) end
   for _, field in ipairs { "input", "result", "error", "unread" } do
-    if run[field] ~= nil then add(field, printer.line(run[field], style.whole or field == "error")) end
+    if run[field] ~= nil then
+      add(field, printer.line(run[field], style.whole or field == "error"))
+    end
   end
-  for _, signal in ipairs(run.signals) do add("unread", safe(signal.name) .. ": " .. printer.line(signal.value)) end
+  for _, signal in ipairs(run.signals) do
+    add("unread", safe(signal.name) .. ": " .. printer.line(signal.value))
+  end
   for _, wait in ipairs(run.waits) do
     add("waits at", position(app, wait))
     if wait.due then add("", "until " .. date(wait.due)) end
     if wait.leased then add("", ("a worker has attempt %d"):format(wait.attempt)) end
-    if wait.key and not wait.leased then add("", ("attempt %d has not begun"):format(wait.attempt + 1)) end
+    if wait.key and not wait.leased then
+      add("", ("attempt %d has not begun"):format(wait.attempt + 1))
+    end
     if wait.failure then add("", "last failure: " .. safe(wait.failure)) end
   end
-  if run.problem then add("problem", printer.painter(style.colours)(safe(run.problem), "error")) end
-  for frame in (run.traceback or ""):gmatch "[^\n]+" do add("", safe(frame)) end
+  if run.problem then
+    add("problem", printer.painter(style.colours)(safe(run.problem), "error"))
+  end
+  for frame in (run.traceback or ""):gmatch "[^\n]+" do
+    add("", safe(frame))
+  end
   lines[#lines + 1] = steps_text(run, style)
   return table.concat(lines, "\n")
 end
 
 -- ---- the functions ----
 
--- Replaces functions[name] by a function whose answer is shown as `text(app, arguments, answer, style)`.
+-- Replaces functions[name] by a function whose answer is shown as
+-- `text(app, arguments, answer, style)`.
 local function show_as(session, functions, name, text)
   local call = functions[name]
   functions[name] = function(...)
     local arguments, answer = ..., call(...)
     local app = session:ask_app { timeout = APP_S } -- a deploy may just have moved the lines
-    session:hint(answer, { text = function(value, style) return text(app, arguments or {}, value, style) end })
+    session:hint(
+      answer,
+      { text = function(value, style) return text(app, arguments or {}, value, style) end }
+    )
     return answer
   end
 end
@@ -107,16 +160,26 @@ end
 -- Changes the functions in env.query.
 function M.install(session, env, app)
   for _, module in ipairs(app.workflows and app.workflows.modules or {}) do
-    show_as(session, env.query, module .. ".list", function(...) return list_text(module, ...) end)
+    show_as(
+      session,
+      env.query,
+      module .. ".list",
+      function(...) return list_text(module, ...) end
+    )
     show_as(session, env.query, module .. ".get", run_text)
   end
 end
 
--- Returns ids that begin with `prefix` and need no escapes, or nil unless `name` takes the id of a workflow.
+-- Returns ids that begin with `prefix` and need no escapes, or nil unless `name` takes the id of a
+-- workflow.
 function M.ids(session, app, name, prefix, timeout_s)
   local module, own = split(app, name)
   if not module or own == "start" then return nil end
-  local page = session.client:query(module .. ".list", { prefix = prefix, limit = IDS_MAX }, { timeout = timeout_s })
+  local page = session.client:query(
+    module .. ".list",
+    { prefix = prefix, limit = IDS_MAX },
+    { timeout = timeout_s }
+  )
   local ids = {}
   for _, run in ipairs(page and page.workflows or {}) do
     if printer.quote(run.id) == '"' .. run.id .. '"' then ids[#ids + 1] = run.id end

@@ -1,25 +1,28 @@
--- Finds and loads the program's commands. `moonclave NAME` is the module moonclave.cli.command.NAME, and `moonclave
--- GROUP NAME` is moonclave.cli.command.GROUP.NAME. A command's full name is what users type: "status", "member add".
--- Operators can add commands of their own in the folder that MOONCLAVE_COMMANDS names.
+-- Finds and loads the program's commands. `moonclave NAME` is the module
+-- moonclave.cli.command.NAME, and `moonclave GROUP NAME` is moonclave.cli.command.GROUP.NAME. A
+-- command's full name is what users type: "status", "member add". Operators can add commands of
+-- their own in the folder that MOONCLAVE_COMMANDS names.
 --
 -- A command is a table with these fields:
 --   summary             one line that says what the command does
 --   usage               one line that shows what follows the command's name
 --   help                paragraphs; lines that begin with two spaces are examples
---   arguments           the names of the arguments, in order; a last one like "ID..." may be repeated
+--   arguments           the names of the arguments, in order; a last one like "ID..." may be
+--                       repeated
 --   needs               how many arguments are required
 --   flags               a list of flags, as flags.lua describes them
 --   settings            true if each setting of a node is a flag as well
---   connects            true if the command talks to a cluster; it then has --addr, --json and --timeout, too. A
---                       function(options) says whether it does this time
---   check(options)      runs before connecting, and raises if the options are wrong. If it returns an answer, `run` is
---                       not called
+--   connects            true if the command talks to a cluster; it then has --addr, --json and
+--                       --timeout, too. A function(options) says whether it does this time
+--   check(options)      runs before connecting, and raises if the options are wrong. If it returns
+--                       an answer, `run` is not called
 --   unreachable(err)    runs instead of `run` if no node answers
 --   run(options, cluster)
---                       `options` has flags by name and arguments by number. `cluster` (../cluster.lua) is given if the
---                       command connects. Returns the answer for --json, the text for people, the exit code (default
---                       0), and what C does after the Lua state is closed: { start = the options of a node }.
---                       Raises errors as { code, message }
+--                       `options` has flags by name and arguments by number. `cluster`
+--                       (../cluster.lua) is given if the command connects. Returns the answer for
+--                       --json, the text for people, the exit code (default 0), and what C does
+--                       after the Lua state is closed: { start = the options of a node }. Raises
+--                       errors as { code, message }
 --
 -- A group is a table with `summary`, `help` and `subcommands`, the list of their names.
 local errors = require "moonclave.client.errors"
@@ -33,13 +36,22 @@ local SECTIONS = {
   { heading = "Write and test an app", "new", "dev", "cluster", "repl", "check", "sim" },
   { heading = "Run a cluster", "start", "deploy", "member", "config", "secret", "token" },
   { heading = "Watch a cluster", "status", "top", "health", "events", "monitor", "bench" },
-  { heading = "Back up and repair", "backup", "restore", "export", "import", "inspect", "repair" },
+  {
+    heading = "Back up and repair",
+    "backup",
+    "restore",
+    "export",
+    "import",
+    "inspect",
+    "repair",
+  },
 }
 
 -- `moonclave help` mentions these in a sentence below its sections.
 M.UNLISTED = { heading = "Other commands", "help", "version", "env", "snapshot", "sql" }
 
--- People also try the prompt's names in a shell. These two differ from the names of their subcommands.
+-- People also try the prompt's names in a shell. These two differ from the names of their
+-- subcommands.
 local PROMPT_NAMES = { members = "member list", voters = "member set-voters" }
 
 local function contains(list, wanted)
@@ -52,22 +64,34 @@ end
 local function append(list, more) return table.move(more, 1, #more, #list + 1, list) end
 
 local BUILT_IN = {}
-for _, section in ipairs(SECTIONS) do append(BUILT_IN, section) end
+for _, section in ipairs(SECTIONS) do
+  append(BUILT_IN, section)
+end
 append(BUILT_IN, M.UNLISTED)
 
 local CONNECTION_FLAGS = {
-  { "addr", "addresses of nodes; asks the first that answers (127.0.0.1:5001)", value = "HOST:PORT,...",
-    default = "127.0.0.1:5001" },
+  {
+    "addr",
+    "addresses of nodes; asks the first that answers (127.0.0.1:5001)",
+    value = "HOST:PORT,...",
+    default = "127.0.0.1:5001",
+  },
   { "json", "the answer as JSON" },
-  flags.SECRET, flags.CONFIG,
+  flags.SECRET,
+  flags.CONFIG,
   { "timeout", "how long to wait (60)", value = "SECONDS", min = 1, max = 86400, default = 60 },
 }
 
--- Returns all flags of a command that connects. The command's own flags replace common ones of the same name.
+-- Returns all flags of a command that connects. The command's own flags replace common ones of the
+-- same name.
 local function with_connection_flags(rows)
   local all, known = {}, {}
-  for _, row in ipairs(rows) do known[row[1]] = row end
-  for i, row in ipairs(CONNECTION_FLAGS) do all[i], known[row[1]] = known[row[1]] or row, nil end
+  for _, row in ipairs(rows) do
+    known[row[1]] = row
+  end
+  for i, row in ipairs(CONNECTION_FLAGS) do
+    all[i], known[row[1]] = known[row[1]] or row, nil
+  end
   for _, row in ipairs(rows) do
     if known[row[1]] then all[#all + 1] = row end
   end
@@ -78,17 +102,22 @@ end
 
 local custom
 
--- Returns the names of the operator's commands as a list, and their files by name. They cannot replace built-in ones.
+-- Returns the names of the operator's commands as a list, and their files by name. They cannot
+-- replace built-in ones.
 local function find_custom()
   if custom then return custom end
   custom = {}
   local folder = os.getenv "MOONCLAVE_COMMANDS"
   if not folder or folder == "" then return custom end
   local files, why = program.folder(folder)
-  if not files then error(errors.new("usage", ("MOONCLAVE_COMMANDS: %s: %s"):format(folder, why)), 0) end
+  if not files then
+    error(errors.new("usage", ("MOONCLAVE_COMMANDS: %s: %s"):format(folder, why)), 0)
+  end
   for _, file in ipairs(files) do
     local name = file:match "^(%a[%w-]*)%.lua$"
-    if name and not contains(BUILT_IN, name) then custom[#custom + 1], custom[name] = name, folder .. "/" .. file end
+    if name and not contains(BUILT_IN, name) then
+      custom[#custom + 1], custom[name] = name, folder .. "/" .. file
+    end
   end
   return custom
 end
@@ -140,7 +169,9 @@ end
 -- Returns the sections of the help. Each is a list of names with a `heading`.
 function M.sections()
   local sections = append({}, SECTIONS)
-  if find_custom()[1] then sections[#sections + 1] = append({ heading = "Your own commands" }, custom) end
+  if find_custom()[1] then
+    sections[#sections + 1] = append({ heading = "Your own commands" }, custom)
+  end
   return sections
 end
 
@@ -152,12 +183,15 @@ function M.names()
   local names = {}
   for _, name in ipairs(M.first_words()) do
     names[#names + 1] = name
-    for _, subcommand in ipairs(M.load(name).subcommands or {}) do names[#names + 1] = name .. " " .. subcommand end
+    for _, subcommand in ipairs(M.load(name).subcommands or {}) do
+      names[#names + 1] = name .. " " .. subcommand
+    end
   end
   return names
 end
 
--- Returns the full name of the subcommand that `word` stands for, as "member add" for "add", or nil.
+-- Returns the full name of the subcommand that `word` stands for, as "member add" for "add", or
+-- nil.
 function M.full_name(word)
   for _, name in ipairs(M.names()) do
     if name:match " (.*)" == word then return name end
@@ -165,14 +199,16 @@ function M.full_name(word)
   return PROMPT_NAMES[word]
 end
 
--- Returns the full name of the command that a user may have meant by an unknown `word`, or nil. `group` is the name of
--- the group that was typed before the word, if any.
+-- Returns the full name of the command that a user may have meant by an unknown `word`, or nil.
+-- `group` is the name of the group that was typed before the word, if any.
 function M.suggest(word, group)
   local near = program.nearest(word, group and M.load(group).subcommands or M.first_words())
   local meant = M.full_name(word) or near and (group and group .. " " .. near or near)
   if meant or group then return meant end
   local subcommands = {}
-  for _, name in ipairs(M.names()) do subcommands[#subcommands + 1] = name:match " (.*)" end
+  for _, name in ipairs(M.names()) do
+    subcommands[#subcommands + 1] = name:match " (.*)"
+  end
   near = program.nearest(word, subcommands)
   return near and M.full_name(near)
 end

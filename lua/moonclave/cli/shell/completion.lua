@@ -1,14 +1,19 @@
--- Creates completion scripts for bash and zsh from the commands' tables. A value is completed by its name in the help
--- (FILE, DIR, APP ...), or from its list of words, so new commands need no change here.
+-- Creates completion scripts for bash and zsh from the commands' tables. A value is completed by
+-- its name in the help (FILE, DIR, APP ...), or from its list of words, so new commands need no
+-- change here.
 local commands = require "moonclave.cli.shell.commands"
 local help = require "moonclave.cli.shell.help"
 local program = require "moonclave.program"
 
 local M = {}
 
--- For each placeholder of the help: the kind for bash's `_moonclave_offer`, and the action for zsh's `_arguments`.
+-- For each placeholder of the help: the kind for bash's `_moonclave_offer`, and the action for
+-- zsh's `_arguments`.
 local KINDS = {
-  APP = { "app", "_files" }, FILE = { "file", "_files" }, PATH = { "file", "_files" }, DIR = { "folder", "_files -/" },
+  APP = { "app", "_files" },
+  FILE = { "file", "_files" },
+  PATH = { "file", "_files" },
+  DIR = { "folder", "_files -/" },
   DATA = { "folder", "_files -/" },
   LEVEL = { "debug info warn error", "(debug info warn error)" },
 }
@@ -16,7 +21,11 @@ local ANY = { "any", " " }
 
 local function kind_of(name, words)
   if name == "TOPIC" then
-    words = { table.concat(commands.first_words(), " "), "settings", table.unpack(help.topic_names()) }
+    words = {
+      table.concat(commands.first_words(), " "),
+      "settings",
+      table.unpack(help.topic_names()),
+    }
   end
   words = words and table.concat(words, " ")
   return words and { words, "(" .. words .. ")" } or KINDS[name] or ANY
@@ -36,7 +45,8 @@ end
 
 local function dashed(name) return "--" .. name:gsub("_", "-") end
 
--- An argument in lower case lists the words to type, as in "list|get|set". Returns them, or nil for a placeholder.
+-- An argument in lower case lists the words to type, as in "list|get|set". Returns them, or nil for
+-- a placeholder.
 local function words_of(argument) return argument:find "^%l" and { (argument:gsub("|", " ")) } end
 
 -- ---- bash ----
@@ -145,21 +155,35 @@ local function bash()
   for _, name in ipairs(commands.names()) do
     local command, names = commands.load(name), {}
     if command.subcommands then
-      groups[#groups + 1] = ("    %s) echo '%s' ;;\n"):format(name, table.concat(command.subcommands, " "))
+      groups[#groups + 1] = ("    %s) echo '%s' ;;\n"):format(
+        name,
+        table.concat(command.subcommands, " ")
+      )
     end
     for i, row in ipairs(flags_of(command)) do
       names[i] = dashed(row[1])
       local kind = row.value and kind_of(row.value, row.one_of)[1] or "none"
-      if kind ~= "any" then values[#values + 1] = ("    '%s %s') echo '%s' ;;\n"):format(name, names[i], kind) end
+      if kind ~= "any" then
+        values[#values + 1] = ("    '%s %s') echo '%s' ;;\n"):format(name, names[i], kind)
+      end
     end
-    if names[1] then all[#all + 1] = ("    '%s') echo '%s' ;;\n"):format(name, table.concat(names, " ")) end
+    if names[1] then
+      all[#all + 1] = ("    '%s') echo '%s' ;;\n"):format(name, table.concat(names, " "))
+    end
     for i, argument in ipairs(command.arguments or {}) do
       local kind = kind_of(argument, words_of(argument))[1]
-      if kind ~= "any" then arguments[#arguments + 1] = ("    '%s %d') echo '%s' ;;\n"):format(name, i, kind) end
+      if kind ~= "any" then
+        arguments[#arguments + 1] = ("    '%s %d') echo '%s' ;;\n"):format(name, i, kind)
+      end
     end
   end
-  return BASH:format(table.concat(commands.first_words(), " "), table.concat(groups), table.concat(all),
-    table.concat(values), table.concat(arguments)) .. BASH_TAIL
+  return BASH:format(
+    table.concat(commands.first_words(), " "),
+    table.concat(groups),
+    table.concat(all),
+    table.concat(values),
+    table.concat(arguments)
+  ) .. BASH_TAIL
 end
 
 -- ---- zsh ----
@@ -202,14 +226,24 @@ else
 fi]]
 
 -- Escapes text for '...' and for the brackets of an option.
-local function quoted(text) return (text:gsub("[%[%]:\\']", { ["'"] = "'\\''" , ["["] = "\\[", ["]"] = "\\]",
-  [":"] = "\\:", ["\\"] = "\\\\" })) end
+local function quoted(text)
+  return (
+    text:gsub(
+      "[%[%]:\\']",
+      { ["'"] = "'\\''", ["["] = "\\[", ["]"] = "\\]", [":"] = "\\:", ["\\"] = "\\\\" }
+    )
+  )
+end
 
 -- Returns the lines of an array for `_describe`: the name and the summary of each command.
 local function described(names, prefix, indent)
   local lines = {}
   for i, name in ipairs(names) do
-    lines[i] = ("%s'%s:%s'\n"):format((" "):rep(indent), name, quoted(commands.load(prefix .. name).summary))
+    lines[i] = ("%s'%s:%s'\n"):format(
+      (" "):rep(indent),
+      name,
+      quoted(commands.load(prefix .. name).summary)
+    )
   end
   return table.concat(lines)
 end
@@ -223,8 +257,15 @@ local function zsh()
       groups[#groups + 1] = ("        %s) subcommands=(\n%s        ) ;;\n"):format(name, list)
     end
     for _, row in ipairs(flags_of(command)) do
-      local value = row.value and (":%s:%s"):format(quoted(row.value), kind_of(row.value, row.one_of)[2]) or ""
-      parts[#parts + 1] = ("'%s%s[%s]%s'"):format(dashed(row[1]), row.value and "=" or "", quoted(row[2]), value)
+      local value = row.value
+          and (":%s:%s"):format(quoted(row.value), kind_of(row.value, row.one_of)[2])
+        or ""
+      parts[#parts + 1] = ("'%s%s[%s]%s'"):format(
+        dashed(row[1]),
+        row.value and "=" or "",
+        quoted(row[2]),
+        value
+      )
     end
     for i, argument in ipairs(command.arguments or {}) do
       local action = kind_of(argument, words_of(argument))[2]
@@ -232,15 +273,19 @@ local function zsh()
       parts[#parts + 1] = ("'%s:%s:%s'"):format(several == 1 and "*" or i, quoted(bare), action)
     end
     parts[#parts + 1] = "'--help[show the help]' ;;\n"
-    cases[#cases + 1] = ("        '%s') _arguments \\\n            %s"):format(name,
-      table.concat(parts, " \\\n            "))
+    cases[#cases + 1] = ("        '%s') _arguments \\\n            %s"):format(
+      name,
+      table.concat(parts, " \\\n            ")
+    )
   end
-  return ZSH:format(described(commands.first_words(), "", 8), table.concat(groups), table.concat(cases))
+  return ZSH:format(
+    described(commands.first_words(), "", 8),
+    table.concat(groups),
+    table.concat(cases)
+  )
 end
 
 -- Returns the completion script for "bash" or "zsh".
-function M.script(shell)
-  return shell == "bash" and bash() or zsh()
-end
+function M.script(shell) return shell == "bash" and bash() or zsh() end
 
 return M

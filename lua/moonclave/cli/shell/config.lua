@@ -1,20 +1,43 @@
--- Reads a node's config file: a Lua file that returns a table. The file is meant as data: it runs once, with string,
--- table, math and os.getenv, and its steps are limited.
+-- Reads a node's config file: a Lua file that returns a table. The file is meant as data: it runs
+-- once, with string, table, math and os.getenv, and its steps are limited.
 local errors = require "moonclave.client.errors"
 local credentials = require "moonclave.client.credentials"
 
 local M = {}
 
-local STEPS_MAX, STEPS_PER_CALL = 10000000, 100000 -- a file that needs more probably has an endless loop
-local BASE = { "assert", "error", "getmetatable", "ipairs", "next", "pairs", "pcall", "rawequal", "rawget", "rawlen",
-  "rawset", "select", "setmetatable", "tonumber", "tostring", "type", "xpcall", "_VERSION" }
+-- a file that needs more probably has an endless loop
+local STEPS_MAX, STEPS_PER_CALL = 10000000, 100000
+local BASE = {
+  "assert",
+  "error",
+  "getmetatable",
+  "ipairs",
+  "next",
+  "pairs",
+  "pcall",
+  "rawequal",
+  "rawget",
+  "rawlen",
+  "rawset",
+  "select",
+  "setmetatable",
+  "tonumber",
+  "tostring",
+  "type",
+  "xpcall",
+  "_VERSION",
+}
 
 local function environment()
   local globals = { os = { getenv = os.getenv } }
-  for _, name in ipairs(BASE) do globals[name] = _G[name] end
+  for _, name in ipairs(BASE) do
+    globals[name] = _G[name]
+  end
   for _, name in ipairs { "string", "table", "math" } do
     globals[name] = {}
-    for key, value in pairs(_G[name]) do globals[name][key] = value end
+    for key, value in pairs(_G[name]) do
+      globals[name][key] = value
+    end
   end
   globals._G = globals
   return globals
@@ -26,10 +49,14 @@ local function run(path)
   if not chunk then error(problem, 0) end
   debug.sethook(function()
     steps = steps + STEPS_PER_CALL
-    if steps > STEPS_MAX then error(path .. " runs for too long: is there an endless loop?", 0) end
+    if steps > STEPS_MAX then
+      error(path .. " runs for too long: is there an endless loop?", 0)
+    end
   end, "", STEPS_PER_CALL)
   local answer = chunk()
-  if type(answer) ~= "table" then error(("%s must return a table, it returned %s"):format(path, type(answer)), 0) end
+  if type(answer) ~= "table" then
+    error(("%s must return a table, it returned %s"):format(path, type(answer)), 0)
+  end
   return answer
 end
 
@@ -43,10 +70,15 @@ function M.read(path)
   debug.sethook()
   -- Lua's message may quote any part of the file.
   if not done and (credentials.holds_secret(text) or credentials.redact(text) ~= text) then
-    answer = ("%s holds a secret, a token or a private key, so Lua's message is not shown: a config file returns a "
-      .. "table, and names the secret's file in secret_file"):format(path)
+    answer = (
+      "%s holds a secret, a token or a private key, so Lua's message is not shown: "
+      .. "a config file returns a "
+      .. "table, and names the secret's file in secret_file"
+    ):format(path)
   end
-  if not done then error(errors.new("script_error", "the config file is not valid: " .. tostring(answer)), 0) end
+  if not done then
+    error(errors.new("script_error", "the config file is not valid: " .. tostring(answer)), 0)
+  end
   return answer
 end
 

@@ -1,8 +1,8 @@
--- Parses a command line by the command's table of flags: --name VALUE or --name=VALUE. Names may have `_` for `-`. `--`
--- ends the flags. Everything else is an argument.
+-- Parses a command line by the command's table of flags: --name VALUE or --name=VALUE. Names may
+-- have `_` for `-`. `--` ends the flags. Everything else is an argument.
 --
--- A flag is { "force", "what it does" }, which is true or false; or { "timeout", "how long to wait (60)", value =
--- "SECONDS" }, which takes a text. A flag may have these fields, too:
+-- A flag is { "force", "what it does" }, which is true or false; or { "timeout", "how long to wait
+-- (60)", value = "SECONDS" }, which takes a text. A flag may have these fields, too:
 --   min, max   the value is a whole number within these limits
 --   one_of     the value is a word of this list
 --   default    the value if the flag is not given
@@ -19,13 +19,16 @@ local NAME_MAX = 64
 
 -- Every command that talks to nodes has these two flags (client/credentials.lua).
 M.SECRET = { "secret-file", "the cluster's secret (MOONCLAVE_SECRET_FILE)", value = "FILE" }
-M.CONFIG = { "config", "a node's config file: use its secret_file and its address", value = "FILE" }
+M.CONFIG =
+  { "config", "a node's config file: use its secret_file and its address", value = "FILE" }
 
 function M.usage(text, ...) error(errors.new("usage", text:format(...)), 0) end
 
 -- Raises a usage error unless `text` has the form HOST:PORT.
 function M.check_address(text)
-  if not text:find "^.+:%d+$" then M.usage("%s: an address is HOST:PORT, as in 127.0.0.1:5001", text) end
+  if not text:find "^.+:%d+$" then
+    M.usage("%s: an address is HOST:PORT, as in 127.0.0.1:5001", text)
+  end
 end
 
 local usage = M.usage
@@ -48,12 +51,18 @@ end
 
 local function unknown(name, command, flag)
   local names = {}
-  for i, row in ipairs(command.flags or {}) do names[i] = row[1] end
-  for _, row in ipairs(command.settings and program.settings() or {}) do names[#names + 1] = row.name end
+  for i, row in ipairs(command.flags or {}) do
+    names[i] = row[1]
+  end
+  for _, row in ipairs(command.settings and program.settings() or {}) do
+    names[#names + 1] = row.name
+  end
   local bare = flag:gsub("^%-+", "")
   local meant = program.nearest(bare:match "^[^=]*", names)
   if bare == flag then flag = "--" .. flag end
-  if meant then usage("there is no flag %s: did you mean --%s?", flag:sub(1, NAME_MAX + 2), dashed(meant)) end
+  if meant then
+    usage("there is no flag %s: did you mean --%s?", flag:sub(1, NAME_MAX + 2), dashed(meant))
+  end
   usage("there is no flag %s: see `%s help %s`", flag:sub(1, NAME_MAX + 2), arg[0], name)
 end
 
@@ -66,7 +75,9 @@ local function value_of(row, text)
   for _, word in ipairs(row.one_of or {}) do
     if word == text then return text end
   end
-  if row.one_of then usage("--%s %s: must be %s", row[1], text:sub(1, 32), table.concat(row.one_of, " or ")) end
+  if row.one_of then
+    usage("--%s %s: must be %s", row[1], text:sub(1, 32), table.concat(row.one_of, " or "))
+  end
   if not row.min then return text end
   local number = text:find "^%d+$" and math.tointeger(tonumber(text))
   if not number then usage("--%s %s: not a whole number", row[1], text) end
@@ -76,8 +87,9 @@ local function value_of(row, text)
   return number
 end
 
--- Sets one flag in the options. `text` is its value, or nil if none was given. Settings go into options.settings.
--- Those that are set to "default" go into the set options.defaults, because a default may depend on the node's memory.
+-- Sets one flag in the options. `text` is its value, or nil if none was given. Settings go into
+-- options.settings. Those that are set to "default" go into the set options.defaults, because a
+-- default may depend on the node's memory.
 function M.set(name, command, options, flag, text)
   local row, setting = find(command, flag), nil
   if not row then setting = is_setting(command, flag) end
@@ -90,7 +102,8 @@ function M.set(name, command, options, flag, text)
     local value, problem = program.setting(flag, text)
     if not value then error(errors.new("usage", problem), 0) end
     local key = flag:gsub("-", "_")
-    options.settings[key], options.defaults[key] = text ~= "default" and value or nil, text == "default" or nil
+    options.settings[key], options.defaults[key] =
+      text ~= "default" and value or nil, text == "default" or nil
     return
   end
   local key, value = row[1]:gsub("-", "_"), value_of(row, text)
@@ -122,17 +135,21 @@ local function read_config(options)
   end
   local address = file.advertise or file.addr
   if options.http then -- `bench --http` needs the node's HTTP address
-    address = file.http or address and file["http-port"] and address:gsub("%d+$", "") .. file["http-port"]
+    address = file.http
+      or address and file["http-port"] and address:gsub("%d+$", "") .. file["http-port"]
   end
-  options.addr, options.secret_file = options.addr or address, options.secret_file or file["secret-file"]
+  options.addr, options.secret_file =
+    options.addr or address, options.secret_file or file["secret-file"]
 end
 
--- Parses `words`, which is everything after the command's name. Returns the options: flags by name, with `_` for `-`,
--- and arguments by number.
+-- Parses `words`, which is everything after the command's name. Returns the options: flags by name,
+-- with `_` for `-`, and arguments by number.
 function M.parse(name, command, words)
-  local options, flags_ended = command.settings and { settings = {}, defaults = {} } or {}, false
+  local options, flags_ended =
+    command.settings and { settings = {}, defaults = {} } or {}, false
   local at, count, arguments = 1, 0, command.arguments or {}
-  local count_max = arguments[#arguments] and arguments[#arguments]:find "%.%.%.$" and math.huge or #arguments
+  local count_max = arguments[#arguments] and arguments[#arguments]:find "%.%.%.$" and math.huge
+    or #arguments
   while at <= #words do
     local word = words[at]
     if not flags_ended and word == "--" then
@@ -140,7 +157,11 @@ function M.parse(name, command, words)
     elseif not flags_ended and word:find "^%-." then
       local flag, value = word:match "^%-%-([^=]+)=?(.*)$"
       local row = word:find "^%-%a$" and short(command, word:sub(2)) or nil
-      if row then flag = row[1] elseif not flag or #flag > NAME_MAX then unknown(name, command, word) end
+      if row then
+        flag = row[1]
+      elseif not flag or #flag > NAME_MAX then
+        unknown(name, command, word)
+      end
       if row or not word:find("=", 1, true) then value = nil end
       row = find(command, flag)
       local takes = row and row.value
@@ -164,7 +185,13 @@ function M.parse(name, command, words)
     if options[key] == nil then options[key] = row.default end
   end
   for i = count + 1, command.needs or 0 do
-    usage("%s is missing: %s %s %s", arguments[i]:gsub("%.%.%.$", ""), arg[0], name, command.usage)
+    usage(
+      "%s is missing: %s %s %s",
+      arguments[i]:gsub("%.%.%.$", ""),
+      arg[0],
+      name,
+      command.usage
+    )
   end
   return options
 end

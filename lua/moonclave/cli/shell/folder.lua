@@ -1,11 +1,13 @@
--- Describes the data folder of a stopped node, for `repair doctor` and `repair recover`. `about` is the folder's
--- description from moonclave.folders.
+-- Describes the data folder of a stopped node, for `repair doctor` and `repair recover`. `about` is
+-- the folder's description from moonclave.folders.
 local M = {}
 
 M.NO_CLUSTER = ("0"):rep(16) -- the cluster id of a node that was never a member
-M.TOLERATED = { watermark = true, dropped = true } -- a node still starts with findings in these parts
+-- a node still starts with findings in these parts
+M.TOLERATED = { watermark = true, dropped = true }
 
--- Returns the folder's node among the members, or nil if it is not a member or its identity cannot be read.
+-- Returns the folder's node among the members, or nil if it is not a member or its identity cannot
+-- be read.
 function M.own(about)
   for _, server in ipairs(about.servers) do
     if server.id == about.id and server.incarnation == about.incarnation then return server end
@@ -14,13 +16,17 @@ end
 
 function M.voters(about)
   local voters = 0
-  for _, server in ipairs(about.servers) do voters = voters + (server.role == "voter" and 1 or 0) end
+  for _, server in ipairs(about.servers) do
+    voters = voters + (server.role == "voter" and 1 or 0)
+  end
   return voters
 end
 
 local function owner(about)
   if not about.id then return "a node whose identity cannot be read" end
-  if about.cluster == M.NO_CLUSTER then return ("node %s, which was never a member"):format(about.id) end
+  if about.cluster == M.NO_CLUSTER then
+    return ("node %s, which was never a member"):format(about.id)
+  end
   return ("node %s, cluster %s"):format(about.id, about.cluster)
 end
 
@@ -29,27 +35,48 @@ function M.describe(about)
   local lines = { ("%s: %s"):format(about.folder, owner(about)) }
   local function add(text, ...) lines[#lines + 1] = "  " .. text:format(...) end
   if about.term then
-    add("term %d, %s", about.term, about.voted_for ~= "" and "voted for " .. about.voted_for or "no vote")
+    add(
+      "term %d, %s",
+      about.term,
+      about.voted_for ~= "" and "voted for " .. about.voted_for or "no vote"
+    )
   end
   if about.last_entry then
-    add("log: entries %d to %d, the last of term %d", about.first_entry, about.last_entry, about.last_term)
+    add(
+      "log: entries %d to %d, the last of term %d",
+      about.first_entry,
+      about.last_entry,
+      about.last_term
+    )
   end
   local snapshot = about.snapshot
-  if snapshot then add("snapshot: at %d of term %d, %d bytes", snapshot.index, snapshot.term, snapshot.size) end
+  if snapshot then
+    add("snapshot: at %d of term %d, %d bytes", snapshot.index, snapshot.term, snapshot.size)
+  end
   local members = {}
   for i, server in ipairs(about.servers) do
-    members[i] = ("%s %s%s"):format(server.id, server.address or "-", server.role == "voter" and "" or " (learner)")
+    members[i] = ("%s %s%s"):format(
+      server.id,
+      server.address or "-",
+      server.role == "voter" and "" or " (learner)"
+    )
   end
-  if members[1] then add("members, as of entry %d: %s", about.servers_index, table.concat(members, ", ")) end
+  if members[1] then
+    add("members, as of entry %d: %s", about.servers_index, table.concat(members, ", "))
+  end
   return table.concat(lines, "\n")
 end
 
--- Checks the SQL tables as folder:tables() does. A file that is older than the snapshot counts as damaged too.
+-- Checks the SQL tables as folder:tables() does. A file that is older than the snapshot counts as
+-- damaged too.
 function M.tables(folder)
   local tables = folder:tables()
   if tables and not tables.damage and tables.index < tables.needed then
-    tables.damage = ("tables.db: it has the rows up to index %d, and the snapshot needs them up to %d"):format(
-      tables.index, tables.needed)
+    tables.damage = string.format(
+      "tables.db: it has the rows up to index %d, and the snapshot needs them up to %d",
+      tables.index,
+      tables.needed
+    )
   end
   return tables
 end

@@ -1,4 +1,5 @@
--- Makes the help texts from the commands' tables: the overview, the help of a command or group, and the settings.
+-- Makes the help texts from the commands' tables: the overview, the help of a command or group, and
+-- the settings.
 local commands = require "moonclave.cli.shell.commands"
 local guide = require "moonclave.cli.docs.guide"
 local settings = require "moonclave.cli.shell.settings"
@@ -14,20 +15,27 @@ M.EXIT_CODES = {
   { 0, "done" },
   { 1, "failed; the last line says why" },
   { 2, "wrong usage" },
-  { 70, "damaged data or an internal error; the node stopped so that it gives no wrong answers" },
+  {
+    70,
+    "damaged data or an internal error; the node stopped so that it gives no wrong answers",
+  },
   { 74, "the disk failed" },
 }
 
--- Returns the topics of the guide as `help` takes them. A topic that is named like a command has the prefix "guide/".
+-- Returns the topics of the guide as `help` takes them. A topic that is named like a command has
+-- the prefix "guide/".
 function M.topic_names()
   local names = {}
-  for i, topic in ipairs(guide.topics()) do names[i] = (commands.load(topic.name) and "guide/" or "") .. topic.name end
+  for i, topic in ipairs(guide.topics()) do
+    names[i] = (commands.load(topic.name) and "guide/" or "") .. topic.name
+  end
   return names
 end
 
 -- Returns the list of the guide's topics with their summaries, at most `width` columns wide.
 function M.topics(width)
-  local lines = { ("The guide: `%s help TOPIC` shows a topic, and other words search it."):format(arg[0]) }
+  local lines =
+    { ("The guide: `%s help TOPIC` shows a topic, and other words search it."):format(arg[0]) }
   local names = M.topic_names()
   for i, topic in ipairs(guide.topics()) do
     lines[i + 1] = text.entry(("  %-14s"):format(names[i]), topic.summary, width)
@@ -35,18 +43,27 @@ function M.topics(width)
   return table.concat(lines, "\n")
 end
 
--- Searches the guide and the help of the commands. Returns the best section and a list of all that was found, or nil.
--- how(name) returns what a user types to see a section or a command.
+-- Searches the guide and the help of the commands. Returns the best section and a list of all that
+-- was found, or nil. how(name) returns what a user types to see a section or a command.
 function M.search(words, width, colours, how)
   local found, lines, names = guide.search(words), {}, {}
   if found[1] then
-    lines = { text.render(found[1].blocks, width, colours), "\nThis section, and others with the same words:" }
+    lines = {
+      text.render(found[1].blocks, width, colours),
+      "\nThis section, and others with the same words:",
+    }
   end
-  for i = 1, math.min(#found, FOUND_MAX) do lines[#lines + 1] = "  " .. how(found[i].section) end
+  for i = 1, math.min(#found, FOUND_MAX) do
+    lines[#lines + 1] = "  " .. how(found[i].section)
+  end
   for _, name in ipairs(commands.names()) do
-    if #names < FOUND_MAX and guide.has_words(M.command(name), words) then names[#names + 1] = "  " .. how(name) end
+    if #names < FOUND_MAX and guide.has_words(M.command(name), words) then
+      names[#names + 1] = "  " .. how(name)
+    end
   end
-  if names[1] then lines[#lines + 1] = (lines[1] and "\n" or "") .. "Commands whose help has these words:" end
+  if names[1] then
+    lines[#lines + 1] = (lines[1] and "\n" or "") .. "Commands whose help has these words:"
+  end
   return lines[1] and table.concat(table.move(names, 1, #names, #lines + 1, lines), "\n")
 end
 
@@ -62,7 +79,9 @@ local function add_flags(lines, heading, rows)
   for _, row in ipairs(rows) do
     if not row.hidden then
       local head = "  --" .. row[1]:gsub("_", "-") .. (row.value and " " .. row.value or "")
-      if #head > FLAG_COLUMN - 2 then lines[#lines + 1], head = head, "" end
+      if #head > FLAG_COLUMN - 2 then
+        lines[#lines + 1], head = head, ""
+      end
       lines[#lines + 1] = text.entry(head .. (" "):rep(FLAG_COLUMN - #head), row[2], WIDTH)
     end
   end
@@ -70,8 +89,11 @@ end
 
 -- Returns the text of `moonclave help`.
 function M.overview()
-  local lines = { "moonclave: a replicated state machine in Lua\n\nusage: moonclave COMMAND [flags]" }
-  for _, section in ipairs(commands.sections()) do add_commands(lines, section.heading, section, "") end
+  local lines =
+    { "moonclave: a replicated state machine in Lua\n\nusage: moonclave COMMAND [flags]" }
+  for _, section in ipairs(commands.sections()) do
+    add_commands(lines, section.heading, section, "")
+  end
   lines[#lines + 1] = ([[
 
 `%s help COMMAND` explains a command, `help settings` lists the settings of a node, and
@@ -81,15 +103,22 @@ function M.overview()
 Topics of the guide, for `help TOPIC`:]]):format(arg[0])
   lines[#lines + 1] = text.entry("  ", table.concat(M.topic_names(), " "), 100)
   lines[#lines + 1] = "\nExit codes:"
-  for _, exit in ipairs(M.EXIT_CODES) do lines[#lines + 1] = ("  %-2d  %s"):format(exit[1], exit[2]) end
+  for _, exit in ipairs(M.EXIT_CODES) do
+    lines[#lines + 1] = ("  %-2d  %s"):format(exit[1], exit[2])
+  end
   return table.concat(lines, "\n")
 end
 
 -- Returns the help of the command or group with that full name.
 function M.command(name)
   local command = commands.load(name)
-  local lines = { ("usage: moonclave %s%s\n"):format(name, command.usage ~= "" and " " .. command.usage or ""),
-    (command.help:gsub("\n$", "")) }
+  local lines = {
+    ("usage: moonclave %s%s\n"):format(
+      name,
+      command.usage ~= "" and " " .. command.usage or ""
+    ),
+    (command.help:gsub("\n$", "")),
+  }
   if guide.has_topic(name) then
     lines[#lines + 1] = ("\nThe guide has more: `moonclave help guide/%s`."):format(name)
   end
@@ -99,7 +128,10 @@ function M.command(name)
   end
   if command.flags and command.flags[1] then add_flags(lines, "Flags", command.flags) end
   if command.settings then
-    lines[#lines + 1] = ("\nEach setting of a node is a flag, too: `%s help settings` lists them."):format(arg[0])
+    lines[#lines + 1] = string.format(
+      "\nEach setting of a node is a flag, too: `%s help settings` lists them.",
+      arg[0]
+    )
   end
   return table.concat(lines, "\n")
 end
@@ -107,7 +139,9 @@ end
 -- Returns the text of `moonclave help settings`.
 function M.settings()
   local lines = { (settings.INTRODUCTION:gsub("\n$", "")) }
-  for _, section in ipairs(settings.sections()) do add_flags(lines, section.heading, section) end
+  for _, section in ipairs(settings.sections()) do
+    add_flags(lines, section.heading, section)
+  end
   return table.concat(lines, "\n")
 end
 

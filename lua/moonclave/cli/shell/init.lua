@@ -1,5 +1,5 @@
--- The program's entry point in Lua: finds the command, parses its flags and runs it. An error is printed as one line:
--- `moonclave: COMMAND: what happened: what to do`.
+-- The program's entry point in Lua: finds the command, parses its flags and runs it. An error is
+-- printed as one line: `moonclave: COMMAND: what happened: what to do`.
 local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.shell.commands"
 local flags = require "moonclave.cli.shell.flags"
@@ -8,18 +8,25 @@ local credentials = require "moonclave.client.credentials"
 
 local M = {}
 
-local EXIT_CODES = { usage = 2, corrupt = 70, internal = 70, io_error = 74 } -- every other error exits with 1
+-- every other error exits with 1
+local EXIT_CODES = { usage = 2, corrupt = 70, internal = 70, io_error = 74 }
 
 local function write(text) io.stdout:write(text, "\n") end
 
 local function refuse_unknown(word, group)
-  local typed, meant = (group and group .. " " or "") .. word:sub(1, 64), commands.suggest(word, group)
+  local typed, meant =
+    (group and group .. " " or "") .. word:sub(1, 64), commands.suggest(word, group)
   if meant then flags.usage('there is no command "%s": did you mean %s?', typed, meant) end
-  flags.usage('there is no command "%s": `%s help%s` lists them', typed, arg[0], group and " " .. group or "")
+  flags.usage(
+    'there is no command "%s": `%s help%s` lists them',
+    typed,
+    arg[0],
+    group and " " .. group or ""
+  )
 end
 
--- Removes the command's name from the front of `words`, and returns the full name. That is the name of a group if no
--- subcommand follows it. Raises a usage error for an unknown name.
+-- Removes the command's name from the front of `words`, and returns the full name. That is the name
+-- of a group if no subcommand follows it. Raises a usage error for an unknown name.
 local function take_name(words)
   local first = table.remove(words, 1)
   first = ({ ["--help"] = "help", ["-h"] = "help", ["--version"] = "version" })[first] or first
@@ -42,7 +49,8 @@ local function take_name(words)
   return first .. " " .. second
 end
 
--- Prints an error in one line, and returns the exit code. Unexpected errors are raised again, with their traceback.
+-- Prints an error in one line, and returns the exit code. Unexpected errors are raised again, with
+-- their traceback.
 local function report(err, name)
   if type(err) ~= "table" or not err.code then error(err, 0) end
   io.stdout:flush()
@@ -65,7 +73,9 @@ end
 
 local function answer_of(command, options)
   local answer, text
-  if command.check then answer, text = command.check(options) end
+  if command.check then
+    answer, text = command.check(options)
+  end
   if answer ~= nil then return answer, text end
   local connected, cluster = pcall(connect, command, options)
   if connected then
@@ -80,8 +90,11 @@ end
 local function run(name, command, words)
   for _, word in ipairs(words) do
     if credentials.holds_secret(word) then
-      flags.usage("the command line holds a secret or a private key, where other users of this machine can see it: "
-        .. "give the name of its file instead")
+      flags.usage(
+        "the command line holds a secret or a private key, where other users of this "
+          .. "machine can see it: "
+          .. "give the name of its file instead"
+      )
     end
   end
   local options = flags.parse(name, command, words)
@@ -95,7 +108,8 @@ local function run(name, command, words)
   return status or 0, next
 end
 
--- Runs the command line in `options.words`. Returns the exit code, and what C does next as msgpack: { start = ... }.
+-- Runs the command line in `options.words`. Returns the exit code, and what C does next as msgpack:
+-- { start = ... }.
 function M.main(options)
   local words = options.words
   if not words[1] then

@@ -13,7 +13,13 @@ function M.read(flag, text)
     local name, value = pair:match "^([^=]+)=(.*)$"
     count = count + 1
     if not name or count > LABELS_MAX then
-      cluster.fail("usage", "%s %s: labels are NAME=TEXT, separated by commas, at most %d", flag, text, LABELS_MAX)
+      cluster.fail(
+        "usage",
+        "%s %s: labels are NAME=TEXT, separated by commas, at most %d",
+        flag,
+        text,
+        LABELS_MAX
+      )
     end
     labels[name] = value
   end

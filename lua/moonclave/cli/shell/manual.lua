@@ -1,5 +1,6 @@
--- Creates manual pages in man(7) from the commands' tables. Lines of the help that begin with two spaces are examples,
--- and are not filled. The pages have no date, so that the same version always gives the same bytes.
+-- Creates manual pages in man(7) from the commands' tables. Lines of the help that begin with two
+-- spaces are examples, and are not filled. The pages have no date, so that the same version always
+-- gives the same bytes.
 local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.shell.commands"
 local guide = require "moonclave.cli.docs.guide"
@@ -9,10 +10,19 @@ local settings = require "moonclave.cli.shell.settings"
 
 local M = {}
 
-local ESCAPES = { ["\\"] = "\\e", ["-"] = "\\-", ["`"] = "\\(ga", ["'"] = "\\(aq", ["^"] = "\\(ha", ["~"] = "\\(ti" }
+local ESCAPES = {
+  ["\\"] = "\\e",
+  ["-"] = "\\-",
+  ["`"] = "\\(ga",
+  ["'"] = "\\(aq",
+  ["^"] = "\\(ha",
+  ["~"] = "\\(ti",
+}
 
 -- Escapes a line, so that it is printed as it is, and dashes can be copied into a shell.
-local function text(line) return (line:find "^[.']" and "\\&" or "") .. line:gsub("[\\%-`'^~]", ESCAPES) end
+local function text(line)
+  return (line:find "^[.']" and "\\&" or "") .. line:gsub("[\\%-`'^~]", ESCAPES)
+end
 
 local function dashed(name) return (name:gsub("[-_]", "\\-")) end
 
@@ -25,13 +35,21 @@ local function head(name, summary, section)
 .TH %s %d "" "moonclave %s" "Moonclave"
 .SH NAME
 %s \- %s
-.SH %s]]):format(name:upper(), section or 1, channel.version, dashed(name), text(summary),
-    section and "DESCRIPTION" or "SYNOPSIS")
+.SH %s]]):format(
+    name:upper(),
+    section or 1,
+    channel.version,
+    dashed(name),
+    text(summary),
+    section and "DESCRIPTION" or "SYNOPSIS"
+  )
 end
 
 local function add_exits(lines)
   lines[#lines + 1] = '.SH "EXIT STATUS"'
-  for _, exit in ipairs(help.EXIT_CODES) do lines[#lines + 1] = (".TP\n.B %d\n%s"):format(exit[1], exit[2]) end
+  for _, exit in ipairs(help.EXIT_CODES) do
+    lines[#lines + 1] = (".TP\n.B %d\n%s"):format(exit[1], exit[2])
+  end
 end
 
 local function add_flags(lines, rows)
@@ -47,7 +65,10 @@ end
 local function add_commands(lines, names, prefix)
   for _, name in ipairs(names) do
     local summary = commands.load(prefix .. name).summary
-    lines[#lines + 1] = (".TP\n.BR %s (1)\n%s"):format(dashed(page_name(prefix .. name)), text(summary))
+    lines[#lines + 1] = (".TP\n.BR %s (1)\n%s"):format(
+      dashed(page_name(prefix .. name)),
+      text(summary)
+    )
   end
 end
 
@@ -69,7 +90,9 @@ local function add_help(lines, whole)
 end
 
 local function program_page()
-  local lines = { head("moonclave", "a replicated state machine in Lua"), [[
+  local lines = {
+    head("moonclave", "a replicated state machine in Lua"),
+    [[
 .B moonclave
 .I COMMAND
 .RI [ flags ]
@@ -77,7 +100,8 @@ local function program_page()
 Moonclave makes an ordinary Lua module a linearizable service that survives the loss of machines:
 it runs the Raft protocol, keeps its log in SQLite and a journal, and loads the replicated state machine and the
 API for clients from Lua scripts.
-.SH COMMANDS]] }
+.SH COMMANDS]],
+  }
   local sections = commands.sections()
   sections[#sections + 1] = commands.UNLISTED
   for _, section in ipairs(sections) do
@@ -86,7 +110,10 @@ API for clients from Lua scripts.
   end
   lines[#lines + 1] = ".SH GUIDE\n.TP\n.BR moonclave\\-settings (7)\nThe settings of a node."
   for _, topic in ipairs(guide.topics()) do
-    lines[#lines + 1] = (".TP\n.BR moonclave\\-%s (7)\n%s"):format(topic.name, text(topic.summary))
+    lines[#lines + 1] = (".TP\n.BR moonclave\\-%s (7)\n%s"):format(
+      topic.name,
+      text(topic.summary)
+    )
   end
   add_exits(lines)
   lines[#lines + 1] = [[
@@ -108,12 +135,17 @@ where Lua looks for modules after the program's own; see
   return table.concat(lines, "\n")
 end
 
--- Returns the page of the command or group with that full name. Without a name, returns the page of the program.
+-- Returns the page of the command or group with that full name. Without a name, returns the page of
+-- the program.
 function M.page(name)
   if not name then return program_page() end
   local command = commands.load(name)
-  local lines = { head(page_name(name), command.summary), ".B moonclave " .. dashed(name), text(command.usage),
-    ".SH DESCRIPTION" }
+  local lines = {
+    head(page_name(name), command.summary),
+    ".B moonclave " .. dashed(name),
+    text(command.usage),
+    ".SH DESCRIPTION",
+  }
   add_help(lines, command.help)
   if command.subcommands then
     lines[#lines + 1] = ".SH COMMANDS"
@@ -124,7 +156,8 @@ function M.page(name)
     add_flags(lines, command.flags)
   end
   if command.settings then
-    lines[#lines + 1] = ".SH SETTINGS\nEach setting is an option as well; see\n.BR moonclave\\-settings (7)."
+    lines[#lines + 1] =
+      ".SH SETTINGS\nEach setting is an option as well; see\n.BR moonclave\\-settings (7)."
   end
   add_exits(lines)
   lines[#lines + 1] = ".SH SEE ALSO\n.BR moonclave (1)"
@@ -146,8 +179,12 @@ end
 -- ---- the guide ----
 
 local function bold(inner) return "\\fB" .. inner .. "\\fR" end
-local STYLE = { text = text, strong = bold, code = function(code) return bold(text(code)) end,
-  link = require "moonclave.cli.docs.text".link }
+local STYLE = {
+  text = text,
+  strong = bold,
+  code = function(code) return bold(text(code)) end,
+  link = require "moonclave.cli.docs.text".link,
+}
 
 -- A row of a table becomes a tagged paragraph, which fits any width.
 local function add_row(lines, row, names)
@@ -166,11 +203,17 @@ local function add_blocks(lines, blocks)
     if follows and (block.kind == "paragraph" or block.lines) then lines[#lines + 1] = ".PP" end
     if block.level then lines[#lines + 1] = block.level == 2 and ".SH" or ".SS" end
     if block.text then lines[#lines + 1] = markdown.inline(block.text, STYLE) end
-    if block.lines then add_help(lines, (table.concat(block.lines, "\n"):gsub("[^\n]+", "  %0")) .. "\n") end
+    if block.lines then
+      add_help(lines, (table.concat(block.lines, "\n"):gsub("[^\n]+", "  %0")) .. "\n")
+    end
     if block.blocks then add_blocks(lines, block.blocks) end
-    for n = 2, #(block.rows or {}) do add_row(lines, block.rows[n], block.rows[1]) end
+    for n = 2, #(block.rows or {}) do
+      add_row(lines, block.rows[n], block.rows[1])
+    end
     for n, item in ipairs(block.items or {}) do
-      lines[#lines + 1] = (".IP %s 3"):format(block.start and block.start + n - 1 .. "." or "\\(bu")
+      lines[#lines + 1] = (".IP %s 3"):format(
+        block.start and block.start + n - 1 .. "." or "\\(bu"
+      )
       add_blocks(lines, item)
     end
   end
@@ -180,7 +223,13 @@ end
 function M.topic(name)
   local blocks = guide.blocks(name)
   if not blocks then return nil end
-  local lines = { head("moonclave-" .. name:gsub("^guide/", ""), markdown.plain(table.remove(blocks, 1).text), 7) }
+  local lines = {
+    head(
+      "moonclave-" .. name:gsub("^guide/", ""),
+      markdown.plain(table.remove(blocks, 1).text),
+      7
+    ),
+  }
   add_blocks(lines, blocks)
   lines[#lines + 1] = ".SH SEE ALSO\n.BR moonclave (1)"
   return table.concat(lines, "\n")

@@ -1,5 +1,5 @@
--- The cluster (../cluster.lua) of a command in a shell. It connects to one of the addresses in --addr, and asks the
--- user for confirmation if there is a terminal.
+-- The cluster (../cluster.lua) of a command in a shell. It connects to one of the addresses in
+-- --addr, and asks the user for confirmation if there is a terminal.
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local errors = require "moonclave.client.errors"
@@ -10,7 +10,8 @@ local tty = require "moonclave.tty"
 local terminal = setmetatable({}, { __index = cluster })
 terminal.__index = terminal
 
-local CONNECT_S, CONNECT_S_ALONE = 2.0, 5.0 -- how long to wait for a node; longer if it is the only one
+-- how long to wait for a node; longer if it is the only one
+local CONNECT_S, CONNECT_S_ALONE = 2.0, 5.0
 
 local fail = cluster.fail
 
@@ -26,7 +27,9 @@ end
 
 function terminal:confirm(what)
   local asks = not self.json and tty.isatty(0)
-  if not self.yes and not asks then fail("usage", "not done: %s; add --yes to confirm", what) end
+  if not self.yes and not asks then
+    fail("usage", "not done: %s; add --yes to confirm", what)
+  end
   self:print(what)
   if self.yes then return end
   io.stdout:flush()
@@ -36,18 +39,22 @@ end
 
 terminal.__close = function(self) self.client:close() end
 
--- Connects to one node. Returns nil and the reason if the node does not answer. If the node refuses the credentials,
--- the third result is an error that says so.
+-- Connects to one node. Returns nil and the reason if the node does not answer. If the node refuses
+-- the credentials, the third result is an error that says so.
 local function open(address, seconds)
   flags.check_address(address)
-  local client, err = moonclave.connect { addresses = { address }, timeout = seconds, session = false }
+  local client, err =
+    moonclave.connect { addresses = { address }, timeout = seconds, session = false }
   if client then return client end
-  if err.code == "unauthorized" then return nil, err.message, cluster.explain_refusal(err, address) end
+  if err.code == "unauthorized" then
+    return nil, err.message, cluster.explain_refusal(err, address)
+  end
   local why = err.message:match "^no node answers %((.*)%)$" or err.message
   return nil, why:sub(1, #address + 2) == address .. ": " and why:sub(#address + 3) or why
 end
 
--- Connects to the first node that answers. A node that has not joined a cluster is used only if no other answers.
+-- Connects to the first node that answers. A node that has not joined a cluster is used only if no
+-- other answers.
 local function open_any(addresses)
   local fallback, fallback_address
   local failures, refusal = {}, nil
@@ -56,16 +63,21 @@ local function open_any(addresses)
     refusal = refusal or refused
     if client and (#addresses == 1 or client:leader()) then return client, address end
     if client and fallback then client:close() end
-    if client and not fallback then fallback, fallback_address = client, address end
+    if client and not fallback then
+      fallback, fallback_address = client, address
+    end
     failures[i] = ("%s (%s)"):format(address, why)
   end
   if refusal and fallback then fallback:close() end
   if refusal then error(refusal, 0) end
   if fallback then return fallback, fallback_address end
   local all = table.concat(failures, ", ")
-  local nobody = failures[2] and ("none of %d addresses answers: %s"):format(#failures, all) or
-    all:gsub(" %(", ": no node answers (", 1)
-  local err = errors.new("unavailable", nobody .. ": is a node running there? --addr HOST:PORT names another")
+  local nobody = failures[2] and ("none of %d addresses answers: %s"):format(#failures, all)
+    or all:gsub(" %(", ": no node answers (", 1)
+  local err = errors.new(
+    "unavailable",
+    nobody .. ": is a node running there? --addr HOST:PORT names another"
+  )
   err.failures = all
   error(err, 0)
 end
@@ -73,14 +85,27 @@ end
 -- Returns a terminal without a connection, for the parts of a command that need no cluster.
 function terminal.alone(options) return setmetatable({ json = options.json }, terminal) end
 
--- Connects to the cluster. `options` are the command's: addr, json, timeout and, if it has that flag, yes.
+-- Connects to the cluster. `options` are the command's: addr, json, timeout and, if it has that
+-- flag, yes.
 function terminal.connect(options)
   local addresses = {}
-  for address in options.addr:gmatch "[^,%s]+" do addresses[#addresses + 1] = address end
+  for address in options.addr:gmatch "[^,%s]+" do
+    addresses[#addresses + 1] = address
+  end
   if not addresses[1] then fail("usage", "--addr: no address given") end
   local client, address = open_any(addresses)
-  return setmetatable({ client = client, address = address, addresses = addresses, json = options.json,
-    yes = options.yes, program_name = arg[0], deadline = channel.clock() + options.timeout }, terminal)
+  return setmetatable(
+    {
+      client = client,
+      address = address,
+      addresses = addresses,
+      json = options.json,
+      yes = options.yes,
+      program_name = arg[0],
+      deadline = channel.clock() + options.timeout,
+    },
+    terminal
+  )
 end
 
 return terminal

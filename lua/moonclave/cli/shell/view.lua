@@ -1,4 +1,5 @@
--- Texts that several commands show: the table of members, how long commits take, and the idempotency keys.
+-- Texts that several commands show: the table of members, how long commits take, and the
+-- idempotency keys.
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -9,18 +10,28 @@ local SILENT_MS = 3000 -- a busy member may pause for less
 
 local function labels_of(member)
   local labels = {}
-  for name, text in pairs(member.labels or {}) do labels[#labels + 1] = name .. "=" .. text end
+  for name, text in pairs(member.labels or {}) do
+    labels[#labels + 1] = name .. "=" .. text
+  end
   table.sort(labels)
   return labels[1] and table.concat(labels, ",")
 end
 
--- Returns the rows and columns of the table of members. There is a column for labels only if a member has labels.
+-- Returns the rows and columns of the table of members. There is a column for labels only if a
+-- member has labels.
 function M.member_rows(members)
   local rows, columns = {}, { table.unpack(M.MEMBER_COLUMNS) }
   for i, member in ipairs(members) do
-    local row = setmetatable({ labels = labels_of(member),
-      contact = member.contact_ms and ("%d ms"):format(member.contact_ms) }, { __index = member })
-    if member.heard == false and (member.contact_ms or math.huge) >= SILENT_MS then row.state = "silent" end
+    local row = setmetatable(
+      {
+        labels = labels_of(member),
+        contact = member.contact_ms and ("%d ms"):format(member.contact_ms),
+      },
+      { __index = member }
+    )
+    if member.heard == false and (member.contact_ms or math.huge) >= SILENT_MS then
+      row.state = "silent"
+    end
     if row.labels then columns[#M.MEMBER_COLUMNS + 1] = "labels" end
     rows[i] = row
   end
@@ -38,11 +49,12 @@ local function milliseconds(us)
   return ("%.1f s"):format(us / 1e6)
 end
 
--- Says how long commits took in the last seconds, as in "p50 1.2 ms, p99 4.1 ms". `status` is the leader's. Returns nil
--- if there were no commits.
+-- Says how long commits took in the last seconds, as in "p50 1.2 ms, p99 4.1 ms". `status` is the
+-- leader's. Returns nil if there were no commits.
 function M.latency(status)
   local latency = status.commit_latency
-  return latency and ("p50 %s, p99 %s"):format(milliseconds(latency.p50_us), milliseconds(latency.p99_us))
+  return latency
+    and ("p50 %s, p99 %s"):format(milliseconds(latency.p50_us), milliseconds(latency.p99_us))
 end
 
 function M.duration(ms)
@@ -55,7 +67,10 @@ end
 -- Says how far back a retry finds its idempotency key. Returns nil if no key is kept.
 function M.keys(figures)
   if (figures.keys or 0) == 0 then return nil end
-  return ("idempotency keys: %d, reaching back %s"):format(figures.keys, M.duration(figures.key_reach_ms))
+  return ("idempotency keys: %d, reaching back %s"):format(
+    figures.keys,
+    M.duration(figures.key_reach_ms)
+  )
 end
 
 return M

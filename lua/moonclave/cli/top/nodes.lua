@@ -5,15 +5,27 @@ local M = {}
 M.__index = M
 
 local ANSWER_S = 0.7
-local TIMEOUTS_MAX, RETRY_EVERY = 3, 5 -- after 3 timeouts a node is asked only every 5th time: each costs ANSWER_S
+-- after 3 timeouts a node is asked only every 5th time: each costs ANSWER_S
+local TIMEOUTS_MAX, RETRY_EVERY = 3, 5
 local EVENTS = 16
 
--- Returns { nodes, selected, leader, term, elections, events, message, calls, tables }. A node has `id`, `member` (its
--- row in the leader's list) and, if it answers, `status` and `seconds` (its response time). `calls` and `tables` are as
--- in app/stats, for the whole cluster and the largest first. A call also has its `rate` and the share of time `busy`.
+-- Returns { nodes, selected, leader, term, elections, events, message, calls, tables }. A node has
+-- `id`, `member` (its row in the leader's list) and, if it answers, `status` and `seconds` (its
+-- response time). `calls` and `tables` are as in app/stats, for the whole cluster and the largest
+-- first. A call also has its `rate` and the share of time `busy`.
 function M.new(cluster)
-  return setmetatable({ cluster = cluster, nodes = {}, selected = 1, elections = 0, events = {}, calls = {},
-    tables = {} }, M)
+  return setmetatable(
+    {
+      cluster = cluster,
+      nodes = {},
+      selected = 1,
+      elections = 0,
+      events = {},
+      calls = {},
+      tables = {},
+    },
+    M
+  )
 end
 
 local function event(self, text, ...)
@@ -23,19 +35,26 @@ end
 
 local function take_members(self, members)
   local known, chosen = {}, self.nodes[self.selected]
-  for _, node in ipairs(self.nodes) do known[node.id] = node end
+  for _, node in ipairs(self.nodes) do
+    known[node.id] = node
+  end
   self.nodes = {}
   for i, member in ipairs(members) do
-    if not known[member.id] and self.leader ~= nil then event(self, "%s is a member", member.id) end
+    if not known[member.id] and self.leader ~= nil then
+      event(self, "%s is a member", member.id)
+    end
     local node = known[member.id] or { id = member.id, silent = 0, counters = {} }
     self.nodes[i], node.member, known[member.id] = node, member, nil
     if node == chosen then self.selected = i end
   end
-  for id in pairs(known) do event(self, "%s is no longer a member", id) end
+  for id in pairs(known) do
+    event(self, "%s is no longer a member", id)
+  end
   self.selected = math.min(self.selected, #members)
 end
 
--- Sets how much a counter grows per second. If the counter is smaller than before, the node has restarted.
+-- Sets how much a counter grows per second. If the counter is smaller than before, the node has
+-- restarted.
 local function take_rate(node, name, value, now)
   local last = node.counters[name]
   node.counters[name] = { value = value, at = now }
@@ -46,7 +65,8 @@ local function take_answer(self, node, answer)
   local status, now = answer.result, channel.clock()
   if status and node.silent > 0 then event(self, "%s answers again", node.id) end
   if not status and node.silent == 0 then event(self, "%s does not answer", node.id) end
-  node.status, node.seconds, node.silent = status, answer.seconds, status and 0 or node.silent + 1
+  node.status, node.seconds, node.silent =
+    status, answer.seconds, status and 0 or node.silent + 1
   if not status then
     node.counters = {}
     return
@@ -71,11 +91,21 @@ local function ask_nodes(self)
   end
 end
 
--- Adds one node's row to the cluster's. Every node runs every command, but only one serves a query or a route.
+-- Adds one node's row to the cluster's. Every node runs every command, but only one serves a query
+-- or a route.
 local function merge_call(all, row)
-  for _, field in ipairs { "calls", "errors", "refusals", "time_us", "longest_us", "rate", "busy" } do
+  for _, field in ipairs {
+    "calls",
+    "errors",
+    "refusals",
+    "time_us",
+    "longest_us",
+    "rate",
+    "busy",
+  } do
     local overlaps = row.kind == "command" or field == "longest_us"
-    all[field] = overlaps and math.max(all[field] or 0, row[field]) or (all[field] or 0) + row[field]
+    all[field] = overlaps and math.max(all[field] or 0, row[field])
+      or (all[field] or 0) + row[field]
   end
 end
 
@@ -102,7 +132,9 @@ end
 local function ask_app(self)
   local nodes, addresses, by_name = {}, {}, {}
   for _, node in ipairs(self.nodes) do
-    if node.status then nodes[#nodes + 1], addresses[#addresses + 1] = node, node.member.address end
+    if node.status then
+      nodes[#nodes + 1], addresses[#addresses + 1] = node, node.member.address
+    end
   end
   self.calls, self.tables = {}, {}
   for i, answer in ipairs(self.cluster.client:ask_each(addresses, "app/stats", ANSWER_S)) do
@@ -129,7 +161,9 @@ local function notice_leader(self)
     self.elections, self.term = self.elections + (self.term and term - self.term or 0), term
   end
   if leader and leader ~= self.leader then event(self, "%s leads in term %d", leader, term) end
-  if self.leader and not leader then event(self, "no leader: %s does not lead any more", self.leader) end
+  if self.leader and not leader then
+    event(self, "no leader: %s does not lead any more", self.leader)
+  end
   self.leader = leader or false
   return term
 end

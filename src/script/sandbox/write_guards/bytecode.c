@@ -1,33 +1,41 @@
 /*
- * Compiles scripts. A chunk is dumped, rewritten, and loaded again. The format of a dump and the instructions are the
- * same in all releases of Lua 5.4. Only dumps that Lua has just written are read here.
+ * Compiles scripts. A chunk is dumped, rewritten, and loaded again. The format of a dump and the
+ * instructions are the same in all releases of Lua 5.4. Only dumps that Lua has just written are
+ * read here.
  *
- * Repairs: where older releases generate wrong code, it is put in the order that newer ones generate.
+ * Repairs: where older releases generate wrong code, it is put in the order that newer ones
+ * generate.
  *
- * Guards: two instructions go before every assignment to an upvalue or into a table. The first loads the table, or the
- * numbers of the upvalue and of the value's register, into an extra register. The second, MMBINI, calls the metamethod
- * __mode of numbers with it (events.c). No source text can cause that call, and it needs no constant or upvalue, of
- * which a function has few. An assignment into a table then goes to the call's result (metatables.c).
+ * Guards: two instructions go before every assignment to an upvalue or into a table. The first
+ * loads the table, or the numbers of the upvalue and of the value's register, into an extra
+ * register. The second, MMBINI, calls the metamethod __mode of numbers with it (events.c). No
+ * source text can cause that call, and it needs no constant or upvalue, of which a function has
+ * few. An assignment into a table then goes to the call's result (metatables.c).
  *
- * Length: a call of the same kind goes before every `#`, because Lua's length of a table with holes differs between
- * nodes. If the call returns a length, the instruction is skipped.
+ * Length: a call of the same kind goes before every `#`, because Lua's length of a table with holes
+ * differs between nodes. If the call returns a length, the instruction is skipped.
  *
- * Concatenation: before `..`, a call of the same kind replaces each operand that is a NaN, because Lua would print its
- * sign. In Lua 5.1 every operand is passed to the call, because whole numbers are printed without ".0" there.
+ * Concatenation: before `..`, a call of the same kind replaces each operand that is a NaN, because
+ * Lua would print its sign. In Lua 5.1 every operand is passed to the call, because whole numbers
+ * are printed without ".0" there.
  *
- * Code in Lua 5.1 gets no guards, but calls of the same kind (enum bytecode_event). Its `%` is always a metamethod.
+ * Code in Lua 5.1 gets no guards, but calls of the same kind (enum bytecode_event). Its `%` is
+ * always a metamethod.
  *
- * Charges: Lua's hook counts every instruction as one step. Three instructions can take any amount of memory: `...`,
- * a large constructor, and a closure with many upvalues. A call of the same kind charges for them first (budget.h).
+ * Charges: Lua's hook counts every instruction as one step. Three instructions can take any amount
+ * of memory: `...`, a large constructor, and a closure with many upvalues. A call of the same kind
+ * charges for them first (budget.h).
  *
- * Empty slots: the census cannot see the slots of a table that hold nil. So the slots of a large constructor count
- * while it runs, and then its table is replaced by a compact copy. Each assignment of nil is reported in advance.
+ * Empty slots: the census cannot see the slots of a table that hold nil. So the slots of a large
+ * constructor count while it runs, and then its table is replaced by a compact copy. Each
+ * assignment of nil is reported in advance.
  *
- * Operands: at a tick, the census cannot tell a function's temporary registers from stale ones. So an expression with
- * many calls or concatenations reports how many registers it uses.
+ * Operands: at a tick, the census cannot tell a function's temporary registers from stale ones. So
+ * an expression with many calls or concatenations reports how many registers it uses.
  *
- * Scopes: the census (census.h) reads the variables that the debug information calls active. Lua's compiler leaves some
- * active where their registers hold stale values. Here their scopes are made exact.
+ * Scopes: the census (census.h) reads the variables that the debug information calls active. Lua's
+ * compiler leaves some active where their registers hold stale values. Here their scopes are made
+ * exact.
  */
 #include "script/sandbox/write_guards/bytecode.h"
 
@@ -90,23 +98,25 @@ enum {
 #define LOADI_ZERO     0xffff
 #define SMALL_ZERO     0x7f
 #define FREE_SLOTS     8 /* A constructor or closure with so few slots is not charged. */
-#define FREE_OPERANDS  8 /* An expression reports its operands after so many calls or concatenations. */
-#define FREE_HASH      4 /* This operand of NEWTABLE reserves FREE_SLOTS fields. */
-#define FLAG_K         (1u << 15)
-#define LOOP_MAX       0x1ffff
-#define METHOD_GC      2u
-#define METHOD_MODE    3u
-#define METHOD_EQ      5u
-#define LINE_ABSOLUTE  0x80
-#define LINES_BETWEEN  100 /* Lua expects an absolute line at least every 120 instructions */
+/* An expression reports its operands after so many calls or concatenations. */
+#define FREE_OPERANDS 8
+#define FREE_HASH     4 /* This operand of NEWTABLE reserves FREE_SLOTS fields. */
+#define FLAG_K        (1u << 15)
+#define LOOP_MAX      0x1ffff
+#define METHOD_GC     2u
+#define METHOD_MODE   3u
+#define METHOD_EQ     5u
+#define LINE_ABSOLUTE 0x80
+#define LINES_BETWEEN 100 /* Lua expects an absolute line at least every 120 instructions */
 
 struct instruction {
     uint32_t word;
     int line;
-    int locals;   /* The registers from this one on are temporary. */
-    int reached;  /* 1 + the first instruction that jumps here, or 0 if none does. */
-    int new_pc;   /* Where the instruction begins in the new code, with all that is put before it. */
-    int reserved; /* The value of CHARGE_RESERVE for a constructor's NEWTABLE and for its last SETLIST. */
+    int locals;  /* The registers from this one on are temporary. */
+    int reached; /* 1 + the first instruction that jumps here, or 0 if none does. */
+    int new_pc;  /* Where the instruction begins in the new code, with all that is put before it. */
+    /* The value of CHARGE_RESERVE for a constructor's NEWTABLE and for its last SETLIST. */
+    int reserved;
     bool guarded;
     bool reports;   /* CHARGE_OPERANDS goes before the instruction */
     bool may_clear; /* the instruction may assign nil into a table */
@@ -114,9 +124,11 @@ struct instruction {
 };
 
 struct function {
-    struct slice head, constants, upvalues; /* These are copied unchanged. An upvalue has three bytes. */
-    struct buffer inner;                    /* The number of nested functions, and their rewritten dumps. */
-    struct buffer texts;         /* A slice for each constant, which is empty unless the constant is a string. */
+    /* These are copied unchanged. An upvalue has three bytes. */
+    struct slice head, constants, upvalues;
+    struct buffer inner; /* The number of nested functions, and their rewritten dumps. */
+    /* A slice for each constant, which is empty unless the constant is a string. */
+    struct buffer texts;
     struct buffer captures;      /* A byte for each nested function: the number of its upvalues. */
     const uint8_t *locals, *end; /* The debug information about its variables. */
     struct instruction *code;    /* count + 1 elements */
@@ -133,7 +145,7 @@ struct pass {
     struct buffer *required; /* may be null */
     bool lua51;
     struct buffer *lines; /* If not null, this gets the rows of bytecode_lines. */
-    int too_long;         /* The line of a loop that is too long for its jump after rewriting, or 0. */
+    int too_long; /* The line of a loop that is too long for its jump after rewriting, or 0. */
 };
 
 static int op_of(struct instruction i)
@@ -167,7 +179,8 @@ static int target_of(const struct instruction *code, int pc)
 static int read_number(const uint8_t **at)
 {
     int number = 0;
-    do number = number << 7 | (**at & 0x7f);
+    do
+        number = number << 7 | (**at & 0x7f);
     while (*(*at)++ < 0x80);
     return number;
 }
@@ -197,7 +210,8 @@ static void read_constants(const uint8_t **at, struct function *f)
         size_t size = tag % 16 == LUA_TSTRING ? (size_t)read_number(at) - 1 : 0;
         buffer_append(&f->texts, &(struct slice){*at, size}, sizeof(struct slice));
         *at += size;
-        if (tag % 16 == LUA_TNUMBER) *at += tag == LUA_TNUMBER ? sizeof(lua_Integer) : sizeof(lua_Number);
+        if (tag % 16 == LUA_TNUMBER)
+            *at += tag == LUA_TNUMBER ? sizeof(lua_Integer) : sizeof(lua_Number);
     }
     f->constants = slice_between(start, *at);
 }
@@ -210,7 +224,8 @@ static void read_debug(const uint8_t **at, struct function *f)
     read_number(at);
     for (int pc = 0, line = f->line; pc < f->count; pc++) {
         if (steps[pc] == LINE_ABSOLUTE) read_number(at);
-        f->code[pc].line = line = steps[pc] == LINE_ABSOLUTE ? read_number(at) : line + (int8_t)steps[pc];
+        f->code[pc].line = line =
+            steps[pc] == LINE_ABSOLUTE ? read_number(at) : line + (int8_t)steps[pc];
     }
     f->locals = *at;
     for (int left = read_number(at); left > 0; left--) {
@@ -218,14 +233,17 @@ static void read_debug(const uint8_t **at, struct function *f)
         f->code[read_number(at)].locals++;
         f->code[read_number(at)].locals--;
     }
-    for (int pc = 1; pc < f->count; pc++) f->code[pc].locals += f->code[pc - 1].locals;
+    for (int pc = 1; pc < f->count; pc++)
+        f->code[pc].locals += f->code[pc - 1].locals;
     for (int i = 1, count = read_number(at); i <= count; i++) {
-        if (slice_equal(read_string(at), slice_text("\x88require"))) f->require = i; /* with its size in front */
+        /* with its size in front */
+        if (slice_equal(read_string(at), slice_text("\x88require"))) f->require = i;
     }
     f->end = *at;
 }
 
-/* Reads the head of a function, and its first line. Returns the number of its registers, which ends the head. */
+/* Reads the head of a function, and its first line. Returns the number of its registers, which ends
+ * the head. */
 static int read_head(const uint8_t **at, int *line)
 {
     read_string(at);
@@ -247,14 +265,16 @@ static struct function read_function(struct pass *pass)
     f.count = read_number(at);
     f.last = f.count - 1;
     f.code = memory_zero((size_t)f.count + 1, sizeof *f.code);
-    for (int pc = 0; pc < f.count; pc++, *at += 4) memcpy(&f.code[pc].word, *at, 4);
+    for (int pc = 0; pc < f.count; pc++, *at += 4)
+        memcpy(&f.code[pc].word, *at, 4);
     read_constants(at, &f);
     size_t upvalues = (size_t)read_number(at);
     f.upvalues = slice_of(*at, 3 * upvalues);
     *at += f.upvalues.size;
     int inner = read_number(at);
     write_number(&f.inner, inner);
-    for (; inner > 0; inner--) buffer_append_byte(&f.captures, rewrite_function(pass, &f.inner));
+    for (; inner > 0; inner--)
+        buffer_append_byte(&f.captures, rewrite_function(pass, &f.inner));
     read_debug(at, &f);
     return f;
 }
@@ -271,14 +291,16 @@ static void function_deinit(struct function *f)
 
 static void find_targets(struct function *f)
 {
-    for (int pc = 0; pc < f->count; pc++) f->code[pc].reached = 0;
+    for (int pc = 0; pc < f->count; pc++)
+        f->code[pc].reached = 0;
     for (int pc = f->count - 1; pc >= 0; pc--) {
         int target = target_of(f->code, pc);
         if (target >= 0) f->code[target].reached = pc + 1;
     }
 }
 
-/* If jumps skip the instruction at `load` and land from `first` to `use`, moves it to just before `use`. */
+/* If jumps skip the instruction at `load` and land from `first` to `use`, moves it to just before
+ * `use`. */
 static void sink(struct instruction *code, int load, int first, int use)
 {
     int from = load;
@@ -291,12 +313,13 @@ static void sink(struct instruction *code, int load, int first, int use)
         if (target > load && target <= use) code[from].word -= 1 << 7;
     }
     uint32_t word = code[load].word;
-    for (int pc = load; pc < use - 1; pc++) code[pc].word = code[pc + 1].word;
+    for (int pc = load; pc < use - 1; pc++)
+        code[pc].word = code[pc + 1].word;
     code[use - 1].word = word;
 }
 
-/* Up to 5.4.4, with over 255 constants, `1 | (a or b)` loads the 1 only on the path of b. At most four instructions
- * finish the right operand after that. */
+/* Up to 5.4.4, with over 255 constants, `1 | (a or b)` loads the 1 only on the path of b. At most
+ * four instructions finish the right operand after that. */
 static void repair_bitwise(struct instruction *code, int pc)
 {
     int left = b_of(code[pc]);
@@ -304,7 +327,8 @@ static void repair_bitwise(struct instruction *code, int pc)
     for (int load = pc - 1; load >= 0 && load >= pc - 5; load--) {
         int op = op_of(code[load]);
         if (op == JMP || a_of(code[load]) != left) continue;
-        if (op == LOADI || op == LOADK) sink(code, load, op_of(code[pc - 2]) == LFALSESKIP ? pc - 2 : pc, pc);
+        if (op == LOADI || op == LOADK)
+            sink(code, load, op_of(code[pc - 2]) == LFALSESKIP ? pc - 2 : pc, pc);
         return;
     }
 }
@@ -319,7 +343,8 @@ static void repair(struct function *f)
         /* Up to 5.4.7, `upvalue[a > b]` loads the upvalue only if the comparison is false. */
         if (op == GETUPVAL && next == LFALSESKIP) sink(code, pc, pc + 2, pc + 3);
         /* Up to 5.4.4, a `for` with a `break` may leave its closing value open. */
-        if (op == TFORLOOP && next == CLOSE) code[pc + 1].word = (uint32_t)(CLOSE | a_of(code[pc]) << 7);
+        if (op == TFORLOOP && next == CLOSE)
+            code[pc + 1].word = (uint32_t)(CLOSE | a_of(code[pc]) << 7);
     }
 }
 
@@ -330,8 +355,9 @@ static uint32_t jump(int from, int to)
     return JMP | (uint32_t)(JUMP_ZERO + to - from - 1) << 7;
 }
 
-/* A `goto` that leads back closes variables while they are still active, and the frame of a __close overwrites them.
- * So its CLOSE and JMP move to the end of the function, where no variable is active. */
+/* A `goto` that leads back closes variables while they are still active, and the frame of a __close
+ * overwrites them. So its CLOSE and JMP move to the end of the function, where no variable is
+ * active. */
 static void add_trampolines(struct function *f)
 {
     bool calls_close = false;
@@ -344,15 +370,18 @@ static void add_trampolines(struct function *f)
         f->code = memory_resize(f->code, (size_t)f->count + 3, sizeof *f->code);
         f->code[pc].word = jump(pc, f->count);
         f->code[f->count] = (struct instruction){.word = close.word, .line = close.line};
-        f->code[f->count + 1] = (struct instruction){.word = jump(f->count + 1, target), .line = close.line};
+        f->code[f->count + 1] =
+            (struct instruction){.word = jump(f->count + 1, target), .line = close.line};
         f->code[f->count += 2] = (struct instruction){0};
     }
 }
 
-/* A `goto` may skip the declaration of a variable, and land on the CLOSE or the last RETURN at the end of its scope. */
+/* A `goto` may skip the declaration of a variable, and land on the CLOSE or the last RETURN at the
+ * end of its scope. */
 static int scope_end(const struct function *f, int first, int end)
 {
-    while (first > 0 && end > first && (op_of(f->code[end - 1]) == CLOSE || end - 1 == f->last)) end--;
+    while (first > 0 && end > first && (op_of(f->code[end - 1]) == CLOSE || end - 1 == f->last))
+        end--;
     return end;
 }
 
@@ -368,8 +397,9 @@ static int slots_of(const struct function *f, int pc)
     return (b_of(now) > 0 ? 1 << (b_of(now) - 1) : 0) + c_of(now) + high * 256;
 }
 
-/* Finds the assignments that need a guard or a check for nil. A table needs no guard while its constructor runs,
- * because it cannot have a metatable yet. If the constructor is small, its fields need no check either. */
+/* Finds the assignments that need a guard or a check for nil. A table needs no guard while its
+ * constructor runs, because it cannot have a metatable yet. If the constructor is small, its fields
+ * need no check either. */
 static void find_writes(struct function *f, bool with_guards)
 {
     uint64_t fresh = 0, small = 0; /* sets of registers */
@@ -391,15 +421,17 @@ static void find_writes(struct function *f, bool with_guards)
     }
 }
 
-/* Returns an instruction, without its register A, that loads the table into which `write` assigns. */
+/* Returns an instruction, without its register A, that loads the table into which `write`
+ * assigns. */
 static uint32_t load_target(struct instruction write)
 {
     return (uint32_t)((op_of(write) == SETTABUP ? GETUPVAL : MOVE) | a_of(write) << 16);
 }
 
-/* Loads a value into a register, and calls a metamethod of numbers with `number` and the value. MMBINI puts the result
- * into the register A of the instruction before it. */
-static void write_call(struct buffer *out, uint32_t load, uint32_t into, uint32_t method, uint32_t number)
+/* Loads a value into a register, and calls a metamethod of numbers with `number` and the value.
+ * MMBINI puts the result into the register A of the instruction before it. */
+static void write_call(struct buffer *out, uint32_t load, uint32_t into, uint32_t method,
+                       uint32_t number)
 {
     const uint32_t call = MMBINI | FLAG_K | (SMALL_ZERO + number) << 16 | method << 24;
     const uint32_t words[] = {load | into << 7, call | into << 7};
@@ -414,24 +446,28 @@ static uint32_t write_guard(struct buffer *out, struct instruction write, uint32
     uint32_t load = is_upvalue ? LOADI | (LOADI_ZERO + operands) << 15 : load_target(write);
     write_call(out, load, spare, METHOD_MODE, is_upvalue);
     if (is_upvalue) return write.word;
-    return (write.word & ~0x7fffu) | spare << 7 | (uint32_t)(op_of(write) == SETTABUP ? SETFIELD : op_of(write));
+    return (write.word & ~0x7fffu) | spare << 7 |
+           (uint32_t)(op_of(write) == SETTABUP ? SETFIELD : op_of(write));
 }
 
 /* ---- charges ---- */
 
-static void write_charge_of(const struct function *f, enum charge_event event, int value, struct buffer *out)
+static void write_charge_of(const struct function *f, enum charge_event event, int value,
+                            struct buffer *out)
 {
-    write_call(out, LOADI | (uint32_t)(LOADI_ZERO + value) << 15, (uint32_t)f->registers, METHOD_EQ, event);
+    write_call(out, LOADI | (uint32_t)(LOADI_ZERO + value) << 15, (uint32_t)f->registers, METHOD_EQ,
+               event);
 }
 
-/* An expression begins where the first temporary register is loaded. Nothing can go before a call whose arguments end
- * at the top of the stack. */
+/* An expression begins where the first temporary register is loaded. Nothing can go before a call
+ * whose arguments end at the top of the stack. */
 static void find_long_expressions(struct function *f)
 {
     for (int pc = 0, results = 0; pc < f->count; pc++) {
         struct instruction *now = &f->code[pc];
         int op = op_of(*now);
-        bool computes = op == CALL || op == CONCAT, loads = (op <= GETFIELD && op != SETUPVAL) || op == NEWTABLE;
+        bool computes = op == CALL || op == CONCAT,
+             loads = (op <= GETFIELD && op != SETUPVAL) || op == NEWTABLE;
         if ((computes || loads) && a_of(*now) == now->locals) results = 0;
         now->reports = computes && ++results > FREE_OPERANDS && b_of(*now) > 0;
     }
@@ -440,7 +476,8 @@ static void find_long_expressions(struct function *f)
 static void write_charge(const struct function *f, int pc, struct buffer *out)
 {
     if (f->code[pc].reports) write_charge_of(f, CHARGE_OPERANDS, a_of(f->code[pc]), out);
-    if (op_of(f->code[pc]) == VARARG && c_of(f->code[pc]) == 0) write_charge_of(f, CHARGE_VARARGS, 0, out);
+    if (op_of(f->code[pc]) == VARARG && c_of(f->code[pc]) == 0)
+        write_charge_of(f, CHARGE_VARARGS, 0, out);
     if (f->code[pc].reserved > 0) write_charge_of(f, CHARGE_RESERVE, f->code[pc].reserved, out);
     for (int slots = slots_of(f, pc); slots > FREE_SLOTS; slots -= LOADI_ZERO)
         write_charge_of(f, CHARGE_STEPS, slots < LOADI_ZERO ? slots : LOADI_ZERO, out);
@@ -450,12 +487,14 @@ static void write_charge(const struct function *f, int pc, struct buffer *out)
 
 static void find_list_ends(struct function *f)
 {
-    struct instruction *last[256] = {0}; /* For each register: the last SETLIST of its constructor. */
+    /* For each register: the last SETLIST of its constructor. */
+    struct instruction *last[256] = {0};
     for (int pc = f->count - 1; pc >= 0; pc--) {
         struct instruction *now = &f->code[pc], **end = &last[a_of(*now)];
         if (op_of(*now) == SETLIST && !*end) {
             *end = now;
-            now->ends_list = b_of(*now) == 0 || b_of(*now) + c_of(*now) > FREE_SLOTS || now->word & FLAG_K;
+            now->ends_list =
+                b_of(*now) == 0 || b_of(*now) + c_of(*now) > FREE_SLOTS || now->word & FLAG_K;
         } else if (op_of(*now) == NEWTABLE && *end) {
             int units = (*end)->ends_list ? slots_of(f, pc) / RESERVE_SLOTS : 0;
             now->reserved = units < LOADI_ZERO ? units : LOADI_ZERO;
@@ -465,21 +504,25 @@ static void find_list_ends(struct function *f)
     }
 }
 
-/* Reports an assignment if its value is nil. A constant is known to be nil here; a register is compared with nil. */
+/* Reports an assignment if its value is nil. A constant is known to be nil here; a register is
+ * compared with nil. */
 static void write_nil_check(struct buffer *out, struct instruction write, uint32_t spare)
 {
-    const uint32_t words[] = {LOADNIL | spare << 7, EQ | spare << 7 | (uint32_t)c_of(write) << 16, jump(0, 3)};
+    const uint32_t words[] = {LOADNIL | spare << 7, EQ | spare << 7 | (uint32_t)c_of(write) << 16,
+                              jump(0, 3)};
     if (!(write.word & FLAG_K)) buffer_append(out, words, sizeof words);
     write_call(out, load_target(write), spare, METHOD_EQ, CHARGE_EMPTY_SLOT);
 }
 
-/* Appends the compaction of a table, if the instruction at pc completes its list. A SETLIST may take two words. */
+/* Appends the compaction of a table, if the instruction at pc completes its list. A SETLIST may
+ * take two words. */
 static void write_compaction(const struct function *f, int pc, struct buffer *out)
 {
     bool is_second_word = op_of(f->code[pc]) == EXTRAARG;
     struct instruction list = f->code[pc - is_second_word];
     if (!list.ends_list || (list.word & FLAG_K && !is_second_word)) return;
-    write_call(out, (uint32_t)(MOVE | a_of(list) << 16), (uint32_t)a_of(list), METHOD_EQ, CHARGE_COMPACT);
+    write_call(out, (uint32_t)(MOVE | a_of(list) << 16), (uint32_t)a_of(list), METHOD_EQ,
+               CHARGE_COMPACT);
     if (list.reserved < 0) write_charge_of(f, CHARGE_RESERVE, list.reserved, out);
 }
 
@@ -490,18 +533,21 @@ static void write_event(struct buffer *out, int event, int from, int into)
     write_call(out, (uint32_t)(MOVE | from << 16), (uint32_t)into, METHOD_GC, (uint32_t)event);
 }
 
-/* Appends the calls that go before a CONCAT. Only a NaN is not equal to itself. The CLOSE does nothing to a temporary:
- * it names the register for the call's result, where a MOVE would hide the operand's name from error messages. */
+/* Appends the calls that go before a CONCAT. Only a NaN is not equal to itself. The CLOSE does
+ * nothing to a temporary: it names the register for the call's result, where a MOVE would hide the
+ * operand's name from error messages. */
 static void write_operands(struct buffer *out, struct instruction concat, bool only_nan)
 {
     for (int operand = a_of(concat); operand < a_of(concat) + b_of(concat); operand++) {
-        const uint32_t skip[] = {(uint32_t)(EQ | operand << 7 | operand << 16) | FLAG_K, jump(0, 3)};
+        const uint32_t skip[] = {(uint32_t)(EQ | operand << 7 | operand << 16) | FLAG_K,
+                                 jump(0, 3)};
         if (only_nan) buffer_append(out, skip, sizeof skip);
         write_call(out, CLOSE, (uint32_t)operand, METHOD_GC, EVENT_CONCAT);
     }
 }
 
-/* Appends what stands for a LEN. A LEN is still there for __len and for errors, which name the variable. */
+/* Appends what stands for a LEN. A LEN is still there for __len and for errors, which name the
+ * variable. */
 static void write_length(struct buffer *out, struct instruction length, int spare)
 {
     const uint32_t words[] = {
@@ -522,15 +568,19 @@ static void write_51(const struct function *f, int pc, uint32_t word, struct buf
     bool has_key = op == GETTABLE || op == SETTABLE || (op == SELF && !(word & FLAG_K));
     bool is_number = op_of(before) == LOADF && a_of(before) == key && !now.reached;
     if (has_key && !is_number) write_event(out, EVENT_WEIGH, key, f->registers);
-    bool compares = op == EQK ? f->has_long_string || f->is_number[b_of(now)] : op >= EQ && op <= EQI;
-    for (int i = op == FORPREP ? 3 : compares; i > 0; i--) write_event(out, EVENT_WEIGH, a + i - 1, f->registers);
+    bool compares =
+        op == EQK ? f->has_long_string || f->is_number[b_of(now)] : op >= EQ && op <= EQI;
+    for (int i = op == FORPREP ? 3 : compares; i > 0; i--)
+        write_event(out, EVENT_WEIGH, a + i - 1, f->registers);
     if (op == EQ) write_event(out, EVENT_WEIGH, b_of(now), f->registers);
-    if (op == MOD || op == MODK) word = (uint32_t)(MOVE | a << 7 | a << 16); /* goes on to the MMBIN after it */
+    /* goes on to the MMBIN after it */
+    if (op == MOD || op == MODK) word = (uint32_t)(MOVE | a << 7 | a << 16);
     if (op == LEN)
         write_event(out, EVENT_LENGTH, b_of(now), a);
     else
         buffer_append(out, &word, sizeof word);
-    if (op == EXTRAARG && op_of(before) == NEWTABLE) write_event(out, EVENT_TABLE, a_of(before), f->registers);
+    if (op == EXTRAARG && op_of(before) == NEWTABLE)
+        write_event(out, EVENT_TABLE, a_of(before), f->registers);
 }
 
 /* ---- writing a dump ---- */
@@ -548,13 +598,15 @@ static void write_number(struct buffer *out, int number)
     write_byte(out, number | 0x80);
 }
 
-/* Appends the instruction at pc with all that goes before it. `word` is that instruction with its new target. */
-static void write_instruction(const struct pass *pass, const struct function *f, int pc, uint32_t word,
-                              struct buffer *out)
+/* Appends the instruction at pc with all that goes before it. `word` is that instruction with its
+ * new target. */
+static void write_instruction(const struct pass *pass, const struct function *f, int pc,
+                              uint32_t word, struct buffer *out)
 {
     write_charge(f, pc, out);
     if (op_of(f->code[pc]) == CONCAT) write_operands(out, f->code[pc], !pass->lua51);
-    if (op_of(f->code[pc]) == NEWTABLE && b_of(f->code[pc]) > FREE_HASH) word = (word & ~0xff0000u) | FREE_HASH << 16;
+    if (op_of(f->code[pc]) == NEWTABLE && b_of(f->code[pc]) > FREE_HASH)
+        word = (word & ~0xff0000u) | FREE_HASH << 16;
     if (f->code[pc].may_clear) write_nil_check(out, f->code[pc], (uint32_t)f->registers);
     if (f->code[pc].guarded) word = write_guard(out, f->code[pc], (uint32_t)f->registers);
     if (pass->lua51)
@@ -604,7 +656,8 @@ static void write_constants_51(struct slice constants, struct buffer *out)
         if (tag % 16 == LUA_TNUMBER) at += sizeof(lua_Number);
         if (tag % 16 != LUA_TSTRING) continue;
         struct slice string = read_string(&at);
-        if (string.size <= suffix.size || !slice_equal(slice_between(at - suffix.size, at), suffix)) continue;
+        if (string.size <= suffix.size || !slice_equal(slice_between(at - suffix.size, at), suffix))
+            continue;
         struct slice name = slice_between(string.data + 1, at - suffix.size);
         if (!slice_is_listed(name, BYTECODE_NAMES)) continue;
         buffer_append_slice(out, slice_between(written, string.data));
@@ -644,8 +697,9 @@ static void write_debug(const struct function *f, struct buffer *out)
     buffer_append_slice(out, slice_between(at, f->end));
 }
 
-/* Leaves out instructions that may never be reported as run: Lua skips a jump that follows a test or another jump, has
- * no hook before VARARGPREP, and ends each function with a RETURN, even after another one. */
+/* Leaves out instructions that may never be reported as run: Lua skips a jump that follows a test
+ * or another jump, has no hook before VARARGPREP, and ends each function with a RETURN, even after
+ * another one. */
 static void write_lines(const struct function *f, struct buffer *out)
 {
     for (int pc = 0; pc < f->last; pc++) {
@@ -659,8 +713,10 @@ static void find_required(const struct function *f, struct buffer *out)
 {
     const struct slice *texts = (const void *)f->texts.data;
     for (const struct instruction *now = f->code; now < f->code + f->count; now++) {
-        bool is_global = op_of(*now) == GETTABUP && slice_equal(texts[c_of(*now)], slice_text("require"));
-        if (op_of(now[1]) != LOADK || !(is_global || (op_of(*now) == GETUPVAL && b_of(*now) + 1 == f->require)))
+        bool is_global =
+            op_of(*now) == GETTABUP && slice_equal(texts[c_of(*now)], slice_text("require"));
+        if (op_of(now[1]) != LOADK ||
+            !(is_global || (op_of(*now) == GETUPVAL && b_of(*now) + 1 == f->require)))
             continue;
         buffer_append_slice(out, texts[now[1].word >> 15]);
         buffer_append_byte(out, 0);
@@ -706,7 +762,8 @@ static int collect(lua_State *L, const void *bytes, size_t size, void *dump)
     return 0;
 }
 
-/* Pops a function, and appends its rewritten dump. Returns false and pushes an error if the code becomes too long. */
+/* Pops a function, and appends its rewritten dump. Returns false and pushes an error if the code
+ * becomes too long. */
 static bool rewrite(lua_State *L, struct pass pass, const char *name, struct buffer *out)
 {
     struct buffer dump = {0};
@@ -723,8 +780,8 @@ static bool rewrite(lua_State *L, struct pass pass, const char *name, struct buf
     return false;
 }
 
-/* The caller has charged for the text. Its strings are not charged again: Lua may find the name in a cache, and a
- * script in Lua 5.1 is not loaded at all if it is in the cache of lua51/source.c. */
+/* The caller has charged for the text. Its strings are not charged again: Lua may find the name in
+ * a cache, and a script in Lua 5.1 is not loaded at all if it is in the cache of lua51/source.c. */
 static int load(lua_State *L, struct slice chunk, const char *name, const char *mode)
 {
     budget_of(L)->compiling = true;
@@ -743,7 +800,8 @@ int bytecode_load(lua_State *L, struct slice text, const char *name)
     int status = load(L, text, name, "t");
     if (status != LUA_OK) return status;
     struct buffer changed = {0};
-    if (!rewrite(L, (struct pass){.required = budget_of(L)->required}, name, &changed)) return LUA_ERRSYNTAX;
+    if (!rewrite(L, (struct pass){.required = budget_of(L)->required}, name, &changed))
+        return LUA_ERRSYNTAX;
     status = bytecode_undump(L, buffer_slice(&changed), name);
     buffer_deinit(&changed);
     return status;
@@ -799,7 +857,8 @@ int bytecode_find_write(lua_State *L, int *upvalue)
         if (op != SETUPVAL && !(op == GETUPVAL && is_guard)) continue;
         *upvalue = 1 + b_of(f.code[pc]);
         lua_getupvalue(L, top, *upvalue);
-        if (op == SETUPVAL || (lua_istable(L, -1) && !lua_getmetatable(L, -1))) line = f.code[pc].line;
+        if (op == SETUPVAL || (lua_istable(L, -1) && !lua_getmetatable(L, -1)))
+            line = f.code[pc].line;
         lua_settop(L, top);
     }
     function_deinit(&f);

@@ -10,31 +10,36 @@
 #define SEEN_CAPACITY_MIN 1024
 #define NEIGHBOURHOOD     1024 /* bytes */
 #define SHALLOW_CALLS     64
-#define SLOTS_SLACK       256 /* This is more than the slots that Lua keeps for itself, also after an overflow. */
+/* This is more than the slots that Lua keeps for itself, also after an overflow. */
+#define SLOTS_SLACK 256
 
 _Static_assert(LUAI_MAXSTACK >= 5 * SLOTS_MAX, "a command cannot reach the limit of Lua's stack");
 
 struct census {
     lua_State *L;
     uint64_t bytes, bytes_max;
-    int seen_at, pending_at; /* Stack indexes: the userdata of `seen`, and the list of values to visit. */
+    /* Stack indexes: the userdata of `seen`, and the list of values to visit. */
+    int seen_at, pending_at;
     lua_Integer pending;
     const void **seen; /* A hash set of addresses. At most half of it is used. */
     size_t seen_count, seen_capacity;
-    const void *function; /* The previous frame's function and its registers, cached for recursions. */
+    /* The previous frame's function and its registers, cached for recursions. */
+    const void *function;
     int registers;
-    int shift; /* The slots that the previous frame, the callee, has added to the current one: see shift_of. */
+    /* The slots that the previous frame, the callee, has added to the current one: see shift_of. */
+    int shift;
 };
 
 /* ---- each value counts once ---- */
 
-/* Values that were made together are usually met together. So neighbours in memory stay neighbours in the set, which
- * saves most misses of the processor's cache. */
+/* Values that were made together are usually met together. So neighbours in memory stay neighbours
+ * in the set, which saves most misses of the processor's cache. */
 static const void **find(const struct census *census, const void *address)
 {
     size_t mask = census->seen_capacity - 1, page = (uintptr_t)address / NEIGHBOURHOOD;
     size_t at = ((size_t)hash_pair(page, 0) + (uintptr_t)address % NEIGHBOURHOOD / 16) & mask;
-    while (census->seen[at] && census->seen[at] != address) at = (at + 1) & mask;
+    while (census->seen[at] && census->seen[at] != address)
+        at = (at + 1) & mask;
     return &census->seen[at];
 }
 
@@ -68,7 +73,8 @@ static void reach(struct census *census)
     int type = lua_type(L, -1);
     bool counts = type == LUA_TSTRING || type == LUA_TTABLE || type == LUA_TFUNCTION;
     size_t size = type == LUA_TUSERDATA ? lua_rawlen(L, -1) : 0;
-    bool is_handle = size == sizeof(uint32_t), is_cursor = census_bytes_bound(size) >= CENSUS_ITERATOR;
+    bool is_handle = size == sizeof(uint32_t),
+         is_cursor = census_bytes_bound(size) >= CENSUS_ITERATOR;
     if ((is_handle || is_cursor) && is_new(census, lua_topointer(L, -1)))
         census->bytes += is_handle ? CENSUS_HANDLE : CENSUS_ITERATOR;
     if (counts && is_new(census, lua_topointer(L, -1))) {
@@ -115,31 +121,36 @@ static void count_function(struct census *census, int at)
 static int slots_of(lua_State *L, const lua_Debug *frame)
 {
     int count = 0;
-    for (; lua_getlocal(L, frame, count + 1); count++) lua_pop(L, 1);
+    for (; lua_getlocal(L, frame, count + 1); count++)
+        lua_pop(L, 1);
     return count;
 }
 
-/* A function with `...` moves its frame above its arguments, which then look like slots of its caller. */
+/* A function with `...` moves its frame above its arguments, which then look like slots of its
+ * caller. */
 static int shift_of(lua_State *L, lua_Debug *frame)
 {
     int varargs = 0;
     lua_getinfo(L, "uS", frame);
     if (!frame->isvararg || *frame->what == 'C') return 0;
-    for (; lua_getlocal(L, frame, -varargs - 1); varargs++) lua_pop(L, 1);
+    for (; lua_getlocal(L, frame, -varargs - 1); varargs++)
+        lua_pop(L, 1);
     return 1 + frame->nparams + varargs;
 }
 
-/* Is it a C function that collects any number of values from metamethods? These have only their own values in slots. */
+/* Is it a C function that collects any number of values from metamethods? These have only their own
+ * values in slots. */
 static bool gathers(lua_CFunction function)
 {
     return sandbox_table_gathers(function) || sandbox_string_gathers(function);
 }
 
-/* Registers that hold neither a variable nor an operand have stale values of earlier calls, unless the collector has
- * cleared them. The census must not read those. A function that waits in a call shows only the registers below the
- * callee, and has written all of them. A function that a hook or a metamethod has interrupted shows all its registers,
- * and only its named variables and the first `in_use` are safe. The slots of most C functions are not read: those of a
- * pcall that closes variables are the remains of the functions that the error has ended. */
+/* Registers that hold neither a variable nor an operand have stale values of earlier calls, unless
+ * the collector has cleared them. The census must not read those. A function that waits in a call
+ * shows only the registers below the callee, and has written all of them. A function that a hook or
+ * a metamethod has interrupted shows all its registers, and only its named variables and the first
+ * `in_use` are safe. The slots of most C functions are not read: those of a pcall that closes
+ * variables are the remains of the functions that the error has ended. */
 static void count_frame(struct census *census, lua_Debug *frame, int in_use)
 {
     lua_State *L = census->L;
@@ -155,7 +166,8 @@ static void count_frame(struct census *census, lua_Debug *frame, int in_use)
     reach(census);
     if (function && !gathers(function)) return;
     if (function || own < census->registers) in_use = own;
-    for (int i = -1; lua_getlocal(L, frame, i); i--) reach(census); /* the varargs */
+    for (int i = -1; lua_getlocal(L, frame, i); i--)
+        reach(census); /* the varargs */
     for (int i = 1; i <= own; i++) {
         const char *name = lua_getlocal(L, frame, i);
         if (i <= in_use || *name != '(' || strcmp(name, "(for state)") == 0)
@@ -165,7 +177,8 @@ static void count_frame(struct census *census, lua_Debug *frame, int in_use)
     }
 }
 
-/* Does count_frame leave out values of a frame that has a callee? A pcall that closes nothing has only a boolean. */
+/* Does count_frame leave out values of a frame that has a callee? A pcall that closes nothing has
+ * only a boolean. */
 static bool is_opaque(lua_State *L, lua_Debug *frame, int shift)
 {
     int own = slots_of(L, frame) - shift, top = lua_gettop(L);
@@ -194,7 +207,8 @@ bool census_is_obscured(lua_State *L, bool thorough)
 uint64_t census_bytes(lua_State *L, uint64_t bytes_max, int in_use)
 {
     int top = lua_gettop(L);
-    struct census census = {.L = L, .bytes_max = bytes_max, .seen_at = top + 1, .pending_at = top + 2};
+    struct census census = {
+        .L = L, .bytes_max = bytes_max, .seen_at = top + 1, .pending_at = top + 2};
     lua_Debug frame;
     lua_pushnil(L);
     lua_newtable(L);
@@ -217,7 +231,8 @@ static uint64_t count_slots(lua_State *L)
 {
     uint64_t slots = 0;
     lua_Debug frame;
-    for (int level = 0; lua_getstack(L, level, &frame); level++) slots += 1 + (uint64_t)slots_of(L, &frame);
+    for (int level = 0; lua_getstack(L, level, &frame); level++)
+        slots += 1 + (uint64_t)slots_of(L, &frame);
     return slots;
 }
 
@@ -234,13 +249,15 @@ static bool is_shallow(lua_State *L)
     return true;
 }
 
-/* Only the count of slots decides, but counting is slow. The free space on Lua's stack depends on the VM's history, but
- * by less than SLOTS_SLACK. So that space gives the answer wherever it is far enough from the limit. */
+/* Only the count of slots decides, but counting is slow. The free space on Lua's stack depends on
+ * the VM's history, but by less than SLOTS_SLACK. So that space gives the answer wherever it is far
+ * enough from the limit. */
 bool census_is_too_deep(lua_State *L, bool had_large_block)
 {
     lua_Debug frame;
     if (lua_getstack(L, CALLS_MAX, &frame)) return true;
     if (!had_large_block || is_shallow(L)) return false;
     if (lua_checkstack(L, LUAI_MAXSTACK - SLOTS_MAX + SLOTS_SLACK)) return false;
-    return !lua_checkstack(L, LUAI_MAXSTACK - SLOTS_MAX - SLOTS_SLACK) || count_slots(L) > SLOTS_MAX;
+    return !lua_checkstack(L, LUAI_MAXSTACK - SLOTS_MAX - SLOTS_SLACK) ||
+           count_slots(L) > SLOTS_MAX;
 }

@@ -1,6 +1,7 @@
 /*
- * The functions that rewritten code calls (bytecode.c). They are three metamethods of numbers, which Lua itself never
- * calls for a number: __mode for the write guards, __gc for `#` and `..`, and __eq for charges.
+ * The functions that rewritten code calls (bytecode.c). They are three metamethods of numbers,
+ * which Lua itself never calls for a number: __mode for the write guards, __gc for `#` and `..`,
+ * and __eq for charges.
  */
 #include "script/sandbox/write_guards/write_guards.h"
 
@@ -11,7 +12,8 @@
 
 #include <math.h>
 
-/* Can no script and no census tell the two values on top apart? 1 is not 1.0, and long strings have an identity. */
+/* Can no script and no census tell the two values on top apart? 1 is not 1.0, and long strings have
+ * an identity. */
 static bool are_identical(lua_State *L)
 {
     return lua_rawequal(L, -1, -2) && lua_topointer(L, -1) == lua_topointer(L, -2) &&
@@ -20,12 +22,13 @@ static bool are_identical(lua_State *L)
 }
 
 /* (0, the value that is assigned into): returns the value that must get the assignment.
- * (1, the number of the caller's upvalue + 256 * the register that is assigned to it): returns nothing. Raises if the
- * upvalue is frozen, unless it gets the value that it has. */
+ * (1, the number of the caller's upvalue + 256 * the register that is assigned to it): returns
+ * nothing. Raises if the upvalue is frozen, unless it gets the value that it has. */
 static int guard_event(lua_State *L)
 {
     int type = lua_type(L, 2);
-    if (type == LUA_TTABLE && frozen_target_of(L, 2) != TARGET_ORDINARY) metatables_push_checker(L, 2);
+    if (type == LUA_TTABLE && frozen_target_of(L, 2) != TARGET_ORDINARY)
+        metatables_push_checker(L, 2);
     if (type != LUA_TNUMBER || lua_tointeger(L, 1) == 0) return 1;
     lua_Debug caller;
     int upvalue = (int)lua_tointeger(L, 2) % 256;
@@ -37,8 +40,8 @@ static int guard_event(lua_State *L)
     return is_same ? 0 : luaL_error(L, FROZEN_VARIABLE, name);
 }
 
-/* (EVENT_LENGTH, value): returns the length, or nothing where Lua's own `#` must call __len or raise.
- * (EVENT_CONCAT, value): returns the operand to use. */
+/* (EVENT_LENGTH, value): returns the length, or nothing where Lua's own `#` must call __len or
+ * raise. (EVENT_CONCAT, value): returns the operand to use. */
 static int operator_event(lua_State *L)
 {
     int type = lua_type(L, 2);
@@ -61,7 +64,8 @@ static uint64_t weigh_varargs(lua_State *L)
     lua_Debug caller;
     int count = 16;
     lua_getstack(L, 1, &caller);
-    for (; lua_getlocal(L, &caller, -count); count *= 2) lua_pop(L, 1);
+    for (; lua_getlocal(L, &caller, -count); count *= 2)
+        lua_pop(L, 1);
     return count > 16 ? (uint64_t)count / 2 : 0;
 }
 
@@ -72,7 +76,9 @@ static int charge_event(lua_State *L)
     case CHARGE_STEPS: budget_charge(L, (uint64_t)lua_tointeger(L, 2)); break;
     case CHARGE_VARARGS: budget_charge(L, weigh_varargs(L)); break;
     case CHARGE_EMPTY_SLOT: sandbox_count_empty_slot(L, 2); break;
-    case CHARGE_RESERVE: budget_retain(L, (uint64_t)(lua_tointeger(L, 2) * RESERVE_SLOTS * CENSUS_SLOT)); break;
+    case CHARGE_RESERVE:
+        budget_retain(L, (uint64_t)(lua_tointeger(L, 2) * RESERVE_SLOTS * CENSUS_SLOT));
+        break;
     case CHARGE_OPERANDS: budget_check_operands(L, (int)lua_tointeger(L, 2)); break;
     case CHARGE_COMPACT: sandbox_compact(L); break;
     }
@@ -87,7 +93,8 @@ void write_guards_add_charges(lua_State *L)
 
 void write_guards_open(lua_State *L)
 {
-    static const luaL_Reg events[] = {{"__mode", guard_event}, {BYTECODE_EVENT_NAME, operator_event}, {NULL, NULL}};
+    static const luaL_Reg events[] = {
+        {"__mode", guard_event}, {BYTECODE_EVENT_NAME, operator_event}, {NULL, NULL}};
     lua_pushinteger(L, 0);
     lua_newtable(L);
     luaL_setfuncs(L, events, 0);

@@ -1,10 +1,12 @@
 /*
- * No state outside the state. When the app has loaded, every table, upvalue and iterator that it can reach goes into
- * one set. The guards of bytecode.c and the library's functions refuse to change a member of that set. The tables stay
- * as they are, so reading costs nothing. What a command makes cannot be stored in them, and ends with the command.
+ * No state outside the state. When the app has loaded, every table, upvalue and iterator that it
+ * can reach goes into one set. The guards of bytecode.c and the library's functions refuse to
+ * change a member of that set. The tables stay as they are, so reading costs nothing. What a
+ * command makes cannot be stored in them, and ends with the command.
  *
- * There is one exception. Many classes install their metamethods when their first object is made. Such a lazy field
- * lasts until the call ends, so every call on every node finds the class as it was loaded, and installs it again.
+ * There is one exception. Many classes install their metamethods when their first object is made.
+ * Such a lazy field lasts until the call ends, so every call on every node finds the class as it
+ * was loaded, and installs it again.
  */
 #include "script/sandbox/write_guards/write_guards.h"
 
@@ -15,12 +17,13 @@
 #define POSITION   3
 #define LAZY_STEPS 50 /* The price of an assignment to a lazy field. */
 
-/* The record of an assignment to a lazy field is a list. The registry has the latest under the address of lazy_key. */
+/* The record of an assignment to a lazy field is a list. The registry has the latest under the
+ * address of lazy_key. */
 enum { LAZY_KEY = 1, LAZY_VALUE, LAZY_OLD_VALUE, LAZY_CLASS, LAZY_PREVIOUS };
 static const char lazy_key;
 
-/* A hash set of addresses with linear probing, which is at most a quarter full. It is a userdata in the registry, whose
- * user value keeps the members alive, so that no address is used again. */
+/* A hash set of addresses with linear probing, which is at most a quarter full. It is a userdata in
+ * the registry, whose user value keeps the members alive, so that no address is used again. */
 struct frozen_set {
     size_t mask; /* The number of slots is a power of two, and this is one less. */
     const void *slots[];
@@ -30,7 +33,8 @@ struct frozen_set {
 static size_t slot_of_address(const struct frozen_set *set, const void *address)
 {
     size_t at = (size_t)((uintptr_t)address * UINT64_C(0x9E3779B97F4A7C15) >> 32) & set->mask;
-    while (set->slots[at] && set->slots[at] != address) at = (at + 1) & set->mask;
+    while (set->slots[at] && set->slots[at] != address)
+        at = (at + 1) & set->mask;
     return at;
 }
 
@@ -49,8 +53,9 @@ bool frozen_has(lua_State *L, const void *address)
 
 void frozen_refuse(lua_State *L)
 {
-    sandbox_raise(L, "this table is outside the state and cannot be changed after loading: " FROZEN_ADVICE
-                     ". If it is a template for the state, store copy(t)");
+    sandbox_raise(
+        L, "this table is outside the state and cannot be changed after loading: " FROZEN_ADVICE
+           ". If it is a template for the state, store copy(t)");
 }
 
 void frozen_check_raw(lua_State *L, int at)
@@ -85,7 +90,9 @@ lua_Integer frozen_position(lua_State *L)
 {
     int usable;
     lua_Integer position = lua_tointegerx(L, lua_upvalueindex(POSITION), &usable);
-    if (!usable) sandbox_raise(L, "this iterator keeps its position outside the state: make it within the command");
+    if (!usable)
+        sandbox_raise(
+            L, "this iterator keeps its position outside the state: make it within the command");
     return position;
 }
 
@@ -93,19 +100,22 @@ lua_Integer frozen_position(lua_State *L)
 
 /* metatables.c explains why __call, __gc and __mode are left out. */
 #define LAZY_METAMETHODS \
-    "__add, __band, __bnot, __bor, __bxor, __close, __concat, __div, __eq, __idiv, __index, __le, __len, __lt, " \
+    "__add, __band, __bnot, __bor, __bxor, __close, __concat, __div, __eq, __idiv, __index, " \
+    "__le, __len, __lt, " \
     "__mod, __mul, __newindex, __pairs, __pow, __shl, __shr, __sub, __tostring, __unm"
-#define LAZY_MARK "__errorToStringPatched" /* TypeScriptToLua's errors note that they have installed __tostring. */
+/* TypeScriptToLua's errors note that they have installed __tostring. */
+#define LAZY_MARK "__errorToStringPatched"
 
-/* Do the key and the value on top only complete a class? That is so for `Class.__index = Class`. It is also so for a
- * metamethod or the mark, if the table is a class already. Any other field could be data, whose loss must not go
- * unnoticed. */
+/* Do the key and the value on top only complete a class? That is so for `Class.__index = Class`. It
+ * is also so for a metamethod or the mark, if the table is a class already. Any other field could
+ * be data, whose loss must not go unnoticed. */
 static bool is_lazy_field(lua_State *L, int class)
 {
     const struct slice key = lua_type(L, -2) == LUA_TSTRING ? value_text(L, -2) : slice_text("");
     if (slice_equal(key, slice_text("__index")) && lua_rawequal(L, -1, class)) return true;
     const bool is_true = lua_isboolean(L, -1) && lua_toboolean(L, -1);
-    if (!(is_true || lua_isfunction(L, -1)) || !slice_is_listed(key, is_true ? LAZY_MARK : LAZY_METAMETHODS))
+    if (!(is_true || lua_isfunction(L, -1)) ||
+        !slice_is_listed(key, is_true ? LAZY_MARK : LAZY_METAMETHODS))
         return false;
     lua_pushliteral(L, "__index");
     const bool is_class = lua_rawget(L, class) == LUA_TFUNCTION || lua_rawequal(L, -1, class);
@@ -121,7 +131,10 @@ void frozen_rawset(lua_State *L, int at)
     lua_pushvalue(L, key);
     lua_rawget(L, at);
     if (!lua_rawequal(L, value, old_value)) {
-        const int fields[] = {[LAZY_KEY] = key, [LAZY_VALUE] = value, [LAZY_OLD_VALUE] = old_value, [LAZY_CLASS] = at};
+        const int fields[] = {[LAZY_KEY] = key,
+                              [LAZY_VALUE] = value,
+                              [LAZY_OLD_VALUE] = old_value,
+                              [LAZY_CLASS] = at};
         lua_createtable(L, LAZY_PREVIOUS, 0);
         for (int field = LAZY_KEY; field <= LAZY_CLASS; field++) {
             lua_pushvalue(L, fields[field]);
@@ -141,7 +154,8 @@ void frozen_push_lazy_fields(lua_State *L)
     lua_rawgetp(L, LUA_REGISTRYINDEX, &lazy_key);
 }
 
-/* This runs outside of protected calls. It allocates nothing, because it only stores nil, or at a key that exists. */
+/* This runs outside of protected calls. It allocates nothing, because it only stores nil, or at a
+ * key that exists. */
 void frozen_end_lazy_fields(lua_State *L)
 {
     const int record = lua_gettop(L) + 1;
@@ -160,7 +174,8 @@ void frozen_end_lazy_fields(lua_State *L)
 /* ---- freezing ---- */
 
 struct walk {
-    int set, queue; /* Stack indexes. The keys of the set are addresses; the queue lists the values. */
+    /* Stack indexes. The keys of the set are addresses; the queue lists the values. */
+    int set, queue;
     lua_Integer count;
 };
 
@@ -169,7 +184,8 @@ static void visit(lua_State *L, struct walk *walk)
 {
     int at = lua_gettop(L);
     const void *address = lua_topointer(L, at);
-    if ((lua_istable(L, at) || lua_isfunction(L, at)) && lua_rawgetp(L, walk->set, address) == LUA_TNIL) {
+    if ((lua_istable(L, at) || lua_isfunction(L, at)) &&
+        lua_rawgetp(L, walk->set, address) == LUA_TNIL) {
         lua_copy(L, at, -1);
         lua_rawsetp(L, walk->set, address);
         lua_rawseti(L, walk->queue, ++walk->count);
@@ -179,7 +195,8 @@ static void visit(lua_State *L, struct walk *walk)
 
 static void freeze_table(lua_State *L, struct walk *walk, int at)
 {
-    lua_pushliteral(L, "__mode"); /* setmetatable would remove this field, and must not change a frozen table. */
+    /* setmetatable would remove this field, and must not change a frozen table. */
+    lua_pushliteral(L, "__mode");
     lua_pushnil(L);
     lua_rawset(L, at);
     if (lua_getmetatable(L, at)) visit(L, walk);
@@ -228,7 +245,8 @@ void frozen_refuse_writers(lua_State *L, int functions)
 static struct frozen_set *push_set(lua_State *L, int at)
 {
     size_t slots = 1;
-    for (size_t count = (size_t)value_count_keys(L, at); slots < 4 * count;) slots *= 2;
+    for (size_t count = (size_t)value_count_keys(L, at); slots < 4 * count;)
+        slots *= 2;
     struct frozen_set *set = lua_newuserdatauv(L, sizeof *set + slots * sizeof *set->slots, 1);
     set->mask = slots - 1;
     memset(set->slots, 0, slots * sizeof *set->slots);
@@ -245,7 +263,8 @@ void frozen_close(lua_State *L)
     lua_rotate(L, walk.set, -1);
     visit(L, &walk);
     for (lua_Integer i = 1; i <= walk.count; i++) {
-        (lua_rawgeti(L, walk.queue, i) == LUA_TTABLE ? freeze_table : freeze_function)(L, &walk, walk.queue + 1);
+        (lua_rawgeti(L, walk.queue, i) == LUA_TTABLE ? freeze_table
+                                                     : freeze_function)(L, &walk, walk.queue + 1);
         lua_pop(L, 1);
     }
     const struct frozen_set *set = push_set(L, walk.set);

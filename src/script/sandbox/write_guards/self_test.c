@@ -1,4 +1,5 @@
-/* Tests the write guards on the Lua that this process has loaded, with every instruction that can assign. */
+/* Tests the write guards on the Lua that this process has loaded, with every instruction that can
+ * assign. */
 #include "script/sandbox/write_guards/self_test.h"
 
 #include "script/library.h"
@@ -15,7 +16,8 @@ static const char writers[] = "local n, t = 0, {} return {"
                               "function() local u = t u[1] = 1 end,"       /* SETI */
                               "function() local u = t u.x = 1 end }";      /* SETFIELD */
 
-/* Calls each function of the list at 1. Raises unless all are refused by a guard, or, for `frozen` false, succeed. */
+/* Calls each function of the list at 1. Raises unless all are refused by a guard, or, for `frozen`
+ * false, succeed. */
 static void call_writers(lua_State *L, bool frozen)
 {
     for (int i = 1; lua_rawgeti(L, 1, i) != LUA_TNIL; i++, lua_settop(L, 1)) {
@@ -45,10 +47,10 @@ enum error_code write_guards_verify(struct error *error)
     lua_pushcfunction(L, run_test);
     enum error_code code = lua_pcall(L, 0, 0, 0) == LUA_OK ? ERROR_OK : ERROR_INTERNAL;
     if (code != ERROR_OK) {
-        error_set(
-            error, code,
-            "the write guards do not work with this Lua %s (%s), so replicas could diverge: use Lua 5.4.4 to 5.4.9",
-            library_lua_release(), lua_tostring(L, -1));
+        error_set(error, code,
+                  "the write guards do not work with this Lua %s (%s), so replicas could diverge: "
+                  "use Lua 5.4.4 to 5.4.9",
+                  library_lua_release(), lua_tostring(L, -1));
     }
     lua_close(L);
     return code;

@@ -7,9 +7,12 @@ local fsm = require "moonclave.fsm"
 local printer = require "moonclave.cli.printer"
 local tty = require "moonclave.tty"
 
-local TYPES = "noop, configuration, init, deploy, command, session, settings, skip, restore, rewind"
+local TYPES =
+  "noop, configuration, init, deploy, command, session, settings, skip, restore, rewind"
 
-local function time_of(ms) return os.date("!%Y-%m-%d %H:%M:%S", ms // 1000) .. (".%03d"):format(ms % 1000) end
+local function time_of(ms)
+  return os.date("!%Y-%m-%d %H:%M:%S", ms // 1000) .. (".%03d"):format(ms % 1000)
+end
 
 -- Returns the hash and the files of the app in a payload, or nil if the payload has no app.
 local function open_app(payload)
@@ -19,9 +22,12 @@ local function open_app(payload)
   return { hash = ("%016x"):format(hash), files = sources }
 end
 
--- Gives the entry of an import the form of other commands, with its writes as the arguments (src/base/types/import.h).
+-- Gives the entry of an import the form of other commands, with its writes as the arguments
+-- (src/base/types/import.h).
 local function open_import(entry)
-  local bytes = entry.type == "command" and type(entry.payload) == "table" and entry.payload["$import"]
+  local bytes = entry.type == "command"
+    and type(entry.payload) == "table"
+    and entry.payload["$import"]
   if not bytes then return end
   local fine, writes = pcall(core.unpack, bytes)
   entry.payload = { command = "$import", arguments = fine and writes or bytes }
@@ -40,7 +46,9 @@ end
 
 local function text_of_app(app)
   local paths = printer.sorted_keys(app.files)
-  for i, path in ipairs(paths) do paths[i] = ("%s (%d bytes)"):format(path, #app.files[path]) end
+  for i, path in ipairs(paths) do
+    paths[i] = ("%s (%d bytes)"):format(path, #app.files[path])
+  end
   return ("app %s { %s }"):format(app.hash, table.concat(paths, ", "))
 end
 
@@ -51,7 +59,9 @@ local function text_of_servers(entry)
     if server.priority ~= 0 then table.insert(words, 4, "priority " .. server.priority) end
     texts[i] = table.concat(words, " ")
   end
-  local also = entry.outgoing[1] and "; also needed: a majority of " .. table.concat(entry.outgoing, " ") or ""
+  local also = entry.outgoing[1]
+      and "; also needed: a majority of " .. table.concat(entry.outgoing, " ")
+    or ""
   return table.concat(texts, ", ") .. also
 end
 
@@ -62,14 +72,19 @@ local function text_of_payload(entry, all)
   if entry.raw then return ("(%d bytes that are not a value)"):format(#payload) end
   if entry.servers then return text_of_servers(entry) end
   if entry.type == "command" and payload.command then
-    return payload.command .. " " .. printer.line(payload.arguments, all)
+    return payload.command
+      .. " "
+      .. printer.line(payload.arguments, all)
       .. (payload.user and " as " .. printer.line(payload.user, all) or "")
   end
   if type(payload) ~= "table" or #payload > 0 then return printer.line(payload, all) end
   local app, parts = open_app(payload), printer.sorted_keys(payload)
   for i, key in ipairs(parts) do
-    parts[i] = ("%s = %s"):format(key, key == "bundle" and app and text_of_app(app) or
-      printer.line(payload[key], all or key == "settings"))
+    parts[i] = ("%s = %s"):format(
+      key,
+      key == "bundle" and app and text_of_app(app)
+        or printer.line(payload[key], all or key == "settings")
+    )
   end
   return table.concat(parts, ", ")
 end
@@ -78,23 +93,36 @@ end
 local function text_of(entry, all)
   local text = text_of_payload(entry, all)
   if entry.key then return ("%s  (key %s)"):format(text, entry.key) end
-  if entry.sequence ~= 0 then return ("%s  (session %d #%d)"):format(text, entry.session, entry.sequence) end
+  if entry.sequence ~= 0 then
+    return ("%s  (session %d #%d)"):format(text, entry.session, entry.sequence)
+  end
   return entry.session ~= 0 and ("%s  (session %d)"):format(text, entry.session) or text
 end
 
 -- Is the entry selected by the flags? Damaged entries always are, since they might match.
 local function is_wanted(entry, options)
-  return entry.damaged or (not options.type or entry.type == options.type) and
-    (not options.term or entry.term == options.term) and
-    (not options.grep or (entry.type .. " " .. text_of(entry, true)):find(options.grep, 1, true) ~= nil)
+  return entry.damaged
+    or (not options.type or entry.type == options.type)
+      and (not options.term or entry.term == options.term)
+      and (not options.grep or (entry.type .. " " .. text_of(entry, true)):find(
+        options.grep,
+        1,
+        true
+      ) ~= nil)
 end
 
 local function print_head(about)
   local owner, log, snapshot = "a node whose identity is damaged", "the log is empty", ""
   if about.id then owner = ("node %s, cluster %s"):format(about.id, about.cluster) end
-  if about.is_archive then owner = ("archive of cluster %s"):format(about.cluster or "unknown") end
-  if about.last_entry then log = ("entries %d to %d"):format(about.first_entry, about.last_entry) end
-  if about.snapshot then snapshot = ("; snapshot at %d, term %d"):format(about.snapshot.index, about.snapshot.term) end
+  if about.is_archive then
+    owner = ("archive of cluster %s"):format(about.cluster or "unknown")
+  end
+  if about.last_entry then
+    log = ("entries %d to %d"):format(about.first_entry, about.last_entry)
+  end
+  if about.snapshot then
+    snapshot = ("; snapshot at %d, term %d"):format(about.snapshot.index, about.snapshot.term)
+  end
   io.write("-- ", owner, ": ", log, snapshot, "\n")
 end
 
@@ -102,7 +130,11 @@ local function line_of(entry, width, all)
   local index = (" "):rep(width - #tostring(entry.index)) .. entry.index
   if entry.damaged then return ("%s  damaged: %s"):format(index, entry.damaged) end
   local time = entry.time_ms > 0 and time_of(entry.time_ms) or "-" .. (" "):rep(22)
-  return (("%s  t%d  %s  %-13s  %s"):format(index, entry.term, time, entry.type, text_of(entry, all)):gsub(" +$", ""))
+  return (
+    ("%s  t%d  %s  %-13s  %s")
+      :format(index, entry.term, time, entry.type, text_of(entry, all))
+      :gsub(" +$", "")
+  )
 end
 
 return {
@@ -118,12 +150,34 @@ an archive of `moonclave backup --follow`, which has only committed entries.
   moonclave inspect log data/n1 --type command --grep '"greeting"' --json
   moonclave inspect log /mnt/archive/kv --grep delete --last 5
 ]],
-  arguments = { "DATA" }, needs = 1,
+  arguments = { "DATA" },
+  needs = 1,
   flags = {
-    { "first", "only the first N of them", value = "N", min = 1, max = math.maxinteger, default = math.maxinteger },
+    {
+      "first",
+      "only the first N of them",
+      value = "N",
+      min = 1,
+      max = math.maxinteger,
+      default = math.maxinteger,
+    },
     { "last", "only the last N of them", value = "N", min = 1, max = math.maxinteger },
-    { "from", "entries from this index on", value = "INDEX", min = 1, max = math.maxinteger, default = 1 },
-    { "to", "entries up to this index", value = "INDEX", min = 1, max = math.maxinteger, default = math.maxinteger },
+    {
+      "from",
+      "entries from this index on",
+      value = "INDEX",
+      min = 1,
+      max = math.maxinteger,
+      default = 1,
+    },
+    {
+      "to",
+      "entries up to this index",
+      value = "INDEX",
+      min = 1,
+      max = math.maxinteger,
+      default = math.maxinteger,
+    },
     { "type", "entries of this type: command, configuration, session ...", value = "TYPE" },
     { "term", "entries of this term", value = "T", min = 1, max = math.maxinteger },
     { "grep", "entries that contain this text, as --all prints them", value = "TEXT" },
@@ -131,20 +185,26 @@ an archive of `moonclave backup --follow`, which has only committed entries.
     { "json", "one JSON object a line" },
     files.VIA,
   },
-  line_of = line_of, open_import = open_import, -- replay.lua uses them, too
+  line_of = line_of,
+  open_import = open_import, -- replay.lua uses them, too
   run = function(options)
     if options.last and options.first < math.maxinteger then
       fail("usage", "--first and --last cannot be combined: --from and --to give a range")
     end
-    if options.type and not (", " .. TYPES .. ", "):find(", " .. options.type .. ", ", 1, true) then
+    if
+      options.type and not (", " .. TYPES .. ", "):find(", " .. options.type .. ", ", 1, true)
+    then
       fail("usage", "--type %s: the types are %s", options.type:sub(1, 40), TYPES)
     end
     local is_archive = options.via or files.is_archive(options[1])
-    local folder <close> = is_archive and files.open(options[1], options.via) or folders.open(options[1])
+    local folder <close> = is_archive and files.open(options[1], options.via)
+      or folders.open(options[1])
     local about, from, shown, damaged = folder:about(), options.from, 0, 0
     if options.last then
       folder:entries(from, options.to, function(entry)
-        if is_wanted(entry, options) then from, shown = entry.index, shown + 1 end
+        if is_wanted(entry, options) then
+          from, shown = entry.index, shown + 1
+        end
         return shown == options.last
       end, true)
       shown = 0
@@ -154,13 +214,27 @@ an archive of `moonclave backup --follow`, which has only committed entries.
     folder:entries(from, options.to, function(entry)
       if not is_wanted(entry, options) then return false end
       shown, damaged = shown + 1, damaged + (entry.damaged and 1 or 0)
-      io.write(options.json and json_of(entry) or line_of(entry, #tostring(about.last_entry), all), "\n")
+      io.write(
+        options.json and json_of(entry) or line_of(entry, #tostring(about.last_entry), all),
+        "\n"
+      )
       return shown == options.first
     end)
     if damaged > 0 and is_archive then
-      fail("corrupt", "some of these entries are missing or damaged: see `%s restore --verify %s`", arg[0], options[1])
+      fail(
+        "corrupt",
+        "some of these entries are missing or damaged: see `%s restore --verify %s`",
+        arg[0],
+        options[1]
+      )
     elseif damaged > 0 then
-      fail("corrupt", "%d of these entries are damaged: see `%s repair doctor %s`", damaged, arg[0], options[1])
+      fail(
+        "corrupt",
+        "%d of these entries are damaged: see `%s repair doctor %s`",
+        damaged,
+        arg[0],
+        options[1]
+      )
     end
   end,
 }

@@ -24,9 +24,13 @@ local function parse_key(path)
   while rest ~= "" do
     local key, after
     for _, pattern in ipairs { "^%.([^.[]+)(.*)", "^%[(%-?%d+)%](.*)", '^%["(.-)"%](.*)' } do
-      if not key then key, after = rest:match(pattern) end
+      if not key then
+        key, after = rest:match(pattern)
+      end
     end
-    if not key then fail("usage", '--key %s is not a path: write prices.7, list[3] or items["a.b"]', path) end
+    if not key then
+      fail("usage", '--key %s is not a path: write prices.7, list[3] or items["a.b"]', path)
+    end
     keys[#keys + 1], rest = key, after
   end
   return keys
@@ -34,7 +38,9 @@ end
 
 local function read_app(path)
   local bundle, code, text = fsm.bundle(path)
-  if bundle then code, text = fsm.verify(bundle) end
+  if bundle then
+    code, text = fsm.verify(bundle)
+  end
   if code ~= "ok" then fail(code, "--app: %s", text) end
   return bundle
 end
@@ -43,14 +49,24 @@ end
 local function read_query(text)
   local name, arguments = text:match "^%s*([^%s{]+)%s*(.-)%s*$"
   local function value(code)
-    return (assert(load("return " .. (code == "" and "{}" or code), "=", "t", { null = channel.null })()))
+    return (
+      assert(
+        load("return " .. (code == "" and "{}" or code), "=", "t", { null = channel.null })()
+      )
+    )
   end
   local fine, body = pcall(function()
     if pcall(value, arguments) then return channel.pack { name, value(arguments) } end
     local given, user = arguments:match "^(.-)%s*as%s*(%b{})$"
     return channel.pack { name, value(given), value(user) }
   end)
-  if not fine then fail("usage", [[--query %s is not a query: write it like --query 'get { key = "a" }']], text) end
+  if not fine then
+    fail(
+      "usage",
+      [[--query %s is not a query: write it like --query 'get { key = "a" }']],
+      text
+    )
+  end
   return body
 end
 
@@ -60,52 +76,94 @@ local function read_backup(path, first, last)
   local reader <close>, pieces, about = archive.reader(), {}, nil
   backups.each_piece({ wait_text = function() end }, "reading", path, function(bytes)
     local result, code, text = reader[bytes and "feed" or "finish"](reader, bytes)
-    if not bytes then about = result elseif result ~= "" then pieces[#pieces + 1] = result end
+    if not bytes then
+      about = result
+    elseif result ~= "" then
+      pieces[#pieces + 1] = result
+    end
     return result, code, text
   end)
   if about.index < first - 1 or about.index >= last then
-    fail("usage", "%s is of index %d, and the log holds entries %d to %d: use a backup of index %d to %d", path,
-      about.index, first, last, first - 1, last - 1)
+    fail(
+      "usage",
+      "%s is of index %d, and the log holds entries %d to %d: use a backup of index %d to %d",
+      path,
+      about.index,
+      first,
+      last,
+      first - 1,
+      last - 1
+    )
   end
-  return { name = "the backup", index = about.index, meta = select(2, reader:origin()), pieces = pieces }
+  return {
+    name = "the backup",
+    index = about.index,
+    meta = select(2, reader:origin()),
+    pieces = pieces,
+  }
 end
 
 local function open_folder(path)
   local fine, folder = pcall(folders.open, path)
   if fine then return folder end
-  if folder.code == "unavailable" then folder.message = folder.message .. ", or give its --addr instead of DATA" end
+  if folder.code == "unavailable" then
+    folder.message = folder.message .. ", or give its --addr instead of DATA"
+  end
   error(folder, 0)
 end
 
 local function find_base(folder, about, options)
   local first
-  folder:entries(1, math.maxinteger, function(entry) first = entry.index return true end)
-  if not first then fail("not_found", "the log of %s is empty: there is nothing to replay", options[1]) end
+  folder:entries(1, math.maxinteger, function(entry)
+    first = entry.index
+    return true
+  end)
+  if not first then
+    fail("not_found", "the log of %s is empty: there is nothing to replay", options[1])
+  end
   if options.backup then return read_backup(options.backup, first, about.last_entry) end
   local index = about.snapshot and about.snapshot.index
-  if not index or first == 1 and (options.from or 1) <= index then return { name = "the start", index = 0 } end
+  if not index or first == 1 and (options.from or 1) <= index then
+    return { name = "the start", index = 0 }
+  end
   local early = (options.from or 1) <= index
   local meta, pieces
   index, meta, pieces = folder:snapshot(early)
-  local more = first <= index and (not early and "without --from the replay begins as early as it can" or
-    ("entries %d to %d need an older state: give --backup FILE, of index %d to %d"):format(first, index, first - 1,
-      index - 1))
+  local more = first <= index
+    and (
+      not early and "without --from the replay begins as early as it can"
+      or ("entries %d to %d need an older state: give --backup FILE, of index %d to %d"):format(
+        first,
+        index,
+        first - 1,
+        index - 1
+      )
+    )
   return { name = "the snapshot", index = index, meta = meta, pieces = pieces, more = more }
 end
 
 -- Returns the history in a backup, and the backup's index and state hash.
 local function read_history(path)
   local reader <close>, about = backups.read({ wait_text = function() end }, path)
-  local bytes = backups.history(reader) or
-    fail("usage", "%s holds a state and no entries: make a backup with `%s backup FILE --history`", path, arg[0])
+  local bytes = backups.history(reader)
+    or fail(
+      "usage",
+      "%s holds a state and no entries: make a backup with `%s backup FILE --history`",
+      path,
+      arg[0]
+    )
   return history.decode(bytes), about
 end
 
--- Returns the history of a running node or in a backup, a description like that of a data folder, and the state to
--- start from.
+-- Returns the history of a running node or in a backup, a description like that of a data folder,
+-- and the state to start from.
 local function open_history(options, cluster)
   if options.backup then
-    fail("usage", "--backup needs a data folder%s", cluster and "" or (", and %s is a backup"):format(options[1]))
+    fail(
+      "usage",
+      "--backup needs a data folder%s",
+      cluster and "" or (", and %s is a backup"):format(options[1])
+    )
   end
   local past, about
   if cluster then
@@ -115,23 +173,36 @@ local function open_history(options, cluster)
     past, about = read_history(options[1])
   end
   local index, meta, pieces = past:snapshot()
-  return past, { last_entry = about.index, committed = about.index, snapshot = about },
-    { name = meta and "the snapshot" or "the start", index = index, meta = meta, pieces = pieces }
+  return past,
+    { last_entry = about.index, committed = about.index, snapshot = about },
+    {
+      name = meta and "the snapshot" or "the start",
+      index = index,
+      meta = meta,
+      pieces = pieces,
+    }
 end
 
--- Describes an archive like a data folder. Also returns its newest snapshot before the first entry to show.
+-- Describes an archive like a data folder. Also returns its newest snapshot before the first entry
+-- to show.
 local function open_archive(kept, options)
-  if options.backup then fail("usage", "--backup needs a data folder, and %s is an archive", options[1]) end
+  if options.backup then
+    fail("usage", "--backup needs a data folder, and %s is an archive", options[1])
+  end
   local file, about, pieces = kept.snapshots[1], kept:about(), {}
   for _, later in ipairs(kept.snapshots) do
     if later.index < (options.from or options.to or math.maxinteger) then file = later end
   end
   local reader <close> = archive.reader(true)
-  local base = kept:read_snapshot({ wait_text = function() end }, file, reader, function(data)
-    pieces[#pieces + 1] = data ~= "" and data or nil
-  end)
+  local base = kept:read_snapshot(
+    { wait_text = function() end },
+    file,
+    reader,
+    function(data) pieces[#pieces + 1] = data ~= "" and data or nil end
+  )
   base.name, base.pieces, base.skips = "the snapshot", pieces, kept:skips_after(base.index)
-  base.more = file ~= kept.snapshots[1] and ("--from can go back to %d"):format(kept.snapshots[1].index + 1)
+  base.more = file ~= kept.snapshots[1]
+    and ("--from can go back to %d"):format(kept.snapshots[1].index + 1)
   about.last_entry = about.last_entry or base.index
   about.committed = about.last_entry
   return about, base
@@ -140,11 +211,15 @@ end
 -- Returns the first and the last entry to show, and a text that says which entries could be shown.
 local function find_range(base, last, options)
   local from, to = options.from or base.index + 1, math.min(options.to or last, last)
-  local text = base.index >= last and ("no entry follows %s at index %d"):format(base.name, base.index) or
-    ("entries %d to %d can be replayed from %s"):format(base.index + 1, last, base.name)
+  local text = base.index >= last
+      and ("no entry follows %s at index %d"):format(base.name, base.index)
+    or ("entries %d to %d can be replayed from %s"):format(base.index + 1, last, base.name)
   if base.more then text = text .. "; " .. base.more end
   local fits = from <= to and from > base.index
-  if options.query then from, fits = to + 1, to >= base.index and to == (options.to or to) end -- No entry is shown.
+  -- No entry is shown.
+  if options.query then
+    from, fits = to + 1, to >= base.index and to == (options.to or to)
+  end
   if not fits then fail("not_found", "that range cannot be replayed: %s", text) end
   return from, to, text
 end
@@ -154,18 +229,25 @@ end
 local Run = {}
 Run.__index = Run
 
-function Run:note(format, ...) (self.options.json and io.stderr or io.stdout):write("-- ", format:format(...), "\n") end
+function Run:note(format, ...)
+  (self.options.json and io.stderr or io.stdout):write("-- ", format:format(...), "\n")
+end
 
-function Run:text(value) return value == nil and "(none)" or printer.line(value, self.options.all) end
+function Run:text(value)
+  return value == nil and "(none)" or printer.line(value, self.options.all)
+end
 
 function Run:answer(outcome)
   return (outcome.code == "ok" and "" or outcome.code .. " ") .. self:text(outcome.answer)
 end
 
--- The answer to a batch of the Redis port becomes a list, with the answer to each call that has run.
+-- The answer to a batch of the Redis port becomes a list, with the answer to each call that has
+-- run.
 local function unpack_batch(entry, outcome)
   if not outcome or outcome.code ~= "ok" or type(entry.payload) ~= "table" then return end
-  if entry.payload.command == fsm.BATCH then outcome.answer = fsm.batch_replies(outcome.bytes) end
+  if entry.payload.command == fsm.BATCH then
+    outcome.answer = fsm.batch_replies(outcome.bytes)
+  end
 end
 
 -- Returns the changes that --key selects, each one once.
@@ -174,22 +256,34 @@ function Run:select(changes)
   for _, whole in ipairs(changes) do
     local change = mirror.within(whole, self.key or {})
     local path = change and printer.path(change.keys)
-    if path and not seen[path] then list[#list + 1], change.path, seen[path] = change, path, true end
+    if path and not seen[path] then
+      list[#list + 1], change.path, seen[path] = change, path, true
+    end
   end
   return list
 end
 
 function Run:print_changes(changes, between)
   for i, change in ipairs(changes) do
-    if i > SHOWN and not self.options.all then return io.write("    and ", #changes - SHOWN, " more (--all)\n") end
-    io.write("    ", change.path, ": ", self:text(change.before), between, self:text(change.after), "\n")
+    if i > SHOWN and not self.options.all then
+      return io.write("    and ", #changes - SHOWN, " more (--all)\n")
+    end
+    io.write(
+      "    ",
+      change.path,
+      ": ",
+      self:text(change.before),
+      between,
+      self:text(change.after),
+      "\n"
+    )
   end
 end
 
 local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE = 0, 1, 2 -- src/base/types/rows.h
 
--- Returns an outcome's changes of SQL tables, as a list of { change = "put", table, row }, { change = "delete", table,
--- key, range } and { change = "expire", table, index }.
+-- Returns an outcome's changes of SQL tables, as a list of { change = "put", table, row }, { change
+-- = "delete", table, key, range } and { change = "expire", table, index }.
 local function rows_of(outcome)
   local list, schema = {}, outcome.schema
   for _, change in ipairs(outcome.rows) do
@@ -201,11 +295,18 @@ local function rows_of(outcome)
       schema = change[2]
     elseif kind == ROWS_PUT then
       list[#list + 1] = { change = "put", table = name, row = {} }
-      for i, column in ipairs(schema[name].columns) do list[#list].row[column.name] = values[4 + i] end
+      for i, column in ipairs(schema[name].columns) do
+        list[#list].row[column.name] = values[4 + i]
+      end
     elseif kind == ROWS_DELETE then
-      local range = #change - 4 < #schema[name].key and channel.object { from = values[3], to = values[4] } or nil
-      list[#list + 1] = { change = "delete", table = name, key = channel.object {}, range = range }
-      for i, column in ipairs(schema[name].key) do list[#list].key[column] = values[4 + i] end
+      local range = #change - 4 < #schema[name].key
+          and channel.object { from = values[3], to = values[4] }
+        or nil
+      list[#list + 1] =
+        { change = "delete", table = name, key = channel.object {}, range = range }
+      for i, column in ipairs(schema[name].key) do
+        list[#list].key[column] = values[4 + i]
+      end
     else
       list[#list + 1] = { change = "expire", table = name, index = change[3] }
     end
@@ -215,40 +316,78 @@ end
 
 function Run:print_rows(rows, title)
   for i, one in ipairs(rows) do
-    if i > SHOWN and not self.options.all then return io.write("    and ", #rows - SHOWN, " more rows (--all)\n") end
-    io.write(("    %s: %s %s %s%s\n"):format(title, one.change, one.table,
-      one.index and "up to the index " .. one.index or self:text(one.row or one.key),
-      one.range and " " .. self:text(one.range) or ""))
+    if i > SHOWN and not self.options.all then
+      return io.write("    and ", #rows - SHOWN, " more rows (--all)\n")
+    end
+    io.write(
+      ("    %s: %s %s %s%s\n"):format(
+        title,
+        one.change,
+        one.table,
+        one.index and "up to the index " .. one.index or self:text(one.row or one.key),
+        one.range and " " .. self:text(one.range) or ""
+      )
+    )
   end
 end
 
 local function print_logged(outcome, title)
-  for _, line in ipairs(outcome.logged) do io.write("    ", title, ": ", line, "\n") end
+  for _, line in ipairs(outcome.logged) do
+    io.write("    ", title, ": ", line, "\n")
+  end
 end
 
--- Prints an entry. With --app, `other` is the outcome with the next app, and `changes` are the differences between the
--- two apps.
+-- Prints an entry. With --app, `other` is the outcome with the next app, and `changes` are the
+-- differences between the two apps.
 function Run:print(entry, outcome, changes, other)
   local command, committed = entry.type == "command", entry.index <= self.committed
-  local rows, next_rows = rows_of(outcome), other and other.rows_differ and rows_of(other) or nil
+  local rows, next_rows =
+    rows_of(outcome), other and other.rows_differ and rows_of(other) or nil
   self.shown = self.shown + 1
   log.open_import(entry)
   unpack_batch(entry, outcome)
   unpack_batch(entry, other)
   if self.options.json then
     local payload = command and type(entry.payload) == "table" and entry.payload or {}
-    return io.write(printer.json { index = entry.index, term = entry.term, type = entry.type, time_ms = entry.time_ms,
-      session = entry.session, sequence = entry.sequence, key = entry.key, command = payload.command,
-      arguments = payload.arguments, code = outcome.code, answer = outcome.answer, ran = outcome.ran,
-      took_us = outcome.took_us, known_committed = committed, state_hash = self.real:hash(), changes = changes,
-      timers = outcome.timers[1] and outcome.timers, logged = outcome.logged[1] and outcome.logged,
-      user = payload.user, rows = rows[1] and rows,
-      next = other and { code = other.code, answer = other.answer, took_us = other.took_us,
-        logged = other.logged[1] and other.logged, rows = next_rows } }, "\n")
+    return io.write(
+      printer.json {
+        index = entry.index,
+        term = entry.term,
+        type = entry.type,
+        time_ms = entry.time_ms,
+        session = entry.session,
+        sequence = entry.sequence,
+        key = entry.key,
+        command = payload.command,
+        arguments = payload.arguments,
+        code = outcome.code,
+        answer = outcome.answer,
+        ran = outcome.ran,
+        took_us = outcome.took_us,
+        known_committed = committed,
+        state_hash = self.real:hash(),
+        changes = changes,
+        timers = outcome.timers[1] and outcome.timers,
+        logged = outcome.logged[1] and outcome.logged,
+        user = payload.user,
+        rows = rows[1] and rows,
+        next = other and {
+          code = other.code,
+          answer = other.answer,
+          took_us = other.took_us,
+          logged = other.logged[1] and other.logged,
+          rows = next_rows,
+        },
+      },
+      "\n"
+    )
   end
   if not committed and not self.warned then
     self.warned = true
-    self:note("this folder does not tell whether the entries after %d were committed", self.committed)
+    self:note(
+      "this folder does not tell whether the entries after %d were committed",
+      self.committed
+    )
   end
   local took = self.debugger and "" or ("  [%.3f ms]"):format(outcome.took_us / 1000)
   io.write(log.line_of(entry, 0, self.options.all), took, "\n")
@@ -257,14 +396,26 @@ function Run:print(entry, outcome, changes, other)
       io.write("    and ", #outcome.timers - SHOWN, " more timers (--all)\n")
       break
     end
-    io.write(("    timer %d, %d ms late: %s %s => %s\n"):format(one.timer, one.late_ms, one.body[1],
-      self:text(one.body[2]), self:answer(one)))
+    io.write(
+      ("    timer %d, %d ms late: %s %s => %s\n"):format(
+        one.timer,
+        one.late_ms,
+        one.body[1],
+        self:text(one.body[2]),
+        self:answer(one)
+      )
+    )
   end
   print_logged(outcome, "log")
   if other then print_logged(other, "log of the next app") end
   if outcome.bytes ~= "" or outcome.code ~= "ok" then
-    io.write("    => ", self:answer(outcome), other and other.differs and ", next app: " .. self:answer(other) or "",
-      command and not outcome.ran and "  (not run: a duplicate, or refused)" or "", "\n")
+    io.write(
+      "    => ",
+      self:answer(outcome),
+      other and other.differs and ", next app: " .. self:answer(other) or "",
+      command and not outcome.ran and "  (not run: a duplicate, or refused)" or "",
+      "\n"
+    )
   end
   self:print_changes(changes, other and ", next app: " or " -> ")
   if next_rows or not other and not self.key then self:print_rows(rows, "sql") end
@@ -291,22 +442,34 @@ function Run:compare(entry, outcome, changes, other)
   local differences = {}
   for _, list in ipairs { changes, self.next_copy:update(other.written) } do
     for _, change in ipairs(list) do
-      mirror.compare(change.keys, self.copy:get(change.keys), self.next_copy:get(change.keys), differences)
+      mirror.compare(
+        change.keys,
+        self.copy:get(change.keys),
+        self.next_copy:get(change.keys),
+        differences
+      )
     end
   end
   differences = self:select(differences)
-  other.differs = entry.type == "command" and (other.code ~= outcome.code or other.bytes ~= outcome.bytes)
+  other.differs = entry.type == "command"
+    and (other.code ~= outcome.code or other.bytes ~= outcome.bytes)
   other.rows_differ = channel.pack(rows_of(outcome)) ~= channel.pack(rows_of(other))
-  local is_notable = other.differs or other.rows_differ or self.debugger or
-    table.concat(other.logged) ~= table.concat(outcome.logged)
-  if differences[1] or is_notable and not self.key then self:print(entry, outcome, differences, other) end
+  local is_notable = other.differs
+    or other.rows_differ
+    or self.debugger
+    or table.concat(other.logged) ~= table.concat(outcome.logged)
+  if differences[1] or is_notable and not self.key then
+    self:print(entry, outcome, differences, other)
+  end
 end
 
--- Calls a method of a replica. The profiler or the debugger follows the call if it is one of the selected entries, and
--- with --app only in the next app.
+-- Calls a method of a replica. The profiler or the debugger follows the call if it is one of the
+-- selected entries, and with --app only in the next app.
 function Run:call(replica, method, bytes, index)
   local listener = self.listener
-  listener.index = replica == (self.next or self.real) and (index >= self.from or method == "query") and index
+  listener.index = replica == (self.next or self.real)
+    and (index >= self.from or method == "query")
+    and index
   local outcome = replica[method](replica, bytes)
   listener.index = nil
   return outcome
@@ -326,12 +489,17 @@ function Run:step(entry)
   local changes = self.copy:update(not outcome.loaded and outcome.written or nil)
   if not other then
     changes = self:select(changes)
-    local is_app = entry.type == "command" or entry.type == "deploy" or entry.type == "init" or outcome.timers[1]
+    local is_app = entry.type == "command"
+      or entry.type == "deploy"
+      or entry.type == "init"
+      or outcome.timers[1]
     if changes[1] or is_app and not self.key then self:print(entry, outcome, changes) end
   elseif other.loaded then
     self:migrate(entry.index)
   elseif self.next_copy then
-    if outcome.loaded then self:note("entry %d deploys an app: the next app is compared with that", entry.index) end
+    if outcome.loaded then
+      self:note("entry %d deploys an app: the next app is compared with that", entry.index)
+    end
     self:compare(entry, outcome, changes, other)
   end
 end
@@ -339,19 +507,33 @@ end
 function Run:check(snapshot)
   local name = snapshot.name or "snapshot"
   if self.real:hash() ~= snapshot.state_hash then
-    fail("corrupt", "the replayed state at index %d has the hash %s, the node's %s has %s: the node computed " ..
-      "something else. In a data folder, --from %d starts from the snapshot", snapshot.index, self.real:hash(), name,
-      snapshot.state_hash, snapshot.index + 1)
+    fail(
+      "corrupt",
+      "the replayed state at index %d has the hash %s, the node's %s has %s: the node computed "
+        .. "something else. In a data folder, --from %d starts from the snapshot",
+      snapshot.index,
+      self.real:hash(),
+      name,
+      snapshot.state_hash,
+      snapshot.index + 1
+    )
   end
-  if not self.debugger then self:note("the state at index %d matches the node's %s", snapshot.index, name) end
+  if not self.debugger then
+    self:note("the state at index %d matches the node's %s", snapshot.index, name)
+  end
 end
 
 function Run:ask(index)
   if self.next then self:migrate(index) end
   local outcome = self:call(self.next or self.real, "query", self.query, index)
-  if outcome.code == "no_such_command" then fail("not_found", "--query: %s", outcome.answer.message) end
+  if outcome.code == "no_such_command" then
+    fail("not_found", "--query: %s", outcome.answer.message)
+  end
   if outcome.selects then
-    fail("bad_request", "--query: this query is a SELECT, and a replay has no SQL tables: ask a running node")
+    fail(
+      "bad_request",
+      "--query: this query is a SELECT, and a replay has no SQL tables: ask a running node"
+    )
   end
   if self.options.json then return io.write(printer.json(outcome), "\n") end
   print_logged(outcome, "log")
@@ -368,13 +550,21 @@ function Run:apply(source, base, snapshot)
   end
   for _, replica in ipairs { self.real, self.next } do
     if base.meta then replica:restore(base.meta, base.pieces) end
-    for _, bytes in ipairs(skips) do replica:skip(bytes) end
+    for _, bytes in ipairs(skips) do
+      replica:skip(bytes)
+    end
   end
   base.pieces = nil
   source:entries(base.index + 1, self.to, function(entry)
     if entry.damaged and source.storage then fail("corrupt", "%s", entry.damaged) end
     if entry.damaged then
-      fail("corrupt", "entry %d is damaged: see `%s repair doctor %s`", entry.index, arg[0], self.options[1])
+      fail(
+        "corrupt",
+        "entry %d is damaged: see `%s repair doctor %s`",
+        entry.index,
+        arg[0],
+        self.options[1]
+      )
     end
     self:step(entry)
     if entry.index == snapshot.index then self:check(snapshot) end
@@ -393,8 +583,11 @@ end
 
 function Run:print_profile()
   local options, profile = self.options, self.profile
-  local what = self.query and "the query after entry " .. self.to or ("entries %d to %d"):format(self.from, self.to)
-  if profile.steps == 0 then fail("not_found", "there is nothing to profile: no command ran in %s", what) end
+  local what = self.query and "the query after entry " .. self.to
+    or ("entries %d to %d"):format(self.from, self.to)
+  if profile.steps == 0 then
+    fail("not_found", "there is nothing to profile: no command ran in %s", what)
+  end
   local title = ("%d steps in %s"):format(profile.steps, what)
   self:note("%s", title)
   io.write(options.json and printer.json(profile:report()) or profile:text(), "\n")
@@ -406,10 +599,17 @@ end
 
 -- Raises for flags that exclude each other.
 local function check(options)
-  for flag, others in pairs { debug = "from to key json profile flame folded", query = "from key", profile = "key",
-    flame = "key", folded = "key" } do
+  for flag, others in pairs {
+    debug = "from to key json profile flame folded",
+    query = "from key",
+    profile = "key",
+    flame = "key",
+    folded = "key",
+  } do
     for other in others:gmatch "%l+" do
-      if options[flag] and options[other] then fail("usage", "--%s cannot be used with --%s", flag, other) end
+      if options[flag] and options[other] then
+        fail("usage", "--%s cannot be used with --%s", flag, other)
+      end
     end
   end
 end
@@ -418,14 +618,28 @@ local function replay(options, cluster)
   options.all = options.all or not tty.isatty(1)
   options.to = options.debug or options.to
   options.from = options.debug or options.from
-  local run = setmetatable({ options = options, shown = 0, key = options.key and parse_key(options.key),
-    bundle = options.app and read_app(options.app), real = replicas.new(), next = options.app and replicas.new(),
-    query = options.query and read_query(options.query), debugger = options.debug and debuggers.new(),
-    profile = (options.profile or options.flame or options.folded) and profiles.new() }, Run)
-  local kept <close> = options[1] and (options.via or files.is_archive(options[1])) and
-    files.open(options[1], options.via)
+  local run = setmetatable(
+    {
+      options = options,
+      shown = 0,
+      key = options.key and parse_key(options.key),
+      bundle = options.app and read_app(options.app),
+      real = replicas.new(),
+      next = options.app and replicas.new(),
+      query = options.query and read_query(options.query),
+      debugger = options.debug and debuggers.new(),
+      profile = (options.profile or options.flame or options.folded) and profiles.new(),
+    },
+    Run
+  )
+  local kept <close> = options[1]
+    and (options.via or files.is_archive(options[1]))
+    and files.open(options[1], options.via)
   local file <close> = options[1] and io.open(options[1], "rb")
-  local folder <close> = options[1] and not kept and not (file and file:read(1)) and open_folder(options[1])
+  local folder <close> = options[1]
+    and not kept
+    and not (file and file:read(1))
+    and open_folder(options[1])
   local source, about = folder, folder and folder:about()
   local base, range
   if kept then
@@ -437,7 +651,8 @@ local function replay(options, cluster)
   end
   local snapshot = about.snapshot or { index = 0 }
   run.from, run.to, range = find_range(base, about.last_entry, options)
-  run.committed, run.listener = math.max(about.committed, snapshot.index), run.debugger or run.profile or {}
+  run.committed, run.listener =
+    math.max(about.committed, snapshot.index), run.debugger or run.profile or {}
   if not run.debugger then run:note("%s", range) end
   if run.debugger or run.profile then
     calls.watch(run.listener, function() run:apply(source, base, snapshot) end)
@@ -447,11 +662,20 @@ local function replay(options, cluster)
   if run.profile then
     run:print_profile()
   elseif run.debugger then
-    if not run.debugger.has_run then fail("not_found", "entry %d runs no code of the app: choose a command", run.to) end
+    if not run.debugger.has_run then
+      fail("not_found", "entry %d runs no code of the app: choose a command", run.to)
+    end
     return nil, nil, run.debugger.failed and 1 or 0
   elseif not run.query then
-    run:note("replayed entries %d to %d, %d %s; state hash %s%s", run.from, run.to, run.shown,
-      run.next and "with differences" or "shown", run.real:hash(), run.next and ", next app " .. run.next:hash() or "")
+    run:note(
+      "replayed entries %d to %d, %d %s; state hash %s%s",
+      run.from,
+      run.to,
+      run.shown,
+      run.next and "with differences" or "shown",
+      run.real:hash(),
+      run.next and ", next app " .. run.next:hash() or ""
+    )
   end
 end
 
@@ -477,15 +701,35 @@ breakpoints. `moonclave help debugging` shows both at work.
   connects = function(options) return not options[1] end,
   arguments = { "DATA" },
   flags = {
-    { "from", "show entries from this index on", value = "INDEX", min = 1, max = math.maxinteger },
+    {
+      "from",
+      "show entries from this index on",
+      value = "INDEX",
+      min = 1,
+      max = math.maxinteger,
+    },
     { "to", "stop after this index", value = "INDEX", min = 1, max = math.maxinteger },
     { "key", "only changes at or below this key of the state", value = "PATH" },
-    { "app", "show the answers and values that differ with this app; profile or debug this app", value = "APP" },
+    {
+      "app",
+      "show the answers and values that differ with this app; profile or debug this app",
+      value = "APP",
+    },
     { "profile", "count steps by command, function and line" },
     { "flame", "write the profile as a flame graph, in SVG", value = "FILE" },
     { "folded", "write the profile as folded stacks, for other tools", value = "FILE" },
-    { "debug", "open a prompt inside the command of this entry", value = "INDEX", min = 1, max = math.maxinteger },
-    { "query", "run this query after the last entry, and profile or debug it instead", value = "QUERY" },
+    {
+      "debug",
+      "open a prompt inside the command of this entry",
+      value = "INDEX",
+      min = 1,
+      max = math.maxinteger,
+    },
+    {
+      "query",
+      "run this query after the last entry, and profile or debug it instead",
+      value = "QUERY",
+    },
     { "backup", "start from the state in this backup", value = "FILE" },
     { "all", "print all changes, and values in full, at a terminal too" },
     { "json", "one JSON object a line" },

@@ -15,7 +15,8 @@ be added by itself. Once it is a member, use `member promote` or `member demote`
   moonclave member add n4 127.0.0.1:5004 --label zone=b
 ]],
   connects = true,
-  arguments = { "ID", "HOST:PORT" }, needs = 2,
+  arguments = { "ID", "HOST:PORT" },
+  needs = 2,
   flags = {
     { "learner", "keep it a learner: it gets the log, but does not vote" },
     { "label", "labels, as in zone=a", value = "NAME=TEXT,..." },
@@ -23,8 +24,13 @@ be added by itself. Once it is a member, use `member promote` or `member demote`
   },
   check = function(options) flags.check_address(options[2]) end,
   run = function(options, cluster)
-    local answer = cluster:add { id = options[1], address = options[2], learner = options.learner or false,
-      force = options.force or false, labels = labels.read("--label", options.label) }
+    local answer = cluster:add {
+      id = options[1],
+      address = options[2],
+      learner = options.learner or false,
+      force = options.force or false,
+      labels = labels.read("--label", options.label),
+    }
     return answer, ("%s is a %s"):format(options[1], options.learner and "learner" or "voter")
   end,
 }

@@ -10,7 +10,8 @@ address itself.
   moonclave member address n2 127.0.0.1:5012
 ]],
   connects = true,
-  arguments = { "ID", "HOST:PORT" }, needs = 2,
+  arguments = { "ID", "HOST:PORT" },
+  needs = 2,
   check = function(options) flags.check_address(options[2]) end,
   run = function(options, cluster)
     return cluster:admin("address", { id = options[1], address = options[2] }),

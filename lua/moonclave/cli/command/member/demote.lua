@@ -8,10 +8,13 @@ afterwards, and asks first.
   moonclave member demote n4 --yes
 ]],
   connects = true,
-  arguments = { "ID" }, needs = 1,
+  arguments = { "ID" },
+  needs = 1,
   flags = {
     { "yes", "do not ask for confirmation; --json needs it" },
     { "force", "even if no majority of responding voters would be left" },
   },
-  run = function(options, cluster) return cluster:demote(options[1], options), options[1] .. " is a learner" end,
+  run = function(options, cluster)
+    return cluster:demote(options[1], options), options[1] .. " is a learner"
+  end,
 }

@@ -8,6 +8,15 @@ towards a majority. Send these commands to any node: it forwards them to the lea
   moonclave member remove n4
 ]],
   subcommands = {
-    "list", "add", "remove", "promote", "demote", "set-voters", "transfer", "priority", "label", "address",
+    "list",
+    "add",
+    "remove",
+    "promote",
+    "demote",
+    "set-voters",
+    "transfer",
+    "priority",
+    "label",
+    "address",
   },
 }

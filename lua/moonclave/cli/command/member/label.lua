@@ -10,9 +10,13 @@ empty value (zone=) removes a label. Other labels stay as they are.
   moonclave member label n4 zone=b rack=
 ]],
   connects = true,
-  arguments = { "ID", "NAME=TEXT..." }, needs = 2,
+  arguments = { "ID", "NAME=TEXT..." },
+  needs = 2,
   run = function(options, cluster)
-    return cluster:admin("labels", { id = options[1], labels = labels.change { table.unpack(options, 2) } }),
+    return cluster:admin(
+      "labels",
+      { id = options[1], labels = labels.change { table.unpack(options, 2) } }
+    ),
       options[1] .. " is labelled"
   end,
 }

@@ -10,7 +10,8 @@ priority 0: then leadership stays where it is.
   moonclave member priority n2 10
 ]],
   connects = true,
-  arguments = { "ID", "NUMBER" }, needs = 2,
+  arguments = { "ID", "NUMBER" },
+  needs = 2,
   check = function(options)
     options.priority = options[2]:find "^%d+$" and math.tointeger(tonumber(options[2]))
     if not options.priority or options.priority > 0xffffffff then
@@ -18,6 +19,7 @@ priority 0: then leadership stays where it is.
     end
   end,
   run = function(options, cluster)
-    return cluster:priority(options[1], options.priority), ("%s has priority %d"):format(options[1], options.priority)
+    return cluster:priority(options[1], options.priority),
+      ("%s has priority %d"):format(options[1], options.priority)
   end,
 }

@@ -7,9 +7,12 @@ Waits until the node has caught up and votes.
   moonclave member promote n4
 ]],
   connects = true,
-  arguments = { "ID" }, needs = 1,
+  arguments = { "ID" },
+  needs = 1,
   flags = {
     { "force", "even if it has not caught up yet" },
   },
-  run = function(options, cluster) return cluster:promote(options[1], options), options[1] .. " is a voter" end,
+  run = function(options, cluster)
+    return cluster:promote(options[1], options), options[1] .. " is a voter"
+  end,
 }

@@ -10,10 +10,14 @@ are not named are removed. Asks for confirmation first, and prints the members a
   moonclave member set-voters n1 n4 n5
 ]],
   connects = true,
-  arguments = { "ID..." }, needs = 1,
+  arguments = { "ID..." },
+  needs = 1,
   flags = {
     { "yes", "do not ask for confirmation; --json needs it" },
-    { "force", "even if a learner has not caught up, or no majority of responding voters would be left" },
+    {
+      "force",
+      "even if a learner has not caught up, or no majority of responding voters would be left",
+    },
   },
   run = function(options, cluster)
     cluster:set_voters({ table.unpack(options) }, options)

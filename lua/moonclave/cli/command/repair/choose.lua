@@ -22,7 +22,10 @@ last resort, stop that node, delete the file and start the node: it then trusts 
   },
   run = function(options, cluster)
     local id = options[1]
-    if not options.yes then cluster:confirm(("the state of %s will replace every state that differs"):format(id)) end
-    return cluster:admin("choose", { id = id }), ("the state of %s is chosen: the other nodes take it"):format(id)
+    if not options.yes then
+      cluster:confirm(("the state of %s will replace every state that differs"):format(id))
+    end
+    return cluster:admin("choose", { id = id }),
+      ("the state of %s is chosen: the other nodes take it"):format(id)
   end,
 }

@@ -1,11 +1,14 @@
--- The rule for all advice: a node that has lost some of its votes or acknowledged entries may not vote any more. It is
--- removed, and joins again with an empty folder; the other nodes send it everything.
+-- The rule for all advice: a node that has lost some of its votes or acknowledged entries may not
+-- vote any more. It is removed, and joins again with an empty folder; the other nodes send it
+-- everything.
 local cluster = require "moonclave.cli.cluster"
 local flags = require "moonclave.cli.shell.flags"
 local folders = require "moonclave.folders"
 local moonclave = require "moonclave"
 local tty = require "moonclave.tty"
 local view = require "moonclave.cli.shell.folder"
+
+local ONLY_VOTER = "this node is the only voter: only a backup can bring back the rows"
 
 local CONNECT_S, ANSWER_S = 1.5, 3.0
 local MIB = 1 << 20
@@ -21,9 +24,16 @@ local MEANINGS = {
   { "first_configuration", "the record of the node's cluster is lost" },
   { "log", "this folder has lost entries that the node acknowledged" },
   { "snapshot", "this folder has lost the state up to the snapshot" },
-  { "stray_wal", "nothing is lost: this file appeared after the node had stopped, and must be moved away" },
+  {
+    "stray_wal",
+    "nothing is lost: this file appeared after the node had stopped, and must be moved away",
+  },
   { "watermark", "the node starts, but nothing confirms that its log is complete" },
-  { "dropped", "the node starts without that batch: a power loss has torn it, or it was acknowledged and is damaged" },
+  {
+    "dropped",
+    "the node starts without that batch: a power loss has torn it, "
+      .. "or it was acknowledged and is damaged",
+  },
 }
 
 -- ---- the examination ----
@@ -33,21 +43,31 @@ local function progress(done, total)
   io.stderr:write(("\rchecking [%-25s] %d%%\27[K"):format(("#"):rep(percent // 4), percent))
 end
 
--- Checks the folder. The result has `about`, `findings` and `peers`, and may have these fields: `damaged` if no node
--- starts on this folder; `newer` if a later release may have written a part; `unsure` if the end of the log may be
--- lost; and `stray`, a WAL file that must be moved away, if nothing else is wrong.
+-- Checks the folder. The result has `about`, `findings` and `peers`, and may have these fields:
+-- `damaged` if no node starts on this folder; `newer` if a later release may have written a part;
+-- `unsure` if the end of the log may be lost; and `stray`, a WAL file that must be moved away, if
+-- nothing else is wrong.
 local function examine(folder, quiet)
   local shown = not quiet and tty.isatty(2)
-  local case = { about = folder:about(), findings = folder:check(shown and progress or nil), peers = {} }
+  local case =
+    { about = folder:about(), findings = folder:check(shown and progress or nil), peers = {} }
   case.tables = view.tables(folder)
   if shown then io.stderr:write "\r\27[K" end
   case.lacks_rows = case.tables and case.tables.damage
   local others = false
   for _, finding in ipairs(case.findings) do
     local tolerated = view.TOLERATED[finding.part]
-    if tolerated then case.unsure = true else case.damaged = true end
+    if tolerated then
+      case.unsure = true
+    else
+      case.damaged = true
+    end
     if finding.code == "version" then case.newer = true end
-    if finding.part == "stray_wal" then case.stray = finding.file elseif not tolerated then others = true end
+    if finding.part == "stray_wal" then
+      case.stray = finding.file
+    elseif not tolerated then
+      others = true
+    end
   end
   if others then case.stray = nil end
   case.about = folder:about() -- the description is complete only after the check
@@ -56,11 +76,15 @@ local function examine(folder, quiet)
 end
 
 local function ask(about, peer)
-  local client <close>, err = moonclave.connect { addresses = { peer.address }, timeout = CONNECT_S, session = false }
+  local client <close>, err =
+    moonclave.connect { addresses = { peer.address }, timeout = CONNECT_S, session = false }
   local status
-  if client then status, err = client:call("status", nil, { address = peer.address, timeout = ANSWER_S }) end
+  if client then
+    status, err = client:call("status", nil, { address = peer.address, timeout = ANSWER_S })
+  end
   if not status then
-    peer.refusal = err.code == "unauthorized" and cluster.explain_refusal(err, peer.address).message
+    peer.refusal = err.code == "unauthorized"
+      and cluster.explain_refusal(err, peer.address).message
     peer.why = err.message:match "^no node answers %(.-: (.*)%)$" or err.message
     return peer
   end
@@ -71,14 +95,17 @@ local function ask(about, peer)
   return peer
 end
 
--- Asks the nodes in `list` ("ADDRESS,n2=ADDRESS", as in --peers of start); without a list, the other members.
+-- Asks the nodes in `list` ("ADDRESS,n2=ADDRESS", as in --peers of start); without a list, the
+-- other members.
 local function ask_all(case, list)
   for address in (list or ""):gmatch "[^,]+" do
-    case.peers[#case.peers + 1] = ask(case.about, { address = address:match "=(.*)" or address })
+    case.peers[#case.peers + 1] =
+      ask(case.about, { address = address:match "=(.*)" or address })
   end
   for _, server in ipairs(list and {} or case.about.servers) do
     if server.id ~= case.about.id and server.address then
-      case.peers[#case.peers + 1] = ask(case.about, { id = server.id, address = server.address })
+      case.peers[#case.peers + 1] =
+        ask(case.about, { id = server.id, address = server.address })
     end
   end
   for _, peer in ipairs(case.peers) do
@@ -91,9 +118,9 @@ local function ask_all(case, list)
   end
 end
 
--- Returns the first index whose entry is committed here but missing at the leader, or nil if the leader has all. Two
--- logs with the same entry at an index are the same up to that index (§5.3), and `status` says where the newest terms
--- begin.
+-- Returns the first index whose entry is committed here but missing at the leader, or nil if the
+-- leader has all. Two logs with the same entry at an index are the same up to that index (§5.3),
+-- and `status` says where the newest terms begin.
 local function lost_from(folder, case)
   local committed, leader, from = case.about.committed, case.leader, nil
   if case.damaged or committed == 0 or not leader or not leader.leads then return nil end
@@ -114,24 +141,30 @@ end
 
 -- ---- what it means ----
 
--- Says what the damage means for the cluster. A leader that was elected without this node has all committed entries.
+-- Says what the damage means for the cluster. A leader that was elected without this node has all
+-- committed entries.
 local function meaning_for_cluster(case)
   if case.leader then
-    return "the others have a leader: it has everything that was acknowledged to clients, so none of that is lost"
+    return "the others have a leader: it has everything that was acknowledged to clients, "
+      .. "so none of that is lost"
   elseif view.voters(case.about) == 1 and not case.peers[1] then
     return "this node is the only voter: only a backup can bring back the lost data"
   elseif case.answered then
-    return "there is no leader now: nothing that was acknowledged is lost once a majority of the members is up " ..
-      "again without this one"
+    return "there is no leader now: nothing that was acknowledged is lost once a majority of "
+      .. "the members is up "
+      .. "again without this one"
   end
-  return "no other member has answered: nothing that was acknowledged is lost while a majority of the members is " ..
-    "sound without this one"
+  return "no other member has answered: nothing that was acknowledged is lost while a majority "
+    .. "of the members is "
+    .. "sound without this one"
 end
 
 local function explain(case)
   local lines, found = {}, {}
   local function add_line(text, ...) lines[#lines + 1] = text:format(...) end
-  for _, finding in ipairs(case.findings) do found[finding.part] = found[finding.part] or finding.code ~= "version" end
+  for _, finding in ipairs(case.findings) do
+    found[finding.part] = found[finding.part] or finding.code ~= "version"
+  end
   for _, row in ipairs(MEANINGS) do
     if found[row[1]] then add_line(row[2]) end
   end
@@ -139,25 +172,45 @@ local function explain(case)
     add_line("until a leader has brought its log up to date, an election may need all voters")
   end
   if case.lacks_rows and not case.damaged then
-    add_line(case.tables.needed == 0 and "the log has all rows: the node writes its SQL tables again" or
-      view.voters(case.about) == 1 and "this node is the only voter: only a backup can bring back the rows" or
-      "the node starts, and fetches the SQL tables from another member: no row is lost while one of them has it")
+    add_line(
+      case.tables.needed == 0 and "the log has all rows: the node writes its SQL tables again"
+        or view.voters(case.about) == 1 and ONLY_VOTER
+        or "the node starts, and fetches the SQL tables from another member: "
+          .. "no row is lost while one of them has it"
+    )
   end
-  if case.newer then add_line "part of the data is damaged or from a later release: this program cannot tell which" end
+  if case.newer then
+    add_line "part of the data is damaged or from a later release: this program cannot tell which"
+  end
   if not case.damaged and view.diverged(case.about) then
-    add_line("the state of %s has diverged: after a start, it does not serve until it has the leader's state", case.id)
+    add_line(
+      "the state of %s has diverged: after a start, it does not serve until it has "
+        .. "the leader's state",
+      case.id
+    )
   end
   if case.lost_from then
-    add_line("entries %d to %d are committed here, and %s leads without them: acknowledged data is lost there",
-      case.lost_from, case.about.committed, case.leader.id)
+    add_line(
+      "entries %d to %d are committed here, and %s leads without them: "
+        .. "acknowledged data is lost there",
+      case.lost_from,
+      case.about.committed,
+      case.leader.id
+    )
     add_line "the data folders of a majority were probably replaced by older copies"
-    add_line("%s does not follow %s: it stops each time it is started, and keeps its data", case.id, case.leader.id)
+    add_line(
+      "%s does not follow %s: it stops each time it is started, and keeps its data",
+      case.id,
+      case.leader.id
+    )
   end
   if not case.damaged or case.stray then return lines end
   if case.about.id then
     add_line("%s may not vote any more: it does not start on this folder", case.id)
   else
-    add_line("the folder's node id is unreadable: no node starts on it, and its node may not vote any more")
+    add_line(
+      "the folder's node id is unreadable: no node starts on it, and its node may not vote any more"
+    )
   end
   add_line(meaning_for_cluster(case))
   return lines
@@ -170,9 +223,21 @@ local function advise(case)
   local folder = about.folder
   local function step(text, ...) steps[#steps + 1] = text:format(...) end
   if case.lost_from then -- there are two histories, and people must decide which one to keep
-    step("%s inspect log %s --from %d   (what the others have lost)", program, folder, case.lost_from)
-    step("to bring it back: stop the other nodes, then `%s repair recover %s --id %s`, and follow its steps. " ..
-      "What %s has acknowledged since then is lost instead", program, folder, id, leader.id)
+    step(
+      "%s inspect log %s --from %d   (what the others have lost)",
+      program,
+      folder,
+      case.lost_from
+    )
+    step(
+      "to bring it back: stop the other nodes, then `%s repair recover %s --id %s`, "
+        .. "and follow its steps. "
+        .. "What %s has acknowledged since then is lost instead",
+      program,
+      folder,
+      id,
+      leader.id
+    )
     step("or, to give it up and continue with what %s has, run these commands:", leader.id)
   elseif case.stray then
     step("mv %s %s.stray", case.stray, case.stray)
@@ -188,27 +253,51 @@ local function advise(case)
     end
     return steps
   end
-  if case.newer then step "if a later release of Moonclave wrote this folder: use that release, and stop here" end
+  if case.newer then
+    step "if a later release of Moonclave wrote this folder: use that release, and stop here"
+  end
   if leader then
     local own = view.own(about)
     step("%s member remove %s --yes --addr %s", program, id, leader.address)
     step("mv %s %s.damaged", folder, folder)
-    step("%s start --join %s --id %s --addr %s --data %s   (and its other flags, without --peers)", program,
-      leader.address, id, own and own.address or "HOST:PORT", folder)
+    step(
+      "%s start --join %s --id %s --addr %s --data %s   (and its other flags, without --peers)",
+      program,
+      leader.address,
+      id,
+      own and own.address or "HOST:PORT",
+      folder
+    )
     step("%s member list --addr %s   (until %s is a voter again)", program, leader.address, id)
   elseif case.refused then
-    step("%s repair doctor %s --secret-file FILE   (with the cluster's secret, to ask the others)", program, folder)
+    step(
+      "%s repair doctor %s --secret-file FILE   (with the cluster's secret, to ask the others)",
+      program,
+      folder
+    )
   elseif view.voters(about) == 1 and not case.peers[1] then
     step("mv %s %s.damaged", folder, folder)
     step "start the node as a new cluster, and restore the newest backup"
   else
-    step("start the other members, until `%s status --addr %s` names a leader", program,
-      case.peers[1] and case.peers[1].address or "HOST:PORT")
-    step("once there is one, run `%s repair doctor %s` again: it names the commands that bring this node back", program,
-      folder)
-    step("if so many are lost for good that no leader can be elected: run `%s repair doctor` on each folder that " ..
-      "is left, and `%s repair recover` on the sound one whose last entry has the highest (term, index)",
-      program, program)
+    step(
+      "start the other members, until `%s status --addr %s` names a leader",
+      program,
+      case.peers[1] and case.peers[1].address or "HOST:PORT"
+    )
+    step(
+      "once there is one, run `%s repair doctor %s` again: it names the commands that "
+        .. "bring this node back",
+      program,
+      folder
+    )
+    step(
+      "if so many are lost for good that no leader can be elected: "
+        .. "run `%s repair doctor` on each folder that "
+        .. "is left, and `%s repair recover` on the sound one whose last entry has the "
+        .. "highest (term, index)",
+      program,
+      program
+    )
   end
   return steps
 end
@@ -217,48 +306,74 @@ end
 
 local function line_of_finding(finding)
   local position = ""
-  if finding.index > 0 and finding.part == "log" then position = ("entry %d: "):format(finding.index) end
-  if finding.index > 0 and finding.part == "snapshot" then position = ("snapshot at %d: "):format(finding.index) end
-  if finding.offset > 0 or finding.part == "wal" then position = ("%soffset %d: "):format(position, finding.offset) end
+  if finding.index > 0 and finding.part == "log" then
+    position = ("entry %d: "):format(finding.index)
+  end
+  if finding.index > 0 and finding.part == "snapshot" then
+    position = ("snapshot at %d: "):format(finding.index)
+  end
+  if finding.offset > 0 or finding.part == "wal" then
+    position = ("%soffset %d: "):format(position, finding.offset)
+  end
   return ("%s: %s%s"):format(finding.file, position, finding.text)
 end
 
 local function line_of_peer(peer)
   local name, status = (peer.id and peer.id .. " " or "") .. peer.address, peer.status
-  if peer.refusal then return ("%s: cannot be asked: %s"):format(peer.id or peer.address, peer.refusal) end
+  if peer.refusal then
+    return ("%s: cannot be asked: %s"):format(peer.id or peer.address, peer.refusal)
+  end
   if not status then return ("%s: no answer: %s"):format(name, peer.why) end
   if peer.foreign then return name .. ": it belongs to another cluster" end
-  return ("%s: runs, %s, term %d, log up to %d, applied %d"):format(name, peer.leads and "leads" or
-    peer.follows and "follows" or "knows no leader", status.term, status.last_index, status.applied_index)
+  return ("%s: runs, %s, term %d, log up to %d, applied %d"):format(
+    name,
+    peer.leads and "leads" or peer.follows and "follows" or "knows no leader",
+    status.term,
+    status.last_index,
+    status.applied_index
+  )
 end
 
--- Returns a warning if the node lacks space for two snapshots and the log, or for its next snapshot now.
+-- Returns a warning if the node lacks space for two snapshots and the log, or for its next snapshot
+-- now.
 local function disk_warning(about)
   local disk, snapshot = about.disk, about.snapshot and about.snapshot.size or 0
   local lacking = disk and math.max(disk.needed - disk.total, snapshot - disk.free) or 0
   if lacking <= 0 then return nil end
-  return ("the disk is too small: %d MiB are free, and the next snapshot takes about %d MiB. Give the node at least " ..
-    "%d MiB more disk space"):format(disk.free // MIB, snapshot // MIB, lacking // MIB + 1)
+  return (
+    "the disk is too small: %d MiB are free, and the next snapshot takes about %d MiB. "
+    .. "Give the node at least "
+    .. "%d MiB more disk space"
+  ):format(disk.free // MIB, snapshot // MIB, lacking // MIB + 1)
 end
 
 local function text_of(case, meaning, steps)
   local lines = { view.describe(case.about) }
   local function add(head, list, line_of)
     if list[1] then lines[#lines + 1] = "\n" .. head .. ":" end
-    for i, one in ipairs(list) do lines[#lines + 1] = "  " .. line_of(one, i) end
+    for i, one in ipairs(list) do
+      lines[#lines + 1] = "  " .. line_of(one, i)
+    end
   end
   if not case.findings[1] and not case.lacks_rows then
     lines[2] = "sound: every checksum is right, and every entry continues the one before"
   end
   if case.tables then
-    lines[#lines + 1] = case.lacks_rows and "damaged: " .. case.lacks_rows or
-      ("SQL tables: %d rows at index %d, hash %s"):format(case.tables.rows, case.tables.index, case.tables.hash)
+    lines[#lines + 1] = case.lacks_rows and "damaged: " .. case.lacks_rows
+      or ("SQL tables: %d rows at index %d, hash %s"):format(
+        case.tables.rows,
+        case.tables.index,
+        case.tables.hash
+      )
   end
   if case.about.exposed then
-    lines[#lines + 1] = "warning: other users of this machine can read the data: chmod 700 " .. case.about.folder
+    lines[#lines + 1] = "warning: other users of this machine can read the data: chmod 700 "
+      .. case.about.folder
   end
   if case.about.volatile and not os.getenv "MOONCLAVE_TEMPORARY_DATA" then
-    lines[#lines + 1] = ("warning: the data is on %s: put the data folder on a disk"):format(case.about.volatile)
+    lines[#lines + 1] = ("warning: the data is on %s: put the data folder on a disk"):format(
+      case.about.volatile
+    )
   end
   local small = disk_warning(case.about)
   if small then lines[#lines + 1] = "warning: " .. small end
@@ -271,21 +386,47 @@ end
 
 local function answer_of(case, meaning, steps)
   local about, members, peers = case.about, {}, {}
-  for i, server in ipairs(about.servers) do members[i] = server.id end
+  for i, server in ipairs(about.servers) do
+    members[i] = server.id
+  end
   for i, peer in ipairs(case.peers) do
     local status = peer.status or {}
-    peers[i] = { address = peer.address, id = peer.id or "", answered = peer.status ~= nil and not peer.foreign,
-      leads = peer.leads or false, term = status.term or 0, last_index = status.last_index or 0,
-      applied_index = status.applied_index or 0 }
+    peers[i] = {
+      address = peer.address,
+      id = peer.id or "",
+      answered = peer.status ~= nil and not peer.foreign,
+      leads = peer.leads or false,
+      term = status.term or 0,
+      last_index = status.last_index or 0,
+      applied_index = status.applied_index or 0,
+    }
   end
   local snapshot = about.snapshot or { index = 0, size = 0 }
-  return { findings = case.findings, folder = about.folder, lost_from = case.lost_from or 0, meaning = meaning,
-    node = { cluster = about.cluster or "", first_index = about.first_entry or 0, id = about.id or "",
-      last_index = about.last_index, last_term = about.last_term, members = members, snapshot_index = snapshot.index,
-      snapshot_size = snapshot.size, term = about.term or 0, voted_for = about.voted_for or "" },
+  return {
+    findings = case.findings,
+    folder = about.folder,
+    lost_from = case.lost_from or 0,
+    meaning = meaning,
+    node = {
+      cluster = about.cluster or "",
+      first_index = about.first_entry or 0,
+      id = about.id or "",
+      last_index = about.last_index,
+      last_term = about.last_term,
+      members = members,
+      snapshot_index = snapshot.index,
+      snapshot_size = snapshot.size,
+      term = about.term or 0,
+      voted_for = about.voted_for or "",
+    },
     disk_too_small = disk_warning(about) ~= nil,
-    exposed = about.exposed, peers = peers, steps = steps, tables = case.tables,
-    sound = not case.damaged and not case.lost_from and not case.lacks_rows, volatile = about.volatile ~= nil }
+    exposed = about.exposed,
+    peers = peers,
+    steps = steps,
+    tables = case.tables,
+    sound = not case.damaged and not case.lost_from and not case.lacks_rows,
+    volatile = about.volatile ~= nil,
+  }
 end
 
 return {
@@ -319,7 +460,9 @@ Exit codes: 0 sound, 70 damaged, 1 the folder could not be checked, 2 wrong usag
   },
   check = function(options)
     if options.rows and options[1] then flags.usage "--rows takes no DATA" end
-    if not options.rows and not options[1] then flags.usage("DATA is missing: %s repair doctor DATA", arg[0]) end
+    if not options.rows and not options[1] then
+      flags.usage("DATA is missing: %s repair doctor DATA", arg[0])
+    end
   end,
   run = function(options, connected)
     if options.rows then return require "moonclave.cli.compare_rows"(connected) end

@@ -1,5 +1,5 @@
--- Recovers one survivor, not several: their logs may differ, and whichever led would decide what is kept. The other
--- survivors join again with empty folders.
+-- Recovers one survivor, not several: their logs may differ, and whichever led would decide what is
+-- kept. The other survivors join again with empty folders.
 local fail = require "moonclave.cli.cluster".fail
 local folders = require "moonclave.folders"
 local view = require "moonclave.cli.shell.folder"
@@ -9,25 +9,53 @@ local function check(folder, about, id)
   local path = about.folder
   for _, finding in ipairs(folder:check()) do
     if not view.TOLERATED[finding.part] then
-      fail("corrupt", "%s: the data is damaged: see `%s repair doctor %s`. Recover another survivor, or use a backup",
-      path, arg[0], path)
+      fail(
+        "corrupt",
+        "%s: the data is damaged: see `%s repair doctor %s`. Recover another survivor, "
+          .. "or use a backup",
+        path,
+        arg[0],
+        path
+      )
     end
   end
-  if id and id ~= about.id then fail("usage", "%s: this folder belongs to %s, not to %s", path, about.id, id) end
+  if id and id ~= about.id then
+    fail("usage", "%s: this folder belongs to %s, not to %s", path, about.id, id)
+  end
   if about.cluster == view.NO_CLUSTER then
-    fail("unavailable", "%s: %s was never a member: there is nothing to recover", path, about.id)
+    fail(
+      "unavailable",
+      "%s: %s was never a member: there is nothing to recover",
+      path,
+      about.id
+    )
   end
   if view.diverged(about) then
-    fail("conflict", "%s: the state of %s has diverged, and a node cannot repair itself alone. Recover another " ..
-      "survivor, or delete %s/diverged to accept this state", path, about.id, path)
+    fail(
+      "conflict",
+      "%s: the state of %s has diverged, and a node cannot repair itself alone. Recover another "
+        .. "survivor, or delete %s/diverged to accept this state",
+      path,
+      about.id,
+      path
+    )
   end
   local own = view.own(about)
   if not own then
-    fail("unavailable", "%s: the newest configuration in its log does not name %s: that node was removed",
-      path, about.id)
+    fail(
+      "unavailable",
+      "%s: the newest configuration in its log does not name %s: that node was removed",
+      path,
+      about.id
+    )
   end
   if own.role == "voter" and view.voters(about) == 1 and not about.outgoing[1] then
-    fail("unavailable", "%s: %s is the only voter: start it, and it will elect itself", path, about.id)
+    fail(
+      "unavailable",
+      "%s: %s is the only voter: start it, and it will elect itself",
+      path,
+      about.id
+    )
   end
 end
 
@@ -35,24 +63,52 @@ end
 local function check_tables(folder, path)
   local tables = view.tables(folder)
   if not tables or not tables.damage then return end
-  fail("corrupt", "%s/%s. %s", path, tables.damage, tables.needed == 0 and
-    "The log has all rows: move tables.db* away, and try again" or
-    "Replace tables.db* by those of another stopped survivor, recover that one, or go on with --trust-tables")
+  fail(
+    "corrupt",
+    "%s/%s. %s",
+    path,
+    tables.damage,
+    tables.needed == 0 and "The log has all rows: move tables.db* away, and try again"
+      or "Replace tables.db* by those of another stopped survivor, recover that one, "
+        .. "or go on with --trust-tables"
+  )
 end
 
--- Raises if another survivor has the later last entry. As in an election (§5.4.1), that one has all committed entries.
+-- Raises if another survivor has the later last entry. As in an election (§5.4.1), that one has all
+-- committed entries.
 local function compare(about, path)
   local other <close> = folders.open(path)
   local its = other:about()
   if its.cluster ~= about.cluster then
-    fail("id_mismatch", "%s: the folder is damaged or from another cluster: it cannot be compared", its.folder)
+    fail(
+      "id_mismatch",
+      "%s: the folder is damaged or from another cluster: it cannot be compared",
+      its.folder
+    )
   end
-  if its.last_term > about.last_term or its.last_term == about.last_term and its.last_index > about.last_index then
-    fail("conflict", "%s has more: its last entry is %d of term %d, here it is %d of term %d: recover that one",
-      its.folder, its.last_index, its.last_term, about.last_index, about.last_term)
+  if
+    its.last_term > about.last_term
+    or its.last_term == about.last_term and its.last_index > about.last_index
+  then
+    fail(
+      "conflict",
+      "%s has more: its last entry is %d of term %d, here it is %d of term %d: recover that one",
+      its.folder,
+      its.last_index,
+      its.last_term,
+      about.last_index,
+      about.last_term
+    )
   end
-  print(("%s: %s ends with entry %d of term %d: not later than %s"):format(its.folder, its.id, its.last_index,
-    its.last_term, about.id))
+  print(
+    ("%s: %s ends with entry %d of term %d: not later than %s"):format(
+      its.folder,
+      its.id,
+      its.last_index,
+      its.last_term,
+      about.id
+    )
+  )
 end
 
 local CONSEQUENCES = [[
@@ -73,11 +129,18 @@ local COMPARE = [[
 
 local function explain(about, others, compared)
   local ids = {}
-  for i, server in ipairs(others) do ids[i] = server.id end
+  for i, server in ipairs(others) do
+    ids[i] = server.id
+  end
   print(view.describe(about))
-  print((CONSEQUENCES:gsub("$compare", compared and "" or COMPARE):gsub("$(%a+)", { id = about.id, program = arg[0],
-    index = about.last_index, term = about.last_term, lost = table.concat(ids, ", "):gsub("(.*), ", "%1 and "),
-    gone = table.concat(ids, ", ") })))
+  print((CONSEQUENCES:gsub("$compare", compared and "" or COMPARE):gsub("$(%a+)", {
+    id = about.id,
+    program = arg[0],
+    index = about.last_index,
+    term = about.last_term,
+    lost = table.concat(ids, ", "):gsub("(.*), ", "%1 and "),
+    gone = table.concat(ids, ", "),
+  })))
 end
 
 local function confirm(id)
@@ -95,18 +158,37 @@ local function print_next_steps(about, others, done)
     print(("  %d. %s "):format(number, program) .. text:format(...))
   end
   local address = own.address or "HOST:PORT"
-  print(("%s is recovered: entry %d of term %d makes it the only member of cluster %s\nwhat to do:"):format(about.id,
-    done.index, done.term, done.cluster))
-  step("start --id %s --addr %s --data %s   (and its other flags)", about.id, address, about.folder)
+  print(
+    (
+      "%s is recovered: entry %d of term %d makes it the only member of cluster "
+      .. "%s\nwhat to do:"
+    ):format(about.id, done.index, done.term, done.cluster)
+  )
+  step(
+    "start --id %s --addr %s --data %s   (and its other flags)",
+    about.id,
+    address,
+    about.folder
+  )
   step("snapshot --addr %s   (others then join from it)", address)
   for _, server in ipairs(others) do
     if server.address then
-      step("start --join %s --id %s --addr %s --data DIR   (an empty one; or a new server)", address, server.id,
-        server.address)
+      step(
+        "start --join %s --id %s --addr %s --data DIR   (an empty one; or a new server)",
+        address,
+        server.id,
+        server.address
+      )
     end
   end
-  print(("To undo it, as long as %s was not started: rm -r %s && mv %s %s"):format(about.id, about.folder, done.copy,
-    about.folder))
+  print(
+    ("To undo it, as long as %s was not started: rm -r %s && mv %s %s"):format(
+      about.id,
+      about.folder,
+      done.copy,
+      about.folder
+    )
+  )
 end
 
 return {
@@ -125,9 +207,14 @@ came back, would continue without this node.
 
   moonclave repair recover data/n1 --compare /mnt/n4/data
 ]],
-  arguments = { "DATA" }, needs = 1,
+  arguments = { "DATA" },
+  needs = 1,
   flags = {
-    { "compare", "folders of other survivors: refuse if one of them has more", value = "DATA,..." },
+    {
+      "compare",
+      "folders of other survivors: refuse if one of them has more",
+      value = "DATA,...",
+    },
     { "trust-tables", "do not check the SQL tables, which takes long if they are large" },
     { "id", "refuse if the folder belongs to another node", value = "ID" },
     { "yes", "do not ask for confirmation" },
@@ -137,7 +224,9 @@ came back, would continue without this node.
     local about, others = folder:about(), {}
     check(folder, about, options.id)
     if not options.trust_tables then check_tables(folder, about.folder) end
-    for path in (options.compare or ""):gmatch "[^,]+" do compare(about, path) end
+    for path in (options.compare or ""):gmatch "[^,]+" do
+      compare(about, path)
+    end
     for _, server in ipairs(about.servers) do
       if server.id ~= about.id then others[#others + 1] = server end
     end

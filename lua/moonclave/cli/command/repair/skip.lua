@@ -2,23 +2,35 @@ local flags = require "moonclave.cli.shell.flags"
 
 local ANSWER_S = 5.0
 
--- Raises if a member has applied the entry: then the entry does not crash every node, and that member would have to
--- stop.
+-- Raises if a member has applied the entry: then the entry does not crash every node, and that
+-- member would have to stop.
 local function ask_members(cluster, index, force)
   local unknown = 0
   for _, member in ipairs(cluster:call "members") do
-    local status, err = cluster.client:call("status", nil, { address = member.address, timeout = ANSWER_S })
+    local status, err =
+      cluster.client:call("status", nil, { address = member.address, timeout = ANSWER_S })
     if not status then
       io.stderr:write(("%s cannot be asked: %s\n"):format(member.id, err.message))
       unknown = unknown + 1
     elseif status.applied_index >= index then
-      cluster.fail("conflict", "not done: %s has applied entry %d, so it does not crash every node: " ..
-        "`%s member transfer %s`, and give the nodes that crashed more memory", member.id, index, arg[0], member.id)
+      cluster.fail(
+        "conflict",
+        "not done: %s has applied entry %d, so it does not crash every node: "
+          .. "`%s member transfer %s`, and give the nodes that crashed more memory",
+        member.id,
+        index,
+        arg[0],
+        member.id
+      )
     end
   end
   if unknown == 0 or force then return end
-  cluster.fail("unavailable", "not done: a member that has applied the entry would have to stop, and %d could not " ..
-    "be asked: start them, or add --force", unknown)
+  cluster.fail(
+    "unavailable",
+    "not done: a member that has applied the entry would have to stop, and %d could not "
+      .. "be asked: start them, or add --force",
+    unknown
+  )
 end
 
 return {
@@ -52,8 +64,12 @@ entry end without running, periodic ones too; the log names them.
     local index = options.index
     ask_members(cluster, index, options.force)
     if not options.yes then
-      cluster:confirm(("entry %d will never be applied on any node (`%s inspect log DATA --from %d --to %d` " ..
-        "shows it on a stopped node)"):format(index, arg[0], index, index))
+      cluster:confirm(
+        (
+          "entry %d will never be applied on any node (`%s inspect log DATA --from %d --to %d` "
+          .. "shows it on a stopped node)"
+        ):format(index, arg[0], index, index)
+      )
     end
     return cluster:admin("skip", { index = index }), ("entry %d is skipped"):format(index)
   end,

@@ -5,8 +5,12 @@ local function consequence(cluster)
   for _, problem in ipairs(report.problems) do
     if problem.code == "time" then ahead = problem.text:match "is (.- ahead)" or ahead end
   end
-  return ("a replicated time that is %s goes back to the clocks of a majority (%s has %s UTC)"):format(ahead, report.id,
-    os.date("!%Y-%m-%d %H:%M:%S", report.wall_ms // 1000))
+  return string.format(
+    "a replicated time that is %s goes back to the clocks of a majority (%s has %s UTC)",
+    ahead,
+    report.id,
+    os.date("!%Y-%m-%d %H:%M:%S", report.wall_ms // 1000)
+  )
 end
 
 return {
@@ -30,7 +34,9 @@ state do not change, so they may lie in the future afterwards.
   run = function(options, cluster)
     if not options.yes then cluster:confirm(consequence(cluster)) end
     local answer = cluster:admin "rewind"
-    if answer.back_ms == 0 then return answer, "the replicated time is not ahead: there is nothing to do" end
+    if answer.back_ms == 0 then
+      return answer, "the replicated time is not ahead: there is nothing to do"
+    end
     return answer, ("the replicated time is set back by %.1f s"):format(answer.back_ms / 1000)
   end,
 }
