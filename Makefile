@@ -66,8 +66,8 @@ endif
 endif
 
 # ---- sources and products ----
-CORE_DIRS    := base raft state protocol store secure script host sim
-PROGRAM_DIRS := net node server worker bindings cli
+CORE_DIRS    := base raft state protocol store secure script host sim redis/resp redis/machine redis/lua51
+PROGRAM_DIRS := net node server worker bindings cli redis/port
 CORE_SRC     := $(sort $(shell find $(CORE_DIRS:%=$(SOURCE)/%) -name '*.c'))
 PROGRAM_SRC  := $(CORE_SRC) $(sort $(shell find $(PROGRAM_DIRS:%=$(SOURCE)/%) -name '*.c')) $(SOURCE)/main.c
 CORE_OBJ     := $(CORE_SRC:$(SOURCE)/%.c=$(BUILD)/%.o)
@@ -162,7 +162,7 @@ $(BUILD)/lua/moonclave/fsm.so $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/mo
 
 # The test kit runs the server of a node (src/bindings/sim/front.c).
 $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so: \
-    $(filter $(BUILD)/net/% $(BUILD)/server/% $(BUILD)/worker/protocol.o,$(PROGRAM_OBJ))
+    $(filter $(BUILD)/net/% $(BUILD)/server/% $(BUILD)/redis/port/% $(BUILD)/worker/protocol.o,$(PROGRAM_OBJ))
 
 # The node's threads, for their spec: all of the node that a module may know.
 $(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,memory_limit.o disk/log_thread.o disk/snapshot_thread.o disk/retention.o)

@@ -11,7 +11,7 @@
 #include "protocol/http/json.h"
 #include "node/internal.h"
 #include "raft/configuration.h"
-#include "protocol/resp/resp.h"
+#include "redis/resp/resp.h"
 #include "protocol/wire/rpc.h"
 #include "protocol/wire/wire.h"
 

@@ -4,7 +4,7 @@
  * plain tables, and `pure` the modules of script/pure.h. `watch`, `inside` and `lines` are
  * described in lua/moonclave/watch/README.md.
  */
-#include "base/types/batch.h"
+#include "redis/machine/batch.h"
 #include "bindings/common/machine.h"
 #include "bindings/modules.h"
 #include "script/bundle.h"

@@ -17,7 +17,7 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "base/types/batch.h"
+#include "redis/machine/batch.h"
 #include "server/operations.h"
 #include "server/users.h"
 

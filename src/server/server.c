@@ -3,7 +3,7 @@
 
 #include "base/memory.h"
 #include "server/http/connection.h"
-#include "server/redis/redis.h"
+#include "redis/port/redis.h"
 #include "server/users.h"
 
 #define SPARE_FILES  128 /* descriptors for the store, the other nodes, operators and the loop */

@@ -1,4 +1,4 @@
--- Batches (base/types/batch.h) and the table fsm.redis, in one machine.
+-- Batches (redis/machine/batch.h) and the table fsm.redis, in one machine.
 local channel = require "moonclave.channel"
 local fsm = require "native.machine"
 

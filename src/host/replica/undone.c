@@ -6,7 +6,7 @@
  */
 #include "host/replica/replica.h"
 
-#include "base/types/batch.h"
+#include "redis/machine/batch.h"
 #include "base/types/import.h"
 
 #include <inttypes.h>

@@ -10,7 +10,7 @@
  */
 #include "host/requests/requests.h"
 
-#include "base/types/batch.h"
+#include "redis/machine/batch.h"
 
 static size_t space_for(const struct host *host, const struct waiter *waiter)
 {

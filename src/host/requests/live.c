@@ -27,7 +27,7 @@
  */
 #include "host/requests/requests.h"
 
-#include "base/types/batch.h"
+#include "redis/machine/batch.h"
 #include "base/hash.h"
 #include "base/memory.h"
 #include "host/requests/debts.h"

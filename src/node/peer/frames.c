@@ -6,7 +6,7 @@
  */
 #include "node/peer/peers.h"
 
-#include "base/types/batch.h"
+#include "redis/machine/batch.h"
 
 #include <string.h>
 

@@ -93,7 +93,7 @@ struct wire_frame {
             struct reply reply; /* body: one msgpack value, checked to be one, or empty */
         } forward_reply;
         /* Which channels the Redis clients of the sender subscribe to
-         * (server/redis/pubsub_remote.c). */
+         * (redis/port/pubsub_remote.c). */
         struct wire_subscriptions {
             /* the sequence of the frame before it; 0: the list begins again, empty */
             uint64_t previous;

@@ -1,10 +1,10 @@
 /*
- * What the Redis port needs of the state machine: batches (base/types/batch.h), the table
+ * What the Redis port needs of the state machine: batches (redis/machine/batch.h), the table
  * fsm.redis, and ctx.publish.
  */
 #include "script/fsm/internal.h"
 
-#include "base/types/batch.h"
+#include "redis/machine/batch.h"
 #include "script/sandbox/math.h"
 #include "script/values.h"
 

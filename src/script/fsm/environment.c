@@ -10,7 +10,7 @@
 #include "script/fsm/internal.h"
 
 #include "script/library.h"
-#include "script/lua51/lua51.h"
+#include "redis/lua51/lua51.h"
 #include "script/pure.h"
 #include "script/ranges.h"
 #include "state/readers.h"

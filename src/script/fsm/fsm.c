@@ -8,7 +8,7 @@
  */
 #include "script/fsm/internal.h"
 
-#include "base/types/batch.h"
+#include "redis/machine/batch.h"
 #include "base/types/import.h"
 #include "base/log.h"
 #include "base/memory.h"

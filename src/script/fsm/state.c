@@ -5,7 +5,7 @@
  */
 #include "script/fsm/internal.h"
 
-#include "script/lua51/lua51.h"
+#include "redis/lua51/lua51.h"
 #include "script/ranges.h"
 #include "script/tree.h"
 #include "script/values.h"

@@ -1,5 +1,6 @@
 -- A cluster that runs examples/redis, as a side of a copy (README.md). Requests go in the batches
--- that the Redis port also sends (src/base/types/batch.h). A batch that writes has an idempotency
+-- that the Redis port also sends (src/redis/machine/batch.h). A batch that writes has an
+-- idempotency
 -- key.
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
@@ -68,15 +69,12 @@ function M.connect(cluster, timeout)
       bytes = bytes + size_of(request)
       if batch[2] and bytes > batch_bytes then break end
       if bytes > side.bytes_max then
-        return table.insert(
-          replies,
-          {
-            err = (
-              "a command of %d bytes is needed, and entry_bytes_max is %d: raise it on "
-              .. "all nodes"
-            ):format(bytes + HEAD_BYTES, entry_bytes_max),
-          }
-        )
+        return table.insert(replies, {
+          err = (
+            "a command of %d bytes is needed, and entry_bytes_max is %d: raise it on "
+            .. "all nodes"
+          ):format(bytes + HEAD_BYTES, entry_bytes_max),
+        })
       end
       batch[#batch + 1] =
         { request[1], kind == "query", database, table.move(request, 2, #request, 1, {}) }

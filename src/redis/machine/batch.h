@@ -1,0 +1,39 @@
+/*
+ * A batch: many calls of the app as one command or query. The Redis port (redis/port/redis.h)
+ * sends them, so that its clients share one entry and one reply. These bytes are in logs, so they
+ * are frozen.
+ *
+ *   the body     [BATCH_NAME, [seed, call, call ...]]
+ *   a call       [name, is it a query?, database, arguments], and perhaps a fifth element: {NAME:
+ *                true} for ctx.denied
+ *   the result   a binary string; for each call that has run, a byte with its error code, then its
+ *                reply
+ *
+ * Each call has its own transaction and budget. A batch ends early when it has done much work or
+ * has a large result. The calls that are left were not done. A batch that is sent as a query cannot
+ * have commands.
+ */
+#ifndef MOONCLAVE_REDIS_MACHINE_BATCH_H
+#define MOONCLAVE_REDIS_MACHINE_BATCH_H
+
+#include "base/msgpack/mp.h"
+#include "base/types/request.h"
+
+#define BATCH_NAME "$redis"
+/* a batch ends after the call with which its result reaches this size */
+#define BATCH_REPLY_BYTES 1048576
+
+static inline bool batch_is(struct slice body)
+{
+    static const char head[] = "\x92\xa6" BATCH_NAME;
+    return body.size >= sizeof head && memcmp(body.data, head, sizeof head - 1) == 0;
+}
+
+/* Writes the start of a batch. The caller appends `calls` calls. */
+void batch_begin(struct buffer *body, uint64_t seed, uint32_t calls);
+/* Returns a cursor over the replies in a batch's result. batch_next_reply returns false after the
+ * last one. */
+struct mp_reader batch_replies(struct slice result);
+bool batch_next_reply(struct mp_reader *replies, struct reply *reply);
+
+#endif
