@@ -6,8 +6,16 @@ local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
 
 -- ---- the rules ----
 
-local RAFT_TYPES =
-  { "raft/types.h", "raft/entry.h", "raft/configuration.h", "raft/snapshot_meta.h" }
+local RAFT_TYPES = {
+  "raft/types.h",
+  "raft/entry.h",
+  "raft/configuration.h",
+  "raft/snapshot_meta.h",
+  "raft/identity.h",
+}
+-- The interfaces of the host that other folders implement: the machine, and the SQL tables' file.
+local HOST_MACHINE =
+  { "host/machine.h", "host/settings.h", "host/sql/rows.h", "host/sql/select.h" }
 local BELOW =
   { "base", "raft", "state", "protocol", "store", "secure", "net", "script", "host" }
 
@@ -26,20 +34,44 @@ local MAY_INCLUDE = {
   base = {},
   raft = { "base" },
   state = { "base" },
-  protocol = { "base", "secure/base64.h", table.unpack(RAFT_TYPES) },
-  store = { "base", table.unpack(RAFT_TYPES) },
-  net = { "secure", "base" },
-  secure = { "base" },
+  protocol = {
+    "base",
+    "secure/base64.h",
+    "secure/access.h",
+    "raft/provenance.h",
+    table.unpack(RAFT_TYPES),
+  },
+  store = {
+    "base",
+    "protocol/request.h",
+    "host/sql/jobs.h",
+    "host/sql/rows.h",
+    "host/sql/select.h",
+    table.unpack(RAFT_TYPES),
+  },
+  net = { "secure", "base", "raft/identity.h" },
+  secure = { "base", "raft/provenance.h" },
   script = {
     "state",
     "base",
     "secure/digests.h",
     "secure/crypto.h",
     "secure/base64.h",
+    "secure/access.h",
     "protocol/http/json.h",
+    "protocol/request.h",
+    "protocol/import.h",
+    table.unpack(HOST_MACHINE),
   },
-  host = { "raft", "state", "base" },
-  sim = { "host", "store", "script", "raft", "state", "base" },
+  host = {
+    "raft",
+    "state",
+    "base",
+    "protocol/request.h",
+    "protocol/import.h",
+    "secure/access.h",
+  },
+  sim = { "host", "store", "script", "raft", "state", "base", "protocol/request.h" },
   server = BELOW,
   redis = { "server", table.unpack(BELOW) },
   worker = { "server/operations.h", table.unpack(SERVER_AND_BELOW) },
@@ -93,7 +125,7 @@ local PLAIN = {}
 for name in
   (
     "assert ctype errno float inttypes limits math stdalign stdarg stdbool stddef "
-    .. "stdint stdio stdlib "
+    .. "stdatomic stdint stdio stdlib "
     .. "string strings"
   ):gmatch "%S+"
 do
@@ -107,7 +139,7 @@ for name in
   (
     "arpa/inet dirent dlfcn fcntl fnmatch ftw getopt glob grp libgen link locale malloc "
     .. "netdb netinet/in "
-    .. "poll pthread pwd setjmp signal spawn stdatomic sys/epoll sys/file sys/ioctl "
+    .. "poll pthread pwd setjmp signal spawn sys/epoll sys/file sys/ioctl "
     .. "sys/mman sys/prctl sys/queue "
     .. "sys/random sys/vfs netinet/tcp sched sys/platform/x86 "
     .. "sys/resource sys/socket sys/stat sys/statvfs sys/time sys/types sys/uio sys/un "
@@ -287,10 +319,10 @@ describe("the layers", function()
     assert(#list == 0, report(list))
   end)
 
-  it("each have a README", function()
+  it("each have a README in their top folder", function()
     local folders = {}
     for _, path in ipairs(SOURCES) do
-      folders[path:match "^src/redis" or path:match "^(.*)/"] = true
+      folders[path:match "^(%a+/%a+)/" or "src"] = true
     end
     folders["src"] = nil
     local list = {}
@@ -453,8 +485,8 @@ describe("the checker itself", function()
       { "host/requests/host.c", "#include <sqlite3.h>" },
       { "node/node.c", "#include <lua.h>" },
       { "store/store.c", "#include <uv.h>" },
-      { "base/types/request.c", "#include <msgpack.h>" },
-      { "base/types/request.c", "#include <msgpack/pack.h>" },
+      { "protocol/request.c", "#include <msgpack.h>" },
+      { "protocol/request.c", "#include <msgpack/pack.h>" },
       { "raft/entry.c", "#include <xxhash.h>" },
       { "protocol/http/parser.c", "#include <jansson.h>" },
       { "protocol/http/json.c", "#include <http_parser.h>" },

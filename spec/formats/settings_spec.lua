@@ -1,5 +1,5 @@
 -- The bytes of a SETTINGS entry, and the settings that it may hold, are frozen
--- (base/types/settings.h).
+-- (host/settings.h).
 local base = require "native.base"
 local formats = require "native.formats"
 

@@ -2,15 +2,15 @@
  * native.base: the base layer, for the specs: values, limits, tables of errors and settings,
  * bytes, hashes, numbers. Functions that can fail answer nil, the error's code and its text.
  */
-#include "base/types/event.h"
+#include "host/event.h"
 #include "base/hash.h"
 #include "base/histogram.h"
-#include "base/types/identity.h"
+#include "raft/identity.h"
 #include "base/log.h"
 #include "base/memory.h"
 #include "base/random.h"
-#include "base/types/request.h"
-#include "base/types/settings.h"
+#include "protocol/request.h"
+#include "host/settings.h"
 #include "native/values.h"
 
 #include <string.h>

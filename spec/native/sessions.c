@@ -17,7 +17,7 @@
  *   numbered keys sessions.body(action[, acknowledged]) -> the body of a SESSION request
  *   sessions.key(text[, nth]) -> session, sequence; or nil, code, text
  */
-#include "base/types/request.h"
+#include "protocol/request.h"
 #include "host/sessions/sessions.h"
 #include "bindings/common/fields.h"
 #include "native/sessions_bytes.h"

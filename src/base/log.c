@@ -3,9 +3,9 @@
 #include "base/log.h"
 
 #include "base/hash.h"
-#include "base/types/access.h"
 #include "base/msgpack/mp.h"
 
+#include <ctype.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdarg.h>
@@ -116,7 +116,7 @@ void log_write_event(const char *type, const char *data, size_t size)
         used +=
             (size_t)snprintf(line + used, sizeof line - used, ",\"data\":%.*s", (int)size, data);
     memcpy(line + used, "}\n", 3);
-    access_redact(line);
+    log_redact(line);
     write_line(line, used + 2);
 }
 
@@ -165,7 +165,7 @@ void log_write(enum log_level level, const char *component, const char *format, 
     va_end(arguments);
     if (size >= (int)sizeof text) memcpy(text + sizeof text - 4, "...", 4);
     clean(text);
-    access_redact(text);
+    log_redact(text);
     if (log_sink != NULL)
         log_sink(level, component, text);
     else if (log_as_json)
@@ -173,4 +173,14 @@ void log_write(enum log_level level, const char *component, const char *format, 
     else
         write_as_text(level, component, text);
     errno = kept;
+}
+
+void log_redact(char *text)
+{
+    for (char *at = text; (at = strstr(at, "mc")) != NULL;) {
+        at += 2;
+        if (strncmp(at, "s1.", 3) != 0 && strncmp(at, "t1.", 3) != 0) continue;
+        for (at += 3; isalnum((unsigned char)*at) || *at == '.' || *at == '-' || *at == '_'; at++)
+            *at = '*';
+    }
 }

@@ -39,6 +39,10 @@ void log_set_role(const char *role, uint64_t term);
  * long. */
 void log_write_event(const char *type, const char *data, size_t size);
 
+/* Overwrites each secret and token in the text with asterisks, after its prefix
+ * (secure/secret.h). */
+void log_redact(char *text);
+
 #define LOG_ID_SIZE 17
 /* Writes an id by which a client's error can be found in the log. */
 void log_new_id(char id[LOG_ID_SIZE]);

@@ -9,7 +9,7 @@
  *                                     are its msgpack.
  *   to_json(bytes, at, size) -> text, after   Converts the msgpack value at a position, if it has
  *                                             at most that size.
- *   select(folder, select) -> rows    Runs a SELECT (base/types/select.h) on the tables.db in a
+ *   select(folder, select) -> rows    Runs a SELECT (host/sql/select.h) on the tables.db in a
  *                                     folder.
  *   check_tables(folder) -> true      Checks that tables.db as a node does before it restores the
  *                                     file.

@@ -222,7 +222,7 @@ static int machine_sql(lua_State *L)
     return sql.size > 0 ? push_data(L, sql) : 0;
 }
 
-/* machine:changes(index): the list of the changes of SQL tables (base/types/rows.h) by that entry,
+/* machine:changes(index): the list of the changes of SQL tables (host/sql/rows.h) by that entry,
  * and their bytes */
 static int machine_changes(lua_State *L)
 {

@@ -1,7 +1,7 @@
 /*
  * moonclave.program: what the commands in Lua need from the program and from the system.
  *
- *   settings() -> list               Returns the rows of base/types/settings.h as { name, initial,
+ *   settings() -> list               Returns the rows of host/settings.h as { name, initial,
  *                                    unit, help, text = the initial value as people write it, scope
  *                                    = "node" or "cluster" }.
  *   setting(name, text) -> number    Parses a value: "64MiB" is 67108864. Fails with nil and the
@@ -12,7 +12,7 @@
  *                                    and the reason.
  *   address(text) -> host, port      Splits "127.0.0.1:5001" or "[::1]:5001". Returns nil if it is
  *                                    not an address.
- *   event_types() -> names           Returns the names of base/types/event.h.
+ *   event_types() -> names           Returns the names of host/event.h.
  *   judge(report) -> report          Evaluates a node's health report again
  *                                    (host/requests/health_report.h).
  *   nearest(wrong, names) -> name    Returns the name that is closest to a mistyped one, or nil if
@@ -37,9 +37,9 @@
  *                                    the lock.
  *   sync_parent(path) -> true        Makes the name of a file durable.
  */
-#include "base/types/event.h"
+#include "host/event.h"
 #include "base/suggest.h"
-#include "base/types/settings.h"
+#include "host/settings.h"
 #include "host/requests/health_report.h"
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"

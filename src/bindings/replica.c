@@ -14,7 +14,7 @@
  *                                     list of { path_hash, key }, timers = list of { answer, body =
  *                                     { name, argument }, code, due, late_ms, timer }, logged =
  *                                     list of the lines of log(...), rows = list of the changes of
- *                                     SQL tables (base/types/rows.h), schema = theirs before the
+ *                                     SQL tables (host/sql/rows.h), schema = theirs before the
  *                                     entry, or nil }
  *   replica:query(body) -> outcome    Takes [name, arguments] as msgpack. Returns { code, answer,
  *                                     logged, selects }.

@@ -16,16 +16,16 @@
 #define MOONCLAVE_HOST_HOST_H
 
 #include "base/error.h"
-#include "base/types/event.h"
+#include "host/event.h"
 #include "base/histogram.h"
-#include "base/types/identity.h"
-#include "base/types/limits.h"
+#include "raft/identity.h"
+#include "base/limits.h"
 #include "base/log.h"
-#include "base/types/machine.h"
-#include "base/types/request.h"
-#include "base/types/select.h"
-#include "base/types/settings.h"
-#include "base/types/tables.h"
+#include "host/machine.h"
+#include "protocol/request.h"
+#include "host/sql/select.h"
+#include "host/settings.h"
+#include "host/sql/jobs.h"
 #include "raft/raft.h"
 
 struct host;
@@ -135,7 +135,7 @@ struct host_divergence_dump {
 /* A SELECT that is to run on the tables' file. Borrowed for the call. */
 struct host_select {
     uint64_t token;     /* never 0 */
-    struct slice bytes; /* see base/types/select.h */
+    struct slice bytes; /* see host/sql/select.h */
     size_t bytes_max;   /* of its result */
     uint64_t ms_max;    /* how long it may run */
 };
@@ -235,7 +235,7 @@ struct host_ports {
     /* The node must stop at once with an error. The host does nothing any more. */
     void (*fatal)(void *context, const struct error *error);
     void (*log)(void *context, enum log_level level, const char *text);
-    /* Reports an event for operators (base/types/event.h). `data` is a msgpack map, borrowed. May
+    /* Reports an event for operators (host/event.h). `data` is a msgpack map, borrowed. May
      * be null. */
     void (*event)(void *context, enum event_type type, struct slice data);
 };

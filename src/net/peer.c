@@ -16,7 +16,7 @@
  */
 #include "net/internal.h"
 
-#include "base/types/identity.h"
+#include "raft/identity.h"
 #include "base/memory.h"
 #include "base/random.h"
 

@@ -7,7 +7,7 @@
 #ifndef MOONCLAVE_NODE_INTERNAL_H
 #define MOONCLAVE_NODE_INTERNAL_H
 
-#include "base/types/access.h"
+#include "secure/access.h"
 #include "host/host.h"
 #include "net/net.h"
 #include "node/disk/log_thread.h"

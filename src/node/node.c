@@ -50,7 +50,7 @@ static uint64_t random_number(void)
 static enum exit_status print_error(const struct error *error)
 {
     struct error shown = *error;
-    access_redact(shown.text);
+    log_redact(shown.text);
     fprintf(stderr, "moonclave: %s\n", shown.text);
     return exit_status_of(error->code);
 }

@@ -6,7 +6,7 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
-#include "base/types/settings.h"
+#include "host/settings.h"
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -12,8 +12,8 @@
 #include "base/buffer.h"
 #include "base/error.h"
 #include "base/fields.h"
-#include "base/types/identity.h"
-#include "base/types/provenance.h"
+#include "raft/identity.h"
+#include "raft/provenance.h"
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -48,7 +48,7 @@ enum raft_entry_type {
     RAFT_INIT = 2, /* payload: host/replica/system.h: format level, settings, bundle, config */
     RAFT_DEPLOY = 3,
     RAFT_COMMAND = 4,  /* payload: [name, arguments] */
-    RAFT_SESSION = 5,  /* payload: session_body_write (base/types/request.h); `session`: its id */
+    RAFT_SESSION = 5,  /* payload: session_body_write (protocol/request.h); `session`: its id */
     RAFT_SETTINGS = 6, /* payload: host/replica/system.h: {name: value} of those that change */
     RAFT_SKIP = 7,
     RAFT_RESTORE = 8, /* payload: host/replica/restore_log.c: a part of a backup being restored */

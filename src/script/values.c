@@ -5,7 +5,7 @@
  */
 #include "script/values.h"
 
-#include "base/types/limits.h"
+#include "base/limits.h"
 #include "script/tree.h"
 
 #include <lauxlib.h>

@@ -9,7 +9,7 @@
 #ifndef MOONCLAVE_SECURE_SECRET_H
 #define MOONCLAVE_SECURE_SECRET_H
 
-#include "base/types/access.h"
+#include "secure/access.h"
 #include "base/error.h"
 
 #define SECRET_SIZE      32

@@ -1,5 +1,5 @@
 /*
- * Authentication of clients and of other nodes. base/types/access.h has the roles, and operations.c
+ * Authentication of clients and of other nodes. secure/access.h has the roles, and operations.c
  * has the role that each operation needs.
  *
  * With a secret file (--secret-file), nodes, commands and clients authenticate by TLS with a key
@@ -19,7 +19,7 @@
 #ifndef MOONCLAVE_SERVER_AUTH_H
 #define MOONCLAVE_SERVER_AUTH_H
 
-#include "base/types/access.h"
+#include "secure/access.h"
 #include "server/server.h"
 
 /* ---- for the connections between nodes ---- */

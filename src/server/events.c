@@ -45,7 +45,7 @@ void events_audit(struct server *server, enum event_type type, const char *ident
     char shown[ASKED_MAX + 1] = "";
     for (size_t i = 0; i < asked.size && i < ASKED_MAX; i++)
         shown[i] = asked.data[i] >= ' ' && asked.data[i] <= '~' ? (char)asked.data[i] : '?';
-    access_redact(shown);
+    log_redact(shown);
     if (type == EVENT_AUDIT && !log_as_json) /* a JSON log has all events */
         log_write(LOG_LEVEL_INFO, "node", "%s at %s asks for %s",
                   *identity != 0 ? identity : "a client", address, shown);

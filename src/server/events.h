@@ -1,5 +1,5 @@
 /*
- * The events of this node (base/types/event.h). They are numbered from 1 since the start of the
+ * The events of this node (host/event.h). They are numbered from 1 since the start of the
  * process, and the newest are kept in a ring. subscribers.c sends them to clients and to
  * api.on_event.
  */

@@ -8,7 +8,7 @@
 #ifndef MOONCLAVE_SERVER_INTERNAL_H
 #define MOONCLAVE_SERVER_INTERNAL_H
 
-#include "base/types/access.h"
+#include "secure/access.h"
 #include "host/host.h"
 #include "script/api/api.h"
 #include "script/fsm/fsm.h"

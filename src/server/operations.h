@@ -6,7 +6,7 @@
 #ifndef MOONCLAVE_SERVER_OPERATIONS_H
 #define MOONCLAVE_SERVER_OPERATIONS_H
 
-#include "base/types/access.h"
+#include "secure/access.h"
 #include "server/server.h"
 
 enum operation_does {

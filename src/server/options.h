@@ -4,7 +4,7 @@
 #define MOONCLAVE_SERVER_OPTIONS_H
 
 #include "base/error.h"
-#include "base/types/request.h"
+#include "protocol/request.h"
 
 /* false: it is not a number from 0 to INT64_MAX */
 bool options_number(struct slice digits, uint64_t *number);

@@ -7,7 +7,7 @@
  *
  *   session/renew    params [{"session": n}], which may also have "acknowledged": n
  *   session/close    params [{"session": n}]
- *   live/NAME        a live query (base/types/request.h); its options also have "after": a tag, and
+ *   live/NAME        a live query (protocol/request.h); its options also have "after": a tag, and
  *                    "wait": seconds
  *   backup/open      opens a backup of this node's state, one per connection: {"bytes", "checksum",
  *                    "index"} The argument {"tables": false} leaves out the rows of SQL tables
@@ -38,7 +38,7 @@
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "base/types/import.h"
+#include "protocol/import.h"
 #include "protocol/wire/rpc.h"
 #include "script/console/console.h"
 #include "server/connections.h"

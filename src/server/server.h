@@ -9,10 +9,10 @@
 #define MOONCLAVE_SERVER_SERVER_H
 
 #include "base/histogram.h"
-#include "base/types/event.h"
-#include "base/types/limits.h"
-#include "base/types/request.h"
-#include "base/types/settings.h"
+#include "host/event.h"
+#include "base/limits.h"
+#include "protocol/request.h"
+#include "host/settings.h"
 #include "net/net.h"
 
 struct backup;

@@ -8,7 +8,7 @@
 #define MOONCLAVE_SIM_MOMENT_H
 
 #include "base/buffer.h"
-#include "base/types/request.h"
+#include "protocol/request.h"
 
 #include <stdbool.h>
 #include <stdint.h>

@@ -14,8 +14,8 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
-#include "base/types/event.h"
-#include "base/types/request.h"
+#include "host/event.h"
+#include "protocol/request.h"
 #include "sim/moment.h"
 
 #include <stdbool.h>

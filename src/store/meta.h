@@ -13,7 +13,7 @@
 #define MOONCLAVE_STORE_META_H
 
 #include "base/error.h"
-#include "base/types/identity.h"
+#include "raft/identity.h"
 #include "raft/types.h"
 
 /* These numbers are stored, and must not change. */

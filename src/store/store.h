@@ -14,7 +14,7 @@
 #define MOONCLAVE_STORE_STORE_H
 
 #include "base/error.h"
-#include "base/types/identity.h"
+#include "raft/identity.h"
 #include "raft/types.h"
 
 struct store;

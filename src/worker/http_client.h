@@ -5,7 +5,7 @@
 #ifndef MOONCLAVE_WORKER_HTTP_CLIENT_H
 #define MOONCLAVE_WORKER_HTTP_CLIENT_H
 
-#include "base/types/request.h"
+#include "protocol/request.h"
 
 #include <uv.h>
 

@@ -7,7 +7,7 @@
 #ifndef MOONCLAVE_WORKER_PROTOCOL_H
 #define MOONCLAVE_WORKER_PROTOCOL_H
 
-#include "base/types/request.h"
+#include "protocol/request.h"
 
 #include <signal.h>
 #include <stdatomic.h>

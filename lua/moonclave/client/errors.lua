@@ -66,7 +66,7 @@ function M.of(value)
 end
 
 -- Does this refusal by the app mean "try again"? The cluster does not keep such a reply
--- (src/base/types/request.h), so an earlier attempt may still be done. Without a status of its own,
+-- (src/protocol/request.h), so an earlier attempt may still be done. Without a status of its own,
 -- the code "overloaded" has 429.
 local function means_retry(err)
   local status = math.type(err.status) == "integer" and err.status or 0

@@ -29,7 +29,7 @@ local RAISES = {
 
 -- The way out of each limit, by the limit's name.
 local WAYS_OUT = {}
-local TABLE = cluster.read_file "src/base/types/limits.h"
+local TABLE = cluster.read_file "src/base/limits.h"
 for name, rest in TABLE:gmatch '\n +X%([%u_]+, +"([%l_]+)",[^"]+"[^"]+", ([^\n]+)' do
   local macro, setting = rest:match "(OR_RAISE[%u_]*)%(([%l_]+)%)"
   WAYS_OUT[name] = rest:match '^"([^"]+)"' .. (RAISES[macro] or ""):format(setting)

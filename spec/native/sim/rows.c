@@ -7,7 +7,7 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "base/types/rows.h"
+#include "host/sql/rows.h"
 #include "host/replica/tables.h"
 #include "sim/disk/vfs_lossy.h"
 #include "store/tables/tables.h"

@@ -1,6 +1,6 @@
 /*
  * A node observes its disk and the time that applying takes, and reports them as events
- * (base/types/event.h). A leader whose disk is stalled, or much slower than that of another voter,
+ * (host/event.h). A leader whose disk is stalled, or much slower than that of another voter,
  * transfers leadership.
  *
  * The disk is measured from here, not from its thread: the time since it last completed something

@@ -5,8 +5,8 @@
 #ifndef MOONCLAVE_HOST_CORE_WAITERS_H
 #define MOONCLAVE_HOST_CORE_WAITERS_H
 
-#include "base/types/limits.h"
-#include "base/types/request.h"
+#include "base/limits.h"
+#include "protocol/request.h"
 #include "raft/types.h"
 
 enum waiter_state {

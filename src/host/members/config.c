@@ -6,7 +6,7 @@
  */
 #include "host/members/members.h"
 
-#include "base/types/access.h"
+#include "secure/access.h"
 
 #include <assert.h>
 #include <inttypes.h>

@@ -4,7 +4,7 @@
  * (host/sessions/sessions.h) are next to it. All of it depends only on the entries applied.
  *
  * Payload of INIT, canonical msgpack: {"bundle": bytes, "config": value, "format_level": n,
- * "settings": {name: n}} with all REPLICATED settings of base/types/settings.h.
+ * "settings": {name: n}} with all REPLICATED settings of host/settings.h.
  *
  * Payload of SETTINGS, canonical msgpack: {name: n}, the REPLICATED settings to change. Payload of
  * DEPLOY: host/replica/deploy.c.
@@ -13,8 +13,8 @@
 #define MOONCLAVE_HOST_REPLICA_SYSTEM_H
 
 #include "base/error.h"
-#include "base/types/machine.h"
-#include "base/types/settings.h"
+#include "host/machine.h"
+#include "host/settings.h"
 #include "host/sessions/sessions.h"
 #include "raft/types.h"
 #include "state/state.h"

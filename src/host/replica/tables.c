@@ -1,7 +1,7 @@
 /* Keeps the file of the SQL tables in step with the state: see tables.h. */
 #include "host/replica/replica.h"
 
-#include "base/types/rows.h"
+#include "host/sql/rows.h"
 
 #include <assert.h>
 #include <inttypes.h>

@@ -7,7 +7,7 @@
 #include "host/replica/replica.h"
 
 #include "redis/machine/batch.h"
-#include "base/types/import.h"
+#include "protocol/import.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -5,7 +5,7 @@
 #define MOONCLAVE_HOST_REQUESTS_HEALTH_REPORT_H
 
 #include "base/buffer.h"
-#include "base/types/identity.h"
+#include "raft/identity.h"
 
 #define HEALTH_SERVERS_MAX  128
 #define HEALTH_PROBLEMS_MAX 64

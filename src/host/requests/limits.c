@@ -1,4 +1,4 @@
-/* How much of each limit the host and its machine use (base/types/limits.h). */
+/* How much of each limit the host and its machine use (base/limits.h). */
 #include "host/requests/requests.h"
 
 void limits_turn(struct host *host)

@@ -16,8 +16,8 @@
 #include "host/sessions/keys.h"
 
 #include "base/hash.h"
-#include "base/types/limits.h"
-#include "base/types/provenance.h"
+#include "base/limits.h"
+#include "raft/provenance.h"
 
 #include <assert.h>
 #include <stddef.h>

@@ -29,7 +29,7 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
-#include "base/types/settings.h"
+#include "host/settings.h"
 #include "host/sessions/key_index.h"
 #include "state/state.h"
 

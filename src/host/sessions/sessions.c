@@ -5,8 +5,8 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "base/types/limits.h"
-#include "base/types/request.h"
+#include "base/limits.h"
+#include "protocol/request.h"
 
 #include <assert.h>
 #include <inttypes.h>

@@ -12,7 +12,7 @@
  * with it are refused (SESSION_EXPIRED). While no entry is applied, no time passes and nothing
  * expires.
  *
- * Sessions and keys belong to the owner in the entry's provenance (base/types/provenance.h). For
+ * Sessions and keys belong to the owner in the entry's provenance (raft/provenance.h). For
  * any other owner a session does not exist, and an equal key is another key.
  *
  * Only final replies are kept (reply_is_final). After a refusal that means "try again", the
@@ -40,7 +40,7 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
-#include "base/types/settings.h"
+#include "host/settings.h"
 #include "host/sessions/keys.h"
 #include "raft/types.h"
 #include "state/state.h"
@@ -92,7 +92,7 @@ bool sessions_admit(struct sessions *sessions, const struct settings *settings,
 void sessions_keep(struct sessions *sessions, const struct settings *settings,
                    const struct raft_entry *entry, enum error_code code, struct slice reply);
 
-/* Applies a SESSION entry: opens, renews or closes (base/types/request.h), and appends the answer.
+/* Applies a SESSION entry: opens, renews or closes (protocol/request.h), and appends the answer.
  * VERSION: an action of a newer program; nothing was done. */
 enum error_code sessions_apply(struct sessions *sessions, const struct settings *settings,
                                const struct raft_entry *entry, uint64_t id_offset,

@@ -1,4 +1,4 @@
-/* How much of each limit this node uses (base/types/limits.h). */
+/* How much of each limit this node uses (base/limits.h). */
 #include "node/monitor/monitor.h"
 
 struct limits node_limits(const struct node *node)

@@ -7,7 +7,7 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
-#include "base/types/request.h"
+#include "protocol/request.h"
 
 struct http_parser_limits {
     size_t head_bytes_max;

@@ -17,7 +17,7 @@
 #include "protocol/http/http.h"
 
 #include "base/memory.h"
-#include "base/types/limits.h"
+#include "base/limits.h"
 
 #include <string.h>
 #include <zlib.h>

@@ -34,8 +34,8 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
-#include "base/types/identity.h"
-#include "base/types/request.h"
+#include "raft/identity.h"
+#include "protocol/request.h"
 #include "raft/types.h"
 
 #define WIRE_MAGIC       "MCN1" /* begins with neither msgpack-RPC's 0x93/0x94 nor TLS's 0x16 */

@@ -17,7 +17,7 @@
 #define MOONCLAVE_REDIS_MACHINE_BATCH_H
 
 #include "base/msgpack/mp.h"
-#include "base/types/request.h"
+#include "protocol/request.h"
 
 #define BATCH_NAME "$redis"
 /* a batch ends after the call with which its result reaches this size */

@@ -6,7 +6,7 @@
 #include "redis/resp/resp.h"
 
 #include "base/memory.h"
-#include "base/types/limits.h"
+#include "base/limits.h"
 
 #include <ctype.h>
 #include <stdlib.h>

@@ -6,7 +6,7 @@
 #include "script/api/internal.h"
 
 #include "base/memory.h"
-#include "base/types/limits.h"
+#include "base/limits.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
 

@@ -12,11 +12,11 @@
 #ifndef MOONCLAVE_SCRIPT_API_API_H
 #define MOONCLAVE_SCRIPT_API_API_H
 
-#include "base/types/access.h"
+#include "secure/access.h"
 #include "base/error.h"
 #include "base/log.h"
-#include "base/types/request.h"
-#include "base/types/stats.h"
+#include "protocol/request.h"
+#include "script/stats.h"
 
 struct api;
 struct fsm;

@@ -7,7 +7,7 @@
 
 #include "base/error.h"
 #include "base/msgpack/mp.h"
-#include "base/types/limits.h"
+#include "base/limits.h"
 #include "script/values.h"
 
 #include <inttypes.h>

@@ -1,5 +1,5 @@
 /*
- * The fsm VM as a machine (base/types/machine.h): loads an app, applies commands, answers queries.
+ * The fsm VM as a machine (host/machine.h): loads an app, applies commands, answers queries.
  *
  * A command runs in one protected call, from its bytes to the bytes of its result. Its transaction
  * on the state tree is committed only if all of that succeeds. A command that raises an error,
@@ -9,11 +9,11 @@
 #include "script/fsm/internal.h"
 
 #include "redis/machine/batch.h"
-#include "base/types/import.h"
+#include "protocol/import.h"
 #include "base/log.h"
 #include "base/memory.h"
-#include "base/types/request.h"
-#include "base/types/select.h"
+#include "protocol/request.h"
+#include "host/sql/select.h"
 #include "script/bundle.h"
 #include "script/sandbox/math.h"
 #include "script/values.h"

@@ -1,13 +1,13 @@
 /*
  * The state machine: runs an app's fsm.lua, sandboxed and deterministic, over the state tree. The
- * host calls it through base/types/machine.h.
+ * host calls it through host/machine.h.
  */
 #ifndef MOONCLAVE_SCRIPT_FSM_FSM_H
 #define MOONCLAVE_SCRIPT_FSM_FSM_H
 
-#include "base/types/machine.h"
-#include "base/types/settings.h"
-#include "base/types/stats.h"
+#include "host/machine.h"
+#include "host/settings.h"
+#include "script/stats.h"
 #include "script/sandbox/write_guards/self_test.h"
 
 struct fsm;
@@ -39,7 +39,7 @@ struct slice fsm_names(const struct fsm *fsm);
 /* Returns the declared arguments as {NAME: {ARGUMENT: {"type": ...}}}. A command that is not listed
  * takes any. */
 struct slice fsm_types(const struct fsm *fsm);
-/* Returns fsm.sql as {"queries": {NAME: its SELECT}, "tables": the schema of base/types/rows.h}, or
+/* Returns fsm.sql as {"queries": {NAME: its SELECT}, "tables": the schema of host/sql/rows.h}, or
  * nothing if the app has none. */
 struct slice fsm_sql(const struct fsm *fsm);
 /* Visits each command and query, with its calls since the app was loaded. */

@@ -1,7 +1,7 @@
 /*
  * Writes to the state that come from `moonclave import` instead of the app. They run as one
  * command, so they have its transaction, its limits and its retries. The writes
- * (base/types/import.h) are a string with a msgpack list of maps:
+ * (protocol/import.h) are a string with a msgpack list of maps:
  *
  *   {path, value}     assigns the value to the key at that path, which is a list of keys
  *   {path}            assigns an undecided table (assign.c), which msgpack cannot express
@@ -10,7 +10,7 @@
  */
 #include "script/fsm/internal.h"
 
-#include "base/types/import.h"
+#include "protocol/import.h"
 #include "script/values.h"
 
 enum { LINE = 1, PATH, VALUE, EXPIRES, TABLE, KEY }; /* the stack of import_line */

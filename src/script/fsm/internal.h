@@ -34,7 +34,7 @@ struct fsm_postponed {
     uint64_t bytes; /* The size of the state before the timer was taken from the queue. */
 };
 
-/* The changes of SQL tables (base/types/rows.h) that the entry at `index` has made. */
+/* The changes of SQL tables (host/sql/rows.h) that the entry at `index` has made. */
 struct fsm_rows {
     uint64_t index;
     struct buffer changes;

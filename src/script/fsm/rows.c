@@ -1,6 +1,6 @@
 /*
  * The app's SQL tables: fsm.sql, ctx.sql.put and ctx.sql.delete, and retention. The machine only
- * checks rows and lists their changes (base/types/rows.h). It never reads a table, so no result
+ * checks rows and lists their changes (host/sql/rows.h). It never reads a table, so no result
  * depends on SQLite or on a disk.
  *
  * The changes of a transaction are appended to those of its entry, and cut off again if it fails.
@@ -14,7 +14,7 @@
 #include "script/fsm/internal.h"
 
 #include "base/hash.h"
-#include "base/types/rows.h"
+#include "host/sql/rows.h"
 #include "script/values.h"
 
 #include <assert.h>

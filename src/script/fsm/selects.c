@@ -1,11 +1,11 @@
 /*
  * The queries of fsm.sql, and ad hoc statements. The machine never reads the SQL tables. It checks
  * the arguments as for any query, and answers with the SELECT that the host is to run
- * (base/types/select.h).
+ * (host/sql/select.h).
  */
 #include "script/fsm/internal.h"
 
-#include "base/types/select.h"
+#include "host/sql/select.h"
 #include "script/values.h"
 
 /* Pushes a SELECT. The statement and its arguments are at these stack indexes. */

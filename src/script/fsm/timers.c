@@ -18,7 +18,7 @@
 #include "script/fsm/internal.h"
 
 #include "base/hash.h"
-#include "base/types/request.h"
+#include "protocol/request.h"
 #include "script/values.h"
 
 #include <math.h>

@@ -21,7 +21,7 @@
 #ifndef MOONCLAVE_SCRIPT_SANDBOX_BUDGET_H
 #define MOONCLAVE_SCRIPT_SANDBOX_BUDGET_H
 
-#include "base/types/limits.h"
+#include "base/limits.h"
 
 #include <lauxlib.h>
 #include <lua.h>

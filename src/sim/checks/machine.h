@@ -2,8 +2,8 @@
 #ifndef MOONCLAVE_SIM_CHECKS_MACHINE_H
 #define MOONCLAVE_SIM_CHECKS_MACHINE_H
 
-#include "base/types/machine.h"
-#include "base/types/settings.h"
+#include "host/machine.h"
+#include "host/settings.h"
 #include "raft/types.h"
 #include "sim/moment.h"
 

@@ -3,7 +3,7 @@
 #ifndef MOONCLAVE_SIM_FAULTS_DEPLOYS_H
 #define MOONCLAVE_SIM_FAULTS_DEPLOYS_H
 
-#include "base/types/machine.h"
+#include "host/machine.h"
 #include "raft/types.h"
 #include "sim/moment.h"
 

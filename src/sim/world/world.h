@@ -4,7 +4,7 @@
 #define MOONCLAVE_SIM_WORLD_WORLD_H
 
 #include "base/random.h"
-#include "base/types/settings.h"
+#include "host/settings.h"
 #include "sim/sim.h"
 
 /* ---- world.c ---- */

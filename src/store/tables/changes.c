@@ -1,9 +1,9 @@
-/* Turns the changes of base/types/rows.h into SQL. The machine has checked them, so they are read
+/* Turns the changes of host/sql/rows.h into SQL. The machine has checked them, so they are read
  * without checks. */
 #include "store/tables/internal.h"
 
 #include "base/memory.h"
-#include "base/types/rows.h"
+#include "host/sql/rows.h"
 
 #include <assert.h>
 

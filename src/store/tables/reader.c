@@ -8,8 +8,8 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "base/types/request.h"
-#include "base/types/rows.h"
+#include "protocol/request.h"
+#include "host/sql/rows.h"
 #include "store/file.h"
 #include "store/tables/tables.h"
 

@@ -1,5 +1,5 @@
 /*
- * A read-only connection to the tables' file, which runs SELECTs (base/types/select.h). All calls
+ * A read-only connection to the tables' file, which runs SELECTs (host/sql/select.h). All calls
  * are synchronous, and one thread at a time makes them, except for tables_reader_interrupt.
  *
  * A result is copied completely before a call returns. So no client can keep a snapshot of the file
@@ -8,7 +8,7 @@
 #ifndef MOONCLAVE_STORE_TABLES_READER_H
 #define MOONCLAVE_STORE_TABLES_READER_H
 
-#include "base/types/select.h"
+#include "host/sql/select.h"
 
 struct sqlite3;
 struct tables_reader;
@@ -36,7 +36,7 @@ void tables_reader_interrupt(struct tables_reader *reader);
 void tables_select_on(struct sqlite3 *db, struct slice select, size_t bytes_max,
                       struct select_outcome *outcome);
 
-/* Prepares the statement of a named query on empty tables of this schema (base/types/rows.h),
+/* Prepares the statement of a named query on empty tables of this schema (host/sql/rows.h),
  * without running it. Appends the rows of EXPLAIN QUERY PLAN. COMMAND_FAILED: it is not valid. */
 enum error_code tables_check_select(struct slice schema, struct slice sql, struct buffer *out,
                                     struct error *error);

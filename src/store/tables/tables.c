@@ -1,5 +1,5 @@
 /*
- * The jobs of base/types/tables.h.
+ * The jobs of host/sql/jobs.h.
  *
  * A commit is not synced unless the job says so: a crash takes the file back to an earlier commit,
  * and the log has the rest. Only this connection makes checkpoints. After a complete one, the

@@ -6,7 +6,7 @@
 #ifndef MOONCLAVE_STORE_TABLES_TABLES_H
 #define MOONCLAVE_STORE_TABLES_TABLES_H
 
-#include "base/types/tables.h"
+#include "host/sql/jobs.h"
 
 #include <stdatomic.h>
 
@@ -48,7 +48,7 @@ void store_tables_run(struct store_tables *tables, const struct tables_job *job,
  * the file is closed. */
 struct sqlite3 *store_tables_connection(struct store_tables *tables);
 
-/* Changes the tables of a database from one schema (base/types/rows.h) to another. An empty slice
+/* Changes the tables of a database from one schema (host/sql/rows.h) to another. An empty slice
  * is a schema without tables. Returns SQLite's result code. */
 int store_tables_migrate(struct sqlite3 *db, struct slice from, struct slice to);
 

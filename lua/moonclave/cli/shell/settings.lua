@@ -1,6 +1,6 @@
 -- Sorts the settings of a node into the sections of `moonclave help settings`. The settings
 -- themselves, with their defaults and descriptions, come from the table in
--- src/base/types/settings.h.
+-- src/host/settings.h.
 local program = require "moonclave.program"
 
 local M = {}

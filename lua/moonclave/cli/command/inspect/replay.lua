@@ -280,7 +280,7 @@ function Run:print_changes(changes, between)
   end
 end
 
-local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE = 0, 1, 2 -- src/base/types/rows.h
+local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE = 0, 1, 2 -- src/host/sql/rows.h
 
 -- Returns an outcome's changes of SQL tables, as a list of { change = "put", table, row }, { change
 -- = "delete", table, key, range } and { change = "expire", table, index }.
@@ -618,20 +618,17 @@ local function replay(options, cluster)
   options.all = options.all or not tty.isatty(1)
   options.to = options.debug or options.to
   options.from = options.debug or options.from
-  local run = setmetatable(
-    {
-      options = options,
-      shown = 0,
-      key = options.key and parse_key(options.key),
-      bundle = options.app and read_app(options.app),
-      real = replicas.new(),
-      next = options.app and replicas.new(),
-      query = options.query and read_query(options.query),
-      debugger = options.debug and debuggers.new(),
-      profile = (options.profile or options.flame or options.folded) and profiles.new(),
-    },
-    Run
-  )
+  local run = setmetatable({
+    options = options,
+    shown = 0,
+    key = options.key and parse_key(options.key),
+    bundle = options.app and read_app(options.app),
+    real = replicas.new(),
+    next = options.app and replicas.new(),
+    query = options.query and read_query(options.query),
+    debugger = options.debug and debuggers.new(),
+    profile = (options.profile or options.flame or options.folded) and profiles.new(),
+  }, Run)
   local kept <close> = options[1]
     and (options.via or files.is_archive(options[1]))
     and files.open(options[1], options.via)

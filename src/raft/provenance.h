@@ -4,8 +4,8 @@
  * log entry. Nothing that a client sends can set the owner. host/sessions/sessions.h has the rules
  * that use it.
  */
-#ifndef MOONCLAVE_BASE_TYPES_PROVENANCE_H
-#define MOONCLAVE_BASE_TYPES_PROVENANCE_H
+#ifndef MOONCLAVE_RAFT_PROVENANCE_H
+#define MOONCLAVE_RAFT_PROVENANCE_H
 
 #include <stdint.h>
 

@@ -1,5 +1,5 @@
 /* Checks node ids. See identity.h. */
-#include "base/types/identity.h"
+#include "raft/identity.h"
 
 /* isalnum is not used, because an id must be valid in every locale or in none. */
 static bool id_byte(unsigned char byte)

@@ -2,13 +2,13 @@
  * Requests and replies, which every layer passes on, and the HTTP exchange that scripts and the
  * HTTP layer share.
  */
-#ifndef MOONCLAVE_BASE_TYPES_REQUEST_H
-#define MOONCLAVE_BASE_TYPES_REQUEST_H
+#ifndef MOONCLAVE_PROTOCOL_REQUEST_H
+#define MOONCLAVE_PROTOCOL_REQUEST_H
 
-#include "base/types/access.h"
+#include "secure/access.h"
 #include "base/buffer.h"
 #include "base/error.h"
-#include "base/types/provenance.h"
+#include "raft/provenance.h"
 
 #include <stdint.h>
 

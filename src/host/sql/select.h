@@ -11,10 +11,10 @@
  *   columns     true: the result is {"columns": [NAME ...], "rows": [[VALUE ...] ...]}. Otherwise
  *               it is a list of maps, which leave out NULL
  */
-#ifndef MOONCLAVE_BASE_TYPES_SELECT_H
-#define MOONCLAVE_BASE_TYPES_SELECT_H
+#ifndef MOONCLAVE_HOST_SQL_SELECT_H
+#define MOONCLAVE_HOST_SQL_SELECT_H
 
-#include "base/types/tables.h"
+#include "host/sql/jobs.h"
 
 /* The query for ad hoc statements. Its arguments are {"arguments"?, "columns"?, "sql"}. */
 #define SELECT_NAME "$sql"

@@ -4,12 +4,12 @@
  * of their own and wait for no others. host/replica/tables.c has the rules, and store/tables/ the
  * files.
  */
-#ifndef MOONCLAVE_BASE_TYPES_TABLES_H
-#define MOONCLAVE_BASE_TYPES_TABLES_H
+#ifndef MOONCLAVE_HOST_SQL_JOBS_H
+#define MOONCLAVE_HOST_SQL_JOBS_H
 
 #include "base/error.h"
 #include "base/hash.h"
-#include "base/types/identity.h"
+#include "raft/identity.h"
 
 /* The file has the rows of all entries up to `index`. `hash` is the state's after that entry. Index
  * 0: no rows. */
@@ -30,7 +30,7 @@ enum tables_kind {
     /* These change the node's file, and report its position. Except after WRITE, that position is
      * durable. */
     TABLES_OPEN, /* opens the file, or creates an empty one */
-    /* makes the changes in `bytes` (base/types/rows.h) and sets `position`, in one transaction */
+    /* makes the changes in `bytes` (host/sql/rows.h) and sets `position`, in one transaction */
     TABLES_WRITE,
     TABLES_DISCARD, /* sets the file aside, and creates an empty one */
     TABLES_ADOPT,   /* replaces the file by the received copy */

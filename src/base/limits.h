@@ -7,8 +7,8 @@
  * A limit on a single call reports the most that a successful call has used recently. A call that
  * exceeds the limit gets its own error, so a bad request does not make the cluster look unhealthy.
  */
-#ifndef MOONCLAVE_BASE_TYPES_LIMITS_H
-#define MOONCLAVE_BASE_TYPES_LIMITS_H
+#ifndef MOONCLAVE_BASE_LIMITS_H
+#define MOONCLAVE_BASE_LIMITS_H
 
 #include <stdbool.h>
 #include <stddef.h>

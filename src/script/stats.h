@@ -2,8 +2,8 @@
  * The calls of one command, query or route on this node. They are for monitoring only, and differ
  * between nodes. One thread at a time counts, while others may read.
  */
-#ifndef MOONCLAVE_BASE_TYPES_STATS_H
-#define MOONCLAVE_BASE_TYPES_STATS_H
+#ifndef MOONCLAVE_SCRIPT_STATS_H
+#define MOONCLAVE_SCRIPT_STATS_H
 
 #include "base/buffer.h"
 

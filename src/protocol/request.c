@@ -1,6 +1,6 @@
 /* Shared by all protocols: the body of an error, which has the same two keys for every client;
  * idempotency keys and sessions; and the HTTP headers that scripts and the node read. */
-#include "base/types/request.h"
+#include "protocol/request.h"
 
 #include "base/hash.h"
 #include "base/msgpack/mp.h"

@@ -6,8 +6,8 @@
  * no name of a command can make an import. Only the RPC method state/import does, which needs the
  * role admin.
  */
-#ifndef MOONCLAVE_BASE_TYPES_IMPORT_H
-#define MOONCLAVE_BASE_TYPES_IMPORT_H
+#ifndef MOONCLAVE_PROTOCOL_IMPORT_H
+#define MOONCLAVE_PROTOCOL_IMPORT_H
 
 #include "base/buffer.h"
 

@@ -1,9 +1,9 @@
 /* See access.h. */
-#include "base/types/access.h"
+#include "secure/access.h"
 
 #include "base/hash.h"
 #include "base/msgpack/mp.h"
-#include "base/types/provenance.h"
+#include "raft/provenance.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -82,14 +82,4 @@ uint64_t access_owner(const struct access *access)
     if (has_secret || name.size == 0) return OWNER_OPERATOR;
     /* bit 63: never a reserved owner */
     return hash_bytes(name.data, name.size) | UINT64_C(1) << 63;
-}
-
-void access_redact(char *text)
-{
-    for (char *at = text; (at = strstr(at, "mc")) != NULL;) {
-        at += 2;
-        if (strncmp(at, "s1.", 3) != 0 && strncmp(at, "t1.", 3) != 0) continue;
-        for (at += 3; *at == '.' || access_name_valid(slice_of(at, 1)); at++)
-            *at = '*';
-    }
 }

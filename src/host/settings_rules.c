@@ -2,7 +2,7 @@
  * Unsafe combinations of settings, and settings that cannot change while running. Rules
  * between REPLICATED settings are frozen (settings.h).
  */
-#include "base/types/settings.h"
+#include "host/settings.h"
 
 #include <inttypes.h>
 #include <stddef.h>

@@ -11,8 +11,8 @@
  * Every node checks values and combinations of REPLICATED settings itself when it applies an entry.
  * So those limits and rules are frozen: changing them needs a new format level.
  */
-#ifndef MOONCLAVE_BASE_TYPES_SETTINGS_H
-#define MOONCLAVE_BASE_TYPES_SETTINGS_H
+#ifndef MOONCLAVE_HOST_SETTINGS_H
+#define MOONCLAVE_HOST_SETTINGS_H
 
 #include "base/buffer.h"
 #include "base/error.h"

@@ -1,5 +1,5 @@
 /* Functions for the table of limits: everything is read from the rows in limits.h. */
-#include "base/types/limits.h"
+#include "base/limits.h"
 
 #include <inttypes.h>
 #include <stdio.h>

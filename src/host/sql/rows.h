@@ -26,8 +26,8 @@
  * The changes of an entry are arrays, one after the other, and take effect in that order. Each
  * begins with its kind.
  */
-#ifndef MOONCLAVE_BASE_TYPES_ROWS_H
-#define MOONCLAVE_BASE_TYPES_ROWS_H
+#ifndef MOONCLAVE_HOST_SQL_ROWS_H
+#define MOONCLAVE_HOST_SQL_ROWS_H
 
 #define ROWS_COLUMNS_MAX 200 /* of a table, without `_index` and `_number` */
 #define ROWS_NAME_MAX    64  /* bytes of a name, with the final zero */

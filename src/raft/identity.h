@@ -4,8 +4,8 @@
  * An incarnation is drawn at random when a data folder is first used. If a known id returns with
  * another incarnation, the node has lost its disk, and with it its votes and promises.
  */
-#ifndef MOONCLAVE_BASE_TYPES_IDENTITY_H
-#define MOONCLAVE_BASE_TYPES_IDENTITY_H
+#ifndef MOONCLAVE_RAFT_IDENTITY_H
+#define MOONCLAVE_RAFT_IDENTITY_H
 
 #include "base/buffer.h"
 #include "base/format.h"

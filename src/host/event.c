@@ -1,5 +1,5 @@
 /* Functions for the table of events. */
-#include "base/types/event.h"
+#include "host/event.h"
 
 static const char *const names[EVENT_TYPES] = {
 #define X(name, text, help) [EVENT_##name] = text,

@@ -2,7 +2,7 @@
  * Functions for the settings table. A setting's value is in struct settings, in the order of the
  * rows. Errors name the setting, the given value and the allowed ones.
  */
-#include "base/types/settings.h"
+#include "host/settings.h"
 
 #include "base/suggest.h"
 

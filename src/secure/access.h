@@ -6,8 +6,8 @@
  * from all of that text (secure/secret.h), so nobody can change the role, the name or the expiry of
  * a token.
  */
-#ifndef MOONCLAVE_BASE_TYPES_ACCESS_H
-#define MOONCLAVE_BASE_TYPES_ACCESS_H
+#ifndef MOONCLAVE_SECURE_ACCESS_H
+#define MOONCLAVE_SECURE_ACCESS_H
 
 #include "base/buffer.h"
 
@@ -49,13 +49,10 @@ bool access_name_valid(struct slice name);
 bool access_parse(struct slice identity, struct access *access);
 /* Writes the identity of a token. false: its name is not valid. */
 bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_MAX + 1]);
-/* The owner of this client's sessions and idempotency keys (base/types/provenance.h). Of a token
+/* The owner of this client's sessions and idempotency keys (raft/provenance.h). Of a token
  * only the name counts, and of a user only the id, so renewed credentials keep them. */
 uint64_t access_owner(const struct access *access);
 /* the same for a user, which is a msgpack map; 0 if that is empty */
 uint64_t access_user_owner(struct slice user);
-/* Overwrites each secret and token in the text with asterisks, after its prefix
- * (secure/secret.h). */
-void access_redact(char *text);
 
 #endif

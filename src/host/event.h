@@ -2,8 +2,8 @@
  * Events of a node, for operators and monitoring programs: one row per type. An event is its type
  * and a msgpack map; `node` adds a number and a time, and keeps the newest.
  */
-#ifndef MOONCLAVE_BASE_TYPES_EVENT_H
-#define MOONCLAVE_BASE_TYPES_EVENT_H
+#ifndef MOONCLAVE_HOST_EVENT_H
+#define MOONCLAVE_HOST_EVENT_H
 
 #include "base/buffer.h"
 

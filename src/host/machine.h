@@ -6,12 +6,12 @@
  * All results must depend only on the calls made so far: the same calls give the same bytes on
  * every node.
  */
-#ifndef MOONCLAVE_BASE_TYPES_MACHINE_H
-#define MOONCLAVE_BASE_TYPES_MACHINE_H
+#ifndef MOONCLAVE_HOST_MACHINE_H
+#define MOONCLAVE_HOST_MACHINE_H
 
 #include "base/buffer.h"
 #include "base/error.h"
-#include "base/types/settings.h"
+#include "host/settings.h"
 
 #include <stdatomic.h>
 #include <stdbool.h>
@@ -98,7 +98,7 @@ struct machine {
                             struct slice config, struct error *error);
 
     /* Applies one command: body is as in `struct request`. OK: reply holds the result, one msgpack
-     * value. Otherwise the state is unchanged and reply holds an error body (base/types/request.h):
+     * value. Otherwise the state is unchanged and reply holds an error body (protocol/request.h):
      * REJECTED with the app's own error, COMMAND_FAILED, NO_SUCH_COMMAND, BAD_REQUEST; STATE_FULL
      * if the state would exceed state_bytes_max.
      *
@@ -117,7 +117,7 @@ struct machine {
 
     /* Answers one query on the present state; never changes it. Replies like apply. */
     enum error_code (*query)(void *context, struct slice body, struct buffer *reply);
-    /* Returns whether the last query, which was OK, has replied with a SELECT (base/types/select.h)
+    /* Returns whether the last query, which was OK, has replied with a SELECT (host/sql/select.h)
      * for the host to run. Null if the machine never does that. */
     bool (*selects)(void *context);
     /* Returns whether the query of this name replies with a SELECT. It may be called while a call
@@ -142,7 +142,7 @@ struct machine {
     bool (*saw)(void *context, enum machine_seen field);
     struct machine_pending (*pending)(void *context);
 
-    /* Returns the changes of SQL tables (base/types/rows.h) that the entry at `index` and its
+    /* Returns the changes of SQL tables (host/sql/rows.h) that the entry at `index` and its
      * timers have made. Call it once that entry is applied, whatever its type and its result: only
      * the latest entry's changes are kept, and a restore has none. The state's hash covers all
      * changes so far. The result is borrowed until the machine next changes. Null if the machine
