@@ -94,9 +94,8 @@ local MAY_INCLUDE = {
   },
 }
 
--- The subfolders of host, from the lowest: each includes its own headers and those of the lower
--- ones.
-local HOST_RANKS = { sessions = 1, core = 2, replica = 3, members = 4, requests = 5 }
+-- The topics of host that know no others. `core` is what all topics share.
+local HOST_LEAVES = { core = true, sessions = true }
 
 -- Which files may include a library's header, by the beginnings of their paths.
 local LIBRARIES = {
@@ -190,8 +189,8 @@ local function objection(file, bracket, header)
     if own == "redis" then return nil end
     if not MAY_INCLUDE[folder] then return "is in a folder that the table does not have" end
     local part, other = file:match "^host/(%a+)/", header:match "^host/(%a+)/"
-    if other and folder == "host" and HOST_RANKS[other] > (HOST_RANKS[part] or 0) then
-      return (part or "host.h") .. " may not include " .. other
+    if HOST_LEAVES[part] and other and other ~= part then
+      return part .. " may not include " .. other
     end
     if
       own == folder
@@ -445,7 +444,7 @@ describe("the checker itself", function()
       { "protocol/wire/wire.c", '#include "raft/raft.h"', "protocol may not include raft" },
       { "store/store.c", '  #  include "raft/raft.h"', "store may not include raft" },
       { "store/store.c", '#include "protocol/wire/wire.h"', "store may not include protocol" },
-      { "host/requests/host.c", '#include "script/fsm/fsm.h"', "host may not include script" },
+      { "host/host.c", '#include "script/fsm/fsm.h"', "host may not include script" },
       { "script/fsm/fsm.c", '#include "raft/types.h"', "script may not include raft" },
       { "protocol/http/json.c", '#include "secure/tls.h"', "protocol may not include secure" },
       { "sim/sim.c", '#include "protocol/wire/wire.h"', "sim may not include protocol" },
@@ -464,11 +463,8 @@ describe("the checker itself", function()
         "core may not include replica",
       },
       {
-        "host/members/admin.c",
-        '#include "host/requests/requests.h"',
-        "members may not include requests",
+        "host/sessions/keys.c", '#include "host/core/core.h"', "sessions may not include core",
       },
-      { "host/host.h", '#include "host/core/core.h"', "host.h may not include core" },
       { "base/msgpack/write.c", '#include "mp.h"', "does not name its folder" },
       {
         "attic/x.c",
@@ -482,7 +478,7 @@ describe("the checker itself", function()
 
   it("objects to libraries in the wrong file, and to unknown libraries", function()
     for _, row in ipairs {
-      { "host/requests/host.c", "#include <sqlite3.h>" },
+      { "host/host.c", "#include <sqlite3.h>" },
       { "node/node.c", "#include <lua.h>" },
       { "store/store.c", "#include <uv.h>" },
       { "protocol/request.c", "#include <msgpack.h>" },
@@ -514,7 +510,7 @@ describe("the checker itself", function()
     )
     assert.matches(
       "host does no I/O",
-      objects_to("host/requests/host.c", "#include <time.h>"),
+      objects_to("host/host.c", "#include <time.h>"),
       1,
       true
     )
@@ -534,7 +530,7 @@ describe("the checker itself", function()
       { "raft/raft.c", "#include <string.h>" },
       { "raft/raft.c", '// "store/store.h"' },
       { "main.c", '#include "cli/cli.h"' },
-      { "host/requests/host.c", '#include "host/core/core.h"' },
+      { "host/host.c", '#include "host/core/core.h"' },
     } do
       assert.is_nil(objects_to(row[1], row[2]))
     end

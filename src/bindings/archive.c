@@ -39,7 +39,7 @@
  *   reader:state(take) -> hash        Calls take(bytes) for each piece of the app's state, for a
  *                                     machine to restore.
  *   reader:origin() -> cluster, meta  Returns what the first step of a restore needs
- *                                     (host/replica/restore_log.c). With the argument true, that
+ *                                     (host/backup/restore_log.c). With the argument true, that
  *                                     restore leaves the SQL tables empty.
  *   reader:close()
  *

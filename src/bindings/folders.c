@@ -489,7 +489,7 @@ static void set_label(struct raft_configuration *own, const char *name, uint64_t
  * name. Messages of the lost servers carry the old name and are ignored (host/members/members.c),
  * however high their terms. The incarnation stays the same, since earlier configurations in the log
  * identify the node by it. The entry's flag, time and seed move fences and session ids past those
- * of the lost entries (host/replica/offsets.h).
+ * of the lost entries (host/backup/offsets.h).
  */
 static void plan(const struct folder *folder, const struct raft_server *self,
                  struct recovery *recovery)

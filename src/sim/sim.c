@@ -439,7 +439,7 @@ static bool still_progresses(struct sim *sim)
     return more;
 }
 
-/* An abandoned restore prevents snapshots until it expires (host/replica/restore_log.c), and a
+/* An abandoned restore prevents snapshots until it expires (host/backup/restore_log.c), and a
  * repair needs one. */
 static uint64_t repair_waits_us(const struct sim *sim)
 {

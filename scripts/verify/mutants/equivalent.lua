@@ -28,9 +28,9 @@ return {
   ["host/members/admin.c admin_turn remove: host->role == RAFT_LEADER"] = "only a leader's status has peers, who may catch up",
   ["host/members/admin.c promote_one remove: host->roster->learner_count == 0"] = SPEED,
   ["host/core/core.c address_valid remove: raft_address_split(address, name, &port)"] = "where there is no address no port is read",
-  ["host/members/compare.c holds remove: member != NULL"] = "every server of the configuration is a member",
-  ["host/members/compare.c has_answered remove: member != NULL"] = "every server of the configuration is a member",
-  ["host/members/compare.c on_heartbeat remove: host->role == RAFT_LEADER"] = "the core refuses a transfer in any other role",
+  ["host/replica/compare.c holds remove: member != NULL"] = "every server of the configuration is a member",
+  ["host/replica/compare.c has_answered remove: member != NULL"] = "every server of the configuration is a member",
+  ["host/replica/compare.c on_heartbeat remove: host->role == RAFT_LEADER"] = "the core refuses a transfer in any other role",
   ["host/members/contacts.c contact_prove_lead remove: host->role != RAFT_LEADER"] = "the core refuses a proposal in any other role",
   ["host/replica/difference.c descend bound: order <= 0"] = EQUAL,
   ["host/replica/snapshot.c compact_last bound: index > trailing"] = EQUAL,
@@ -60,12 +60,12 @@ return {
   ["host/members/members.c check_own_removal remove: host_runs(host)"] = "an uninitialized node was no member; "
     .. "a node that stops or has ended "
     .. "need not stop again",
-  ["host/replica/restore_log.c read_payload never: !mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)"] = "what is no list, or begins with no text, "
+  ["host/backup/restore_log.c read_payload never: !mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)"] = "what is no list, or begins with no text, "
     .. "has no step's name",
-  ["host/replica/restore_log.c read_payload remove: !mp_read_array(&reader, &count)"] = "what is no list has no two elements",
-  ["host/replica/restore_log.c read_payload remove: !mp_read_string(&reader, &name)"] = "what is no text is no step's name",
-  ["host/replica/restore_log.c apply_chunk bound: had < bytes.size"] = EQUAL,
-  ["host/replica/restore_log.c restore_drop never: staged->id == 0"] = "stage_end is harmless where nothing is staged (machine.h), "
+  ["host/backup/restore_log.c read_payload remove: !mp_read_array(&reader, &count)"] = "what is no list has no two elements",
+  ["host/backup/restore_log.c read_payload remove: !mp_read_string(&reader, &name)"] = "what is no text is no step's name",
+  ["host/backup/restore_log.c apply_chunk bound: had < bytes.size"] = EQUAL,
+  ["host/backup/restore_log.c restore_drop never: staged->id == 0"] = "stage_end is harmless where nothing is staged (machine.h), "
     .. "and there is nothing else to free",
   ["host/replica/skip.c note never: !read_payload(entry->payload.bytes, &skip.index)"] = "it would be noted as one of index 0, which no entry has",
   ["host/replica/skip.c skip_passed remove: skips->crash_index == 0"] = "nothing is being applied: that it is over is said once more",
@@ -83,14 +83,14 @@ return {
     .. "answered everyone",
   ["host/requests/forward.c forward_or_park remove: is_self(host, leader->id.text)"] = "who is its own leader leads: what comes to it does not come here",
 
-  ["host/requests/host.c host_turn remove: !host->dead"] = "one turn more, which a dead host ends at once",
-  ["host/requests/host.c host_receive remove: is_self(host, message->to.text)"] = "the core asks the same",
+  ["host/host.c host_turn remove: !host->dead"] = "one turn more, which a dead host ends at once",
+  ["host/host.c host_receive remove: is_self(host, message->to.text)"] = "the core asks the same",
   ["host/core/core.c host_fatal never: host->dead"] = "a dead host ignores all calls, "
     .. "and its loops end",
-  ["host/requests/host.c update_ready remove: host_runs(host)"] = "host_ready asks whether it stops or is dead; "
+  ["host/host.c update_ready remove: host_runs(host)"] = "host_ready asks whether it stops or is dead; "
     .. "an uninitialized one has no leader",
-  ["host/requests/host.c update_ready remove: host->stop.stage == STOP_NONE"] = "host_ready asks the same",
-  ["host/requests/host.c update_ready remove: able"] = "until it is able, what was noted is "
+  ["host/host.c update_ready remove: host->stop.stage == STOP_NONE"] = "host_ready asks the same",
+  ["host/host.c update_ready remove: able"] = "until it is able, what was noted is "
     .. "noted anew each time",
   ["host/members/policy.c policy_read_action remove: mp_read_array(reader, &two)"] = "what is no list has no two elements",
   ["host/members/policy_view.c peer_status bound: i < status->peer_count"] = "the slot after the last peer never has the wanted id: "
@@ -105,12 +105,12 @@ return {
   ["host/core/answer.c answer_error remove: message == NULL"] = "nobody gives a text of its own with a script's error",
   ["host/replica/system.c app_string never: app == NULL"] = "nobody asks before there is one",
   ['host/replica/system.c init_payload_decode remove: !mp_map_get(bytes, "settings", &settings)'] = "what is not there is empty, and no map",
-  ["host/requests/effects.c on_role negate: host->role == RAFT_LEADER"] = LOG_ONLY,
+  ["host/effects.c on_role negate: host->role == RAFT_LEADER"] = LOG_ONLY,
   ["host/core/waiters.c heap_up remove: before(waiter, waiters->heap[(index - 1) / 2])"] = "a waiter that is added or moved sinks to its position right after",
-  ["host/requests/effects.c on_role negate: !raft_id_equal(&host->leader, &effect->role.leader) || host->term != effect->role.term"] = LOG_ONLY,
-  ["host/requests/effects.c effects_carry_out remove: !host->dead"] = "no effect ends the node while it is carried out",
-  ["host/requests/effects.c on_role remove: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
-  ["host/requests/effects.c on_role remove: host->term != effect->role.term"] = LOG_ONLY,
+  ["host/effects.c on_role negate: !raft_id_equal(&host->leader, &effect->role.leader) || host->term != effect->role.term"] = LOG_ONLY,
+  ["host/effects.c effects_carry_out remove: !host->dead"] = "no effect ends the node while it is carried out",
+  ["host/effects.c on_role remove: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
+  ["host/effects.c on_role remove: host->term != effect->role.term"] = LOG_ONLY,
   ["host/core/waiters.c waiter_index_add never: index->count == index->slot_count"] = "chains grow instead of the table",
   ["host/core/waiters.c waiter_index_find remove: fits"] = "a log index and a forward id, which begins at "
     .. "random in 64 bits, "
@@ -119,8 +119,8 @@ return {
   ["host/replica/propose.c propose_turn never: !host_runs(host)"] = "who does not run leads nobody, or has refused all commands",
   ["host/replica/propose.c gather remove: before > 0"] = "the core refuses it then, "
     .. "and the answer is the same",
-  ["host/requests/effects.c on_role invert: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
-  ["host/requests/effects.c on_role invert: host->term != effect->role.term"] = LOG_ONLY,
+  ["host/effects.c on_role invert: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
+  ["host/effects.c on_role invert: host->term != effect->role.term"] = LOG_ONLY,
   ["host/core/waiters.c heap_remove never: last == waiter"] = "the last one is not before its parent, "
     .. "and has no children",
 
@@ -149,10 +149,10 @@ return {
     .. "and a stopping one has "
     .. "refused it above",
 
-  ["host/members/config.c read_change remove: map"] = "behind a name that cannot be read "
+  ["host/replica/config.c read_change remove: map"] = "behind a name that cannot be read "
     .. "nothing is added, "
     .. "and the answer is the same",
-  ["host/members/config.c add_pair bound: name.size < sizeof key"] = "either way it is cut to what fits",
+  ["host/replica/config.c add_pair bound: name.size < sizeof key"] = "either way it is cut to what fits",
   ["host/requests/status.c write_last_contact bound: now_us > host->heard_us"] = EQUAL,
   ["host/core/monitor.c monitor_write_ended bound: took_us > monitor->disk.longest_us"] = EQUAL,
   ["host/requests/status.c host_load bound: now_us > disk_us"] = EQUAL,
@@ -164,7 +164,7 @@ return {
   ["host/members/clocks.c right_us bound: time_us < clock->min_us"] = EQUAL,
   ["host/members/clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
   ["host/members/clocks.c clocks_on_result remove: host->role != RAFT_LEADER"] = AFRESH,
-  ['host/members/config.c revoke_propose remove: !mp_get_string(arguments, "name", &change.revoked)'] = "a name that was not read is empty, which is not valid",
+  ['host/replica/config.c revoke_propose remove: !mp_get_string(arguments, "name", &change.revoked)'] = "a name that was not read is empty, which is not valid",
   ["host/members/loss.c loss_check remove: index == 0"] = SPEED,
   ["host/members/addresses.c addresses_turn remove: !roster->addresses_differ"] = SPEED,
   ["host/members/members.c candidate_info remove: raft_id_equal(&candidate->id, &member->id)"] = "two servers would have to draw the same incarnation",
@@ -175,7 +175,7 @@ return {
   ["host/replica/clock.c clock_correct bound: behind_us > 0 (2)"] = EQUAL,
   ["host/replica/clock.c clock_correct bound: ahead_us > 0"] = EQUAL,
   ["host/replica/deploy.c entry_at remove: index < previous->index"] = "the difference wraps around, beyond any count",
-  ["host/requests/effects.c on_role remove: !was_leader"] = ELECTED,
+  ["host/effects.c on_role remove: !was_leader"] = ELECTED,
   ["host/requests/reads.c reads_run bound: host->waiters.lists[WAITER_STALE].count > 0"] = SPEED,
   ["host/requests/reads.c leave_unreachable remove: !round->answered"] = "an unanswered round has index 0",
   ["host/requests/submit.c route bound: full_until_us(host) < waiter->wake_us"] = EQUAL,
@@ -190,7 +190,7 @@ return {
   ["host/replica/apply.c hold bound: apply->held_at > apply->held_capacity / 2"] = MEMORY,
   ["host/replica/apply.c apply_new remove: type_rows[entry->type] == NULL"] = "every type has a row",
   ["host/replica/propose.c propose_for remove: code == ERROR_NOT_LEADER"] = "admin_turn calls it only on a leader",
-  ["host/requests/host.c apply_turn bound: host->apply->reported >= host->apply->committed"] = SPEED,
+  ["host/host.c apply_turn bound: host->apply->reported >= host->apply->committed"] = SPEED,
   ["host/replica/restore.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
   ["host/replica/snapshot.c keep_from remove: sample->index > 0"] = "an unused sample keeps from 1 on, as 0 does",
   ["host/core/monitor.c compare_disks remove: took_us >= min_us"] = SPEED,
@@ -231,7 +231,7 @@ return {
   ["raft/reads.c raft_advance_reads never: raft->role != RAFT_LEADER"] = CALLERS,
   ["raft/raft.c on_receive remove: (size_t)message->type >= sizeof rows / sizeof *rows"] = "wire decodes no such type; this protects the table",
   ["raft/raft.c on_receive remove: !rows[message->type].handle"] = "wire decodes no such type; this protects the table",
-  ["raft/raft.c on_receive never: (size_t)message->type >= sizeof rows / sizeof *rows || " .. "!rows[message->type].handle"] = "wire decodes no such type; this protects the table",
+  ["raft/raft.c on_receive never: " .. "(size_t)message->type >= sizeof rows / sizeof *rows || " .. "!rows[message->type].handle"] = "wire decodes no such type; this protects the table",
   ["raft/raft.c raises remove: message->vote.pre"] = "a granted vote is for a term one has asked in, "
     .. "which was durable: "
     .. "it is not higher than one's own",

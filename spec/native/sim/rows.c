@@ -8,7 +8,7 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "host/sql/rows.h"
-#include "host/replica/tables.h"
+#include "host/sql/tables.h"
 #include "sim/disk/vfs_lossy.h"
 #include "store/tables/tables.h"
 

@@ -1,5 +1,5 @@
 /* The clock, the log output and the Raft core. One event goes into the core, and all its effects
- * are carried out (requests/effects.c) before the next event. Effects live in the memory of the
+ * are carried out (effects.c) before the next event. Effects live in the memory of the
  * core until the next step, so none is kept. */
 #include "host/core/core.h"
 

@@ -115,7 +115,7 @@ struct host {
     /* The Raft core. */
     struct raft *raft;         /* null while the node is uninitialized */
     struct raft_status status; /* the buffer for raft_status, because it is large */
-    /* requests/effects.c */
+    /* effects.c */
     void (*carry_out)(struct host *host, const struct raft_effects *effects);
     bool inside;   /* a call is in progress: ports must not call back */
     bool stepping; /* effects are being carried out */

@@ -7,7 +7,7 @@
  *
  *     | newest snapshot | log | room for the log | reserve for the next snapshot | floor |
  *
- * As the room shrinks, a node takes these steps (members/disks.c):
+ * As the room shrinks, a node takes these steps (replica/disks.c):
  *
  * 1. When the log is as large as the room that is left, the node takes a snapshot and keeps no
  *    history.
@@ -63,7 +63,7 @@ struct space {
     bool receiving;           /* that one fits */
     raft_index offered_index; /* of the last one that was offered */
 
-    /* What members/disks.c has decided. */
+    /* What replica/disks.c has decided. */
     bool idle; /* the node applies few entries (replica/snapshot.c) */
     bool wants_snapshot, may_snapshot;
     bool waits;      /* entries that do not fit wait, because space is being freed */

@@ -1,5 +1,5 @@
 /*
- * A state that differs from the others. members/compare.c and audit.c find it, divergence.c takes
+ * A state that differs from the others. replica/compare.c and audit.c find it, divergence.c takes
  * the node out of service, and repair.c replaces the state. The README of this folder has the
  * rules.
  *
@@ -39,7 +39,7 @@ struct divergence {
     struct host_answer answers[ANSWERS_KEPT];
     uint64_t answer_count;
 
-    /* members/compare.c */
+    /* replica/compare.c */
     uint64_t heartbeat_us;    /* when to send the next notes */
     uint64_t round, round_us; /* the open question, and when it was asked; 0: none */
     raft_index asked;         /* the index that the question is about */

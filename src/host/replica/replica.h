@@ -12,7 +12,7 @@
 #include "host/core/core.h"
 #include "host/replica/divergence.h"
 #include "host/replica/system.h"
-#include "host/replica/tables.h"
+#include "host/sql/tables.h"
 #include "raft/snapshot_meta.h"
 
 /* ---- timers.c ---- */

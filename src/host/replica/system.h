@@ -49,7 +49,7 @@ struct system {
     uint64_t clock_ms;  /* the latest stamp applied */
     uint64_t rewind_ms; /* the replicated time is so far behind the stamps (rewind.c) */
     uint64_t chain;     /* hash(chain before, index, result, state hash, sessions' hash) */
-    uint64_t fence_offset, session_offset; /* host/replica/offsets.h */
+    uint64_t fence_offset, session_offset; /* host/backup/offsets.h */
     uint64_t app_hash;
     /* the entry that brought the app: INIT, DEPLOY or the commit of a restore */
     raft_index app_index;
@@ -111,7 +111,7 @@ void system_chain(struct system *system, raft_index index, enum error_code code,
 uint64_t system_seal(struct system *system, uint64_t sessions);
 
 /* Takes over the app with its config and the idempotency keys of a backup, and its settings if
- * there are none yet. What belongs to the log and the cluster stays (host/replica/restore_log.c).
+ * there are none yet. What belongs to the log and the cluster stays (host/backup/restore_log.c).
  * `other` was filled by system_restored and keeps the rest. `entry`: the stamps of the commit, with
  * the new fence offset. Names that either of them has revoked stay revoked. */
 void system_replace(struct system *system, struct system *other, const struct machine_entry *entry,

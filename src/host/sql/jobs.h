@@ -1,7 +1,7 @@
 /*
  * Work on the file of the app's SQL tables: what the host asks for, and what the store reports.
  * Jobs are done one at a time, in the order given, except that those on TABLES_QUEUE have an order
- * of their own and wait for no others. host/replica/tables.c has the rules, and store/tables/ the
+ * of their own and wait for no others. host/sql/tables.c has the rules, and store/tables/ the
  * files.
  */
 #ifndef MOONCLAVE_HOST_SQL_JOBS_H

@@ -1,6 +1,6 @@
 -- Checks the whole file before anything is sent or asked. Then sends it piece by piece. Lost pieces
 -- are sent again, to any member that answers, also after a change of leader: the same piece twice
--- is harmless (src/host/replica/restore_log.c).
+-- is harmless (src/host/backup/restore_log.c).
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"

@@ -27,7 +27,7 @@
  */
 #include "host/replica/replica.h"
 
-#include "host/replica/offsets.h"
+#include "host/backup/offsets.h"
 
 #include <inttypes.h>
 

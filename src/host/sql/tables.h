@@ -1,9 +1,9 @@
 /*
  * The app's SQL tables on this node. tables.c keeps the file in step with the state, and
- * members/copies.c fetches and serves copies of it. The README of this folder has the rules.
+ * sql/copies.c fetches and serves copies of it. The README of this folder has the rules.
  */
-#ifndef MOONCLAVE_HOST_REPLICA_TABLES_H
-#define MOONCLAVE_HOST_REPLICA_TABLES_H
+#ifndef MOONCLAVE_HOST_SQL_TABLES_H
+#define MOONCLAVE_HOST_SQL_TABLES_H
 
 #include "host/core/core.h"
 
@@ -122,7 +122,7 @@ raft_index tables_offer(const struct host *host);
 bool tables_may_freeze(const struct host *host);
 void tables_freeze(struct host *host); /* Freezes the file at that index, if tables_may_freeze. */
 
-/* ---- tables_upload.c ---- */
+/* ---- upload.c ---- */
 void upload_route(struct host *host, struct waiter *waiter, struct slice arguments);
 void upload_reported(struct host *host, const struct tables_job *job,
                      const struct tables_report *report);
