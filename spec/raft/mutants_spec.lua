@@ -157,3 +157,23 @@ describe("a check that is off #extra", function()
     end
   )
 end)
+
+describe("a regression test #extra", function()
+  if not build then
+    pending "fails with its bug put back (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
+    return
+  end
+  local find_spec = dofile "scripts/verify/mutants/find_spec.lua"
+
+  for _, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do
+    local name, title = mutant[1], mutant.killed_by
+    if title then
+      it(("passes without the mutant %s, and fails with it"):format(name), function()
+        local file = assert(find_spec(title)):match "^spec/(.*)_spec%.lua$"
+        local passed, failed, output = run_stories(file, title)
+        assert(passed == 1 and failed == 0, output)
+        assert_noticed(file, title, name)
+      end)
+    end
+  end
+end)

@@ -152,8 +152,9 @@ describe("mutants #extra", function()
     return
   end
   local names = {}
-  for i, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do
-    names[i] = mutant[1]
+  for _, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do
+    -- A mutant that has its own regression test is run by raft/mutants_spec.lua.
+    if not mutant.killed_by then names[#names + 1] = mutant[1] end
   end
 
   it("are all named, those of the numbered bugs among them", function()

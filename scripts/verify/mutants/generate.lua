@@ -56,12 +56,25 @@ local function mutate_all(texts)
   texts["mutants.lua"] = table.concat(list)
 end
 
+local function insert_named(texts)
+  local mutants = dofile(here .. "named.lua")
+  require "patch"(texts, mutants)
+  for _, mutant in ipairs(mutants) do
+    if mutant.killed_by then
+      local path, problem = require "find_spec"(mutant.killed_by)
+      if not path then
+        error(("update killed_by of %s in named.lua: %s"):format(mutant[1], problem), 0)
+      end
+    end
+  end
+end
+
 local texts = {}
 for _, path in ipairs(lines_of "find src -name '*.[ch]'") do
   texts[path] = read(path)
 end
 if named then
-  local ok, wrong = pcall(require "patch", texts, dofile(here .. "named.lua"))
+  local ok, wrong = pcall(insert_named, texts)
   if not ok then
     io.stderr:write(wrong, "\n")
     os.exit(1)

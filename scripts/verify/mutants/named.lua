@@ -3,6 +3,12 @@
 -- has in its place. A space in the text stands for any white space. Where only a part of the text
 -- is to be replaced, that part is `in backquotes`; the rest says where. In what takes its place, ON
 -- asks whether this mutant is switched on, and ... is what was there.
+--
+-- A mutant with `killed_by` puts back a bug that Moonclave once had. The field is the beginning of
+-- the title of its regression test, which must fail when the mutant is on
+-- (spec/raft/mutants_spec.lua).
+-- All other mutants must be found by the simulator's seeds, or are exempted in
+-- spec/sim/mutants_spec.lua.
 return {
   {
     "counted_prior_term",
@@ -889,6 +895,143 @@ return {
     "ON ? 0 : ...",
     "if (store->watermark.committed > kept) kept = store->watermark.committed;",
     "if (!ON) ...",
+  },
+
+  -- Bugs that the simulator has found.
+  {
+    "wiped_rejects_as_wiped",
+    "a node that has lost its data tells a member that the member has lost its own",
+    "host_lost_its_data(host, hello->identity.id); return error_set(error, `ERROR_ID_MISMATCH`,",
+    "ON ? ERROR_WIPED : ...",
+    killed_by = "finds out by itself from a member's hello",
+  },
+  {
+    "member_believes_wiped",
+    "a member believes a peer which says that it has lost its data",
+    "code == ERROR_WIPED && `uninitialized`",
+    "(ON || ...)",
+    killed_by = "takes nobody with it: a member that is called wiped",
+  },
+  {
+    "old_incarnation_campaigns",
+    "a server that has joined again campaigns with the vote of its earlier incarnation",
+    "server->incarnation == raft->incarnation",
+    "ON || ...",
+    killed_by = "that means an earlier server of its id does not let",
+  },
+  {
+    "joiner_gives_up",
+    "a joining node gives up when a member still knows an earlier server with its id",
+    "if (`host->bootstrap->joining`) stop_gathering(host, by);",
+    "!ON && ...",
+    killed_by = "under the id of a member asks on by itself",
+  },
+  {
+    "successor_not_heard",
+    "a member ignores a leader that has the id of an earlier server in its configuration",
+    "from->cluster == host->identity.cluster && `!answers`",
+    "!ON && ...",
+    killed_by = "under an old id is heard as the leader",
+  },
+  {
+    "joiner_keeps_member",
+    "a joining node keeps asking a member that knows no leader",
+    "if (`!redirected && !leads`)",
+    "!ON && ...",
+    killed_by = "asks another after a refusal that time may mend",
+  },
+  {
+    "joiner_asks_caller",
+    "a joining node asks only the member that keeps connecting, although it never answers",
+    "!bootstrap->asked_again",
+    "(ON || ...)",
+    killed_by = "asks others, too, where one that never answers",
+  },
+  {
+    "slow_learner_waits",
+    "a learner that caught up slowly is never promoted in an idle cluster",
+    "bool lacks_nothing = `peer->match == raft->log.last_index`;",
+    "!ON && ...",
+    killed_by = "lets a learner vote that lacks nothing",
+  },
+  {
+    "hello_not_repeated",
+    "a server that was removed while it was cut off never finds out",
+    "if (`heard`) return; members_update_peers(host);",
+    "ON || ...",
+    killed_by = "tells a removed server that was cut off",
+  },
+  {
+    "leader_address_forgotten",
+    "a node that reads old configurations connects to its leader's old address",
+    "if (`!is_self(host, member->id.text) && is_gone(host, member)`)",
+    "ON ? !is_self(host, member->id.text) : ...",
+    killed_by = "are called there by one that still reads where they were",
+  },
+  {
+    "old_hello_believed",
+    "the address in the hello of a node that has gone since overrides the configuration",
+    "contact != NULL && `!is_gone(host, member)`",
+    "(ON || ...)",
+    killed_by = "is at the address of its earlier hello, unless",
+  },
+  {
+    "predecessor_kept_after_hello",
+    "a node connects to the earlier server of an id although the member has said hello",
+    "struct contact *previous = `contact_find(host, member->id.text)`;",
+    "ON ? NULL : ...",
+    killed_by = "of a member ends the calls to another server with its id",
+  },
+  {
+    "predecessor_kept",
+    "a node connects to a removed server although another one has been added under its id",
+    "contact->incarnation == 0 || `contact->left`",
+    "(!ON && ...)",
+    killed_by = "and has come back with other data is called where",
+  },
+  {
+    "halted_queries_wait",
+    "queries wait at a halted leader, and keep out the request to skip the entry",
+    "while (`list->first != NULL`) skip_refuse(host, list->first);",
+    "!(ON && refused[i] == WAITER_QUERY) && ...",
+    "`if (host->skips->halted)` { skip_refuse(host, waiter);",
+    "if (ON && host->skips->halted) continue; ...",
+    killed_by = "leaves a halted leader that refuses at once whatever",
+  },
+  {
+    "restore_never_expires",
+    "an abandoned restore never ends in an idle cluster, and prevents snapshots",
+    "restore_expires_ms(host) < due_ms",
+    "!ON && ...",
+    killed_by = "recovers a diverged node although a restore",
+  },
+  {
+    "repair_fills_disk",
+    "a leader takes no snapshot while a diverged node fetches one, even if its disk fills",
+    "serving.until_us && `host->space.keep != RAFT_KEEP_NOTHING`",
+    "(ON || ...)",
+    killed_by = "keeps its disk from filling while a diverged",
+  },
+  {
+    "disputed_leader_stays",
+    "a disputed leader that removes itself keeps leading, and withholds its snapshot",
+    "bool stays_disputed = `self == NULL`",
+    "!ON && ...",
+    killed_by = "completes its own removal although a voter",
+  },
+  {
+    "unapplied_not_counted",
+    "a follower stores entries until the snapshot that will contain them cannot fit",
+    "space->high + `space->unapplied.older + space->unapplied.newer`",
+    "(ON ? 0 : ...)",
+    killed_by = "keeps space for the snapshot of the entries",
+  },
+  {
+    "log_outgrows_voter",
+    "a leader's log grows beyond what the smallest disk of a voter can take",
+    "log_bytes >= space->log_max",
+    "(!ON && ...)",
+    killed_by = "takes a snapshot before its log outgrows",
   },
 
   -- Of src/store: only runs on the real one can tell.

@@ -194,6 +194,15 @@ local function by_specs(mutant, specs, first, last)
   return "spec, which it ended: " .. (output[#output] or "no end")
 end
 
+-- Returns the file of the regression test that kills this named mutant, or nil if it has none.
+local function regression_spec(name)
+  for _, mutant in ipairs(dofile(here .. "named.lua")) do
+    if mutant[1] == name and mutant.killed_by then
+      return assert(dofile(here .. "find_spec.lua")(mutant.killed_by))
+    end
+  end
+end
+
 -- For a named mutant that simulated hosts with the disk model cannot expose: uses the real store,
 -- or its story.
 local function elsewhere(name)
@@ -201,9 +210,10 @@ local function elsewhere(name)
   for seed = 1, STORE_SEEDS do
     seeds[seed] = seed
   end
-  local died = by_seeds(name, seeds, nil, "disk=sqlite")
+  local died = not regression_spec(name) and by_seeds(name, seeds, nil, "disk=sqlite")
   if died then return "store, " .. died end
-  local command = "busted --lua=lua5.4 --no-keep-going -o TAP " .. STORIES
+  local command = "busted --lua=lua5.4 --no-keep-going -o TAP "
+    .. (regression_spec(name) or STORIES)
   local output, ok = lines_of(child(name, 120, command))
   if ok then return nil end
   for _, line in ipairs(output) do
@@ -345,6 +355,8 @@ local function work(task, profile)
     local command = seed and ("lua5.4 %sseeds.lua %d"):format(here, seed)
       or "busted --lua=lua5.4 -o TAP " .. name
     return profile_of({ name }, function() return command end)[1]
+  elseif kind == "named" and regression_spec(name) then
+    return (elsewhere(name) or "-") .. "|-"
   elseif kind == "named" then
     local results = {}
     for i, only in ipairs { "", " outcome_only=true" } do

@@ -1,5 +1,6 @@
 -- How a node compares its state with the others', and what it does with requests while it has
 -- doubts.
+local members = require "host.members_support"
 local support = require "host.divergence_support"
 
 local cluster, say, answer, last = support.cluster, support.say, support.answer, support.last
@@ -440,5 +441,25 @@ describe("a node that does not trust its state", function()
       say(node, "n4", { chosen = "n5" })
       assert.equal("leader", w.n5.role)
     end
+  end)
+end)
+
+describe("a disputed leader", function()
+  -- Once the leader is not a member, nobody compares states with it, so its dispute cannot end.
+  it("completes its own removal although a voter needs a snapshot first", function()
+    local w <close>, node = cluster("n1", { settings = { trailing_entries = 0 } })
+    w:kill "n2"
+    write(w, 3)
+    w:advance(3000)
+    node:run_admin "snapshot"
+    answer(node, "n3", WRONG)
+    assert.equal("disputed", support.consistency(node))
+    node:admin("remove", { id = "n1" })
+    w:settle()
+    w.n2:start()
+    w:connect_all()
+    w:advance(10000)
+    assert.equal("n2 voter, n3 voter", members.roles(w.n2))
+    assert.matches("^ok", w.n2:request "x")
   end)
 end)

@@ -1,5 +1,7 @@
 -- The disk plan: what becomes of a snapshot that was received in part, and of commands that wait
 -- for space.
+local divergence = require "host.divergence_support"
+local files = require "host.world_files"
 local support = require "host.snapshot_support"
 local world = require "host.world"
 
@@ -102,6 +104,49 @@ describe("a requested snapshot that does not fit", function()
 
   it("waits for space that is being freed", function() assert.equal("ok", outcome(1 << 30)) end)
   it("is refused if no space comes", function() assert.equal("disk_full", outcome(60000)) end)
+end)
+
+describe("a leader with a small disk", function()
+  it("keeps its disk from filling while a diverged node fetches its snapshot", function()
+    local w <close> = world.cluster { disk_bytes = 1 << 30, settings = support.NEVER }
+    w.n1.disk_bytes = 100000
+    support.write(w, 1)
+    w.n1:run_admin "snapshot"
+    w:advance(1500)
+    local fetched = w.n1.disk.snapshot.index
+    for _ = 1, 100 do -- twice the size of the disk
+      divergence.hear(w.n1, "n2", { min_index = fetched, offset = 0 })
+      w.n1.machine.commands = {} -- only the log grows, not the state
+      w.n1:submit(("x"):rep(2000), { timeout_ms = 60000 })
+      w:advance(200)
+      assert.is_true(files.measure(w.n1.disk, {}, w.n1.disk_bytes).free > 0, "the disk is full")
+    end
+    assert.is_true(w.n1.disk.snapshot.index > fetched)
+  end)
+end)
+
+describe("a follower with a small disk", function()
+  it(
+    "keeps space for the snapshot of the entries that it has stored and not applied",
+    function()
+      local w <close> = world.cluster { disk_bytes = 1 << 30 }
+      w.n3.disk_bytes = 100000
+      w:advance(1500)
+      w.n1:submit "long"
+      w:advance(150)
+      w.n1.host:background_done()
+      w.n2.host:background_done()
+      for _ = 1, 80 do
+        support.write(w, 1, 990)
+        w:advance(20)
+      end
+      assert.same({ 81, 0 }, { #w.n1.machine.commands, #w.n3.machine.commands })
+      w:isolate "n3"
+      w.n3.host:background_done()
+      w:advance(5000)
+      assert.equal(#w.n3.disk.entries, w.n3.disk.snapshot and w.n3.disk.snapshot.index)
+    end
+  )
 end)
 
 describe("a node with a large disk", function()

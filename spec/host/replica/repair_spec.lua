@@ -1,5 +1,6 @@
 -- A node with a wrong state fetches the leader's snapshot.
 local base = require "native.base"
+local formats = require "native.formats"
 local merged = require "support.merged"
 local support = require "host.divergence_support"
 
@@ -20,13 +21,10 @@ describe("a repair", function()
       assert.matches("www$", node.evidence.state)
       assert.equal(1, node:logged "1 is 1 here and 0 on n1")
       local shown = redact_state and {} or { key = "1", ours = "1", theirs = "0" }
-      assert.same(
-        {
-          merged({ consistency = "repaired", index = 5 }, shown),
-          { consistency = "consistent", index = 5 },
-        },
-        { table.unpack(node:events_of "divergence", 2) }
-      )
+      assert.same({
+        merged({ consistency = "repaired", index = 5 }, shown),
+        { consistency = "consistent", index = 5 },
+      }, { table.unpack(node:events_of "divergence", 2) })
     end
   end)
 
@@ -135,6 +133,24 @@ describe("a repair", function()
       w:advance(1000)
       assert.equal("consistent", consistency(node))
     end
+  end)
+end)
+
+describe("an idle cluster", function()
+  -- The diverged node needs a new snapshot, and no snapshot is taken during a restore. The restore
+  -- expires by the replicated time, which only an entry advances.
+  it("recovers a diverged node although a restore was begun and abandoned", function()
+    local w <close>, node = cluster "n2"
+    w.n1:run_admin "snapshot"
+    local meta = formats.meta_encode(w.n1.disk.snapshot)
+    local begin = base.pack { "restore", { "begin", 7, w.n1.disk.cluster, meta } }
+    assert.matches("^ok", w.n1:request(begin, { kind = "admin" }))
+    write(w, 0)
+    outvote(node)
+    w:advance(100000)
+    assert.equal("diverged", consistency(node))
+    w:advance(30000)
+    assert.equal("consistent", consistency(node))
   end)
 end)
 
