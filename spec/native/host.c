@@ -12,7 +12,7 @@
  */
 #include "base/memory.h"
 #include "host/host.h"
-#include "host/replica/divergence.h"
+#include "host/divergence/divergence.h"
 #include "bindings/common/fields.h"
 #include "native/values.h"
 #include "native/tables/host_measures.h"

@@ -10,7 +10,7 @@
 #define MOONCLAVE_HOST_REPLICA_REPLICA_H
 
 #include "host/core/core.h"
-#include "host/replica/divergence.h"
+#include "host/divergence/divergence.h"
 #include "host/replica/system.h"
 #include "host/sql/tables.h"
 #include "raft/snapshot_meta.h"

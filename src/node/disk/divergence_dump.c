@@ -1,5 +1,5 @@
 /*
- * What a node keeps in its data folder about a state that differed (host/replica/divergence.h):
+ * What a node keeps in its data folder about a state that differed (host/divergence/divergence.h):
  *
  *   disputed, diverged             an empty marker file, so that the next process knows the state's
  *                                  consistency

@@ -105,7 +105,7 @@ struct wire_frame {
             /* of the last frame that was applied; 0: one is missing, send the whole list */
             uint64_t sequence;
         } subscriptions_ack;
-        /* Compares or repairs the states of two nodes (host/replica/divergence.h). */
+        /* Compares or repairs the states of two nodes (host/divergence/divergence.h). */
         struct {
             struct slice note; /* one msgpack value, checked to be one */
         } state_note;

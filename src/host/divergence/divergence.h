@@ -1,13 +1,13 @@
 /*
- * A state that differs from the others. replica/compare.c and audit.c find it, divergence.c takes
- * the node out of service, and repair.c replaces the state. The README of this folder has the
+ * A state that differs from the others. divergence/compare.c and audit.c find it, divergence.c
+ * takes the node out of service, and repair.c replaces the state. The README of this folder has the
  * rules.
  *
  * Nodes tell each other about this in notes: msgpack maps, which may be lost. Notes leave through
  * the port send_state_note, and arrive at host_receive_state_note.
  */
-#ifndef MOONCLAVE_HOST_REPLICA_DIVERGENCE_H
-#define MOONCLAVE_HOST_REPLICA_DIVERGENCE_H
+#ifndef MOONCLAVE_HOST_DIVERGENCE_DIVERGENCE_H
+#define MOONCLAVE_HOST_DIVERGENCE_DIVERGENCE_H
 
 #include "host/core/core.h"
 
@@ -15,8 +15,9 @@
 #define HASHES_KEPT  4096
 #define HASH_STRIDE  1024
 #define ANSWERS_KEPT HASHES_KEPT /* as far back as the first entry of a divergence can be found */
-#define REPAIR_TOKEN (UINT64_C(7) << 61) /* the token of snapshot reads for another node's repair \
-                                          */
+#define REPAIR_TOKEN \
+    (UINT64_C(7) << 61) /* the token of snapshot reads for another node's repair \
+                         */
 
 enum repair_stage {
     REPAIR_NONE,
@@ -39,7 +40,7 @@ struct divergence {
     struct host_answer answers[ANSWERS_KEPT];
     uint64_t answer_count;
 
-    /* replica/compare.c */
+    /* divergence/compare.c */
     uint64_t heartbeat_us;    /* when to send the next notes */
     uint64_t round, round_us; /* the open question, and when it was asked; 0: none */
     raft_index asked;         /* the index that the question is about */
