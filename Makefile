@@ -162,7 +162,7 @@ $(BUILD)/lua/moonclave/fsm.so $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/mo
 
 # The test kit runs the server of a node (src/bindings/sim/front.c).
 $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so: \
-    $(filter $(BUILD)/net/% $(BUILD)/server/% $(BUILD)/redis/port/% $(BUILD)/worker/protocol.o,$(PROGRAM_OBJ))
+    $(filter $(BUILD)/net/% $(BUILD)/server/% $(BUILD)/worker/protocol.o,$(PROGRAM_OBJ))
 
 # The node's threads, for their spec: all of the node that a module may know.
 $(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,memory_limit.o disk/log_thread.o disk/snapshot_thread.o disk/retention.o)

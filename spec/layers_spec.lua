@@ -75,11 +75,12 @@ local MAY_INCLUDE = {
   server = BELOW,
   redis = { "server", table.unpack(BELOW) },
   worker = { "server/operations.h", table.unpack(SERVER_AND_BELOW) },
-  node = { "worker/pool.h", table.unpack(SERVER_AND_BELOW) },
+  node = { "worker/pool.h", "redis/redis.h", table.unpack(SERVER_AND_BELOW) },
   bindings = {
     "sim",
     "server/operations.h",
     "worker/protocol.h",
+    "redis/machine/batch.h",
     table.unpack(SERVER_AND_BELOW),
   },
   cli = { "node", "worker/pool.h", "bindings", "sim", table.unpack(BELOW) },
@@ -186,7 +187,6 @@ local function objection(file, bracket, header)
   local own = header:match "^([^/]+)/"
   if bracket == '"' then
     if not own then return "does not name its folder" end
-    if own == "redis" then return nil end
     if not MAY_INCLUDE[folder] then return "is in a folder that the table does not have" end
     local part, other = file:match "^host/(%a+)/", header:match "^host/(%a+)/"
     if HOST_LEAVES[part] and other and other ~= part then
@@ -336,6 +336,15 @@ describe("the layers", function()
     assert(#list == 0, report(list))
   end)
 
+  it("mention Redis in at most six C files outside src/redis", function()
+    local list = {}
+    for _, path in ipairs(SOURCES) do
+      local is_outside = path:find "^src/" and not path:find "^src/redis/"
+      if is_outside and read(path):lower():find "redis" then list[#list + 1] = path end
+    end
+    assert(#list <= 6, report(list))
+  end)
+
   it("open every C file with its purpose, and guard every header", function()
     local list = {}
     for _, path in ipairs(SOURCES) do
@@ -463,7 +472,9 @@ describe("the checker itself", function()
         "core may not include replica",
       },
       {
-        "host/sessions/keys.c", '#include "host/core/core.h"', "sessions may not include core",
+        "host/sessions/keys.c",
+        '#include "host/core/core.h"',
+        "sessions may not include core",
       },
       { "base/msgpack/write.c", '#include "mp.h"', "does not name its folder" },
       {
@@ -508,12 +519,7 @@ describe("the checker itself", function()
       1,
       true
     )
-    assert.matches(
-      "host does no I/O",
-      objects_to("host/host.c", "#include <time.h>"),
-      1,
-      true
-    )
+    assert.matches("host does no I/O", objects_to("host/host.c", "#include <time.h>"), 1, true)
   end)
 
   it("does not object to what is allowed", function()

@@ -40,6 +40,10 @@ struct machine_versions {
     int64_t from, to;
 };
 
+/* A request that runs many calls ends when its reply has reached this size. So a reply is at most
+ * so much larger than block_bytes_max. Changing it changes the outcome of entries. */
+#define MACHINE_REPLY_EXTRA_BYTES 1048576
+
 enum machine_seen { MACHINE_TIME = 1, MACHINE_USER = 2 };
 #define MACHINE_NEVER UINT64_MAX
 

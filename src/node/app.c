@@ -41,7 +41,6 @@ void app_open(struct node *node)
         .tls_key = options->tls_key,
         .origins = options->origins.items,
         .origin_count = options->origins.count,
-        .redis = options->redis != NULL,
     };
     const struct server_ports ports = ports_for_server(node);
     node->server = server_new(&server, &ports);

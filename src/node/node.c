@@ -334,8 +334,6 @@ static enum exit_status serve(struct node *node, struct slice bundle)
                   "%s: moonclave %s, nodes and RPC on %s, HTTP on %s, data in %s", options->id,
                   MOONCLAVE_VERSION, options->address,
                   options->http ? options->http : "no port (--http-port)", options->data);
-        if (options->redis != NULL)
-            log_write(LOG_LEVEL_INFO, "node", "Redis clients on %s", options->redis);
         if (options->insecure)
             log_write(LOG_LEVEL_WARN, "node",
                       "--insecure: any client that reaches this node has full control");

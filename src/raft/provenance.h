@@ -14,7 +14,7 @@
 enum {
     /* the holders of the cluster's secret; every client of a cluster without a secret */
     OWNER_OPERATOR = 0,
-    OWNER_NODE = 1,      /* the nodes themselves, for the Redis port */
+    OWNER_NODE = 1,      /* a node itself, which acts for many of its clients */
     OWNER_APP = 2,       /* api.lua, for cluster.session() and the keys that it chooses */
     OWNER_ANONYMOUS = 3, /* the clients of public routes that send no token */
 };

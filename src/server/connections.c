@@ -17,7 +17,7 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "redis/machine/batch.h"
+#include "script/fsm/extension.h"
 #include "server/operations.h"
 #include "server/users.h"
 
@@ -324,9 +324,10 @@ enum error_code connection_may_name(const struct connection *connection, struct 
     const struct outline *outline = connection->server->app.outline;
     enum role role = connection->principal.access.role;
     enum role needed = outline_access(outline, name, role == ROLE_USER);
-    /* An ad hoc statement can read all rows, as a backup does. A batch can call any name. */
+    /* An ad hoc statement can read all rows, as a backup does. The request of the machine's
+     * extension can call any name. */
     if (slice_equal(name, slice_text(SELECT_NAME))) needed = ROLE_OPERATE;
-    if (slice_equal(name, slice_text(BATCH_NAME)))
+    if (slice_equal(name, fsm_extension.request_name))
         needed = outline_access_max(outline) > ROLE_ADMIN ? ROLE_INTERNAL : ROLE_ADMIN;
     if (role < ROLE_ADMIN && connections_know_roles(connection->server, error) != ERROR_OK)
         return error->code;
@@ -344,8 +345,8 @@ enum error_code connection_may_call(const struct connection *connection,
     if (!called || !mp_read_array(&reader, &(uint32_t){0}) || !mp_read_string(&reader, &name))
         return ERROR_OK;
     if (connection_may_name(connection, name, error) != ERROR_OK) return error->code;
-    /* A command that runs other commands must be told which of them its client may not call. Only
-     * the Redis port does that. */
+    /* A command that runs other commands must be told which of them its client may not call. HTTP
+     * and msgpack-RPC do not tell it (ctx.denied). */
     enum role highest = outline_access_max(connection->server->app.outline);
     bool is_user = access->role == ROLE_USER;
     if ((access->role >= highest && !is_user) || !fsm_dispatches(connection->server->fsm, name))
@@ -354,6 +355,6 @@ enum error_code connection_may_call(const struct connection *connection,
     audit(connection, EVENT_DENIED, access->name, name);
     return error_set(error, ERROR_FORBIDDEN,
                      "%.*s can run other commands, so it needs the highest role in api.access, "
-                     "which is %s: use such a token, or the Redis port",
+                     "which is %s: use such a token, or the port for which the app declares it",
                      (int)name.size, (const char *)name.data, role_name(highest));
 }

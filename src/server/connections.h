@@ -1,4 +1,4 @@
-/* What the connections of all three protocols share: the limit on their number, and the checks of
+/* What the connections of all protocols share: the limit on their number, and the checks of
  * their requests. */
 #ifndef MOONCLAVE_SERVER_CONNECTIONS_H
 #define MOONCLAVE_SERVER_CONNECTIONS_H
@@ -19,7 +19,7 @@ struct connection_type {
     void (*close)(void *connection);
     /* Ends a connection that waits in budget_claim, and tells the client why if it can. */
     void (*refuse)(void *connection, const struct error *error);
-    /* Answers the message `id`. Null for Redis, whose requests are answered in batches. */
+    /* Answers the message `id`. Null if the protocol has no live queries or long polls. */
     void (*reply)(void *connection, uint64_t id, const struct reply *reply);
 };
 

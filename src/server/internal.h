@@ -26,7 +26,7 @@
 
 struct auth {
     struct secrets secrets; /* none: every client has full access */
-    /* of the HTTP and Redis ports; null: they do not use TLS */
+    /* for --tls-cert; null: the ports that would use it do not speak TLS */
     struct tls_certificate *certificate;
     struct stat secrets_seen, certificate_seen, key_seen; /* the files when they were last read */
     uint64_t changed_ms; /* when the secrets last changed; 0: long ago */
@@ -53,6 +53,19 @@ struct events {
     uv_timer_t timer;         /* for the next heartbeat or end of a wait */
 };
 
+/* A further protocol, which a folder above server/ adds by setting server->extension. Its
+ * connections have their own connection_type (connections.h), so they share the limits and the
+ * access control of all others. Each function gets this struct, which may be the first member of a
+ * larger one. */
+struct server_extension {
+    void (*accept)(void *extension, struct net_stream *stream); /* takes the stream */
+    /* These three are called by the functions server_peer_* of server.h. */
+    void (*peer_connected)(void *extension, const struct raft_id *id);
+    void (*peer_closed)(void *extension, const struct raft_id *id);
+    void (*peer_frame)(void *extension, const struct raft_id *from, const struct wire_frame *frame);
+    void (*close)(void *extension); /* frees it; all connections are closed by then */
+};
+
 struct server {
     struct server_options options;
     struct server_ports ports;
@@ -74,8 +87,8 @@ struct server {
     struct auth auth;
     struct events events;
     struct budget budget;
-    struct redis *redis; /* null: there is no Redis port */
-    struct users *users; /* null: no app has had api.authenticate */
+    struct server_extension *extension; /* null: there is none, or it is closed */
+    struct users *users;                /* null: no app has had api.authenticate */
     struct server_metrics metrics;
 
     struct {

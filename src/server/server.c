@@ -3,7 +3,6 @@
 
 #include "base/memory.h"
 #include "server/http/connection.h"
-#include "redis/port/redis.h"
 #include "server/users.h"
 
 #define SPARE_FILES  128 /* descriptors for the store, the other nodes, operators and the loop */
@@ -31,7 +30,6 @@ struct server *server_new(const struct server_options *options, const struct ser
     server->events.ring = memory_zero(server->events.ring_size, sizeof *server->events.ring);
     subscribers_open(server);
     budget_open(server);
-    if (options->redis) redis_open(server);
     return server;
 }
 
@@ -98,7 +96,8 @@ void server_close(struct server *server)
     server->stopping = true;
     for (struct connection *at; (at = LIST_FIRST(&server->connections.all)) != NULL;)
         at->type->close(at);
-    if (server->redis != NULL) redis_end(server);
+    if (server->extension != NULL) server->extension->close(server->extension);
+    server->extension = NULL;
     budget_close(server);
     net_cancel_deferred(server->net, &server->events.deferred);
     uv_close((uv_handle_t *)&server->events.timer, NULL);
@@ -133,8 +132,8 @@ void server_accept(struct server *server, enum server_protocol protocol, struct 
 {
     if (protocol == SERVER_HTTP)
         web_accept(server, stream, web_dispatch);
-    else if (protocol == SERVER_REDIS)
-        redis_accept(server, stream);
+    else if (protocol == SERVER_EXTENSION)
+        server->extension->accept(server->extension, stream);
     else
         rpc_accept(server, stream, protocol == SERVER_LOCAL);
 }
@@ -150,6 +149,24 @@ void server_limits(const struct server *server, struct limits *limits)
         (struct limit_use){server_memory_used(server), server->settings->client_memory_max};
     limits->of[LIMIT_CONNECTIONS] = (struct limit_use){
         server->metrics.clients - server->connections.reserved, server_clients_max(server)};
+}
+
+/* ---- other nodes ---- */
+
+void server_peer_connected(struct server *server, const struct raft_id *id)
+{
+    if (server->extension != NULL) server->extension->peer_connected(server->extension, id);
+}
+
+void server_peer_closed(struct server *server, const struct raft_id *id)
+{
+    if (server->extension != NULL) server->extension->peer_closed(server->extension, id);
+}
+
+void server_peer_frame(struct server *server, const struct raft_id *from,
+                       const struct wire_frame *frame)
+{
+    if (server->extension != NULL) server->extension->peer_frame(server->extension, from, frame);
 }
 
 /* ---- the app ---- */

@@ -1,5 +1,6 @@
 /*
- * The part of a node that serves clients over msgpack-RPC, HTTP and the Redis protocol.
+ * The part of a node that serves clients over msgpack-RPC and HTTP. An extension can add a further
+ * protocol.
  *
  * The node accepts connections and passes them to the server. The server submits their requests to
  * the host, and asks the node for everything else through `struct server_ports`. All functions run
@@ -35,10 +36,9 @@ struct server_options {
     const char *address, *advertise, *http;
     const char *secret_file;        /* null: every client has full access */
     const char *app_secrets;        /* the folder with the files of api.secrets, or null */
-    const char *tls_cert, *tls_key; /* null: the HTTP and Redis ports do not use TLS */
+    const char *tls_cert, *tls_key; /* for HTTP and the extension; null: no TLS */
     const char *const *origins;     /* of the web pages that may send requests */
     size_t origin_count;
-    bool redis; /* the node has a Redis port */
     /* for the test kit, which has no server_ports: HTTP serves only what belongs to the app */
     bool app_only;
 };
@@ -136,7 +136,7 @@ enum server_protocol {
     SERVER_RPC,
     SERVER_LOCAL, /* msgpack-RPC over the unix socket: the client has full access */
     SERVER_HTTP,
-    SERVER_REDIS,
+    SERVER_EXTENSION, /* the protocol of the server's extension */
 };
 
 /* Takes the stream, including input that is not consumed yet. May close another connection for
@@ -177,7 +177,7 @@ void server_api_loading(struct server *server);
 void server_api_loaded(struct server *server, struct outline *outline);
 void server_api_failed(struct server *server); /* api.lua does not load */
 
-/* ---- other nodes, which share the subscriptions of their Redis clients ---- */
+/* ---- other nodes, with which the server's extension may exchange frames ---- */
 
 /* frames can be sent to this node now */
 void server_peer_connected(struct server *server, const struct raft_id *id);
@@ -203,8 +203,8 @@ enum metrics_route {
 struct server_metrics {
     /* the time from a request to its answer */
     struct histogram http[METRICS_ROUTES], rpc[METRICS_ROUTES];
-    uint64_t responses[6]; /* of HTTP, by status / 100; 0: any other status */
-    uint64_t redis_commands;
+    uint64_t responses[6];       /* of HTTP, by status / 100; 0: any other status */
+    uint64_t extension_commands; /* that were read in the protocol of the extension */
     uint64_t events[EVENT_TYPES];
     size_t clients;          /* connections that are open now */
     uint64_t clients_closed; /* for their memory, or to let a client with a higher role in */

@@ -40,7 +40,7 @@ describe("a repair", function()
       1,
       node:logged "answered 'pay%?' at entry 6 with ok, and the repair undoes that outcome; 2 later"
     )
-    assert.equal(2, node:logged "also answered 'INCR' at entry")
+    assert.equal(2, node:logged "also answered '$redis' at entry")
   end)
 
   it(

@@ -71,7 +71,8 @@ struct waiter {
     bool uncertain;          /* an earlier attempt without an answer may have been proposed */
     /* FORWARDED: the request or its reply may be lost, so it does not wait until its deadline */
     bool doubted;
-    bool live; /* a live query, which waits until live_until_us for another hash than live_hash */
+    bool live;   /* a live query, which waits until live_until_us for another hash than live_hash */
+    bool prompt; /* request.prompt */
     bool in_select; /* WATCHING: the SELECT that its view runs is recent enough for it */
     bool deserted;  /* a SELECT whose client has probably left: see host_client_ended */
     bool checked;   /* a deploy that has passed ports.check_selects */

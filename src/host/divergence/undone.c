@@ -6,7 +6,6 @@
  */
 #include "host/replica/replica.h"
 
-#include "redis/machine/batch.h"
 #include "protocol/import.h"
 
 #include <inttypes.h>
@@ -14,7 +13,6 @@
 
 #define LOGGED_MAX 20 /* the most answers that get their own line in the log */
 
-/* A batch of the Redis port is known by its first call. */
 static struct slice name_of(const struct raft_entry *entry)
 {
     struct mp_reader reader = mp_reader_of(entry->payload.bytes);
@@ -23,10 +21,7 @@ static struct slice name_of(const struct raft_entry *entry)
     if (entry->type != RAFT_COMMAND) return slice_text(raft_entry_type_name(entry->type));
     if (import_is(entry->payload.bytes)) return slice_text(IMPORT_NAME);
     if (!mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)) return slice_text("?");
-    if (!batch_is(entry->payload.bytes)) return name;
-    bool has_call =
-        mp_read_array(&reader, &count) && mp_skip(&reader, NULL) && mp_read_array(&reader, &count);
-    return has_call && mp_read_string(&reader, &name) ? name : slice_text(BATCH_NAME);
+    return name;
 }
 
 void undone_note(struct host *host, const struct raft_entry *entry, enum error_code code)

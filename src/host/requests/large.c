@@ -10,19 +10,15 @@
  */
 #include "host/requests/requests.h"
 
-#include "redis/machine/batch.h"
-
 static size_t space_for(const struct host *host, const struct waiter *waiter)
 {
     return host->ports.result_space(host->ports.context, waiter->remote ? &waiter->peer : NULL);
 }
 
-/* A Redis batch is not held back, because it also has the calls of other clients. */
 bool large_postpone(struct host *host, struct waiter *waiter, size_t bytes)
 {
     if (bytes < HOST_LARGE_RESULT_BYTES || waiter->kind != REQUEST_QUERY ||
-        host->ports.result_space == NULL || (!waiter->remote && batch_is(waiter->body.bytes)) ||
-        space_for(host, waiter) > 0)
+        host->ports.result_space == NULL || waiter->prompt || space_for(host, waiter) > 0)
         return false;
     waiter_expect(&host->waiters, waiter, 0);
     waiter->result_bytes = bytes;

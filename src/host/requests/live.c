@@ -5,9 +5,9 @@
  *
  * All requests for the same query and arguments share a view: the newest result, and what the query
  * has read. A write to any of that makes the view dirty. A dirty view runs at once, unless it has
- * run within PACE_US, or has not paid for its last run yet (debts.h). A batch only pays: a Redis
- * client waits for it in a command that blocks. A request that still lacks its first result after
- * half of its time has the view run in spite of its debt, as a plain query would.
+ * run within PACE_US, or has not paid for its last run yet (debts.h). The view of a request with
+ * `prompt` only pays. A request that still lacks its first result after half of its time has the
+ * view run in spite of its debt, as a plain query would.
  *
  * A query that has not read ctx.user has the same result for every user. So a shared view runs as
  * the user of its first request. If that run reads ctx.user, its result is dropped, and each
@@ -27,7 +27,6 @@
  */
 #include "host/requests/requests.h"
 
-#include "redis/machine/batch.h"
 #include "base/hash.h"
 #include "base/memory.h"
 #include "host/requests/debts.h"
@@ -76,6 +75,7 @@ struct view {
     struct debt debt;
     struct view_select *select; /* null: the query is not a SELECT */
     bool dirty, timed;
+    bool prompt;     /* a request with `prompt` has asked for it */
     bool personal;   /* its user is part of its key */
     bool reads_user; /* its last run has read ctx.user */
     bool expensive;  /* its last run took CHEAP_US or more */
@@ -471,6 +471,7 @@ void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms)
     struct view *view = choose_view(host, waiter->body.bytes);
     waiter->live_min_ms = min_ms < MACHINE_NEVER - 1 ? min_ms : host->system->clock_ms + 1;
     waiter->in_select = false;
+    view->prompt |= waiter->prompt;
     waiter_move_to(&host->waiters, waiter, WAITER_WATCHING, &view->waiters);
     bool goes_on = waiter->consistency == CONSISTENCY_STALE && waiter->live_hash == view->hash &&
                    view->hash != 0;
@@ -639,7 +640,7 @@ static void ran(struct host *host, struct view *view, enum error_code code)
     view->timed =
         host->machine.saw != NULL && host->machine.saw(host->machine.context, MACHINE_TIME);
     host_now(host);
-    if (!batch_is(view->query)) move(host, view, VIEW_RESTING);
+    if (!view->prompt) move(host, view, VIEW_RESTING);
     if (view->reads_user && !view->personal) split(host, view);
     for (struct waiter *waiter = view->waiters.first, *next; waiter != NULL; waiter = next) {
         next = waiter->next;

@@ -116,6 +116,7 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
     waiter->consistency = request->consistency;
     waiter->session = request->session;
     waiter->sequence = request->sequence;
+    waiter->prompt = request->prompt;
     if (waiter_is_deduplicated(waiter)) waiter->provenance = request->provenance;
     waiter->again_until_us = ask_again_until(host, waiter);
     if (from != NULL) {

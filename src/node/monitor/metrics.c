@@ -285,7 +285,7 @@ void metrics_write_io(struct node *node, struct mp_map *status, struct buffer *o
         {"net_writes", {"net_writes_total", "write calls", net.writes}},
         {"pending_requests", {.value = server->pending}},
         {"redis_commands",
-         {"redis_commands_total", "commands read on the Redis port", server->redis_commands}},
+         {"redis_commands_total", "commands read on the Redis port", server->extension_commands}},
         {"snapshot_jobs",
          {"snapshot_jobs", "jobs that wait for the snapshot thread", files.waiting}},
         {"snapshot_read_bytes",

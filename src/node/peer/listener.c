@@ -8,6 +8,7 @@
 
 #include "base/memory.h"
 #include "protocol/wire/wire.h"
+#include "redis/redis.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -155,7 +156,7 @@ static void accepted_redis(void *context, struct net_stream *stream)
 {
     struct node *node = context;
     shed_connection(node);
-    server_accept(node->server, SERVER_REDIS, stream);
+    server_accept(node->server, SERVER_EXTENSION, stream);
 }
 
 static void accepted_local(void *node, struct net_stream *stream)
@@ -183,6 +184,7 @@ enum error_code listener_open(struct node *node, struct error *error)
     const struct node_options *options = node->options;
     struct listeners *listeners = node->listeners = memory_zero(1, sizeof *listeners);
     TAILQ_INIT(&listeners->unidentified);
+    redis_open(node->server, options->redis != NULL);
     if (listen_on(node, options->address, "--addr", accepted, &listeners->listener, error) !=
             ERROR_OK ||
         listen_on(node, options->http, "--http", accepted_http, &listeners->http, error) !=
@@ -190,6 +192,8 @@ enum error_code listener_open(struct node *node, struct error *error)
         listen_on(node, options->redis, "--redis", accepted_redis, &listeners->redis, error) !=
             ERROR_OK)
         return error->code;
+    if (options->redis != NULL)
+        log_write(LOG_LEVEL_INFO, "node", "Redis clients on %s", options->redis);
     snprintf(listeners->local_path, sizeof listeners->local_path, "%s/control.sock", options->data);
     if (net_listen_local(node->net, listeners->local_path, accepted_local, node, &listeners->local,
                          error) != ERROR_OK)

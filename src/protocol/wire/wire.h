@@ -92,8 +92,7 @@ struct wire_frame {
             uint64_t request_id;
             struct reply reply; /* body: one msgpack value, checked to be one, or empty */
         } forward_reply;
-        /* Which channels the Redis clients of the sender subscribe to
-         * (redis/port/pubsub_remote.c). */
+        /* Which channels of ctx.publish the clients of the sender subscribe to. */
         struct wire_subscriptions {
             /* the sequence of the frame before it; 0: the list begins again, empty */
             uint64_t previous;

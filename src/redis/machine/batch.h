@@ -20,8 +20,6 @@
 #include "protocol/request.h"
 
 #define BATCH_NAME "$redis"
-/* a batch ends after the call with which its result reaches this size */
-#define BATCH_REPLY_BYTES 1048576
 
 static inline bool batch_is(struct slice body)
 {
@@ -35,5 +33,10 @@ void batch_begin(struct buffer *body, uint64_t seed, uint32_t calls);
  * last one. */
 struct mp_reader batch_replies(struct slice result);
 bool batch_next_reply(struct mp_reader *replies, struct reply *reply);
+
+struct fsm;
+/* Runs the calls of a batch, and appends the result. Commands need `writes`. The errors are those
+ * of the machine's `apply`. */
+enum error_code batch_run(struct fsm *fsm, struct slice body, bool writes, struct buffer *reply);
 
 #endif

@@ -78,6 +78,7 @@ static void submit(struct batch *batch, struct request request)
     const struct pending pending = {answered, .owner = batch};
     request.body = buffer_slice(&batch->redis->batches->body);
     request.provenance.owner = OWNER_NODE;
+    request.prompt = true; /* a batch has the calls of many clients */
     pending_submit(batch->redis->server, &batch->redis->batches->pending, pending, &request);
 }
 

@@ -217,7 +217,7 @@ static void submit_wait(struct redis_client *client)
     struct redis_wait *wait = client->wait;
     uint64_t now_ms = wait->asked_ms = net_turn_ms(server->net);
     uint64_t left_ms = wait->until_ms > now_ms ? wait->until_ms - now_ms : 0;
-    struct request request = {.kind = REQUEST_LIVE};
+    struct request request = {.kind = REQUEST_LIVE, .prompt = true};
     struct slice name;
     buffer_clear(&server->scratch);
     batch_begin(&server->scratch, 0, is_blocked(client));
@@ -340,7 +340,7 @@ static bool read_commands(struct redis_client *client)
             pubsub_end_command(client);
             if (client->announced != 0) LIST_INSERT_HEAD(&redis->held, client, held_link);
             client->awaited = AWAIT_NONE;
-            redis->server->metrics.redis_commands++;
+            redis->server->metrics.extension_commands++;
         }
         net_stream_consume(client->base.stream, used);
         budget_release(&client->base);
@@ -443,8 +443,9 @@ static bool is_busy(const void *context)
     return client->stage != REDIS_READS || client->subscriptions > 0;
 }
 
-void redis_accept(struct server *server, struct net_stream *stream)
+static void accept_client(void *context, struct net_stream *stream)
 {
+    struct redis *redis = context;
     static const struct connection_type type = {
         .size = sizeof(struct redis_client),
         .events = {pump, connection_ended, connection_wake, connection_broken},
@@ -454,37 +455,42 @@ void redis_accept(struct server *server, struct net_stream *stream)
         .close = close_client,
         .refuse = refuse,
     };
-    struct redis_client *client = connection_new(server, &type, stream, false);
+    struct redis_client *client = connection_new(redis->server, &type, stream, false);
     if (client == NULL) return;
-    client->redis = server->redis;
-    client->id = ++server->redis->last_id;
-    client->began_ms = net_turn_ms(server->net);
-    server->redis->clients++;
+    client->redis = redis;
+    client->id = ++redis->last_id;
+    client->began_ms = net_turn_ms(redis->server->net);
+    redis->clients++;
 }
 
 /* ---- the port ---- */
 
-void redis_open(struct server *server)
+static void close_port(void *context)
 {
-    struct redis *redis = server->redis = memory_zero(1, sizeof *redis);
+    struct redis *redis = context;
+    assert(redis->clients == 0);
+    if (redis->remote != NULL) {
+        messages_close(redis);
+        batches_close(redis);
+        remote_close(redis);
+    }
+    resp_command_deinit(&redis->command);
+    buffer_deinit(&redis->reply);
+    memory_free(redis);
+}
+
+void redis_open(struct server *server, bool has_port)
+{
+    struct redis *redis = memory_zero(1, sizeof *redis);
+    redis->extension = (struct server_extension){accept_client, remote_connected, remote_closed,
+                                                 remote_frame, close_port};
     redis->server = server;
+    server->extension = &redis->extension;
+    if (!has_port) return;
     redis->writer = (struct resp_writer){&redis->reply, false, receivers_count, redis};
     redis_set_commands(redis);
     batches_open(redis);
     subscriptions_init(&redis->subscriptions, net_now_us());
     messages_open(redis);
     remote_open(redis);
-}
-
-void redis_end(struct server *server)
-{
-    struct redis *redis = server->redis;
-    assert(redis->clients == 0);
-    messages_close(redis);
-    batches_close(redis);
-    remote_close(redis);
-    resp_command_deinit(&redis->command);
-    buffer_deinit(&redis->reply);
-    memory_free(redis);
-    server->redis = NULL;
 }

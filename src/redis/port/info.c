@@ -199,7 +199,7 @@ void info_server(struct redis_call *call)
     info_section(call, &text, "Persistence", "loading:0\r\naof_enabled:1");
     info_section(call, &text, "Stats",
                  "total_connections_received:%" PRIu64 "\r\ntotal_commands_processed:%" PRIu64,
-                 redis->last_id, server->metrics.redis_commands);
+                 redis->last_id, server->metrics.extension_commands);
     info_section(call, &text, "Replication", "role:master\r\nmoonclave_is_leader:%d",
                  host_is_leader(server->host));
     info_section(call, &text, "Cluster", "cluster_enabled:0\r\nmoonclave_cluster:%016" PRIx64,

@@ -151,14 +151,15 @@ uint64_t remote_announce(struct redis *redis, bool added, bool pattern, struct s
     return remote->sequence + 1;
 }
 
-void server_peer_connected(struct server *server, const struct raft_id *id)
+void remote_connected(void *context, const struct raft_id *id)
 {
-    if (server->redis == NULL) return;
-    struct peer *peer = peer_of(server->redis->remote, id);
+    struct redis *redis = context;
+    if (redis->remote == NULL) return;
+    struct peer *peer = peer_of(redis->remote, id);
     peer->unanswered_ticks = 0;
-    send_list(server->redis->remote, peer);
+    send_list(redis->remote, peer);
     /* there was no connection for it before */
-    if (peer->received != 0) send_ack(server, id, peer->received);
+    if (peer->received != 0) send_ack(redis->server, id, peer->received);
 }
 
 /* ---- receiving ---- */
@@ -197,15 +198,15 @@ static void take_ack(struct redis_remote *remote, struct peer *peer, uint64_t se
     net_defer(remote->redis->server->net, &remote->deferred);
 }
 
-void server_peer_frame(struct server *server, const struct raft_id *from,
-                       const struct wire_frame *frame)
+void remote_frame(void *context, const struct raft_id *from, const struct wire_frame *frame)
 {
-    if (server->redis == NULL) {
+    struct redis *redis = context;
+    if (redis->remote == NULL) {
         if (frame->type == WIRE_SUBSCRIPTIONS)
-            send_ack(server, from, frame->subscriptions.sequence);
+            send_ack(redis->server, from, frame->subscriptions.sequence);
         return;
     }
-    struct redis_remote *remote = server->redis->remote;
+    struct redis_remote *remote = redis->remote;
     struct peer *peer = peer_of(remote, from);
     peer->silent_ticks = 0;
     if (frame->type == WIRE_SUBSCRIPTIONS)
@@ -214,13 +215,14 @@ void server_peer_frame(struct server *server, const struct raft_id *from,
         take_ack(remote, peer, frame->subscriptions_ack.sequence);
 }
 
-void server_peer_closed(struct server *server, const struct raft_id *id)
+void remote_closed(void *context, const struct raft_id *id)
 {
-    if (server->redis == NULL) return;
-    struct peer *peer = peer_of(server->redis->remote, id);
-    forget_list(server->redis->remote, peer);
+    struct redis *redis = context;
+    if (redis->remote == NULL) return;
+    struct peer *peer = peer_of(redis->remote, id);
+    forget_list(redis->remote, peer);
     peer->unanswered_ticks = LATE_TICKS;
-    net_defer(server->net, &server->redis->remote->deferred);
+    net_defer(redis->server->net, &redis->remote->deferred);
 }
 
 /* ---- time ---- */

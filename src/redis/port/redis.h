@@ -1,6 +1,6 @@
 /*
  * The Redis port (--redis-port): stock Redis clients call the app's commands and queries.
- * guide/redis.md is its manual, and README.md in this folder lists the files.
+ * guide/redis.md is its manual, and ../README.md lists the files.
  *
  * A connection reads the commands that have arrived into `steps`, and reads no more until all are
  * answered. It has calls in at most one batch at a time, because batches that are sent again may
@@ -10,6 +10,8 @@
 #define MOONCLAVE_REDIS_PORT_REDIS_H
 
 #include "redis/resp/resp.h"
+#include "redis/machine/commands.h"
+#include "redis/redis.h"
 #include "server/connections.h"
 #include "redis/port/subscriptions.h"
 
@@ -143,6 +145,7 @@ struct redis_messages {
 enum redis_walk { WALK_DELIVERS, WALK_COUNTS, WALK_LISTS, WALKS };
 
 struct redis {
+    struct server_extension extension; /* first, so that its functions get this struct */
     struct server *server;
     const struct redis_command *commands; /* those that the node answers itself, sorted by name */
     size_t command_count;
@@ -151,7 +154,7 @@ struct redis {
     struct resp_writer writer;          /* writes to `reply` */
     uint64_t last_id, clients, blocked; /* blocked: clients whose command waits */
     struct redis_batches *batches;
-    struct redis_remote *remote;
+    struct redis_remote *remote; /* null: this node has no Redis port */
     /* clients whose output waits for the other nodes; pubsub_remote.c wakes them */
     LIST_HEAD(, redis_client) held;
     struct subscriptions subscriptions;
@@ -232,9 +235,6 @@ void redis_begin_wait(struct redis_client *client, uint64_t until_ms);
 void redis_await(struct redis_call *call);
 
 /* ---- connection.c ---- */
-void redis_open(struct server *server);
-void redis_end(struct server *server); /* all connections must be closed */
-void redis_accept(struct server *server, struct net_stream *stream); /* takes the stream */
 /* takes the reply to its first call */
 void redis_answer(struct redis_client *client, const struct reply *reply);
 /* its batch has ended; frees a client that is closed */
@@ -294,6 +294,10 @@ uint64_t receivers_count(void *redis, struct slice channel);
 /* ---- pubsub_remote.c ---- */
 void remote_open(struct redis *redis);
 void remote_close(struct redis *redis);
+/* The functions of server_extension that concern other nodes. */
+void remote_connected(void *redis, const struct raft_id *id);
+void remote_closed(void *redis, const struct raft_id *id);
+void remote_frame(void *redis, const struct raft_id *from, const struct wire_frame *frame);
 /* Tells the other nodes about a change of a subscription. Returns the number for
  * client->announced. */
 uint64_t remote_announce(struct redis *redis, bool added, bool pattern, struct slice name);

@@ -25,16 +25,6 @@ static void write_errors(struct buffer *out)
     }
 }
 
-static void write_dispatching(const struct fsm *fsm, struct buffer *out)
-{
-    size_t count;
-    const struct fsm_redis *rows = fsm_redis_rows(fsm, &count);
-    struct mp_map map = mp_map_begin(out);
-    for (size_t i = 0; i < count; i++) {
-        if (rows[i].dispatches) mp_put_boolean(&map, rows[i].name, true);
-    }
-}
-
 /* Replaces the facts in the buffer with the description. */
 static int describe(lua_State *L)
 {
@@ -66,7 +56,7 @@ enum error_code openapi_write(struct fsm *fsm, struct slice bundle, const struct
     mp_write_raw(&bytes, files);
     mp_write_raw(&bytes, outline_report(outline));
     write_errors(&bytes);
-    write_dispatching(fsm, &bytes);
+    mp_write_raw(&bytes, fsm_dispatching(fsm));
 
     lua_State *L = lua_newstate(heap_allocate, &heap);
     lua_pushcfunction(L, describe);

@@ -10,7 +10,6 @@
 #include "script/fsm/internal.h"
 
 #include "script/library.h"
-#include "redis/lua51/lua51.h"
 #include "script/pure.h"
 #include "script/ranges.h"
 #include "state/readers.h"
@@ -109,7 +108,8 @@ static int base_require(lua_State *L)
     const struct fsm *fsm = fsm_of(L);
     bool loads = fsm->mode == FSM_LOADING && !frozen_is_closed(L);
     const char *name = (const char *)sandbox_check_text(L, 1).data;
-    if (loads && strcmp(name, "moonclave.lua51") == 0) lua51_provide(L, name);
+    if (loads && strcmp(name, fsm_extension.module_name) == 0)
+        fsm_extension.provide_module(L, name);
     lua_settop(L, 1);
     return sandbox_require(L, fsm->bundle, fsm->modules,
                            loads ? NULL

@@ -8,7 +8,6 @@
  */
 #include "script/fsm/internal.h"
 
-#include "redis/machine/batch.h"
 #include "protocol/import.h"
 #include "base/log.h"
 #include "base/memory.h"
@@ -44,6 +43,17 @@ static int push_user(lua_State *L)
                : sandbox_raise(L, "the user of this call is not valid");
 }
 
+/* Pushes ctx.denied and returns 1, or returns 0 if nothing is denied. */
+static int push_denied(lua_State *L)
+{
+    struct slice denied = fsm_of(L)->denied;
+    if (denied.size == 0) return 0;
+    budget_charge(L, denied.size);
+    return value_push_bytes(L, denied)
+               ? 1
+               : sandbox_raise(L, "the denied names of this call are not valid");
+}
+
 static int context_index(lua_State *L)
 {
     const struct machine_entry *entry = &fsm_of(L)->entry;
@@ -57,7 +67,7 @@ static int context_index(lua_State *L)
     if (strcmp(name, "session") == 0) return push_of_entry(L, entry->session);
     if (strcmp(name, "user") == 0) return push_user(L);
     if (strcmp(name, "sql") == 0) return rows_push_functions(L);
-    if (strcmp(name, "denied") == 0) return fsm_push_denied(L);
+    if (strcmp(name, "denied") == 0) return push_denied(L);
     if (strcmp(name, "publish") == 0) {
         lua_pushcfunction(L, fsm_publish);
         return 1;
@@ -159,7 +169,8 @@ void fsm_free(struct fsm *fsm)
     buffer_deinit(&fsm->types);
     buffer_deinit(&fsm->sql);
     buffer_deinit(&fsm->tables);
-    buffer_deinit(&fsm->redis);
+    buffer_deinit(&fsm->extension);
+    buffer_deinit(&fsm->dispatching);
     buffer_deinit(&fsm->published);
     buffer_deinit(&fsm->unsent);
     buffer_deinit(&fsm->places);
@@ -488,8 +499,8 @@ static enum error_code call_body(struct fsm *fsm, struct slice body, const uint6
     struct fsm_call call = {.fsm = fsm, .reply = reply};
     enum error_code code = ERROR_BAD_REQUEST;
     budget_begin_work(&fsm->budget);
-    if (batch_is(body))
-        code = fsm_batch(fsm, body, before != NULL, reply);
+    if (fsm_extension.is_request(body))
+        code = fsm_extension.run_request(fsm, body, before != NULL, reply);
     else if (read_body(body, &call))
         code = before ? fsm_call_command(&call, *before) : fsm_call_query(&call);
     else if (before && import_is(body))

@@ -52,17 +52,10 @@ void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context);
  * that are internal by `api`, which is from outline_report. Runs no code of the app. */
 void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct buffer *out);
 
-#define FSM_REDIS_NAME_MAX 32 /* with the final zero */
-struct fsm_redis {
-    char name[FSM_REDIS_NAME_MAX];
-    int64_t arity; /* The number of words, including the name; negative: at least so many. */
-    bool query, blocks;
-    bool dispatches; /* runs other commands or queries that the client names, as EXEC and EVAL do */
-};
-/* Returns the app's table fsm.redis, sorted by name. It is borrowed until the next call of the
- * machine. */
-const struct fsm_redis *fsm_redis_rows(const struct fsm *fsm, size_t *count);
-/* Has this name a row with `dispatches`? */
+/* Returns the commands and queries that run other ones, which their client names, as a msgpack map
+ * {NAME: true}. It is borrowed until the next call of the machine. */
+struct slice fsm_dispatching(const struct fsm *fsm);
+/* Returns true if fsm_dispatching has this name. */
 bool fsm_dispatches(const struct fsm *fsm, struct slice name);
 
 /* `message` gets what a command has given to ctx.publish, when the command commits. `skipped`

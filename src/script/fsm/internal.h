@@ -3,7 +3,7 @@
 #define MOONCLAVE_SCRIPT_FSM_INTERNAL_H
 
 #include "base/random.h"
-#include "script/fsm/fsm.h"
+#include "script/fsm/extension.h"
 #include "script/sandbox/sandbox.h"
 #include "state/state.h"
 
@@ -88,12 +88,13 @@ struct fsm {
     struct buffer traceback; /* The traceback of the last error. */
     struct buffer names;     /* What fsm_names returns. */
     struct fsm_functions commands, queries;
-    struct buffer arguments; /* The rules for all declared arguments (arguments.c). */
-    struct buffer types;     /* What lua/moonclave/arguments.lua has returned, or nothing. */
-    struct buffer sql;       /* What fsm_sql returns. */
-    struct buffer tables;    /* The SQL tables, as rows.c keeps them. */
-    struct buffer redis;     /* What fsm_redis_rows returns. */
-    struct buffer published; /* The channels and messages of the running command, as msgpack. */
+    struct buffer arguments;   /* The rules for all declared arguments (arguments.c). */
+    struct buffer types;       /* What lua/moonclave/arguments.lua has returned, or nothing. */
+    struct buffer sql;         /* What fsm_sql returns. */
+    struct buffer tables;      /* The SQL tables, as rows.c keeps them. */
+    struct buffer extension;   /* What fsm_extension.load has kept of the app. */
+    struct buffer dispatching; /* What fsm_dispatching returns. */
+    struct buffer published;   /* The channels and messages of the running command, as msgpack. */
     /* The same of committed commands, until the call in the background has ended. */
     struct buffer unsent;
     /* The lines of a command that may be interrupted. Each ends with a zero. */
@@ -155,8 +156,9 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
                         enum fsm_mode mode);
 /* Sets the budget of commands. */
 void fsm_set_limits(struct fsm *fsm, const struct settings *settings);
-#define RECORDS_UNPACKED 64 /* state_pack skips the latest records, which may soon change again. \
-                             */
+#define RECORDS_UNPACKED \
+    64 /* state_pack skips the latest records, which may soon change again. \
+        */
 /* These two run a command in its own transaction. `before` is the state's size, for fsm_is_full.
  * fsm_apply also makes `entry` the current entry. */
 enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, struct slice body,
@@ -173,12 +175,7 @@ void fsm_reset(struct fsm *fsm);     /* Makes a new VM and an empty state. */
 enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
                          const struct slice *config, struct error *error);
 
-/* ---- batch.c ---- */
-/* Runs the calls of a batch. Commands need `writes`. Replies like the machine's apply. */
-enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struct buffer *reply);
-void fsm_take_redis(lua_State *L, int module); /* Checks and keeps module.redis. Raises. */
-/* Pushes ctx.denied and returns 1, or returns 0 if nothing is denied. */
-int fsm_push_denied(lua_State *L);
+/* ---- publish.c ---- */
 int fsm_publish(lua_State *L);
 void fsm_end_published(struct fsm *fsm, bool committed);
 /* Gives them to the subscriber, and frees them. */

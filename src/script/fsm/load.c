@@ -57,6 +57,22 @@ struct slice fsm_names(const struct fsm *fsm)
     return buffer_slice(&fsm->names);
 }
 
+struct slice fsm_dispatching(const struct fsm *fsm)
+{
+    return buffer_slice(&fsm->dispatching);
+}
+
+bool fsm_dispatches(const struct fsm *fsm, struct slice name)
+{
+    struct mp_reader reader = mp_reader_of(fsm_dispatching(fsm));
+    struct slice listed;
+    (void)mp_read_map(&reader, &(uint32_t){0});
+    while (mp_read_string(&reader, &listed) && mp_skip(&reader, NULL)) {
+        if (slice_equal(name, listed)) return true;
+    }
+    return false;
+}
+
 void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context)
 {
     for (size_t i = 0; i < fsm->commands.count; i++)
@@ -71,7 +87,9 @@ void fsm_clear_names(struct fsm *fsm)
     buffer_clear(&fsm->types);
     buffer_clear(&fsm->sql);
     buffer_clear(&fsm->tables);
-    buffer_clear(&fsm->redis);
+    buffer_clear(&fsm->extension);
+    buffer_clear(&fsm->dispatching);
+    mp_write_map(&fsm->dispatching, 0);
     buffer_clear(&fsm->places);
     buffer_clear(&fsm->arguments);
     fsm->commands.count = fsm->queries.count = 0;
@@ -94,7 +112,7 @@ static const struct field {
     {"migrate", LUA_TFUNCTION, "a function"},
     {"on_deploy", LUA_TFUNCTION, "a function"},
     {"queries", LUA_TTABLE, "a table of functions"},
-    {"redis", LUA_TTABLE, "a table"},
+    {fsm_extension.field, LUA_TTABLE, "a table"},
     {"sql", LUA_TTABLE, "a table"},
     {"version", LUA_TNUMBER, "an integer"},
 };
@@ -289,7 +307,7 @@ int fsm_load_app(lua_State *L)
     list_functions(L, fsm->query_table, "queries", &fsm->queries);
     fsm_take_arguments(L, checked);
     fsm_check_parameters(L);
-    fsm_take_redis(L, checked);
+    fsm_extension.load(L, checked);
     fsm_note_places(L, assembly);
     lua_getfield(L, checked, "version");
     fsm->version = lua_tointeger(L, -1);

@@ -32,7 +32,7 @@ static void push_select(lua_State *L, int sql, int arguments)
 static int select_named(lua_State *L)
 {
     if (lua_gettop(L) > 3)
-        return luaL_error(L, "the Redis port cannot run a SELECT: use HTTP or msgpack-RPC");
+        return luaL_error(L, "this port cannot run a SELECT: use HTTP or msgpack-RPC");
     push_select(L, lua_upvalueindex(2), 2);
     lua_pushvalue(L, lua_upvalueindex(1));
     lua_setfield(L, -2, "name");

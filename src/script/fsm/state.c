@@ -5,7 +5,6 @@
  */
 #include "script/fsm/internal.h"
 
-#include "redis/lua51/lua51.h"
 #include "script/ranges.h"
 #include "script/tree.h"
 #include "script/values.h"
@@ -375,6 +374,11 @@ static bool shift_elements(lua_State *L, lua_Integer first, lua_Integer count, l
     return true;
 }
 
+static bool is_extension_table(lua_State *L, int at)
+{
+    return fsm_extension.owns_table(L, at);
+}
+
 const struct sandbox_handles fsm_handle_operations = {
     .index = fsm_handle_index,
     .newindex = fsm_handle_newindex,
@@ -385,5 +389,5 @@ const struct sandbox_handles fsm_handle_operations = {
     .remove = remove_element,
     .permute = permute_elements,
     .shift = shift_elements,
-    .is_lua51_table = lua51_is_table,
+    .is_lua51_table = is_extension_table,
 };

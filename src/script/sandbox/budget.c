@@ -129,7 +129,7 @@ static enum budget_stop check_limits(lua_State *L, struct budget *budget)
 static int raise_spent(lua_State *L, const struct budget *budget)
 {
     if (budget->stop == BUDGET_STACK && budget->ticked_in_script)
-        lua_pushliteral(L, "stack overflow"); /* as in Redis */
+        lua_pushliteral(L, "stack overflow"); /* the text of Lua 5.1 */
     else if (budget->stop == BUDGET_STACK)
         lua_pushfstring(L,
                         "stack overflow: more than %d nested calls, or %d values in their "

@@ -161,7 +161,7 @@ void budget_check_operands(lua_State *L, int in_use);
 bool budget_take(struct budget *budget, uint64_t steps);
 /* Ends the command: raises now and in every further instruction. */
 int budget_end(lua_State *L, enum budget_stop why);
-/* Redis lets a script survive its own stack overflow. Call this before budget_rethrow to allow
+/* A script in Lua 5.1 may survive its own stack overflow. Call this before budget_rethrow to allow
  * that. The next instruction ticks, so the command ends after all if its stack is still too
  * deep. */
 void budget_forgive_overflow(struct budget *budget);

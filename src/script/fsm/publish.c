@@ -1,0 +1,46 @@
+/*
+ * ctx.publish: messages that a command sends to the machine's subscriber (fsm_subscribe).
+ *
+ * Messages are not part of the state. They are collected while the command runs, passed on when it
+ * commits, and dropped when it fails. The subscriber runs on the event loop, so the messages of a
+ * command in the background wait until that command has ended.
+ */
+#include "script/fsm/internal.h"
+
+int fsm_publish(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    struct slice channel = sandbox_check_text(L, 1), message = sandbox_check_text(L, 2);
+    if (fsm->mode != FSM_COMMAND || fsm->migrating)
+        return sandbox_raise(L, "only a command can publish");
+    budget_charge_bytes(L, channel.size + message.size);
+    if (fsm->published.size + channel.size + message.size > fsm->budget.memory_max)
+        budget_end(L, BUDGET_MEMORY);
+    mp_write_string(&fsm->published, channel);
+    mp_write_string(&fsm->published, message);
+    return 0;
+}
+
+void fsm_subscribe(struct fsm *fsm, const struct fsm_subscriber *subscriber)
+{
+    fsm->subscriber = subscriber;
+}
+
+void fsm_send_published(struct fsm *fsm, struct buffer *messages)
+{
+    struct mp_reader reader = mp_reader_of(buffer_slice(messages));
+    struct slice channel, message;
+    while (fsm->subscriber && mp_read_string(&reader, &channel) &&
+           mp_read_string(&reader, &message))
+        fsm->subscriber->message(fsm->subscriber->context, channel, message);
+    buffer_deinit(messages);
+}
+
+void fsm_end_published(struct fsm *fsm, bool committed)
+{
+    if (committed && fsm_in_background(fsm))
+        buffer_append_slice(&fsm->unsent, buffer_slice(&fsm->published));
+    else if (committed)
+        fsm_send_published(fsm, &fsm->published);
+    buffer_deinit(&fsm->published);
+}
