@@ -255,6 +255,7 @@ soak: all
 
 reference:
 	cd lua && lua5.4 -e 'io.write(dofile("moonclave/cli/docs/reference.lua").page "moonclave/meta")' >moonclave/guide/reference.md
+	lua5.4 scripts/list-metrics.lua
 
 C_FILES = $(shell find src spec scripts -name '*.[ch]')
 # scripts/deps --all installs StyLua.
@@ -299,7 +300,7 @@ help:
 	@echo '  make test           every feature on real processes (./scripts/test)'
 	@echo '  make format         format the C with clang-format, and the Lua with StyLua'
 	@echo '  make lint           luacheck, cppcheck, and a check of the format'
-	@echo '  make reference      write the reference of the guide, after a change in lua/moonclave/meta'
+	@echo '  make reference      write the reference of the guide, after a change in lua/moonclave/meta or of a metric'
 	@echo 'Verify (scripts/README.md)'
 	@echo '  make asan           all specs under AddressSanitizer and UndefinedBehaviorSanitizer'
 	@echo '  make seeds          simulated clusters for MINUTES=$(MINUTES)'

@@ -598,9 +598,14 @@ static int push_described(struct world *world,
     return finish(world, 1);
 }
 
+static void write_status(const struct host *host, struct buffer *out)
+{
+    host_status(host, out);
+}
+
 static int status(lua_State *L)
 {
-    return push_described(check_world(L), host_status);
+    return push_described(check_world(L), write_status);
 }
 
 static int members(lua_State *L)
@@ -611,11 +616,6 @@ static int members(lua_State *L)
 static int config(lua_State *L)
 {
     return push_described(check_world(L), host_config);
-}
-
-static int load(lua_State *L)
-{
-    return push_load(L, check_world(L)->host);
 }
 
 static int timings(lua_State *L)
@@ -774,7 +774,6 @@ int luaopen_native_host(lua_State *L)
         {"status", status},
         {"members", members},
         {"config", config},
-        {"load", load},
         {"timings", timings},
         {"policy_decided", policy_decided},
         {"ready", ready},

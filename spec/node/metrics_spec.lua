@@ -1,7 +1,10 @@
 -- GET /metrics, read as strictly as Prometheus' text format (0.0.4) is written: HELP and TYPE
 -- before the samples of a family, names and labels of their alphabets, no series twice, counters
 -- that end in _total, histograms whose buckets never fall and end in +Inf.
+local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
+local health = require "moonclave.monitor.health"
+local json = require "moonclave.json"
 
 local TYPES = { counter = true, gauge = true, histogram = true }
 
@@ -171,7 +174,7 @@ describe("the metrics", function()
     end
     for _, family in ipairs(order) do
       local name = family.name:gsub("^moonclave_", "")
-      assert(told[name], family.name .. " is not in the guide")
+      assert(told[name], family.name .. " is not in the guide: run `make reference`")
       told[name] = nil
     end
     for name in pairs(told) do
@@ -276,6 +279,37 @@ describe("the metrics", function()
   end)
 end)
 
+describe("the health rules", function()
+  -- A rule that reads a missing key would never fire. These keys are absent while all is well.
+  local OPTIONAL = " error slow_apply snapshot_transfer tables_copy warning "
+
+  -- Removes the nulls as the node does, and makes it an error to read a key that was not there.
+  local function strict(map)
+    local was_null = {}
+    for key, field in pairs(map) do
+      if field == channel.null then
+        map[key], was_null[key] = nil, true
+      elseif type(field) == "table" then
+        strict(field)
+      end
+    end
+    return setmetatable(map, {
+      __index = function(_, key)
+        local may_lack = was_null[key] or math.type(key) or OPTIONAL:find(" " .. key .. " ")
+        if not may_lack then error("the status has no key " .. key, 2) end
+      end,
+    })
+  end
+
+  cluster.it("read only keys that the status of a leader and of a follower has", function()
+    local c <close> = cluster.started()
+    for _, name in ipairs { "n1", "n2", "n3" } do
+      local status = strict(json.decode(c:status(name)))
+      assert.equal(3, #health.report(status, channel.null).servers)
+    end
+  end)
+end)
+
 describe("the figures of the app", function()
   local FSM = [[
 local fsm = { commands = {}, queries = {}, arguments = { add = { name = "string" } } }
@@ -325,15 +359,12 @@ return { routes = {
   end
 
   cluster.it("count the calls, errors and refusals of each command, query and route", function()
-    assert.same(
-      { 200, 400, 500, 409 },
-      {
-        command("add", '{"name":"item"}'),
-        command("add", '{"name":[]}'),
-        command "fail",
-        get("/relay").status,
-      }
-    )
+    assert.same({ 200, 400, 500, 409 }, {
+      command("add", '{"name":"item"}'),
+      command("add", '{"name":[]}'),
+      command "fail",
+      get("/relay").status,
+    })
     for _, path in ipairs {
       "/v1/query/peek",
       "/status/200",
@@ -356,15 +387,12 @@ return { routes = {
   end)
 
   cluster.it("have no series for names that clients make up", function()
-    assert.same(
-      { 404, 404, 404, 200 },
-      {
-        command "unheard",
-        get("/v1/query/unheard").status,
-        get("/unheard").status,
-        command("add", '{"name":"unheard"}'),
-      }
-    )
+    assert.same({ 404, 404, 404, 200 }, {
+      command "unheard",
+      get("/v1/query/unheard").status,
+      get("/unheard").status,
+      command("add", '{"name":"unheard"}'),
+    })
     assert.is_nil(get("/metrics").body:find "unheard")
     assert.matches(
       '"tables":%[{"bytes":%d+,"keys":2,"name":"items"}%]}$',

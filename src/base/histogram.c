@@ -1,6 +1,8 @@
 /* Histograms of durations. See histogram.h. */
 #include "base/histogram.h"
 
+#include "base/msgpack/mp.h"
+
 #define FIRST_BITS 6 /* the first bucket's bound is 2^6 us */
 
 /* The bucket is how many bits `duration - 1` has beyond those of the first bound. */
@@ -44,6 +46,16 @@ uint64_t histogram_quantile_us(const struct histogram *histogram, unsigned permi
         return from_us + (uint64_t)((double)(to_us - from_us) * part);
     }
     return 0;
+}
+
+void histogram_write(const struct histogram *histogram, struct buffer *out)
+{
+    struct mp_map map = mp_map_begin(out);
+    mp_write_array(mp_put(&map, "counts"), HISTOGRAM_BUCKETS);
+    for (size_t i = 0; i < HISTOGRAM_BUCKETS; i++)
+        mp_write_u64(out, histogram->counts[i]);
+    mp_put_u64(&map, "first_bound_us", histogram_bound_us(0));
+    mp_put_u64(&map, "sum_us", histogram->sum_us);
 }
 
 /* ---- the last seconds ---- */

@@ -6,6 +6,8 @@
 #ifndef MOONCLAVE_BASE_HISTOGRAM_H
 #define MOONCLAVE_BASE_HISTOGRAM_H
 
+#include "base/buffer.h"
+
 #include <stddef.h>
 #include <stdint.h>
 
@@ -25,6 +27,8 @@ uint64_t histogram_count(const struct histogram *histogram);
 /* Estimates a quantile: `permille` of 1000 durations were at most this long. Assumes that durations
  * are spread evenly within a bucket. 0: nothing was recorded. */
 uint64_t histogram_quantile_us(const struct histogram *histogram, unsigned permille);
+/* Appends the msgpack map {counts, first_bound_us, sum_us}. The bound doubles with each bucket. */
+void histogram_write(const struct histogram *histogram, struct buffer *out);
 
 /* Covers the last 5 to 10 seconds. Two histograms alternate, and reading adds the current one and
  * the one before. The caller provides the clock. Zero-initialise. */

@@ -1,10 +1,13 @@
 /* Functions for the table of limits: everything is read from the rows in limits.h. */
 #include "base/limits.h"
 
+#include "base/msgpack/mp.h"
+
 #include <inttypes.h>
 #include <stdio.h>
 
-#define AMOUNT_TEXT_MAX 32
+#define AMOUNT_TEXT_MAX  32
+#define WARNING_TEXT_MAX 320
 
 enum scope { NODE, CLUSTER };
 enum unit { COUNT, BYTES };
@@ -20,11 +23,6 @@ static const struct {
 #undef X
 };
 
-const char *limit_name(enum limit limit)
-{
-    return rows[limit].name;
-}
-
 const char *limit_way_out(enum limit limit)
 {
     return rows[limit].way_out;
@@ -33,11 +31,6 @@ const char *limit_way_out(enum limit limit)
 const char *limit_setting(enum limit limit)
 {
     return rows[limit].setting;
-}
-
-bool limit_is_replicated(enum limit limit)
-{
-    return rows[limit].scope == CLUSTER;
 }
 
 bool limit_is_near(struct limit_use use)
@@ -59,13 +52,19 @@ static const char *format_amount(enum unit unit, uint64_t amount, char out[AMOUN
     return out;
 }
 
-void limit_write_warning(enum limit limit, struct limit_use use, char *out, size_t size)
+void limit_write_status(enum limit limit, struct limit_use use, struct mp_map *limits)
 {
-    char used[AMOUNT_TEXT_MAX], max[AMOUNT_TEXT_MAX];
-    snprintf(out, size, "uses %.0f%% of the limit on %s (%s of %s). %s",
+    char used[AMOUNT_TEXT_MAX], max[AMOUNT_TEXT_MAX], warning[WARNING_TEXT_MAX];
+    struct mp_map map = mp_put_map(limits, rows[limit].name);
+    mp_put_u64(&map, "max", use.max);
+    mp_put_u64(&map, "used", use.used);
+    if (!limit_is_near(use)) return;
+    snprintf(warning, sizeof warning, "uses %.0f%% of the limit on %s (%s of %s). %s",
              (double)use.used * 100 / (double)use.max, rows[limit].counts,
              format_amount(rows[limit].unit, use.used, used),
              format_amount(rows[limit].unit, use.max, max), rows[limit].way_out);
+    mp_put_text(&map, "scope", rows[limit].scope == CLUSTER ? "cluster" : "node");
+    mp_put_text(&map, "warning", warning);
 }
 
 void limit_peak_add(struct limit_peak *peak, uint64_t value, uint64_t now_us)

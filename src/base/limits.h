@@ -61,16 +61,15 @@ struct limits {
     struct limit_use of[LIMITS_COUNT];
 };
 
-const char *limit_name(enum limit limit); /* Returns the label in metrics, such as "state". */
 /* Returns what an operator can do, as a sentence without a period. */
 const char *limit_way_out(enum limit limit);
 /* Returns the name of the setting that raises the limit, or null. */
 const char *limit_setting(enum limit limit);
-bool limit_is_replicated(enum limit limit); /* Is the limit the cluster's, and not one node's? */
-bool limit_is_near(struct limit_use use);   /* Has the use reached LIMIT_WARN_PERCENT? */
-/* Writes the warning for a limit that is near, without a subject: "uses 85% of the limit on
- * ...". */
-void limit_write_warning(enum limit limit, struct limit_use use, char *out, size_t size);
+bool limit_is_near(struct limit_use use); /* Has the use reached LIMIT_WARN_PERCENT? */
+/* Adds {max, used} to a map, under the name of the limit. A limit that is near also gets its
+ * `scope`, "node" or "cluster", and a `warning` without a subject: "uses 85% of the limit ...". */
+struct mp_map;
+void limit_write_status(enum limit limit, struct limit_use use, struct mp_map *limits);
 
 /* The largest recent value of something that varies from call to call. Zero-initialise it. */
 struct limit_peak {

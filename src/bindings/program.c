@@ -13,8 +13,6 @@
  *   address(text) -> host, port      Splits "127.0.0.1:5001" or "[::1]:5001". Returns nil if it is
  *                                    not an address.
  *   event_types() -> names           Returns the names of host/event.h.
- *   judge(report) -> report          Evaluates a node's health report again
- *                                    (host/requests/health_report.h).
  *   nearest(wrong, names) -> name    Returns the name that is closest to a mistyped one, or nil if
  *                                    none is close.
  *   path(file) -> text               Returns the absolute path of a file without links, or nil. The
@@ -40,7 +38,6 @@
 #include "host/event.h"
 #include "base/suggest.h"
 #include "host/settings.h"
-#include "host/requests/health_report.h"
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
 #include "raft/configuration.h"
@@ -128,17 +125,6 @@ static int event_types(lua_State *L)
         append_item(L);
     }
     return 1;
-}
-
-static int judge(lua_State *L)
-{
-    struct health_report *report = lua_newuserdatauv(L, sizeof *report, 0);
-    struct buffer bytes = {0};
-    if (!health_report_read(push_encoded(L, 1), report)) return 0;
-    health_report_evaluate(report);
-    health_report_write(report, &bytes);
-    push_buffer(L, &bytes);
-    return push_data(L, check_slice(L, -1));
 }
 
 static int nearest(lua_State *L)
@@ -280,7 +266,6 @@ int luaopen_moonclave_program(lua_State *L)
         {"check", check},
         {"address", address},
         {"event_types", event_types},
-        {"judge", judge},
         {"nearest", nearest},
         {"is_special", is_special},
         {"folder", folder},

@@ -21,6 +21,7 @@
 #include "raft/identity.h"
 #include "base/limits.h"
 #include "base/log.h"
+#include "base/msgpack/mp.h"
 #include "host/machine.h"
 #include "protocol/request.h"
 #include "host/sql/select.h"
@@ -437,13 +438,13 @@ const char *host_foreign_address(const struct host *host);
 bool host_member_lost(const struct host *host, const char *id);
 /* Returns what another member runs on, from its last hello, or null if that is not known. It is
  * borrowed. */
-const struct platform *host_platform(struct host *host, const char *id);
+const struct platform *host_platform(const struct host *host, const char *id);
 /* Returns the entry before which this node has halted because it crashed the node (replica/skip.c),
  * or 0. */
 raft_index host_halted(const struct host *host);
 /* These append the status as a msgpack map, and the members as an array of maps. The guide lists
- * the keys. */
-void host_status(const struct host *host, struct buffer *out);
+ * the keys. The caller of host_status may add its own keys to the map that is returned. */
+struct mp_map host_status(const struct host *host, struct buffer *out);
 void host_members(const struct host *host, struct buffer *out);
 /* Appends the newest commands of the log that are in memory, at most HOST_LAST_COMMANDS, oldest
  * first, as an array of [index, time_ms, seed, session, [name, arguments]]. `moonclave deploy`
@@ -551,24 +552,12 @@ struct host_timings {
 };
 const struct host_timings *host_timings(const struct host *host);
 
-/* The load at the moment, for metrics and health. */
+/* The few figures of the status that the server needs often. */
 struct host_load {
-    uint64_t waiting, waiting_bytes;       /* requests */
+    uint64_t waiting;                      /* requests, including live queries */
+    uint64_t live_views;                   /* distinct live queries */
     uint64_t state_bytes, state_bytes_max; /* the app's state and its limit; 0: no limit */
-    uint64_t memory_bytes;                 /* the memory that this node may use; 0: not known */
-    struct machine_pending pending;
-    uint64_t live_views;
-    uint64_t apply_pending; /* entries */
-    uint64_t sessions, session_bytes, keys, key_bytes;
-    uint64_t key_reach_ms;              /* the age of the oldest idempotency key */
-    uint64_t snapshot_bytes, log_bytes; /* of the newest snapshot; applied since then */
-    bool snapshot_taking, restoring;
-    uint64_t disk_waits_us;     /* how long the disk has completed nothing although it had work */
-    uint64_t leaderless_us;     /* how long no leader has been known; 0: there is one */
-    uint64_t clock_ms;          /* the replicated clock */
-    bool disk_slow, apply_slow; /* now, or in the last seconds */
-    uint64_t slowest_us;        /* with apply_slow: how long the slowest entry took */
-    const char *slowest;        /* and the command that it ran, or ""; borrowed from the host */
+    bool restoring;                        /* the state is being loaded from a snapshot */
 };
 struct host_load host_load(const struct host *host);
 /* Fills in the rows of the host and its machine. */

@@ -48,6 +48,7 @@ struct node {
     struct policy_vm *policy;
     struct peers *peers;
     struct listeners *listeners;
+    struct lua_State *monitor_vm; /* derives the health report and the metrics from the status */
     struct overview *overview;
     struct buffer tables; /* what monitor/stats.c has last read of the state's tables */
 

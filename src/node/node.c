@@ -13,6 +13,7 @@
 #include "node/monitor/monitor.h"
 #include "script/bundle.h"
 #include "script/library.h"
+#include "script/monitor.h"
 #include "script/policy.h"
 #include "store/tables/tables.h"
 
@@ -318,6 +319,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
 {
     struct error error;
     node->started_ms = net_turn_ms(node->net);
+    node->monitor_vm = monitor_vm_new();
     overview_open(node);
     trim_open(node);
     peers_open(node);
@@ -371,6 +373,7 @@ static enum exit_status run(struct node *node, struct slice bundle)
     server_free(node->server);
     memory_free(node->listeners);
     memory_free(node->overview);
+    monitor_vm_free(node->monitor_vm);
     buffer_deinit(&node->tables);
     return status;
 }

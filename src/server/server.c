@@ -143,6 +143,27 @@ const struct server_metrics *server_metrics(const struct server *server)
     return &server->metrics;
 }
 
+void server_write_measurements(const struct server *server, struct mp_map *map)
+{
+    static const char *const routes[METRICS_ROUTES] = {
+        [METRICS_APP] = "app",         [METRICS_COMMAND] = "command", [METRICS_QUERY] = "query",
+        [METRICS_SESSION] = "session", [METRICS_ADMIN] = "admin",     [METRICS_NODE] = "node",
+    };
+    const struct server_metrics *metrics = &server->metrics;
+    struct mp_map events = mp_put_map(map, "events");
+    for (enum event_type type = 0; type < EVENT_TYPES; type++)
+        mp_put_u64(&events, event_name(type), metrics->events[type]);
+    struct mp_map http = mp_put_map(map, "http");
+    for (int route = 0; route < METRICS_ROUTES; route++)
+        histogram_write(&metrics->http[route], mp_put(&http, routes[route]));
+    mp_write_array(mp_put(map, "http_responses"), 5);
+    for (int hundreds = 1; hundreds <= 5; hundreds++)
+        mp_write_u64(map->out, metrics->responses[hundreds]);
+    struct mp_map rpc = mp_put_map(map, "rpc");
+    for (int route = METRICS_COMMAND; route <= METRICS_ADMIN; route++) /* the routes that wait */
+        histogram_write(&metrics->rpc[route], mp_put(&rpc, routes[route]));
+}
+
 void server_limits(const struct server *server, struct limits *limits)
 {
     limits->of[LIMIT_CLIENT_MEMORY] =

@@ -19,6 +19,7 @@
 struct backup;
 struct fsm;
 struct host;
+struct mp_map;
 struct outline;
 struct raft_id;
 struct server;
@@ -212,6 +213,8 @@ struct server_metrics {
 };
 
 const struct server_metrics *server_metrics(const struct server *server);
+/* Adds the histograms and series that only /metrics shows to a map of the node's status. */
+void server_write_measurements(const struct server *server, struct mp_map *map);
 /* Fills in the rows of the server. */
 void server_limits(const struct server *server, struct limits *limits);
 

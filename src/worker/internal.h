@@ -95,7 +95,6 @@ bool worker_reap(const struct worker *worker);
 /* Runs the tasks in `term`, or cancels them if it is 0. They start in `candidate`, which may be
  * null. */
 void tasks_set_term(struct workers *pool, uint64_t term, struct worker *candidate);
-void tasks_add_problems(const struct workers *pool, struct health_report *report);
 void tasks_cancel(struct worker *worker);
 /* the worker has confirmed tasks_cancel, or has died */
 bool tasks_ended(const struct worker *worker);

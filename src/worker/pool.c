@@ -10,7 +10,6 @@
 #include "base/log.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "host/requests/health_report.h"
 #include "script/api/api.h"
 #include "script/bundle.h"
 #include "server/events.h"
@@ -464,7 +463,7 @@ void workers_free(struct workers *pool)
 
 struct workers_report workers_report(const struct workers *pool)
 {
-    struct workers_report report = {.faults = pool->faults, .requests = pool->waiting.count};
+    struct workers_report report = {.requests = pool->waiting.count};
     for (const struct worker *at = pool->all; at != NULL; at = at->next) {
         report.serving += at->state == WORKER_SERVING;
         report.requests += at->jobs.count;
@@ -482,18 +481,20 @@ void workers_limits(const struct workers *pool, struct limits *limits)
     }
 }
 
-/* A fault is only a note, not a problem, once the worker is replaced. */
-void workers_add_problems(const struct workers *pool, struct health_report *report)
+void workers_write_status(const struct workers *pool, struct mp_map *status)
 {
-    bool replaced = workers_report(pool).serving >= workers_wanted(pool) && !pool->app->api_failed;
-    if (pool->load_error[0] != 0 && !replaced)
-        health_report_add(report, "worker", report->id, false, false, "cannot load api.lua: %s",
-                          pool->load_error);
-    else if (pool->faults > 0 && net_turn_ms(pool->net) - pool->fault_ms <= FAULT_MS)
-        health_report_add(report, "worker", report->id, false, replaced, "had a worker that %s",
-                          pool->fault);
-    else if (pool->app->api_failed && pool->settings->api_workers > 0)
-        health_report_add(report, "worker", report->id, false, false,
-                          "cannot load api.lua: see its log");
-    tasks_add_problems(pool, report);
+    const struct workers_report report = workers_report(pool);
+    bool fault_is_recent = pool->faults > 0 && net_turn_ms(pool->net) - pool->fault_ms <= FAULT_MS;
+    if (pool->tasks.state.size > 0)
+        mp_write_raw(mp_put(status, "tasks"), buffer_slice(&pool->tasks.state));
+    else
+        mp_write_array(mp_put(status, "tasks"), 0);
+    struct mp_map map = mp_put_map(status, "workers");
+    mp_put_boolean(&map, "api_failed", pool->app->api_failed);
+    mp_put_optional_text(&map, "fault", fault_is_recent ? pool->fault : NULL);
+    mp_put_u64(&map, "faults", pool->faults);
+    mp_put_optional_text(&map, "load_error", pool->load_error[0] != 0 ? pool->load_error : NULL);
+    mp_put_u64(&map, "requests", report.requests);
+    mp_put_u64(&map, "serving", report.serving);
+    mp_put_u64(&map, "wanted", workers_wanted(pool));
 }

@@ -8,7 +8,7 @@
 
 #include "server/server.h"
 
-struct health_report;
+struct mp_map;
 struct workers;
 
 /* All pointers are borrowed until workers_free. */
@@ -36,16 +36,13 @@ void workers_free(struct workers *pool);
 
 struct workers_report {
     uint64_t serving;  /* processes */
-    uint64_t faults;   /* since the start of the node */
     uint64_t requests; /* that wait for a handler's answer */
 };
 struct workers_report workers_report(const struct workers *pool);
 /* Fills in the row of the workers. */
 void workers_limits(const struct workers *pool, struct limits *limits);
-/* Appends the list `tasks` of the node's status. */
-void workers_write_tasks(const struct workers *pool, struct buffer *out);
-/* Adds the recent failures of workers and tasks to the node's health report. */
-void workers_add_problems(const struct workers *pool, struct health_report *report);
+/* Adds the keys `tasks` and `workers` to the node's status. */
+void workers_write_status(const struct workers *pool, struct mp_map *status);
 
 /* The main function of `moonclave worker`. A node starts its own program with that one argument, so
  * every program that runs a node must lead here. Returns only if no node has started the process,

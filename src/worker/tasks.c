@@ -6,10 +6,7 @@
 #include "worker/internal.h"
 
 #include "base/msgpack/mp.h"
-#include "host/requests/health_report.h"
 #include "server/auth.h"
-
-#define FAILURE_MS 60000 /* health mentions a failure for this long */
 
 static void send_term(struct worker *worker, uint64_t term)
 {
@@ -68,31 +65,4 @@ bool tasks_set_state(const struct worker *worker, struct slice state)
     else
         buffer_append_slice(&pool->tasks.state, state);
     return true;
-}
-
-void workers_write_tasks(const struct workers *pool, struct buffer *out)
-{
-    if (pool->tasks.state.size > 0)
-        mp_write_raw(out, buffer_slice(&pool->tasks.state));
-    else
-        mp_write_array(out, 0);
-}
-
-/* A failure is only a note, not a problem, once the task runs again. */
-void tasks_add_problems(const struct workers *pool, struct health_report *report)
-{
-    struct mp_reader rows = mp_reader_of(buffer_slice(&pool->tasks.state));
-    struct slice row, name, state, error;
-    uint64_t failed_ms;
-    if (!mp_read_array(&rows, &(uint32_t){0})) return;
-    while (mp_skip(&rows, &row)) {
-        if (!mp_get_u64(row, "failed_ms", &failed_ms) || failed_ms + FAILURE_MS < report->wall_ms ||
-            !mp_get_string(row, "name", &name) || !mp_get_string(row, "state", &state) ||
-            !mp_get_string(row, "error", &error))
-            continue;
-        health_report_add(report, "task", report->id, false,
-                          !slice_equal(state, slice_text("failed")),
-                          "had an error in task %.*s: %.*s", (int)name.size, name.data,
-                          (int)error.size, error.data);
-    }
 }

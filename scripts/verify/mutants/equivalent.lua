@@ -153,14 +153,9 @@ return {
     .. "nothing is added, "
     .. "and the answer is the same",
   ["host/replica/config.c add_pair bound: name.size < sizeof key"] = "either way it is cut to what fits",
-  ["host/requests/status.c write_last_contact bound: now_us > host->heard_us"] = EQUAL,
   ["host/core/monitor.c monitor_write_ended bound: took_us > monitor->disk.longest_us"] = EQUAL,
-  ["host/requests/status.c host_load bound: now_us > disk_us"] = EQUAL,
-  ["host/requests/status.c host_load bound: now_us > none_us"] = EQUAL,
+  ["host/requests/status.c elapsed_us bound: now_us > since_us"] = EQUAL,
 
-  ["host/requests/health_report.c health_report_evaluate bound: report->voters_good > majority"] = EQUAL,
-  ["host/requests/health_report.c health_report_read remove: mp_skip(&reader, &item)"] = "mp_map_get has skipped the whole list",
-  ["host/requests/health_report.c health_report_read remove: mp_skip(&reader, &item) (2)"] = "mp_map_get has skipped the whole list",
   ["host/members/clocks.c right_us bound: time_us < clock->min_us"] = EQUAL,
   ["host/members/clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
   ["host/members/clocks.c clocks_on_result remove: host->role != RAFT_LEADER"] = AFRESH,

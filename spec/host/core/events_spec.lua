@@ -103,20 +103,20 @@ end)
 describe("how long nobody leads", function()
   it("is counted from the loss of the last leader, whatever is tried meanwhile", function()
     local w <close> = world.cluster()
-    assert.equal(0, w.n2.host:load().leaderless_us)
+    assert.equal(0, w.n2.host:status().leaderless_us)
     w.n1:crash()
     w:lose("n1", "n2")
     w:isolate "n3"
     while w.n2.leader ~= "" do
       w:advance(1)
     end
-    local since = w.now - w.n2.host:load().leaderless_us
+    local since = w.now - w.n2.host:status().leaderless_us
     assert.is_true(w.now - since <= 1000)
     w:advance(7000)
-    assert.equal(w.now - since, w.n2.host:load().leaderless_us)
+    assert.equal(w.now - since, w.n2.host:status().leaderless_us)
     local now = w.now
     w.now = since - 5 -- a clock that goes back
-    assert.equal(0, w.n2.host:load().leaderless_us)
+    assert.equal(0, w.n2.host:status().leaderless_us)
     w.now = now
     local term, deliver = w.n2.term, w.deliver
     w.deliver = function(self, p)
@@ -125,12 +125,15 @@ describe("how long nobody leads", function()
     w:heal "n3"
     w:advance(7000) -- now it becomes a candidate again and again
     assert.is_true(w.n2.term > term)
-    assert.equal(w.now - since, w.n2.host:load().leaderless_us)
+    assert.equal(w.now - since, w.n2.host:status().leaderless_us)
     w.deliver = deliver
     w:elect "n2"
-    assert.equal(0, w.n2.host:load().leaderless_us)
+    assert.equal(0, w.n2.host:status().leaderless_us)
     w:advance(300)
-    assert.same({ 0, 0 }, { w.n2.host:load().leaderless_us, w.n3.host:load().leaderless_us })
+    assert.same(
+      { 0, 0 },
+      { w.n2.host:status().leaderless_us, w.n3.host:status().leaderless_us }
+    )
   end)
 end)
 
@@ -142,9 +145,9 @@ describe("how long the disk has been asked", function()
     w:settle()
     local now = w.now
     w.now = now - 5
-    assert.equal(0, w.n1.host:load().disk_waits_us)
+    assert.equal(0, w.n1.host:status().disk_waits_us)
     w.now = now + 5
-    assert.equal(5, w.n1.host:load().disk_waits_us)
+    assert.equal(5, w.n1.host:status().disk_waits_us)
   end)
 end)
 
@@ -264,26 +267,23 @@ describe("events", function()
       w.n1:submit("c" .. i)
     end
     w:settle()
-    assert.is_false(w.n1.host:load().snapshot_taking)
+    assert.is_false(w.n1.host:status().snapshot.taking)
     w.n1:admin "snapshot"
     w.n1:turn()
-    assert.is_true(w.n1.host:load().snapshot_taking)
+    assert.is_true(w.n1.host:status().snapshot.taking)
     w:settle()
-    assert.is_false(w.n1.host:load().snapshot_taking)
+    assert.is_false(w.n1.host:status().snapshot.taking)
     w.n3.events = {}
     w:heal "n3"
     w:advance(3000)
     local status = w.n1.host:status().snapshot
     local whole = { index = status.index, size = status.size }
     assert.is_true(status.size > 0)
-    assert.same(
-      { { whole }, { whole }, { { index = status.index } } },
-      {
-        w.n1:events_of "snapshot_taken",
-        w.n3:events_of "snapshot_installing",
-        w.n3:events_of "snapshot_installed",
-      }
-    )
+    assert.same({ { whole }, { whole }, { { index = status.index } } }, {
+      w.n1:events_of "snapshot_taken",
+      w.n3:events_of "snapshot_installing",
+      w.n3:events_of "snapshot_installed",
+    })
   end)
 
   it("of a role, a term and a leader come with each of them, and not without", function()

@@ -353,7 +353,7 @@ describe("applying", function()
       local index = apply(w, 100000)
       local first = { count = 1, index = index, longest_ms = 100, slow = true }
       assert.same({ first }, w.n1:events_of "slow_apply")
-      assert.is_true(w.n1.host:load().apply_slow)
+      assert.is_true(w.n1.host:status().slow_apply ~= nil)
       apply(w, 150000)
       index = apply(w, 150000)
       apply(w, 120000)
@@ -366,7 +366,7 @@ describe("applying", function()
         w.n1:events_of "slow_apply"
       )
       assert.same({ false, 4, 0 }, {
-        w.n1.host:load().apply_slow,
+        w.n1.host:status().slow_apply ~= nil,
         w.n1:counters().slow_applies,
         w.n1:counters().slow_writes,
       })
@@ -506,24 +506,27 @@ describe("a disk", function()
       assert.same({}, w.n1:events_of "slow_disk")
       assert.same(
         { 249000, false },
-        { w.n1.host:load().disk_waits_us, w.n1.host:load().disk_slow }
+        { w.n1.host:status().disk_waits_us, w.n1.host:status().disk_slow }
       )
       w:advance(1)
       local first = { count = 1, longest_ms = 250, slow = true }
       assert.same({ first }, w.n1:events_of "slow_disk")
       assert.same(
         { 250000, true },
-        { w.n1.host:load().disk_waits_us, w.n1.host:load().disk_slow }
+        { w.n1.host:status().disk_waits_us, w.n1.host:status().disk_slow }
       )
       w:advance(12000) -- it is not quick while it is stalled
       assert.same({ first }, w.n1:events_of "slow_disk")
       w.n1.held = nil
       w:settle()
-      assert.same({ 0, true }, { w.n1.host:load().disk_waits_us, w.n1.host:load().disk_slow })
+      assert.same(
+        { 0, true },
+        { w.n1.host:status().disk_waits_us, w.n1.host:status().disk_slow }
+      )
       assert.equal(w.now + 10000000, w.n1.timer)
       w:advance(5000)
       write(w, 1000) -- a quick one makes no difference
-      assert.equal(0, w.n1.host:load().disk_waits_us)
+      assert.equal(0, w.n1.host:status().disk_waits_us)
       w:advance(4998)
       assert.same({ first }, w.n1:events_of "slow_disk")
       w:advance(1)
@@ -531,7 +534,7 @@ describe("a disk", function()
         { first, { count = 1, longest_ms = 12250, slow = false } },
         w.n1:events_of "slow_disk"
       )
-      assert.is_false(w.n1.host:load().disk_slow)
+      assert.is_false(w.n1.host:status().disk_slow)
       assert.equal(1, w.n1:counters().slow_writes)
     end
   )
@@ -585,10 +588,10 @@ describe("a disk", function()
     end
     assert.same(
       { 3, true, 1 },
-      { #w.n1.writes, w.n1.host:load().disk_slow, #w.n1:events_of "slow_disk" }
+      { #w.n1.writes, w.n1.host:status().disk_slow, #w.n1:events_of "slow_disk" }
     )
     w.n1:flush(1)
-    assert.equal(0, w.n1.host:load().disk_waits_us)
+    assert.equal(0, w.n1.host:status().disk_waits_us)
     w:advance(249)
     assert.equal(1, w.n1:counters().slow_writes)
     w:advance(1)
@@ -596,7 +599,7 @@ describe("a disk", function()
     w.n1.held = nil
     w:settle()
     w:advance(250)
-    assert.same({ 0, 2 }, { w.n1.host:load().disk_waits_us, w.n1:counters().slow_writes })
+    assert.same({ 0, 2 }, { w.n1.host:status().disk_waits_us, w.n1:counters().slow_writes })
   end)
 end)
 
@@ -677,7 +680,7 @@ describe("a follower whose disk is stalled", function()
     w.n1:submit "x"
     w:settle()
     w:advance(1050)
-    assert.is_true(w.n2.host:load().disk_waits_us >= 1000000)
+    assert.is_true(w.n2.host:status().disk_waits_us >= 1000000)
     local steps = w.n2:counters().steps
     for _ = 1, 3 do
       w.now = w.now + 200000

@@ -89,8 +89,9 @@ enum error_code mp_check(struct slice bytes, const struct mp_limits *limits, str
  * all bytes received so far, which only ever grow; each call goes on where the last one ended. OK
  * with *size; OK with *size 0: more bytes are needed; otherwise as mp_check. Begin again with {0}
  * once the value is complete or has failed. */
-#define MP_SCAN_DEPTH_MAX 32 /* limits.depth may not be more: the scan keeps its own small stack \
-                              */
+#define MP_SCAN_DEPTH_MAX \
+    32 /* limits.depth may not be more: the scan keeps its own small stack \
+        */
 struct mp_scan {
     size_t offset;                    /* scanned so far */
     uint64_t elements;                /* announced so far */
@@ -133,6 +134,8 @@ void mp_put_u64(struct mp_map *map, const char *key, uint64_t value);
 /* nil if unknown */
 void mp_put_optional(struct mp_map *map, const char *key, bool known, uint64_t value);
 void mp_put_text(struct mp_map *map, const char *key, const char *value);
+/* Writes nil if `value` is null. */
+void mp_put_optional_text(struct mp_map *map, const char *key, const char *value);
 /* hashes, as text of 16 digits */
 void mp_put_hex(struct mp_map *map, const char *key, uint64_t value);
 

@@ -74,6 +74,14 @@ void mp_put_text(struct mp_map *map, const char *key, const char *value)
     mp_write_text(mp_put(map, key), value);
 }
 
+void mp_put_optional_text(struct mp_map *map, const char *key, const char *value)
+{
+    if (value != NULL)
+        mp_put_text(map, key, value);
+    else
+        mp_write_nil(mp_put(map, key));
+}
+
 void mp_put_hex(struct mp_map *map, const char *key, uint64_t value)
 {
     char text[17];

@@ -421,7 +421,7 @@ bool host_member_lost(const struct host *host, const char *id)
     return member != NULL && member->lost_until_us != 0;
 }
 
-const struct platform *host_platform(struct host *host, const char *id)
+const struct platform *host_platform(const struct host *host, const char *id)
 {
     const struct member *member = member_find(host, id);
     return member != NULL && member->info.platform.lua[0] != 0 ? &member->info.platform : NULL;

@@ -1,4 +1,7 @@
-/* The status of this node and the list of members. The guide (http.md) lists the keys. */
+/*
+ * The host's part of the status tree, and the list of members. The guide (http.md) lists the keys.
+ * The health rules and the metrics in lua/moonclave/monitor read these keys by name.
+ */
 #include "host/requests/requests.h"
 
 const struct raft *host_raft(const struct host *host)
@@ -46,29 +49,77 @@ static void write_clock(const struct host *host, const char *id, struct buffer *
         mp_write_nil(out);
 }
 
-static void write_configuration(const struct raft_configuration *configuration, struct buffer *out)
+/* Writes a server of the configuration, with what this node has heard from it. */
+static void write_server(const struct host *host, const struct raft_configuration *configuration,
+                         const struct raft_server *server, struct buffer *out)
 {
     static const char *const roles[] = {
         [RAFT_VOTER] = "voter", [RAFT_LEARNER] = "learner", [RAFT_LEAVING] = "leaving"};
+    const char *id = server->id.text;
+    const struct platform *platform = host_platform(host, id);
+    char address[ADDRESS_MAX + 1] = "";
+    raft_server_address(server, "node", address);
+    struct mp_map map = mp_map_begin(out);
+    mp_put_text(&map, "address", address);
+    write_clock(host, id, mp_put(&map, "clock_off_ms"));
+    mp_put_boolean(&map, "connection_lost", host_member_lost(host, id));
+    mp_put_text(&map, "current_address", host_member_address(host, id));
+    mp_put_optional_text(&map, "duplicate_address", host_duplicate_address(host, id));
+    mp_put_text(&map, "id", id);
+    mp_put_optional_text(&map, "lua", platform != NULL ? platform->lua : NULL);
+    mp_put_text(&map, "role", roles[server->role]);
+    mp_put_optional_text(&map, "version", platform != NULL ? platform->version : NULL);
+    mp_put_boolean(&map, "votes", raft_configuration_is_voter(configuration, &server->id));
+}
+
+static void write_configuration(const struct host *host,
+                                const struct raft_configuration *configuration, struct buffer *out)
+{
     size_t count = configuration != NULL ? configuration->server_count : 0;
     mp_write_array(out, (uint32_t)count);
-    for (size_t i = 0; i < count; i++) {
-        const struct raft_server *server = &configuration->servers[i];
-        char address[ADDRESS_MAX + 1] = "";
-        raft_server_address(server, "node", address);
-        struct mp_map map = mp_map_begin(out);
-        mp_put_text(&map, "address", address);
-        mp_put_text(&map, "id", server->id.text);
-        mp_put_text(&map, "role", roles[server->role]);
-    }
+    for (size_t i = 0; i < count; i++)
+        write_server(host, configuration, &configuration->servers[i], out);
+}
+
+/* Writes the results of comparing this node's state with the others, and the last difference. */
+static void write_divergence(const struct host_divergence *divergence, struct buffer *out)
+{
+    char undone[HOST_UNDONE_TEXT_MAX];
+    host_undone_text(&divergence->undone, undone);
+    struct mp_map map = mp_map_begin(out);
+    mp_put_u64(&map, "agreed_index", divergence->agreed);
+    mp_put_u64(&map, "audits", divergence->audits);
+    mp_put_text(&map, "cause", divergence->cause);
+    mp_put_u64(&map, "found", divergence->found);
+    mp_put_u64(&map, "index", divergence->index);
+    mp_put_text(&map, "key", divergence->difference.key);
+    mp_put_text(&map, "ours", divergence->difference.ours);
+    mp_put_u64(&map, "repairs", divergence->repairs);
+    mp_put_text(&map, "theirs", divergence->difference.theirs);
+    mp_put_optional_text(&map, "undone", divergence->undone.count > 0 ? undone : NULL);
+}
+
+/* Returns the time since a moment of the monotonic clock, or 0 if that moment is 0. */
+static uint64_t elapsed_us(const struct host *host, uint64_t since_us)
+{
+    uint64_t now_us = host->ports.now_us(host->ports.context);
+    return since_us != 0 && now_us > since_us ? now_us - since_us : 0;
+}
+
+/* Adds the progress of a file that is being sent to a node. */
+static void put_transfer(struct mp_map *outer, const char *key, uint64_t received_bytes,
+                         uint64_t bytes)
+{
+    struct mp_map map = mp_put_map(outer, key);
+    mp_put_u64(&map, "bytes", bytes);
+    mp_put_u64(&map, "received_bytes", received_bytes);
 }
 
 /* Writes the milliseconds since the last contact with a leader: 0 only on the leader, and nil
  * without any contact. */
 static void write_last_contact(const struct host *host, struct buffer *out)
 {
-    uint64_t now_us = host->ports.now_us(host->ports.context);
-    uint64_t ms = now_us > host->heard_us ? (now_us - host->heard_us) / 1000 : 0;
+    uint64_t ms = elapsed_us(host, host->heard_us) / 1000;
     if (host->role == RAFT_LEADER)
         mp_write_u64(out, 0);
     else if (host->heard_us == 0)
@@ -83,6 +134,7 @@ static void write_counters(const struct host_counters *counters, struct buffer *
     mp_put_u64(&map, "append_entries", counters->append_entries);
     mp_put_u64(&map, "append_messages", counters->append_messages);
     mp_put_u64(&map, "applied", counters->applied);
+    mp_put_u64(&map, "clock_entries", counters->clock_entries);
     mp_put_u64(&map, "forwards", counters->forwards);
     mp_put_u64(&map, "live_runs", counters->live_runs);
     mp_put_u64(&map, "long_calls", counters->long_calls);
@@ -104,13 +156,23 @@ static void write_peers(const struct host *host, const struct raft_status *statu
     for (size_t i = 0; i < status->peer_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
         struct mp_map map = mp_map_begin(out);
+        mp_put_boolean(&map, "caught_up", peer->caught_up);
         write_clock(host, peer->id.text, mp_put(&map, "clock_off_ms"));
+        mp_put_boolean(&map, "departed", peer->membership == RAFT_MEMBERSHIP_DEPARTED);
+        mp_put_boolean(&map, "diverged", host_member_diverged(host, peer->id.text));
         mp_put_boolean(&map, "forgot", peer->forgot);
         mp_put_text(&map, "id", peer->id.text);
         mp_put_u64(&map, "in_flight", peer->in_flight);
+        mp_put_u64(&map, "lag", status->last_index - peer->match);
+        mp_put_boolean(&map, "learner", peer->membership == RAFT_MEMBERSHIP_LEARNER);
         mp_put_u64(&map, "match", peer->match);
         mp_put_u64(&map, "next", peer->next);
         mp_put_text(&map, "progress", peer->progress);
+        mp_put_optional(&map, "silent_us", peer->contact_us != 0,
+                        elapsed_us(host, peer->contact_us));
+        if (peer->snapshot_index != 0)
+            put_transfer(&map, "snapshot_transfer", peer->snapshot_offset, peer->snapshot_size);
+        mp_put_boolean(&map, "stuck", peer->stuck);
     }
 }
 
@@ -157,47 +219,67 @@ static void write_terms(const struct host *host, struct buffer *out)
     }
 }
 
-/* Keys must be sorted. */
-void host_status(const struct host *host, struct buffer *out)
+struct mp_map host_status(const struct host *host, struct buffer *out)
 {
     struct raft_status status = {0};
     const struct member *leader = member_find(host, host->leader.text);
     if (host->raft != NULL) raft_status(host->raft, &status);
-    const char *by;
+    const struct monitor *monitor = &host->monitor;
+    const char *holder;
+    const raft_index lost = host_lost(host, &holder);
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", host->address);
     write_app(host, mp_put(&map, "app"));
     mp_put_u64(&map, "applied_index", host->apply->applied);
+    mp_put_u64(&map, "apply_pending", host->apply->committed - host->apply->applied);
     mp_put_hex(&map, "chain", host->system->chain);
     write_clock(host, host->identity.id, mp_put(&map, "clock_off_ms"));
     mp_put_hex(&map, "cluster", host->identity.cluster);
     mp_put_u64(&map, "commit_index", status.commit_index);
     monitor_write_commit_latency(host, mp_put(&map, "commit_latency"));
-    write_configuration(status.configuration, mp_put(&map, "configuration"));
+    write_configuration(host, status.configuration, mp_put(&map, "configuration"));
     mp_put_u64(&map, "configuration_index", status.configuration_index);
     mp_put_text(&map, "consistency", host_consistency_name(host->divergence->report.consistency));
     write_counters(&host->counters, mp_put(&map, "counters"));
     mp_put_u64(&map, "deploying_at", deploying(host) ? host->apply->entry.index : 0);
     if (host->space.known) mp_put_u64(&map, "disk_free_bytes", space_free(&host->space));
     mp_put_boolean(&map, "disk_full", host->disk_full);
+    mp_put_boolean(&map, "disk_slow", monitor->disk.on);
+    mp_put_u64(&map, "disk_waits_us", elapsed_us(host, monitor->disk_since_us));
+    write_divergence(host_divergence(host), mp_put(&map, "divergence"));
+    mp_put_u64(&map, "dropped_index", status.dropped.index);
     mp_put_u64(&map, "durable_index", status.durable_index);
     mp_put_u64(&map, "first_index", status.first_index);
+    mp_put_optional_text(&map, "foreign_address", host_foreign_address(host));
     mp_put_u64(&map, "format_level", FORMAT_LEVEL);
     mp_put_u64(&map, "halted_at", host_halted(host));
     mp_put_text(&map, "id", host->identity.id);
     mp_put_hex(&map, "incarnation", host->identity.incarnation);
+    mp_put_boolean(&map, "joint",
+                   status.configuration != NULL && raft_configuration_joint(status.configuration));
     write_last_contact(host, mp_put(&map, "last_contact_ms"));
     mp_put_u64(&map, "last_index", status.last_index);
     mp_put_u64(&map, "last_term", status.last_term);
     mp_put_text(&map, "leader", host->leader.text);
     mp_put_text(&map, "leader_address", leader != NULL ? member_address(leader) : "");
-    mp_put_u64(&map, "lost_index", host_lost(host, &by));
+    mp_put_u64(&map, "leaderless_us", elapsed_us(host, monitor->leaderless_us));
+    mp_put_boolean(&map, "leads", host_is_leader(host));
+    mp_put_u64(&map, "live_queries", live_views(host));
+    mp_put_u64(&map, "log_cache_bytes", status.tail_bytes);
+    mp_put_optional_text(&map, "lost_holder", lost != 0 ? holder : NULL);
+    mp_put_u64(&map, "lost_index", lost);
     mp_put_text(&map, "lua", host->platform.lua);
+    mp_put_u64(&map, "memory_bytes", host->memory_bytes);
     write_peers(host, &status, mp_put(&map, "peers"));
     policy_write_status(host, mp_put(&map, "policy"));
     mp_put_boolean(&map, "ready", host_ready(host));
     mp_put_text(&map, "role", host->raft != NULL ? raft_role_name(host->role) : "uninitialized");
     write_sessions(&host->system->sessions, mp_put(&map, "sessions"));
+    if (monitor->apply.on) {
+        struct mp_map slowest = mp_put_map(&map, "slow_apply");
+        mp_put_text(&slowest, "command", monitor->apply.command);
+        mp_put_u64(&slowest, "longest_us", monitor->apply.longest_us);
+    }
     write_snapshot(host, &status, mp_put(&map, "snapshot"));
     mp_put_u64(&map, "state_bytes", machine_figures(host).bytes);
     mp_put_u64(&map, "state_bytes_max", host->settings.state_bytes_max);
@@ -210,9 +292,12 @@ void host_status(const struct host *host, struct buffer *out)
                 : tables.delayed  ? "delayed"
                 : tables.declared ? "ok"
                                   : "none");
+    if (tables.copy_bytes > 0)
+        put_transfer(&map, "tables_copy", tables.copied_bytes, tables.copy_bytes);
     mp_put_u64(&map, "term", host->term);
     write_terms(host, mp_put(&map, "terms"));
     mp_put_u64(&map, "time_ms", system_now_ms(host->system));
+    write_clock(host, NULL, mp_put(&map, "time_off_ms"));
     write_timers(host, mp_put(&map, "timers"));
     mp_put_u64(&map, "uncommitted_bytes", status.uncommitted_bytes);
     mp_put_text(&map, "version", MOONCLAVE_VERSION);
@@ -220,6 +305,7 @@ void host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "waiting", host->waiters.count);
     mp_put_u64(&map, "waiting_bytes", host->waiters.bytes);
     mp_put_boolean(&map, "wiped", host->wiped);
+    return map;
 }
 
 /* ---- members ---- */
@@ -275,34 +361,11 @@ void host_members(const struct host *host, struct buffer *out)
 
 struct host_load host_load(const struct host *host)
 {
-    const struct monitor *monitor = &host->monitor;
-    const struct sessions *sessions = &host->system->sessions;
-    uint64_t now_us = host->ports.now_us(host->ports.context);
-    uint64_t disk_us = monitor->disk_since_us, none_us = monitor->leaderless_us;
     return (struct host_load){
         .waiting = host->waiters.count,
         .live_views = live_views(host),
-        .waiting_bytes = host->waiters.bytes,
         .state_bytes = machine_figures(host).bytes,
-        .pending = machine_figures(host).pending,
         .state_bytes_max = host->settings.state_bytes_max,
-        .memory_bytes = host->memory_bytes,
-        .apply_pending = host->apply->committed - host->apply->applied,
-        .sessions = sessions->count,
-        .session_bytes = sessions->bytes,
-        .keys = keys_count(&sessions->keys),
-        .key_bytes = keys_bytes(&sessions->keys),
-        .key_reach_ms = keys_reach_ms(&sessions->keys),
-        .snapshot_bytes = host->snapshots->size,
-        .log_bytes = host->snapshots->log_bytes,
-        .snapshot_taking = host->snapshots->stage != SNAPSHOT_NONE,
         .restoring = restoring(host),
-        .disk_waits_us = disk_us != 0 && now_us > disk_us ? now_us - disk_us : 0,
-        .leaderless_us = none_us != 0 && now_us > none_us ? now_us - none_us : 0,
-        .clock_ms = system_now_ms(host->system),
-        .disk_slow = monitor->disk.on,
-        .apply_slow = monitor->apply.on,
-        .slowest_us = monitor->apply.longest_us,
-        .slowest = monitor->apply.command,
     };
 }

@@ -1,24 +1,21 @@
-/* The reports that a node gives about itself. The guide's http.md and monitoring.md describe their
- * contents. */
+/*
+ * The reports that a node gives about itself. The guide's http.md and monitoring.md describe their
+ * contents.
+ *
+ *   status.c    the status tree, and the health report and metrics that are derived from it
+ *   stats.c     the calls of each command, query and route, and the sizes of the state's tables
+ *   overview.c  the data of the dashboard: the last five minutes, and the leader's view
+ */
 #ifndef MOONCLAVE_NODE_MONITOR_MONITOR_H
 #define MOONCLAVE_NODE_MONITOR_MONITOR_H
 
 #include "node/internal.h"
-
-struct mp_map;
 
 /* For server_ports. Each appends its report: a msgpack map, or text for the metrics. */
 bool status_write(void *node, struct buffer *out);
 bool health_write(void *node, struct buffer *out); /* false: the cluster is unavailable */
 bool stats_write(void *node, struct buffer *out);
 bool metrics_write(void *node, struct buffer *out);
-
-struct limits node_limits(const struct node *node); /* Returns the use of every limit. */
-
-/* Writes the counters of turns, disk and network into a map of the status, or as metrics. Either
- * may be null. */
-void metrics_write_io(struct node *node, struct mp_map *status, struct buffer *out);
-uint64_t metrics_cpu_us(void); /* of all threads of this process */
 
 /* GET /v1/overview, the data of the node's web page. Free node->overview after the loop has closed
  * its timers. */

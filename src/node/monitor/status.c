@@ -1,79 +1,188 @@
 /*
- * GET /v1/status: the host's status map, merged with the node's own keys in sorted order, so that
- * the result is one canonical value.
+ * The status tree: one msgpack map with all that a node knows about itself. The host, the server
+ * and the workers each add their own keys, and this file adds those of the process. The keys are
+ * not sorted.
+ *
+ * GET /v1/status returns the tree. The health report and the metrics are derived from it by the Lua
+ * tables in lua/moonclave/monitor, so a new figure needs one line here or in its owner, and one row
+ * there.
+ *
+ * Nothing here may wait for the disk or use the state machine, because operators need these reports
+ * most when one of them is stuck.
  */
 #include "node/monitor/monitor.h"
 
 #include "base/msgpack/mp.h"
+#include "script/monitor.h"
 
-struct status {
-    struct mp_map map;
-    struct mp_reader host; /* the pairs of the host's map that are not copied yet */
-    uint32_t left;         /* how many pairs those are */
-};
+#include <dirent.h>
+#include <sys/resource.h>
 
-/* Copies the host's pairs whose keys come before `key`; null: all that are left. */
-static void copy_before(struct status *status, const char *key)
+static void write_limits(const struct node *node, struct mp_map map)
 {
-    struct mp_reader next = status->host;
-    struct slice name, value;
-    while (status->left > 0 && mp_read_string(&next, &name) && mp_skip(&next, &value) &&
-           (key == NULL || slice_compare(name, slice_text(key)) < 0)) {
-        mp_write_string(mp_put_pair(&status->map), name);
-        mp_write_raw(status->map.out, value);
-        status->host = next;
-        status->left--;
-    }
-}
-
-/* The caller writes the value. */
-static struct buffer *put_own(struct status *status, const char *key)
-{
-    copy_before(status, key);
-    return mp_put(&status->map, key);
-}
-
-static void write_address(struct buffer *out, const char *address)
-{
-    if (address != NULL)
-        mp_write_text(out, address);
-    else
-        mp_write_nil(out);
-}
-
-static void write_limits(const struct node *node, struct buffer *out)
-{
-    const struct limits limits = node_limits(node);
-    struct mp_map all = mp_map_begin(out);
+    struct limits limits = {0};
+    host_limits(node->host, &limits);
+    server_limits(node->server, &limits);
+    workers_limits(node->workers, &limits);
     for (enum limit limit = 0; limit < LIMITS_COUNT; limit++) {
-        struct mp_map one = mp_map_begin(mp_put(&all, limit_name(limit)));
-        mp_put_u64(&one, "max", limits.of[limit].max);
-        mp_put_u64(&one, "used", limits.of[limit].used);
+        limit_write_status(limit, limits.of[limit], &map);
     }
 }
 
-bool status_write(void *context, struct buffer *out)
+static void write_counters(const struct node *node, struct mp_map map)
+{
+    const struct net_counters net = net_counters(node->net);
+    const struct log_thread_counters disk = log_thread_counters(node->log_thread);
+    const struct snapshot_thread_counters files = snapshot_thread_counters(node->snapshot_thread);
+    const struct server_metrics *server = server_metrics(node->server);
+    mp_put_u64(&map, "accepts_failed", net.accepts_failed);
+    mp_put_u64(&map, "clients", server->clients);
+    mp_put_u64(&map, "clients_closed", server->clients_closed);
+    mp_put_u64(&map, "disk_batches", disk.batches);
+    mp_put_u64(&map, "disk_bytes", disk.store.bytes);
+    mp_put_u64(&map, "disk_checkpoints", disk.store.checkpoints);
+    mp_put_u64(&map, "disk_commits", disk.store.commits);
+    mp_put_u64(&map, "disk_entries", disk.store.entries);
+    mp_put_u64(&map, "disk_entries_per_commit_max", disk.entries_max);
+    mp_put_u64(&map, "disk_refusals", disk.store.refusals);
+    mp_put_u64(&map, "disk_rows_inserted", disk.store.inserted);
+    mp_put_u64(&map, "disk_rows_trimmed", disk.store.trimmed);
+    mp_put_u64(&map, "disk_writes", disk.store.writes);
+    mp_put_u64(&map, "net_read_bytes", net.read_bytes);
+    mp_put_u64(&map, "net_reads", net.reads);
+    mp_put_u64(&map, "net_streams", net.streams);
+    mp_put_u64(&map, "net_turns", net.turns);
+    mp_put_u64(&map, "net_write_bytes", net.write_bytes);
+    mp_put_u64(&map, "net_writes", net.writes);
+    mp_put_u64(&map, "pending_requests", server->pending);
+    mp_put_u64(&map, "redis_commands", server->extension_commands);
+    mp_put_u64(&map, "snapshot_jobs", files.waiting);
+    mp_put_u64(&map, "snapshot_read_bytes", files.read_bytes);
+    mp_put_u64(&map, "snapshot_refusals", files.refusals);
+    mp_put_u64(&map, "snapshot_written_bytes", files.written_bytes);
+    mp_put_u64(&map, "snapshots_installed", files.installed);
+    mp_put_u64(&map, "snapshots_taken", files.taken);
+    mp_put_u64(&map, "turn_us_max", net.turn_us_max);
+    mp_put_u64(&map, "writes_per_turn_max", net.writes_per_turn_max);
+}
+
+static void write_process(struct mp_map map)
+{
+    uv_rusage_t usage;
+    size_t resident = 0;
+    uv_getrusage(&usage);
+    uv_resident_set_memory(&resident);
+    mp_put_u64(&map, "cpu_us",
+               (uint64_t)(usage.ru_utime.tv_sec + usage.ru_stime.tv_sec) * 1000000 +
+                   (uint64_t)(usage.ru_utime.tv_usec + usage.ru_stime.tv_usec));
+    mp_put_u64(&map, "log_lines_dropped", output_dropped_lines());
+    mp_put_u64(&map, "pid", (uint64_t)uv_os_getpid());
+    mp_put_u64(&map, "resident_bytes", resident);
+}
+
+/* Writes for each server of the configuration whether this node can send frames to it. */
+static void write_connected(struct node *node, struct mp_map map)
+{
+    const struct raft_configuration *configuration = node_raft_status(node).configuration;
+    for (size_t i = 0; configuration != NULL && i < configuration->server_count; i++) {
+        const struct raft_id *id = &configuration->servers[i].id;
+        mp_put_boolean(&map, id->text, peers_connected(node, id));
+    }
+}
+
+/* Writes the settings that health rules depend on. */
+static void write_settings(const struct settings *settings, struct mp_map map)
+{
+    mp_put_u64(&map, "api_workers", settings->api_workers);
+    mp_put_u64(&map, "election_timeout_ms", settings->election_timeout_ms);
+    mp_put_u64(&map, "slow_disk_ms", settings->slow_disk_ms);
+}
+
+static struct mp_map write_tree(struct node *node, struct buffer *out)
+{
+    const struct node_options *options = node->options;
+    const uint64_t uptime_ms = uv_now(&node->loop) - node->started_ms;
+    struct mp_map map = host_status(node->host, out);
+    struct mp_map archive = mp_put_map(&map, "archive");
+    mp_put_u64(&archive, "age_ms", node->archive.age_ms + uptime_ms - node->archive.noted_ms);
+    mp_put_u64(&archive, "index", node->archive.index);
+    write_connected(node, mp_put_map(&map, "connected"));
+    mp_put_optional_text(&map, "exposed_folder", node->exposed ? options->data : NULL);
+    mp_put_optional_text(&map, "http", options->http);
+    mp_put_boolean(&map, "insecure", options->insecure);
+    write_limits(node, mp_put_map(&map, "limits"));
+    write_counters(node, mp_put_map(&map, "node_counters"));
+    write_process(mp_put_map(&map, "process"));
+    mp_put_optional_text(&map, "redis", options->redis);
+    mp_put_boolean(&map, "serves", server_ready(node->server));
+    write_settings(&options->settings, mp_put_map(&map, "settings"));
+    mp_put_u64(&map, "uptime_ms", uptime_ms);
+    mp_put_optional_text(&map, "volatile_storage", node->volatile_data);
+    mp_put_u64(&map, "wall_ms", net_wall_ms());
+    workers_write_status(node->workers, &map);
+    return map;
+}
+
+/* ---- what only the metrics need ---- */
+
+static uint64_t count_open_files(void)
+{
+    uint64_t count = 0;
+    DIR *folder = opendir("/proc/self/fd");
+    if (folder == NULL) return 0;
+    for (struct dirent *entry; (entry = readdir(folder)) != NULL;) {
+        count += entry->d_name[0] != '.';
+    }
+    closedir(folder);
+    return count - 1; /* without the descriptor of this listing */
+}
+
+/* These figures are too large or too slow to collect for every status request. */
+static void write_measurements(struct node *node, struct mp_map map)
+{
+    const struct host_timings *timings = host_timings(node->host);
+    const struct log_thread_counters disk = log_thread_counters(node->log_thread);
+    struct rlimit files = {0};
+    getrlimit(RLIMIT_NOFILE, &files);
+    stats_write(node, mp_put(&map, "app"));
+    histogram_write(&timings->apply, mp_put(&map, "apply"));
+    histogram_write(&timings->commit, mp_put(&map, "commit"));
+    histogram_write(&disk.persist, mp_put(&map, "persist"));
+    histogram_write(&timings->proposal, mp_put(&map, "proposal"));
+    histogram_write(&timings->read_round, mp_put(&map, "read_round"));
+    mp_put_u64(&map, "blobs", blob_count());
+    mp_put_u64(&map, "open_files", count_open_files());
+    mp_put_u64(&map, "open_files_max", files.rlim_cur);
+    server_write_measurements(node->server, &map);
+}
+
+/* ---- the reports ---- */
+
+bool status_write(void *node, struct buffer *out)
+{
+    write_tree(node, out);
+    return true;
+}
+
+bool health_write(void *context, struct buffer *out)
 {
     struct node *node = context;
-    struct buffer host = {0};
-    host_status(node->host, &host);
-    struct status status = {.map = mp_map_begin(out), .host = mp_reader_of(buffer_slice(&host))};
-    (void)mp_read_map(&status.host, &status.left);
-    write_address(put_own(&status, "http"), node->options->http);
-    mp_write_boolean(put_own(&status, "insecure"), node->options->insecure);
-    write_limits(node, put_own(&status, "limits"));
-    struct mp_map counters = mp_map_begin(put_own(&status, "node_counters"));
-    metrics_write_io(node, &counters, NULL);
-    struct mp_map process = mp_map_begin(put_own(&status, "process"));
-    size_t resident = 0;
-    uv_resident_set_memory(&resident);
-    mp_put_u64(&process, "cpu_us", metrics_cpu_us());
-    mp_put_u64(&process, "pid", (uint64_t)uv_os_getpid());
-    mp_put_u64(&process, "resident_bytes", resident);
-    write_address(put_own(&status, "redis"), node->options->redis);
-    workers_write_tasks(node->workers, put_own(&status, "tasks"));
-    mp_write_u64(put_own(&status, "uptime_ms"), uv_now(&node->loop) - node->started_ms);
-    copy_before(&status, NULL);
-    buffer_deinit(&host);
-    return true;
+    struct buffer tree = {0};
+    /* This is the only use of the disk. It lasts only until the operator corrects the mode. */
+    node->exposed = node->exposed && store_is_exposed(node->options->data);
+    write_tree(node, &tree);
+    bool is_available = monitor_vm_report(node->monitor_vm, "health", buffer_slice(&tree), out);
+    buffer_deinit(&tree);
+    return is_available;
+}
+
+bool metrics_write(void *context, struct buffer *out)
+{
+    struct node *node = context;
+    struct buffer tree = {0};
+    struct mp_map map = write_tree(node, &tree);
+    write_measurements(node, mp_put_map(&map, "measurements"));
+    bool written = monitor_vm_report(node->monitor_vm, "metrics", buffer_slice(&tree), out);
+    buffer_deinit(&tree);
+    return written;
 }

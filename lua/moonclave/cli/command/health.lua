@@ -1,4 +1,5 @@
-local program = require "moonclave.program"
+local channel = require "moonclave.channel"
+local health = require "moonclave.monitor.health"
 local view = require "moonclave.cli.shell.view"
 
 local ANSWER_S = 2.0
@@ -20,22 +21,17 @@ end
 
 local function add(report, problem)
   if is_listed(report, problem.code, problem.id) then return end
+  problem.disables, problem.note = problem.disables or false, problem.note or false
   table.insert(report.problems, problem)
-  for _, server in ipairs(report.servers) do
-    if server.id == problem.id and problem.disables then server.good = false end
-  end
 end
 
 local function add_silent(report, code, id, disables, text, err)
-  add(
-    report,
-    {
-      code = code,
-      id = id,
-      disables = disables,
-      text = text .. " (" .. err.message:sub(1, 100) .. ")",
-    }
-  )
+  add(report, {
+    code = code,
+    id = id,
+    disables = disables,
+    text = text .. " (" .. err.message:sub(1, 100) .. ")",
+  })
 end
 
 -- Asks the leader through the node that answers, for a user who reaches only that one, as through a
@@ -109,16 +105,13 @@ local function add_answers(report, answers)
     end
   end
   if not unasked[1] then return end
-  add(
-    report,
-    {
-      code = "unasked",
-      id = "",
-      note = true,
-      text = table.concat(unasked, ", ")
-        .. " cannot be reached from here, so this is the leader's view",
-    }
-  )
+  add(report, {
+    code = "unasked",
+    id = "",
+    note = true,
+    text = table.concat(unasked, ", ")
+      .. " cannot be reached from here, so this is the leader's view",
+  })
 end
 
 return {
@@ -146,7 +139,7 @@ state is wrong or disputed, the leader has stopped applying, no voter is healthy
     local report =
       ask_leader(cluster, cluster.client:call("health", nil, cluster:where(ANSWER_S)) or first)
     add_answers(report, answers)
-    report = program.judge(report)
+    health.evaluate(report, channel.null)
     local lines = { report.text }
     for i, problem in ipairs(#report.problems > 1 and report.problems or {}) do
       lines[i + 1] = ("  %s%s%s"):format(

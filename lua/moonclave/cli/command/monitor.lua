@@ -1,7 +1,8 @@
--- The board and the rules are made from the tables of metrics and alerts in guide/monitoring.md.
--- spec/node/metrics_spec.lua holds the table of metrics equal to what a node serves.
+-- The alert rules are made from the table of alerts in guide/monitoring.md, and the Grafana board
+-- from the metrics in monitor/metrics.lua.
 local flags = require "moonclave.cli.shell.flags"
 local json = require "moonclave.cli.printer".json
+local metric_groups = require "moonclave.monitor.metrics"
 
 -- Returns the cells of each row of the table under a heading.
 local function rows_of(heading)
@@ -73,9 +74,9 @@ local FIGURES = { -- title, expression, unit, legend
   },
   { "State", 'max(moonclave_limit_used{limit="state"})', "bytes" },
 }
-local OVERVIEW = "`proposals_total` `proposal_duration_seconds` `disk_persist_duration_seconds` "
-  .. "`peer_lag_entries{peer}` `http_responses_total{code}` `process_resident_memory_bytes` "
-  .. "`app_seconds_total{kind,name}` `app_errors_total{kind,name}` `app_table_bytes{name}`"
+local OVERVIEW = [[proposals_total proposal_duration_seconds disk_persist_duration_seconds
+  peer_lag_entries http_responses_total process_resident_memory_bytes app_seconds_total
+  app_errors_total app_table_bytes]]
 local UNITS = { -- the first pattern that matches counts
   { "_bytes_total$", "Bps" },
   { "_seconds_total$", "percentunit" },
@@ -128,17 +129,35 @@ local function graph(name, labels)
   end
 end
 
+local function metrics_named(names)
+  local by_name, list = {}, {}
+  for _, group in ipairs(metric_groups) do
+    for _, metric in ipairs(group) do
+      by_name[metric[1]] = metric
+    end
+  end
+  for name in names:gmatch "%S+" do
+    list[#list + 1] = assert(by_name[name], name)
+  end
+  return list
+end
+
 local function board(job)
   local panels, count = {}, 0
   local function put(list, one, x, y, w, h)
     count = count + 1
     list[#list + 1], one.id, one.gridPos = one, count, { x = x, y = y, w = w, h = h }
   end
-  local function put_graphs(list, names, y)
-    local i = 0
-    for name, labels in names:gmatch "`([%l_]+){?([%l,]*)}?`" do
-      put(list, graph(name, labels), i % 3 * 8, y + i // 3 * 8, 8, 8)
-      i = i + 1
+  local function put_graphs(list, metrics, y)
+    for i, metric in ipairs(metrics) do
+      put(
+        list,
+        graph(metric[1], metric.labels or ""),
+        (i - 1) % 3 * 8,
+        y + (i - 1) // 3 * 8,
+        8,
+        8
+      )
     end
   end
   for i, row in ipairs(FIGURES) do
@@ -147,11 +166,11 @@ local function board(job)
       true, { colorMode = "none", textMode = row[4] and "name" or "value" }
     put(panels, figure, (i - 1) * 4, 0, 4, 4)
   end
-  put_graphs(panels, OVERVIEW, 4)
-  for i, row in ipairs(rows_of "Metrics") do
-    local group = { type = "row", title = row[1], collapsed = true, panels = {} }
+  put_graphs(panels, metrics_named(OVERVIEW), 4)
+  for i, row in ipairs(metric_groups) do
+    local group = { type = "row", title = row.title, collapsed = true, panels = {} }
     put(panels, group, 0, 27 + i, 24, 1)
-    put_graphs(group.panels, row[2], 28 + i)
+    put_graphs(group.panels, row, 28 + i)
   end
   return json {
     title = "Moonclave",

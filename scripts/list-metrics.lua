@@ -1,0 +1,19 @@
+-- Rewrites the table of metrics in the guide from lua/moonclave/monitor/metrics.lua.
+-- `make reference`
+-- runs this script in the root of the project.
+local PAGE = "lua/moonclave/guide/monitoring.md"
+
+local rows = {}
+for i, group in ipairs(dofile "lua/moonclave/monitor/metrics.lua") do
+  local names = {}
+  for j, metric in ipairs(group) do
+    names[j] = ("`%s%s`"):format(metric[1], metric.labels and "{" .. metric.labels .. "}" or "")
+  end
+  rows[i] = ("| %s | %s |\n"):format(group.title, table.concat(names, " "))
+end
+
+local input <close> = assert(io.open(PAGE))
+local before, after = input:read("a"):match "^(.-\n## Metrics\n.-\n|%-[-|]+\n).-\n(\n.*)$"
+local text = before .. table.concat(rows) .. after
+local output <close> = assert(io.open(PAGE, "w"))
+assert(output:write(text))

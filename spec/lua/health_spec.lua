@@ -1,0 +1,155 @@
+-- The health of a cluster, evaluated from its servers and problems.
+local health = require "moonclave.monitor.health"
+
+local NOTE = { code = "joint", id = "", text = "changing", disables = false, note = true }
+local SLOW = { code = "slow", id = "n1", text = "is slow", disables = false, note = false }
+local SILENT = { code = "silent", id = "n2", text = "is silent", disables = true, note = false }
+local LAG = { code = "lag", id = "n3", text = "lags", disables = true, note = false }
+
+-- The report of the leader n1. A letter for each server: v is a voter, l a learner.
+local function report(letters, changes)
+  local input = { id = "n1", leader = "n1", leads = true, servers = {} }
+  for i, letter in letters:gmatch "()(.)" do
+    input.servers[i] = { id = "n" .. i, address = "a:" .. i, votes = letter ~= "l" }
+  end
+  for k, v in pairs(changes or {}) do
+    input[k] = v
+  end
+  return input
+end
+
+local function judge(input, ...)
+  input.problems = { ... }
+  return health.evaluate(input)
+end
+
+local function disputed(id) return { code = "disputed", id = id, text = "differs" } end
+local function halted(id)
+  return { code = "apply_stopped", id = id, text = "has halted", disables = true }
+end
+
+local NO_LEADER = { leader = "", leads = false, leaderless_ms = 0 }
+
+describe("a health report", function()
+  -- stylua: ignore
+  for text, case in pairs {
+    ["healthy: 3 of 3 voters, survives the loss of 1"] = { report "vvvl" },
+    ["healthy: 3 of 3 voters, survives the loss of 1: changing"] = { report "vvv", NOTE },
+    ["healthy: as far as n1 can tell; n2 leads and knows more"] =
+      { report("vvv", { leader = "n2", leads = false }) },
+    ["degraded: 4 of 5 voters, survives the loss of 1: n3 lags"] = { report "vvvvv", LAG },
+    ["degraded: 3 of 3 voters, survives the loss of 1: n1 is slow (and 1 more)"] =
+      { report "vvv", SLOW, NOTE },
+    ["degraded: 1 of 3 voters, no further failure can be survived: n3 lags (and 1 more)"] =
+      { report "vvv", SILENT, LAG },
+    ["degraded: 2 of 2 voters, no failure can be survived: that takes at least three voters"] =
+      { report "vv" },
+    ["unavailable: the nodes disagree: n1 differs"] = { report "vvv", disputed "n1" },
+    ["degraded: 3 of 3 voters, survives the loss of 1: n2 differs"] =
+      { report "vvv", disputed "n2" },
+    ["unavailable: the leader cannot serve commands: n1 is full"] =
+      { report "v", { code = "disk_full", id = "n1", text = "is full", disables = true } },
+    ["unavailable: the leader cannot serve commands: n1 has halted"] =
+      { report "vvv", halted "n1" },
+    ["degraded: 2 of 3 voters, no further failure can be survived: n2 has halted"] =
+      { report "vvv", halted "n2" },
+    ["unavailable: no leader for 1.5 s"] =
+      { report("", { leader = "", leads = false, leaderless_ms = 1500 }) },
+    ["unavailable: no leader: n3 lags"] = { report("", NO_LEADER), LAG },
+  } do
+    it("says " .. text, function() assert.equal(text, judge(table.unpack(case)).text) end)
+  end
+
+  it("names the first of the most important problems", function()
+    for why, problems in pairs {
+      [""] = {},
+      slow = { NOTE, SLOW, { code = "later", id = "" } },
+      silent = { SLOW, SILENT, NOTE, SLOW },
+      lag = { SILENT, LAG },
+    } do
+      assert.equal(why, judge(report "vvv", table.unpack(problems)).why)
+    end
+  end)
+end)
+
+describe("the health rules", function()
+  -- Returns the status of a healthy leader n1, whose only peer is n2.
+  local function healthy()
+    -- stylua: ignore
+    return {
+      id = "n1", leader = "n1", leads = true, role = "leader", ready = true, lua = "5.4.4",
+      version = "1", wall_ms = 100000, consistency = "consistent", leaderless_us = 0, halted_at = 0,
+      deploying_at = 0, lost_index = 0, dropped_index = 0, disk_waits_us = 0, apply_pending = 0,
+      state_bytes = 0, memory_bytes = 0, app = {}, limits = {}, tasks = {},
+      policy = { problem = "" }, snapshot = { installing = 0 }, state_bytes_max = 0,
+      workers = { serving = 1, wanted = 1 },
+      divergence = { key = "", repairs = 0 }, sessions = { bytes = 0, key_bytes = 0 },
+      settings = { election_timeout_ms = 1000 }, connected = { n2 = true },
+      configuration = { { id = "n1", votes = true }, { id = "n2", votes = true } },
+      peers = { { id = "n2", silent_us = 0, caught_up = true, lag = 0 } },
+    }
+  end
+
+  local function problems(status)
+    local lines = {}
+    for i, problem in ipairs(health.report(status).problems) do
+      lines[i] = ("%s%s %s: %s"):format(
+        problem.code,
+        problem.note and "?" or "",
+        problem.id,
+        problem.text
+      )
+    end
+    return table.concat(lines, "\n")
+  end
+
+  it("report only the most serious problem of a peer, and none of a removed peer", function()
+    local status = healthy()
+    assert.equal("", problems(status))
+    status.peers[1] = { id = "n2", silent_us = 0, lag = 7, learner = true }
+    assert.equal("lag n2: is 7 entries behind", problems(status))
+    status.peers[1].silent_us = 2000000
+    assert.equal("silent n2: silent for 2.0 s", problems(status))
+    status.peers[1].departed = true
+    assert.equal("", problems(status))
+  end)
+
+  it("treat a replicated time as a note unless it is more than a minute ahead", function()
+    local status = healthy()
+    for off_ms, text in pairs {
+      [2000] = "^$",
+      [-7200000] = "^time%? : the replicated time is 2.0 hours behind",
+      [60000] = "^time%? : the replicated time is 60.0 s ahead",
+      [60001] = "^time : .*repair time",
+    } do
+      status.time_off_ms = off_ms
+      assert.matches(text, problems(status))
+    end
+  end)
+
+  it("report a limit of the cluster only on a node that is ready", function()
+    local status = healthy()
+    status.limits.state = { scope = "cluster", warning = "uses much" }
+    status.limits.disk = { scope = "node", warning = "uses more" }
+    assert.equal("disk n1: uses more\nstate : the cluster uses much", problems(status))
+    status.ready = false
+    assert.equal("disk n1: uses more", problems(status))
+  end)
+
+  it("forget the failure of a task after a minute", function()
+    local status = healthy()
+    status.tasks[1] = { name = "a", state = "running", error = "no", failed_ms = 40000 }
+    assert.equal("task? n1: had an error in task a: no", problems(status))
+    status.tasks[1].failed_ms = 39999
+    assert.equal("", problems(status))
+  end)
+
+  it("shorten a long error message between two characters", function()
+    for _, padding in ipairs { "", "x", "xx" } do
+      local status = healthy()
+      status.app.error = padding .. ("€"):rep(200)
+      local text = health.report(status).problems[1].text
+      assert.is_true(#text >= 318 and #text <= 320 and utf8.len(text) ~= nil)
+    end
+  end)
+end)
