@@ -107,7 +107,6 @@ static void on_deadline(struct host *host, const struct raft_effect *effect)
 static void on_transfer_failed(struct host *host, const struct raft_effect *effect)
 {
     host_log(host, LOG_LEVEL_INFO, "still leads: %s did not take over", effect->target.text);
-    host->transfer_failed = true;
     host->route_again = true;
 }
 

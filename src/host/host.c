@@ -564,7 +564,7 @@ bool host_turn(struct host *host)
     submit_route(host);
     propose_turn(host);
     bootstrap_app(host);
-    admin_turn(host);
+    admin_promote(host);
     policy_turn(host);
     reads_ask(host);
 
@@ -583,7 +583,6 @@ bool host_turn(struct host *host)
     more |= long_turn(host, more);
 
     members_turn(host);
-    admin_transfers(host);
     stop_turn(host);
     submit_send_refusals(host);
     update_ready(host);

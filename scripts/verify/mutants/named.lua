@@ -459,9 +459,8 @@ return {
   {
     "unknown_called_definite",
     "a command that may be done is said to be certainly not done",
-    "} else if (waiter->deadline_us <= host->now_us) {",
-    "} else if (ON && waiter->deadline_us <= host->now_us) { "
-      .. "answer_error(host, waiter, ERROR_UNAVAILABLE, NULL); ...",
+    "`not_begun` ? ERROR_UNAVAILABLE : ERROR_TIMEOUT",
+    "(ON || ...)",
   },
   {
     "init_twice",
@@ -992,9 +991,9 @@ return {
   {
     "halted_queries_wait",
     "queries wait at a halted leader, and keep out the request to skip the entry",
-    "while (`list->first != NULL`) skip_refuse(host, list->first);",
-    "!(ON && refused[i] == WAITER_QUERY) && ...",
-    "`if (host->skips->halted)` { skip_refuse(host, waiter);",
+    "if (`host->skips->halted`) { skip_refuse(host, waiter); } else { if (*round",
+    "!ON && ...",
+    "`if (host->skips->halted)` { skip_refuse(host, waiter); } else if",
     "if (ON && host->skips->halted) continue; ...",
     killed_by = "leaves a halted leader that refuses at once whatever",
   },

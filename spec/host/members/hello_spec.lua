@@ -171,7 +171,6 @@ describe("a leader that leads no more", function()
       w.n1:turn() -- it believes that it leads, and has asked for n5 just now
     until w:deliver_all(function(p) return p.to == "n1" and p.kind == "message" end)
     assert.equal("n2", w.n1.leader)
-    assert.is_true(w.n1.host:turn())
     assert.is_false(w.n1.host:turn())
     local passed = w:take(function(p) return p.kind == "forward" end)
     assert.same({ 1, "n2" }, { #passed, passed[1].to })

@@ -598,6 +598,7 @@ describe("the last commands", function()
     local w <close> = world.lone()
     for i = 1, 201 do
       w.n1:submit "\1"
+      if i == 2 then w.n1:turn() end
       if i == 2 then w.n1:admin("config", { session_window = 7 }) end
       if i == 2 or i == 201 then w:settle() end
     end

@@ -5,7 +5,7 @@
  * its last start. The answer has all data for the head of the backup file; the bytes are read from
  * the snapshot file by the owner of the host.
  */
-#include "host/replica/replica.h"
+#include "host/requests/requests.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -65,7 +65,7 @@ void snapshot_route(struct host *host, struct waiter *waiter)
     } else if (raft_id_none(&host->leader)) {
         park(host, waiter, waiter->deadline_us);
     } else {
-        waiter_move(&host->waiters, waiter, WAITER_QUERY);
+        reads_add(host, waiter);
     }
 }
 

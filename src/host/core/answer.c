@@ -22,6 +22,8 @@ bool is_admin_action(const struct waiter *waiter, const char *action, struct sli
 
 void park(struct host *host, struct waiter *waiter, uint64_t wake_us)
 {
+    waiter->code = ERROR_UNAVAILABLE;
+    waiter->message = "no leader with the app was found in time: it was not done";
     waiter_move(&host->waiters, waiter, WAITER_PARKED);
     waiter_wake_at(&host->waiters, waiter, wake_us);
 }

@@ -136,7 +136,6 @@ struct host {
     raft_term term;
     struct raft_id leader;
     raft_index configuration_index; /* of the effective configuration */
-    bool transfer_failed;           /* ends the requests that wait for a leadership transfer */
     /* the last append from a leader; when this node last became the leader */
     uint64_t heard_us, led_us;
 

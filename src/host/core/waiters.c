@@ -229,7 +229,6 @@ void waiter_free(struct waiters *waiters, struct waiter *waiter)
 
 void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_state state)
 {
-    assert(state != WAITER_READING);
     waiter_move_to(waiters, waiter, state, &waiters->lists[state]);
 }
 

@@ -10,25 +10,23 @@
 #include "raft/types.h"
 
 enum waiter_state {
-
-    WAITER_ARRIVED, /* new, or to be routed again */
-    WAITER_PARKED,  /* no leader or no app yet; certainly not proposed */
-    /* part of this turn's proposal, or of a later one if it waits for disk space or commits */
-    WAITER_COMMAND,
-    WAITER_QUERY,     /* part of this turn's read */
-    WAITER_STALE,     /* a query that may run on the state as it is */
-    WAITER_ADMIN,     /* an operator's request, carried out in this turn */
-    WAITER_TRANSFER,  /* waits until another server leads */
-    WAITER_SNAPSHOT,  /* waits for the snapshot at `number`; 0: the next one */
-    WAITER_PROPOSED,  /* in the log at (number, term), not yet applied */
+    WAITER_ARRIVED,   /* new, or to be routed again */
+    WAITER_PARKED,    /* routed again at wake_us, or when host->route_again is set */
     WAITER_FORWARDED, /* sent to the leader `peer` with the request id `number` */
-    WAITER_LONG,      /* a query, or the check of a deploy, that waits for the background */
-    WAITER_SELECTING, /* a query whose SELECT has the token `number` */
-    WAITER_RUNNING,   /* the one that runs in the background */
-    WAITER_READING,   /* in a read round */
+
+    /* A command or an admin request on the leader. */
+    WAITER_COMMAND,  /* part of the next proposal, which may wait for disk space or commits */
+    WAITER_PROPOSED, /* in the log at (number, term), not yet applied */
+
+    /* A query. */
+    WAITER_READING,   /* in the list of its read round; a stale query is in this state's list */
+    WAITER_LONG,      /* queued for the background or running there; also the check of a deploy */
+    WAITER_SELECTING, /* its SELECT has the token `number` */
     WAITER_POSTPONED, /* a query that waits for memory for its large result */
     WAITER_WATCHING,  /* a live query, in the list of its view */
-    WAITER_ANSWERED,  /* to be refused with `code` at the end of the turn */
+
+    WAITER_SNAPSHOT, /* waits for the snapshot at `number`; 0: the next one */
+    WAITER_ANSWERED, /* to be rejected with `code` at the end of the iteration */
     WAITER_STATES
 };
 
@@ -73,9 +71,10 @@ struct waiter {
     bool doubted;
     bool live;   /* a live query, which waits until live_until_us for another hash than live_hash */
     bool prompt; /* request.prompt */
-    bool in_select; /* WATCHING: the SELECT that its view runs is recent enough for it */
-    bool deserted;  /* a SELECT whose client has probably left: see host_client_ended */
-    bool checked;   /* a deploy that has passed ports.check_selects */
+    bool in_select;    /* WATCHING: the SELECT that its view runs is recent enough for it */
+    bool deserted;     /* a SELECT whose client has probably left: see host_client_ended */
+    bool checked;      /* a deploy that has passed ports.check_selects */
+    bool transferring; /* a transfer of leadership that has begun */
     uint64_t live_hash, live_until_us;
     /* the replicated time that a live or long query needs, if the time matters */
     uint64_t live_min_ms;
@@ -84,9 +83,10 @@ struct waiter {
     size_t size;           /* counted against client_memory_max */
     size_t result_bytes;   /* POSTPONED: the size of its last result */
     size_t expected_bytes; /* its part of waiters->expected_bytes */
-    enum error_code code;  /* ANSWERED */
-    const char *message;   /* ANSWERED: a literal; null: the help text of the code */
-    enum limit limit;      /* ANSWERED: the limit that was reached; LIMITS_COUNT: none */
+    /* ANSWERED: the error. PARKED: the error at the deadline. */
+    enum error_code code;
+    const char *message; /* of that error: a literal; null: the help text of the code */
+    enum limit limit;    /* ANSWERED: the limit that was reached; LIMITS_COUNT: none */
 };
 
 struct waiter_index {

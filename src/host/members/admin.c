@@ -282,6 +282,22 @@ static enum error_code edit_set(struct task *task)
 
 /* ---- other actions ---- */
 
+/* A change of leader and a failed transfer both route the request again. */
+void admin_follow_transfer(struct host *host, struct waiter *waiter)
+{
+    raft_status(host->raft, &host->status);
+    if (!raft_id_none(&host->leader) && host->role != RAFT_LEADER) {
+        answer_text(host, waiter, "leader", host->leader.text);
+    } else if (host->role == RAFT_LEADER && raft_id_none(&host->status.transfer_target)) {
+        answer_error(host, waiter, ERROR_UNAVAILABLE,
+                     "no other server took over in time: the leader is the same");
+    } else {
+        park(host, waiter, waiter->deadline_us);
+        waiter->code = ERROR_TIMEOUT;
+        waiter->message = "the leadership transfer has begun, and the new leader is not known yet";
+    }
+}
+
 static void run_transfer(struct task *task)
 {
     struct host *host = task->host;
@@ -292,7 +308,8 @@ static void run_transfer(struct task *task)
     }
     enum error_code code = core_transfer(host, raft_id_of(task->id));
     if (code == ERROR_OK) {
-        waiter_move(&host->waiters, task->waiter, WAITER_TRANSFER);
+        task->waiter->transferring = true;
+        admin_follow_transfer(host, task->waiter);
     } else if (code == ERROR_NOT_FOUND) {
         answer_error(host, task->waiter, code, "only a voter can lead, and no voter has this id");
     } else {
@@ -459,8 +476,6 @@ static void configure(struct task *task, raft_index expected)
     if (code == ERROR_OK) {
         waiter_drop_body(task->waiter);
         await_entry(host, task->waiter, change.index, change.term);
-        /* cancels an earlier retry time */
-        waiter_wake_at(&host->waiters, task->waiter, task->waiter->deadline_us);
     } else if (change.refusal == RAFT_REFUSAL_NO_CHANGE) { /* and no change is in progress */
         answer_number(host, task->waiter, "index", host->status.configuration_index);
     } else if (change.refusal == RAFT_REFUSAL_TOO_EARLY) {
@@ -484,8 +499,9 @@ static void run_edit(struct task *task, enum error_code (*edit)(struct task *tas
     if (code == ERROR_OK) {
         configure(task, expected);
     } else if (code == ERROR_UNAVAILABLE && !task->final) {
-        waiter_move(&host->waiters, task->waiter, WAITER_ADMIN); /* to the end of the queue */
-        waiter_wake_at(&host->waiters, task->waiter, retry_at(host));
+        park(host, task->waiter, retry_at(host));
+        task->waiter->message =
+            "the server to add did not answer in time: start it with --join, then try again";
     } else {
         answer_error(host, task->waiter, code, task->error.text);
     }
@@ -493,7 +509,7 @@ static void run_edit(struct task *task, enum error_code (*edit)(struct task *tas
     task->wanted = NULL;
 }
 
-static void carry_out(struct host *host, struct waiter *waiter)
+void admin_run(struct host *host, struct waiter *waiter)
 {
     struct task task = {.host = host, .waiter = waiter};
     struct slice name = {0};
@@ -564,9 +580,11 @@ enum error_code edit_to_voter(struct raft_configuration *wanted, const char *id,
 }
 
 /* Promotes a learner that wants to vote and has caught up, one at a time. */
-static void promote_one(struct host *host)
+void admin_promote(struct host *host)
 {
-    if (host->roster->learner_count == 0 || !admin_may_edit(host)) return;
+    if (host->roster->learner_count == 0 || !host_is_leader(host) ||
+        host->stop.stage != STOP_NONE || !admin_may_edit(host))
+        return;
     for (size_t i = 0; i < host->status.configuration->server_count; i++) {
         const struct raft_server *server = &host->status.configuration->servers[i];
         if (!wants_vote(host, server) || !peer_status(&host->status, server->id.text)->caught_up)
@@ -575,33 +593,4 @@ static void promote_one(struct host *host)
         admin_edit(host, edit_to_voter, &server->id, NULL);
         return;
     }
-}
-
-void admin_turn(struct host *host)
-{
-    struct waiter_list *asked = &host->waiters.lists[WAITER_ADMIN];
-    for (size_t left = asked->count; left > 0 && host_runs(host); left--) {
-        struct waiter *waiter = asked->first;
-        if (host->role == RAFT_LEADER) {
-            carry_out(host, waiter);
-        } else {
-            waiter_move(&host->waiters, waiter, WAITER_ARRIVED);
-        }
-    }
-    if (host->role == RAFT_LEADER && host->stop.stage == STOP_NONE) promote_one(host);
-}
-
-/* Ends requests for a transfer when another server leads or the transfer has failed. */
-void admin_transfers(struct host *host)
-{
-    struct waiter_list *list = &host->waiters.lists[WAITER_TRANSFER];
-    bool moved = !raft_id_none(&host->leader) && !is_self(host, host->leader.text);
-    while (list->first != NULL && (moved || host->transfer_failed)) {
-        if (moved)
-            answer_text(host, list->first, "leader", host->leader.text);
-        else
-            answer_error(host, list->first, ERROR_UNAVAILABLE,
-                         "no other server took over in time: the leader is the same");
-    }
-    host->transfer_failed = false;
 }

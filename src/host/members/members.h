@@ -307,8 +307,10 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
                         const struct reply *reply);
 
 /* ---- admin.c ---- */
-void admin_turn(struct host *host);
-void admin_transfers(struct host *host);
+void admin_run(struct host *host, struct waiter *waiter); /* Carries out a request on the leader. */
+void admin_promote(struct host *host);
+/* Answers a request whose transfer of leadership has begun, or lets it wait for the outcome. */
+void admin_follow_transfer(struct host *host, struct waiter *waiter);
 /* The leader also changes the configuration by itself. admin_may_edit refreshes host->status, and
  * returns whether no other change or transfer is in progress. Then admin_edit proposes what `edit`
  * makes of the configuration. */

@@ -8,19 +8,6 @@
 /* a disk is large if it holds the uncommitted entries of so many leaders in a row */
 #define TERMS_PENDING 16
 
-/* A halted node cannot learn what became of a command, nor reach the index that a query needs. If
- * these requests waited, they would fill the limit and keep out the operator who wants to skip the
- * entry. */
-static void refuse_all(struct host *host)
-{
-    static const enum waiter_state refused[] = {WAITER_COMMAND, WAITER_QUERY};
-    for (size_t i = 0; i < sizeof refused / sizeof *refused; i++) {
-        struct waiter_list *list = &host->waiters.lists[refused[i]];
-        while (list->first != NULL)
-            skip_refuse(host, list->first);
-    }
-}
-
 static struct raft_entry *batch_entry(struct host *host, size_t i)
 {
     struct batch *batch = host->batch;
@@ -217,10 +204,14 @@ static bool propose_commands(struct host *host)
 void propose_turn(struct host *host)
 {
     if (!host_runs(host)) return;
-    if (host->skips->halted) refuse_all(host);
+    struct waiter_list *commands = &host->waiters.lists[WAITER_COMMAND];
+    /* A halted node cannot learn what became of a command. If commands waited, they would fill the
+     * limit and keep out the operator who wants to skip the entry. */
+    while (host->skips->halted && commands->first != NULL)
+        skip_refuse(host, commands->first);
     refuse_for_space(host);
     bool more = true;
-    while (more && host->waiters.lists[WAITER_COMMAND].count > 0 && host_runs(host))
+    while (more && commands->count > 0 && host_runs(host))
         more = propose_commands(host);
 }
 

@@ -451,8 +451,7 @@ void live_route(struct host *host, struct waiter *waiter)
     if (host->app_error.code != ERROR_OK) {
         answer_later(host, waiter, ERROR_SCRIPT, NULL);
     } else if (follows(host)) {
-        waiter_move(&host->waiters, waiter,
-                    waiter->consistency == CONSISTENCY_STALE ? WAITER_STALE : WAITER_QUERY);
+        reads_add(host, waiter);
     } else {
         /* a repair takes the state back for a moment */
         waiter->consistency = CONSISTENCY_LINEARIZABLE;

@@ -16,7 +16,7 @@
 struct waiter *long_find_forwarded(const struct host *host, const struct raft_id *from,
                                    uint64_t request_id)
 {
-    for (enum waiter_state state = WAITER_LONG; state <= WAITER_RUNNING; state++) {
+    for (enum waiter_state state = WAITER_LONG; state <= WAITER_SELECTING; state++) {
         for (struct waiter *at = host->waiters.lists[state].first; at != NULL; at = at->next) {
             if (at->remote && at->request_id == request_id && raft_id_equal(&at->peer, from))
                 return at;
@@ -36,6 +36,13 @@ void long_queue(struct host *host, struct waiter *waiter, uint64_t min_ms)
     waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
 }
 
+/* The request stays at the head of the queue while it runs, unless it ends meanwhile. */
+struct waiter *long_running(const struct host *host)
+{
+    struct waiter *first = host->waiters.lists[WAITER_LONG].first;
+    return first != NULL && first->arrival == host->requests->long_queries.running ? first : NULL;
+}
+
 static enum error_code run_query(struct host *host)
 {
     return host->machine.query(host->machine.context, host->requests->long_queries.body.bytes,
@@ -44,7 +51,7 @@ static enum error_code run_query(struct host *host)
 
 static void query_ended(struct host *host, enum error_code code)
 {
-    struct waiter *waiter = host->waiters.lists[WAITER_RUNNING].first;
+    struct waiter *waiter = long_running(host);
     blob_unref(host->requests->long_queries.body.blob);
     if (code == ERROR_INTERNAL)
         machine_failed(host, host->apply->applied);
@@ -69,7 +76,7 @@ static enum error_code run_check(struct host *host)
 
 static void check_ended(struct host *host, enum error_code code)
 {
-    struct waiter *waiter = host->waiters.lists[WAITER_RUNNING].first;
+    struct waiter *waiter = long_running(host);
     blob_unref(host->requests->long_queries.body.blob);
     if (waiter != NULL && code == ERROR_SCRIPT) {
         struct error shown;
@@ -97,7 +104,7 @@ static bool start_plain(struct host *host)
     while (waiter != NULL && waiter->kind != REQUEST_ADMIN &&
            !reads_admit(host, waiter, waiter->live_min_ms));
     if (waiter == NULL) return false;
-    waiter_move(&host->waiters, waiter, WAITER_RUNNING);
+    host->requests->long_queries.running = waiter->arrival;
     host->requests->long_queries.body = waiter->body;
     blob_ref(waiter->body.blob);
     buffer_clear(&host->apply->reply);
@@ -113,10 +120,9 @@ static bool snapshot_has_work(const struct host *host)
 void long_query_ended(struct host *host)
 {
     struct long_queries *queries = &host->requests->long_queries;
-    const struct waiter_list *lists = host->waiters.lists;
-    bool others = host->apply->applied < host->apply->committed ||
-                  host->requests->reads.first != NULL || lists[WAITER_STALE].count > 0 ||
+    bool others = host->apply->applied < host->apply->committed || reads_wait(host) ||
                   snapshot_has_work(host);
+    queries->running = 0;
     queries->floor = host->apply->committed;
     queries->rest_until_us =
         others ? host->now_us + (host->now_us - host->background.began_us) / REST_DIVISOR : 0;
@@ -141,8 +147,7 @@ static void start_query(struct host *host)
 static bool is_wanted(const struct host *host)
 {
     if (deploying(host)) return !skip_due(host, host->apply->entry.index);
-    return applying_long(host) || host->waiters.lists[WAITER_RUNNING].count > 0 ||
-           live_long_wanted(host);
+    return applying_long(host) || long_running(host) != NULL || live_long_wanted(host);
 }
 
 bool long_turn(struct host *host, bool more)

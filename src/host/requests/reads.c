@@ -37,21 +37,28 @@ static struct round *round_new(struct reads *reads)
     return round;
 }
 
-/* Starts one round for all queries of this mode. A follower asks the leader for the index. */
+void reads_add(struct host *host, struct waiter *waiter)
+{
+    struct reads *reads = &host->requests->reads;
+    bool lease = waiter->consistency == CONSISTENCY_LEASE && host->settings.leases != 0;
+    struct round **round = &reads->open[lease ? RAFT_READ_LEASE : RAFT_READ_ROUND];
+    if (waiter->consistency == CONSISTENCY_STALE) {
+        waiter_move(&host->waiters, waiter, WAITER_READING);
+    } else if (host->skips->halted) {
+        skip_refuse(host, waiter);
+    } else {
+        if (*round == NULL) *round = round_new(reads);
+        host->counters.reads++;
+        waiter_move_to(&host->waiters, waiter, WAITER_READING, &(*round)->waiters);
+    }
+}
+
+/* Starts the round of this mode, if it has queries. A follower asks the leader for the index. */
 static void ask(struct host *host, enum raft_read_mode mode)
 {
-    struct waiter_list *queries = &host->waiters.lists[WAITER_QUERY];
-    struct round *round = NULL;
-    struct waiter *next;
-    for (struct waiter *waiter = queries->first; waiter != NULL; waiter = next) {
-        next = waiter->next;
-        bool lease = waiter->consistency == CONSISTENCY_LEASE && host->settings.leases != 0;
-        if (lease != (mode == RAFT_READ_LEASE)) continue;
-        if (round == NULL) round = round_new(&host->requests->reads);
-        host->counters.reads++;
-        waiter_move_to(&host->waiters, waiter, WAITER_READING, &round->waiters);
-    }
-    if (round == NULL) return;
+    struct round *round = host->requests->reads.open[mode];
+    if (round == NULL || !host_runs(host)) return;
+    host->requests->reads.open[mode] = NULL;
     host->counters.read_rounds++;
     round->asked_us = host->now_us;
     round->time_ms = clock_sure_ms(host);
@@ -64,7 +71,6 @@ static void ask(struct host *host, enum raft_read_mode mode)
 
 void reads_ask(struct host *host)
 {
-    if (host->waiters.lists[WAITER_QUERY].count == 0 || !host_runs(host)) return;
     ask(host, RAFT_READ_LEASE);
     ask(host, RAFT_READ_ROUND);
 }
@@ -238,9 +244,8 @@ static void rounds_sweep(struct reads *reads)
 
 bool reads_run(struct host *host, uint64_t until_us)
 {
-    bool any = host->requests->reads.first != NULL || host->waiters.lists[WAITER_STALE].count > 0;
-    if (!any || !reads_may_run(host)) return false;
-    bool more = run_list(host, &host->waiters.lists[WAITER_STALE], 0, until_us);
+    if (!reads_wait(host) || !reads_may_run(host)) return false;
+    bool more = run_list(host, &host->waiters.lists[WAITER_READING], 0, until_us);
     for (struct round *round = host->requests->reads.first; round != NULL && !more && !host->dead;
          round = round->next) {
         if (round->answered && round->index <= host->apply->applied)

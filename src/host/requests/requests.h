@@ -8,6 +8,7 @@
 
 struct reads {
     struct round *first, *last; /* read rounds, in the order asked */
+    struct round *open[2];      /* by raft_read_mode: they collect queries until reads_ask */
     uint64_t context;           /* the last one used */
     uint64_t leader_time_ms;    /* the time in the leader's last answer to this follower */
 };
@@ -20,6 +21,7 @@ struct peaks {
 
 /* Queries that are too long for the foreground (long.c). */
 struct long_queries {
+    uint64_t running;         /* the `arrival` of the request whose call runs; 0: none */
     struct raft_payload body; /* of the plain query that runs; a reference */
     struct error refusal;     /* of the deploy that is checked in its place */
     raft_index floor;         /* the next one waits until this entry is applied */
@@ -50,6 +52,12 @@ struct requests {
     raft_index ready_floor;
 };
 
+/* Returns whether any query waits for its round or for the machine. */
+static inline bool reads_wait(const struct host *host)
+{
+    return host->requests->reads.first != NULL || host->waiters.lists[WAITER_READING].count > 0;
+}
+
 /* Returns false while the machine has failed or is busy, or its state is incomplete. */
 static inline bool reads_may_run(const struct host *host)
 {
@@ -68,7 +76,9 @@ static inline bool machine_selects(const struct host *host, enum error_code code
 void limits_turn(struct host *host); /* Records what the calls of this turn have used. */
 
 /* ---- reads.c ---- */
-void reads_ask(struct host *host); /* Starts a read round for the queries of this turn. */
+/* Adds a query, or a backup, to the next read round. A stale query runs without one. */
+void reads_add(struct host *host, struct waiter *waiter);
+void reads_ask(struct host *host); /* Starts the rounds that reads_add has filled. */
 void reads_ready(struct host *host, const struct raft_effect *effect);
 void reads_failed(struct host *host, const struct raft_effect *effect);
 /* Runs a slice of queries. Returns true if more can run. */
@@ -83,7 +93,8 @@ void reads_answer(struct host *host, struct waiter *waiter, enum error_code code
 /* ---- long.c ---- */
 /* The query has returned TIMEOUT. */
 void long_queue(struct host *host, struct waiter *waiter, uint64_t min_ms);
-void long_query_ended(struct host *host); /* Lets other work go first. */
+struct waiter *long_running(const struct host *host); /* Returns the request that runs, or null. */
+void long_query_ended(struct host *host);             /* Lets other work go first. */
 /* Returns this query of another node if it is queued or running here, or null. That node repeats it
  * while it waits. */
 struct waiter *long_find_forwarded(const struct host *host, const struct raft_id *from,

@@ -43,9 +43,9 @@ static void answer_the_rest(struct host *host)
         struct waiter_list *list = &host->waiters.lists[state];
         while (list->first != NULL) {
             struct waiter *waiter = list->first;
-            bool may_be_done = (state == WAITER_PROPOSED || state == WAITER_FORWARDED ||
-                                state == WAITER_TRANSFER) &&
-                               waiter->kind != REQUEST_QUERY;
+            bool may_be_done =
+                (state == WAITER_PROPOSED || state == WAITER_FORWARDED || waiter->transferring) &&
+                waiter->kind != REQUEST_QUERY;
             answer_later(host, waiter, may_be_done ? ERROR_TIMEOUT : ERROR_SHUTTING_DOWN, NULL);
         }
     }

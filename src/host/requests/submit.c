@@ -12,36 +12,6 @@
 
 #define ADMIN_WAITING_EXTRA 64
 
-/* The answer at the deadline, by state. The outcome is unknown only if the request may have reached
- * a log. */
-static const struct {
-    enum error_code code;
-    const char *message;
-} overdue_rows[WAITER_STATES] = {
-    [WAITER_ARRIVED] = {ERROR_UNAVAILABLE, "no leader could take it in time: it was not done"},
-    [WAITER_PARKED] = {ERROR_UNAVAILABLE,
-                       "no leader with the app was found in time: it was not done"},
-    [WAITER_COMMAND] = {ERROR_UNAVAILABLE,
-                        "the leader was still waiting for disk space: it was not done"},
-    [WAITER_QUERY] = {ERROR_UNAVAILABLE, "it was not asked in time"},
-    [WAITER_STALE] = {ERROR_UNAVAILABLE, "it was not asked in time"},
-    [WAITER_ADMIN] =
-        {ERROR_UNAVAILABLE,
-         "the server to add did not answer in time: start it with --join, then try again"},
-    [WAITER_TRANSFER] = {ERROR_TIMEOUT,
-                         "the leadership transfer has begun, and the new leader is not known yet"},
-    [WAITER_SNAPSHOT] = {ERROR_TIMEOUT, "the snapshot is not complete yet: it is being taken"},
-    [WAITER_PROPOSED] = {ERROR_TIMEOUT, NULL},
-    [WAITER_FORWARDED] = {ERROR_TIMEOUT, NULL},
-    [WAITER_LONG] = {ERROR_TIMEOUT,
-                     "other long queries have kept this node busy: try again, or ask another node"},
-    [WAITER_RUNNING] = {ERROR_TIMEOUT,
-                        "the query ran until the request's timeout: let it read less, or raise the "
-                        "timeout (request_timeout_ms)"},
-    [WAITER_READING] = {ERROR_TIMEOUT,
-                        "no majority confirmed in time that the answer would be the newest"},
-};
-
 /* ---- admission ---- */
 
 /* Returns the limit that the request would exceed, or LIMITS_COUNT. Operators' requests are
@@ -203,7 +173,7 @@ static void route_stale(struct host *host, struct waiter *waiter)
     if (host->app_error.code != ERROR_OK) {
         answer_later(host, waiter, ERROR_SCRIPT, NULL);
     } else if (host->apply->app_loaded) {
-        waiter_move(&host->waiters, waiter, WAITER_STALE);
+        reads_add(host, waiter);
     } else {
         park(host, waiter, waiter->deadline_us);
     }
@@ -212,14 +182,15 @@ static void route_stale(struct host *host, struct waiter *waiter)
 static void route_leading(struct host *host, struct waiter *waiter)
 {
     if (waiter->kind == REQUEST_ADMIN) {
-        waiter_move(&host->waiters, waiter, WAITER_ADMIN);
+        admin_run(host, waiter);
     } else if (host->app_error.code != ERROR_OK) {
         answer_later(host, waiter, ERROR_SCRIPT, NULL);
     } else if (!host->apply->app_loaded || (waiter->kind != REQUEST_QUERY && !host->clock->set)) {
         park(host, waiter, waiter->deadline_us);
+    } else if (waiter->kind == REQUEST_QUERY) {
+        reads_add(host, waiter);
     } else {
-        waiter_move(&host->waiters, waiter,
-                    waiter->kind == REQUEST_QUERY ? WAITER_QUERY : WAITER_COMMAND);
+        waiter_move(&host->waiters, waiter, WAITER_COMMAND);
     }
 }
 
@@ -284,7 +255,9 @@ static bool follower_may_read(const struct host *host, const struct waiter *wait
 static void route(struct host *host, struct waiter *waiter)
 {
     waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
-    if (host->stop.stage != STOP_NONE) {
+    if (waiter->transferring) {
+        admin_follow_transfer(host, waiter);
+    } else if (host->stop.stage != STOP_NONE) {
         answer_later(host, waiter, ERROR_SHUTTING_DOWN, NULL);
     } else if (fenced_off(host, waiter)) {
         answer_later(host, waiter, ERROR_NOT_LEADER,
@@ -312,7 +285,7 @@ static void route(struct host *host, struct waiter *waiter)
     } else if (waiter->kind == REQUEST_QUERY && follower_may_read(host, waiter) &&
                host->apply->app_loaded && !raft_id_none(&host->leader) && host_runs(host) &&
                !host->skips->halted && !disk_blocked(host)) {
-        waiter_move(&host->waiters, waiter, WAITER_QUERY);
+        reads_add(host, waiter);
     } else {
         forward_or_park(host, waiter);
         bool earlier = host->disk_full && full_until_us(host) < waiter->wake_us;
@@ -325,7 +298,7 @@ void submit_route(struct host *host)
 {
     if (host->route_again) unpark_all(host);
     struct waiter_list *arrived = &host->waiters.lists[WAITER_ARRIVED];
-    while (arrived->first != NULL)
+    while (arrived->first != NULL && !host->dead)
         route(host, arrived->first);
 }
 
@@ -346,57 +319,76 @@ static void send_refusal(struct host *host, struct waiter *waiter)
     answer_error(host, waiter, waiter->code, message);
 }
 
-static bool waits_for_machine(const struct host *host, const struct waiter *waiter)
+/* Returns why a request has reached its deadline. Null stands for the help text of TIMEOUT. */
+static const char *why_late(const struct host *host, const struct waiter *waiter)
 {
-    return machine_busy(host) && (waiter->state == WAITER_STALE || waiter->state == WAITER_READING);
+    switch (waiter->state) {
+    case WAITER_ARRIVED: return "no leader could take it in time: it was not done";
+    case WAITER_COMMAND:
+        return tables_let_propose(host)
+                   ? "the leader was still waiting for disk space: it was not done"
+                   : "the leader's SQL tables were still behind its log: it was not done";
+    case WAITER_FORWARDED:
+        if (waiter->kind != REQUEST_QUERY) return NULL;
+        return "the leader did not answer in time: if the query is long, give it a longer timeout";
+    case WAITER_READING:
+        if (host->tables->full && waiter->consistency != CONSISTENCY_STALE)
+            return "this node's disk is full, so it cannot write its SQL tables: free some space, "
+                   "or ask another node";
+        if (machine_busy(host))
+            return "this node was busy with a long command or query: try again, or ask another "
+                   "node";
+        return waiter->consistency == CONSISTENCY_STALE
+                   ? "it was not asked in time"
+                   : "no majority confirmed in time that the answer would be the newest";
+    case WAITER_LONG:
+        if (waiter->kind == REQUEST_ADMIN)
+            return "the leader could not load the app in time: it was not deployed";
+        if (waiter != long_running(host))
+            return "other long queries have kept this node busy: try again, or ask another node";
+        return "the query ran until the request's timeout: let it read less, or raise the timeout "
+               "(request_timeout_ms)";
+    case WAITER_SNAPSHOT: return "the snapshot is not complete yet: it is being taken";
+    default: return NULL;
+    }
 }
 
-/* A waiter that wakes before its deadline is routed again. */
+/* Answers a request at its deadline. UNAVAILABLE says that it was certainly not begun. */
+static void expire(struct host *host, struct waiter *waiter)
+{
+    enum waiter_state state = waiter->state;
+    bool not_begun = state == WAITER_ARRIVED || state == WAITER_COMMAND ||
+                     (state == WAITER_READING && waiter->consistency == CONSISTENCY_STALE) ||
+                     (state == WAITER_LONG && waiter->kind == REQUEST_ADMIN);
+    if (state == WAITER_POSTPONED)
+        answer_at_limit(host, waiter, waiter->live ? LIMIT_LIVE_RESULTS : LIMIT_CLIENT_MEMORY);
+    else if (state == WAITER_COMMAND && host->batch->awaits_commits)
+        answer_at_limit(host, waiter, LIMIT_UNCOMMITTED);
+    else if (state == WAITER_SELECTING || waiter->deserted)
+        selects_expire(host, waiter);
+    else if (state == WAITER_PARKED)
+        answer_error(host, waiter, waiter->code, waiter->message);
+    else
+        answer_error(host, waiter, not_begun ? ERROR_UNAVAILABLE : ERROR_TIMEOUT,
+                     why_late(host, waiter));
+}
+
+/* Handles the requests whose wake_us has come. Before its deadline, a request is tried again. */
 void submit_expire(struct host *host)
 {
     struct waiter *waiter;
     while ((waiter = waiters_first_due(&host->waiters)) != NULL &&
            waiter->wake_us <= host->now_us) {
-        if (waiter->state == WAITER_ANSWERED) {
+        if (waiter->state == WAITER_ANSWERED)
             send_refusal(host, waiter);
-        } else if (waiter->state == WAITER_POSTPONED) {
-            answer_at_limit(host, waiter, waiter->live ? LIMIT_LIVE_RESULTS : LIMIT_CLIENT_MEMORY);
-        } else if (waiter->state == WAITER_COMMAND && host->batch->awaits_commits) {
-            answer_at_limit(host, waiter, LIMIT_UNCOMMITTED);
-        } else if (waiter->state == WAITER_SELECTING ||
-                   (waiter->deserted && waiter->deadline_us <= host->now_us)) {
-            selects_expire(host, waiter);
-        } else if (waiter->state == WAITER_COMMAND && !tables_let_propose(host)) {
-            answer_error(host, waiter, ERROR_UNAVAILABLE,
-                         "the leader's SQL tables were still behind its log: it was not done");
-        } else if (waiter->kind == REQUEST_ADMIN &&
-                   (waiter->state == WAITER_LONG || waiter->state == WAITER_RUNNING)) {
-            answer_error(host, waiter, ERROR_UNAVAILABLE,
-                         "the leader could not load the app in time: it was not deployed");
-        } else if (waiter->state == WAITER_WATCHING) {
+        else if (waiter->state == WAITER_WATCHING)
             live_leave(host, waiter, true);
-        } else if (waiter->deadline_us <= host->now_us && waiter->state == WAITER_READING &&
-                   host->tables->full) {
-            answer_error(host, waiter, ERROR_TIMEOUT,
-                         "this node's disk is full, so it cannot write its SQL tables: free some "
-                         "space, or ask another node");
-        } else if (waiter->deadline_us <= host->now_us && waits_for_machine(host, waiter)) {
-            answer_error(
-                host, waiter, overdue_rows[waiter->state].code,
-                "this node was busy with a long command or query: try again, or ask another node");
-        } else if (waiter->deadline_us <= host->now_us && waiter->state == WAITER_FORWARDED &&
-                   waiter->kind == REQUEST_QUERY) {
-            answer_error(host, waiter, ERROR_TIMEOUT,
-                         "the leader did not answer in time: if the query is long, give it a "
-                         "longer timeout");
-        } else if (waiter->deadline_us <= host->now_us) {
-            answer_error(host, waiter, overdue_rows[waiter->state].code,
-                         overdue_rows[waiter->state].message);
-        } else if (waiter->state == WAITER_FORWARDED) {
+        else if (waiter->deadline_us <= host->now_us)
+            expire(host, waiter);
+        else if (waiter->state == WAITER_FORWARDED)
             forward_overdue(host, waiter);
-        } else {
+        else
             arrive_again(host, waiter);
-        }
     }
 }
 
