@@ -8,9 +8,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#define APPLY_BATCH_MIN 8 /* so many entries take much longer to apply than an extra turn does */
 /* so does a slice of this length, because one entry may hold many calls */
-#define APPLY_LONG_US 100
 
 /* The parts that struct host points to. They share one allocation with it. */
 /* clang-format off */
@@ -57,17 +55,14 @@ static void update_ready(struct host *host)
 static void arm_timer(struct host *host)
 {
     const struct waiter *due = waiters_first_due(&host->waiters);
-    uint64_t at_us = sooner(bootstrap_wakes_us(host), policy_wakes_us(host));
-    at_us = sooner(at_us, sooner(host->roster->hello_again_us, host->stop.deadline_us));
+    uint64_t at_us = sooner(members_wakes_us(host), host->stop.deadline_us);
     if (due != NULL) at_us = sooner(at_us, due->wake_us);
     if (host_runs(host))
         at_us = sooner(at_us, sooner(host->raft_deadline_us, monitor_wakes_us(host)));
     if (host_runs(host)) at_us = sooner(at_us, host->divergence->wake_us);
-    at_us = sooner(at_us, host->snapshots->check_us);
-    at_us = sooner(at_us, host->requests->due_us);
+    at_us = sooner(at_us, sooner(host->snapshots->check_us, host->apply->timers.wake_us));
     at_us = sooner(at_us, sooner(live_wakes_us(host), long_wakes_us(host)));
-    at_us = sooner(at_us, sooner(disks_wakes_us(host), host->roster->leaving.next_us));
-    at_us = sooner(at_us, sooner(tables_wakes_us(host), copies_wakes_us(host)));
+    at_us = sooner(at_us, sooner(disks_wakes_us(host), sql_wakes_us(host)));
     if (host->stop.stage == STOP_DONE) at_us = 0;
     if (host->dead || at_us == host->requests->timer_us) return;
     host->requests->timer_us = at_us;
@@ -524,73 +519,60 @@ void host_start(struct host *host, const struct raft_durable *durable)
     leave(host);
 }
 
-/* Messages and writes leave when a turn ends. So a long slice of entries is applied one turn later,
- * while the disk and the other nodes work. */
-static bool apply_turn(struct host *host, uint64_t until_us)
+/* ---- an iteration of the event loop ----
+ *
+ * The phases are ordered for speed: writes and messages are started before time is spent on
+ * applying. Each step returns at once if it has no work. */
+
+/* Durable writes come first, so that messages carry the newest commit index. The time comes before
+ * routing, because a leader accepts commands only when it knows the time. */
+static void observe(struct host *host)
 {
-    struct requests *requests = host->requests;
-    if (host->apply->reported >= host->apply->committed) return false;
-    if (machine_busy(host) || host->apply->rest_until_us != 0 || !tables_let_apply(host))
-        return false;
-    bool many = host->apply->committed >= host->apply->applied + APPLY_BATCH_MIN;
-    requests->deferred = until_us > 0 && (many || requests->applied_long) && !requests->deferred;
-    if (requests->deferred) return true;
-    uint64_t began_us = host->now_us;
-    bool more = apply_run(host, until_us);
-    requests->applied_long = host->now_us - began_us >= APPLY_LONG_US;
-    return more;
+    core_persisted(host);
+    clocks_turn(host);
+    disks_turn(host);
 }
 
-/* The order is for speed. Writes and messages go out before the time is spent on applying, and
- * durable writes are reported first, so that messages have the newest commit index. Each step
- * returns at once if it has no work. */
-bool host_turn(struct host *host)
+/* The states are compared first, because a node whose state is wrong must answer no query. */
+static bool run_queries(struct host *host, uint64_t until_us)
 {
-    if (!enter(host)) return false;
-    uint64_t now_us = host_now(host);
-    uint64_t until_us =
-        host->requests->apply_slice_us > 0 ? now_us + host->requests->apply_slice_us : 0;
-    host->requests->arrivals_us = 0;
-    core_persisted(host);
-    clock_follow(host);
-    /* before routing, because a leader takes commands only when it knows the time */
-    clocks_turn(host);
-    bootstrap_turn(host);
-    disks_turn(host);
-
-    submit_expire(host);
-    submit_abandon_proposals(host);
-    large_resume(host);
-    submit_route(host);
-    propose_turn(host);
-    bootstrap_app(host);
-    admin_promote(host);
-    policy_turn(host);
-    reads_ask(host);
-
-    bool more = apply_turn(host, until_us);
-    submit_end_superseded(host);
-    host->requests->due_us = timers_turn(host);
-    more |= compare_turn(host);
+    bool more = compare_turn(host);
     more |= reads_run(host, until_us);
-    more |= live_turn(host, until_us);
-    if (host->requests->selects.first != NULL) more |= selects_turn(host);
-    more |= snapshot_turn(host);
-    copies_turn(host);
-    more |= tables_turn(host);
-    more |= restore_sweep(host);
-    more |= apply_tend(host);
-    more |= long_turn(host, more);
+    return live_turn(host, until_us) || more;
+}
 
+/* Long calls come last, because they take the machine away. `more`: other work is left. */
+static bool maintain(struct host *host, bool more)
+{
     members_turn(host);
+    more |= snapshot_turn(host);
+    more |= sql_turn(host);
+    return long_turn(host, more) || more;
+}
+
+static void finish(struct host *host)
+{
     stop_turn(host);
     submit_send_refusals(host);
     update_ready(host);
     monitor_turn(host);
     limits_turn(host);
     arm_timer(host);
+}
+
+bool host_turn(struct host *host)
+{
+    if (!enter(host)) return false;
+    uint64_t now_us = host_now(host), slice_us = host->requests->apply_slice_us;
+    uint64_t until_us = slice_us > 0 ? now_us + slice_us : 0;
+    observe(host);
+    submit_route(host);
+    bool more = apply_turn(host, until_us);
+    more |= run_queries(host, until_us);
+    more = maintain(host, more);
+    finish(host);
     leave(host);
-    /* Steps after submit_route may have returned requests for routing. */
+    /* The later phases may have returned requests for routing. */
     return (more || host->route_again || host->waiters.lists[WAITER_ARRIVED].count > 0) &&
            !host->dead;
 }

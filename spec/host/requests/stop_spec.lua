@@ -537,14 +537,14 @@ describe("a node that stops", function()
   it("brings no app into the cluster any more", function()
     local w <close> = world.new { nodes = 1 }
     w.n1:start()
-    for _ = 1, 10 do -- until it has applied the first entry of its term
+    for _ = 1, 10 do -- until the first entry of its term is durable
       w.n1.host:turn()
-      if w.n1.host:applied() == 1 then break end
       w.n1:flush()
+      if w.n1.host:status().last_index == 1 then break end
     end
-    assert.equal(1, w.n1.host:applied())
     w.n1.host:stop()
     w.n1.host:turn()
+    assert.equal(1, w.n1.host:applied())
     assert.same({ 0, 1 }, { #w.n1.writes, w.n1.host:status().last_index })
   end)
 

@@ -135,6 +135,7 @@ static void check_clocks(struct host *host)
 
 void clocks_turn(struct host *host)
 {
+    clock_follow(host);
     bool due = !host->clock->asked || host->now_us >= host->clock->check_us;
     if (host_is_leader(host) && due && !rewind_is_pending(host)) check_clocks(host);
 }

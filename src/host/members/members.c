@@ -499,9 +499,19 @@ void members_begin_leading(struct host *host)
 
 void members_turn(struct host *host)
 {
+    bootstrap_turn(host);
+    bootstrap_app(host);
+    admin_promote(host);
+    policy_turn(host);
     check_own_removal(host);
     repeat_hello(host);
     addresses_turn(host);
     check_silence(host);
     leaving_turn(host);
+}
+
+uint64_t members_wakes_us(const struct host *host)
+{
+    return sooner(sooner(bootstrap_wakes_us(host), policy_wakes_us(host)),
+                  sooner(host->roster->hello_again_us, host->roster->leaving.next_us));
 }

@@ -129,6 +129,7 @@ void members_set(struct host *host, const struct raft_configuration *configurati
 void members_update_peers(struct host *host);
 void members_begin_leading(struct host *host);
 void members_turn(struct host *host);
+uint64_t members_wakes_us(const struct host *host);
 /* Returns the cluster that this one was recovered from, or 0 if there is none or it cannot be
  * read. */
 uint64_t cluster_recovered_from(struct slice first_configuration);
@@ -226,7 +227,6 @@ void copies_arriving(struct host *host, const char *from);
 void copies_reported(struct host *host, const struct tables_job *job,
                      const struct tables_report *report);
 void copies_turn(struct host *host);
-uint64_t copies_wakes_us(const struct host *host);
 
 /* ---- disks.c ---- */
 void disks_turn(struct host *host);

@@ -16,8 +16,9 @@
 #include <string.h>
 
 #define READ_AHEAD_BYTES 1048576
-/* blocks or shards of the keys' index in one turn: about a millisecond */
-#define TEND_STEPS 16
+#define INDEX_STEPS      16  /* blocks or shards of the keys' index per iteration: about 1 ms */
+#define APPLY_BATCH_MIN  8   /* so many entries take much longer than an extra iteration */
+#define APPLY_LONG_US    100 /* so does a slice of this length: one entry may hold many calls */
 
 /* ---- reading entries ahead ---- */
 
@@ -484,21 +485,23 @@ enum error_code apply_whole(struct host *host, const struct raft_entry *entry)
 
 /* ---- a turn ---- */
 
-bool apply_tend(struct host *host)
+/* Fills or shrinks a slice of the index of idempotency keys. Returns true if it did. */
+static bool index_keys(struct host *host)
 {
     unsigned steps = 0;
-    while (steps < TEND_STEPS && keys_tend(&host->system->sessions.keys))
+    while (steps < INDEX_STEPS && keys_tend(&host->system->sessions.keys))
         steps++;
     return steps > 0;
 }
 
-bool apply_run(struct host *host, uint64_t until_us)
+/* Returns true if entries are left. */
+static bool apply_slice(struct host *host, uint64_t until_us)
 {
     struct apply *apply = host->apply;
     bool over = false;
     bool timed = until_us > 0;
     bool resumed = apply->timers.firing;
-    /* apply_tend goes on with the index */
+    /* entries wait until index_keys has filled the index */
     if (!keys_indexed(&host->system->sessions.keys)) return false;
     if (timed && apply->applied < apply->committed) host_now(host);
     while (apply->applied < apply->committed && !over && !host->dead && !restoring(host) &&
@@ -520,6 +523,32 @@ bool apply_run(struct host *host, uint64_t until_us)
     }
     report_applied(host);
     return over && apply->applied < apply->committed && !machine_busy(host);
+}
+
+/* Messages and writes leave when an iteration ends. So a long slice of entries is applied one
+ * iteration later, while the disk and the other nodes work. */
+static bool apply_or_defer(struct host *host, uint64_t until_us)
+{
+    struct apply *apply = host->apply;
+    if (apply->reported >= apply->committed || machine_busy(host) || apply->rest_until_us != 0 ||
+        !tables_let_apply(host))
+        return false;
+    bool many = apply->committed >= apply->applied + APPLY_BATCH_MIN;
+    apply->deferred = until_us > 0 && (many || apply->was_long) && !apply->deferred;
+    if (apply->deferred) return true;
+    uint64_t began_us = host->now_us;
+    bool more = apply_slice(host, until_us);
+    apply->was_long = host->now_us - began_us >= APPLY_LONG_US;
+    return more;
+}
+
+bool apply_turn(struct host *host, uint64_t until_us)
+{
+    bool more = apply_or_defer(host, until_us);
+    propose_give_up(host);
+    host->apply->timers.wake_us = timers_turn(host);
+    more |= restore_sweep(host);
+    return index_keys(host) || more;
 }
 
 raft_index host_committed(const struct host *host)

@@ -215,6 +215,36 @@ void propose_turn(struct host *host)
         more = propose_commands(host);
 }
 
+/*
+ * Terms never decrease along a log. So once an entry of a later term is applied, the proposals
+ * after it are lost, even if no entry has taken their index yet. The list is in the order of terms.
+ *
+ * The other servers commit or replace the entries of a previous leader. If the disk of this node is
+ * full or stalled, the node cannot apply the result. So its clients are told at once that the
+ * outcome is unknown, and deduplicated commands go to the next leader.
+ */
+void propose_give_up(struct host *host)
+{
+    raft_index applied = host->apply->applied;
+    for (struct waiter *waiter; (waiter = host->waiters.lists[WAITER_PROPOSED].first) != NULL;) {
+        if (waiter->term < host->term && host_runs(host) && waiter->number > applied &&
+            raft_log_term(host->raft, applied) > waiter->term) {
+            answer_superseded(host, waiter);
+        } else if (host->role == RAFT_LEADER || !disk_blocked(host)) {
+            return;
+        } else if (may_ask_again(host, waiter)) {
+            waiter->uncertain = true;
+            arrive_again(host, waiter);
+        } else if (host->disk_full) {
+            answer_error(host, waiter, ERROR_COMMIT_UNKNOWN, NULL);
+        } else {
+            answer_error(host, waiter, ERROR_TIMEOUT,
+                         "the previous leader's disk does not respond: the command may or may not "
+                         "have been done");
+        }
+    }
+}
+
 enum error_code propose_one(struct host *host, enum raft_entry_type type, struct slice payload)
 {
     struct raft_payload copy = payload_copy(payload);

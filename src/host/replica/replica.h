@@ -17,9 +17,10 @@
 
 /* ---- timers.c ---- */
 struct timers {
-    uint64_t due_ms; /* of the first timer or expiry; MACHINE_NEVER: none */
-    bool firing;     /* timers have fired before the next entry, which is not applied yet */
-    uint64_t hash;   /* of the state before they fired */
+    uint64_t wake_us; /* when the leader must next check whether an entry is due */
+    uint64_t due_ms;  /* of the first timer or expiry; MACHINE_NEVER: none */
+    bool firing;      /* timers have fired before the next entry, which is not applied yet */
+    uint64_t hash;    /* of the state before they fired */
     struct machine_timer fired;       /* the last one */
     bool skips;                       /* it ends without running */
     uint64_t reports, reports_second; /* how many failures were reported in which second */
@@ -57,6 +58,8 @@ struct apply {
     bool sweeps;            /* state that a restore has replaced is being freed */
     struct buffer reply;    /* to the current entry or query */
     struct timers timers;
+    bool was_long; /* the last slice took APPLY_LONG_US or more */
+    bool deferred; /* the last iteration has left its entries to this one */
 
     /* The arguments of a call for the current entry, which may be repeated in the background. */
     /* has a reference to its payload while the call is in the background */
@@ -76,11 +79,9 @@ struct apply {
 /* set in the tokens of the host's reads, and not in those of the core */
 #define APPLY_TOKEN (UINT64_C(1) << 63)
 
-/* Applies a slice. Returns true if entries are left. */
-bool apply_run(struct host *host, uint64_t until_us);
-/* Fills or shrinks a slice of the index of idempotency keys. Returns true if it did. Entries wait
- * while it is filled. */
-bool apply_tend(struct host *host);
+/* Applies committed entries until `until_us` (0: no limit), and does a slice of the work that
+ * entries leave behind. Returns true if work is left. */
+bool apply_turn(struct host *host, uint64_t until_us);
 /* Replays an entry without a core. */
 enum error_code apply_whole(struct host *host, const struct raft_entry *entry);
 void apply_log_read(struct host *host, const struct raft_entry *entries, size_t count);
@@ -123,6 +124,7 @@ struct batch {
 };
 
 void propose_turn(struct host *host);
+void propose_give_up(struct host *host); /* Ends the proposals that this node will never apply. */
 /* Copies `payload`. */
 enum error_code propose_one(struct host *host, enum raft_entry_type type, struct slice payload);
 /* Proposes the entry of an admin request. The waiter is answered when the entry is applied or

@@ -39,11 +39,8 @@ struct selects {
 struct requests {
     struct peaks peaks;
     size_t apply_slice_us;
-    bool applied_long;    /* the last slice of applying took APPLY_LONG_US or more */
-    bool deferred;        /* the last turn has left its entries to this one */
     uint64_t arrivals_us; /* when the first request of this turn arrived; 0: none has yet */
     uint64_t timer_us;    /* as last passed to ports.timer */
-    uint64_t due_us;      /* when a timer of the app needs a turn */
     struct reads reads;
     struct long_queries long_queries;
     struct selects selects;
@@ -152,10 +149,9 @@ void large_resume(struct host *host); /* Routes the waiting queries again whose 
  * local client. */
 void submit_admit(struct host *host, uint64_t request_id, const struct request *request,
                   const struct raft_id *from);
-void submit_abandon_proposals(struct host *host);
-void submit_end_superseded(struct host *host);
+/* Ends the requests whose deadline has passed, and routes the new ones. Then proposes all commands
+ * in one batch, and starts one read round for all queries. */
 void submit_route(struct host *host);
-void submit_expire(struct host *host);
 void submit_send_refusals(struct host *host); /* Sends what answer_later has noted. */
 
 /* ---- forward.c ---- */

@@ -113,44 +113,6 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
 
 /* ---- routing ---- */
 
-/*
- * The other servers commit or replace the entries of a previous leader. If the disk of this node is
- * full or stalled, it cannot apply the result. So its clients are told at once that the outcome is
- * unknown, and commands that are done only once go to the next leader.
- */
-void submit_abandon_proposals(struct host *host)
-{
-    struct waiter_list *proposed = &host->waiters.lists[WAITER_PROPOSED];
-    if (host->role == RAFT_LEADER || !disk_blocked(host)) return;
-    while (proposed->first != NULL) {
-        struct waiter *waiter = proposed->first;
-        if (may_ask_again(host, waiter)) {
-            waiter->uncertain = true;
-            arrive_again(host, waiter);
-        } else if (host->disk_full) {
-            answer_error(host, waiter, ERROR_COMMIT_UNKNOWN, NULL);
-        } else {
-            answer_error(host, waiter, ERROR_TIMEOUT,
-                         "the previous leader's disk does not respond: the command may or "
-                         "may not have been done");
-        }
-    }
-}
-
-/* Terms never decrease along a log. So once an entry of a later term is applied, the proposals
- * after it are lost, even if no entry has taken their index yet. The list is in the order of
- * terms. */
-void submit_end_superseded(struct host *host)
-{
-    struct waiter_list *proposed = &host->waiters.lists[WAITER_PROPOSED];
-    while (proposed->first != NULL && proposed->first->term < host->term && host_runs(host)) {
-        struct waiter *waiter = proposed->first;
-        raft_index applied = host->apply->applied;
-        if (waiter->number <= applied || raft_log_term(host->raft, applied) <= waiter->term) return;
-        answer_superseded(host, waiter);
-    }
-}
-
 /* Returns until when a node with a full disk waits for a leader. After that the others seem to have
  * full disks, too. */
 static uint64_t full_until_us(const struct host *host)
@@ -294,14 +256,6 @@ static void route(struct host *host, struct waiter *waiter)
     }
 }
 
-void submit_route(struct host *host)
-{
-    if (host->route_again) unpark_all(host);
-    struct waiter_list *arrived = &host->waiters.lists[WAITER_ARRIVED];
-    while (arrived->first != NULL && !host->dead)
-        route(host, arrived->first);
-}
-
 /* ---- deadlines and refusals ---- */
 
 /* Names the limit that was reached and its value, so that users know what to change. */
@@ -374,7 +328,7 @@ static void expire(struct host *host, struct waiter *waiter)
 }
 
 /* Handles the requests whose wake_us has come. Before its deadline, a request is tried again. */
-void submit_expire(struct host *host)
+static void wake_due(struct host *host)
 {
     struct waiter *waiter;
     while ((waiter = waiters_first_due(&host->waiters)) != NULL &&
@@ -390,6 +344,19 @@ void submit_expire(struct host *host)
         else
             arrive_again(host, waiter);
     }
+}
+
+void submit_route(struct host *host)
+{
+    struct waiter_list *arrived = &host->waiters.lists[WAITER_ARRIVED];
+    host->requests->arrivals_us = 0;
+    wake_due(host);
+    large_resume(host);
+    if (host->route_again) unpark_all(host);
+    while (arrived->first != NULL && !host->dead)
+        route(host, arrived->first);
+    propose_turn(host);
+    reads_ask(host);
 }
 
 void submit_send_refusals(struct host *host)

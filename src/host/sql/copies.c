@@ -327,9 +327,3 @@ void copies_turn(struct host *host)
     if (fetch->stage != FETCH_NONE && (has_window || host->now_us >= fetch->again_us))
         ask(host, min);
 }
-
-uint64_t copies_wakes_us(const struct host *host)
-{
-    uint64_t at_us = host->tables->fetch.again_us;
-    return host_runs(host) && at_us > host->now_us ? at_us : 0;
-}

@@ -1,5 +1,5 @@
 /* Keeps the file of the SQL tables in step with the state: see tables.h. */
-#include "host/replica/replica.h"
+#include "host/requests/requests.h"
 
 #include "host/sql/rows.h"
 
@@ -298,11 +298,13 @@ static void note_lack(struct host *host)
             tables->file.index, tables->base);
 }
 
-bool tables_turn(struct host *host)
+bool sql_turn(struct host *host)
 {
     struct tables *tables = host->tables;
     if (tables->exists[TABLES_OF_BACKUP] && !host->dead) upload_expire(host);
     if (!tables->active || host->dead) return false;
+    bool more = selects_turn(host);
+    copies_turn(host);
     bool waited = !tables_let_apply(host), refused = !tables_let_propose(host);
     if (tables->restores && tables->open && !tables->discards &&
         tables->file.index >= tables->restored.index)
@@ -320,16 +322,18 @@ bool tables_turn(struct host *host)
     if (!tables->busy && host->now_us >= tables->again_us) start_job(host);
     queue_pending(host);
     note_lack(host);
-    return (waited && tables_let_apply(host)) || (refused && tables_let_propose(host));
+    return more || (waited && tables_let_apply(host)) || (refused && tables_let_propose(host));
 }
 
-uint64_t tables_wakes_us(const struct host *host)
+uint64_t sql_wakes_us(const struct host *host)
 {
     const struct tables *tables = host->tables;
     if (!tables->active) return 0;
     uint64_t at_us = tables->again_us > host->now_us ? tables->again_us : 0;
     if (tables->first != 0 && tables->rest_until_us > host->now_us)
         at_us = sooner(at_us, tables->rest_until_us);
+    if (host_runs(host) && tables->fetch.again_us > host->now_us)
+        at_us = sooner(at_us, tables->fetch.again_us);
     if (tables->long_us > host->now_us) at_us = sooner(at_us, tables->long_us);
     return tables->frozen.until_us > host->now_us ? sooner(at_us, tables->frozen.until_us) : at_us;
 }

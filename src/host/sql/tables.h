@@ -98,8 +98,8 @@ void tables_start_from(struct host *host, const struct raft_snapshot_meta *meta)
 /* A restore is committed. */
 void tables_take_backup(struct host *host, const struct raft_snapshot_meta *meta);
 void tables_discard(struct host *host, const char *why);
-bool tables_turn(struct host *host);
-uint64_t tables_wakes_us(const struct host *host);
+bool sql_turn(struct host *host); /* Starts the SELECTs, copies and writes that are due. */
+uint64_t sql_wakes_us(const struct host *host);
 void tables_reported(struct host *host, const struct tables_job *job,
                      const struct tables_report *report);
 void tables_queued(struct host *host, const struct tables_job *job,
