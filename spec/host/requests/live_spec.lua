@@ -1,5 +1,5 @@
--- The share of a node's time that live queries take. The machine moves the clock by the cost of
--- each query.
+-- The minimum interval between the runs of a live query. The machine moves the clock by the cost
+-- of each query.
 local base = require "native.base"
 local world = require "host.world"
 
@@ -23,17 +23,23 @@ local function ask(w, name, tag)
   )
 end
 
--- Follows the queries for some seconds, while a command arrives every 5 ms.
+-- Follows the queries for some seconds, while commands arrive. Returns the longest time that a
+-- command has waited for its answer, in microseconds.
 local function follow(w, names, seconds)
-  local asked, ends = {}, w.now + seconds * 1000000
+  local asked, ends, longest_wait = {}, w.now + seconds * 1000000, 0
   for i, name in ipairs(names) do
     asked[i] = ask(w, name)
   end
   while w.now < ends do
-    w.n1:submit "x"
-    w.n1.host:turn()
-    w.n1:flush()
-    local more = w.n1.host:turn()
+    local began, command = w.now, w.n1:submit "x"
+    local more
+    repeat
+      w.n1.host:turn()
+      w.n1:flush()
+      more = w.n1.host:turn()
+    until w.n1.replies[command]
+    assert.equal("ok", w.n1.replies[command].code)
+    longest_wait = math.max(longest_wait, w.now - began)
     for i, name in ipairs(names) do
       local reply = w.n1.replies[asked[i]]
       if reply then
@@ -47,6 +53,7 @@ local function follow(w, names, seconds)
     end
     if not more then w:pass(5) end
   end
+  return longest_wait
 end
 
 local function many(count, cost)
@@ -67,24 +74,50 @@ local function spent(runs)
 end
 
 describe("live queries on a busy node", function()
-  for title, names in pairs {
-    ["one expensive query"] = many(1, 300000),
-    ["forty queries"] = many(40, 6000),
-  } do
-    it("take a quarter of its time: " .. title, function()
-      local w <close>, runs = start()
-      follow(w, names, 6)
-      assert.is_true(spent(runs) <= 1.5, spent(runs))
-      assert.is_true(spent(runs) >= 1.1, spent(runs))
-    end)
-  end
+  it("wait three times as long as they ran, if only one is slow", function()
+    local w <close>, runs = start()
+    follow(w, { "300000" }, 6)
+    local times = runs["300000"]
+    assert.is_true(#times >= 5, #times)
+    for i = 2, #times do
+      assert.near(1205000, times[i] - times[i - 1], 5000)
+    end
+  end)
 
-  it("do not make a cheap query wait for the rest of expensive ones", function()
+  it("take at most a third of the node's time, if forty are slow", function()
+    local w <close>, runs = start()
+    follow(w, many(40, 6000), 6)
+    assert.is_true(spent(runs) <= 2, spent(runs))
+    assert.is_true(spent(runs) >= 1.1, spent(runs))
+  end)
+
+  it("neither starve commands nor a slow query, if too many fast ones are due", function()
+    local w <close>, runs = start()
+    local names = many(200, 500)
+    names[#names + 1] = "2000 slow"
+    local longest_wait = follow(w, names, 1)
+    assert.is_true(longest_wait <= 10000, longest_wait)
+    for _, name in ipairs(names) do
+      assert.is_true(#runs[name] >= 7, name)
+    end
+  end)
+
+  it("run a new query before the fast ones that are due", function()
+    local w <close> = start()
+    follow(w, many(200, 500), 0.3)
+    local request_id = ask(w, "100 new")
+    for _ = 1, 3 do
+      w.n1.host:turn()
+    end
+    assert.equal("ok", w.n1.replies[request_id].code)
+  end)
+
+  it("do not make a fast query wait for the intervals of slow ones", function()
     local w <close>, runs = start()
     local names = many(4, 100000)
     names[5] = "100 cheap"
     follow(w, names, 5)
-    assert.is_true(spent(runs) <= 1.25, spent(runs))
+    assert.is_true(spent(runs) <= 5 / 3, spent(runs))
     local times = runs["100 cheap"]
     for i = 2, #times do
       assert.is_true(times[i] - times[i - 1] <= 210000, times[i] - times[i - 1])
@@ -95,7 +128,7 @@ describe("live queries on a busy node", function()
     end
   end)
 
-  it("give a new reader its first result in time, in spite of a long rest", function()
+  it("give a new reader its first result in time, in spite of a long interval", function()
     local w <close> = start()
     local names = many(4, 600000)
     follow(w, names, 3)
@@ -105,7 +138,7 @@ describe("live queries on a busy node", function()
   end)
 end)
 
-describe("an expensive live query on an idle node", function()
+describe("a slow live query on an idle node", function()
   it("runs as soon as a command is applied", function()
     local w <close>, runs = start()
     follow(w, { "300000" }, 0.4)

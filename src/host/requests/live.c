@@ -4,10 +4,11 @@
  * state, whatever its role.
  *
  * All requests for the same query and arguments share a view: the newest result, and what the query
- * has read. A write to any of that makes the view dirty. A dirty view runs at once, unless it has
- * run within PACE_US, or has not paid for its last run yet (debts.h). The view of a request with
- * `prompt` only pays. A request that still lacks its first result after half of its time has the
- * view run in spite of its debt, as a plain query would.
+ * has read. A write to any of that makes the view dirty. A dirty view runs again as soon as its
+ * minimum interval since the last run is over. That interval is INTERVAL_US, or longer after a slow
+ * run: see begin_interval. Views run in the time that commands and plain queries leave of an event
+ * loop iteration, and at least one runs in each, so neither side can starve the other. A view goes
+ * first, and ignores its interval, if a request still has no result after half of its timeout.
  *
  * A query that has not read ctx.user has the same result for every user. So a shared view runs as
  * the user of its first request. If that run reads ctx.user, its result is dropped, and each
@@ -29,23 +30,23 @@
 
 #include "base/hash.h"
 #include "base/memory.h"
-#include "host/requests/debts.h"
 #include "state/readers.h"
 
 #include <string.h>
 
-#define PACE_US 20000
-#define TICK_US 80000 /* how long the time may stand still after that pause */
-/* a view outlives its last request, because the next one usually follows */
+#define INTERVAL_US 20000 /* the minimum interval between two runs of a view */
+#define SLOW_US     1000  /* a run that takes at least so long is slow */
+#define SLOW_FACTOR 3     /* a slow view alone waits so many times as long as it ran */
+#define TICK_US     80000 /* how long the replicated time may stand still after an interval */
+/* A view outlives its last request by this time, because the next request usually follows. */
 #define UNUSED_US 1000000
-#define CHEAP_US  1000 /* a view whose last run took less goes before the others */
 #define SLOTS     16384
 
 enum view_stage {
+    VIEW_DUE_FIRST,     /* dirty, and runs next, because a request waits for its first result */
     VIEW_DUE,           /* dirty, and runs as soon as possible */
-    VIEW_DUE_EXPENSIVE, /* the same, after all cheap views */
-    VIEW_RESTING,       /* has just run */
-    VIEW_OWING,         /* has rested, but still has a debt */
+    VIEW_INTERVAL,      /* waits for the end of its minimum interval */
+    VIEW_SLOW_INTERVAL, /* the same after a slow run; this queue is sorted by interval_ends_us */
     VIEW_IDLE,          /* not dirty, and requests wait */
     VIEW_TIMED,         /* not dirty, requests wait, and the result depends on the time */
     VIEW_UNUSED,        /* no request waits */
@@ -71,15 +72,14 @@ struct view {
     struct view *beside;       /* the next view in its hash slot */
     struct view *next_touched; /* in live->touched */
     enum view_stage stage;
-    uint64_t since_us; /* when it entered that stage */
-    struct debt debt;
+    uint64_t since_us;          /* when it entered that stage */
+    uint64_t interval_ends_us;  /* the earliest time of its next run; 0: its interval is over */
     struct view_select *select; /* null: the query is not a SELECT */
     bool dirty, timed;
-    bool prompt;     /* a request with `prompt` has asked for it */
+    bool prompt;     /* a request has set `prompt`, so there is an interval only after a slow run */
     bool personal;   /* its user is part of its key */
     bool reads_user; /* its last run has read ctx.user */
-    bool expensive;  /* its last run took CHEAP_US or more */
-    bool needed;     /* it runs in spite of its debt */
+    bool needed; /* a request has waited long for its first result, so the interval is ignored */
     enum error_code code;
     struct blob *result; /* null: it has not run yet */
     uint64_t hash;       /* of code and result; 0: none */
@@ -92,9 +92,9 @@ struct view {
 /* Exists only while there are views. */
 struct live {
     struct state_readers readers;
-    struct debts debts;
     struct {
         struct view *first, **end;
+        size_t count;
     } queues[VIEW_STAGES];
     struct view *running; /* in the background; null: none */
     /* by a command in the background, which owns this list and `readers` until it has ended */
@@ -115,24 +115,32 @@ static void dequeue(struct live *live, struct view *view)
 {
     *view->back = view->next;
     *(view->next != NULL ? &view->next->back : &live->queues[view->stage].end) = view->back;
+    live->queues[view->stage].count--;
 }
 
+/* Moves the view to the end of another queue, or to its place in the one queue that is sorted. */
 static void move(struct host *host, struct view *view, enum view_stage stage)
 {
     struct live *live = host->requests->live;
     if (view->back != NULL) dequeue(live, view);
+    struct view **at =
+        stage == VIEW_SLOW_INTERVAL ? &live->queues[stage].first : live->queues[stage].end;
+    while (*at != NULL && (*at)->interval_ends_us <= view->interval_ends_us)
+        at = &(*at)->next;
     view->stage = stage;
     view->since_us = host->now_us;
-    view->next = NULL;
-    view->back = live->queues[stage].end;
-    *view->back = view;
-    live->queues[stage].end = &view->next;
+    view->next = *at;
+    view->back = at;
+    *at = view;
+    *(view->next != NULL ? &view->next->back : &live->queues[stage].end) = &view->next;
+    live->queues[stage].count++;
 }
 
 /* Moves the view to the stage that suits it. */
 static void settle(struct host *host, struct view *view)
 {
-    if (view->stage == VIEW_RESTING && host->now_us < view->since_us + PACE_US) return;
+    if (host->now_us < view->interval_ends_us && !(view->needed && view->dirty)) return;
+    view->interval_ends_us = 0;
     if (view->stage == VIEW_LONG &&
         (view->waiters.count > 0 || view == host->requests->live->running))
         return;
@@ -140,23 +148,34 @@ static void settle(struct host *host, struct view *view)
         return;
     if (view->stage == VIEW_SELECTING) selects_cancel(host, view->select->token);
     enum view_stage stage = view->timed ? VIEW_TIMED : VIEW_IDLE;
-    if (view->dirty) stage = view->expensive ? VIEW_DUE_EXPENSIVE : VIEW_DUE;
+    if (view->dirty) stage = view->needed || view->result == NULL ? VIEW_DUE_FIRST : VIEW_DUE;
     if (view->waiters.count == 0) stage = VIEW_UNUSED;
-    if (debt_is_open(&view->debt) && (stage == VIEW_UNUSED || (view->dirty && !view->needed)))
-        stage = VIEW_OWING;
     if (stage != view->stage) move(host, view, stage);
 }
 
-static void pay_debts(struct host *host)
+/* Begins the minimum interval after a run, unless the run continues in the background or as a
+ * SELECT. After a slow run, the interval grows with the run's duration and with the number of slow
+ * views, so that together they leave most of the node's time to commands. The duration is capped,
+ * because the process may have been suspended meanwhile. */
+static void begin_interval(struct host *host, struct view *view, uint64_t began_us)
 {
-    for (struct debt *debt; (debt = debts_pay(&host->requests->live->debts, host->now_us)) != NULL;)
-        settle(host, (struct view *)(void *)((char *)debt - offsetof(struct view, debt)));
+    if (view->stage == VIEW_LONG || view->stage == VIEW_SELECTING) return;
+    uint64_t took_us = host_now(host) - began_us;
+    uint64_t took_us_max = host->settings.request_timeout_ms * 1000;
+    uint64_t slow_views = 1 + host->requests->live->queues[VIEW_SLOW_INTERVAL].count;
+    uint64_t interval_us = view->prompt ? 0 : INTERVAL_US;
+    uint64_t slow_us = SLOW_FACTOR * slow_views * (took_us < took_us_max ? took_us : took_us_max);
+    bool slow = took_us >= SLOW_US;
+    view->interval_ends_us = host->now_us + (slow && slow_us > interval_us ? slow_us : interval_us);
+    view->needed = false;
+    move(host, view, slow ? VIEW_SLOW_INTERVAL : VIEW_INTERVAL);
+    settle(host, view);
 }
 
 static struct view *first_due(const struct live *live)
 {
-    struct view *cheap = live->queues[VIEW_DUE].first;
-    return cheap != NULL ? cheap : live->queues[VIEW_DUE_EXPENSIVE].first;
+    struct view *first = live->queues[VIEW_DUE_FIRST].first;
+    return first != NULL ? first : live->queues[VIEW_DUE].first;
 }
 
 static void touched(void *context, struct state_reader *reader)
@@ -199,7 +218,7 @@ static struct view *view_of(struct host *host, struct slice query, bool personal
     view->reader.readers = &host->requests->live->readers;
     view->dirty = true;
     host->requests->live->count++;
-    move(host, view, VIEW_DUE);
+    move(host, view, VIEW_DUE_FIRST);
     return view;
 }
 
@@ -284,7 +303,6 @@ void live_close(struct host *host)
     }
     observe(host, NULL);
     state_readers_deinit(&live->readers);
-    debts_deinit(&live->debts);
     memory_free(live);
     host->requests->live = NULL;
 }
@@ -501,9 +519,10 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers)
     settle(host, view);
 }
 
-/* ---- a turn ---- */
+/* ---- running views ---- */
 
-/* The view stays, without a result, until it has paid for its run. */
+/* Rejects the view's requests, because its result does not fit. The view stays without a result, so
+ * that its minimum interval also applies to the next request. */
 static void refuse(struct host *host, struct view *view)
 {
     for (struct waiter *waiter; (waiter = view->waiters.first) != NULL;)
@@ -514,20 +533,6 @@ static void refuse(struct host *host, struct view *view)
     state_reader_forget(&view->reader);
     blob_unref(view->result);
     view->result = NULL;
-}
-
-/* Charges the view for the time since began_us. A process that was suspended meanwhile does not pay
- * for all of that. */
-static void charge(struct host *host, struct view *view, uint64_t began_us)
-{
-    uint64_t cost_us = host_now(host) - began_us,
-             cost_us_max = host->settings.request_timeout_ms * 1000;
-    debts_add(&host->requests->live->debts, &view->debt,
-              cost_us < cost_us_max ? cost_us : cost_us_max);
-    view->expensive = cost_us >= CHEAP_US;
-    view->needed = false;
-    settle(host, view);
-    pay_debts(host);
 }
 
 static enum error_code query(struct host *host, struct view *view)
@@ -600,7 +605,6 @@ void live_selected(struct host *host, struct view *view, const struct select_out
 static void end_select(struct host *host, struct view *view)
 {
     struct select_outcome *outcome = &view->select->outcome;
-    move(host, view, VIEW_RESTING);
     if (outcome->code == ERROR_TIMEOUT || outcome->code == ERROR_UNAVAILABLE) {
         while (view->waiters.first != NULL)
             answer(host, view->waiters.first, outcome->code, buffer_slice(&outcome->body));
@@ -617,7 +621,7 @@ static void end_select(struct host *host, struct view *view)
         }
     }
     buffer_deinit(&outcome->body);
-    charge(host, view, host->now_us - outcome->took_us);
+    begin_interval(host, view, host->now_us - outcome->took_us);
 }
 
 /* Takes the result of a run. A shared view does not run a SELECT that has a user, because it is
@@ -639,7 +643,6 @@ static void ran(struct host *host, struct view *view, enum error_code code)
     view->timed =
         host->machine.saw != NULL && host->machine.saw(host->machine.context, MACHINE_TIME);
     host_now(host);
-    if (!view->prompt) move(host, view, VIEW_RESTING);
     if (view->reads_user && !view->personal) split(host, view);
     for (struct waiter *waiter = view->waiters.first, *next; waiter != NULL; waiter = next) {
         next = waiter->next;
@@ -667,7 +670,7 @@ static void long_ended(struct host *host, enum error_code code)
     host->requests->live->running = NULL;
     move(host, view, VIEW_DUE);
     if (code == ERROR_INTERNAL || (code != ERROR_TIMEOUT && follows(host))) ran(host, view, code);
-    charge(host, view, host->background.began_us);
+    begin_interval(host, view, host->background.began_us);
     long_query_ended(host);
 }
 
@@ -691,13 +694,6 @@ bool live_long_wanted(const struct host *host)
     return live != NULL && live->running != NULL && live->running->waiters.count > 0;
 }
 
-/* Returns when the first view of the stage will have been in it for lasts_us, or 0 if there is
- * none. */
-static uint64_t ends_us(const struct live *live, enum view_stage stage, uint64_t lasts_us)
-{
-    return live->queues[stage].first != NULL ? live->queues[stage].first->since_us + lasts_us : 0;
-}
-
 bool live_turn(struct host *host, uint64_t until_us)
 {
     live_catch_up(host);
@@ -705,19 +701,19 @@ bool live_turn(struct host *host, uint64_t until_us)
     struct view *view;
     if (live == NULL || machine_busy(host)) return false;
     host_now(host);
-    pay_debts(host);
     while ((view = live->queues[VIEW_SELECTED].first) != NULL && reads_may_run(host))
         end_select(host, view);
-    while ((view = live->queues[VIEW_RESTING].first) != NULL &&
-           host->now_us >= view->since_us + PACE_US)
-        settle(host, view);
+    for (enum view_stage stage = VIEW_INTERVAL; stage <= VIEW_SLOW_INTERVAL; stage++) {
+        while ((view = live->queues[stage].first) != NULL && host->now_us >= view->interval_ends_us)
+            settle(host, view);
+    }
     while ((view = live->queues[VIEW_UNUSED].first) != NULL &&
            host->now_us >= view->since_us + UNUSED_US)
         view_free(host, view);
     while ((view = first_due(live)) != NULL && reads_may_run(host)) {
         uint64_t began_us = host->now_us;
         run(host, view);
-        charge(host, view, began_us);
+        begin_interval(host, view, began_us);
         if (until_us > 0 && host->now_us >= until_us) break;
     }
     if (live->urgent || (tick_us(live) != 0 && host->now_us >= tick_us(live))) tick(host);
@@ -731,9 +727,12 @@ uint64_t live_wakes_us(const struct host *host)
     const struct live *live = host->requests->live;
     if (live == NULL || machine_busy(host)) return 0;
     if (!host->ready) return host->now_us;
-    uint64_t at_us =
-        sooner(ends_us(live, VIEW_RESTING, PACE_US), ends_us(live, VIEW_UNUSED, UNUSED_US));
-    if (live->queues[VIEW_OWING].first != NULL) at_us = sooner(at_us, debts_next_us(&live->debts));
+    const struct view *unused = live->queues[VIEW_UNUSED].first;
+    uint64_t at_us = unused != NULL ? unused->since_us + UNUSED_US : 0;
+    for (enum view_stage stage = VIEW_INTERVAL; stage <= VIEW_SLOW_INTERVAL; stage++) {
+        const struct view *next = live->queues[stage].first;
+        if (next != NULL) at_us = sooner(at_us, next->interval_ends_us);
+    }
     return sooner(at_us, sooner(tick_us(live), cut_off_us(host)));
 }
 
