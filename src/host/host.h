@@ -115,8 +115,8 @@ struct host_release {
 /* Returns the disk space that a node needs for snapshots of this size (core/space.h). */
 uint64_t host_disk_needed(uint64_t snapshot_bytes, uint64_t overhead_bytes);
 
-/* What the comparison of states has shown (replica/README.md). Only a consistent node answers from
- * its state. */
+/* What the comparison of states has shown (divergence/divergence.h). Only a consistent node answers
+ * from its state. */
 enum host_consistency {
     HOST_CONSISTENT,
     HOST_DISPUTED, /* a voter has another state, and no majority agrees */
@@ -226,7 +226,8 @@ struct host_ports {
     void (*role)(void *context, enum raft_role role, raft_term term, const struct raft_id *leader);
     /* The app has loaded, for the first time or in another version. */
     void (*loaded)(void *context, struct slice bundle, struct slice config);
-    /* Asks the membership policy (members/README.md describes the view, which must be copied). The
+    /* Asks the membership policy (members/policy_view.c describes the view, which must be copied).
+     * The
      * owner answers later, at most once, with host_policy_decided; without an answer the host asks
      * again. Null means no policy. */
     void (*policy)(void *context, uint64_t request_id, struct slice view);
@@ -284,7 +285,7 @@ struct host *host_new(const struct host_options *options, const struct settings 
 void host_free(struct host *host);
 
 /* Starts from what the disk holds. An uninitialized node bootstraps or joins a cluster
- * (members/README.md). */
+ * (members/bootstrap.c). */
 void host_start(struct host *host, const struct raft_durable *durable);
 
 /* The owner calls this at the end of each turn of its loop. If it returns true, call it again
@@ -307,7 +308,7 @@ void host_tables_done(struct host *host, const struct tables_job *job,
 /* null: the disk cannot be measured */
 void host_disk_measured(struct host *host, const struct host_disk *disk);
 
-/* ---- the SQL tables (replica/README.md) ---- */
+/* ---- the SQL tables (sql/tables.c) ---- */
 /* Ports may call these functions, because they do not enter the host. */
 struct host_tables {
     bool declared; /* the app has or has had tables */
@@ -393,7 +394,7 @@ struct host_memory {
 struct host_memory host_memory(const struct host *host);
 
 /* ---- the membership policy ---- */
-/* Takes the policy's answer to a view: a msgpack array of [verb, text] (members/README.md). The
+/* Takes the policy's answer to a view: a msgpack array of [verb, text] (members/policy.c). The
  * host refuses unsafe actions. `problem` is null unless the policy has failed; then nothing
  * changes. */
 void host_policy_decided(struct host *host, uint64_t request_id, struct slice actions,
@@ -453,7 +454,10 @@ void host_members(const struct host *host, struct buffer *out);
 #define HOST_LAST_COMMANDS 200
 void host_last_commands(const struct host *host, const struct raft_entry *previous,
                         size_t previous_count, struct buffer *out);
-/* Appends every setting as this node knows it (replica/README.md). */
+/* Appends every setting as this node knows it, as {applied_index, id, settings: {NAME: {default,
+ * help, index, max, min, restart, scope, source, started_with, unit, value}}}. `index` is the entry
+ * that changed the setting, `restart` the reason why it cannot change while running, and
+ * `started_with` this node's flag if the cluster has another value. Missing values are null. */
 void host_config(const struct host *host, struct buffer *out);
 /* These three let the owner read the settings in force, the core (null while the node is
  * uninitialized) and the sessions. */

@@ -6,6 +6,12 @@
  *
  * Meanwhile the machine is busy: nothing is applied, no query runs, and snapshots and audits pause.
  * The status shows the machine as it was before the call.
+ *
+ * The other thread then owns the machine, its state, the reply buffer and the read sets of live
+ * queries. Code that uses any of them must test machine_busy first; the simulator checks that.
+ * Raft, proposals and membership go on. The call is interrupted when its query has ended, when its
+ * DEPLOY
+ * is skipped, when the node stops, and when a snapshot replaces the state.
  */
 #include "host/core/core.h"
 

@@ -1,6 +1,11 @@
 /*
- * Who takes part in the cluster: hellos and addresses, bootstrap and joining, changes of
- * membership, the membership policy, and what the members say about their clocks, logs and states.
+ * Who takes part in the cluster: hellos and addresses, founding and joining, changes of membership,
+ * the membership policy, and what the members say about their clocks and logs.
+ *
+ * A hello is the first message on every connection between two nodes. An incarnation is a random
+ * number that identifies a data folder, and a boot id identifies one run of a process
+ * (raft/identity.h). A node is uninitialized until it has stored the first configuration of a
+ * cluster.
  */
 #ifndef MOONCLAVE_HOST_MEMBERS_MEMBERS_H
 #define MOONCLAVE_HOST_MEMBERS_MEMBERS_H

@@ -13,6 +13,13 @@
  * votes from more than a minority, none of these actions is done. A new voter must have joined by
  * the policy and have caught up, and with it a majority must answer. A server that has lost its
  * data has lost its vote too, so policy_voters_min does not keep it from being replaced.
+ *
+ * An answer is an array of [verb, text]. For a server that asks to join, it is one ["admit",
+ * "learner" or "voter"] or ["refuse", reason]. Otherwise the verbs are promote, evict, replace,
+ * demote and leader, each with the id of a server.
+ *
+ * There is no policy if policy_interval_ms is 0 or the port is null. Servers that join then become
+ * voters once they have caught up, and nothing else happens automatically.
  */
 #include "host/members/members.h"
 

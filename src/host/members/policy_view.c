@@ -1,6 +1,7 @@
-/* The view for the membership policy: the cluster as its leader sees it, as one canonical value.
- * README.md lists the keys, and lua/moonclave/meta/policy.lua explains them to authors of
- * policies. */
+/*
+ * The view for the membership policy: the cluster as its leader sees it, as one canonical map.
+ * lua/moonclave/meta/policy.lua explains its keys to authors of policies. Times are in seconds.
+ */
 #include "host/members/members.h"
 
 #include <string.h>

@@ -12,6 +12,11 @@
  * above its window with its next command, and sessions that are idle for longer than a new
  * session_timeout_ms expire with the next entry. host/sessions/keys.h says what lower settings do
  * to idempotency keys.
+ *
+ * An app that has loaded once loads again at every restore, even if its limits have become too
+ * small,
+ * and a state above a lowered state_bytes_max is still restored from a snapshot. A node that meets
+ * a replicated setting which it does not know stops, and names the setting.
  */
 #include "host/replica/replica.h"
 

@@ -10,6 +10,9 @@
  * An idle or stopping node has time to spare. It takes a snapshot as soon as that costs less than
  * replaying the log. The disk plan (core/space.h) may ask for a snapshot earlier, or put off one
  * that does not fit.
+ *
+ * For slow followers, the log keeps trailing_entries before the snapshot, but at most about
+ * trailing_bytes. A stopping node abandons its last snapshot after half of stop_timeout_ms.
  */
 #include "host/replica/replica.h"
 

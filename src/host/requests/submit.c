@@ -1,9 +1,31 @@
 /*
- * Requests: how they are admitted, routed and answered.
+ * Admits requests, routes them, and ends them at their deadlines.
  *
- * All requests of a turn are routed together at its end (submit_route). A leader puts commands into
- * one proposal and queries into one read round, a follower forwards them, and without a leader they
- * are parked. Refusals are also sent at the end of the turn, never within the call of the client.
+ * All requests of an iteration are routed together (submit_route). A leader puts commands into one
+ * proposal and queries into one read round, and a follower forwards them. Without a leader they are
+ * suspended. Rejections are sent at the end of the iteration, never within the client's call.
+ *
+ * An error tells the client whether its command may have been applied:
+ *
+ *   the command                                       the error        applied?
+ *   found no leader or no app until its deadline      unavailable      no
+ *   exceeded a limit of this node or of the core      overloaded,      no
+ *                                                     too_large
+ *   met a full disk, or a full state                  disk_full,       no
+ *                                                     state_full
+ *   was replaced by another leader's entry            unavailable      no
+ *   has a fence, and this node does not lead in       not_leader       no
+ *     that term
+ *   met a leader that has halted (replica/skip.c)     unavailable      no
+ *   was proposed or forwarded, and has no outcome     timeout          unknown
+ *     at its deadline
+ *   was proposed by a former leader whose disk is     timeout,         unknown
+ *     stalled or full                                 commit_unknown
+ *
+ * An error is about one request only, and says nothing about an earlier request with the same
+ * sequence or key. The host itself repeats a command in a session or under a key (forward.c). Once
+ * an attempt may have been applied, only a final reply (reply_is_final) is the outcome, and any
+ * other rejection becomes `timeout`.
  */
 #include "host/requests/requests.h"
 

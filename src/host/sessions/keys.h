@@ -23,6 +23,11 @@
  * the position of its first key, and never changes. So the tree hashes, saves, restores and frees
  * hundreds of keys at a time. The newest block and the numbers below are the head, which is in the
  * tree only while a snapshot begins.
+ *
+ * No step takes longer with more keys. If more keys are due than an entry forgets, the leader
+ * proposes clock entries until they are gone. After a restore the index is filled in slices, and
+ * committed
+ * entries wait until it is complete.
  */
 #ifndef MOONCLAVE_HOST_SESSIONS_KEYS_H
 #define MOONCLAVE_HOST_SESSIONS_KEYS_H

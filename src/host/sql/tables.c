@@ -1,4 +1,38 @@
-/* Keeps the file of the SQL tables in step with the state: see tables.h. */
+/*
+ * Keeps the file of the SQL tables in step with the state.
+ *
+ * The changes of rows that an entry makes are collected when it is applied, and written in batches
+ * through ports.tables. Each batch also records the file's position: the applied index, and the
+ * state's hash at that index. A node has no file until its app has tables.
+ *
+ * Durability. A batch is not synced, because the log has its rows. A snapshot lets the log go, so
+ * it
+ * is finished only when the file is synced up to its index. For the same reason, a follower fetches
+ * a
+ * copy of the file before it installs a snapshot (copies.c). So a majority always has each row, in
+ * its file or in its log.
+ *
+ * Wrong files. After a start, the file may be ahead of the state, and is not read. When the state
+ * reaches the file's position, the hashes must be equal. A file that is damaged or of another
+ * history
+ * is set aside. It may be the last one with some rows, so it is deleted only when a copy begins to
+ * arrive. A node whose file lacks rows applies nothing, forwards queries and gives up leadership,
+ * but
+ * still stores entries and votes.
+ *
+ * Slow writes. With BEHIND_BYTES of unwritten changes a leader proposes nothing, and with four
+ * times
+ * as many a node applies nothing, so memory is bounded. Once a write has taken half an election
+ * timeout, as for a new index, later changes go to a queue on the disk and do not count as
+ * unwritten.
+ * While that queue is written, commands may add half as many bytes as leave it, so it becomes empty
+ * under any load.
+ *
+ * Copies. A copy is the file frozen at one index, which costs nothing except that the WAL grows
+ * meanwhile. There is one at a time, and nodes and backups share it. It is given up when the pages
+ * added since would take half of the free disk space. A backup freezes the file when its snapshot
+ * begins, so that the state and the rows are of one index.
+ */
 #include "host/requests/requests.h"
 
 #include "host/sql/rows.h"

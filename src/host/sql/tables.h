@@ -1,6 +1,6 @@
 /*
- * The app's SQL tables on this node. tables.c keeps the file in step with the state, and
- * sql/copies.c fetches and serves copies of it. The README of this folder has the rules.
+ * The app's SQL tables on this node. tables.c keeps the file in step with the state, and has the
+ * rules. copies.c fetches and serves copies of the file.
  */
 #ifndef MOONCLAVE_HOST_SQL_TABLES_H
 #define MOONCLAVE_HOST_SQL_TABLES_H

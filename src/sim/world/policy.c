@@ -192,7 +192,7 @@ static void capture_before(struct sim_node *node, struct before *before)
 
 /*
  * One server is changed at a time, and a majority of the resulting voters is heard, unless the
- * change only removes a learner. That changes no vote, so src/host/members/README.md requires no
+ * change only removes a learner. That changes no vote, so src/host/members/policy.c requires no
  * majority for it. It happens when a leader's process was paused: it has heard nobody since, still
  * considers itself the leader, and gets the policy's answer about a learner that was dead before.
  * The entry is committed by a majority of the same voters, or never.
