@@ -82,7 +82,7 @@ describe("the health rules", function()
       deploying_at = 0, lost_index = 0, dropped_index = 0, disk_waits_us = 0, apply_pending = 0,
       state_bytes = 0, memory_bytes = 0, app = {}, limits = {}, tasks = {},
       policy = { problem = "" }, snapshot = { installing = 0 }, state_bytes_max = 0,
-      workers = { serving = 1, wanted = 1 },
+      workers = { serving = 1, wanted = 1 }, process = { log_lines_unreported = 0 },
       divergence = { key = "", repairs = 0 }, sessions = { bytes = 0, key_bytes = 0 },
       settings = { election_timeout_ms = 1000 }, connected = { n2 = true },
       configuration = { { id = "n1", votes = true }, { id = "n2", votes = true } },

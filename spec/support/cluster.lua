@@ -214,6 +214,7 @@ M.program = (os.getenv "MOONCLAVE_BUILD" or "build") .. "/moonclave"
 if not M.program:match "^/" then M.program = uv.cwd() .. "/" .. M.program end
 
 -- Starts a program, with its output in a file. Returns { pid, exited, code, signal, log }.
+-- `options.output` is a descriptor that receives the output instead.
 -- As in a shell, the code of a process that a signal has ended is 128 plus that signal.
 function M.process(path, arguments, options)
   options = options or {}
@@ -232,7 +233,7 @@ function M.process(path, arguments, options)
     args = arguments,
     cwd = options.cwd,
     env = environment,
-    stdio = { nil, file, file },
+    stdio = { nil, options.output or file, options.output or file },
   }, function(code, signal)
     process.exited, process.code, process.signal =
       true, signal == 0 and code or 128 + signal, signal
@@ -507,7 +508,11 @@ function cluster:launch(...)
     if self.options.wrap then
       program, arguments = self.options.wrap(self, name, program, arguments)
     end
-    node.process = M.process(program, arguments, { log = self.folder .. "/" .. name .. ".log" })
+    node.process = M.process(
+      program,
+      arguments,
+      { log = self.folder .. "/" .. name .. ".log", output = self.options.output }
+    )
   end
 end
 

@@ -4,6 +4,7 @@
 
 #include "base/hash.h"
 #include "base/msgpack/mp.h"
+#include "base/stderr.h"
 
 #include <ctype.h>
 #include <errno.h>
@@ -16,8 +17,8 @@
 #include <time.h>
 #include <unistd.h>
 
-#define LINE_MAX_SIZE (LOG_TEXT_MAX + 128) /* the text, with time, level and component before it \
-                                            */
+/* The text, with the time, the level and the component before it. */
+#define LINE_MAX_SIZE  (LOG_TEXT_MAX + 128)
 #define JSON_LINE_SIZE (2 * LOG_TEXT_MAX + 1024)
 
 static const char *const names[] = {"debug", "info", "warn", "error"};
@@ -30,6 +31,7 @@ bool log_as_json;
 const char *log_node;
 static _Atomic(const char *) current_role;
 static _Atomic uint64_t current_term;
+static _Atomic uint64_t dropped_lines, unreported_lines;
 
 void log_set_role(const char *role, uint64_t term)
 {
@@ -80,29 +82,49 @@ static size_t json_text(char *line, size_t size, const char *text)
     return used;
 }
 
-static void write_line(const char *line, size_t size)
-{
-    ssize_t written = write(STDERR_FILENO, line, size);
-    (void)written; /* a failure cannot be reported */
-}
-
-static void write_as_json(enum log_level level, const char *component, const char *text)
+static bool write_as_json(enum log_level level, const char *component, const char *text)
 {
     char line[JSON_LINE_SIZE];
     size_t size = json_head(line, sizeof line, level, component);
     size += (size_t)snprintf(line + size, sizeof line - size, ",\"text\":");
     size += json_text(line + size, sizeof line - size - 2, text);
     memcpy(line + size, "}\n", 2);
-    write_line(line, size + 2);
+    return stderr_write(line, size + 2);
 }
 
-static void write_as_text(enum log_level level, const char *component, const char *text)
+static bool write_as_text(enum log_level level, const char *component, const char *text)
 {
     char stamp[40], line[LINE_MAX_SIZE];
     stamp_now(stamp, sizeof stamp);
     int size = snprintf(line, sizeof line, "%s %s %-6.24s %.*s\n", stamp, columns[level], component,
                         LOG_TEXT_MAX, text);
-    write_line(line, (size_t)size);
+    return stderr_write(line, (size_t)size);
+}
+
+static bool write_line(enum log_level level, const char *component, const char *text)
+{
+    return (log_as_json ? write_as_json : write_as_text)(level, component, text);
+}
+
+static void count_dropped_line(void)
+{
+    dropped_lines++;
+    unreported_lines++;
+}
+
+struct log_dropped log_dropped(void)
+{
+    return (struct log_dropped){dropped_lines, unreported_lines};
+}
+
+void log_report_dropped(void)
+{
+    char text[96];
+    uint64_t count = atomic_exchange(&unreported_lines, 0);
+    if (count == 0) return;
+    snprintf(text, sizeof text, "%" PRIu64 " lines were dropped, because stderr was not read",
+             count);
+    if (!write_line(LOG_LEVEL_WARN, "node", text)) unreported_lines += count;
 }
 
 void log_write_event(const char *type, const char *data, size_t size)
@@ -117,7 +139,8 @@ void log_write_event(const char *type, const char *data, size_t size)
             (size_t)snprintf(line + used, sizeof line - used, ",\"data\":%.*s", (int)size, data);
     memcpy(line + used, "}\n", 3);
     log_redact(line);
-    write_line(line, used + 2);
+    log_report_dropped();
+    if (!stderr_write(line, used + 2)) count_dropped_line();
 }
 
 /* Replaces control characters. Removes newlines at the end, which would leave empty lines. */
@@ -166,12 +189,11 @@ void log_write(enum log_level level, const char *component, const char *format, 
     if (size >= (int)sizeof text) memcpy(text + sizeof text - 4, "...", 4);
     clean(text);
     log_redact(text);
+    log_report_dropped();
     if (log_sink != NULL)
         log_sink(level, component, text);
-    else if (log_as_json)
-        write_as_json(level, component, text);
-    else
-        write_as_text(level, component, text);
+    else if (!write_line(level, component, text))
+        count_dropped_line();
     errno = kept;
 }
 

@@ -5,7 +5,8 @@
  *
  *   2026-11-23T10:04:53.123Z INFO  raft   became leader of term 4
  *
- * Each line is written with one call, so lines of two threads do not mix.
+ * Each line is written with one call, so lines of two threads do not mix. A node drops the lines
+ * that stderr cannot take at once (base/stderr.h). They are counted, and a later line reports them.
  */
 #ifndef MOONCLAVE_BASE_LOG_H
 #define MOONCLAVE_BASE_LOG_H
@@ -42,6 +43,15 @@ void log_write_event(const char *type, const char *data, size_t size);
 /* Overwrites each secret and token in the text with asterisks, after its prefix
  * (secure/secret.h). */
 void log_redact(char *text);
+
+struct log_dropped {
+    uint64_t total;      /* lines since the start of the process */
+    uint64_t unreported; /* lines that log_report_dropped has not reported yet */
+};
+struct log_dropped log_dropped(void);
+/* Logs how many lines were dropped, if there are any to report and stderr takes lines again. This
+ * happens before every line; call it from time to time so that a quiet node reports them too. */
+void log_report_dropped(void);
 
 #define LOG_ID_SIZE 17
 /* Writes an id by which a client's error can be found in the log. */

@@ -2,7 +2,9 @@
 #include "node/internal.h"
 
 #include "base/memory.h"
+#include "base/stderr.h"
 
+#include <stdarg.h>
 #include <stdio.h>
 #include <unistd.h>
 
@@ -35,17 +37,29 @@ enum exit_status exit_status_of(enum error_code code)
     }
 }
 
+void node_print_failure(const char *format, ...)
+{
+    char text[LOG_TEXT_MAX], line[LOG_TEXT_MAX + sizeof "moonclave: \n"];
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(text, sizeof text, format, arguments);
+    va_end(arguments);
+    log_redact(text);
+    stderr_prepare_exit();
+    stderr_write(line, (size_t)snprintf(line, sizeof line, "moonclave: %s\n", text));
+}
+
 void node_suggest_doctor(const struct node *node)
 {
-    fprintf(stderr, "moonclave: `moonclave repair doctor %s` says what is damaged and what to do\n",
-            node->options->data);
+    node_print_failure("`moonclave repair doctor %s` says what is damaged and what to do",
+                       node->options->data);
 }
 
 void node_fatal(void *context, const struct error *error)
 {
     const struct node *node = context;
+    stderr_prepare_exit();
     log_write(LOG_LEVEL_ERROR, "node", "%s: stops at once: %s", node->options->id, error->text);
     if (error->code == ERROR_CORRUPT) node_suggest_doctor(node);
-    output_finish();
     _exit((int)exit_status_of(error->code == ERROR_OK ? ERROR_INTERNAL : error->code));
 }

@@ -13,7 +13,6 @@
 #include "node/disk/log_thread.h"
 #include "node/disk/snapshot_thread.h"
 #include "node/node.h"
-#include "node/output.h"
 #include "script/fsm/fsm.h"
 #include "server/auth.h"
 #include "server/events.h"
@@ -85,6 +84,8 @@ struct raft_status node_raft_status(const struct node *node);
 /* Calls `run` at the end of the turn, with a struct deferred_bytes that has a copy of `bytes`. */
 void node_defer_bytes(struct node *node, void (*run)(void *bytes), uint64_t request_id,
                       struct slice bytes);
+/* Prints why the process ends, as a plain line that begins with "moonclave: ". */
+void node_print_failure(const char *format, ...) __attribute__((format(printf, 1, 2)));
 void node_suggest_doctor(const struct node *node); /* prints what to do about damaged data */
 /* Logs the error, and ends the process at once. */
 _Noreturn void node_fatal(void *node, const struct error *error);

@@ -9,6 +9,7 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
+#include "base/stderr.h"
 #include "node/memory_limit.h"
 #include "node/monitor/monitor.h"
 #include "script/bundle.h"
@@ -50,9 +51,7 @@ static uint64_t random_number(void)
 
 static enum exit_status print_error(const struct error *error)
 {
-    struct error shown = *error;
-    log_redact(shown.text);
-    fprintf(stderr, "moonclave: %s\n", shown.text);
+    node_print_failure("%s", error->text);
     return exit_status_of(error->code);
 }
 
@@ -158,7 +157,6 @@ static void node_stop(struct node *node, const char *why)
 {
     if (node->stopping) {
         log_write(LOG_LEVEL_WARN, "node", "%s again: stops at once", why);
-        output_finish();
         _exit(EXIT_FAILED);
     }
     node->stopping = true;
@@ -445,7 +443,7 @@ enum exit_status node_run(const struct node_options *options)
     settings_fit_memory(&own.settings, &own.sources, memory_limit_bytes(""));
     log_node = options->id;
     log_as_json = options->log_json;
-    output_start(options->data);
+    stderr_stop_waiting();
     enum error_code code = write_guards_verify(&error);
     if (code == ERROR_OK) code = find_api_user(&node, &error);
     if (code == ERROR_OK && options->app != NULL) {

@@ -9,6 +9,7 @@
 
 #include "base/log.h"
 #include "base/memory.h"
+#include "base/stderr.h"
 
 #include <fcntl.h>
 #include <spawn.h>
@@ -41,6 +42,7 @@ static int execute(int socket, int page, int program, pid_t *pid)
     /* valgrind redirects open, but not exec */
     snprintf(path, sizeof path, "/proc/self/fd/%d", LINK_PROGRAM);
     posix_spawn_file_actions_init(&files);
+    posix_spawn_file_actions_adddup2(&files, stderr_inherited(), STDERR_FILENO);
     posix_spawn_file_actions_adddup2(&files, socket, LINK_SOCKET);
     posix_spawn_file_actions_adddup2(&files, page, LINK_PAGE);
     posix_spawn_file_actions_adddup2(&files, program, LINK_PROGRAM);

@@ -224,7 +224,7 @@ return {
     { "process_cpu_seconds_total", "process.cpu_us", "processor time of all threads" },
     { "blobs", "measurements.blobs", "payloads in memory" },
     { "log_lines_dropped_total", "process.log_lines_dropped",
-      "lines of stderr and stdout that were not read in time" },
+      "log lines that were dropped because stderr was not read in time" },
     { "turns_total", "node_counters.net_turns", "iterations of the event loop" },
     { "turn_longest_seconds", function(s) return s.node_counters.turn_us_max / 1e6 end,
       "the longest iteration of the event loop in the last ten to twenty seconds" },

@@ -127,6 +127,11 @@ return {
     return when(s.volatile_storage,
       "keeps its data on %s: put the data folder on a disk", s.volatile_storage)
   end },
+  { "log", "node", "note", function(s)
+    return when(s.process.log_lines_unreported > 0,
+      "drops log lines, %d so far: check the program that reads its stderr",
+      s.process.log_lines_unreported)
+  end },
 
   -- ---- the app ----
   { "app", "cluster", "degrades", function(s)

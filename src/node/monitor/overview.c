@@ -38,6 +38,7 @@ static void take_sample(uv_timer_t *timer)
 {
     struct node *node = timer->data;
     struct overview *overview = node->overview;
+    log_report_dropped(); /* not part of the sample, but it needs a regular call, too */
     /* the old log would count as new commits */
     if (overview->last_ms == 0 && !host_ready(node->host)) return;
     uint64_t now_ms = uv_now(&node->loop), index = node_raft_status(node).commit_index;

@@ -75,7 +75,8 @@ static void write_process(struct mp_map map)
     mp_put_u64(&map, "cpu_us",
                (uint64_t)(usage.ru_utime.tv_sec + usage.ru_stime.tv_sec) * 1000000 +
                    (uint64_t)(usage.ru_utime.tv_usec + usage.ru_stime.tv_usec));
-    mp_put_u64(&map, "log_lines_dropped", output_dropped_lines());
+    mp_put_u64(&map, "log_lines_dropped", log_dropped().total);
+    mp_put_u64(&map, "log_lines_unreported", log_dropped().unreported);
     mp_put_u64(&map, "pid", (uint64_t)uv_os_getpid());
     mp_put_u64(&map, "resident_bytes", resident);
 }
