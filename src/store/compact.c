@@ -27,6 +27,10 @@ static enum error_code switch_to(struct store *store, const struct raft_snapshot
                                  const struct raft_log_base *base, bool replace_log,
                                  struct error *error)
 {
+    assert(meta || base);
+    assert(!replace_log || (meta && base));
+    assert(!base || base->index > store->durable.base.index);
+    assert(!meta || meta->index > store->durable.snapshot.index);
     struct store_meta rows = {0};
     if (meta) rows.snapshot = *meta;
     if (base) rows.base = *base;
@@ -113,6 +117,7 @@ enum error_code store_trim(struct store *store, struct error *error)
     struct error failure; /* entries that were in the journal have left gaps between the rows */
     if (store_find_garbage(store, &failure)) return store_fail(store, &failure, error);
     if (store->garbage == 0) return ERROR_OK;
+    assert(store->garbage <= store->durable.base.index); /* no entry of the log is deleted */
     raft_index end = store->garbage + STORE_TRIM_ROWS;
     if (end > store->durable.base.index + 1) end = store->durable.base.index + 1;
     int result = store_begin(store);

@@ -31,6 +31,7 @@ static void count(struct store *store, const struct raft_persist *const *writes,
 static int truncate_from(struct store *store, raft_index from, struct store_tail *tail,
                          struct error *error)
 {
+    assert(from <= tail->index);
     const struct raft_snapshot_meta *snapshot = &store->durable.snapshot;
     raft_index kept = snapshot->index;
     if (store->watermark.committed > kept) kept = store->watermark.committed;
@@ -52,6 +53,7 @@ static int truncate_from(struct store *store, raft_index from, struct store_tail
 
 int store_insert(struct store *store, const struct raft_entry *entry)
 {
+    assert(!sqlite3_get_autocommit(store->db)); /* a transaction is open */
     buffer_clear(&store->scratch);
     raft_entry_encode(entry, &store->scratch);
     sqlite3_stmt *statement = store->statements[STORE_APPEND];
@@ -107,6 +109,7 @@ int store_set_meta(struct store *store, unsigned keys, const struct store_meta *
 
 int store_set_row(struct store *store, int key)
 {
+    assert(!sqlite3_get_autocommit(store->db)); /* a transaction is open */
     sqlite3_stmt *statement = store->statements[STORE_SET_META];
     sqlite3_bind_int64(statement, 1, key);
     sqlite3_bind_blob64(statement, 2, store->scratch.data, store->scratch.size, SQLITE_STATIC);
@@ -129,6 +132,7 @@ static enum error_code commit_writes(struct store *store, int result,
     if (broken.code) return store_fail(store, &broken, error);
     enum error_code code = store_commit(store, result, error);
     if (code) return code;
+    assert(tail.index >= store->durable.snapshot.index);
     store->tail = tail;
     for (size_t i = 0; i < write_count; i++) {
         if (writes[i]->has_hard_state) store->hard_state = writes[i]->hard_state;
@@ -199,6 +203,7 @@ enum error_code store_recover(struct store *store, const struct store_recovery *
 
 int store_begin(struct store *store)
 {
+    assert(sqlite3_get_autocommit(store->db)); /* no transaction is open */
     store->journal.before = store->journal.map;
     return store_run(store, STORE_BEGIN);
 }
@@ -238,6 +243,7 @@ enum error_code store_commit(struct store *store, int result, struct error *erro
  * this process must stop. */
 void store_checkpoint(struct store *store)
 {
+    assert(sqlite3_get_autocommit(store->db)); /* no transaction is open */
     int in_wal = 0, copied = 0;
     int result =
         sqlite3_wal_checkpoint_v2(store->db, "main", SQLITE_CHECKPOINT_PASSIVE, &in_wal, &copied);
@@ -314,6 +320,8 @@ void store_update_watermark(struct store *store)
 {
     const struct raft_durable *durable = &store->durable;
     struct store_watermark *watermark = &store->watermark;
+    assert(durable->base.index <= durable->snapshot.index);
+    assert(durable->snapshot.index <= store->tail.index);
     if (durable->snapshot.index > watermark->committed)
         watermark->committed = durable->snapshot.index;
     watermark->last = store->tail.index;

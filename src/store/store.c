@@ -18,6 +18,7 @@
 #include "base/memory.h"
 #include "store/walscan.h"
 
+#include <assert.h>
 #include <string.h>
 
 /* ---- opening ---- */
@@ -264,6 +265,7 @@ struct store_counters store_counters(const struct store *store)
 
 enum error_code store_fail(struct store *store, const struct error *failure, struct error *error)
 {
+    assert(failure->code != ERROR_OK);
     if (failure->code != ERROR_DISK_FULL && store->failure.code == ERROR_OK)
         store->failure = *failure;
     return error_set(error, failure->code, "%s", failure->text);

@@ -7,6 +7,7 @@
 
 #include "base/memory.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -96,6 +97,7 @@ static bool may_repeat(struct store *store, const struct journal_file *file)
 enum error_code journal_file_read(struct store *store, struct journal_file *file, uint32_t at,
                                   uint8_t *data, size_t size, struct error *error)
 {
+    assert(at % JOURNAL_SECTOR == 0);
     if (file->file.handle) return store_file_read(&file->file, at, data, size, error);
     size_t done = 0;
     for (ssize_t got = -1; got != 0 && done < size;) {
@@ -138,6 +140,7 @@ static enum error_code write_all(struct store *store, struct journal_file *file,
 enum error_code journal_file_adopt(struct store *store, uint32_t slot, uint32_t at,
                                    struct slice bytes, struct error *error)
 {
+    assert(at + bytes.size <= journal_slot(store, slot)->size);
     struct journal_file file;
     enum error_code code = journal_file_open(store, slot, true, &file, error);
     if (code) return code;
@@ -169,6 +172,7 @@ enum error_code journal_file_grow(struct store *store, uint32_t number, uint32_t
     /* never written, so it takes no memory */
     static _Alignas(JOURNAL_ALIGNMENT) uint8_t zeros[ZEROS_SIZE];
     struct journal_slot *slot = journal_slot(store, number);
+    assert(size > slot->size);
     struct journal_file file;
     enum error_code code = journal_file_open(store, number, true, &file, error);
     if (!code && slot->size == 0 && store->journal.system) {

@@ -75,11 +75,28 @@ uint64_t journal_begin_at(struct journal *journal, raft_index first)
     return dropped;
 }
 
+/* The next start would reject a map that breaks one of these rules, so it is never written. */
+static void assert_map_valid(const struct journal_map *map)
+{
+    assert(map->count <= JOURNAL_SLOTS);
+    assert(map->count > 0 || !map->open);
+    for (size_t i = 0; i < map->count; i++) {
+        const struct journal_segment *segment = &map->segments[i];
+        const bool is_open = map->open && i == map->count - 1;
+        assert(segment->first <= segment->last + is_open); /* only the open one may be empty */
+        assert(i == 0 || map->segments[i - 1].last < segment->first);
+        assert(segment->start <= segment->end);
+        assert(segment->end <= segment->size);
+        assert(segment->size % JOURNAL_SECTOR == 0);
+    }
+}
+
 int journal_write_map(struct store *store)
 {
     struct journal_map *map = &store->journal.map;
     for (size_t i = 0; i < map->count; i++)
         map->segments[i].start = journal_seek(store, &map->segments[i], map->segments[i].first);
+    assert_map_valid(map);
     buffer_clear(&store->scratch);
     journal_map_encode(map, &store->scratch);
     return store_set_row(store, JOURNAL_MAP_KEY);
@@ -144,6 +161,7 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
         /* once the map names a lost file, no start accepts the folder */
         store_check_files(store, error);
     if (code) return code;
+    assert(!(used_slots(journal) >> slot & 1)); /* a file in use is never given a new salt */
     struct journal_segment segment = {.first = store->tail.index + 1,
                                       .last = store->tail.index,
                                       .slot = slot,
@@ -211,6 +229,7 @@ static enum error_code prepare(struct store *store, struct error *error)
     struct journal *journal = &store->journal;
     struct error failure;
     uint32_t slot = spare_slot(journal);
+    assert(slot < JOURNAL_SLOTS);
     uint32_t size = bounded(journal, journal->slots[slot].size + journal->step, SMALLEST_PART);
     if (size > journal->wanted || journal->reserves) size = journal->wanted;
     enum error_code code = journal_file_grow(store, slot, size, &failure);
@@ -285,6 +304,7 @@ static enum error_code move_and_commit(struct move *move, size_t from, size_t to
                                        struct error *error)
 {
     struct store *store = move->store;
+    assert(to <= store->journal.map.count);
     for (bool more = move->result == SQLITE_OK; more && from < to; from++) {
         struct journal_segment *segment = &store->journal.map.segments[from];
         move->next = segment->first;

@@ -74,6 +74,7 @@ static void keep_error(struct reader *reader, const struct error *error)
 static const uint8_t *bytes_at(struct reader *reader, uint32_t at, uint32_t size)
 {
     struct journal *journal = &reader->store->journal;
+    assert(at + size <= reader->segment->size);
     if (journal->window.salt == reader->segment->salt && at >= journal->window.from &&
         at + size <= journal->window.to)
         return journal->window.data + (at - journal->window.from);
@@ -173,6 +174,7 @@ bool journal_walk(struct store *store, struct journal_segment *segment, raft_ind
 bool journal_has_failed_batch(struct store *store, const struct journal_batch *batch)
 {
     const struct journal_segment *segment = journal_open_segment(&store->journal);
+    assert(batch->offset == segment->end);
     struct reader reader = {store, segment, segment->end, {0}};
     return whole_batch(&reader, batch) || reader.error.code;
 }
@@ -252,6 +254,7 @@ enum error_code journal_adopt(struct store *store, struct error *error)
     const struct journal_segment *segment = journal_open_segment(&store->journal);
     const struct journal_batch *batch = &store->journal.unsealed;
     if (batch->size == 0) return ERROR_OK;
+    assert(batch->offset + batch->size == segment->end); /* it is the last batch */
     struct reader reader = {store, segment, segment->end, {0}};
     const uint8_t *bytes = whole_batch(&reader, batch);
     if (!bytes)

@@ -120,12 +120,15 @@ static enum error_code take_slot(struct store_snapshots *snapshots, enum snapsho
                                  const struct raft_snapshot_meta *meta, struct snapshot_slot **out,
                                  struct error *error)
 {
+    assert(use == SLOT_TAKING || use == SLOT_INCOMING);
+    assert(!find_slot(snapshots, use)); /* one of each at a time */
     struct snapshot_slot *slot = find_slot(snapshots, SLOT_FREE);
     if (!slot) {
         return error_set(error, ERROR_UNAVAILABLE,
                          "%d snapshots are kept for others: no file is free for one more",
                          STORE_SNAPSHOT_SLOTS);
     }
+    assert(!slot->file.handle);
     struct error failure;
     enum error_code code = store_file_open(&slot->file, snapshots->vfs, slot->name,
                                            STORE_CREATE | STORE_PLAIN_FILE, &failure);
@@ -150,6 +153,7 @@ static void close_slot(struct snapshot_slot *slot)
 static enum error_code free_slot(struct store_snapshots *snapshots, struct snapshot_slot *slot,
                                  struct error *error)
 {
+    assert(slot->use != SLOT_FREE);
     close_slot(slot);
     struct error failure;
     enum error_code code = store_file_delete(snapshots->vfs, slot->name, &failure);
@@ -307,6 +311,7 @@ enum error_code snapshot_read_block(struct snapshot_slot *slot, uint64_t number,
     uint8_t checksum[8];
     uint64_t at = snapshot_block_at(slot, number), offset = number * slot->block,
              left = slot->meta.size - offset;
+    assert(offset < slot->meta.size);
     buffer_clear(out);
     buffer_reserve(out, slot->block);
     out->size = left < slot->block ? (size_t)left : slot->block;
@@ -356,6 +361,9 @@ enum error_code store_snapshots_forget(struct store_snapshots *snapshots, raft_i
 static enum error_code write_block(struct snapshot_slot *slot, uint64_t number, struct slice data,
                                    struct error *failure)
 {
+    assert(slot->use != SLOT_COMPLETE);
+    assert(data.size > 0);
+    assert(data.size <= slot->block);
     uint8_t checksum[8];
     uint64_t at = snapshot_block_at(slot, number);
     put_u64(checksum, raft_chunk_checksum(number * slot->block, data));
@@ -375,6 +383,7 @@ static enum error_code sync_if_due(struct snapshot_slot *slot, struct error *fai
 static enum error_code gather(struct snapshot_slot *slot, struct slice bytes, struct error *failure)
 {
     while (bytes.size > 0) {
+        assert(slot->rest.size == slot->size % slot->block);
         size_t size = slot->block - slot->rest.size;
         size_t taken = bytes.size < size ? bytes.size : size;
         uint64_t number = slot->size / slot->block;
@@ -392,6 +401,7 @@ static enum error_code gather(struct snapshot_slot *slot, struct slice bytes, st
 
 static enum error_code finish(struct snapshot_slot *slot, struct error *failure)
 {
+    assert(slot->size == slot->meta.size);
     enum error_code code = ERROR_OK;
     if (slot->rest.size > 0) {
         uint64_t number = slot->size / slot->block;
@@ -410,6 +420,8 @@ static enum error_code finish(struct snapshot_slot *slot, struct error *failure)
 static enum error_code verify_partial(struct store_snapshots *snapshots, struct snapshot_slot *slot,
                                       struct error *failure)
 {
+    assert(slot->use == SLOT_INCOMING);
+    assert(slot->rest.size == 0);
     enum error_code code =
         store_file_write(&slot->file, 0, slot->head.data, slot->head.size, failure);
     struct buffer *block = &snapshots->scratch;
@@ -454,7 +466,6 @@ enum error_code store_snapshot_begin(struct store_snapshots *snapshots,
 {
     enum error_code code = check_handle(snapshots, error);
     if (code) return code;
-    assert(!find_slot(snapshots, SLOT_TAKING));
     struct snapshot_slot *slot;
     return take_slot(snapshots, SLOT_TAKING, meta, &slot, error);
 }

@@ -13,6 +13,7 @@
 #include "store/inspect/vfs_overlay.h"
 #include "store/store.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -167,6 +168,8 @@ static void close_own(struct store_tables *tables, bool checkpoints)
  * WAL. */
 static enum error_code open_own(struct store_tables *tables, struct tables_report *report)
 {
+    assert(tables->writer.db == NULL);
+    assert(tables->copy == 0);
     struct tables_writer *writer = &tables->writer;
     int result = connect(tables, TABLES_OWN, &writer->db);
     if (result == SQLITE_OK) sqlite3_wal_hook(writer->db, committed, tables);
@@ -532,6 +535,7 @@ static enum error_code set_aside(struct store_tables *tables, struct error *erro
 static enum error_code replace_own(struct store_tables *tables, enum tables_file by,
                                    struct error *error)
 {
+    assert(by != TABLES_OWN);
     close_own(tables, true);
     if (exists(tables, sqlite3_filename_wal(tables->names[by])))
         return error_set(error, ERROR_DISK_FULL, "%s: its checkpoint is not complete",
@@ -547,6 +551,7 @@ static enum error_code replace_own(struct store_tables *tables, enum tables_file
 static enum error_code receive(struct store_tables *tables, const struct tables_job *job,
                                struct error *error)
 {
+    assert(job->file != TABLES_OWN); /* only SQLite writes to the open database */
     enum error_code code =
         job->offset == 0 ? delete_database(tables, job->file, true, error) : ERROR_OK;
     if (code != ERROR_OK) return code;
@@ -574,6 +579,7 @@ static int note_damage(void *damaged, int count, char **values, char **names)
 static enum error_code check_received(struct store_tables *tables, enum tables_file which,
                                       struct tables_report *report)
 {
+    assert(which != TABLES_OWN);
     struct store_file file;
     sqlite3 *db = NULL;
     bool damaged = false;
