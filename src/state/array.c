@@ -24,6 +24,8 @@ static const struct state_slot nothing = {.type = STATE_NIL};
  * half. */
 static void resize(struct state_table *table, uint32_t capacity)
 {
+    assert((capacity & (capacity - 1)) == 0);
+    assert(capacity >= table->span);
     const uint32_t before = table->capacity;
     if (capacity > before)
         table->array = memory_resize(table->array, capacity, sizeof *table->array);
@@ -45,6 +47,7 @@ static void append(struct state_table *table, struct state_slot slot)
 
 static void forget_hole(struct state_table *table, int64_t key)
 {
+    assert(table->hole_count > 0);
     item_free(btree_remove(&table->holes, state_key_integer(key)));
     table->hole_count--;
 }
@@ -54,6 +57,7 @@ void array_add(struct state_table *table, int64_t key, struct state_slot slot)
     if (key > table->span) {
         append(table, slot);
     } else {
+        assert(array_slot(table, key)->type == STATE_NIL);
         *array_slot(table, key) = slot;
         forget_hole(table, key);
     }
@@ -79,6 +83,8 @@ void array_shrink(struct state_table *table)
             btree_insert(&table->integers, item_new(state_key_integer(table->span), *last));
     }
     if (table->span == 0) {
+        assert(!table->holes);
+        assert(table->length == 0);
         memory_free(table->array);
         table->array = NULL;
         table->capacity = 0;
@@ -90,6 +96,7 @@ void array_shrink(struct state_table *table)
 struct state_slot array_remove(struct state_table *table, int64_t key)
 {
     const struct state_slot removed = *array_slot(table, key);
+    assert(removed.type != STATE_NIL);
     if (key <= table->length) table->length = (uint32_t)key - 1;
     if (key == table->span) {
         table->span--;
@@ -149,6 +156,8 @@ void array_rotate(struct state_table *table, struct state_rotation rotation)
 /* Any slots after the run are holes, and must stay so. */
 void array_turn(struct state_table *table, int by)
 {
+    assert(by == 1 || by == -1);
+    assert(table->length == table->count - table->string_keys);
     struct state_slot *from = array_slot(table, by > 0 ? 1 : table->length), moved = *from;
     *from = nothing;
     table->origin += (uint64_t)by;

@@ -313,6 +313,7 @@ static void raise_root(struct state_node **root, struct state_node *right)
 {
     if (!right) return;
     struct state_node *left = *root;
+    assert(left->height == right->height);
     *root = node_new(left->height + 1u, NODE_MAX);
     insert_entry(*root, 0, items_of(left)[0], left);
     insert_entry(*root, 1, items_of(right)[0], right);
@@ -346,6 +347,8 @@ static struct state_node *grow(struct state_node *node)
 
 static struct state_node *split(struct state_node *node, unsigned keep)
 {
+    assert(node->count == NODE_MAX);
+    assert(keep <= NODE_MAX);
     struct state_node *right = node_new(node->height, NODE_MAX);
     size_t moved = node->count - keep;
     move_entries(right, 0, node, keep, moved);
@@ -397,6 +400,8 @@ static bool spill(struct state_node *node, uint32_t i)
     bool left = i > 0 && children[i - 1]->count <= NODE_MAX - SPILL_FREE_MIN;
     if (!left && (i + 1 == node->count || children[i + 1]->count > NODE_MAX - SPILL_FREE_MIN))
         return false;
+    assert(full->height == 0);
+    assert(full->count == NODE_MAX);
     struct state_node *other = children[left ? i - 1 : i + 1];
     PREFETCH_ITEMS(full);
     uint32_t moved = (NODE_MAX - other->count) / 2u, kept = NODE_MAX - moved;
@@ -472,6 +477,7 @@ void btree_replace(struct state_node *root, struct state_item *item)
 
 static void remove_entry(struct state_node *node, uint32_t i)
 {
+    assert(i < node->count);
     move_entries(node, i, node, i + 1, node->count - i - 1u);
     node->count--;
     if (node->count < 2) set_prefix(node, 0);
@@ -493,6 +499,9 @@ static void merge_if_small(struct state_node *node, uint32_t i)
     if (i == 0) i = 1;
     struct state_node *left = children[i - 1], *right = children[i];
     if (left->count + right->count > NODE_MAX * 3 / 4) return;
+    assert(left->height == right->height);
+    assert(left->height > 0 || left->next == right);
+    assert(left->count + right->count <= left->capacity);
     move_entries(left, left->count, right, 0, right->count);
     left->count = (uint16_t)(left->count + right->count);
     left->total += right->total;
@@ -510,6 +519,7 @@ static struct state_item *remove_below(struct state_node *node, struct slice key
         remove_entry(node, i);
         return item;
     }
+    assert(exact || i > 0); /* the key is not below the first key of the node */
     if (!exact) i--;
     node->total--;
     struct state_node *child = children_of(node)[i];

@@ -206,6 +206,7 @@ uint64_t state_keys_below(const struct state_table *table, struct state_key key,
 
 struct state_key state_key_at(const struct state_table *table, uint64_t below)
 {
+    assert(below < table->count);
     if (table->is_view) view_expand((struct state_table *)table);
     uint32_t at = (uint32_t)below, integers = table->count - table->string_keys;
     if (at >= integers) return item_key(btree_select(table->strings, at - integers));

@@ -151,6 +151,8 @@ static void grow(struct hash_index *index, uint32_t announced)
  * an item each. */
 static void clear_some(struct hash_index *index)
 {
+    assert(!index->previous.at);
+    assert(index->done < index->next.count);
     size_t count = index->next.count * 8 / index->current.count,
            left = index->next.count - index->done;
     memset(index->next.at + index->done, 0, (count < left ? count : left) * sizeof(struct bucket));
@@ -163,6 +165,7 @@ static void clear_some(struct hash_index *index)
 /* An emptied bucket keeps its count, so that searching past it still works. */
 static void move_some(struct hash_index *index)
 {
+    assert(index->done < index->previous.count);
     struct state_item *items[MOVED * SLOTS];
     unsigned count = 0;
     for (unsigned i = 0; i < MOVED && index->done < index->previous.count; i++) {
@@ -231,6 +234,7 @@ void hash_index_remove(struct hash_index *index, const struct state_item *item)
     uint64_t hash = hash_of(index, key);
     bool found = take(&index->current, hash, key) || take(&index->previous, hash, key);
     assert(found);
+    assert(index->count > 0);
     index->count--;
     continue_growing(index);
 }

@@ -85,10 +85,12 @@ static void add_dependency(struct state_reader *reader, uint64_t hash, uint64_t 
 
 static void make_coarse(struct state_reader *reader)
 {
+    assert(!reader->coarse);
     uint64_t *hashes = memory_alloc(reader->count * sizeof *hashes);
     size_t count = 0;
     for (const struct state_read *read = reader->reads; read; read = read->earlier)
         hashes[count++] = read->coarse_hash;
+    assert(count == reader->count);
     state_reader_forget(reader);
     reader->coarse = true;
     reader->readers->coarse_count++;
@@ -177,6 +179,7 @@ void state_reader_forget(struct state_reader *reader)
     for (; reader->reads; reader->count--) {
         struct state_read *read = reader->reads;
         struct state_dependency *dependency = read->dependency;
+        assert(read->reader == reader);
         reader->reads = read->earlier;
         *read->back = read->next;
         if (read->next) read->next->back = read->back;
@@ -239,5 +242,6 @@ void state_readers_init(struct state_readers *readers,
 void state_readers_deinit(struct state_readers *readers)
 {
     assert(readers->count == 0);
+    assert(readers->coarse_count == 0);
     memory_free(readers->slots);
 }

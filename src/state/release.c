@@ -26,6 +26,8 @@ static void drop_history(struct state *state, const struct state_table *table)
 {
     for (uint32_t number = table->last_undo; number > 0;) {
         struct undo_record *record = &state->undo_log[number - 1];
+        assert(record->table == table);
+        assert(record->earlier < number);
         number = record->earlier;
         if (record->in_place) {
             struct state_field old = {record->key, slot_value(&record->old)}, undone;
@@ -42,6 +44,8 @@ static void drop_history(struct state *state, const struct state_table *table)
  * another key since. */
 static void release_changed(struct state *state, struct state_table *table)
 {
+    assert(state->open);
+    assert(table->last_undo <= state->undo_count);
     bool is_observed = state->observer && state->observer->exact;
     if (state->savepoints > 0) return; /* A savepoint needs each change as a record of its own. */
     if (is_observed || table->object != state_is_object(table) || !has_plain_history(state, table))

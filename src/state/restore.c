@@ -62,6 +62,8 @@ static enum error_code take_key(struct state_restore *restore, struct reading *r
  * index. */
 static struct state_key key_of(struct reading *reading)
 {
+    assert(reading->left > 0);
+    assert(reading->has_key == reading->map);
     if (!reading->map) reading->key = state_key_integer((int64_t)reading->table->length + 1);
     reading->has_key = false;
     reading->left--;
@@ -122,6 +124,7 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
 
 static enum error_code take_scalar(struct state_restore *restore, struct state_value value)
 {
+    assert(restore->depth > 0);
     struct reading *reading = &restore->stack[restore->depth - 1];
     struct state_key key = key_of(reading);
     struct state_slot slot = slot_of(value);
@@ -239,6 +242,7 @@ enum error_code state_restore_feed(struct state_restore *restore, struct slice b
     if (!code && malformed) code = fail(restore, "malformed msgpack");
     if (code) return error_set(error, code, "%s", restore->failure.text);
     size_t left = (size_t)(reader.end - reader.at);
+    assert(!restore->whole || left <= given);
     *used = restore->whole ? given - left : given;
     if (restore->whole) {
         buffer_clear(&restore->rest);
@@ -258,6 +262,7 @@ enum error_code state_restore_finish(struct state_restore *restore, uint64_t has
     if (!code && !restore->whole) code = fail(restore, "it ends in the middle");
     if (!code && restore->state->hash != hash) code = fail(restore, "its hash is another");
     if (code) return error_set(error, code, "%s", restore->failure.text);
+    assert(restore->depth == 0);
     struct state *old = restore->state;
     const struct state before = *state;
     state->root = old->root;

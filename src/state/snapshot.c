@@ -86,6 +86,8 @@ static bool free_one_kept(struct state_snapshot *snapshot)
 /* Call this before the table's first change. */
 static struct overlay *make_overlay(struct state_snapshot *snapshot, struct state_table *table)
 {
+    assert(!table->overlay);
+    assert(table->passed != snapshot->number);
     struct overlay *overlay = memory_zero(1, sizeof *overlay);
     overlay->table = table;
     overlay->count = table->count;
@@ -105,6 +107,7 @@ static void free_saved(struct state_item *item)
 
 static void drop_overlay(struct overlay *overlay)
 {
+    assert(*overlay->link == overlay);
     *overlay->link = overlay->next;
     if (overlay->next) overlay->next->link = overlay->link;
     overlay->table->overlay = NULL;
@@ -178,6 +181,7 @@ static void open_table(struct state_snapshot *snapshot, struct state_table *tabl
                        struct buffer *out)
 {
     assert(snapshot->depth < VALUE_DEPTH_MAX && table->passed != snapshot->number);
+    assert(!table->is_view);
     struct open_table *open = &snapshot->stack[snapshot->depth++];
     const struct overlay *overlay = table->overlay;
     *open = (struct open_table){.table = table, .factor = factor};
@@ -193,6 +197,8 @@ static void open_table(struct state_snapshot *snapshot, struct state_table *tabl
 
 static void close_table(struct state_snapshot *snapshot)
 {
+    assert(snapshot->depth > 0);
+    assert(!snapshot->string.text);
     struct open_table *open = &snapshot->stack[--snapshot->depth];
     if (snapshot->depth > 0)
         open[-1].sum = sum_add(open[-1].sum, open->factor, open->sum);
@@ -237,6 +243,7 @@ static bool next_key(struct state_snapshot *snapshot, struct open_table *open,
         open->cursor.last = open->last;
     }
     *item = btree_remove(tree_of(overlay, *key), *key);
+    assert(snapshot->saved > 0);
     snapshot->saved--;
     *key = open->last;
     *slot = item_slot(*item);
@@ -307,6 +314,7 @@ static size_t write_string(struct state_snapshot *snapshot, struct buffer *out)
     struct long_string *string = &snapshot->string;
     const uint8_t *bytes = string->text->bytes;
     uint32_t size = string->text->size;
+    assert(string->at < size);
     uint32_t end = size - string->at > LONG_STRING ? string->at + LONG_STRING : size;
     uint32_t work = end - string->at;
     if (!string->checked) {
@@ -378,6 +386,7 @@ bool state_snapshot_step(struct state_snapshot *snapshot, size_t work_max, struc
 
 void state_snapshot_end(struct state_snapshot *snapshot)
 {
+    assert(snapshot->state->snapshot == snapshot);
     snapshot->state->snapshot = NULL;
     while (snapshot->depth > 0)
         buffer_deinit(&snapshot->stack[--snapshot->depth].last_bytes);

@@ -367,6 +367,7 @@ void state_make_array(struct state *state, struct state_table *table)
 static void exchange_root(struct state *state, struct undo_record *record,
                           struct state_table *table)
 {
+    assert(record->kind == RECORD_ROOT || record->kind == RECORD_SYSTEM_ROOT);
     struct state_table **root = record->kind == RECORD_ROOT ? &state->root : &state->system_root;
     if (*root) root_detach(state, *root);
     if (table)
@@ -624,6 +625,11 @@ size_t state_savepoint_begin(struct state *state)
  * that is put back counts as written, because that takes a copy or a walk, but not as growth. */
 void state_savepoint_end(struct state *state, size_t savepoint, bool keeps)
 {
+    assert(state->open);
+    assert(state->savepoints > 0);
+    assert(savepoint > 0);
+    assert(savepoint <= state->undo_count);
+    assert(state->undo_log[savepoint - 1].kind == RECORD_NONE);
     const uint64_t grown = state->grown;
     for (size_t number = state->undo_count; !keeps && number > savepoint; number--) {
         const struct undo_record record = state->undo_log[number - 1];

@@ -223,6 +223,7 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
                                 struct state_slot *old)
 {
     struct state_item *item = NULL;
+    assert(!table->is_view);
     assert(table->count > 0);
     table->count--;
     table->revision++;
@@ -247,6 +248,8 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
 
 void table_restore_item(struct state_table *table, struct state_item *item, struct state_slot slot)
 {
+    assert(item->is_string);
+    assert(item->type == STATE_NIL); /* the value was taken out when the key was removed */
     insert_string(table, item);
     table->count++;
     table->revision++;

@@ -82,6 +82,7 @@ struct state_table *view_open(const struct state_table *of, struct state_key key
 void view_expand(struct state_table *view)
 {
     struct state_field field;
+    assert(view->is_view);
     view->is_view = false;
     view->sums[0] = view->sums[1] = view->count = view->length = view->string_keys = 0;
     for (struct packed_reader reader = packed_read(view->packed); packed_next(&reader, &field);) {
