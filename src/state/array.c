@@ -153,7 +153,8 @@ void array_rotate(struct state_table *table, struct state_rotation rotation)
     reverse(table, rotation.first, rotation.count);
 }
 
-/* Any slots after the run are holes, and must stay so. */
+/* Any slots between the run and `span` are holes, and must still be holes after the ring has
+ * turned. */
 void array_turn(struct state_table *table, int by)
 {
     assert(by == 1 || by == -1);

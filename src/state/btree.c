@@ -47,7 +47,7 @@ static void node_free(struct state_node *node)
     pool_free(node, node_size(node->height, node->capacity));
 }
 
-/* These two ask for memory ahead of its use, so that the cache misses overlap. */
+/* Prefetch a node, or the items of a node, so that the cache misses overlap. */
 #define PREFETCH_NODE(node) \
     for (size_t byte = 0; byte < node_size(0, NODE_MAX); byte += 64) \
     __builtin_prefetch((const char *)(node) + byte)
@@ -90,8 +90,8 @@ static uint64_t head_of(struct slice key, uint32_t prefix)
     return head;
 }
 
-/* Below 0: the key comes before all keys with the node's prefix; above 0: after them; 0: it has the
- * prefix. */
+/* Returns 0 if the key begins with the node's prefix. Otherwise the result is negative if the key
+ * sorts before all keys with that prefix, and positive if it sorts after them. */
 static int compare_prefix(const struct state_node *node, struct slice key)
 {
     if (node->prefix == 0) return 0;
@@ -159,7 +159,7 @@ INLINE_CALLS struct state_item *btree_find(const struct state_node *root, struct
     bool exact = false;
     uint32_t at = bound_by_heads(leaf, bytes, &exact);
     if (!exact) return NULL;
-    /* its prefix is compared last, which touches no other item */
+    /* The prefix is compared last, with the item that was found, so that no other item is read. */
     struct state_item *item = items_of(leaf)[at];
     return leaf->prefix == 0 || slice_equal(item_bytes(item), bytes) ? item : NULL;
 }

@@ -25,7 +25,7 @@
 #define GROWTH_MAX    32 /* for announced items the table grows by at most this factor at once */
 #define EACH_SLOT     UINT64_C(0x01010101010101)
 #define ONE_PASSED    (UINT64_C(1) << 56)
-#define MANY_PASSED   (255 * ONE_PASSED) /* the count stays there */
+#define MANY_PASSED   (255 * ONE_PASSED) /* a count that has reached this never changes */
 
 struct bucket {
     /* a byte for each slot, 0: free. The highest byte counts the items that went past */
@@ -95,7 +95,7 @@ static unsigned first_of(uint64_t slots)
     return (unsigned)__builtin_ctzll(slots) / 8;
 }
 
-/* Null: not found. */
+/* Returns the slot that points to the key's item, or null if there is none. */
 static inline struct state_item **find(const struct buckets *in, uint64_t hash, struct slice key)
 {
     if (!in->at) return NULL;
@@ -147,8 +147,8 @@ static void grow(struct hash_index *index, uint32_t announced)
     index->done = 0;
 }
 
-/* Clears a part of the new buckets. All are clear before the current ones have gained an eighth of
- * an item each. */
+/* Clears a part of the new buckets. The parts are large enough that clearing ends before the
+ * current buckets have gained an eighth of an item on average. */
 static void clear_some(struct hash_index *index)
 {
     assert(!index->previous.at);

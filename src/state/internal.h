@@ -28,11 +28,12 @@ static inline size_t pool_round(size_t size)
 }
 
 /* ---- the parts of state_size and state_weight ---- */
-/* Approximate memory in bytes, besides that of strings (README.md). With its key, no value counts
- * less than its msgpack. Frozen: every node uses these numbers to decide whether the state may
- * grow. */
+/* These constants approximate memory in bytes, apart from the bytes of strings (README.md). No
+ * value, together with its key, counts less than its msgpack encoding. The numbers must never
+ * change, because every node uses them to decide whether the state may grow. */
 #define RECORD_SIZE 8 /* a packed record, empty */
-/* a field of it. All numbers count alike, so that counting never grows the state */
+/* One field of a packed record. All numbers count the same, so that incrementing a counter never
+ * makes the state larger. */
 #define RECORD_FIELD_SIZE 10
 #define TABLE_SIZE        224 /* any other table, empty */
 #define RUN_SIZE          24  /* an element of the run: its slot, and the array's reserve */
@@ -65,9 +66,10 @@ struct packed *packed_new(const struct state_field *fields, unsigned count, bool
 struct packed *packed_copy(const struct packed *packed);
 void packed_free(struct packed *packed); /* null is allowed */
 struct state_value packed_get(const struct packed *packed, struct state_key key);
-/* Gives a key another value in place, and returns the previous field in *old. Returns false, and
- * changes nothing, unless the key exists and both values are encoded in the same number of bytes
- * and are not strings. So the record keeps its weight, and borrowed strings stay as they are. */
+/* Overwrites the value of a key in place, and returns the previous field in *old. This is possible
+ * only if the key exists, neither value is a string, and both are encoded in the same number of
+ * bytes, so that the record keeps its weight and borrowed strings stay valid. Otherwise it changes
+ * nothing and returns false. */
 bool packed_overwrite(struct packed *packed, const struct state_field *field,
                       struct state_field *old);
 static inline size_t packed_size(const struct packed *packed)
@@ -94,7 +96,8 @@ static inline struct packed_reader packed_read(const struct packed *packed)
     return reader;
 }
 
-/* the slow path of packed_next */
+/* Reads a value that is not a string, an integer or a boolean. It is the slow path of
+ * packed_next. */
 bool packed_read_value(struct mp_reader *bytes, struct state_value *value);
 
 /* Reads the next field, and borrows its strings. Returns false at the end, or if no whole plain
@@ -136,13 +139,16 @@ struct state_slot {
     };
 };
 
-/* copies a string, takes ownership of a table */
+/* Makes a slot for a value. A string is copied, and the slot takes ownership of a table. */
 struct state_slot slot_of(struct state_value value);
-void slot_deinit(struct state_slot *slot);          /* frees what it owns, including tables */
-uint64_t slot_bytes(const struct state_slot *slot); /* what state_written counts for the value */
-/* state_size_deep of a table; 0 for other values */
+/* Frees everything that the slot owns, including tables. */
+void slot_deinit(struct state_slot *slot);
+/* Returns the bytes that state_written counts for the value. */
+uint64_t slot_bytes(const struct state_slot *slot);
+/* Returns the state_size_deep of a table or a packed record, and 0 for any other value. */
 uint64_t slot_size(const struct state_slot *slot);
-struct state_slot slot_copy(const struct state_slot *slot); /* of a table only the pointer */
+/* Copies a string or a packed record. For a table, only the pointer is copied. */
+struct state_slot slot_copy(const struct state_slot *slot);
 void text_free(struct state_text *text);
 
 /* Returns the value, and borrows a string. Except for strings, both unions have the same bits. */
@@ -159,7 +165,8 @@ static inline struct state_value slot_value(const struct state_slot *slot)
 struct state_item {
     uint32_t size;       /* of the key */
     uint16_t value_size; /* bytes reserved for the value */
-    /* a slot's type, stored with that slot's 8 bytes; or ITEM_PACKED, with the record */
+    /* Either the type of a slot, whose 8 bytes begin `bytes`, or ITEM_PACKED if a packed record is
+     * stored there instead. */
     uint8_t type;
     bool is_string;
     /* the value, then the key: a string's bytes, or 8 bytes that sort like the integers */
@@ -167,11 +174,15 @@ struct state_item {
 };
 
 struct state_item *item_new(struct state_key key, struct state_slot slot);
-void item_free(struct state_item *item);              /* with its value; null is allowed */
-struct state_slot item_take(struct state_item *item); /* leaves NIL */
-/* takes the slot; does not free the old value */
+/* Frees an item and its value. Null is allowed. */
+void item_free(struct state_item *item);
+/* Returns the value, which the caller then owns, and leaves NIL in the item. */
+struct state_slot item_take(struct state_item *item);
+/* Stores a value and takes ownership of it. The old value is not freed. */
 void item_set(struct state_item *item, struct state_slot slot);
-bool item_fits(const struct state_item *item); /* value_size suits the value */
+/* Returns true if the space that the item reserves is neither too small nor much too large for its
+ * value. */
+bool item_fits(const struct state_item *item);
 
 /* Integer keys are stored big-endian with the sign bit inverted, so that the bytes sort like the
  * integers. */
@@ -219,31 +230,31 @@ struct state_node {
 
 /* A tree is its root node; null when empty. All keys of a tree are of the same type. */
 struct state_item *btree_find(const struct state_node *root, struct state_key key);
-/* its key must not be there */
+/* Inserts an item whose key is not in the tree yet. */
 void btree_insert(struct state_node **root, struct state_item *item);
-/* it must be there */
+/* Removes the item of a key, which must be in the tree, and returns that item. */
 struct state_item *btree_remove(struct state_node **root, struct state_key key);
-/* its key is above all others */
+/* Inserts an item whose key is greater than all keys in the tree. */
 void btree_append(struct state_node **root, struct state_item *item);
 void btree_free(struct state_node *root, void (*each)(struct state_item *item));
-/* replaces the item with that key */
+/* Replaces the item that has the same key as `item`. The old item is not freed. */
 void btree_replace(struct state_node *root, struct state_item *item);
 
-/* Returns the cursor's next key and its slot, which the table owns; NIL at the end. Not for
- * views. */
+/* Advances a cursor, and returns the slot of its next key, or NIL at the end. The table still owns
+ * the value. The table must not be a view. */
 struct state_slot scan_next(struct state_cursor *cursor, struct state_key *key);
 
 struct btree_position {
     const struct state_node *leaf; /* null: past either end */
     uint32_t at;
 };
-/* Finds the first key at or above `key` (null: the first of all); with `beyond` only above it. In
- * reverse: the last at or below `key`; with `beyond` only below it. */
+/* Finds the first key at or above `key`, or in reverse the last key at or below it. With `beyond`,
+ * `key` itself is skipped. If `key` is null, this finds the first or the last key of the tree. */
 struct btree_position btree_seek(const struct state_node *root, const struct state_key *key,
                                  bool beyond, bool reverse);
 struct btree_position btree_step(struct btree_position position, bool reverse);
 struct state_item *btree_item(struct btree_position position); /* null: past the end */
-/* as state_keys_below */
+/* Returns the number of keys below `key`. With `including`, an equal key counts too. */
 uint32_t btree_rank(const struct state_node *root, struct state_key key, bool including);
 struct state_item *btree_select(const struct state_node *root, uint32_t below);
 /* For a tree of positive integers: returns the nth positive integer that is not in the tree. */
@@ -251,14 +262,14 @@ int64_t btree_absent(const struct state_node *root, int64_t nth);
 
 /* ---- the hash index of string keys (hash_index.c) ---- */
 struct hash_index;
-/* with all items of a small tree */
+/* Makes an index of all items in a tree. The tree must be small, because this is one step. */
 struct hash_index *hash_index_new(const struct state_node *root);
 void hash_index_free(struct hash_index *index); /* null is allowed; does not free the items */
-/* null: not found */
+/* Returns the place in the index that points to the item of a key, or null if there is none. */
 struct state_item **hash_index_find(const struct hash_index *index, struct slice key);
-/* prefetches the key's bucket */
+/* Asks the processor to load the bucket of a key into its cache. */
 void hash_index_prefetch(const struct hash_index *index, struct slice key);
-/* as table_append */
+/* Adds an item. `announced` is the number of keys that the table is expected to reach, or 0. */
 void hash_index_insert(struct hash_index *index, struct state_item *item, uint32_t announced);
 void hash_index_remove(struct hash_index *index, const struct state_item *item);
 
@@ -268,7 +279,8 @@ enum table_status {
     TABLE_LOOSE,    /* being built, in no other table */
     TABLE_HELD,     /* being built, in another table that is being built */
     TABLE_ATTACHED, /* in the tree */
-    /* taken out of the tree, but kept, and may be changed, until the transaction ends */
+    /* Removed from the tree by this transaction. The table is kept, and may be changed, until the
+     * transaction ends. */
     TABLE_DELETED,
     TABLE_GONE, /* its content is freed; the struct stays while referenced */
 };
@@ -277,8 +289,10 @@ struct state_table {
     /* The next three fields belong to the hash (hash.c), and are valid while the table is attached
      * and not a view. */
     uint64_t sums[2]; /* of the terms of its integer keys, and of its string keys */
-    uint64_t digest;  /* as its parent's sum includes it */
-    uint64_t factor;  /* of its key, if that is a string; a view has it too. For a root: its path */
+    uint64_t digest;  /* the digest that its parent's sum includes */
+    /* The factor of its key, if that key is a string. Views have this field too. For a root, it is
+     * the path hash. */
+    uint64_t factor;
     struct state_slot *array; /* a ring with the keys 1..span: see array_slot */
     uint64_t origin; /* how far array_turn has moved the elements towards the front, modulo 2^64 */
     struct state_node *holes; /* the keys in 1..span that have no value */
@@ -287,15 +301,19 @@ struct state_table {
     struct state_node *strings;
     struct hash_index *index; /* the strings by hash; null while one leaf holds them all */
     struct overlay *overlay;  /* values that a snapshot still needs (snapshot.c); null: none */
-    struct packed *packed; /* a view's content; after view_expand only kept for borrowed strings */
+    /* The content of a view. After view_expand it is kept only because strings may be borrowed from
+     * it. */
+    struct packed *packed;
     struct pack_queue *pack_queue;   /* of its tree; null while it is being built */
     struct state_table *next_queued; /* in the pack queue */
     /* the queue's pointer to this table; null: it is not in the queue */
     struct state_table **queued;
     /* while it is queued: the parent's item of a string key, or null if unknown */
     struct state_item *item;
-    const struct state_table *parent; /* where it was put last, once it has been in the tree */
-    /* in the parent: see table_key. A string is borrowed from the parent's item */
+    /* The table that it was last put into. This is set once it has been in the tree. */
+    const struct state_table *parent;
+    /* Its key in the parent; read it with table_key. A string is borrowed from the parent's
+     * item. */
     struct state_key key;
     uint64_t string_bytes; /* of its string keys and string values */
     uint64_t size;         /* state_size_deep, while it is attached */
@@ -305,7 +323,8 @@ struct state_table {
     uint32_t references;
     uint32_t tag;
     uint32_t revision; /* changes with the set of keys */
-    /* the number of the last snapshot that has written it, or began before it joined */
+    /* The number of the last snapshot that does not need this table, because the snapshot has
+     * written it already, or began before the table joined the tree. */
     uint32_t passed;
     uint32_t last_undo; /* the number of its last undo record, from 1; 0: none; or UNDO_PINNED */
     /* DELETED: the number of the undo record that owns it, from 1; 0: it is within another table */
@@ -314,8 +333,8 @@ struct state_table {
     uint8_t depth;  /* in the tree, or before it was taken out */
     bool object;    /* its kind, whatever keys it has; see state_is_object */
     bool undecided; /* see state.h; such a table is never packed */
-    /* it has its counts of keys, but no array, trees or string_bytes; its sums count only
-     * changes */
+    /* A view (views.c) has its counts of keys, but no array, trees or string_bytes. Its sums
+     * include only the changes since it was opened. */
     bool is_view;
     bool waiting; /* it is queued until a snapshot has ended */
 };
@@ -329,7 +348,8 @@ static inline enum table_kind table_kind(const struct state_table *table)
     return table->undecided ? KIND_UNDECIDED : state_is_object(table) ? KIND_OBJECT : KIND_ARRAY;
 }
 
-/* It is one if its keys allow that. */
+/* Returns true if a table is small and flat enough to be a record. It is a record if, in addition,
+ * its keys are all strings or 1..n. */
 static inline bool may_be_record(const struct state_table *table)
 {
     return table->count <= STATE_FIELDS_MAX && table->nested == 0 &&
@@ -363,10 +383,15 @@ static inline struct state_key table_key(const struct state_table *table)
 
 /* Frees a table with all its content. The struct of a referenced table stays. */
 void table_free(struct state_table *table);
-uint64_t table_bytes(const struct state_table *table); /* what state_written counts for it */
+/* Returns the bytes that state_written counts for a table. */
+uint64_t table_bytes(const struct state_table *table);
 
-/* The remaining functions are not for views. table_find borrows the value, or returns NIL. The
- * array has no *item. */
+/*
+ * The remaining functions of table.c must not be called for a view.
+ *
+ * table_find returns the value of a key, which the table still owns, or NIL. It sets *item to the
+ * item of the key, or to null if the key is in the array.
+ */
 struct state_slot table_find(const struct state_table *table, struct state_key key,
                              struct state_item **item);
 /* Stores another form of the value that table_find has found. Does not free the old form. */
@@ -375,23 +400,26 @@ void table_set(struct state_table *table, struct state_key key, struct state_ite
 /* Moves the value of a string key to a new item that fits it. Returns the old item, for the caller
  * to free. */
 struct state_item *table_refit(struct state_table *table, struct state_item *item);
-/* Puts without undo record or hash. *old gets the previous value (NIL: none), which the caller then
- * owns. Returns a string key's item; null for an integer. */
+/* Sets the value of a key, without an undo record and without updating the hash. *old receives the
+ * previous value, or NIL, and the caller then owns it. Returns the item of a string key, or null
+ * for an integer key. */
 struct state_item *table_put(struct state_table *table, struct state_key key,
                              struct state_slot slot, struct state_slot *old);
-/* Deletes an existing key. The caller owns *old and the returned item of a string key; null for an
- * integer. */
+/* Deletes a key that exists. The caller owns its value, *old. For a string key the caller also owns
+ * the returned item, and for an integer key the result is null. */
 struct state_item *table_remove(struct state_table *table, struct state_key key,
                                 struct state_slot *old);
 /* Undoes the removal of a string key. */
 void table_restore_item(struct state_table *table, struct state_item *item, struct state_slot slot);
-/* Adds a key after all others. `announced`: the expected number of keys. */
+/* Adds a key that is greater than all others. `announced` is the number of keys that the table is
+ * expected to reach, or 0. */
 void table_append(struct state_table *table, struct state_key key, struct state_slot slot,
                   uint32_t announced);
 #define PERMUTED_BYTES 16 /* counted for each element of a permutation */
-/* A visitor may take a table out of a dying one, by setting the slot's type to NIL. */
+/* A visitor of a table that is about to be freed may take ownership of a nested table, by setting
+ * the type of its slot to NIL. */
 typedef void table_visit(struct state_key key, struct state_slot *slot, void *context);
-/* the array, then the trees */
+/* Visits the keys of the array first, and then those of the two trees. */
 void table_each(const struct state_table *table, table_visit *visit, void *context);
 
 /* ---- the array of a table (array.c) ---- */
@@ -399,14 +427,14 @@ static inline bool array_spans(const struct state_table *table, struct state_key
 {
     return !key.is_string && key.integer >= 1 && key.integer <= (int64_t)table->span;
 }
-/* NIL in a hole */
+/* Returns the slot of a key in 1..span. The slot of a hole has the type NIL. */
 static inline struct state_slot *array_slot(const struct state_table *table, int64_t key)
 {
     return &table->array[(table->origin + (uint64_t)key - 1) & (table->capacity - 1)];
 }
 /* Adds a key that is a hole, or span + 1. */
 void array_add(struct state_table *table, int64_t key, struct state_slot slot);
-/* the caller owns the value */
+/* Removes a key from the array, and returns its value, which the caller then owns. */
 struct state_slot array_remove(struct state_table *table, int64_t key);
 /* Call this after deleting an integer key from the tree. */
 void array_shrink(struct state_table *table);
@@ -427,13 +455,14 @@ struct pack_queue {
     size_t fresh_count;
 };
 
-struct state_table *view_new(struct packed *packed); /* takes it */
+/* Makes a view of a packed record, and takes ownership of the record. */
+struct state_table *view_new(struct packed *packed);
 /* Replaces the packed record that table_find has found by a view. */
 struct state_table *view_open(const struct state_table *parent, struct state_key key,
                               struct state_item *item);
 void view_expand(struct state_table *view);
 struct state_slot view_close(struct state_table *view); /* frees the view, and returns its record */
-/* of an ordinary table; null: it is not a record */
+/* Packs the content of an ordinary table. Returns null if the table is not a record. */
 struct packed *view_pack(const struct state_table *table);
 /* Replaces a table of the pack queue by `packed`, and frees it. Returns the item of a string key,
  * or null. */
@@ -445,8 +474,9 @@ void pack_queue_remove(struct state_table *table);
 /* ---- msgpack's elements (encode.c) ---- */
 void encode_head(bool object, uint64_t count, struct buffer *out); /* of a table */
 void encode_key(struct state_key key, struct buffer *out);
-/* These two return null, or what is wrong. An array or a map becomes a table value without a
- * table. */
+/* Convert a msgpack element to a key or a value. They return null, or a message that says why the
+ * element is not allowed. An array or a map becomes a value of the type TABLE whose pointer is
+ * null. */
 const char *key_of_item(const struct mp_item *item, struct state_key *key);
 const char *value_of_item(const struct mp_item *item, struct state_value *value);
 
@@ -458,7 +488,7 @@ const char *value_of_item(const struct mp_item *item, struct state_value *value)
 uint64_t key_factor(struct state_key key, unsigned depth);
 uint64_t slot_digest(const struct state_slot *slot, unsigned depth);
 uint64_t kind_digest(enum table_kind kind);
-/* returns the sum with one more term */
+/* Returns sum + factor * digest, modulo the prime. */
 uint64_t sum_add(uint64_t sum, uint64_t factor, uint64_t digest);
 /* These two update the sums of a table, when a key gains or loses a value. rehash must follow. */
 void term_add(struct state_table *table, struct state_key key, const struct state_slot *slot);
@@ -484,43 +514,45 @@ void value_detach(struct state *state, struct state_table *table, struct state_k
                   const struct state_slot *slot);
 
 /* ---- what the tree tells a snapshot (snapshot.c) ---- */
-/* Will the snapshot write the key's current value? */
+/* Returns true if the snapshot has yet to write the current value of this key. */
 bool snapshot_needs(const struct state_snapshot *snapshot, const struct state_table *table,
                     struct state_key key);
-/* May the snapshot have a pointer to this table of the tree? */
+/* Returns true if the snapshot may hold a pointer to this table of the tree. */
 bool snapshot_refers(const struct state_snapshot *snapshot, const struct state_table *table);
 /* Saves a key's value before it is changed, if the snapshot needs it. */
 void snapshot_before(struct state_snapshot *snapshot, struct state_table *table,
                      struct state_key key);
-/* as array_turn */
+/* Call this before array_turn, with the same `by`. */
 void snapshot_before_turn(struct state_snapshot *snapshot, struct state_table *table, int by);
-/* marks a new subtree as not needed */
+/* Marks a subtree that joins the tree during a snapshot, which therefore does not need it. */
 void snapshot_joins(struct state_snapshot *snapshot, struct state_table *table);
 /* Call this before freeing a value. Returns true if the snapshot takes the value, to free it
  * later. */
 bool snapshot_keeps(struct state_snapshot *snapshot, const struct state_slot *slot);
 
 /* ---- the tree (state.c) ---- */
-enum record_kind {
-    RECORD_NONE, /* replaced by a later record (release.c), or an end of a savepoint */
-    RECORD_PUT,
-    RECORD_REMOVE,
-    RECORD_PERMUTE,
-    RECORD_ROTATE,
-    RECORD_DECIDE,
-    RECORD_ROOT,
-    RECORD_SYSTEM_ROOT
+enum undo_kind {
+    UNDO_NONE, /* replaced by a later undo record (release.c), or an end of a savepoint */
+    UNDO_PUT,
+    UNDO_REMOVE,
+    UNDO_PERMUTE,
+    UNDO_ROTATE,
+    UNDO_DECIDE,
+    UNDO_ROOT,
+    UNDO_SYSTEM_ROOT
 };
 
 struct undo_record {
-    uint8_t kind;      /* enum record_kind */
-    bool given : 1;    /* the table in `old` is back in the tree, or owned by another record */
-    bool returned : 1; /* PUT: of a table that an earlier record owned */
+    uint8_t kind;      /* enum undo_kind */
+    bool given : 1;    /* the table in `old` is back in the tree, or owned by another undo record */
+    bool returned : 1; /* PUT: of a table that an earlier undo record owned */
     bool unfit : 1;    /* PUT: the key's item does not fit the new value */
-    /* the table was a view before this change, so its `packed` has the old content */
+    /* The table was a view before this change, so its `packed` has the old content. */
     bool of_view : 1;
-    bool in_place : 1;         /* PUT: the change has overwritten a value in that `packed` */
-    uint16_t more;             /* PUT of a new integer key: so many keys after it were added next */
+    bool in_place : 1; /* PUT: the change has overwritten a value in that `packed` */
+    /* For a PUT of a new integer key: the number of consecutive keys that were added right after
+     * it, for which this undo record also stands. */
+    uint16_t more;
     uint32_t earlier;          /* the table's last_undo before this record */
     struct state_table *table; /* ROOT, SYSTEM_ROOT: the previous one */
     union {
@@ -530,17 +562,20 @@ struct undo_record {
             uint32_t *from, count; /* PERMUTE: the inverse */
         };
         enum table_kind old_kind; /* DECIDE */
-        /* NONE: if not 0, the records from this number on have no effect together */
+        /* For NONE: if this is not 0, the undo records from this number up to this one cancel each
+         * other out, because a savepoint was undone. */
         size_t undone_from;
     };
     struct state_slot old; /* the replaced or removed value */
-    /* without a value. REMOVE of a string: the key's; PUT: the one that refit replaced */
+    /* An item without a value. For a REMOVE of a string key it is the item of that key, and for a
+     * PUT it is the item that refit() has replaced. */
     struct state_item *item;
 };
-/* the undo log refers to the table in more ways than that chain of records */
+/* The value of last_undo for a table that the undo log refers to in other ways than by the chain of
+ * its own undo records. release.c does not pack such a table. */
 #define UNDO_PINNED UINT32_MAX
 
-struct undo_record *undo_add(struct state *state, enum record_kind kind, struct state_table *table);
+struct undo_record *undo_add(struct state *state, enum undo_kind kind, struct state_table *table);
 
 struct state {
     struct state_table *root, *system_root;

@@ -8,10 +8,11 @@
 #include "base/memory.h"
 #include "state/internal.h"
 
-#define READS_MAX  4096 /* a reader with more becomes coarse */
-#define COARSE_MAX 256  /* a coarse reader with more depends on anything */
-#define LARGE_KEYS 64   /* a table with so many keys is large */
-#define PREFIX_MAX 63   /* bytes; a longer prefix is cut */
+#define READS_MAX 4096 /* a reader with more reads than this becomes coarse */
+/* A coarse reader with more reads than this is notified of every change. */
+#define COARSE_MAX 256
+#define LARGE_KEYS 64 /* a table with so many keys is large */
+#define PREFIX_MAX 63 /* bytes; a longer prefix is cut */
 #define SLOTS_MIN  64
 
 /* A dependency's hash is a path's hash plus one of these. */

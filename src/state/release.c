@@ -1,17 +1,18 @@
 /*
- * Packs a record while its transaction goes on, so that a walk takes little memory for the records
- * behind it.
+ * Packs a record before its transaction ends, so that a command which iterates over many records
+ * needs little memory for those that it has finished with.
  *
- * The undo log must not keep a pointer to the table. So all undo records of its fields are replaced
- * by one that puts the old packed record back at its key. When this happens depends on the caller's
- * garbage collector, so it changes nothing that is counted. The key's item stays in place, because
- * cursors and the undo log borrow its key.
+ * Packing frees the table, so the undo log must not keep a pointer to it. All undo records of its
+ * fields are therefore replaced by one that puts the old packed record back at its key. The moment
+ * of packing depends on the caller's garbage collector, so it must not change any counted size. The
+ * item of the key stays in place, because cursors and the undo log borrow its key.
  */
 #include "state/internal.h"
 
 #include "base/memory.h"
 
-/* Do the table's undo records lead back to its `packed`, and are they free of other tables? */
+/* Returns true if the table's `packed` has its content from before the transaction, and none of its
+ * undo records holds another table. */
 static bool has_plain_history(const struct state *state, const struct state_table *table)
 {
     for (const struct undo_record *record = &state->undo_log[table->last_undo - 1];;
@@ -21,7 +22,8 @@ static bool has_plain_history(const struct state *state, const struct state_tabl
     }
 }
 
-/* Leaves the table's `packed` as it was before the transaction. */
+/* Deletes the table's undo records, and restores its `packed` to the content from before the
+ * transaction. */
 static void drop_history(struct state *state, const struct state_table *table)
 {
     for (uint32_t number = table->last_undo; number > 0;) {
@@ -35,8 +37,8 @@ static void drop_history(struct state *state, const struct state_table *table)
         }
         slot_deinit(&record->old);
         item_free(record->item);
-        if (record->kind == RECORD_PERMUTE) memory_free(record->from);
-        *record = (struct undo_record){.kind = RECORD_NONE};
+        if (record->kind == UNDO_PERMUTE) memory_free(record->from);
+        *record = (struct undo_record){.kind = UNDO_NONE};
     }
 }
 
@@ -47,7 +49,7 @@ static void release_changed(struct state *state, struct state_table *table)
     assert(state->open);
     assert(table->last_undo <= state->undo_count);
     bool is_observed = state->observer && state->observer->exact;
-    if (state->savepoints > 0) return; /* A savepoint needs each change as a record of its own. */
+    if (state->savepoints > 0) return; /* A savepoint needs each change as its own undo record. */
     if (is_observed || table->object != state_is_object(table) || !has_plain_history(state, table))
         return;
     struct packed *packed = table->is_view ? packed_copy(table->packed) : view_pack(table);
@@ -56,8 +58,8 @@ static void release_changed(struct state *state, struct state_table *table)
     drop_history(state, table);
     struct undo_record *record = table->last_undo > state->reordered
                                      ? &state->undo_log[table->last_undo - 1]
-                                     : undo_add(state, RECORD_NONE, NULL);
-    *record = (struct undo_record){.kind = RECORD_PUT,
+                                     : undo_add(state, UNDO_NONE, NULL);
+    *record = (struct undo_record){.kind = UNDO_PUT,
                                    .table = parent,
                                    .key = table_key(table),
                                    .old = {.type = SLOT_PACKED, .packed = table->packed}};

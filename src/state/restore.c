@@ -2,7 +2,7 @@
  * Builds a tree from bytes that arrive in pieces.
  *
  * Canonical bytes have their keys in order, so each key is added after the last one, without a
- * search, and keys out of order are refused. The tree's hash is computed meanwhile. An announced
+ * search, and keys out of order are rejected. The tree's hash is computed meanwhile. An announced
  * count gets no memory in advance (except in hash_index.c, in proportion to the keys that have
  * arrived). An incomplete element waits for the next piece.
  */
@@ -192,7 +192,7 @@ struct state_restore *state_restore_begin(void)
 {
     struct state_restore *restore = memory_zero(1, sizeof *restore);
     restore->state = state_new();
-    restore->state->root->size = 0; /* only of complete tables */
+    restore->state->root->size = 0; /* a table is counted only when it is complete */
     return restore;
 }
 

@@ -2,7 +2,9 @@
  * See internal.h. */
 #include "state/internal.h"
 
-#define INSIDE_MAX 384 /* bytes of a record in its item; the sizes of larger ones vary too much */
+/* The largest packed record that is stored inside its item, in bytes. Larger records vary too much
+ * in size. */
+#define INSIDE_MAX 384
 #define UNUSED_MAX 128 /* unused bytes that an item may have beside its record */
 
 struct state_slot slot_of(struct state_value value)
@@ -18,7 +20,7 @@ struct state_slot slot_of(struct state_value value)
         if (value.string.size) memcpy(slot.text->bytes, value.string.data, value.string.size);
     } else if (value.type == STATE_TABLE && value.table->is_view &&
                value.table->status < TABLE_ATTACHED) {
-        /* from state_build_record */
+        /* A view from state_build_record is stored in its packed form. */
         if (value.table->references == 0) return view_close(value.table);
     }
     return slot;

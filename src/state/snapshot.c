@@ -40,7 +40,8 @@ struct overlay {
 struct open_table {
     struct state_table *table;
     struct state_cursor cursor; /* over the current keys */
-    /* for its digest: the factor of its key at the beginning, and the terms written */
+    /* For the digest of the table: the factor that its key had when the snapshot began, and the sum
+     * of the terms that are written. */
     uint64_t factor, sum;
     uint64_t left; /* keys still to be written */
     enum table_kind kind;
@@ -121,8 +122,8 @@ static struct state_node **tree_of(struct overlay *overlay, struct state_key key
     return key.is_string ? &overlay->strings : &overlay->integers;
 }
 
-/* Makes a current key the original one. false: that would overflow, so the key is newer than the
- * snapshot. */
+/* Converts a current key to the key that its element had when the snapshot began. Returns false if
+ * that would overflow, which means that the key was added later. */
 static bool to_original(const struct overlay *overlay, struct state_key *key)
 {
     return !overlay || key->is_string ||
@@ -161,8 +162,8 @@ static void keep_last_keys(struct state_snapshot *snapshot)
     }
 }
 
-/* Marks everything up to a saved key as written, though the cursor did not reach it: the cursor
- * continues after it. */
+/* Moves the position in a table to a key from the overlay. The cursor, which has not visited that
+ * key, continues after it. */
 static void settle(struct open_table *open, struct state_key key)
 {
     if (key.is_string) {
@@ -431,8 +432,8 @@ void snapshot_before(struct state_snapshot *snapshot, struct state_table *table,
     snapshot->saved++;
 }
 
-/* The element that goes round gets the original key beyond the other end, which has no value
- * now. */
+/* In terms of original keys, the element that moves arrives just beyond the other end of the list.
+ * The overlay records that this key had no value. */
 void snapshot_before_turn(struct state_snapshot *snapshot, struct state_table *table, int by)
 {
     if (table->passed == snapshot->number) return;
@@ -458,8 +459,8 @@ static void visit_keeps(struct state_key key, struct state_slot *slot, void *con
     if (slot->type == STATE_TABLE && snapshot_keeps(context, slot)) slot->type = STATE_NIL;
 }
 
-/* A kept table keeps its content. A table that is not kept may contain one that is: it was moved
- * there. */
+/* A table that the snapshot needs is kept with all its content. A table that it does not need is
+ * searched, because a needed table may have been moved into it. */
 bool snapshot_keeps(struct state_snapshot *snapshot, const struct state_slot *slot)
 {
     if (slot->type == STATE_STRING && slot->text == snapshot->string.text) {

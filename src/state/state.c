@@ -1,22 +1,24 @@
 /*
- * The tree and its transactions. Every change to an attached table takes the same steps: subtract
- * the old value's hash, change the table, add the new value's hash, and add a record to the undo
- * log. A rollback undoes the records in reverse order by the same steps. A record owns the value
- * that its change replaced until the transaction ends.
+ * The tree and its transactions. Every change to a table in the tree takes the same steps: subtract
+ * the hash of the old value, change the table, add the hash of the new value, and append an undo
+ * record to the undo log. A rollback undoes the changes in reverse order by the same steps. An undo
+ * record owns the value that its change replaced until the transaction ends.
  *
- * A record refers to a string key by the bytes in its item, which lives until the key is deleted,
- * and then in the undo log, or by those in a view's packed record. It refers to an integer key by
- * its number, because integer items move between tree and array.
+ * An undo record borrows a string key from the item of that key, or from the packed bytes of a
+ * view. The item of a deleted key moves to the undo log, so the bytes stay valid. An integer key is
+ * stored as a number, because integer items move between the B+tree and the array.
  *
- * The record of a change that removes a table from the tree owns that table. Until the transaction
- * ends the table can be read and written as before, through the undo log but without affecting the
- * hash. state_put may put it back anywhere: the record then no longer owns it.
+ * When a change removes a table from the tree, its undo record owns that table. Until the
+ * transaction ends, the table can be read and written as before. Those writes go through the undo
+ * log, but do not affect the hash. If state_put puts the table back anywhere, the undo record no
+ * longer owns it.
  */
 #include "state/internal.h"
 
 #include "base/memory.h"
 
-#define UNDO_RECORDS_KEPT 1024 /* records; a larger undo log is freed when its transaction ends */
+/* An undo log with capacity for more undo records than this is freed when its transaction ends. */
+#define UNDO_RECORDS_KEPT 1024
 
 struct state *state_new(void)
 {
@@ -146,7 +148,7 @@ static struct state_item *remove_attached(struct state *state, struct state_tabl
     return item;
 }
 
-struct undo_record *undo_add(struct state *state, enum record_kind kind, struct state_table *table)
+struct undo_record *undo_add(struct state *state, enum undo_kind kind, struct state_table *table)
 {
     state->undo_log = memory_grow(state->undo_log, state->undo_count, &state->undo_capacity,
                                   sizeof *state->undo_log);
@@ -158,7 +160,7 @@ struct undo_record *undo_add(struct state *state, enum record_kind kind, struct 
     return record;
 }
 
-/* Makes the last record the owner of the table in `slot`. */
+/* Makes the last undo record the owner of the table in `slot`. */
 static void own(struct state *state, const struct state_slot *slot)
 {
     if (slot->type == STATE_TABLE) slot->table->owner = (uint32_t)state->undo_count;
@@ -176,7 +178,7 @@ static void value_in(struct state *state, struct state_table *table, struct stat
     state->grown += slot_size(slot);
 }
 
-/* Puts a value, or puts back an old one; *gone is the previous value. */
+/* Stores a new value, or an old one during a rollback. *gone receives the previous value. */
 static void put_attached(struct state *state, struct state_table *table, struct state_key key,
                          struct state_slot slot, struct state_slot *gone, struct state_item **item)
 {
@@ -201,7 +203,7 @@ static void set_kind(struct state *state, struct state_table *table, enum table_
 
 static void change_kind(struct state *state, struct state_table *table, enum table_kind kind)
 {
-    undo_add(state, RECORD_DECIDE, table)->old_kind = table_kind(table);
+    undo_add(state, UNDO_DECIDE, table)->old_kind = table_kind(table);
     set_kind(state, table, kind);
 }
 
@@ -213,13 +215,13 @@ static void decide(struct state *state, struct state_table *table, bool object)
     change_kind(state, table, object ? KIND_OBJECT : KIND_ARRAY);
 }
 
-/* Lets the last record stand for a new key too, if the key follows those that the record has added.
- * So appending to a list takes almost no room in the undo log. */
+/* Extends the last undo record to cover a new integer key, if that key follows the keys that it
+ * covers already. Appending to a list therefore takes almost no space in the undo log. */
 static bool extend_last_record(struct state *state, const struct state_table *table, int64_t key)
 {
     struct undo_record *last =
         state->undo_count > 0 ? &state->undo_log[state->undo_count - 1] : NULL;
-    if (!last || last->table != table || last->kind != RECORD_PUT || last->old.type != STATE_NIL)
+    if (!last || last->table != table || last->kind != UNDO_PUT || last->old.type != STATE_NIL)
         return false;
     if (last->returned || last->key.is_string || last->more == UINT16_MAX) return false;
     if (key == INT64_MIN || last->key.integer + last->more != key - 1) return false;
@@ -227,7 +229,7 @@ static bool extend_last_record(struct state *state, const struct state_table *ta
     return true;
 }
 
-/* Returns the nth key of a PUT or a REMOVE, counted from 0 to its `more`. */
+/* Returns the nth key that an undo record covers, counted from 0 to its `more`. */
 static struct state_key record_key(const struct undo_record *record, unsigned nth)
 {
     return nth == 0 ? record->key : state_key_integer(record->key.integer + nth);
@@ -247,7 +249,7 @@ static void change(struct state *state, struct state_table *table, struct state_
     if (value.type == STATE_NIL) {
         if (table_find(table, key, &item).type == STATE_NIL) return;
         item = remove_attached(state, table, key, &old);
-        struct undo_record *record = undo_add(state, RECORD_REMOVE, table);
+        struct undo_record *record = undo_add(state, UNDO_REMOVE, table);
         record->key = item ? item_key(item) : key;
         record->old = old;
         record->item = item;
@@ -263,7 +265,7 @@ static void change(struct state *state, struct state_table *table, struct state_
     assert(owner <= state->undo_count);
     if (owner) state->undo_log[owner - 1].given = true;
     if (owner) value.table->last_undo = UNDO_PINNED;
-    struct undo_record *record = undo_add(state, RECORD_PUT, table);
+    struct undo_record *record = undo_add(state, UNDO_PUT, table);
     record->returned = owner > 0;
     record->key = item ? item_key(item) : key;
     record->old = old;
@@ -310,7 +312,7 @@ static bool change_in_place(struct state_table *view, struct state_field field)
     save_view(state, view);
     if (!overwrite(state, view, field, &old)) return false;
     state->written += ITEM_BYTES + (field.key.is_string ? field.key.string.size : 0);
-    struct undo_record *record = undo_add(state, RECORD_PUT, view);
+    struct undo_record *record = undo_add(state, UNDO_PUT, view);
     record->of_view = record->in_place = true;
     record->key = old.key;
     record->old = slot_of(old.value);
@@ -362,16 +364,15 @@ void state_make_array(struct state *state, struct state_table *table)
     decide(state, table, false);
 }
 
-/* Makes `table` (null: none) the root or the system root, as the record says. The record gets the
- * previous one. */
+/* Makes `table` the root or the system root, depending on the kind of the undo record, and stores
+ * the previous one in that undo record. `table` is null if there is to be no system root. */
 static void exchange_root(struct state *state, struct undo_record *record,
                           struct state_table *table)
 {
-    assert(record->kind == RECORD_ROOT || record->kind == RECORD_SYSTEM_ROOT);
-    struct state_table **root = record->kind == RECORD_ROOT ? &state->root : &state->system_root;
+    assert(record->kind == UNDO_ROOT || record->kind == UNDO_SYSTEM_ROOT);
+    struct state_table **root = record->kind == UNDO_ROOT ? &state->root : &state->system_root;
     if (*root) root_detach(state, *root);
-    if (table)
-        root_attach(state, table, record->kind == RECORD_ROOT ? ROOT_PATH : SYSTEM_ROOT_PATH);
+    if (table) root_attach(state, table, record->kind == UNDO_ROOT ? ROOT_PATH : SYSTEM_ROOT_PATH);
     record->table = *root;
     *root = table;
 }
@@ -383,7 +384,7 @@ bool state_put_root(struct state *state, struct state_table *built)
     if (built->is_view) view_expand(built);
     fix_kind(built);
     if (state->snapshot) snapshot_joins(state->snapshot, built);
-    exchange_root(state, undo_add(state, RECORD_ROOT, NULL), built);
+    exchange_root(state, undo_add(state, UNDO_ROOT, NULL), built);
     state->written += table_bytes(built);
     return true;
 }
@@ -392,7 +393,7 @@ void state_put_system_root(struct state *state, struct state_table *built)
 {
     assert(state->open && built->status == TABLE_LOOSE);
     if (state->snapshot) snapshot_joins(state->snapshot, built);
-    exchange_root(state, undo_add(state, RECORD_SYSTEM_ROOT, NULL), built);
+    exchange_root(state, undo_add(state, UNDO_SYSTEM_ROOT, NULL), built);
 }
 
 /* ---- reordering ---- */
@@ -437,8 +438,8 @@ static uint64_t reorder(struct state *state, struct state_table *table, const ui
     return moved;
 }
 
-/* A rotation by half of the list moves all elements: if it turned the ring, its inverse would turn
- * the same way. */
+/* A rotation by half of the list moves all elements. If it turned the ring instead, its inverse
+ * would turn the ring in the same direction, and a rollback would not restore the origin. */
 uint32_t state_rotation_moves(const struct state_table *table, struct state_rotation rotation)
 {
     const uint32_t rest = rotation.count - rotation.by;
@@ -466,7 +467,7 @@ static uint64_t rotate(struct state *state, struct state_table *table,
     return moved;
 }
 
-static struct undo_record *add_reordering(struct state *state, enum record_kind kind,
+static struct undo_record *add_reordering(struct state *state, enum undo_kind kind,
                                           struct state_table *table)
 {
     assert(state->open && table->status <= TABLE_DELETED);
@@ -486,7 +487,7 @@ uint64_t state_permute(struct state *state, struct state_table *table, const uin
         array_permute(table, from, count);
         return 0;
     }
-    struct undo_record *record = add_reordering(state, RECORD_PERMUTE, table);
+    struct undo_record *record = add_reordering(state, UNDO_PERMUTE, table);
     record->count = count;
     record->from = memory_alloc(count * sizeof *record->from);
     for (uint32_t i = 0; i < count; i++)
@@ -501,7 +502,7 @@ uint64_t state_rotate(struct state *state, struct state_table *table,
     assert(table->status >= TABLE_ATTACHED &&
            (uint64_t)rotation.first + rotation.count <= table->length);
     assert(rotation.by > 0 && rotation.by < rotation.count);
-    add_reordering(state, RECORD_ROTATE, table)->rotation =
+    add_reordering(state, UNDO_ROTATE, table)->rotation =
         (struct state_rotation){rotation.first, rotation.count, rotation.count - rotation.by};
     state->written += ITEM_BYTES;
     return rotate(state, table, rotation);
@@ -537,7 +538,8 @@ static void undo_put(struct state *state, const struct undo_record *record, stru
         item = remove_attached(state, record->table, key, &put);
     else
         put_attached(state, record->table, key, record->old, &put, &item);
-    if (!record->returned) slot_deinit(&put); /* otherwise an earlier record owns the value again */
+    /* A table that was put back belongs to an earlier undo record again. */
+    if (!record->returned) slot_deinit(&put);
     if (added) item_free(item);
 }
 
@@ -558,7 +560,7 @@ static void undo_remove(struct state *state, const struct undo_record *record)
     rehash(state, table);
 }
 
-/* Makes the tables of a record forget the undo log, at the end of the transaction. */
+/* Clears last_undo in the tables of an undo record, at the end of the transaction. */
 static void unlink_record(const struct undo_record *record)
 {
     if (record->table) record->table->last_undo = 0;
@@ -568,22 +570,22 @@ static void unlink_record(const struct undo_record *record)
 static void undo(struct state *state, struct undo_record *record)
 {
     unlink_record(record);
-    switch ((enum record_kind)record->kind) {
-    case RECORD_NONE: break;
-    case RECORD_PUT:
+    switch ((enum undo_kind)record->kind) {
+    case UNDO_NONE: break;
+    case UNDO_PUT:
         for (unsigned i = record->more + 1u; i > 0; i--)
             undo_put(state, record, record_key(record, i - 1));
         break;
-    case RECORD_REMOVE: undo_remove(state, record); break;
-    case RECORD_PERMUTE:
+    case UNDO_REMOVE: undo_remove(state, record); break;
+    case UNDO_PERMUTE:
         reorder(state, record->table, record->from,
                 (struct state_rotation){.count = record->count});
         memory_free(record->from);
         break;
-    case RECORD_ROTATE: rotate(state, record->table, record->rotation); break;
-    case RECORD_DECIDE: set_kind(state, record->table, record->old_kind); break;
-    case RECORD_ROOT:
-    case RECORD_SYSTEM_ROOT:
+    case UNDO_ROTATE: rotate(state, record->table, record->rotation); break;
+    case UNDO_DECIDE: set_kind(state, record->table, record->old_kind); break;
+    case UNDO_ROOT:
+    case UNDO_SYSTEM_ROOT:
         exchange_root(state, record, record->table);
         if (record->table) table_free(record->table);
         break;
@@ -592,16 +594,16 @@ static void undo(struct state *state, struct undo_record *record)
 
 /* ---- savepoints ---- */
 
-/* Makes the opposite change, with records of its own. Those own what the savepoint has added, to
- * which callers may still have pointers. */
+/* Undoes a change within a transaction by making the opposite change, which gets undo records of
+ * its own. Those own the values that were added since the savepoint, so pointers that callers hold
+ * stay valid. */
 static void reverse(struct state *state, struct undo_record record)
 {
-    assert(record.kind != RECORD_ROOT);
-    if (record.kind == RECORD_PERMUTE)
-        state_permute(state, record.table, record.from, record.count);
-    if (record.kind == RECORD_ROTATE) state_rotate(state, record.table, record.rotation);
-    if (record.kind == RECORD_DECIDE) change_kind(state, record.table, record.old_kind);
-    if (record.kind != RECORD_PUT && record.kind != RECORD_REMOVE) return;
+    assert(record.kind != UNDO_ROOT);
+    if (record.kind == UNDO_PERMUTE) state_permute(state, record.table, record.from, record.count);
+    if (record.kind == UNDO_ROTATE) state_rotate(state, record.table, record.rotation);
+    if (record.kind == UNDO_DECIDE) change_kind(state, record.table, record.old_kind);
+    if (record.kind != UNDO_PUT && record.kind != UNDO_REMOVE) return;
     const struct state_value old = record.old.type == SLOT_PACKED
                                        ? state_of_table(view_new(packed_copy(record.old.packed)))
                                        : slot_value(&record.old);
@@ -612,12 +614,13 @@ static void reverse(struct state *state, struct undo_record record)
             change(state, record.table, record_key(&record, i - 1), old);
 }
 
-/* The empty record keeps later changes from extending an earlier one. */
+/* The empty undo record keeps later changes from extending an undo record from before the
+ * savepoint. */
 size_t state_savepoint_begin(struct state *state)
 {
     assert(state->open);
     state->savepoints++;
-    undo_add(state, RECORD_NONE, NULL);
+    undo_add(state, UNDO_NONE, NULL);
     return state->undo_count;
 }
 
@@ -629,14 +632,14 @@ void state_savepoint_end(struct state *state, size_t savepoint, bool keeps)
     assert(state->savepoints > 0);
     assert(savepoint > 0);
     assert(savepoint <= state->undo_count);
-    assert(state->undo_log[savepoint - 1].kind == RECORD_NONE);
+    assert(state->undo_log[savepoint - 1].kind == UNDO_NONE);
     const uint64_t grown = state->grown;
     for (size_t number = state->undo_count; !keeps && number > savepoint; number--) {
         const struct undo_record record = state->undo_log[number - 1];
-        if (record.kind == RECORD_NONE && record.undone_from > 0) number = record.undone_from;
+        if (record.kind == UNDO_NONE && record.undone_from > 0) number = record.undone_from;
         reverse(state, record);
     }
-    if (!keeps) undo_add(state, RECORD_NONE, NULL)->undone_from = savepoint;
+    if (!keeps) undo_add(state, UNDO_NONE, NULL)->undone_from = savepoint;
     state->grown = grown;
     state->savepoints--;
 }
@@ -690,8 +693,8 @@ static void notify_observer(const struct state *state)
 {
     for (size_t i = 0; i < state->undo_count; i++) {
         const struct undo_record *record = &state->undo_log[i];
-        const struct state_table *table = record->kind == RECORD_ROOT ? state->root : record->table;
-        bool keyed = record->kind == RECORD_PUT || record->kind == RECORD_REMOVE;
+        const struct state_table *table = record->kind == UNDO_ROOT ? state->root : record->table;
+        bool keyed = record->kind == UNDO_PUT || record->kind == UNDO_REMOVE;
         for (unsigned nth = 0; table && table->status == TABLE_ATTACHED && nth <= record->more;
              nth++) {
             const struct state_key key = record_key(record, nth);
@@ -700,7 +703,8 @@ static void notify_observer(const struct state *state)
     }
 }
 
-/* A table that has become a record counts as packed, so it must be queued for that. */
+/* A table that has become a record is counted with its packed size, so it must be queued for
+ * packing. */
 static void settle(struct state_table *table)
 {
     fix_kind(table);
@@ -713,7 +717,7 @@ void state_commit(struct state *state)
     if (state->observer) notify_observer(state);
     for (size_t i = 0; i < state->undo_count; i++) {
         struct undo_record *record = &state->undo_log[i];
-        if (record->kind == RECORD_PUT || record->kind == RECORD_REMOVE) settle(record->table);
+        if (record->kind == UNDO_PUT || record->kind == UNDO_REMOVE) settle(record->table);
         if (record->unfit) refit(record);
         unlink_record(record);
     }
@@ -721,8 +725,8 @@ void state_commit(struct state *state)
         struct undo_record *record = &state->undo_log[i];
         if (!record->given) release_value(state, &record->old);
         item_free(record->item);
-        if (record->kind == RECORD_PERMUTE) memory_free(record->from);
-        if (record->kind >= RECORD_ROOT && record->table)
+        if (record->kind == UNDO_PERMUTE) memory_free(record->from);
+        if (record->kind >= UNDO_ROOT && record->table)
             release_value(state, &(struct state_slot){.type = STATE_TABLE, .table = record->table});
     }
     end(state);

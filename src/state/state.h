@@ -122,7 +122,7 @@ static inline struct state_value state_of_table(struct state_table *table)
     value.table = table;
     return value;
 }
-/* below, at or above 0 */
+/* Returns a negative number, 0 or a positive number if `a` sorts before, with or after `b`. */
 static inline int state_key_compare(struct state_key a, struct state_key b)
 {
     if (a.is_string != b.is_string) return a.is_string ? 1 : -1;
@@ -141,68 +141,78 @@ uint64_t state_hash(const struct state *state); /* of the whole tree; updated wi
 void state_begin(struct state *state);
 void state_commit(struct state *state);
 void state_rollback(struct state *state);
-/* Savepoints within a transaction, which end in the reverse order of their beginnings. Unless
- * `keeps`, the end undoes all changes since the beginning, except that a new system root stays. It
- * frees nothing, so tables and cursors stay valid. state_put_root must not be called in between. */
+/* Savepoints allow a part of a transaction to be undone. They nest, so the newest one must end
+ * first. Pass the result of state_savepoint_begin to state_savepoint_end. If `keeps` is false, all
+ * changes since the savepoint began are undone, except that a new system root stays. Ending a
+ * savepoint frees nothing, so tables and cursors stay valid. Do not call state_put_root within a
+ * savepoint. */
 size_t state_savepoint_begin(struct state *state);
 void state_savepoint_end(struct state *state, size_t savepoint, bool keeps);
 bool state_is_open(const struct state *state); /* between begin and commit or rollback */
-/* The work since begin, in bytes: keys, values, 32 for each item, 16 for each element permuted. */
+/* Returns a measure of the work that the transaction has done, in bytes: the keys and values
+ * written, plus 32 for each item and 16 for each element that was permuted. */
 uint64_t state_written(const struct state *state);
 /* The tree's size in bytes (README.md compares it with real memory). It depends on the content
  * alone, so it is equal on every node and platform. O(1). */
 uint64_t state_bytes(const struct state *state);
-/* What puts have added to state_bytes since begin, without subtracting removals: the transaction
- * needs this memory until its end. */
+/* Returns how much the puts of this transaction have added to state_bytes. Removals are not
+ * subtracted, because removed values stay in memory until the transaction ends. */
 uint64_t state_grown(const struct state *state);
 /* The part of the change of state_bytes since begin that is due to gaps. An integer key outside
  * 1..n counts more than one within, so one deletion or put in a list can change the size of all the
  * keys after it. */
 int64_t state_gap_growth(const struct state *state);
-/* Returns the records that were read or changed to their compact form, if there are more than
- * `spared`. Invalidates cursors, borrowed strings, and the pointers and tags of tables without a
- * reference. Does nothing in a transaction. */
+/* Packs the records that were read or changed into their compact form again, if there are more than
+ * `spared` of them. This invalidates cursors, borrowed strings, and the pointers and tags of tables
+ * that have no reference. It does nothing during a transaction. */
 void state_pack(struct state *state, size_t spared);
-/* Returns some of the free memory of this process's trees to the system. true: there is more, so
- * call it again. */
+/* Returns some of the free memory of all trees in this process to the system. The result is true if
+ * more can be released by another call. */
 bool state_release_memory(void);
 
 /* ---- reading ---- */
-/* These two return NIL or null if the key has no such value. */
+/* Return the value of a key. state_get returns NIL if the key does not exist, and state_get_table
+ * returns null unless the value is a table. */
 struct state_value state_get(const struct state_table *table, struct state_key key);
 struct state_table *state_get_table(const struct state_table *table, struct state_key key);
 uint64_t state_count(const struct state_table *table); /* all keys; O(1) */
 int64_t state_length(const struct state_table *table); /* the n of 1..n without a gap; O(1) */
 bool state_is_object(const struct state_table *table); /* encodes as a map */
 bool state_is_undecided(const struct state_table *table);
-/* 1 for the root. After removal from the tree: the depth that it had. 0: never in the tree. */
+/* Returns the depth of a table, which is 1 for the root. A table that was removed from the tree
+ * keeps its last depth. The result is 0 for a table that has never been in the tree. */
 unsigned state_depth(const struct state_table *table);
 unsigned state_height(const struct state_table *table); /* levels of tables, itself included */
-/* Returns the table that holds `table`, and the key there. Null: `table` is a root, or this
- * transaction took it out. Not for tables that are being built. */
+/* Returns the parent of a table, and sets *key to the key under which the parent holds it. Returns
+ * null for a root, and for a table that this transaction has removed from the tree. Do not call
+ * this for a table that is being built. */
 const struct state_table *state_parent(const struct state_table *table, struct state_key *key);
-/* Is there another key with the same text in JSON: 1 and "1"? O(1), and free while all keys are of
- * one type. */
+/* Returns true if the table has another key that JSON would write in the same way, such as 1 and
+ * "1". This takes one lookup, or none if all keys have the same type. */
 bool state_has_json_duplicate(const struct state_table *table, struct state_key key);
 
 /* ---- writing: in a transaction, or to a table that is being built ---- */
-/* NIL deletes. A table must come from state_build or state_copy, and then belongs to the tree; or,
- * if `table` is in the tree, be one for which state_table_may_return is true. false: it would be
- * nested deeper than VALUE_DEPTH_MAX; nothing was changed, and the caller still owns the table. */
+/* Sets the value of a key, or deletes the key if the value is NIL. A value that is a table must
+ * come from state_build or state_copy, and the tree takes ownership of it. If `table` is in the
+ * tree, the value may also be a table for which state_table_may_return is true. Returns false if
+ * tables would be nested deeper than VALUE_DEPTH_MAX. In that case nothing is changed, and the
+ * caller still owns the value. */
 bool state_put(struct state *state, struct state_table *table, struct state_key key,
                struct state_value value);
-/* Returns the table at that key; if there is none, puts an empty object there. Null: it would be
- * too deep. */
+/* Returns the table at a key. If the value is not a table, it is replaced by an empty object first.
+ * Returns null if that object would be nested too deeply. */
 struct state_table *state_make_table(struct state *state, struct state_table *table,
                                      struct state_key key);
 /* Turns an undecided table into an array, in a transaction. The table must be, or have been, in the
  * tree. */
 void state_make_array(struct state *state, struct state_table *table);
-/* takes it; false: too deep, as state_put */
+/* Replaces the root by a table from state_build, and takes ownership of that table. Returns false,
+ * like state_put, if it is nested too deeply. */
 bool state_put_root(struct state *state, struct state_table *built);
-/* These two reorder elements of 1..n, counted from 0. They return the weight of what has moved,
- * which is a measure for their work; state_grown stays as it is. state_permute moves the element at
- * from[i] to i, for each i below `count`. */
+/* state_permute and state_rotate reorder the elements 1..n of a table. Their positions count from
+ * 0. Both return the weight of the elements that have moved, as a measure of their work, and leave
+ * state_grown unchanged. state_permute moves the element at from[i] to position i, for each i below
+ * `count`. */
 uint64_t state_permute(struct state *state, struct state_table *table, const uint32_t *from,
                        uint32_t count);
 /* The first `by` of the `count` elements from `first` on move to the end of that range; 0 < by <
@@ -216,26 +226,27 @@ uint64_t state_rotate(struct state *state, struct state_table *table,
  * has all integer keys of the table. */
 uint32_t state_rotation_moves(const struct state_table *table, struct state_rotation rotation);
 
-/* A table's part of state_bytes: without its nested tables, or with them. O(1), unless a nested one
- * is not in the tree. */
+/* Return a table's share of state_bytes, without or with its nested tables. This takes constant
+ * time, except that state_size_deep walks a table that is not in the tree. */
 uint64_t state_size(const struct state_table *table);
 uint64_t state_size_deep(const struct state_table *table);
-/* The same if no record were packed: a measure for work on a table, and for a copy in Lua. The
- * second one walks. */
+/* Return the size that a table would have if no record were packed. This measures the work on a
+ * table, and the memory of a copy in Lua. state_weight_deep walks the nested tables. */
 uint64_t state_weight(const struct state_table *table);
 uint64_t state_weight_deep(const struct state_table *table);
 
 /* These make tables that are not in the tree yet. Pass each to state_put or to state_discard. */
 struct state_table *state_build(bool object);
-/* the table must stay empty until it is in the tree */
+/* Makes an undecided table, which must stay empty until it is in the tree. */
 struct state_table *state_build_undecided(void);
 struct state_table *state_copy(const struct state_table *table); /* with all its content */
 void state_discard(struct state_table *built);
 
-/* The fast way to build a record: a small table without tables in it, whose keys are all strings,
- * or 1..n. Sorts the fields, whose keys must differ. `object`: it is an object even without string
- * keys. Null: not a record. The pointer is invalid after the record was put into a table, unless
- * the caller has taken a reference. */
+/* Builds a record faster than state_build and state_put would. A record is a small table without
+ * nested tables, whose keys are either all strings or 1..n. The keys of `fields` must differ, and
+ * the array is sorted in place. If `object` is true, the record is an object even without string
+ * keys. Returns null if the fields do not form a record. The pointer becomes invalid when the
+ * record is put into a table, unless the caller has taken a reference. */
 #define STATE_FIELDS_MAX 15
 struct state_field {
     struct state_key key;
@@ -246,21 +257,21 @@ struct state_table *state_build_record(struct state_field *fields, unsigned coun
 /* ---- pointers that outlive a call ---- */
 struct state_table *state_table_take(struct state_table *table);
 void state_table_drop(struct state_table *table);
-/* Returns a record that has no references to its compact form at once, also in a transaction.
- * Invalidates the pointer, and the cursors and strings that were borrowed from this table. Other
- * tables, and some records, stay as they are. */
+/* Packs a record that has no references into its compact form at once, even during a transaction.
+ * This invalidates the pointer, and the cursors and strings that were borrowed from the record. It
+ * does nothing for other tables, or for a record that the undo log or a snapshot still needs. */
 void state_table_release(struct state_table *table);
 bool state_table_alive(const struct state_table *table);
-/* Has this transaction removed the table itself from the tree, not only an ancestor? Then it may be
- * put back. */
+/* Returns true if this transaction has removed the table itself from the tree, and not only one of
+ * its ancestors. state_put may put such a table back. */
 bool state_table_may_return(const struct state_table *table);
-/* A number for the user of references; initially 0. */
+/* A tag is a number that the holder of a reference can store in the table. It is 0 at first. */
 uint32_t state_table_tag(const struct state_table *table);
 void state_table_set_tag(struct state_table *table, uint32_t tag);
 
 /* ---- in order ---- */
-/* from and to are included; null: no limit. prefix: only string keys that begin with it; empty: all
- * keys. */
+/* A range of keys. Both `from` and `to` are included, and null means that there is no limit. If
+ * `prefix` is not empty, the range has only the string keys that begin with it. */
 struct state_range {
     const struct state_key *from, *to;
     struct slice prefix;
@@ -269,9 +280,10 @@ struct state_range {
 
 struct state_node;
 
-/* Iterates over a range. The table may change meanwhile, at any key: later keys are returned as
- * they then are. Valid until the transaction ends. The range's keys are borrowed until then.
- * Nothing to release. */
+/* A cursor iterates over a range of keys. The table may change at any key during the iteration, and
+ * each key is returned with the value that it has when the cursor reaches it. A cursor is valid
+ * until the transaction ends, and borrows the keys of the range for that long. It need not be
+ * released. */
 struct state_cursor {
     const struct state_table *table;
     struct state_range range;
@@ -298,7 +310,7 @@ struct state_key state_key_at(const struct state_table *table, uint64_t below);
  * root has the hash and the bytes of its root. With a system root, a snapshot is three msgpack
  * values: true, the root, the system root. */
 struct state_table *state_system_root(const struct state *state); /* null: there is none */
-/* takes a table from state_build */
+/* Replaces the system root by a table from state_build, and takes ownership of that table. */
 void state_put_system_root(struct state *state, struct state_table *built);
 
 /* ---- observing which keys a transaction writes, for `inspect replay` and readers.h ---- */
@@ -307,13 +319,13 @@ void state_put_system_root(struct state *state, struct state_table *built);
 struct state_observer {
     void (*wrote)(void *context, const struct state_table *table, const struct state_key *key);
     void *context;
-    /* Otherwise writes to the fields of a record may be reported as one write to the record's own
-     * key. */
+    /* If this is false, writes to the fields of a record may be reported as one write to the key
+     * that holds the record. */
     bool exact;
 };
-/* borrowed; null: none */
+/* Sets the observer, which is borrowed. Null removes it. */
 void state_observe(const struct state *state, const struct state_observer *observer);
-/* the path hash of a table in the tree */
+/* Returns a hash of the keys that lead from the root to a table in the tree. */
 uint64_t state_table_path(const struct state_table *table);
 /* Returns the path hash of the table at `key` in the table with the path hash `parent`; for a null
  * key, the root's. */
@@ -328,30 +340,35 @@ uint64_t state_path_hash(uint64_t parent, const struct state_key *key);
  */
 struct state_snapshot;
 struct state_snapshot *state_snapshot_begin(struct state *state); /* not in a transaction */
-/* the tree's at the beginning */
+/* Returns the hash that the tree had when the snapshot began. */
 uint64_t state_snapshot_hash(const struct state_snapshot *snapshot);
-/* Appends to *out until about work_max bytes of work are done (keys, values, 32 for each item,
- * freeing saved values). false: complete. With 32768 a step takes about 0.2 ms. */
+/* Appends the next bytes of the snapshot to *out, and returns false once it is complete. A step
+ * does about work_max bytes of work, which counts keys, values, 32 for each item, and the freeing
+ * of saved values. With 32768, a step takes about 0.2 ms. */
 bool state_snapshot_step(struct state_snapshot *snapshot, size_t work_max, struct buffer *out);
-/* the hash, computed from what was written */
+/* Returns the hash of the values that were written. For a complete snapshot it differs from
+ * state_snapshot_hash only if the memory of the tree is damaged. */
 uint64_t state_snapshot_sum(const struct state_snapshot *snapshot);
-/* keys saved and not yet written */
+/* Returns the number of keys whose old values are saved and not yet written. */
 size_t state_snapshot_saved(const struct state_snapshot *snapshot);
-void state_snapshot_end(struct state_snapshot *snapshot); /* complete or not */
+/* Ends and frees a snapshot, whether or not it is complete. */
+void state_snapshot_end(struct state_snapshot *snapshot);
 
 /* Restoring: builds a separate tree from bytes in pieces of any size, reading each byte once. */
 struct state_restore;
 struct state_restore *state_restore_begin(void);
-/* CORRUPT: not a canonical encoding of a tree; every further call returns the same error. *used:
- * how many of the bytes belong to the tree; fewer than given once it is complete. */
+/* Reads the next piece, and sets *used to the number of its bytes that belong to the tree. That is
+ * less than bytes.size if the tree ends within the piece. Returns CORRUPT if the bytes are not a
+ * canonical encoding of a tree, and so does every later call. */
 enum error_code state_restore_feed(struct state_restore *restore, struct slice bytes, size_t *used,
                                    struct error *error);
 bool state_restore_whole(const struct state_restore *restore); /* the tree is complete */
-/* state_bytes of what was read */
+/* Returns the state_bytes of the part of the tree that has been read. */
 uint64_t state_restore_bytes(const struct state_restore *restore);
-/* OK: the tree was complete and its hash is `hash`. The state now has the restored content (as
- * after state_put_root, all pointers into the old content are invalid), and `restore` owns the old
- * content. CORRUPT: the state is unchanged. Not during a transaction or a snapshot. */
+/* Replaces the content of `state` by the restored tree. As after state_put_root, all pointers into
+ * the old content become invalid, and `restore` owns that content. Returns CORRUPT, and leaves the
+ * state unchanged, if the tree is incomplete or its hash is not `hash`. Do not call this during a
+ * transaction or a snapshot. */
 enum error_code state_restore_finish(struct state_restore *restore, uint64_t hash,
                                      struct state *state, struct error *error);
 void state_restore_free(struct state_restore *restore); /* with what it owns; null is allowed */
@@ -359,14 +376,14 @@ void state_restore_free(struct state_restore *restore); /* with what it owns; nu
 /* ---- as bytes: canonical msgpack, base/msgpack/mp.h ---- */
 void state_encode(const struct state_table *table, struct buffer *out);
 void state_encode_value(struct state_value value, struct buffer *out);
-/* Stops when `out` has more than bytes_max in total: then false, and the bytes in `out` are
- * useless. */
+/* Works like state_encode, but stops and returns false as soon as `out` has more than bytes_max in
+ * total. The bytes in `out` are incomplete then. */
 bool state_encode_within(const struct state_table *table, struct buffer *out, size_t bytes_max);
 
 /* ---- large trees and threads ---- */
 
-/* These two count the keys in a table, or in the value of one of its keys, at all depths. A packed
- * record counts as empty. They stop at some number above `max`. */
+/* Count the keys at all depths in a table, or in the value of one of its keys. A packed record
+ * counts as empty. Counting stops at some number above `max`. */
 uint64_t state_count_deep(const struct state_table *table, uint64_t max);
 uint64_t state_count_below(const struct state_table *table, struct state_key key, uint64_t max);
 

@@ -80,7 +80,7 @@ void table_each(const struct state_table *table, table_visit *visit, void *conte
     }
 }
 
-/* Does a new key belong into the array? */
+/* Returns true if a new key is stored in the array, and not as an item. */
 static bool joins_array(const struct state_table *table, struct state_key key)
 {
     return !key.is_string && key.integer >= 1 && key.integer <= (int64_t)table->span + 1;
