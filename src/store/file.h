@@ -29,9 +29,9 @@ struct store_names {
     const char *snapshots[STORE_SNAPSHOT_SLOTS]; /* FOLDER/snapshot-0 ... */
 };
 
-/* free it with sqlite3_free_filename */
+/* Returns the path of a file in a folder. Free it with sqlite3_free_filename. */
 const char *store_name_in(const char *folder, const char *file);
-/* an error's text after "NAME: " */
+/* Returns the text of an error without the "NAME: " at its beginning. */
 const char *store_text_without(const char *text, const char *name);
 
 /* A file's identity in the file system; number 0: unknown. */
@@ -45,8 +45,8 @@ struct store_file_number store_file_number(const char *name);
 enum error_code store_names_init(struct store_names *names, sqlite3_vfs *vfs, const char *folder,
                                  struct error *error);
 void store_names_deinit(struct store_names *names);
-/* May this process read and write the files? Otherwise IO, with the reason, or USAGE if the folder
- * is a file. Only for the system's own file system. */
+/* Checks that this process may read and write the files. Returns IO with the reason if it may not,
+ * or USAGE if the folder is a file. This looks at the real file system, not at a VFS. */
 enum error_code store_names_check(const struct store_names *names, struct error *error);
 
 /* Makes the folder and its parent if missing, durably. Only for the system's own file system. */
@@ -54,7 +54,7 @@ enum error_code store_folder_make(const char *folder, struct error *error);
 
 /* A file type for which SQLite's first sync also makes the name durable. */
 #define STORE_PLAIN_FILE SQLITE_OPEN_SUPER_JOURNAL
-/* open the file, or create it */
+/* The flags that open a file for writing, and create it if it is missing. */
 #define STORE_CREATE (SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE)
 
 struct store_file {
@@ -78,11 +78,12 @@ enum error_code store_file_read(struct store_file *file, uint64_t at, void *data
 enum error_code store_file_write(struct store_file *file, uint64_t at, const void *data,
                                  size_t size, struct error *error);
 enum error_code store_file_sync(struct store_file *file, struct error *error);
-/* On a real disk, SQLite reports an empty file as missing. */
+/* Checks whether a file exists. On a real disk, SQLite reports an empty file as missing. */
 enum error_code store_file_exists(sqlite3_vfs *vfs, const char *name, bool *exists,
                                   struct error *error);
 enum error_code store_file_delete(sqlite3_vfs *vfs, const char *name, struct error *error);
-/* UNAVAILABLE: another process, or another store in this process, holds the lock. */
+/* Takes an exclusive lock on a file. Returns UNAVAILABLE if another process, or another store in
+ * this process, holds it. */
 enum error_code store_file_lock(struct store_file *file, const char *folder, struct error *error);
 
 /* Translates SQLite's result code. */

@@ -1,17 +1,17 @@
 /*
- * What the store's own files share. Nothing outside src/store includes this.
+ * Declarations that the store's own files share. Nothing outside src/store includes this header.
  *
- * The database is FOLDER/moonclave.db: `application_id` marks a store, `user_version` has its
- * format level. Its tables:
+ * The database is FOLDER/moonclave.db. Its `application_id` marks it as a store, and its
+ * `user_version` is the format level. It has two tables:
  *
- *   log(idx INTEGER PRIMARY KEY, bytes BLOB)   an entry's bytes: raft/entry.h. Rows up to the base
- *                                              are garbage that waits to be removed (compact.c)
- *   meta(key INTEGER PRIMARY KEY, bytes BLOB)  identity, hard state, snapshot meta, base of the
- *                                              log,
- *                                              first configuration: meta.h; the journal's map:
- *                                              journal.h. All six rows are always there
+ * - log(idx INTEGER PRIMARY KEY, bytes BLOB) has the encoded entries (raft/entry.h). Rows up to the
+ *   base of the log are garbage that waits to be deleted (compact.c).
+ * - meta(key INTEGER PRIMARY KEY, bytes BLOB) always has six rows: the identity, the hard state,
+ *   the snapshot meta, the base of the log and the first configuration (meta.h), and the journal's
+ *   map (journal/journal.h).
  *
- * Snapshots and the journal are files beside it: snapshot/file.h, journal/journal.h.
+ * Snapshots (snapshot/file.h) and the journal (journal/journal.h) are separate files in the same
+ * folder.
  */
 #ifndef MOONCLAVE_STORE_INTERNAL_H
 #define MOONCLAVE_STORE_INTERNAL_H
@@ -76,13 +76,14 @@ struct store {
     size_t run_capacity;
     struct store_entries configurations, skips;
     struct slice first_configuration;
-    struct blob *rows[STORE_META_ROWS]; /* what configurations point into, by key */
+    /* the rows of `meta` by key; configurations point into them */
+    struct blob *rows[STORE_META_ROWS];
 
-    struct raft_hard_state hard_state; /* this and `tail`: as durable */
+    struct raft_hard_state hard_state; /* like `tail`, the value that is durable */
     struct store_tail tail;
     raft_index garbage; /* rows from here to the base are waiting to be deleted; 0: none */
     bool shrinking;     /* the database may have many free pages */
-    bool shrunk;        /* some were removed, and the file is still to be shortened */
+    bool shrunk;        /* free pages were removed, and the file is not shortened yet */
     struct store_snapshots *snapshots;
     struct store_watermark watermark; /* as last written; while opening: as found */
     bool watermark_unsynced;          /* it was written after its last sync */
@@ -97,7 +98,8 @@ struct store {
 
 /* ---- failing (store.c) ---- */
 
-/* Breaks the store, except with DISK_FULL. Returns the code, with the text in *error. */
+/* Records a failure, so that every later call returns it. DISK_FULL is not recorded, because it is
+ * temporary. Copies the failure to *error, and returns its code. */
 enum error_code store_fail(struct store *store, const struct error *failure, struct error *error);
 /* Calls store_fail with SQLite's last error; the text is "FILE: `doing`: what SQLite says". */
 enum error_code store_fail_sql(struct store *store, const char *doing, int result,
@@ -113,14 +115,15 @@ enum error_code store_take_lock(struct store *store, struct error *error);
 enum error_code store_schema_open(struct store *store, const struct store_options *options,
                                   struct error *error);
 void store_schema_close(struct store *store); /* also drops the rows of `meta` that were read */
-/* Reads and verifies every row; FOREIGN when they are another node's. */
+/* Reads and verifies every row. Returns ID_MISMATCH if the data is another node's. */
 enum error_code store_load(struct store *store, const struct store_options *options,
                            struct error *error);
 
 /* Replaces rows of `meta`, within a transaction. `keys` is a set of STORE_ROW(KEY). Returns
  * SQLite's result. */
 int store_set_meta(struct store *store, unsigned keys, const struct store_meta *meta);
-int store_set_row(struct store *store, int key); /* one row, to store->scratch */
+/* Sets one row of `meta` to the bytes in store->scratch, and returns SQLite's result. */
+int store_set_row(struct store *store, int key);
 #define STORE_ROW(key) (1u << STORE_META_##key)
 /* Reads the bytes of one row into a new blob, which the caller owns. The text of an error begins
  * with `name`. */
@@ -134,12 +137,13 @@ enum error_code store_read_meta(struct store *store, enum store_meta_key key,
  * configuration. */
 void store_keep_snapshot(struct store *store, const struct raft_snapshot_meta *meta);
 
-struct slice store_column(sqlite3_stmt *row, int column); /* its bytes, valid until the next step */
+/* Returns the bytes of a column. They are valid until the next step of the statement. */
+struct slice store_column(sqlite3_stmt *row, int column);
 /* Runs `sql`, and reads the first column of the first row. */
 enum error_code store_query_number(struct store *store, const char *sql, int64_t *number,
                                    struct error *error);
 
-/* appends a copy */
+/* Appends a copy of the entry, including its payload. */
 void store_entries_keep(struct store_entries *entries, const struct raft_entry *entry);
 /* Visits the rows from `first` to `last` with STORE_READ or STORE_READ_BACKWARD, as
  * store_inspect_rows does. The visitor must notice gaps. Returns SQLite's result: DONE after the
@@ -151,8 +155,8 @@ int store_walk_rows(struct store *store, enum store_statement statement, raft_in
 enum error_code store_read_base(struct store *store, raft_index index, struct raft_log_base *base,
                                 struct error *error);
 
-/* Says why the entry cannot follow `before` (null: unknown), or does not match the snapshot's end.
- * Null: it is fine. */
+/* Returns a message if the entry cannot follow `before`, or contradicts the last entry of the
+ * snapshot. Returns null if the entry is consistent. `before` may be null if it is not known. */
 const char *store_entry_problem(const struct raft_entry *entry, const struct raft_log_base *before,
                                 const struct raft_snapshot_meta *snapshot);
 
@@ -168,9 +172,9 @@ enum error_code store_snapshots_open(struct store *store, const struct store_opt
                                      struct error *error);
 void store_snapshots_close(struct store_snapshots *snapshots); /* null is allowed */
 enum error_code store_find_garbage(struct store *store, struct error *error);
-/* deletes a few hundred rows */
+/* Deletes a few hundred rows from before the base of the log. */
 enum error_code store_trim(struct store *store, struct error *error);
-/* removes a few hundred free pages */
+/* Returns a few hundred free pages of the database to the file system. */
 enum error_code store_shrink(struct store *store, struct error *error);
 
 void store_remember_files(struct store *store); /* for store_check_files (maintenance.c) */
@@ -179,14 +183,15 @@ void store_remember_files(struct store *store); /* for store_check_files (mainte
 
 int store_begin(struct store *store);                                  /* returns SQLite's result */
 int store_insert(struct store *store, const struct raft_entry *entry); /* returns SQLite's result */
-/* Commits and syncs the changes since store_begin if `result`, SQLite's for all of them, is OK.
- * DISK_FULL leaves the store as before store_begin; any other error breaks it. Then update the
- * store's fields and call store_acknowledge. */
+/* Commits and syncs the changes since store_begin, or gives them up unless `result`, the result of
+ * the last statement, is SQLITE_OK. DISK_FULL leaves the store as it was before store_begin, and
+ * any other error breaks it. After OK, the caller updates the fields of the store and calls
+ * store_acknowledge. */
 enum error_code store_commit(struct store *store, int result, struct error *error);
 /* Writes and syncs the watermark. After a failure, which breaks the store, the commit must not be
  * reported as done. */
 enum error_code store_acknowledge(struct store *store, struct error *error);
-/* writes without a sync: for a commit that is not reported */
+/* Writes the watermark without a sync. This is enough for a commit that is reported to nobody. */
 void store_watermark_commit(struct store *store);
 /* Reads the WAL's generation, which changes with the first commit after a checkpoint. CORRUPT: no
  * valid header. */
@@ -197,7 +202,8 @@ void store_update_watermark(struct store *store);
 uint64_t store_fingerprint(struct journal *journal, uint64_t cluster,
                            const struct raft_hard_state *hard_state, struct store_tail tail,
                            const struct raft_snapshot_meta *snapshot, raft_index base);
-void store_checkpoint(struct store *store); /* a failure breaks the store */
+/* Copies the WAL into the database file. A failure other than a full disk breaks the store. */
+void store_checkpoint(struct store *store);
 /* SQLite's WAL hook: notes the length after a commit. */
 int store_note_frames(void *context, sqlite3 *db, const char *schema, int frames);
 
@@ -209,13 +215,13 @@ struct store_inspection {
     bool has_database, has_wal; /* the file exists and is not empty */
     struct error wal;           /* what is wrong with the WAL; code OK: nothing */
     uint64_t wal_damaged_at;
-    bool wal_stray;                     /* the node does not need it: it must be moved away */
+    bool wal_stray;                     /* the WAL is not needed, and must be moved away */
     bool readable;                      /* the database is open and its schema is right */
     struct error database;              /* why it is not readable */
-    struct error meta[STORE_META_ROWS]; /* by key; code OK: it is sound */
+    struct error meta[STORE_META_ROWS]; /* by key; code OK: it is intact */
     struct error map, journal_end; /* what is wrong with the journal's map and its open segment */
     bool snapshots_opened;
-    struct error snapshots; /* why the one that is needed was not found */
+    struct error snapshots; /* why the current snapshot was not found */
 };
 
 /* Returns the open file of the snapshot that the node starts from. Null if it is missing, with the

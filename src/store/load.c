@@ -4,6 +4,9 @@
  * SQLite verifies the file's structure (quick_check: pages, free list, order of keys), where damage
  * would cause errors later. quick_check comes last, because it reports an unreadable page as
  * damaged, while a read reports the actual error.
+ *
+ * With the option `history`, only the `trailing_entries` entries before the snapshot, and those
+ * after it, are verified here. Older entries are verified when they are read.
  */
 #include "store/internal.h"
 
@@ -15,17 +18,17 @@
 
 /* ---- the log ---- */
 
-static enum error_code refuse_file(const char *file, enum error_code code, const char *what,
+static enum error_code reject_file(const char *file, enum error_code code, const char *what,
                                    struct error *error)
 {
     if (code != ERROR_CORRUPT) return error_set(error, code, "%s: %s", file, what);
     return error_set(error, code, "%s: the file is damaged: %.250s: " STORE_REBUILD, file, what);
 }
 
-static enum error_code refuse(const struct store *store, enum error_code code, const char *what,
+static enum error_code reject(const struct store *store, enum error_code code, const char *what,
                               struct error *error)
 {
-    return refuse_file(store->names.database, code, what, error);
+    return reject_file(store->names.database, code, what, error);
 }
 
 static void note_run(struct store *store, const struct raft_entry *entry)
@@ -41,13 +44,13 @@ struct loading {
     struct error *error;
 };
 
-static bool refuse_entry(struct loading *loading, raft_index index, enum error_code code,
+static bool reject_entry(struct loading *loading, raft_index index, enum error_code code,
                          const char *text)
 {
     char what[400];
     snprintf(what, sizeof what, "entry %llu: %.300s", (unsigned long long)index, text);
     loading->code =
-        refuse_file(journal_span(loading->store, index).file, code, what, loading->error);
+        reject_file(journal_span(loading->store, index).file, code, what, loading->error);
     return false;
 }
 
@@ -60,14 +63,14 @@ static bool load_entry(void *context, raft_index index, const struct raft_entry 
     if (index != store->tail.index + 1) {
         struct error gap;
         error_set(&gap, ERROR_CORRUPT, STORE_GAP, index);
-        return refuse_entry(loading, store->tail.index + 1, gap.code, gap.text);
+        return reject_entry(loading, store->tail.index + 1, gap.code, gap.text);
     }
-    if (!entry) return refuse_entry(loading, index, damage->code, damage->text);
+    if (!entry) return reject_entry(loading, index, damage->code, damage->text);
     raft_term before =
         durable->run_count ? store->runs[durable->run_count - 1].term : durable->base.term;
     const struct raft_log_base last = {store->tail.index, before, store->tail.chain};
     const char *wrong = store_entry_problem(entry, &last, &durable->snapshot);
-    if (wrong) return refuse_entry(loading, index, ERROR_CORRUPT, wrong);
+    if (wrong) return reject_entry(loading, index, ERROR_CORRUPT, wrong);
     if (entry->term != before || durable->run_count == 0) note_run(store, entry);
     if (entry->type == RAFT_CONFIGURATION) store_entries_keep(&store->configurations, entry);
     if (entry->type == RAFT_SKIP) store_entries_keep(&store->skips, entry);
@@ -96,23 +99,23 @@ static enum error_code load_entries(struct store *store, struct error *error)
                                                                      : store->loaded.base.index + 1;
         load_rows(&loading, first - 1);
         if (!loading.code && store->tail.index + 1 != first)
-            refuse_entry(&loading, store->tail.index + 1, ERROR_CORRUPT, "missing");
+            reject_entry(&loading, store->tail.index + 1, ERROR_CORRUPT, "missing");
         if (!loading.code) journal_walk(store, segment, first, segment->last, load_entry, &loading);
     }
     load_rows(&loading, INT64_MAX);
     if (!loading.code && store->journal.map.open &&
         journal_open_segment(&store->journal)->last != store->tail.index)
-        return refuse(store, ERROR_CORRUPT, STORE_OTHER_END, error);
+        return reject(store, ERROR_CORRUPT, STORE_OTHER_END, error);
     return loading.code;
 }
 
 static enum error_code load_journal(struct store *store, struct error *error)
 {
     struct error failure;
-    if (journal_load_map(store, &failure)) return refuse(store, failure.code, failure.text, error);
+    if (journal_load_map(store, &failure)) return reject(store, failure.code, failure.text, error);
     if (journal_find_end(store, &failure) == ERROR_OK) return ERROR_OK;
     const char *file = journal_slot(store, journal_open_segment(&store->journal)->slot)->name;
-    return refuse_file(file, failure.code, failure.text, error);
+    return reject_file(file, failure.code, failure.text, error);
 }
 
 /* Raft does not need the history, so a start does not wait for it to be read. */
@@ -135,12 +138,12 @@ static enum error_code load_log(struct store *store, const struct store_options 
 {
     struct raft_durable *durable = &store->durable;
     if (durable->base.index > durable->snapshot.index)
-        return refuse(store, ERROR_CORRUPT, "the log begins after its snapshot", error);
+        return reject(store, ERROR_CORRUPT, "the log begins after its snapshot", error);
     store->tail = (struct store_tail){durable->base.index, durable->base.chain};
     enum error_code code = skip_history(store, options, error);
     if (!code) code = load_entries(store, error);
     if (!code && store->tail.index < durable->snapshot.index)
-        code = refuse(store, ERROR_CORRUPT, "the log ends before its snapshot", error);
+        code = reject(store, ERROR_CORRUPT, "the log ends before its snapshot", error);
     store->hard_state = durable->hard_state;
     durable->last_index = store->tail.index;
     durable->last_chain = store->tail.chain;
@@ -202,7 +205,7 @@ static enum error_code load_meta(struct store *store, struct error *error)
     struct error failure;
     for (int key = STORE_META_IDENTITY; key < STORE_META_ROWS; key++) {
         enum error_code code = store_read_meta(store, (enum store_meta_key)key, &meta, &failure);
-        if (code) return refuse(store, code, failure.text, error);
+        if (code) return reject(store, code, failure.text, error);
     }
     store->identity = meta.identity;
     store->first_configuration = meta.first;
@@ -210,7 +213,7 @@ static enum error_code load_meta(struct store *store, struct error *error)
     store->durable.snapshot = meta.snapshot;
     store->durable.base = meta.base;
     if ((meta.identity.cluster == 0) == (meta.first.size == 0)) return ERROR_OK;
-    return refuse(store, ERROR_CORRUPT, "a cluster without its first configuration", error);
+    return reject(store, ERROR_CORRUPT, "a cluster without its first configuration", error);
 }
 
 static enum error_code check_owner(const struct store *store, const struct store_options *options,
@@ -238,7 +241,7 @@ static enum error_code check_structure(struct store *store, struct error *error)
         snprintf(what, sizeof what, "%s", (const char *)sqlite3_column_text(statement, 0));
         for (char *at = what; *at; at++)
             *at = *at == '\n' ? ' ' : *at;
-        code = refuse(store, ERROR_CORRUPT, what, error);
+        code = reject(store, ERROR_CORRUPT, what, error);
     }
     sqlite3_finalize(statement);
     return code;
@@ -257,7 +260,7 @@ enum error_code store_load(struct store *store, const struct store_options *opti
      * error, not damage. */
     code = check_structure(store, error);
     if (code != ERROR_CORRUPT || store->failure.code || check_structure(store, NULL)) return code;
-    return refuse(store, ERROR_IO,
+    return reject(store, ERROR_IO,
                   "a page could not be read: check the system log, then start the node again",
                   error);
 }

@@ -63,7 +63,7 @@ int store_insert(struct store *store, const struct raft_entry *entry)
     return store_run(store, STORE_APPEND);
 }
 
-/* The next start would refuse an entry that does not continue the log, so it is refused now. */
+/* The next start would reject an entry that does not continue the log, so it is rejected now. */
 static int append(struct store *store, const struct raft_entry *entry, struct store_tail *tail,
                   struct error *error)
 {
@@ -179,7 +179,8 @@ enum error_code store_bootstrap(struct store *store, struct slice configuration,
     return store_acknowledge(store, error);
 }
 
-/* The memory still describes the old cluster afterwards: the caller must close the store. */
+/* The fields of the store still describe the old cluster afterwards, so the caller must close
+ * it. */
 enum error_code store_recover(struct store *store, const struct store_recovery *recovery,
                               struct error *error)
 {
@@ -298,8 +299,8 @@ void store_watermark_commit(struct store *store)
         write_watermark(store);
 }
 
-/* A later commit would prove that this one was acknowledged (walscan.h), but none may follow. So
- * the watermark is synced: it must prove that even after a power loss. */
+/* Only a later commit in the WAL proves that this one was acknowledged (walscan.h), and there may
+ * never be one. So the watermark is synced, and provides that proof even after a power loss. */
 enum error_code store_acknowledge(struct store *store, struct error *error)
 {
     store_watermark_commit(store);

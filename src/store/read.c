@@ -80,7 +80,7 @@ enum error_code store_read(struct store *store, raft_index first, raft_index las
 {
     *entries = (struct store_entries){0};
     struct reading reading = {store, entries, first, 0, max_bytes};
-    /* older entries are compacted */
+    /* Entries up to the base have been compacted, even if their rows still exist. */
     bool more = !store->failure.code && first > store->durable.base.index;
     while (more && first <= last && first <= INT64_MAX) {
         struct journal_span span = journal_span(store, first);

@@ -23,15 +23,15 @@
 
 /* ---- opening ---- */
 
-static enum error_code refuse_missing(const char *name, const char *what, struct error *error)
+static enum error_code reject_missing(const char *name, const char *what, struct error *error)
 {
     return error_set(error, ERROR_CORRUPT,
                      "%s: %s, and acknowledged data was in it: put it back, or " STORE_REBUILD,
                      name, what);
 }
 
-/* The WAL was emptied without a sync: after a power loss its old content could return during a
- * later run. */
+/* A clean stop empties the WAL without a sync. It is synced now, or else its old content could
+ * return after a power loss during this run. */
 static enum error_code sync_empty_wal(struct store *store, struct error *error)
 {
     struct store_file wal;
@@ -77,9 +77,9 @@ static enum error_code check_before_sqlite(struct store *store, struct error *er
         code = store_file_measure(store->vfs, store->names.wal, SQLITE_OPEN_WAL, &wal, error);
     if (code) return code;
     if (!database && (wal || store->watermark.frames || store->watermark.stopped))
-        return refuse_missing(store->names.database, "the database is missing or empty", error);
+        return reject_missing(store->names.database, "the database is missing or empty", error);
     if (!wal && store->watermark.frames && !store->watermark.stopped)
-        return refuse_missing(store->names.wal, "the WAL is missing or empty", error);
+        return reject_missing(store->names.wal, "the WAL is missing or empty", error);
     if (!database) {
         /* a new folder: the watermark comes first, so that a database without one has lost it */
         store->watermark = (struct store_watermark){0};
@@ -107,8 +107,9 @@ static void note_dropped(struct store *store)
     durable->dropped = watermark->dropped;
 }
 
-/* From here on the watermark is a running node's, and durable: after a power loss no watermark of
- * an earlier run can return. */
+/* Checks that the database is not older than the watermark, and then syncs a watermark that says
+ * that the node is running. The watermark of an earlier run therefore cannot return after a power
+ * loss. */
 static enum error_code check_watermark(struct store *store, struct error *error)
 {
     struct store_watermark *watermark = &store->watermark, stored = *watermark;
@@ -212,7 +213,7 @@ enum error_code store_open(const struct store_options *options, struct store **o
         return ERROR_OK;
     }
     bool unadvised =
-        /* SQLite gives no advice */
+        /* SQLite's own messages about damage do not say what to do. */
         store->failure.code == ERROR_CORRUPT && !strstr(failure.text, STORE_REBUILD);
     store->failure = failure; /* a failed store closes without writing */
     store_close(store);

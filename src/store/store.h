@@ -24,26 +24,33 @@ struct store;
 #define STORE_OVERHEAD_BYTES (12u << 20)
 
 struct store_options {
-    const char *folder;        /* the data folder; created if missing, like its parent */
-    const char *vfs;           /* SQLite VFS name; null: the default one */
-    const char *id;            /* FOREIGN if the folder belongs to another node; null: any */
-    uint64_t incarnation;      /* drawn by the caller; used only for a new folder */
-    uint32_t page_size;        /* of a new file; 0: 4096. The specs shrink this and the next */
+    const char *folder; /* the data folder; created if missing, like its parent */
+    const char *vfs;    /* SQLite VFS name; null: the default one */
+    /* ID_MISMATCH if the folder has another id; null: any */
+    const char *id;
+    uint64_t incarnation; /* drawn by the caller; used only for a new folder */
+    /* The page size of a new database; 0: 4096. The specs make this and the following sizes
+     * small. */
+    uint32_t page_size;
     uint32_t checkpoint_pages; /* the WAL's length at which store_maintain checkpoints; 0: 1000 */
     uint32_t snapshot_block;   /* bytes under one checksum in a new snapshot's file; 0: 65536 */
     uint32_t segment_bytes;    /* of the journal's largest file; 0: 16 MiB */
-    /* plain appends, in whole blocks, before a journal is made; 0: 128 KiB */
+    /* The journal is created after this many bytes of plain appends, counted in whole blocks; 0:
+     * 128 KiB. */
     uint32_t journal_after_bytes;
     bool history; /* older snapshots that the log continues are kept at open */
-    /* with history: only so many entries before the snapshot are loaded and verified */
+    /* With `history`, only this many entries before the snapshot are loaded and verified at
+     * open. */
     raft_index trailing_entries;
 };
 
 /*
- * Opens or creates a store. Scans the WAL before SQLite reads it: frames of a later commit after a
- * bad frame mean corruption, not a torn write. Locks the folder against a second process. Verifies
- * every entry's checksum and the chain. Errors say what to do: FOREIGN, VERSION, CORRUPT, IO,
- * DISK_FULL, UNAVAILABLE (in use), NOT_FOUND (no id, no data).
+ * Opens or creates a store, and locks its folder against other processes. The WAL is scanned before
+ * SQLite reads it (walscan.h), and the checksum and the chain of every entry are verified.
+ *
+ * Errors, whose texts say what to do: ID_MISMATCH (the folder is another node's), VERSION, CORRUPT,
+ * IO, DISK_FULL, UNAVAILABLE (the folder is in use), and NOT_FOUND (there is no data, and `id` is
+ * null).
  */
 enum error_code store_open(const struct store_options *options, struct store **store,
                            struct error *error);
@@ -52,12 +59,12 @@ enum error_code store_open(const struct store_options *options, struct store **s
 void store_close(struct store *store);
 /* Returns OK, or the failure that broke the store earlier. */
 enum error_code store_check(const struct store *store, struct error *error);
-/* Can other users of this machine read the database in this folder? Only for the system's own file
- * system. The group does not count if the folder has the setgid bit, which shares it on purpose, as
- * Kubernetes does for fsGroup. */
+/* Returns true if other users of this machine can read the database in this folder. The group does
+ * not count if the folder has the setgid bit, which shares it on purpose, as Kubernetes does for
+ * fsGroup. This looks at the real file system, not at a VFS. */
 bool store_is_exposed(const char *folder);
-/* If the folder's file system does not last, returns a literal such as "tmpfs, which loses it at a
- * reboot". Otherwise, and on other systems than Linux, returns null. */
+/* If the file system of the folder does not keep data permanently, returns a static text such as
+ * "tmpfs, which loses it at a reboot". Returns null otherwise, and on other systems than Linux. */
 const char *store_why_volatile(const char *folder);
 
 /* The space of a data folder, in bytes. */
@@ -70,14 +77,15 @@ struct store_space {
  * file system does not tell its size, or if the folder cannot be read. */
 bool store_measure(const char *folder, struct store_space *space);
 
-/* What was found at open; owned by the store. Valid until the first store_persist. */
+/* Returns the hard state, the snapshot meta and the shape of the log, as they were found at open.
+ * The store owns the result, which is valid until the first store_persist. */
 const struct raft_durable *store_durable(const struct store *store);
-/* The entry before the first one that store_read finds. With history it may be before the base of
- * store_durable. */
+/* Returns the index of the entry before the first one that store_read can return. With the option
+ * `history`, this may be lower than the base in store_durable. */
 raft_index store_base(const struct store *store);
 const struct identity *store_identity(const struct store *store); /* kept current */
-/* The configuration given to store_bootstrap, as found at open: the cluster's id is its hash. Empty
- * before that. */
+/* Returns the configuration that was given to store_bootstrap, as found at open, or an empty slice
+ * if there was none. The cluster's id is the hash of this configuration. */
 struct slice store_first_configuration(const struct store *store);
 
 /* Makes an uninitialized node a member: the first configuration at index 0 and the cluster's id, in
@@ -85,20 +93,24 @@ struct slice store_first_configuration(const struct store *store);
 enum error_code store_bootstrap(struct store *store, struct slice configuration, uint64_t cluster,
                                 struct error *error);
 
-/* Carries out the writes given, in order: all of them or none. */
+/* Carries out the writes in order and atomically: after a crash, either all of them are there or
+ * none is. */
 enum error_code store_persist(struct store *store, const struct raft_persist *const *writes,
                               size_t count, struct error *error);
 
 /*
- * Does the work that can wait until completions are reported: deletes a few hundred rows that
- * store_compact or store_install left, and copies the WAL into the database file once it is long
- * enough (milliseconds, and two syncs, about once per thousand pages). Call it after each
- * store_persist and, when idle, until store_is_maintained. Without it store_persist checkpoints
- * itself, later. OK, or the failure that has broken the store since: after a failed checkpoint all
- * that store_persist reported is still durable, but the process must stop. A full disk is not an
- * error here: the WAL and the rows wait. It also prepares a part of the journal's next file, or
- * moves some of the journal's entries into the database. Free pages of the database go back to the
- * file system, a few hundred at a time.
+ * Does one bounded step of deferred work. Call it after the results of each store_persist have been
+ * reported, and when idle until store_is_maintained returns true. A step may:
+ *
+ * - delete a few hundred rows that store_compact or store_install has left;
+ * - return a few hundred free pages of the database to the file system;
+ * - prepare a part of the journal's next file, or move some of its entries into the database;
+ * - make a checkpoint, about once per thousand pages, which takes milliseconds and two syncs. If
+ *   this function is not called, store_persist makes the checkpoint itself, later.
+ *
+ * Returns OK, or the failure that has broken the store. After a failed checkpoint, everything that
+ * store_persist has reported is still durable, but the process must stop. A full disk is not an
+ * error here: the work is tried again by a later call.
  */
 enum error_code store_maintain(struct store *store, struct error *error);
 
@@ -107,16 +119,17 @@ enum error_code store_maintain(struct store *store, struct error *error);
  * the store. */
 enum error_code store_release_space(struct store *store, struct error *error);
 
-/* nothing is waiting to be deleted, prepared or moved */
+/* Returns true if store_maintain has nothing to delete, prepare or move. */
 bool store_is_maintained(const struct store *store);
 
-/* Do the files' names still lead to the open files, and may they be written? Call it about twice a
- * second. IO, which breaks the store: the folder was deleted, moved or replaced, and further writes
- * would be lost. */
+/* Checks that the names of the files still refer to the open files, and that the file system is
+ * still writable. Call it about twice a second. Returns IO, and breaks the store, if the folder was
+ * deleted, moved, replaced or unmounted, or a file of the journal was truncated, because further
+ * writes would be lost. */
 enum error_code store_check_files(struct store *store, struct error *error);
 /* Records durably where the log ends, and that it is committed up to `committed` (raft_durable).
- * From then on damage to the journal's newest batches is refused after a power loss too. Call it
- * twice a second, also when idle; it touches the disk only if something has changed. OK, or the
+ * From then on, damage to the journal's newest batches is detected even after a power loss. Call it
+ * twice a second, also when idle. It writes only if something has changed. Returns OK, or the
  * failure that has broken the store. */
 enum error_code store_sync_watermark(struct store *store, raft_index committed,
                                      struct error *error);
@@ -156,8 +169,8 @@ struct store_recovery {
     const struct raft_entry *entry; /* continues the log: the configuration from now on */
 };
 
-/* All changes in one transaction, durable when it returns OK. Errors as store_persist. The
- * incarnation stays. */
+/* Makes all changes of a recovery in one transaction, which is durable when this returns OK. The
+ * incarnation stays the same. The errors are those of store_persist. */
 enum error_code store_recover(struct store *store, const struct store_recovery *recovery,
                               struct error *error);
 
@@ -174,7 +187,7 @@ struct store_counters {
     uint64_t writes;   /* raft_persist done */
     uint64_t entries;  /* entries appended */
     uint64_t bytes;    /* entry bytes appended */
-    uint64_t refusals; /* transactions that a full disk refused */
+    uint64_t refusals; /* transactions that a full disk rejected */
     uint64_t checkpoints;
     uint64_t trimmed;  /* entries deleted after a snapshot */
     uint64_t inserted; /* entries that became rows of the database */

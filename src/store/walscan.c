@@ -89,7 +89,7 @@ static uint64_t frame_at(const struct store_walscan *scan, uint32_t number)
     return STORE_WAL_HEADER_SIZE + (uint64_t)(number - 1) * (FRAME_HEADER_SIZE + scan->page_size);
 }
 
-/* false: this frame proves that an earlier commit is damaged. */
+/* Checks one frame. Returns false if it proves that an earlier commit is damaged. */
 static bool scan_frame(struct scanner *scanner, uint32_t number)
 {
     const uint8_t *frame = scanner->frame;
@@ -112,7 +112,7 @@ static bool scan_frame(struct scanner *scanner, uint32_t number)
     return !continues && !sum_equal(frame_seed(scanner, stored), before.computed);
 }
 
-static enum error_code refuse(const struct store_file *wal, struct store_walscan *scan, uint64_t at,
+static enum error_code reject(const struct store_file *wal, struct store_walscan *scan, uint64_t at,
                               const char *what, struct error *error)
 {
     scan->damaged_at = at;
@@ -130,7 +130,7 @@ static enum error_code scan_frames(struct scanner *scanner, uint64_t size, struc
             store_file_read(scanner->wal, at, scanner->frame, scanner->frame_size, error);
         if (code) return code;
         if (!scan_frame(scanner, number)) {
-            return refuse(
+            return reject(
                 scanner->wal, scanner->scan, frame_at(scanner->scan, scanner->valid + 1),
                 "the file is damaged there: a later commit follows, so this is not a torn write",
                 error);
@@ -144,7 +144,7 @@ static enum error_code check_watermark(const struct scanner *scanner,
 {
     struct store_walscan *scan = scanner->scan;
     if (watermark->lost && scanner->salted > scan->frames) {
-        return refuse(scanner->wal, scan, frame_at(scan, scanner->valid + 1),
+        return reject(scanner->wal, scan, frame_at(scan, scanner->valid + 1),
                       "the file is torn or damaged there, and the file `acknowledged`, which would "
                       "tell, is lost too",
                       error);
@@ -152,13 +152,13 @@ static enum error_code check_watermark(const struct scanner *scanner,
     if (watermark->frames == 0) return ERROR_OK;
     if (store_generation_equal(&scan->generation, &watermark->generation)) {
         if (scan->frames >= watermark->frames) return ERROR_OK;
-        return refuse(scanner->wal, scan, frame_at(scan, scanner->valid + 1),
+        return reject(scanner->wal, scan, frame_at(scan, scanner->valid + 1),
                       "the file is damaged there: what follows was acknowledged", error);
     }
     /* Sequences wrap around: a later one is less than half the range ahead. */
     uint32_t ahead = scan->generation.sequence - watermark->generation.sequence;
     if (ahead != 0 && ahead < UINT32_MAX / 2) return ERROR_OK;
-    return refuse(scanner->wal, scan, 0, "the file is older than what was acknowledged", error);
+    return reject(scanner->wal, scan, 0, "the file is older than what was acknowledged", error);
 }
 
 /* ---- the scan ---- */
@@ -185,7 +185,7 @@ enum error_code store_walscan(struct store_file *wal, const struct store_waterma
     if (!scan->valid) {
         /* The header is synced before the first frame is written: without frames it may be torn. */
         if (size <= STORE_WAL_HEADER_SIZE && watermark->frames == 0) return ERROR_OK;
-        return refuse(wal, scan, 0, "its header is damaged", error);
+        return reject(wal, scan, 0, "its header is damaged", error);
     }
     struct scanner scanner = {
         .wal = wal,

@@ -3,7 +3,7 @@
  *
  * SQLite stops at the first frame with a wrong checksum, and silently drops every later commit. For
  * a torn last transaction that is right: it was never acknowledged. For damage it loses votes and
- * acknowledged entries. The scan distinguishes the two, and refuses damage.
+ * acknowledged entries. The scan distinguishes the two, and rejects damage.
  *
  * The file (as SQLite documents it; header fields are big-endian):
  *
@@ -22,16 +22,16 @@
  *
  * A valid WAL has the committed frames, and after them anything that was not acknowledged: a torn
  * transaction (any of its sectors may be missing, its commit frame may be there without the
- * others), or the remains of transactions refused by a full disk. SQLite starts writing a
+ * others), or the remains of transactions rejected by a full disk. SQLite starts writing a
  * transaction only after the previous one is synced, so:
  *
  *   a frame that continues a commit frame which is not among the committed ones
  *   proves that an acknowledged commit is damaged,
  *
- * and a torn or refused write cannot look like that. "Continues" means: its own checksum agrees
+ * and a torn or rejected write cannot look like that. "Continues" means: its own checksum agrees
  * with that frame's stored checksum, or with the checksum that frame should have had (SQLite's sum
  * can be run backwards). The last transaction has no successor; the watermark covers it
- * (watermark.h). If the watermark is lost, a transaction that is not whole is refused, because it
+ * (watermark.h). If the watermark is lost, a transaction that is not whole is rejected, because it
  * may hold a vote.
  */
 #ifndef MOONCLAVE_STORE_WALSCAN_H
@@ -48,8 +48,8 @@ struct store_walscan {
     bool stray; /* after CORRUPT: the file appeared after the node had stopped, and is not needed */
 };
 
-/* Reads all of `wal`. OK with its content, CORRUPT with the file and the offset, or a read
- * error. */
+/* Reads the whole WAL and describes it in *scan. Returns CORRUPT with the file and the offset if an
+ * acknowledged commit is damaged, or the error of a failed read. */
 enum error_code store_walscan(struct store_file *wal, const struct store_watermark *watermark,
                               struct store_walscan *scan, struct error *error);
 
@@ -60,9 +60,10 @@ enum error_code store_walscan(struct store_file *wal, const struct store_waterma
 enum error_code store_wal_adopt(struct store_file *wal, const struct store_walscan *scan,
                                 const struct store_watermark *watermark, struct error *error);
 
-/* Does the WAL hold exactly what the watermark covers? Then the database must match the watermark.
- * A WAL without committed frames does not count: it may have been restarted after a checkpoint that
- * the watermark does not know. */
+/* Returns true if the WAL holds exactly the frames that the watermark covers, in which case the
+ * database must match the fingerprint in the watermark. A WAL without committed frames does not
+ * count, because it may have been restarted after a checkpoint that the watermark does not
+ * record. */
 bool store_wal_matches_watermark(const struct store_walscan *scan,
                                  const struct store_watermark *watermark);
 

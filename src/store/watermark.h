@@ -1,30 +1,30 @@
 /*
- * The watermark: a small file that says how much of the WAL and of the journal has been
- * acknowledged, and what the database then holds.
+ * The watermark is the small file FOLDER/acknowledged. It records how much of the WAL and of the
+ * journal has been acknowledged, and what the database contained at that moment.
  *
- * A torn last write and a damaged last write look the same. The watermark tells them apart. For a
- * transaction it is written and synced after the commit and before the commit is reported. For the
- * journal's batches it is synced twice a second (store_sync_watermark). So after a power loss it
- * may be older than the journal, but never newer.
+ * After a crash, a torn last write looks the same as a damaged last write, and only the watermark
+ * tells them apart. For a transaction, and for the first batch of a segment, it is synced before
+ * the write is reported. For other batches of the journal it is synced twice a second
+ * (store_sync_watermark), so that a batch costs only one sync. After a power loss the watermark may
+ * therefore be older than the journal, but it is never newer.
  *
- * Bytes, little-endian:
+ * The format is little-endian:
  *
- *    0  u32  "mcA1"                    24  u64  committed index
- *    4  u32  the WAL's sequence        32  u64  the log's last index
- *    8  u32  its salt 1                40  u64  fingerprint of the database (store_fingerprint); 0:
- *                                               not known
- *   12  u32  its salt 2                48  u64  term of the last dropped entry
- *   16  u32  frames                    56  u64  index of the last dropped entry
- *   20  u32  1: stopped                64  u64  XXH3(bytes 0..63)
+ *    0  u32  "mcA1"                 24  u64  committed index
+ *    4  u32  the WAL's sequence     32  u64  the log's last index
+ *    8  u32  the WAL's salt 1       40  u64  store_fingerprint; 0: not known
+ *   12  u32  the WAL's salt 2       48  u64  term of the last dropped entry
+ *   16  u32  frames                 56  u64  index of the last dropped entry
+ *   20  u32  1: stopped             64  u64  XXH3(bytes 0..63)
  *
- * The journal's seal may follow at 72 (journal/format.c).
+ * The journal's seal may follow at offset 72 (journal/format.c).
  *
- * A node that stops copies the WAL into the database file, records that here (stopped; synced), and
- * then empties the WAL, which is not needed from then on.
+ * A node that stops copies the WAL into the database file, syncs a watermark with `stopped` set,
+ * and then empties the WAL, which is not needed from then on.
  *
  * The watermark is created before the database. If it is missing or damaged later, nothing confirms
- * the end of the log. The store opens, and reports that it may have dropped an unknown number of
- * entries (raft_durable.dropped).
+ * where the log ends. The store still opens, and reports that it may have dropped an unknown number
+ * of entries (raft_durable.dropped).
  */
 #ifndef MOONCLAVE_STORE_WATERMARK_H
 #define MOONCLAVE_STORE_WATERMARK_H

@@ -198,7 +198,7 @@ static void check_snapshot(struct check *check)
     struct snapshot_slot *slot = inspect_snapshot_slot(inspection, &error);
     if (!slot) {
         const char *text = error.code == ERROR_CORRUPT
-                               ? "the snapshot's file is missing or cut short, or its head is "
+                               ? "the snapshot's file is missing or cut short, or its header is "
                                  "damaged, and the log alone is not enough"
                                : error.text;
         find(check, STORE_PART_SNAPSHOT, error.code, inspection->store->names.folder, meta->index,

@@ -1,9 +1,14 @@
 /*
- * Inspecting a stopped node's folder: what it holds, and all damage in it.
+ * Inspects the folder of a stopped node, for tools: what it holds, and all damage in it.
  *
- * store_open stops at the first error; an inspection continues and reports each one, with file,
- * entry and offset. Nothing is written (vfs_overlay.h). The folder's lock is held meanwhile, so a
- * running node's folder is refused, and no node can start on it. One inspection at a time.
+ * store_open stops at the first error. An inspection continues, and reports each error with its
+ * file, entry and offset. It runs the store's own code on an overlay (vfs_overlay.h), so SQLite may
+ * recover a WAL and the store may create a watermark, but no byte of the folder changes. If the WAL
+ * is damaged, the inspection shows the state before the damage if that fits the database file, and
+ * otherwise the state of the last checkpoint.
+ *
+ * The inspection holds the folder's lock, so the folder of a running node is rejected, and no node
+ * can start on it meanwhile. A process can have one inspection at a time.
  */
 #ifndef MOONCLAVE_STORE_INSPECT_INSPECT_H
 #define MOONCLAVE_STORE_INSPECT_INSPECT_H
@@ -14,8 +19,8 @@
 
 struct store_inspection;
 
-/* The parts that may be damaged. One row each: name, and text. A node starts despite WATERMARK and
- * DROPPED. */
+/* The parts of a folder that may be damaged, each with a name and a text. Findings in WATERMARK and
+ * DROPPED do not keep a node from starting. */
 #define STORE_PART_TABLE(X) \
     X(DATABASE, "database") \
     X(WAL, "wal") \
@@ -40,7 +45,8 @@ const char *store_part_name(enum store_part part);
 /* One error. `index` and `offset` are 0 where they do not apply. */
 struct store_finding {
     enum store_part part;
-    /* CORRUPT; VERSION: a newer program may know better; IO: it cannot be read */
+    /* CORRUPT for damage, VERSION for a format that a newer release may be able to read, or IO for
+     * a failed read. */
     enum error_code code;
     const char *file; /* its path; borrowed from the inspection */
     raft_index index;
@@ -59,8 +65,8 @@ struct store_overview {
     uint64_t bytes;       /* of database, WAL, journal and the snapshot */
 };
 
-/* Opens a folder. OK even if everything in it is damaged. UNAVAILABLE: a process uses the folder;
- * NOT_FOUND: it holds no node's data; IO: it cannot be read. */
+/* Opens a folder, and returns OK even if everything in it is damaged. Returns UNAVAILABLE if a
+ * process uses the folder, NOT_FOUND if it holds no node's data, and IO if it cannot be read. */
 enum error_code store_inspect_open(const char *folder, struct store_inspection **inspection,
                                    struct error *error);
 void store_inspect_close(struct store_inspection *inspection); /* null is allowed */
@@ -75,8 +81,9 @@ struct store_inspector {
     void (*progress)(void *context, uint64_t done, uint64_t total); /* bytes, about */
 };
 
-/* Checks everything. Of similar findings (entries, blocks of a snapshot) the first
- * STORE_FINDINGS_ALIKE are reported, then a last one with the number of the others. */
+/* Checks the whole folder. Of similar findings, such as damaged entries or blocks of a snapshot,
+ * only the first STORE_FINDINGS_ALIKE are reported, followed by one finding that gives the number
+ * of the others. */
 #define STORE_FINDINGS_ALIKE 8
 void store_inspect_check(struct store_inspection *inspection,
                          const struct store_inspector *inspector);

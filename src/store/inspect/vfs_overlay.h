@@ -1,5 +1,5 @@
 /*
- * A read-only view of files, as a VFS.
+ * The overlay: a VFS that never changes a file.
  *
  * Reads go to the file, which is opened read-only. Written bytes are kept in memory until the file
  * is closed. Deletions are ignored. So the store's own code, with SQLite's recovery of a WAL, can

@@ -47,7 +47,7 @@ static bool encode(struct store *store, const struct raft_persist *const *writes
                                   .first = segment->last + 1,
                                   .committed = writer->committed};
     uint8_t *data = journal_aligned(&writer->memory, batch.size);
-    writer->memory.size += JOURNAL_HEAD_SIZE;
+    writer->memory.size += JOURNAL_HEADER_SIZE;
     for (size_t i = 0; i < count; i++) {
         if (writes[i]->committed > batch.committed) batch.committed = writes[i]->committed;
         for (size_t j = 0; j < writes[i]->entry_count; j++, batch.entries++) {
@@ -82,9 +82,10 @@ static void extend_log(struct store *store, const struct encoded *encoded)
     store->counters.commits++;
 }
 
-/* A file system that copies on write may have no space even in a prepared file. Then a transaction
- * closes the segment before the batch. But if the batch can be read, it is the sync that has
- * failed. `reason` is the write's errno. */
+/* Handles a failed write of a batch, whose errno is `reason`. A copy-on-write file system may have
+ * no space even in a prepared file. In that case a transaction closes the segment before the batch,
+ * and takes the entries. If the batch can be read, however, it was the sync that failed, and that
+ * breaks the store. */
 static enum error_code give_up_segment(struct store *store, const struct journal_batch *batch,
                                        int reason, struct error *error)
 {

@@ -86,7 +86,7 @@ void journal_file_close(struct journal_file *file)
     file->file.name = NULL;
 }
 
-/* Some file systems accept O_DIRECT, and then refuse the call without doing any of it. */
+/* Some file systems accept O_DIRECT, and then reject the call without doing any of it. */
 static bool may_repeat(struct store *store, const struct journal_file *file)
 {
     if (errno != EINVAL || !(fcntl(file->descriptor, F_GETFL) & O_DIRECT)) return errno == EINTR;

@@ -11,8 +11,8 @@
  *   12  u32  number of entries    48  u64  XXH3(bytes 0..47), seeded with the segment's salt
  *   16  u64  their bytes          56  the entries (raft/entry.h), then zeros
  *
- * These 56 bytes are the head. The batch ends with a copy of the head, and u64 XXH3(all bytes
- * before), seeded likewise. The copy says what was lost if the head of the last batch is damaged.
+ * These 56 bytes are the header. The batch ends with a copy of the header, and u64 XXH3(all bytes
+ * before), seeded likewise. The copy says what was lost if the header of the last batch is damaged.
  *
  * The map is row 6 of `meta`: u8 1 if the last segment is open, the segments, u64 XXH3 seeded with
  * 6. A segment:
@@ -32,7 +32,7 @@
 
 #define MAGIC         0x314a636d /* "mcJ1" */
 #define CHECKSUM_SIZE 8
-#define TRAILER_SIZE  (JOURNAL_HEAD_SIZE + CHECKSUM_SIZE)
+#define TRAILER_SIZE  (JOURNAL_HEADER_SIZE + CHECKSUM_SIZE)
 #define SEGMENT_SIZE  48
 
 static void put_checksum(uint8_t *bytes, size_t size, uint64_t seed)
@@ -49,7 +49,7 @@ static bool has_checksum(const uint8_t *bytes, size_t size, uint64_t seed)
 
 uint64_t journal_batch_size(uint64_t entry_bytes, uint32_t block)
 {
-    return (JOURNAL_HEAD_SIZE + entry_bytes + TRAILER_SIZE + block - 1) / block * block;
+    return (JOURNAL_HEADER_SIZE + entry_bytes + TRAILER_SIZE + block - 1) / block * block;
 }
 
 void journal_batch_encode(const struct journal_batch *batch, uint64_t salt, uint8_t *bytes)
@@ -62,17 +62,17 @@ void journal_batch_encode(const struct journal_batch *batch, uint64_t salt, uint
     put_u64(bytes + 24, batch->first);
     put_u64(bytes + 32, batch->committed);
     put_u64(bytes + 40, batch->last_term);
-    put_checksum(bytes, JOURNAL_HEAD_SIZE, salt);
-    memset(bytes + JOURNAL_HEAD_SIZE + batch->bytes, 0,
-           batch->size - JOURNAL_HEAD_SIZE - batch->bytes);
-    memcpy(bytes + batch->size - TRAILER_SIZE, bytes, JOURNAL_HEAD_SIZE);
+    put_checksum(bytes, JOURNAL_HEADER_SIZE, salt);
+    memset(bytes + JOURNAL_HEADER_SIZE + batch->bytes, 0,
+           batch->size - JOURNAL_HEADER_SIZE - batch->bytes);
+    memcpy(bytes + batch->size - TRAILER_SIZE, bytes, JOURNAL_HEADER_SIZE);
     put_checksum(bytes, batch->size, salt);
 }
 
-static bool decode_head(const uint8_t *bytes, const struct journal_segment *segment,
-                        struct journal_batch *batch)
+static bool decode_header(const uint8_t *bytes, const struct journal_segment *segment,
+                          struct journal_batch *batch)
 {
-    if (get_u32(bytes) != MAGIC || !has_checksum(bytes, JOURNAL_HEAD_SIZE, segment->salt))
+    if (get_u32(bytes) != MAGIC || !has_checksum(bytes, JOURNAL_HEADER_SIZE, segment->salt))
         return false;
     *batch = (struct journal_batch){get_u32(bytes + 4),  get_u32(bytes + 8),  get_u32(bytes + 12),
                                     get_u32(bytes + 16), get_u64(bytes + 24), get_u64(bytes + 32),
@@ -82,11 +82,11 @@ static bool decode_head(const uint8_t *bytes, const struct journal_segment *segm
            batch->size >= journal_batch_size(batch->bytes, JOURNAL_SECTOR);
 }
 
-bool journal_head_decode(const uint8_t *sector, const struct journal_segment *segment,
-                         uint32_t offset, struct journal_batch *batch)
+bool journal_header_decode(const uint8_t *sector, const struct journal_segment *segment,
+                           uint32_t offset, struct journal_batch *batch)
 {
-    if (decode_head(sector, segment, batch) && batch->offset == offset) return true;
-    return decode_head(sector + JOURNAL_SECTOR - TRAILER_SIZE, segment, batch) &&
+    if (decode_header(sector, segment, batch) && batch->offset == offset) return true;
+    return decode_header(sector + JOURNAL_SECTOR - TRAILER_SIZE, segment, batch) &&
            batch->offset + batch->size == offset + JOURNAL_SECTOR;
 }
 

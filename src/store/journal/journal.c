@@ -1,7 +1,23 @@
 /*
- * The stages of a segment: its file is prepared, it is opened and closed, and its entries are
- * dropped after a snapshot or moved into the database. Sizes are fractions of the largest segment,
- * so that specs shrink all of them at once.
+ * The life of a segment: its file is prepared, it is opened and closed, and finally its entries are
+ * dropped after a snapshot or moved into the database.
+ *
+ * - After 32 appends or 128 KiB, store_maintain prepares a file of 256 KiB. From then on it keeps
+ *   one spare file, which it fills with zeros as fast as the open segment fills. For batches of 128
+ *   KiB or more it only reserves the space.
+ * - When the open segment is full, a transaction opens the spare. Sizes double up to 16 MiB as long
+ *   as segments fill before a snapshot reaches them.
+ * - When the log has been compacted past a segment, its file is reused. Its entries never reach
+ *   SQLite.
+ * - Entries are moved into SQLite, 32 KiB at a time, if the closed segments take more than 64 MiB
+ *   plus twice the bytes of their entries (batches under 2 KiB), or if the 64 files run out.
+ * - If the disk is full or nearly full, unused files are deleted and no file is prepared. Appends
+ *   then go to SQLite, which is slower.
+ * - At a clean stop, a journal with up to 4 MiB of entries is moved into SQLite and deleted. A
+ *   longer one stays.
+ *
+ * Most of these sizes are defined as fractions of the largest segment, so that specs can shrink all
+ * of them at once.
  */
 #include "store/internal.h"
 
@@ -14,13 +30,14 @@
 #define STEP_PART     256 /* 64 KiB: the least that is prepared at a time */
 #define MOVE_PART     512 /* 32 KiB of entries: moved at a time */
 #define STOP_PART     4   /* 4 MiB of entries: a journal up to this is emptied at a clean stop */
-/* 64 MiB: closed segments may take this, and twice the bytes of their entries */
+/* 64 MiB: closed segments may take this much space, plus twice the bytes of their entries. */
 #define SLACK_TIMES 4
-/* 256 MiB: the journal leaves this free, and the size of the snapshot */
+/* 256 MiB: the journal leaves this much space free, plus the size of the snapshot. */
 #define FREE_SPACE_TIMES 16
 
 #define STEP_BATCHES 16 /* the zeros for so many batches are written at a time */
-/* from this size on, a batch's zeros cost more than a sync of metadata */
+/* From this size on, writing zeros for a batch costs more than syncing the metadata of reserved
+ * space. */
 #define LARGE_BATCH_BYTES (128u << 10)
 
 void journal_init(struct journal *journal, const struct store_options *options)
@@ -51,7 +68,7 @@ static void drop_empty(struct journal_map *map)
     map->count = kept;
 }
 
-/* The writer stays closed even if the transaction is refused: the next append opens another
+/* The writer stays closed even if the transaction is rejected: the next append opens another
  * segment. */
 void journal_end_at(struct journal *journal, raft_index last)
 {
@@ -75,7 +92,7 @@ uint64_t journal_begin_at(struct journal *journal, raft_index first)
     return dropped;
 }
 
-/* The next start would reject a map that breaks one of these rules, so it is never written. */
+/* Checks a map before it is written, because the next start could not use an inconsistent one. */
 static void assert_map_valid(const struct journal_map *map)
 {
     assert(map->count <= JOURNAL_SLOTS);
@@ -158,7 +175,7 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
     uint32_t slot = spare_slot(journal);
     if (slot == JOURNAL_SLOTS || journal->slots[slot].size < size) return ERROR_OK;
     enum error_code code =
-        /* once the map names a lost file, no start accepts the folder */
+        /* If the map named a file that has been deleted, no later start would accept the folder. */
         store_check_files(store, error);
     if (code) return code;
     assert(!(used_slots(journal) >> slot & 1)); /* a file in use is never given a new salt */
@@ -203,8 +220,8 @@ enum error_code journal_free_space(struct store *store, struct error *error)
     return journal_delete_unused(store, error);
 }
 
-/* A disk that padding has filled would stay full: moving entries and taking a snapshot both need
- * space first. */
+/* The journal stops growing well before the disk is full. If the padding of batches filled the
+ * disk, it would stay full, because moving entries and taking a snapshot both need space first. */
 void journal_check_space(struct store *store)
 {
     struct journal *journal = &store->journal;

@@ -1,12 +1,25 @@
 /*
- * The journal: preallocated files that take plain appends, one synced write a batch. Private to
- * src/store.
+ * The journal makes appends cheaper than a transaction of SQLite. It is private to src/store.
  *
- * Each entry of the log is either a row of the database or in one segment. The database's map says
- * which segment holds which entries, and it changes in the same transaction as the rows. Only the
- * last segment may be open: then the log goes on in it, beyond what the map says. Whatever is not a
- * plain append is a transaction, and closes the open segment if it changes the log's end. A closed
- * segment is never written again; its file is reused under a new salt.
+ * A plain append is a write without a vote, a truncation or a configuration. It becomes a "batch":
+ * one synced write of whole 4 KiB blocks to a "segment". A segment is a file that was prepared in
+ * advance, and is opened with O_DSYNC and, where the file system allows it, with O_DIRECT. Every
+ * other write is a transaction, and so is an append for which no segment is ready.
+ *
+ * Each entry of the log is either a row of the database or in one segment. The "map", a row of the
+ * table `meta`, says which segment holds which entries, and changes in the same transaction as the
+ * rows. Only the last segment may be open, which means that the log continues in it beyond what the
+ * map says. A transaction that changes the end of the log closes the open segment. A closed segment
+ * is never written again, but its file is reused under a new salt.
+ *
+ * After each batch, the end of the segment is written to the watermark's file as the "seal". That
+ * write is not synced at once, but it survives if only the process is killed.
+ *
+ *   format.c   the bytes of batches, of the map and of the seal
+ *   append.c   writing a batch
+ *   read.c     reading entries, and finding the end after a crash
+ *   journal.c  preparing, opening and closing segments, and moving entries into the database
+ *   file.c     the system calls
  */
 #ifndef MOONCLAVE_STORE_JOURNAL_JOURNAL_H
 #define MOONCLAVE_STORE_JOURNAL_JOURNAL_H
@@ -21,7 +34,7 @@
 #define JOURNAL_ALIGNMENT     4096u /* of memory, offsets and sizes under O_DIRECT */
 #define JOURNAL_SECTOR        512u  /* every batch begins at a multiple of this */
 #define JOURNAL_SEEK_POINTS   256
-#define JOURNAL_HEAD_SIZE     56
+#define JOURNAL_HEADER_SIZE   56
 #define JOURNAL_MAP_KEY       6 /* of its row in `meta` */
 
 struct journal_segment {
@@ -29,7 +42,7 @@ struct journal_segment {
     raft_index first, last; /* the entries that count. Only the open segment may have none */
     uint32_t slot, size;    /* its file */
     uint32_t start, end;    /* offsets: of a batch at or before `first`, and after the last batch */
-    uint32_t entries, bytes;   /* ever written to it; bytes: without heads and padding */
+    uint32_t entries, bytes;   /* ever written to it; bytes: without headers and padding */
     uint32_t seek_point_count; /* not stored */
 };
 
@@ -39,9 +52,9 @@ struct journal_map {
     bool open; /* the last one */
 };
 
-/* A batch's head. */
+/* A batch's header. */
 struct journal_batch {
-    uint32_t offset, size; /* in its file, with head and padding */
+    uint32_t offset, size; /* in its file, with header and padding */
     uint32_t entries, bytes;
     raft_index first, committed;
     raft_term last_term; /* of its last entry */
@@ -60,14 +73,14 @@ struct journal_slot {
     struct store_file_number number;
 };
 
-/* On the system's own file system a descriptor, otherwise a file of the VFS. `file.name` null: not
- * open. */
+/* An open file of the journal: a descriptor on the real file system, and otherwise a file of the
+ * VFS. It is closed if `file.name` is null. */
 struct journal_file {
     struct store_file file;
     int descriptor;
 };
 
-/* What appending to the open segment needs. */
+/* The state for appending to the open segment. */
 struct journal_writer {
     struct journal_file file; /* not open: no batch can be written */
     raft_index first;         /* the segment's first index when it was opened */
@@ -77,7 +90,7 @@ struct journal_writer {
 
 struct journal {
     bool system;   /* the system's own file system */
-    bool buffered; /* that file system has refused O_DIRECT */
+    bool buffered; /* that file system has rejected O_DIRECT */
     uint32_t block, segment_bytes, after_bytes;
     struct journal_map map, before; /* before: when the transaction began */
     struct journal_slot slots[JOURNAL_SLOTS];
@@ -99,24 +112,25 @@ struct journal {
 /* ---- bytes (format.c) ---- */
 
 uint64_t journal_batch_size(uint64_t entry_bytes, uint32_t block);
-/* Fills in everything around the entries, which are at `bytes` + JOURNAL_HEAD_SIZE. */
+/* Fills in everything around the entries, which are at `bytes` + JOURNAL_HEADER_SIZE. */
 void journal_batch_encode(const struct journal_batch *batch, uint64_t salt, uint8_t *bytes);
-/* Reads a head, or its copy, from the sector at this offset. false: no batch of this segment begins
- * or ends there. */
-bool journal_head_decode(const uint8_t *sector, const struct journal_segment *segment,
-                         uint32_t offset, struct journal_batch *batch);
+/* Reads the header of a batch, or its copy at the end of the batch, from the sector at this offset.
+ * Returns false if no batch of this segment begins or ends in that sector. */
+bool journal_header_decode(const uint8_t *sector, const struct journal_segment *segment,
+                           uint32_t offset, struct journal_batch *batch);
 bool journal_batch_is_whole(const struct journal_batch *batch, uint64_t salt, const uint8_t *bytes);
 void journal_map_encode(const struct journal_map *map, struct buffer *out);
 bool journal_map_decode(struct slice bytes, struct journal_map *map);
-/* its bytes, in the order of the file */
+/* Returns the seal for the end of a segment, as a word whose bytes are in the order of the file. */
 uint64_t journal_seal_encode(const struct journal_segment *segment);
-/* 0: damaged, or another segment's */
+/* Returns the offset in a seal, or 0 if the seal is damaged or belongs to another segment. */
 uint32_t journal_seal_decode(const uint8_t *bytes, uint64_t salt);
 
 /* ---- files (file.c). Errors name the file, and do not break the store ---- */
 
 struct journal_slot *journal_slot(struct store *store, uint32_t slot);
-/* empties it; returns aligned space at memory->size */
+/* Clears the buffer, and returns `size` bytes in it that are aligned for O_DIRECT. They begin at
+ * the offset memory->size. */
 uint8_t *journal_aligned(struct buffer *memory, size_t size);
 /* Opens a slot's file. A new file is created for writing. CORRUPT: a file for reading is
  * missing. */
@@ -129,10 +143,12 @@ enum error_code journal_file_read(struct store *store, struct journal_file *file
 /* Writes and syncs. Returns 0 or an errno; a short write is ENOSPC. */
 int journal_file_write(struct store *store, struct journal_file *file, uint32_t at,
                        struct slice bytes);
-/* 0: OK */
+/* Converts an errno to DISK_FULL or IO, with the text "NAME: DOING: reason". Returns OK if `reason`
+ * is 0. */
 enum error_code journal_file_error(const char *name, const char *doing, int reason,
                                    struct error *error);
-/* Makes bytes durable that were read from this file. */
+/* Makes sure that bytes which were read from this file are on the disk, and not only in the page
+ * cache. */
 enum error_code journal_file_adopt(struct store *store, uint32_t slot, uint32_t at,
                                    struct slice bytes, struct error *error);
 enum error_code journal_file_grow(struct store *store, uint32_t slot, uint32_t size,
@@ -144,13 +160,14 @@ void journal_deinit(struct journal *journal);
 
 /* ---- reading (read.c) ---- */
 
-/* A run of indexes that are all in one segment, or (null) all rows. */
+/* A range of indexes whose entries are all in one segment, or all in the database if `segment` is
+ * null. */
 struct journal_span {
     struct journal_segment *segment;
     raft_index first, last;
     const char *file;
 };
-/* the longest around this index */
+/* Returns the longest span that contains this index. */
 struct journal_span journal_span(struct store *store, raft_index index);
 void journal_add_seek_point(struct journal_segment *segment, struct journal_seek_point *seek_points,
                             const struct journal_batch *batch);
@@ -166,8 +183,8 @@ enum error_code journal_load_map(struct store *store, struct error *error);
 enum error_code journal_find_end(struct store *store, struct error *error);
 /* Makes what journal_find_end has found durable. */
 enum error_code journal_adopt(struct store *store, struct error *error);
-/* Can this batch of the open segment be read, although its write has failed? True, too, if that
- * cannot be told. */
+/* Returns true if a batch of the open segment can be read although its write has failed, or if a
+ * read error makes it impossible to tell. */
 bool journal_has_failed_batch(struct store *store, const struct journal_batch *batch);
 
 /* ---- appending (append.c) ---- */
@@ -181,9 +198,10 @@ enum error_code journal_persist(struct store *store, const struct raft_persist *
 
 void journal_init(struct journal *journal, const struct store_options *options);
 struct journal_segment *journal_open_segment(struct journal *journal); /* null: none */
-/* Call the next three within a transaction. */
-void journal_end_at(struct journal *journal, raft_index last); /* closes the open segment */
-/* returns how many entries it has dropped */
+/* Call journal_end_at, journal_begin_at and journal_write_map only within a transaction. */
+/* Closes the open segment, and drops the entries after `last` from the map. */
+void journal_end_at(struct journal *journal, raft_index last);
+/* Drops the entries before `first` from the map, and returns their number. */
 uint64_t journal_begin_at(struct journal *journal, raft_index first);
 /* Writes the map's row, and returns SQLite's result. */
 int journal_write_map(struct store *store);
@@ -195,7 +213,8 @@ enum error_code journal_delete_unused(struct store *store, struct error *error);
 /* Deletes unused files, because on a full disk the database needs the space more. The journal
  * restarts small. */
 enum error_code journal_free_space(struct store *store, struct error *error);
-/* on a nearly full disk, has journal_maintain delete unused files */
+/* Checks the free space. If the disk is nearly full, journal_maintain deletes the unused files and
+ * prepares no more. */
 void journal_check_space(struct store *store);
 void journal_stop(struct store *store); /* at a clean stop */
 

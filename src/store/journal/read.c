@@ -2,10 +2,10 @@
  * Reading the journal, and finding its end after a crash.
  *
  * A batch is written only after the one before is durable, and nothing is written to a segment
- * after a failure or a restart. So only the last batch that has a head may be torn, and whatever is
- * wrong before it is damage. The seal and the watermark cover the last batch too, but after a power
- * loss they may be older than it. A last batch that is not whole and not covered may be torn, or
- * acknowledged and damaged. It is dropped, and the core is told so.
+ * after a failure or a restart. So only the last batch that has a header may be torn, and whatever
+ * is wrong before it is damage. The seal and the watermark cover the last batch too, but after a
+ * power loss they may be older than it. A last batch that is not whole and not covered may be torn,
+ * or acknowledged and damaged. It is dropped, and the core is told so.
  */
 #include "store/internal.h"
 
@@ -33,7 +33,8 @@ struct journal_span journal_span(struct store *store, raft_index index)
     return rows;
 }
 
-/* A batch that has been noted before changes nothing. */
+/* Records a batch as a seek point if it is far enough after the last one. A batch that was recorded
+ * before is ignored. */
 void journal_add_seek_point(struct journal_segment *segment, struct journal_seek_point *seek_points,
                             const struct journal_batch *batch)
 {
@@ -96,12 +97,12 @@ static const uint8_t *bytes_at(struct reader *reader, uint32_t at, uint32_t size
     return code ? NULL : data + (at - from);
 }
 
-/* Finds the first batch at or after `at` that has its head, or the copy of it. */
-static bool next_head(struct reader *reader, uint32_t at, struct journal_batch *batch)
+/* Finds the first batch at or after `at` that has its header, or the copy of it. */
+static bool next_header(struct reader *reader, uint32_t at, struct journal_batch *batch)
 {
     for (; at < reader->limit && !reader->error.code; at += JOURNAL_SECTOR) {
         const uint8_t *bytes = bytes_at(reader, at, JOURNAL_SECTOR);
-        if (bytes && journal_head_decode(bytes, reader->segment, at, batch)) return true;
+        if (bytes && journal_header_decode(bytes, reader->segment, at, batch)) return true;
     }
     return false;
 }
@@ -121,7 +122,7 @@ struct walk {
     void *context;
 };
 
-/* The entries before `end` that have not been found are damaged. */
+/* Reports the entries before `end` that have not been visited as damaged. */
 static bool visit_lost(struct walk *walk, raft_index end, uint32_t at, const struct error *cause)
 {
     if (walk->next >= end) return true;
@@ -140,7 +141,7 @@ static bool visit_batch(struct walk *walk, struct reader *reader, const struct j
     if (end <= walk->next || walk->next > walk->last) return true;
     const uint8_t *bytes = whole_batch(reader, batch);
     if (!bytes) return visit_lost(walk, end, batch->offset, &reader->error);
-    struct slice rest = {bytes + JOURNAL_HEAD_SIZE, batch->bytes};
+    struct slice rest = {bytes + JOURNAL_HEADER_SIZE, batch->bytes};
     struct error damage = {0};
     for (raft_index index = batch->first; index < end && index <= walk->last; index++) {
         struct raft_entry entry;
@@ -162,7 +163,7 @@ bool journal_walk(struct store *store, struct journal_segment *segment, raft_ind
     struct walk walk = {first, last, row, context};
     struct journal_batch batch;
     uint32_t at = journal_seek(store, segment, first);
-    for (; walk.next <= last && next_head(&reader, at, &batch); at = batch.offset + batch.size) {
+    for (; walk.next <= last && next_header(&reader, at, &batch); at = batch.offset + batch.size) {
         journal_add_seek_point(segment, journal_slot(store, segment->slot)->seek_points, &batch);
         if (!visit_lost(&walk, batch.first, at, &reader.error) ||
             !visit_batch(&walk, &reader, &batch))
@@ -194,12 +195,12 @@ enum error_code journal_load_map(struct store *store, struct error *error)
     return code;
 }
 
-/* Returns the last batch after the segment's known end that has a head (size 0: none), and counts
+/* Returns the last batch after the segment's known end that has a header (size 0: none), and counts
  * those before it. */
-static struct journal_batch last_head(struct reader *reader, struct journal_segment *segment)
+static struct journal_batch last_header(struct reader *reader, struct journal_segment *segment)
 {
     struct journal_batch last = {.offset = segment->end}, batch;
-    for (; next_head(reader, last.offset + last.size, &batch); last = batch) {
+    for (; next_header(reader, last.offset + last.size, &batch); last = batch) {
         segment->end = batch.offset;
         segment->last = batch.first - 1;
         segment->entries += batch.entries;
@@ -228,7 +229,7 @@ enum error_code journal_find_end(struct store *store, struct error *error)
         store_file_read(&store->watermark_file, STORE_WATERMARK_SEAL_AT, seal, sizeof seal, error))
         keep_error(&reader, error);
     uint32_t sealed = journal_seal_decode(seal, segment->salt);
-    struct journal_batch last = last_head(&reader, segment);
+    struct journal_batch last = last_header(&reader, segment);
     if (last.size > 0 && whole_batch(&reader, &last)) {
         segment->end += last.size;
         segment->last += last.entries;

@@ -17,11 +17,11 @@ enum {
     AT_CHECKSUM = 16
 };
 
-#define META_SIZE_MAX (16u << 20) /* the most that a damaged head can make us read */
+#define META_SIZE_MAX (16u << 20) /* the most that a damaged header can make us read */
 
 struct store_snapshots {
     sqlite3_vfs *vfs;
-    uint32_t block; /* of new ones */
+    uint32_t block; /* the block size of new snapshots */
     struct snapshot_slot slots[STORE_SNAPSHOT_SLOTS];
     struct buffer scratch;
     struct error failure; /* code OK: none */
@@ -49,42 +49,42 @@ static enum error_code check_handle(const struct store_snapshots *snapshots, str
     return error_set(error, snapshots->failure.code, "%s", snapshots->failure.text);
 }
 
-/* ---- heads and offsets ---- */
+/* ---- headers and offsets ---- */
 
-static uint64_t head_checksum(const uint8_t *head, struct slice meta)
+static uint64_t header_checksum(const uint8_t *header, struct slice meta)
 {
-    return hash_seeded(meta.data, meta.size, hash_bytes(head, AT_CHECKSUM));
+    return hash_seeded(meta.data, meta.size, hash_bytes(header, AT_CHECKSUM));
 }
 
-static void encode_head(struct snapshot_slot *slot, const struct raft_snapshot_meta *meta,
-                        enum snapshot_kind kind)
+static void encode_header(struct snapshot_slot *slot, const struct raft_snapshot_meta *meta,
+                          enum snapshot_kind kind)
 {
-    struct buffer head = {0};
-    uint8_t fixed[STORE_SNAPSHOT_HEAD] = {0};
-    buffer_append(&head, fixed, sizeof fixed);
-    raft_snapshot_meta_encode(meta, &head);
-    struct slice bytes = slice_of(head.data + sizeof fixed, head.size - sizeof fixed);
-    put_u32(head.data + AT_MAGIC, STORE_SNAPSHOT_MAGIC);
-    head.data[AT_FORMAT] = FORMAT_LEVEL;
-    head.data[AT_KIND] = (uint8_t)kind;
-    put_u32(head.data + AT_BLOCK, slot->block);
-    put_u32(head.data + AT_META_SIZE, (uint32_t)bytes.size);
-    put_u64(head.data + AT_CHECKSUM, head_checksum(head.data, bytes));
-    buffer_deinit(&slot->head);
-    slot->head = head;
+    struct buffer header = {0};
+    uint8_t fixed[STORE_SNAPSHOT_HEADER_SIZE] = {0};
+    buffer_append(&header, fixed, sizeof fixed);
+    raft_snapshot_meta_encode(meta, &header);
+    struct slice bytes = slice_of(header.data + sizeof fixed, header.size - sizeof fixed);
+    put_u32(header.data + AT_MAGIC, STORE_SNAPSHOT_MAGIC);
+    header.data[AT_FORMAT] = FORMAT_LEVEL;
+    header.data[AT_KIND] = (uint8_t)kind;
+    put_u32(header.data + AT_BLOCK, slot->block);
+    put_u32(header.data + AT_META_SIZE, (uint32_t)bytes.size);
+    put_u64(header.data + AT_CHECKSUM, header_checksum(header.data, bytes));
+    buffer_deinit(&slot->header);
+    slot->header = header;
     enum error_code code = raft_snapshot_meta_decode(bytes, &slot->meta, NULL);
     assert(code == ERROR_OK);
 }
 
 uint64_t snapshot_block_at(const struct snapshot_slot *slot, uint64_t number)
 {
-    return slot->head.size + number * (slot->block + 8u);
+    return slot->header.size + number * (slot->block + 8u);
 }
 
 static uint64_t file_size_of(const struct snapshot_slot *slot)
 {
     uint64_t blocks = slot->meta.size / slot->block + (slot->meta.size % slot->block > 0);
-    return slot->head.size + slot->meta.size + 8 * blocks;
+    return slot->header.size + slot->meta.size + 8 * blocks;
 }
 
 /* ---- slots ---- */
@@ -115,7 +115,7 @@ const struct raft_snapshot_meta *store_snapshot_from(struct store_snapshots *sna
     return slot ? &slot->meta : NULL;
 }
 
-/* Creates the file of a free slot, with its head in memory. UNAVAILABLE: no slot is free. */
+/* Creates the file of a free slot, with its header in memory. UNAVAILABLE: no slot is free. */
 static enum error_code take_slot(struct store_snapshots *snapshots, enum snapshot_use use,
                                  const struct raft_snapshot_meta *meta, struct snapshot_slot **out,
                                  struct error *error)
@@ -137,7 +137,7 @@ static enum error_code take_slot(struct store_snapshots *snapshots, enum snapsho
     slot->block = snapshots->block;
     slot->size = slot->unsynced = 0;
     slot->verified = true;
-    encode_head(slot, meta, use == SLOT_TAKING ? SNAPSHOT_TAKEN : SNAPSHOT_RECEIVED);
+    encode_header(slot, meta, use == SLOT_TAKING ? SNAPSHOT_TAKEN : SNAPSHOT_RECEIVED);
     *out = slot;
     return ERROR_OK;
 }
@@ -145,7 +145,7 @@ static enum error_code take_slot(struct store_snapshots *snapshots, enum snapsho
 static void close_slot(struct snapshot_slot *slot)
 {
     store_file_close(&slot->file);
-    buffer_deinit(&slot->head);
+    buffer_deinit(&slot->header);
     buffer_deinit(&slot->rest);
     *slot = (struct snapshot_slot){.name = slot->name};
 }
@@ -162,28 +162,30 @@ static enum error_code free_slot(struct store_snapshots *snapshots, struct snaps
 
 /* ---- at open ---- */
 
-/* Reads a file's head. VERSION: complete, but of another version. A damaged or missing head only
- * means *whole = false: the caller decides whether the file was needed. */
-static enum error_code read_head(struct snapshot_slot *slot, enum snapshot_kind *kind, bool *whole,
-                                 struct error *error)
+/* Reads a file's header. VERSION: complete, but of another version. A damaged or missing header
+ * only means *whole = false: the caller decides whether the file was needed. */
+static enum error_code read_header(struct snapshot_slot *slot, enum snapshot_kind *kind,
+                                   bool *whole, struct error *error)
 {
-    struct buffer *head = &slot->head;
+    struct buffer *header = &slot->header;
     *whole = false;
-    buffer_reserve(head, STORE_SNAPSHOT_HEAD);
-    enum error_code code = store_file_read(&slot->file, 0, head->data, STORE_SNAPSHOT_HEAD, error);
-    if (code || get_u32(head->data + AT_MAGIC) != STORE_SNAPSHOT_MAGIC) return code;
-    if (format_check(head->data[AT_FORMAT], slot->name, error) != ERROR_OK) return ERROR_VERSION;
-    uint32_t size = get_u32(head->data + AT_META_SIZE);
-    if (size > META_SIZE_MAX || head->data[AT_KIND] > SNAPSHOT_RECEIVED) return ERROR_OK;
-    buffer_reserve(head, STORE_SNAPSHOT_HEAD + size);
-    head->size = STORE_SNAPSHOT_HEAD + size;
-    code = store_file_read(&slot->file, STORE_SNAPSHOT_HEAD, head->data + STORE_SNAPSHOT_HEAD, size,
-                           error);
+    buffer_reserve(header, STORE_SNAPSHOT_HEADER_SIZE);
+    enum error_code code =
+        store_file_read(&slot->file, 0, header->data, STORE_SNAPSHOT_HEADER_SIZE, error);
+    if (code || get_u32(header->data + AT_MAGIC) != STORE_SNAPSHOT_MAGIC) return code;
+    if (format_check(header->data[AT_FORMAT], slot->name, error) != ERROR_OK) return ERROR_VERSION;
+    uint32_t size = get_u32(header->data + AT_META_SIZE);
+    if (size > META_SIZE_MAX || header->data[AT_KIND] > SNAPSHOT_RECEIVED) return ERROR_OK;
+    buffer_reserve(header, STORE_SNAPSHOT_HEADER_SIZE + size);
+    header->size = STORE_SNAPSHOT_HEADER_SIZE + size;
+    code = store_file_read(&slot->file, STORE_SNAPSHOT_HEADER_SIZE,
+                           header->data + STORE_SNAPSHOT_HEADER_SIZE, size, error);
     if (code) return code;
-    struct slice meta = slice_of(head->data + STORE_SNAPSHOT_HEAD, size);
-    *kind = (enum snapshot_kind)head->data[AT_KIND];
-    slot->block = get_u32(head->data + AT_BLOCK);
-    if (slot->block == 0 || get_u64(head->data + AT_CHECKSUM) != head_checksum(head->data, meta))
+    struct slice meta = slice_of(header->data + STORE_SNAPSHOT_HEADER_SIZE, size);
+    *kind = (enum snapshot_kind)header->data[AT_KIND];
+    slot->block = get_u32(header->data + AT_BLOCK);
+    if (slot->block == 0 ||
+        get_u64(header->data + AT_CHECKSUM) != header_checksum(header->data, meta))
         return ERROR_OK;
     struct error failure;
     code = raft_snapshot_meta_decode(meta, &slot->meta, &failure);
@@ -207,7 +209,7 @@ static enum error_code adopt_found(struct store *store, struct snapshot_slot *sl
     return ERROR_OK;
 }
 
-/* Keeps an older snapshot that the log continues. Only a valid head has given the slot a meta. */
+/* Keeps an older snapshot that the log continues. Only a valid header has given the slot a meta. */
 static void keep_history(struct store *store, struct snapshot_slot *slot)
 {
     uint64_t size;
@@ -231,7 +233,7 @@ static enum error_code scan_slot(struct store *store, struct snapshot_slot *slot
                            error);
     if (code) return code;
     slot->use = SLOT_TAKING; /* an orphan, unless the following finds otherwise */
-    if ((code = read_head(slot, &kind, &whole, error))) return code;
+    if ((code = read_header(slot, &kind, &whole, error))) return code;
     if (whole && (code = adopt_found(store, slot, found, error))) return code;
     bool newer = whole && slot->use == SLOT_TAKING && kind == SNAPSHOT_RECEIVED &&
                  slot->meta.index > store->durable.snapshot.index;
@@ -356,8 +358,8 @@ enum error_code store_snapshots_forget(struct store_snapshots *snapshots, raft_i
 
 /* ---- writing blocks ---- */
 
-/* Snapshots that are taken here and received ones both gather blocks, and write each block once,
- * with its checksum. */
+/* Writes one block with its checksum. Both kinds of snapshot, taken and received, gather their
+ * bytes into whole blocks first, so that each block is written once. */
 static enum error_code write_block(struct snapshot_slot *slot, uint64_t number, struct slice data,
                                    struct error *failure)
 {
@@ -423,7 +425,7 @@ static enum error_code verify_partial(struct store_snapshots *snapshots, struct 
     assert(slot->use == SLOT_INCOMING);
     assert(slot->rest.size == 0);
     enum error_code code =
-        store_file_write(&slot->file, 0, slot->head.data, slot->head.size, failure);
+        store_file_write(&slot->file, 0, slot->header.data, slot->header.size, failure);
     struct buffer *block = &snapshots->scratch;
     slot->size = 0;
     while (!code && slot->size < slot->meta.size) {
@@ -482,7 +484,7 @@ enum error_code store_snapshot_write(struct store_snapshots *snapshots, struct s
     return code ? give_up_taking(snapshots, &failure, error) : ERROR_OK;
 }
 
-/* The head is written last, because it contains the size. */
+/* The header is written last, because it contains the size. */
 enum error_code store_snapshot_finish(struct store_snapshots *snapshots,
                                       struct raft_snapshot_meta *meta, struct error *error)
 {
@@ -492,10 +494,10 @@ enum error_code store_snapshot_finish(struct store_snapshots *snapshots,
     assert(slot);
     struct error failure;
     meta->size = slot->size;
-    size_t head_size = slot->head.size;
-    encode_head(slot, meta, SNAPSHOT_TAKEN);
-    assert(slot->head.size == head_size);
-    code = store_file_write(&slot->file, 0, slot->head.data, slot->head.size, &failure);
+    size_t header_size = slot->header.size;
+    encode_header(slot, meta, SNAPSHOT_TAKEN);
+    assert(slot->header.size == header_size);
+    code = store_file_write(&slot->file, 0, slot->header.data, slot->header.size, &failure);
     if (!code) code = finish(slot, &failure);
     return code ? give_up_taking(snapshots, &failure, error) : ERROR_OK;
 }
@@ -539,7 +541,7 @@ enum error_code store_incoming_begin(struct store_snapshots *snapshots,
     if (!slot) {
         code = take_slot(snapshots, SLOT_INCOMING, meta, &slot, error);
         if (code) return code;
-        code = store_file_write(&slot->file, 0, slot->head.data, slot->head.size, &failure);
+        code = store_file_write(&slot->file, 0, slot->header.data, slot->header.size, &failure);
     } else if (!slot->verified) {
         code = verify_partial(snapshots, slot, &failure);
     }

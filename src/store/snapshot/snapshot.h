@@ -12,6 +12,17 @@
  * received keeps what was written. UNAVAILABLE: too many snapshots are kept for other nodes.
  * CORRUPT: the file is damaged. After CORRUPT or IO every call returns the same error, and the
  * process must stop.
+ *
+ * Only the order of calls connects the two threads:
+ *
+ * - To take a snapshot, call store_snapshot_begin, _write and _finish. Then, on the store's thread,
+ *   call store_adopt, store_compact, and store_maintain until store_is_maintained.
+ * - To receive one, call store_incoming_begin, _write and _finish, and then store_install.
+ * - After either, call store_snapshots_forget to delete the older snapshots that nobody needs.
+ *
+ * The file is complete and synced before the database refers to it, so after a crash the node
+ * starts from either the old snapshot or the new one. The next open deletes an unfinished file,
+ * unless it was being received, in which case the transfer can continue.
  */
 #ifndef MOONCLAVE_STORE_SNAPSHOT_SNAPSHOT_H
 #define MOONCLAVE_STORE_SNAPSHOT_SNAPSHOT_H
@@ -23,7 +34,8 @@
 struct store;
 struct store_snapshots;
 
-struct store_snapshots *store_snapshots(struct store *store); /* the store's */
+/* Returns the handle for the snapshots of a store. The store owns it. */
+struct store_snapshots *store_snapshots(struct store *store);
 
 /* ---- taking a snapshot of this node ---- */
 
@@ -38,8 +50,8 @@ enum error_code store_snapshot_write(struct store_snapshots *snapshots, struct s
 enum error_code store_snapshot_finish(struct store_snapshots *snapshots,
                                       struct raft_snapshot_meta *meta, struct error *error);
 void store_snapshot_abort(struct store_snapshots *snapshots); /* allowed when none is being taken */
-/* Deletes a complete snapshot that store_adopt refused (disk full). Otherwise it would stay until a
- * later one is adopted, and after some refusals there would be no free file for that one. */
+/* Deletes a complete snapshot that store_adopt rejected (disk full). Otherwise it would stay until
+ * a later one is adopted, and after some rejections there would be no free file for that one. */
 enum error_code store_snapshot_discard(struct store_snapshots *snapshots, raft_index index,
                                        struct error *error);
 

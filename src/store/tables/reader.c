@@ -1,5 +1,5 @@
 /*
- * See reader.h. A read-only connection does not refuse enough: SQLite also calls transactions,
+ * See reader.h. A read-only connection still allows too much: SQLite also calls transactions,
  * ATTACH and settings read-only. So an authorizer allows only what a SELECT needs. Every table may
  * be read: SQLite does not ask about all reads, and the file has only the app's rows, their schema
  * and a log position.
@@ -24,12 +24,12 @@
 
 #define BUSY_MS             1000 /* a reader waits only while another connection recovers the WAL */
 #define COLUMNS_MAX         256  /* of a result */
-#define MEMORY_VALUES       4    /* a SELECT may hold so many values of the largest size, */
-#define MEMORY_BYTES        (32 << 20) /* and this much for pages and sorting */
+#define MEMORY_VALUES       4    /* a SELECT may hold this many values of the largest size */
+#define MEMORY_BYTES        (32 << 20) /* more memory for pages and sorting */
 #define SIMULATED_STEPS_MAX 20000000   /* of SQLite's virtual machine: about a second */
 #define ONLY_SELECT \
     "only SELECT is allowed: commands write rows with ctx.sql.put and ctx.sql.delete"
-/* of bytes that one call of a function may compare: some seconds */
+/* The most pairs of bytes that one call of a function may compare, which takes some seconds. */
 #define PAIRS_MAX         (INT64_C(1) << 32)
 #define PATTERN_BYTES_MAX 256 /* of LIKE and GLOB: PAIRS_MAX for a value of 16 MiB */
 #define PRINTF_VALUES_MAX 32  /* arguments, with the format; each call pays for all of them */
@@ -43,7 +43,7 @@ struct tables_reader {
     sqlite3 *plain;      /* an empty database, on which SQLite's own functions run for call_plain */
     bool is_restricted;  /* the connection has the authorizer */
     int64_t spare_bytes; /* that SQLite may still allocate for the statement */
-    const char *denied;  /* why the authorizer has refused the statement, or null */
+    const char *denied;  /* why the authorizer has rejected the statement, or null */
 };
 
 struct column {
@@ -426,7 +426,7 @@ static enum error_code bind(struct tables_reader *reader, sqlite3_stmt *statemen
     if (item.type == MP_BOOLEAN || item.type == MP_INTEGER)
         status = sqlite3_bind_int64(statement, number,
                                     item.type == MP_BOOLEAN ? item.boolean : item.integer);
-    /* SQLite would make NULL of NaN */
+    /* NaN is excluded, because SQLite would turn it into NULL. */
     else if (item.type == MP_FLOAT && item.number == item.number)
         status = sqlite3_bind_double(statement, number, item.number);
     else if (item.type == MP_STRING) /* also of an empty string whose pointer is null */

@@ -24,10 +24,11 @@
 #define CHECKPOINT_PAGES   8192 /* the length of the WAL at which a checkpoint is made: 32 MiB */
 #define SIMULATED_PAGES    24   /* the same on a simulated disk */
 #define CHECKPOINT_WAIT_MS 20   /* how long an ordinary checkpoint waits for readers */
-/* how long the next one waits, which is enough for all short SELECTs */
+/* How long a checkpoint waits after one has failed. This is enough for all short SELECTs. */
 #define INSIST_WAIT_MS 400
-#define FREEZE_WAIT_MS 3000 /* how long one waits that must be complete */
-/* a received file is synced in such steps, so that no sync holds up the log */
+#define FREEZE_WAIT_MS 3000 /* for a checkpoint that must be complete */
+/* A received file is synced after every so many bytes, so that no sync delays the writes of the
+ * log. */
 #define SYNC_BYTES     (8u << 20)
 #define PROGRESS_STEPS 100000
 #define PAGE_BYTES     4096
@@ -52,8 +53,8 @@ struct store_tables {
 
 /* ---- connections ---- */
 
-/* SQLITE_ERROR means that the tables are not what the file says. That is damage only if it shows at
- * the opening. */
+/* Converts a result of SQLite to an error. SQLITE_ERROR means that the tables differ from the
+ * schema that the file records, which counts as damage only while the file is being opened. */
 static enum error_code failure(const char *name, sqlite3 *db, int result, struct error *error)
 {
     enum error_code code = result == SQLITE_INTERRUPT ? ERROR_UNAVAILABLE : store_error_of(result);
@@ -331,7 +332,7 @@ static int commit(struct store_tables *tables, const struct tables_job *job, str
 
 /* Empties a WAL that has grown beside a frozen file, and takes much of the disk. The checkpoint
  * needs space for the new pages a second time, so the copy is given up while they still fit.
- * SELECTs must yield, because a node that refuses rows for lack of space would make no other
+ * SELECTs must yield, because a node that rejects rows for lack of space would make no other
  * attempt. */
 static enum error_code reclaim_wal(struct store_tables *tables, struct tables_report *report)
 {
@@ -392,8 +393,9 @@ static enum error_code read_queue(struct store_tables *tables, const struct tabl
                      name);
 }
 
-/* A statement that a sound file refuses would fail on every node. That is no reason to set all
- * their files aside. */
+/* Does a TABLES_WRITE job. If an undamaged file rejects a statement, it would fail on every node.
+ * That is reported as INTERNAL and not as CORRUPT, so that the nodes do not all set their files
+ * aside. */
 static enum error_code write_own(struct store_tables *tables, const struct tables_job *job,
                                  struct tables_report *report)
 {
@@ -487,7 +489,7 @@ static enum error_code delete_named(struct store_tables *tables, enum tables_fil
     return code;
 }
 
-/* A database without its WAL may look sound and lack pages. So the database goes first. */
+/* A database without its WAL may look intact and lack pages. So the database goes first. */
 static enum error_code delete_database(struct store_tables *tables, enum tables_file file,
                                        bool itself, struct error *error)
 {
@@ -559,7 +561,7 @@ static enum error_code receive(struct store_tables *tables, const struct tables_
     uint64_t end = job->offset + job->bytes.size;
     code = store_file_open(&file, tables->vfs, tables->names[job->file],
                            STORE_CREATE | STORE_PLAIN_FILE, error);
-    /* the most that a VFS takes at once */
+    /* A VFS accepts at most 64 KiB in one write. */
     for (size_t at = 0; code == ERROR_OK && at < job->bytes.size; at += 65536)
         code = store_file_write(&file, job->offset + at, job->bytes.data + at,
                                 job->bytes.size - at < 65536 ? job->bytes.size - at : 65536, error);

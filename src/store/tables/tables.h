@@ -1,7 +1,21 @@
 /*
- * The file of the app's SQL tables, and its only writer. Calls are synchronous, and are made by one
- * thread at a time, except that another thread may do the jobs on TABLES_QUEUE. README.md describes
- * the files.
+ * The file of the app's SQL tables, and its only writer, which does the jobs of host/sql/jobs.h. A
+ * node runs it on a thread, and the simulator on a virtual disk. The host decides what is written,
+ * synced and copied. Calls are synchronous, and are made by one thread at a time, except that
+ * another thread may do the jobs on TABLES_QUEUE.
+ *
+ * These files are in the data folder:
+ *
+ * - tables.db, with -wal and -shm, has the tables. Each is WITHOUT ROWID, in the order of its key,
+ *   and has an index on (_index, _number). The table _moonclave has one row with the log index that
+ *   the file has reached, the hash of the state at that index, and the schema.
+ * - tables.incoming is a copy that is being fetched from another node.
+ * - tables.restore is the file of a backup. It stays until its restore is committed, or for an
+ *   hour.
+ * - tables.queue has changes that wait for a long write to end. The next process deletes it,
+ *   because the log has these changes too.
+ * - tables.damaged, with -wal, is a file that was set aside. It stays until another node sends a
+ *   copy.
  */
 #ifndef MOONCLAVE_STORE_TABLES_TABLES_H
 #define MOONCLAVE_STORE_TABLES_TABLES_H
@@ -26,17 +40,17 @@ struct store_tables_options {
     /* Called after each commit while readers keep the WAL from being emptied. Returns false while a
      * long SELECT is running. After true, none starts for a while. May be null. */
     bool (*make_way)(void *context);
-    /* ends long statements with UNAVAILABLE once it is set. May be null */
+    /* Once this flag is set, long statements end with UNAVAILABLE. May be null. */
     const atomic_bool *stopping;
 
     /* For a simulated disk. The file is then locked exclusively, and has small pages and frequent
      * checkpoints. */
     const char *vfs;
-    /* durably; false: the disk has failed */
+    /* Renames a file durably. Returns false if the disk has failed. */
     bool (*rename)(void *context, const char *from, const char *to);
 };
 
-/* Touches no file. */
+/* Creates the writer. No file is opened until the first job. */
 struct store_tables *store_tables_new(const struct store_tables_options *options);
 void store_tables_free(struct store_tables *tables); /* Null is allowed. */
 
