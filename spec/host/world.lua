@@ -269,9 +269,7 @@ local function ports_of(node)
       end
       page.applying = index
     end,
-    store_consistency = not node.options.no_records and function(consistency)
-      node.disk.consistency = consistency
-    end or nil,
+    store_consistency = function(consistency) node.disk.consistency = consistency end,
     evidence = not node.options.no_records and function(evidence) node.evidence = evidence end
       or nil,
     timer = function(at) node.timer = at end,

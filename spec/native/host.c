@@ -12,7 +12,7 @@
  */
 #include "base/memory.h"
 #include "host/host.h"
-#include "host/divergence/divergence.h"
+#include "host/divergence/internal.h"
 #include "bindings/common/fields.h"
 #include "native/values.h"
 #include "native/tables/host_measures.h"
@@ -125,7 +125,6 @@ static int new (lua_State *L)
     options.join = check_list(L, "join", &options.join_count);
     struct host_ports ports = world_ports;
     if (!has_function(L, "ports", "policy")) ports.policy = NULL;
-    if (!has_function(L, "ports", "store_consistency")) ports.store_consistency = NULL;
     if (!has_function(L, "ports", "evidence")) ports.dump_divergence = NULL;
     if (!options.has_upload) ports.tables = NULL;
     if (!has_function(L, "ports", "measure_disk")) ports.measure_disk = NULL;

@@ -59,7 +59,7 @@ static void arm_timer(struct host *host)
     if (due != NULL) at_us = sooner(at_us, due->wake_us);
     if (host_runs(host))
         at_us = sooner(at_us, sooner(host->raft_deadline_us, monitor_wakes_us(host)));
-    if (host_runs(host)) at_us = sooner(at_us, host->divergence->wake_us);
+    if (host_runs(host)) at_us = sooner(at_us, compare_wakes_us(host->divergence));
     at_us = sooner(at_us, sooner(host->snapshots->check_us, host->apply->timers.wake_us));
     at_us = sooner(at_us, sooner(live_wakes_us(host), long_wakes_us(host)));
     at_us = sooner(at_us, sooner(disks_wakes_us(host), sql_wakes_us(host)));
@@ -463,7 +463,7 @@ struct host *host_new(const struct host_options *options, const struct settings 
     system_init(host->system);
     host->apply->timers.due_ms = MACHINE_NEVER;
     skips_init(host, &options->crash_marker);
-    divergence_init(host, options);
+    divergence_init(host->divergence, options);
     host->tables->exists[TABLES_INCOMING] = host->tables->exists[TABLES_QUEUE] = true;
     host->tables->exists[TABLES_OF_BACKUP] = options->has_upload;
     bootstrap_init(host, options);
@@ -482,6 +482,7 @@ void host_free(struct host *host)
     reads_deinit(host);
     waiters_deinit(&host->waiters);
     snapshot_deinit(host);
+    divergence_deinit(host->divergence);
     restore_drop(host);
     apply_deinit(host);
 

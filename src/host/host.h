@@ -209,7 +209,7 @@ struct host_ports {
 
     /* Stores the consistency of the state on the disk (CONSISTENT, DISPUTED or DIVERGED) durably
      * before it returns. The next process passes it in host_options.consistency. dump_divergence
-     * saves a wrong state. Both may be null. */
+     * saves a wrong state, and may be null. */
     void (*store_consistency)(void *context, enum host_consistency consistency);
     void (*dump_divergence)(void *context, const struct host_divergence_dump *evidence);
 

@@ -1007,7 +1007,7 @@ return {
   {
     "repair_fills_disk",
     "a leader takes no snapshot while a diverged node fetches one, even if its disk fills",
-    "serving.until_us && `host->space.keep != RAFT_KEEP_NOTHING`",
+    "repair_holds_snapshot(host) && `host->space.keep != RAFT_KEEP_NOTHING`",
     "(ON || ...)",
     killed_by = "keeps its disk from filling while a diverged",
   },

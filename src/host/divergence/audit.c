@@ -3,10 +3,12 @@
  * that commands make, so it does not show a byte that failing memory or a debugger has changed.
  *
  * An audit is a snapshot whose bytes are dropped. Writes cost more while a snapshot is open, so an
- * audit runs in one stretch, a slice per turn, and a long pause follows. A real snapshot makes the
- * same check, and goes first.
+ * audit encodes one slice in every event loop iteration until it is complete, and then pauses for
+ * much longer. A real snapshot makes the same check, so it ends a running audit.
  */
-#include "host/replica/replica.h"
+#include "host/divergence/internal.h"
+
+#include <assert.h>
 
 #define SLICE_WORK       32768 /* a slice takes about 0.1 ms */
 #define PAUSE_US         20000 /* the pause grows by this for each slice */
@@ -41,6 +43,7 @@ bool audit_turn(struct host *host)
         divergence->auditing = true;
     }
 
+    assert(snapshots_idle(host)); /* the machine has only one snapshot open at a time */
     bool more = host->machine.snapshot_step(host->machine.context, SLICE_WORK, scratch_clear(host));
     divergence->audit_slices++;
     if (more) return true;

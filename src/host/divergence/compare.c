@@ -1,19 +1,27 @@
 /*
- * Members compare the hashes of their states. Each node judges only itself.
+ * Members compare the hashes of their states. Each node decides only about its own state.
  *
  * A node has one open question: "my hash after entry `index` is `hash`; what is yours?". Once per
- * heartbeat it sends each member a note with that question and with its answer to the member's. A
- * question has a number, `round`, that is never used again, so an answer from before a repair or a
- * restart does not count. A member that lags answers when it reaches the index; one that is ahead
- * has kept the hash. A node that knows its state to be wrong gives no hash.
+ * heartbeat it sends each member a note with that question, and with its answer to the member's
+ * question. A question has a number, `round`, that is never used again, so an answer from before a
+ * repair or a restart does not count. A member that lags answers when it reaches the index. A
+ * member that is ahead has kept the hash. A node that knows its state to be wrong gives no hash.
  *
- * The note: {answer?, answers?, chosen?, diverged, hash, index, round, history?}. `answers` is the
- * round that is answered. `history` comes with an answer that differs: the hashes before that
- * index, newest first.
+ * A node is outvoted if a majority of the voters answers one question with the same other hash.
+ * That never happens during a change of membership, because the change may not be committed.
+ *
+ * The note is {answer?, answers?, chosen?, diverged, hash, index, round, history?}:
+ *   hash, index, round  the sender's question
+ *   answers, answer     the round that the sender answers, and its hash if it knows it
+ *   history             with an answer that differs: the hashes before that index, newest first
+ *   diverged            1 if the sender knows that its state is wrong
+ *   chosen              the id of the node whose state an operator has chosen
  */
-#include "host/members/members.h"
+#include "host/divergence/internal.h"
 
-/* a question does not wait for a member that has sent no note for so long */
+#include <assert.h>
+
+/* A question does not wait for a member that has sent no note for so many heartbeats. */
 #define SILENT_HEARTBEATS 5
 
 static bool is_heard(const struct host *host, const struct member *member)
@@ -23,6 +31,7 @@ static bool is_heard(const struct host *host, const struct member *member)
            host->now_us - heard_us < SILENT_HEARTBEATS * host->settings.heartbeat_ms * 1000;
 }
 
+/* Returns whether the member has answered the open question with a hash. */
 static bool has_hash(const struct host *host, const struct member *member)
 {
     return member->comparison.answered == host->divergence->round && member->comparison.knows;
@@ -63,7 +72,8 @@ static void send_note(struct host *host, const struct member *member)
     note_send(host, &member->id);
 }
 
-/* Under load the question is about an index whose hash the others keep for long. */
+/* Opens a question. Under load it is about a multiple of HASH_STRIDE, because the other members
+ * keep those hashes much longer. An index at which another member differs comes first. */
 static void ask(struct host *host)
 {
     struct divergence *divergence = host->divergence;
@@ -73,6 +83,7 @@ static void ask(struct host *host)
                     divergence->suspect_index != divergence->asked;
     if (suspects && hash_at(host, divergence->suspect_index, &divergence->hash))
         index = divergence->suspect_index;
+    assert(divergence->round == 0 && !state_diverged(host));
     divergence->suspect_index = 0;
     if (!hash_at(host, index, &divergence->hash)) return;
     divergence->asked = index;
@@ -87,6 +98,7 @@ struct tally {
     uint64_t hash;
 };
 
+/* Returns whether this voter is known to have the tally's hash. */
 static bool holds(void *context, const struct raft_id *id)
 {
     const struct tally *tally = context;
@@ -119,17 +131,20 @@ static void forget_differences(struct host *host)
 
 static void accept_outvoted(struct host *host, const struct member *member)
 {
-    divergence_found(host, member->comparison.differs, member->comparison.exact);
+    divergence_outvoted(host, member->comparison.differs, member->comparison.exact);
     forget_differences(host);
 }
 
+/* Draws the conclusion from the answers to the open question, and closes it. Without a majority
+ * for this node's hash, the question stays open for an election timeout while a voter that is heard
+ * has not answered. */
 static void evaluate(struct host *host)
 {
     struct divergence *divergence = host->divergence;
+    assert(divergence->round != 0 && !state_diverged(host));
     raft_index disputed = 0;
     bool waits = false;
     raft_status(host->raft, &host->status);
-    /* else these voters may never be the cluster's */
     bool settled = !host->status.configuration_pending;
     bool agreed = majority_has(host, divergence->hash);
     if (agreed) forget_differences(host);
@@ -162,9 +177,10 @@ static void evaluate(struct host *host)
 
 /* ---- an operator's choice ---- */
 
+/* A disputed node whose state differs from the chosen one counts as outvoted. */
 static void follow_choice(struct host *host, struct slice id)
 {
-    /* including differences with nodes that are down */
+    /* The chosen node also forgets its differences with nodes that are down. */
     if (slice_equal(id, slice_text(host->identity.id))) forget_differences(host);
     for (size_t i = 0;
          i < host->roster->member_count && host->divergence->report.consistency == HOST_DISPUTED;
@@ -218,6 +234,7 @@ static void trace_back(const struct host *host, struct comparison *comparison, s
     }
 }
 
+/* Takes a member's note: its question, its answer to this node's question, and a choice. */
 static void on_question(struct host *host, struct member *member, struct slice note)
 {
     struct divergence *divergence = host->divergence;
@@ -269,10 +286,11 @@ void compare_on_note(struct host *host, const struct identity *from, struct slic
         on_question(host, member, note);
 }
 
-/* ---- a turn ---- */
+/* ---- every heartbeat ---- */
 
-/* A node with a wrong state may win an election, because no other may have its log. It then passes
- * the log on. If it knows no voter that is fit and willing, the core chooses. */
+/* A node with a wrong state may win an election, because it may be the only one with the whole log.
+ * It replicates that log, and transfers leadership to a random voter that is heard, has not
+ * diverged, and is willing to lead. If it knows no such voter, the core chooses one. */
 static void transfer_leadership(struct host *host)
 {
     struct raft_id target = raft_id_of("");

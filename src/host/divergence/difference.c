@@ -1,6 +1,6 @@
-/* Finds the first key at which two states differ, in their canonical bytes, and describes it for
- * people. */
-#include "host/replica/replica.h"
+/* Finds the first key at which two states differ, and describes it for operators. The states are
+ * given in their canonical encoding, in which keys are sorted. */
+#include "host/divergence/internal.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -74,8 +74,8 @@ static void describe(char *text, const struct mp_item *value, const struct mp_it
     }
 }
 
-/* Narrows two tables down to their values at the first key that differs. false: there is no such
- * key. */
+/* Moves both sides to their values at the first key that differs, and appends that key to `path`.
+ * Returns false if there is no such key. */
 static bool descend(struct side *a, struct side *b, char *path)
 {
     int order;
@@ -94,7 +94,7 @@ static bool descend(struct side *a, struct side *b, char *path)
     return true;
 }
 
-/* The app's state is the third tree (restore.c). Its timers may follow (state/state.h). */
+/* The app's state is the third tree (replica/restore.c). Its timers may follow (state/state.h). */
 static struct slice state_of(struct slice snapshot, struct slice *system_root)
 {
     struct slice root = {0};

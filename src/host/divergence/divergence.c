@@ -1,13 +1,16 @@
 /* Tracks whether this node trusts its state, and informs clients and operators if it does not: see
  * divergence.h. */
-#include "host/replica/replica.h"
+#include "host/divergence/internal.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 
-/* election timeouts: a difference within this time of the last one is a relapse */
+/* A divergence within so many election timeouts of the previous one is a relapse. Each relapse up
+ * to RELAPSES_MAX doubles the pause before the repair. */
 #define RELAPSE_TIMEOUTS 600
-#define RELAPSES_MAX     8 /* each relapse doubles the pause before the repair */
+#define RELAPSES_MAX     8
+#define LOGGED_MAX       20 /* the most undone answers that get their own line in the log */
 
 static const struct {
     const char *name, *text;
@@ -25,15 +28,22 @@ static const struct {
          "this node's state was replaced and is being compared again: ask another node"},
 };
 
-void divergence_init(struct host *host, const struct host_options *options)
+void divergence_init(struct divergence *divergence, const struct host_options *options)
 {
-    struct divergence *divergence = host->divergence;
-    divergence->apply_limit = UINT64_MAX;
+    assert(options->consistency != HOST_REPAIRED); /* is never stored */
+    divergence->repair.apply_limit = UINT64_MAX;
     divergence->first = 1;
     divergence->redact_state = options->redact_state;
     divergence->report.consistency = options->consistency;
     divergence->dispute_restored = options->consistency == HOST_DISPUTED;
     snprintf(divergence->report.cause, sizeof divergence->report.cause, "before its last start");
+}
+
+void divergence_deinit(struct divergence *divergence)
+{
+    buffer_deinit(&divergence->repair.ours);
+    buffer_deinit(&divergence->repair.theirs);
+    buffer_deinit(&divergence->repair.commands);
 }
 
 const struct host_divergence *host_divergence(const struct host *host)
@@ -44,6 +54,16 @@ const struct host_divergence *host_divergence(const struct host *host)
 const char *host_consistency_name(enum host_consistency consistency)
 {
     return consistencies[consistency].name;
+}
+
+/* ---- the hashes of the state ---- */
+
+void divergence_start_from(struct divergence *divergence, const struct raft_snapshot_meta *meta)
+{
+    assert(divergence->repair.stage == REPAIR_NONE);
+    divergence->round = 0; /* the open question is about the previous state */
+    divergence->first = meta->index;
+    hash_keep(divergence, meta->index, meta->state_hash);
 }
 
 bool hash_at(const struct host *host, raft_index index, uint64_t *hash)
@@ -78,12 +98,15 @@ uint64_t note_number(struct slice note, const char *key)
 
 /* ---- the consistency ---- */
 
+/* DIVERGED is stored only by divergence_outvoted, because a restart repairs a damaged state. */
 void divergence_set_consistency(struct host *host, enum host_consistency consistency)
 {
     struct host_divergence *report = &host->divergence->report;
     if (report->consistency == consistency) return;
+    /* only a repair ends DIVERGED */
+    assert(state_diverged(host) == (consistency == HOST_REPAIRED));
     report->consistency = consistency;
-    if (consistency != HOST_DIVERGED && host->ports.store_consistency != NULL)
+    if (consistency != HOST_DIVERGED)
         host->ports.store_consistency(
             host->ports.context, consistency == HOST_DISPUTED ? HOST_DISPUTED : HOST_CONSISTENT);
     host->divergence->dispute_restored = false;
@@ -111,36 +134,53 @@ static void leave_service(struct host *host, raft_index index, const char *how)
 {
     struct divergence *divergence = host->divergence;
     struct waiter_list *asked = &host->waiters.lists[WAITER_SNAPSHOT];
+    assert(!state_diverged(host) && divergence->repair.stage == REPAIR_NONE);
     bool relapse = divergence->report.found++ > 0 &&
                    host->now_us - divergence->found_us < timeouts_us(host, RELAPSE_TIMEOUTS);
     divergence->relapses =
         relapse ? divergence->relapses + (divergence->relapses < RELAPSES_MAX) : 0;
     divergence->found_us = host->now_us;
-    divergence->again_us =
+    divergence->repair.again_us =
         host->now_us + timeouts_us(host, (UINT64_C(1) << divergence->relapses) - 1);
     divergence->report.index = index;
     divergence->report.difference.key[0] = 0;
     snprintf(divergence->report.cause, sizeof divergence->report.cause, "%s entry %" PRIu64, how,
              index);
-    buffer_clear(&divergence->commands);
-    host_last_commands(host, NULL, 0, &divergence->commands);
+    buffer_clear(&divergence->repair.commands);
+    host_last_commands(host, NULL, 0, &divergence->repair.commands);
     if (host->snapshots->stage != SNAPSHOT_FINISHING) snapshot_abandon(host);
     divergence_set_consistency(host, HOST_DIVERGED);
     while (asked->first != NULL)
         divergence_refuse(host, asked->first);
 }
 
-/* A snapshot on the disk may have this state, so the next process must know. */
-void divergence_found(struct host *host, raft_index index, bool exact)
+/* Logs the answers that came from the wrong state. The ring is then emptied, so that a relapse does
+ * not report the same answers again. */
+static void log_undone(struct host *host, uint64_t first)
 {
-    if (host->ports.store_consistency != NULL)
-        host->ports.store_consistency(host->ports.context, HOST_DIVERGED);
-    leave_service(host, index, exact ? "at" : "at or before");
-    undone_report(host, index, exact);
+    struct divergence *divergence = host->divergence;
+    char text[HOST_UNDONE_TEXT_MAX];
+    host_undone_text(&divergence->report.undone, text);
+    if (first < divergence->answer_count) host_log(host, LOG_LEVEL_ERROR, "this node %s", text);
+    for (uint64_t i = first + 1; i < divergence->answer_count && i <= first + LOGGED_MAX; i++) {
+        const struct host_answer *answer = &divergence->answers[i % ANSWERS_KEPT];
+        host_log(host, LOG_LEVEL_WARN,
+                 "this node also answered '%s' at entry %" PRIu64 " with %s from the wrong state",
+                 answer->command, answer->index, error_name(answer->code));
+    }
+    divergence->answer_count = 0;
 }
 
-/* No snapshot has the damaged state, so a restart repairs it, too. A sole voter has no other
- * way. */
+/* A snapshot on the disk may have this state, so the next process must know. */
+void divergence_outvoted(struct host *host, raft_index index, bool exact)
+{
+    host->ports.store_consistency(host->ports.context, HOST_DIVERGED);
+    leave_service(host, index, exact ? "at" : "at or before");
+    log_undone(host, undone_find(host->divergence, index, exact));
+}
+
+/* No snapshot has the damaged state, so a restart repairs it, too. The only voter of a cluster has
+ * no leader to fetch a state from, so it stops. */
 void divergence_damaged(struct host *host)
 {
     bool alone = true;
@@ -163,10 +203,11 @@ void divergence_refuse(struct host *host, struct waiter *waiter)
                  consistencies[host->divergence->report.consistency].text);
 }
 
-/* A copy of a wrong state would be a second vote for it. */
-bool divergence_allows_send(const struct host *host, raft_index snapshot)
+/* A node that installs a wrong state would count as a second voter for it. So a snapshot leaves
+ * only after a comparison at its index or a later one. */
+bool divergence_allows_send(const struct host *host, raft_index index)
 {
     const struct divergence *divergence = host->divergence;
-    return state_trusted(host) && snapshot >= divergence->repaired_index &&
-           (!comparing(host) || snapshot <= divergence->undisputed);
+    return state_trusted(host) && index >= divergence->repaired_index &&
+           (!comparing(host) || index <= divergence->undisputed);
 }

@@ -1,80 +1,38 @@
 /*
- * A state that differs from the others. divergence/compare.c and audit.c find it, divergence.c
- * takes the node out of service, and repair.c replaces the state. The README of this folder has the
- * rules.
+ * Finds out whether this node's state is wrong, keeps a wrong state from leaving the node, and
+ * replaces it. Once per heartbeat the members compare the hashes of their states (compare.c), and
+ * each node checks the contents of its state against its hash (audit.c). The result is the node's
+ * consistency:
  *
- * Nodes tell each other about this in notes: msgpack maps, which may be lost. Notes leave through
- * the port send_state_note, and arrive at host_receive_state_note.
+ *   consistent  A majority of the voters has this node's hash, or no voter is known to have
+ *               another one. Only a consistent node is ready, and answers from its state.
+ *   disputed    A voter has another hash, and no hash has a majority. The node rejects commands and
+ *               queries until a majority agrees or an operator chooses a state.
+ *   diverged    A majority has one other hash (the node is *outvoted*), or the contents do not
+ *               match the hash (the state is *damaged*). The node rejects stale queries and
+ *               backups, forwards other requests, transfers leadership, and fetches the leader's
+ *               state (repair.c).
+ *   repaired    The node has stored the leader's state. It restores that state, replays its log,
+ *               and compares again.
+ *
+ * A node that is not consistent still votes and stores entries, so a divergence costs the cluster
+ * no fault tolerance. But it sends no snapshot, no copy of its SQL tables and no reply of its
+ * machine. It stays disputed or outvoted across a restart. No snapshot has a damaged state, so a
+ * restart repairs damage.
+ *
+ * These checks do not find a wrong value that is overwritten between two comparisons, a reply that
+ * differs while the states agree, or damage to sessions or to the app's code in memory. A leader
+ * that has no voter to compare with trusts its own state.
  */
 #ifndef MOONCLAVE_HOST_DIVERGENCE_DIVERGENCE_H
 #define MOONCLAVE_HOST_DIVERGENCE_DIVERGENCE_H
 
 #include "host/core/core.h"
+#include "host/divergence/types.h"
 
-/* hashes of the newest entries, and as many of every HASH_STRIDE-th entry */
-#define HASHES_KEPT  4096
-#define HASH_STRIDE  1024
-#define ANSWERS_KEPT HASHES_KEPT /* as far back as the first entry of a divergence can be found */
-#define REPAIR_TOKEN \
-    (UINT64_C(7) << 61) /* the token of snapshot reads for another node's repair \
-                         */
-
-enum repair_stage {
-    REPAIR_NONE,
-    REPAIR_ASKING,   /* asks the leader for a snapshot */
-    REPAIR_REACHING, /* applies up to the index of that snapshot */
-    REPAIR_SAVING,   /* encodes its own state, for the dump */
-    REPAIR_FETCHING, /* stores the leader's snapshot as its own */
-};
-
-struct divergence {
-    struct host_divergence report;
-    bool redact_state; /* only the log may show keys and values */
-    uint64_t wake_us;  /* when there is work next */
-
-    /* The state's hash after the entries from `first` on. */
-    uint64_t hashes[HASHES_KEPT], strides[HASHES_KEPT];
-    raft_index first;
-
-    /* undone.c: the newest commands that this node has answered, as a ring. */
-    struct host_answer answers[ANSWERS_KEPT];
-    uint64_t answer_count;
-
-    /* divergence/compare.c */
-    uint64_t heartbeat_us;    /* when to send the next notes */
-    uint64_t round, round_us; /* the open question, and when it was asked; 0: none */
-    raft_index asked;         /* the index that the question is about */
-    uint64_t hash;            /* this node's hash at that index */
-    /* another node has another hash there, so the next question is about it */
-    raft_index suspect_index;
-    raft_index undisputed; /* the newest index at which a question ended without a dispute */
-    bool dispute_restored; /* the previous process had a dispute, with a voter that is not known */
-    struct raft_id chosen; /* the state that an operator chose; it is passed on until chosen_us */
-    uint64_t chosen_us;
-
-    /* audit.c */
-    bool auditing;
-    uint64_t audit_us, audit_hash, audit_slices;
-
-    /* repair.c */
-    enum repair_stage stage;
-    raft_index apply_limit;    /* no later entry is applied; UINT64_MAX without a repair */
-    raft_index repaired_index; /* snapshots before this index may have the wrong state */
-    struct raft_id source;
-    struct raft_snapshot_meta meta; /* of the source's snapshot, without the configuration */
-    uint64_t offset;
-    uint64_t again_us, moved_us; /* when to ask next; when the repair last advanced */
-    uint64_t found_us;
-    unsigned relapses;
-    struct buffer ours, theirs; /* the two snapshots */
-    struct buffer commands;     /* the last ones before the difference was found */
-    struct {
-        struct raft_id to;
-        raft_index min_index, index; /* the oldest snapshot that would do; the one being read */
-        uint64_t offset, until_us;
-        bool reading;
-    } serving; /* on the leader: the snapshot that another node fetches */
-};
+/* ---- the consistency ---- */
+void divergence_init(struct divergence *divergence, const struct host_options *options);
+void divergence_deinit(struct divergence *divergence);
 
 /* Returns whether this node may answer from its state. */
 static inline bool state_trusted(const struct host *host)
@@ -85,64 +43,70 @@ static inline bool state_diverged(const struct host *host)
 {
     return host->divergence->report.consistency == HOST_DIVERGED;
 }
+/* Returns whether the reply to an entry of this type comes from the app's state. */
 static inline bool depends_on_state(unsigned entry_type)
 {
     return entry_type == RAFT_COMMAND || entry_type == RAFT_DEPLOY || entry_type == RAFT_RESTORE;
 }
-static inline bool comparing(const struct host *host)
+/* Rejects the request with UNAVAILABLE, and the reason why the node does not trust its state. */
+void divergence_refuse(struct host *host, struct waiter *waiter);
+/* Returns whether a snapshot or a copy of the SQL tables at this index may go to another node. */
+bool divergence_allows_send(const struct host *host, raft_index index);
+
+/* ---- applying entries and restoring snapshots ---- */
+/* Returns false if a repair needs the state as it is before the entry at `index`. */
+static inline bool repair_lets_apply(const struct divergence *divergence, raft_index index)
 {
-    return host->settings.compare_states != 0;
+    return index <= divergence->repair.apply_limit;
 }
+/* Records the state's hash after the entry at `index`. */
 static inline void hash_keep(struct divergence *divergence, raft_index index, uint64_t hash)
 {
     divergence->hashes[index % HASHES_KEPT] = hash;
     if (index % HASH_STRIDE == 0) divergence->strides[index / HASH_STRIDE % HASHES_KEPT] = hash;
 }
-
-/* ---- divergence.c ---- */
-void divergence_init(struct host *host, const struct host_options *options);
-/* Returns false if it is not known. */
+/* Gets the state's hash after the entry at `index`. Returns false if it is not known. */
 bool hash_at(const struct host *host, raft_index index, uint64_t *hash);
-/* The note is the map in host->scratch. */
-void note_send(struct host *host, const struct raft_id *to);
-uint64_t note_number(struct slice note, const char *key); /* Returns 0 if the key is missing. */
-/* Stores and reports it. */
-void divergence_set_consistency(struct host *host, enum host_consistency consistency);
-/* These two take the node out of service: its state differs since that entry (unless `exact`: or an
- * earlier one), or its contents do not match its hash. */
-void divergence_found(struct host *host, raft_index index, bool exact);
-void divergence_damaged(struct host *host);
-void divergence_refuse(struct host *host, struct waiter *waiter);
-/* Another node may get that snapshot. */
-bool divergence_allows_send(const struct host *host, raft_index snapshot);
+/* Forgets the hashes of the previous state when the node begins to restore this snapshot. */
+void divergence_start_from(struct divergence *divergence, const struct raft_snapshot_meta *meta);
+/* Records that this node has answered the entry's command, in case its state turns out wrong. */
+void undone_note(struct divergence *divergence, const struct raft_entry *entry,
+                 enum error_code code);
 
-/* ---- undone.c ---- */
-/* Records a sent reply. */
-void undone_note(struct host *host, const struct raft_entry *entry, enum error_code code);
-/* Takes the arguments of divergence_found. */
-void undone_report(struct host *host, raft_index index, bool exact);
+/* ---- comparing with the other members ---- */
+/* Compares, audits or repairs in one event loop iteration. Returns true if more work is left. */
+bool compare_turn(struct host *host);
+/* Returns when compare_turn must run next, or 0 if it needs no timer. */
+static inline uint64_t compare_wakes_us(const struct divergence *divergence)
+{
+    return divergence->wake_us;
+}
+void compare_on_note(struct host *host, const struct identity *from, struct slice note);
+/* Runs the action `choose` on the leader, and answers the request. */
+void compare_choose(struct host *host, struct waiter *waiter, const char *id);
+/* A note is a msgpack map that one node sends to another, and that may be lost. */
+void note_send(struct host *host, const struct raft_id *to); /* Sends the map in host->scratch. */
+uint64_t note_number(struct slice note, const char *key);    /* Returns 0 if the key is missing. */
 
-/* ---- audit.c ---- */
-bool audit_turn(struct host *host);
-void audit_abandon(struct host *host); /* Ends the audit, if one is running. */
-/* Returns the hash of the encoded contents, or `hash`. */
+/* ---- taking snapshots ---- */
+/* Returns the hash of the contents of the machine's open snapshot, which must be completely
+ * encoded. Returns `hash` if the machine cannot compute it. */
 uint64_t audit_sum(const struct host *host, uint64_t hash);
+void audit_abandon(struct host *host); /* Ends the audit, if one is running. */
+/* Takes the node out of service, because audit_sum differs from the state's hash. */
+void divergence_damaged(struct host *host);
 
-/* ---- repair.c ---- */
-void repair_arriving(struct host *host, const char *from); /* Data from that node arrives slowly. */
-bool repair_turn(struct host *host);
-/* The leader reads a piece of its snapshot for the node that asks, and sends it when the disk
- * reports. */
-void repair_serve(struct host *host, const struct raft_id *to, struct slice note);
+/* ---- repairs ---- */
+#define REPAIR_TOKEN (UINT64_C(7) << 61) /* marks the snapshot reads for another node's repair */
+/* On the leader: a diverged node is fetching the newest snapshot, or needs a newer one. */
+bool repair_holds_snapshot(const struct host *host);
+bool repair_wants_snapshot(const struct host *host);
+/* Sends the chunk that was read with REPAIR_TOKEN. */
 void repair_read(struct host *host, const struct host_snapshot_report *report);
-/* Takes such a piece. */
-void repair_on_note(struct host *host, const struct raft_id *from, struct slice note);
-void repair_stored(struct host *host); /* Called when the fetched snapshot is durable. */
-void repair_end(struct host *host);    /* Ends the repair, complete or not, if one is running. */
-
-/* ---- difference.c ---- */
-/* Describes the first key at which the app's states in two snapshots differ. Returns false if there
- * is none. */
-bool difference_find(struct slice ours, struct slice theirs, struct host_difference *difference);
+/* A slow link is delivering data from that node. */
+void repair_arriving(struct host *host, const char *from);
+/* Is called when a snapshot of this node is durable. If a repair has fetched it, restores it. */
+void repair_stored(struct host *host);
+void repair_end(struct host *host); /* Ends the repair, complete or not, if one is running. */
 
 #endif

@@ -1,17 +1,15 @@
 /*
- * Answers that a repair takes back. A leader answers a command when it has applied the entry,
+ * Finds the answers that a repair undoes. A leader answers a command when it has applied the entry,
  * before the members compare their states. If its state is then outvoted, clients have answers that
- * the cluster does not stand by. Nothing can reach those clients any more, so the node tells the
- * operator: in its log, and in `health`.
+ * the rest of the cluster would not have given. Those clients cannot be reached any more, so the
+ * node tells the operator in its log and in `health`.
  */
-#include "host/replica/replica.h"
+#include "host/divergence/internal.h"
 
 #include "protocol/import.h"
 
 #include <inttypes.h>
 #include <stdio.h>
-
-#define LOGGED_MAX 20 /* the most answers that get their own line in the log */
 
 static struct slice name_of(const struct raft_entry *entry)
 {
@@ -24,9 +22,9 @@ static struct slice name_of(const struct raft_entry *entry)
     return name;
 }
 
-void undone_note(struct host *host, const struct raft_entry *entry, enum error_code code)
+void undone_note(struct divergence *divergence, const struct raft_entry *entry,
+                 enum error_code code)
 {
-    struct divergence *divergence = host->divergence;
     struct host_answer *answer = &divergence->answers[divergence->answer_count++ % ANSWERS_KEPT];
     struct slice name = name_of(entry);
     size_t size = name.size < HOST_COMMAND_MAX ? name.size : HOST_COMMAND_MAX - 1;
@@ -37,32 +35,21 @@ void undone_note(struct host *host, const struct raft_entry *entry, enum error_c
     answer->command[size] = '\0';
 }
 
-/* Without the exact entry, every answer since the last agreement is in doubt. The ring is emptied,
- * so that a relapse does not report the same answers again. */
-void undone_report(struct host *host, raft_index index, bool exact)
+/* Without the exact entry, every answer since the last agreement is in doubt. */
+uint64_t undone_find(struct divergence *divergence, raft_index index, bool exact)
 {
-    struct divergence *divergence = host->divergence;
     const raft_index since = exact ? index : divergence->report.agreed + 1;
     const uint64_t end = divergence->answer_count;
     uint64_t first = end;
     while (first > 0 && end - first < ANSWERS_KEPT &&
            divergence->answers[(first - 1) % ANSWERS_KEPT].index >= since)
         first--;
-    divergence->answer_count = 0;
-    if (first == end) return;
+    if (first == end) return end;
     struct host_undone *undone = &divergence->report.undone;
-    char text[HOST_UNDONE_TEXT_MAX];
     *undone = (struct host_undone){.count = end - first,
                                    .first = divergence->answers[first % ANSWERS_KEPT]};
     undone->certain = exact && undone->first.index == index;
-    host_undone_text(undone, text);
-    host_log(host, LOG_LEVEL_ERROR, "this node %s", text);
-    for (uint64_t i = first + 1; i < end && i <= first + LOGGED_MAX; i++) {
-        const struct host_answer *answer = &divergence->answers[i % ANSWERS_KEPT];
-        host_log(host, LOG_LEVEL_WARN,
-                 "this node also answered '%s' at entry %" PRIu64 " with %s from the wrong state",
-                 answer->command, answer->index, error_name(answer->code));
-    }
+    return first;
 }
 
 void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEXT_MAX])

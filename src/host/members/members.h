@@ -27,7 +27,7 @@ struct peer_info {
     struct platform platform;
 };
 
-/* What a member says about its state (compare.c). */
+/* What a member says about its state (divergence/compare.c). */
 struct comparison {
     uint64_t heard_us; /* when its last note arrived; 0: none has */
     bool diverged;
@@ -243,12 +243,6 @@ void disks_on_note(struct host *host, struct member *member, struct slice note);
  * copy. */
 bool disks_admit(struct host *host, const struct raft_message **message,
                  struct raft_message *shortened);
-
-/* ---- compare.c ---- */
-bool compare_turn(struct host *host);
-void compare_on_note(struct host *host, const struct identity *from, struct slice note);
-/* Runs `choose` on the leader. */
-void compare_choose(struct host *host, struct waiter *waiter, const char *id);
 
 /* ---- bootstrap.c ---- */
 enum bootstrap_stage {

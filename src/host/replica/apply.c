@@ -428,7 +428,7 @@ static void answer_index(struct host *host, const struct raft_entry *entry, enum
             answer_unknown(host, waiter);
         } else if (waiter->term == entry->term) {
             answer(host, waiter, code, buffer_slice(&host->apply->reply));
-            if (depends_on_state(entry->type)) undone_note(host, entry, code);
+            if (depends_on_state(entry->type)) undone_note(host->divergence, entry, code);
         } else {
             answer_superseded(host, waiter);
         }
@@ -506,7 +506,7 @@ static bool apply_slice(struct host *host, uint64_t until_us)
     if (timed && apply->applied < apply->committed) host_now(host);
     while (apply->applied < apply->committed && !over && !host->dead && !restoring(host) &&
            !machine_busy(host) && host->stop.stage < STOP_DRAINING &&
-           apply->applied < host->divergence->apply_limit && tables_let_apply(host)) {
+           repair_lets_apply(host->divergence, apply->applied + 1) && tables_let_apply(host)) {
         const struct raft_entry *entry = next_entry(host);
         if (entry == NULL || !skip_lets_apply(host, entry)) break;
         uint64_t began_us = host->now_us;

@@ -35,8 +35,8 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
 {
     struct restore *restore = host->restore;
     struct apply *apply = host->apply;
-    assert(meta->index > 0 &&
-           (meta->index >= apply->committed || meta->index == host->divergence->repaired_index));
+    assert(meta->index > 0);
+    assert(meta->index >= apply->committed || state_diverged(host)); /* only a repair goes back */
     state_restore_free(restore->intake.tree);
     background_abandon(host);
     timers_end(host);
@@ -54,7 +54,7 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
     host->snapshots->apply_us = 0;
     buffer_clear(&host->snapshots->newest);
     raft_snapshot_meta_encode(meta, &host->snapshots->newest);
-    host->divergence->round = 0; /* the open comparison is about the previous state */
+    divergence_start_from(host->divergence, meta);
     tables_start_from(host, meta);
     apply->app_loaded = false;
     host->app_error.code = ERROR_OK;
@@ -138,8 +138,6 @@ static void restored(struct host *host)
     restore->stage = RESTORE_NONE;
     apply->applied = apply->reported = restore->meta.index;
     apply->term = restore->meta.term;
-    host->divergence->first = restore->meta.index;
-    hash_keep(host->divergence, restore->meta.index, restore->meta.state_hash);
     apply->log_chain = restore->meta.chain;
     host->snapshots->newest_app = host->system->app_hash;
     host->snapshots->newest_ms = system_now_ms(host->system);

@@ -135,8 +135,7 @@ static bool may_write(const struct host *host)
  * followers, it gives way when the log has used up its room. */
 static bool serves_repair(const struct host *host)
 {
-    return host->now_us < host->divergence->serving.until_us &&
-           host->space.keep != RAFT_KEEP_NOTHING;
+    return repair_holds_snapshot(host) && host->space.keep != RAFT_KEEP_NOTHING;
 }
 
 /* The disk may look full only because the last snapshot's predecessor and log are still being
@@ -168,9 +167,7 @@ static bool is_due(const struct host *host, bool idle)
     if (serves_repair(host)) return false;
     if (host->space.known && !host->space.may_snapshot) return false;
     if (host->space.known && host->space.wants_snapshot) return true;
-    if (host->divergence->serving.min_index > snapshots->index &&
-        host->apply->applied >= host->divergence->serving.min_index)
-        return true;
+    if (repair_wants_snapshot(host)) return true;
     if (snapshots->long_deploy > snapshots->index) return true;
     /* the log does not have a backup's rows */
     if (host->tables->restored.index > snapshots->index) return true;
@@ -396,8 +393,6 @@ void snapshot_deinit(struct host *host)
     buffer_deinit(&snapshots->configuration);
     buffer_deinit(&snapshots->newest);
     buffer_deinit(&snapshots->incoming_configuration);
-    buffer_deinit(&host->divergence->commands);
-    repair_end(host);
     state_restore_free(host->restore->intake.tree);
 }
 
@@ -598,7 +593,7 @@ static void own_reported(struct host *host, const struct host_snapshot_report *r
         snapshots->given--;
     } else if (report->kind == HOST_SNAPSHOT_FINISH) {
         taken(host, report->offset);
-        if (host->divergence->stage == REPAIR_FETCHING && host_runs(host)) repair_stored(host);
+        repair_stored(host);
     }
 }
 

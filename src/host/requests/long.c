@@ -136,7 +136,8 @@ static bool query_waits(const struct host *host)
 static void start_query(struct host *host)
 {
     struct long_queries *queries = &host->requests->long_queries;
-    bool applies = !host->skips->halted && host->apply->applied < host->divergence->apply_limit;
+    bool applies =
+        !host->skips->halted && repair_lets_apply(host->divergence, host->apply->applied + 1);
     if (host->now_us < queries->rest_until_us || (applies && host->apply->applied < queries->floor))
         return;
     bool live = queries->live_next && live_start_long(host);

@@ -239,7 +239,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     monitor_write_commit_latency(host, mp_put(&map, "commit_latency"));
     write_configuration(host, status.configuration, mp_put(&map, "configuration"));
     mp_put_u64(&map, "configuration_index", status.configuration_index);
-    mp_put_text(&map, "consistency", host_consistency_name(host->divergence->report.consistency));
+    mp_put_text(&map, "consistency", host_consistency_name(host_divergence(host)->consistency));
     write_counters(&host->counters, mp_put(&map, "counters"));
     mp_put_u64(&map, "deploying_at", deploying(host) ? host->apply->entry.index : 0);
     if (host->space.known) mp_put_u64(&map, "disk_free_bytes", space_free(&host->space));

@@ -208,7 +208,7 @@ static bool route_local_admin(struct host *host, struct waiter *waiter)
 static void route_inconsistent(struct host *host, struct waiter *waiter)
 {
     bool stale = waiter->consistency == CONSISTENCY_STALE && waiter->kind == REQUEST_QUERY;
-    if (stale || host->divergence->report.consistency == HOST_DISPUTED)
+    if (stale || host_divergence(host)->consistency == HOST_DISPUTED)
         divergence_refuse(host, waiter);
     else if (waiter->remote && host->role != RAFT_LEADER)
         answer_later(host, waiter, ERROR_NOT_LEADER, NULL);

@@ -1,0 +1,40 @@
+/* The functions that the files of this folder call in each other. */
+#ifndef MOONCLAVE_HOST_DIVERGENCE_INTERNAL_H
+#define MOONCLAVE_HOST_DIVERGENCE_INTERNAL_H
+
+#include "host/members/members.h"
+
+static inline bool comparing(const struct host *host)
+{
+    return host->settings.compare_states != 0;
+}
+
+/* ---- divergence.c ---- */
+/* Changes the consistency, and reports that in the log and as an event. */
+void divergence_set_consistency(struct host *host, enum host_consistency consistency);
+/* Takes an outvoted node out of service. Its state differs since the entry at `index` or, unless
+ * `exact`, since that entry or an earlier one. */
+void divergence_outvoted(struct host *host, raft_index index, bool exact);
+
+/* ---- audit.c and repair.c: these return true if more work is left ---- */
+bool audit_turn(struct host *host);
+bool repair_turn(struct host *host);
+
+/* ---- repair.c ---- */
+/* On the leader, takes a diverged node's request, and begins to read a chunk for it. */
+void repair_serve(struct host *host, const struct raft_id *to, struct slice note);
+/* On the diverged node, takes such a chunk. */
+void repair_on_note(struct host *host, const struct raft_id *from, struct slice note);
+
+/* ---- undone.c ---- */
+/* Finds the answers that came from a wrong state, and summarizes them in report.undone. Takes the
+ * arguments of divergence_outvoted. Returns the number of the first such answer in the ring, or
+ * answer_count if there is none. */
+uint64_t undone_find(struct divergence *divergence, raft_index index, bool exact);
+
+/* ---- difference.c ---- */
+/* Describes the first key at which the app's states in two snapshots differ. Returns false if there
+ * is no such key. */
+bool difference_find(struct slice ours, struct slice theirs, struct host_difference *difference);
+
+#endif
