@@ -1,7 +1,7 @@
 /*
- * The app's scripts: the machine that runs fsm.lua (the host calls it), the server, the workers
- * with api.lua, and the VM of the membership policy. What the host asks the policy is answered at
- * the end of the turn.
+ * Creates the parts of a node that run the app: the state machine for fsm.lua, the server, the
+ * workers for api.lua, and the Lua state of the membership policy. Loads each new version of the
+ * app into the workers and the policy. The host loads it into the state machine.
  */
 #include "node/internal.h"
 
@@ -74,8 +74,8 @@ void app_load(struct node *node)
     const struct slice bundle = buffer_slice(&server_app(node->server)->bundle);
     server_api_loading(node->server);
     warn_if_local_app_differs(node, bundle);
-    /* A policy that does not load fails at every question until another version comes: the
-     * membership stays as it is. */
+    /* If the policy does not load, every decision fails until the next deploy, so the membership
+     * stays unchanged. */
     if (policy_vm_load(node->policy, bundle, &error) != ERROR_OK)
         log_write(LOG_LEVEL_ERROR, "policy", "%s: the membership stays as it is", error.text);
     workers_load(node->workers, fsm_names(node->fsm));
@@ -112,7 +112,7 @@ static void decide(void *context)
     struct buffer actions = {0};
     struct error error;
     if (node->policy != NULL) {
-        /* the app's policy may have come in this very turn */
+        /* A new app may have arrived in this same iteration of the event loop. */
         if (server_app(node->server)->load_due) app_load(node);
         enum error_code code = policy_vm_decide(node->policy, question->bytes, &actions, &error);
         host_policy_decided(node->host, question->request_id, buffer_slice(&actions),

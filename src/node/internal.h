@@ -1,8 +1,8 @@
 /*
- * What the files of node/ share: the struct that holds a node, and the functions of each file.
+ * The struct that holds a node, and the functions that the files of node/ share.
  *
- * The one rule to know: a port of the host never calls back into the host. What follows from an
- * answer is passed to net_defer, and done at the end of the turn.
+ * A port of the host must never call back into the host. Work that follows from a port's call is
+ * passed to net_defer, and runs at the end of the event loop iteration.
  */
 #ifndef MOONCLAVE_NODE_INTERNAL_H
 #define MOONCLAVE_NODE_INTERNAL_H
@@ -33,7 +33,7 @@ struct node {
     uv_loop_t loop;
     struct net *net;
     struct store *store;
-    struct store_entries last_entries; /* of the log at the start, for host_last_commands */
+    struct store_entries last_entries; /* the end of the log at the start, for host_last_commands */
     struct log_thread *log_thread;
     struct snapshot_thread *snapshot_thread;
     struct machine_thread *machine_thread;
@@ -43,13 +43,13 @@ struct node {
     struct host *host;
     struct server *server;
     struct workers *workers;
-    uint64_t api_user, api_group; /* of --api-user; user 0: the node's */
+    uint64_t api_user, api_group; /* the ids of --api-user; user 0 is the node's own user */
     struct policy_vm *policy;
     struct peers *peers;
     struct listeners *listeners;
     struct lua_State *monitor_vm; /* derives the health report and the metrics from the status */
     struct overview *overview;
-    struct buffer tables; /* what monitor/stats.c has last read of the state's tables */
+    struct buffer tables; /* the last sizes of the state's tables that monitor/stats.c has read */
 
     uv_timer_t timer;     /* calls host_timer */
     uint64_t deadline_us; /* when the host wants to be called; 0: never */
@@ -58,12 +58,15 @@ struct node {
     /* when malloc was last trimmed; all input until the last check */
     uint64_t trimmed_ms, trim_read_bytes;
     uv_signal_t signals[2];
-    uv_pipe_t standard_input; /* its loop is null: not watched */
+    uv_pipe_t standard_input; /* not watched if its `loop` is null */
 
-    raft_index leader_commit; /* as in the last hello of a leader */
-    /* store_is_exposed, at the start; asked again only while true, because the disk may stall */
+    raft_index leader_commit; /* the commit index in the last hello of a leader */
+    /* Other users can read the data folder. This is checked at the start, and again only while it
+     * is true, because the check would block on a stalled disk. */
     bool exposed;
-    const char *volatile_data; /* store_why_volatile, unless the data is meant to be temporary */
+    /* Describes the storage of the data folder if a restart of the machine erases it. Null
+     * otherwise, and if the data is meant to be temporary. */
+    const char *volatile_data;
     bool stopping, stopped;
     bool rejoins; /* the node was removed, and starts again with an empty data folder */
     enum exit_status status;
@@ -72,16 +75,17 @@ struct node {
     LIST_HEAD(, backup) backups;  /* in progress */
     uint64_t backup_token;        /* the last one given out */
     struct {
-        raft_index index;  /* its last entry; 0: no archiver has reported */
-        uint64_t age_ms;   /* how long ago it had all committed entries, */
-        uint64_t noted_ms; /* as of so long after the start of this process */
+        raft_index index;  /* the last archived entry; 0: no archiver has reported */
+        uint64_t age_ms;   /* the age of the archive when the archiver last reported */
+        uint64_t noted_ms; /* the node's uptime at that report */
     } archive;
 };
 
 /* ---- internal.c ---- */
-/* all zero while the node is uninitialized */
+/* Returns the status of the Raft core, which is all zero while the node is uninitialized. */
 struct raft_status node_raft_status(const struct node *node);
-/* Calls `run` at the end of the turn, with a struct deferred_bytes that has a copy of `bytes`. */
+/* Calls `run` at the end of the event loop iteration, with a struct deferred_bytes that holds a
+ * copy of `bytes`. */
 void node_defer_bytes(struct node *node, void (*run)(void *bytes), uint64_t request_id,
                       struct slice bytes);
 /* Prints why the process ends, as a plain line that begins with "moonclave: ". */
@@ -95,7 +99,7 @@ struct host_ports ports_for_host(struct node *node);
 struct server_ports ports_for_server(struct node *node);
 /* starts the threads for the log, snapshots and long calls */
 void ports_start_threads(struct node *node);
-void ports_stopped(void *node); /* ends the event loop after this turn */
+void ports_stopped(void *node); /* ends the event loop after this iteration */
 
 /* ---- trim.c: returns freed memory to the system ---- */
 void trim_open(struct node *node);
@@ -122,11 +126,10 @@ void app_open(struct node *node);
 enum error_code app_check_selects(const struct fsm *fsm, struct slice bundle, struct error *error);
 void app_load(struct node *node); /* loads the app that host_ports.loaded has announced */
 void app_close(struct node *node);
-/* host_ports.policy: who may be a member; answered at the end of the turn. */
+/* Implements host_ports.policy. The policy runs at the end of the event loop iteration. */
 void policy_ask(void *node, uint64_t request_id, struct slice view);
 
-/* ---- disk/crash_marker.c: a page in the data folder that says which entry is being applied
- * ---- */
+/* ---- disk/crash_marker.c: identifies an entry that crashes the process ---- */
 /* Opens or creates the page, and reports what earlier processes crashed on. On failure, logs the
  * error, and the node runs without the page. */
 struct host_crash_marker crash_marker_open(struct node *node);
@@ -174,7 +177,7 @@ void peers_forward_reply(void *node, const struct raft_id *to, uint64_t request_
                          const struct reply *reply);
 void peers_send_clock_request(void *node, const struct raft_id *to);
 void peers_send_state_note(void *node, const struct raft_id *to, struct slice note);
-/* false: the frame was certainly not sent. */
+/* Queues a frame for another node. Returns false if the frame was certainly not sent. */
 bool peers_send_frame(void *node, const struct raft_id *to, const struct wire_frame *frame);
 /* Returns how many more bytes of large results may be queued for that node. */
 size_t peers_result_space(struct node *node, const struct raft_id *to);

@@ -1,7 +1,8 @@
 /*
- * The thread for long calls of the state machine (host_ports.background). It runs one job at a
- * time, and sleeps otherwise. The host decides what each thread may touch meanwhile; the mutex
- * orders their work before and after.
+ * The thread that runs long commands and queries of the state machine (host_ports.background), so
+ * that the event loop can keep sending heartbeats. It runs one job at a time. The host decides
+ * which data each thread may use while a job runs, and the mutex orders their accesses before and
+ * after the job.
  */
 #include "node/internal.h"
 
@@ -10,15 +11,16 @@
 
 #include <assert.h>
 
-/* as much as the main thread usually has: scripts nest as deeply on both */
+/* The usual stack size of the main thread, because scripts nest equally deeply on both threads. */
 #define STACK_BYTES (8u << 20)
 
 struct machine_thread {
     struct net *net;
     uv_thread_t id;
-    bool busy; /* a job was given and its end is not reported yet; only the event loop uses this */
+    /* A job has started, and its end is not reported yet. Only the event loop uses this field. */
+    bool busy;
     uv_mutex_t memory_mutex;
-    /* the host's own trees share their memory with the app's state */
+    /* Guards the allocator of the app's state, which the host's own trees also use. */
     struct state_lock memory_lock;
 
     uv_mutex_t mutex; /* guards the fields below */

@@ -1,9 +1,9 @@
 /*
- * Runs a node: check the app, open the disk, listen, run the loop, stop.
+ * Runs a node: checks the app, opens the store, listens, runs the event loop, and stops.
  *
- * In one turn of the loop, all sockets are read and their requests submitted to the host. At the
- * end of the turn the host proposes them in one step, its answers are passed on, and every
- * connection makes one write call.
+ * In one iteration of the event loop, all sockets are read and their requests are submitted to the
+ * host. At the end of the iteration the host proposes the requests as one batch, its answers are
+ * passed on, and every connection makes one write call.
  */
 #include "node/internal.h"
 
@@ -34,7 +34,8 @@
 
 #define APPLY_SLICE_US     1000
 #define LAST_ENTRIES_BYTES (4u << 20)
-#define DEFERRED_ROUNDS    4 /* how often deferred calls may submit new requests within one turn */
+/* How often deferred calls may submit new requests within one iteration of the event loop. */
+#define DEFERRED_ROUNDS 4
 
 /* null unless the program is linked with a leak checker */
 void __lsan_do_leak_check(void) __attribute__((weak));
@@ -104,7 +105,7 @@ static enum error_code set_aside(const char *folder, struct error *error)
     return ERROR_OK;
 }
 
-/* ---- a turn ---- */
+/* ---- the end of an iteration of the event loop ---- */
 
 static void node_stop(struct node *node, const char *why);
 
@@ -115,8 +116,8 @@ static bool turn(void *context)
     server_machine_idle(node->server);
     net_run_deferred(node->net);
     bool more = host_turn(node->host);
-    /* A host that has more to do gets its next turn when the messages and writes of this one have
-     * left. */
+    /* If the host has more work, it continues in the next iteration, after its messages and writes
+     * have been sent. */
     for (int i = 0; i < DEFERRED_ROUNDS && net_run_deferred(node->net) && !more; i++)
         more = host_turn(node->host);
     if (host_may_stop(node->host) && !node->stopping)
@@ -301,7 +302,7 @@ static void close_all(struct node *node)
     machine_thread_close(node);
     snapshot_thread_free(node->snapshot_thread);
     log_thread_free(node->log_thread);
-    /* freeing can take seconds */
+    /* Freeing a large state can take seconds, so a process that is about to exit skips it. */
     if (node->rejoins || __lsan_do_leak_check != NULL) fsm_free(node->fsm);
     divergence_dump_wait(node);
     crash_marker_close(node);

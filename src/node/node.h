@@ -1,6 +1,4 @@
-/*
- * One node: the ports of the host on libuv, and everything assembled around one loop.
- */
+/* Runs one node: the host, the server and the workers around one libuv event loop. */
 #ifndef MOONCLAVE_NODE_NODE_H
 #define MOONCLAVE_NODE_NODE_H
 
@@ -11,16 +9,17 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-/* How a process of Moonclave ends; `moonclave help` lists them. */
+/* The exit codes of the program, which `moonclave help` lists. */
 enum exit_status {
     EXIT_DONE = 0,
-    EXIT_FAILED = 1,    /* it failed; the line before says why */
+    EXIT_FAILED = 1,    /* the last line on stderr gives the reason */
     EXIT_USAGE = 2,     /* the command line is not valid */
     EXIT_INTERNAL = 70, /* stored data is damaged, or an invariant does not hold */
     EXIT_IO = 74,       /* the disk failed: the node stopped at once */
 };
 
-enum exit_status exit_status_of(enum error_code code); /* for a process that ends with this error */
+/* Returns the exit code for an error that ends the process. */
+enum exit_status exit_status_of(enum error_code code);
 
 #define NODE_LIST_MAX 64
 struct node_list {
@@ -31,9 +30,9 @@ struct node_list {
 struct node_options {
     const char *id;
     const char *address;    /* host:port to listen on, for nodes and RPC clients */
-    const char *advertise;  /* host:port that others are told */
-    struct node_list peers; /* every first member, this one included */
-    struct node_list join;  /* members, for an uninitialized node that is to join */
+    const char *advertise;  /* host:port at which other nodes and clients reach this node */
+    struct node_list peers; /* the members of a new cluster, including this node */
+    struct node_list join;  /* members of the existing cluster that a new node asks to join */
     bool auto_join; /* with peers: joins a cluster that exists, and joins again after a removal */
     /* the module of the library that stands in for the default policy, or null */
     const char *policy;
@@ -42,22 +41,23 @@ struct node_options {
     const char *redis;       /* host:port; null: no Redis port */
     const char *data;        /* the data folder */
     const char *secret_file; /* null: everybody who reaches the node may do everything */
-    const char *api_user;    /* that workers run as; null: the node's */
-    const char *app;         /* a folder or a .lua file; null: none here */
-    struct slice config;     /* the app's: one msgpack value */
+    const char *api_user;    /* the user that workers run as; null: the node's user */
+    const char *app;         /* a folder or a .lua file; null: the app comes from the cluster */
+    struct slice config;     /* the app's configuration, as one msgpack value */
     struct settings settings;
     struct setting_sources sources; /* where each setting comes from */
     const char *tls_cert, *tls_key; /* of the HTTP and Redis ports; null: they do not speak TLS */
     const char *app_secrets;        /* the folder with the files of api.secrets, or null */
-    struct node_list origins; /* of web pages that may send requests: "https://shop.example" */
-    bool temporary_data;      /* the data may be lost: a folder on tmpfs draws no warning */
-    bool insecure;            /* no secret, although other machines can reach the node */
-    const char *log_level;    /* null: info */
-    bool log_json;            /* log lines are JSON objects */
-    bool stop_with_stdin;     /* the end of standard input is a request to stop */
+    /* the origins of web pages that may send requests, such as "https://shop.example" */
+    struct node_list origins;
+    bool temporary_data;   /* the data may be lost, so tmpfs causes no warning */
+    bool insecure;         /* no secret, although other machines can reach the node */
+    const char *log_level; /* null: info */
+    bool log_json;         /* log lines are JSON objects */
+    bool stop_with_stdin;  /* the end of standard input is a request to stop */
 };
 
-/* Runs until the node is told to stop, or has to. Reports only to the log. */
+/* Runs the node until it is told to stop or fails. Errors are written to stderr. */
 enum exit_status node_run(const struct node_options *options);
 
 #endif

@@ -1,5 +1,7 @@
-/* The ports of the host and of the server: they pass on what those ask for. Nothing here calls the
- * host back. */
+/*
+ * Implements the ports of the host and of the server by passing each call to the thread, connection
+ * or timer that does the work. A port never calls the host back.
+ */
 #include "node/monitor/monitor.h"
 
 #include <inttypes.h>
@@ -55,10 +57,9 @@ static void measure_disk(void *context, const struct host_release *release)
 
 static void timer_fired(uv_timer_t *handle);
 
-/*
- * The host changes its deadline at nearly every step, mostly to a later time. The timer is set
- * again only for an earlier one: when it fires too early, it is set again.
- */
+/* Starts the timer for the host's deadline. The host moves its deadline at nearly every step,
+ * usually to a later time. To save work, the timer is restarted only for an earlier deadline. A
+ * timer that fires too early is simply started again. */
 static void arm(struct node *node)
 {
     if (node->deadline_us == 0 || (node->armed_us != 0 && node->armed_us <= node->deadline_us))
@@ -99,7 +100,7 @@ static void event(void *context, enum event_type type, struct slice data)
     events_note(((struct node *)context)->server, type, data);
 }
 
-/* The host logs who leads; this logs every step of an election. */
+/* Logs each step of an election at the debug level. The host itself logs the new leader. */
 static void role(void *context, enum raft_role now, raft_term term, const struct raft_id *leader)
 {
     (void)context;
@@ -108,7 +109,8 @@ static void role(void *context, enum raft_role now, raft_term term, const struct
               raft_id_none(leader) ? "no leader known" : "the leader is ", leader->text);
 }
 
-/* The scripts are loaded at the end of the turn, because the app's code may call the host. */
+/* Notes a new app. Its scripts are loaded at the end of the event loop iteration, because the app's
+ * code may call the host. */
 static void loaded(void *context, struct slice bundle, struct slice config)
 {
     struct node *node = context;
@@ -186,7 +188,7 @@ struct host_ports ports_for_host(struct node *node)
     };
 }
 
-/* ---- what the server asks for ---- */
+/* ---- the ports of the server ---- */
 
 static bool last_commands(void *context, struct buffer *out)
 {
@@ -218,7 +220,7 @@ struct server_ports ports_for_server(struct node *node)
     };
 }
 
-/* ---- what the two threads report ---- */
+/* ---- the results of the log thread and the snapshot thread ---- */
 
 static void persisted(void *context, uint64_t sequence, enum error_code code,
                       const struct error *error)

@@ -1,20 +1,20 @@
 /*
- * Finds the entry that crashes the process: one page in the data folder says which entry is being
- * applied.
+ * Identifies a log entry that crashes the process. A memory-mapped page in the data folder holds
+ * the index of the entry that is being applied.
  *
- * Recording an entry is a store into mapped memory, not a system call. The page survives the
- * process, however it ends. After a power loss the page may be older or missing. That is harmless:
- * a node that wrongly blames an entry only halts before it, and tries it once more after a graceful
- * stop.
+ * Recording an entry is a write to memory, not a system call. The page survives the process,
+ * however it ends. After a power loss the page may be older or missing. That is harmless: a node
+ * that wrongly blames an entry only halts before it, and tries it once more after a graceful stop.
  *
- * The page's blocks are written when it is created, because on a full disk a store into a page
- * without blocks would kill the process.
+ * The page's blocks are written when the file is created. Otherwise a write to the page would kill
+ * the process if the disk is full.
  *
- * FOLDER/applying, little-endian, 4096 bytes:
+ * The file is FOLDER/applying. It has 4096 bytes, and begins with four little-endian 64-bit fields:
  *
- *    0  u64  "mcD1" and version 1      16  u64  suspect: the entry that earlier processes crashed
- *                                               on
- *    8  u64  being applied; 0: none    24  u64  how many of them crashed in a row
+ *    0  "mcD1" and version 1
+ *    8  the entry that is being applied, or 0
+ *   16  the suspect: the entry on which earlier processes crashed, or 0
+ *   24  how many processes in a row crashed on the suspect
  */
 #include "node/internal.h"
 
@@ -32,7 +32,7 @@
 
 enum { AT_MAGIC, AT_APPLYING, AT_SUSPECT, AT_COUNT };
 
-/* Returns MAP_FAILED with errno. */
+/* Creates the file if necessary, and maps it. On failure, returns MAP_FAILED and sets errno. */
 static void *map_page(const char *path)
 {
     static const uint8_t zeros[PAGE];
@@ -58,7 +58,7 @@ struct host_crash_marker crash_marker_open(struct node *node)
                   path, strerror(errno));
         return (struct host_crash_marker){0};
     }
-    /* each field is stored whole, and in the order written */
+    /* `volatile` makes the compiler store each field whole, and in the order of the code. */
     volatile uint64_t *at = node->crash_marker = page;
     if (at[AT_MAGIC] != MAGIC) {
         at[AT_APPLYING] = at[AT_SUSPECT] = at[AT_COUNT] = 0;
@@ -67,7 +67,7 @@ struct host_crash_marker crash_marker_open(struct node *node)
     uint64_t last = at[AT_APPLYING];
     if (last != 0) {
         uint64_t before = at[AT_SUSPECT] == last ? at[AT_COUNT] : 0;
-        at[AT_COUNT] = 0; /* in between the page blames no entry */
+        at[AT_COUNT] = 0; /* a crash during this update must not blame the wrong entry */
         at[AT_SUSPECT] = last;
         at[AT_COUNT] = before + 1;
         at[AT_APPLYING] = 0;

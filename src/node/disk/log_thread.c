@@ -1,5 +1,6 @@
-/* The log thread: see log_thread.h. The fields of `struct log_thread` below `mutex` are shared
- * under it. */
+/*
+ * The log thread: see log_thread.h. `mutex` guards the fields of struct log_thread that follow it.
+ */
 #include "node/disk/log_thread.h"
 
 #include "base/memory.h"
@@ -28,7 +29,7 @@ enum job_kind {
 struct job {
     STAILQ_ENTRY(job) link;
     enum job_kind kind;
-    uint64_t epoch; /* how many refusals were collected before the job was submitted */
+    uint64_t epoch; /* the thread's `epoch` when the job was submitted */
     /* PERSIST: the sequence, in a result; BOOTSTRAP: the cluster; READ: the token */
     uint64_t number;
     struct raft_persist persist;
@@ -63,8 +64,10 @@ struct log_thread {
     uv_cond_t work;
     struct jobs queue, done;
     struct log_thread_counters counters;
-    bool refused; /* a refusal is not collected yet, so writes are dropped */
-    /* refusals collected; writes of an earlier epoch are dropped, even if already taken */
+    /* A full disk has rejected a write, and the loop does not know it yet. Writes are dropped. */
+    bool refused;
+    /* Counts the rejected writes that the loop has collected. Writes that were submitted in an
+     * earlier epoch are dropped, even if the thread has already taken them from the queue. */
     uint64_t epoch;
     bool stopping;
 };
@@ -136,8 +139,8 @@ void log_thread_flush(struct log_thread *thread)
     if (has_work) uv_cond_signal(&thread->work);
 }
 
-/* The loop is about to learn of the refusal. Writes submitted until now are dropped, and later ones
- * count. */
+/* Begins a new epoch, just before the loop is told that a full disk has rejected a write. The
+ * writes that were submitted until now are dropped, and later writes are attempted. */
 static void accept_writes_again(struct log_thread *thread)
 {
     uv_mutex_lock(&thread->mutex);
@@ -204,8 +207,9 @@ static void complete(struct log_thread *thread, const struct job *given)
     if (first) thread->wake(thread->wake_context);
 }
 
-/* Runs after the results are on their way, so only the next write may have to wait for it. A
- * failure ends the node, but takes back nothing that was reported. */
+/* Deletes obsolete entries, syncs the watermark and checks the files. This runs after the results
+ * of a commit are delivered, so it delays only the next write. A failure ends the node, but the
+ * writes that were reported remain durable. */
 static void maintain(struct log_thread *thread)
 {
     struct job result = {.kind = JOB_MAINTAIN};
@@ -225,8 +229,8 @@ static void maintain(struct log_thread *thread)
     if (result.code != ERROR_OK) complete(thread, &result);
 }
 
-/* Waits for jobs, and moves them to `taken`, up to GROUP_BYTES. Takes none if maintenance is due.
- * false: the thread is to end. */
+/* Waits until there are jobs or maintenance is due, and moves up to GROUP_BYTES of jobs to `taken`.
+ * Returns false if the thread must end. */
 static bool take_queue(struct log_thread *thread, struct jobs *taken)
 {
     uv_mutex_lock(&thread->mutex);
@@ -270,8 +274,8 @@ static struct job *persist_group(struct log_thread *thread, struct job *job)
     if (count == 0) return job;
     uint64_t began_ns = uv_hrtime();
     result.code = store_persist(thread->store, thread->writes, count, &result.error);
-    /* A success covers all writes up to the last. A refusal names the first, and so covers every
-     * later one. */
+    /* A success is reported for the last write, and includes the earlier ones. A full disk is
+     * reported for the first write, and includes the later ones. */
     result.number = thread->writes[result.code == ERROR_DISK_FULL ? 0 : count - 1]->sequence;
     uv_mutex_lock(&thread->mutex);
     histogram_observe(&thread->counters.persist, (uv_hrtime() - began_ns) / 1000);

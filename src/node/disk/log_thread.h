@@ -8,9 +8,9 @@
  * small slices, so that a new write waits for one slice at most. Twice a second it syncs the
  * watermark and checks that its files still exist.
  *
- * When a full disk refuses a write, all later writes are dropped that the loop submitted before it
- * learned of the refusal. The thread reads the bytes of blobs, but never changes their reference
- * counts.
+ * When a full disk rejects a write, the thread also drops the writes that the loop has submitted
+ * after it, until the loop has collected that failure. The thread reads the bytes of blobs, but
+ * never changes their reference counts.
  */
 #ifndef MOONCLAVE_NODE_DISK_LOG_THREAD_H
 #define MOONCLAVE_NODE_DISK_LOG_THREAD_H
@@ -40,7 +40,7 @@ struct log_thread *log_thread_start(struct store *store, const struct log_thread
 /* Completes all jobs and ends the thread. Call it once. Obsolete entries are left for the next
  * start. */
 void log_thread_stop(struct log_thread *thread);
-/* after log_thread_stop; drops results that were not collected */
+/* Frees the thread after log_thread_stop. Results that were not collected are dropped. */
 void log_thread_free(struct log_thread *thread);
 
 /* These submit a job each. Arguments are copied, except for the entries, which must last until
@@ -49,7 +49,8 @@ void log_thread_persist(struct log_thread *thread, const struct raft_persist *pe
 void log_thread_bootstrap(struct log_thread *thread, struct slice configuration, uint64_t cluster);
 void log_thread_read(struct log_thread *thread, uint64_t token, raft_index first, raft_index last,
                      size_t max_bytes);
-/* Wakes the thread for the jobs submitted so far. Call it at the end of every turn. */
+/* Wakes the thread for the jobs submitted so far. Call it at the end of every iteration of the
+ * event loop. */
 void log_thread_flush(struct log_thread *thread);
 /* Calls the events for all finished jobs. */
 void log_thread_collect(struct log_thread *thread);
@@ -57,8 +58,8 @@ void log_thread_collect(struct log_thread *thread);
  * the stop. */
 void log_thread_set_committed(struct log_thread *thread, raft_index index);
 
-/* Makes the thread call `run` with the store, in order with the other jobs. It is never dropped
- * after a refusal, and reports its result itself. Any thread may call this, before
+/* Makes the thread call `run` with the store, in order with the other jobs. A task runs even while
+ * the disk is full, and must report its result itself. Any thread may call this function before
  * log_thread_stop. */
 typedef void log_thread_task(void *context, struct store *store);
 void log_thread_run(struct log_thread *thread, log_thread_task *run, void *context);
@@ -69,7 +70,7 @@ struct log_thread_counters {
     uint64_t entries_max;     /* the most entries in one commit */
     struct histogram persist; /* how long commits take */
 };
-/* any thread may call it */
+/* Returns a copy of the counters. Any thread may call it. */
 struct log_thread_counters log_thread_counters(struct log_thread *thread);
 
 #endif

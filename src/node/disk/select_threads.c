@@ -1,15 +1,15 @@
 /*
- * See select_threads.h. Each thread has its own read-only connection. A timer watches the SELECTs
- * that run.
+ * See select_threads.h. Each thread has its own read-only connection. A timer on the event loop
+ * interrupts the SELECTs that must stop.
  *
- * Reports must not keep short SELECTs waiting. So only LONG_MAX_RUNNING of them may run for longer
- * than SHORT_US. Any other that takes so long is interrupted, and begins again when it is its turn
- * among the long ones.
+ * Long SELECTs must not keep short ones waiting. So at most LONG_MAX_RUNNING SELECTs may run for
+ * longer than SHORT_US at the same time. Any further SELECT that takes that long is interrupted,
+ * and starts again from a queue of long SELECTs.
  *
- * SQLite cannot reuse the WAL while a reader needs a part of it. Long SELECTs that overlap would
- * let it grow without end. So once they are in the writer's way, those that join them are guests.
- * When only guests are left, they are interrupted, and begin again after a pause in which the
- * writer empties the WAL.
+ * SQLite cannot reuse the WAL while a reader needs a part of it, so overlapping long SELECTs could
+ * make the WAL grow without limit. A long SELECT that starts while the writer is already waiting
+ * for other long SELECTs is therefore marked as a guest. When only guests are left, they are
+ * interrupted, and start again after a pause in which the writer empties the WAL.
  */
 #include "node/disk/select_threads.h"
 
@@ -32,8 +32,8 @@ struct job {
     uint64_t began_us;
     bool is_long;   /* it has run for SHORT_US */
     bool is_guest;  /* it is long, and has begun while the writer was waiting */
-    bool yields;    /* it is being interrupted to wait for its turn */
-    bool cancelled; /* it is being interrupted for good */
+    bool yields;    /* it is being interrupted, and will start again */
+    bool cancelled; /* it is being interrupted, and will not start again */
 };
 TAILQ_HEAD(jobs, job);
 
@@ -52,7 +52,7 @@ struct select_threads {
     uv_cond_t changed, ran;
     struct thread threads[THREADS];
     struct jobs fresh, long_ones, ended;
-    size_t running, long_running, guests; /* each is a part of the one before */
+    size_t running, long_running, guests; /* each count is included in the previous one */
     bool crowded;                         /* the writer waits for the long SELECTs to end */
     uint64_t pause_until_us;              /* no long SELECT starts before this */
     bool excluded, stopping;

@@ -1,10 +1,10 @@
 /*
- * The snapshot thread: see snapshot_thread.h. The fields of `struct snapshot_thread` below `mutex`
- * are shared under it.
+ * The snapshot thread: see snapshot_thread.h. `mutex` guards the fields of struct snapshot_thread
+ * that follow it.
  *
- * A `struct work` has one owner at a time: the loop that creates it, the queue, this thread, for
- * some kinds the log thread and the queue again, the list of finished work, and the loop, which
- * frees it.
+ * A `struct work` has one owner at a time. The loop creates it and puts it in the queue, from which
+ * this thread takes it. If it has a step on the log thread, it goes there and then returns to the
+ * queue. Finally it joins the list of finished work, and the loop frees it.
  */
 #include "node/disk/snapshot_thread.h"
 
@@ -58,7 +58,7 @@ struct snapshot_thread {
 
     /* Only the thread uses these. */
     bool taking;
-    /* why `taking` is false: the answer to further work of that snapshot */
+    /* The error that ended the last snapshot. Further jobs of that snapshot fail with it. */
     struct error take_error;
     raft_index newest; /* the snapshot that the node would start from */
     raft_index needed; /* Raft needs no snapshot before this one */
@@ -75,8 +75,8 @@ struct snapshot_thread {
     struct snapshot_thread_counters counters;
     raft_index pins[SNAPSHOT_PINS_MAX];
     size_t pin_count;
-    raft_index held_after;  /* an archive needs the later entries, */
-    uint64_t held_until_ns; /* until this time */
+    raft_index held_after;  /* an archiver needs the entries after this index */
+    uint64_t held_until_ns; /* when that hold ends */
     bool unthrottled, stopping;
 };
 

@@ -1,8 +1,17 @@
 /*
- * The thread for snapshot files, so that gigabytes can be written, read and synced while the log
- * thread keeps writing the log. Jobs run in the order in which they are submitted. The step that
- * makes a snapshot the current one changes the log, so it is passed to the log thread, and runs
- * after the writes that were submitted there before.
+ * The thread for snapshot files. It can write, read and sync gigabytes while the log thread keeps
+ * writing the log. Jobs run in the order in which they are submitted.
+ *
+ * A job that also changes the log has a step on the log thread:
+ *
+ *   job                 on this thread       on the log thread  on this thread again
+ *   take a snapshot     sync the file        store_adopt        delete the file if that failed
+ *   receive a snapshot  sync the file        store_install
+ *   compact the log     choose what to keep  store_compact      delete older snapshots
+ *
+ * That step runs after the writes that were submitted to the log thread before it, even if a full
+ * disk rejects them, and the host gets the results in the same order. Neither thread waits for the
+ * other.
  *
  * Reports are kept until the loop collects them. Only the loop's thread changes the reference
  * counts of blobs. Bytes that this thread reads go into a new blob, which the `done` event
@@ -30,13 +39,13 @@ struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_th
                                               const char *folder,
                                               const struct snapshot_thread_events *events,
                                               void (*wake)(void *context), void *wake_context);
-/* ends the pauses between writes, for a stop */
+/* Ends the pauses between the writes of a snapshot, so that the node stops sooner. */
 void snapshot_thread_unthrottle(struct snapshot_thread *thread);
 /* Completes all jobs and ends the thread. Call it before log_thread_stop, which completes the steps
- * handed to the disk thread. Older snapshots that would be deleted after that are left for the next
+ * passed to the log thread. Older snapshots that would be deleted after that are left for the next
  * start. */
 void snapshot_thread_stop(struct snapshot_thread *thread);
-/* after log_thread_stop; drops what was not reported */
+/* Frees the thread after log_thread_stop. Reports that were not delivered are dropped. */
 void snapshot_thread_free(struct snapshot_thread *thread);
 
 /* Copies the job, and takes a reference to its bytes. */
@@ -63,12 +72,13 @@ void snapshot_thread_read_log(struct snapshot_thread *thread, uint64_t token, ra
 #define SNAPSHOT_PINS_MAX 4
 void snapshot_thread_pin(struct snapshot_thread *thread, raft_index index);
 void snapshot_thread_unpin(struct snapshot_thread *thread, raft_index index);
-/* Keeps the entries after this index for so long, or until the next call, unless disk space is
- * short. */
+/* Keeps the entries after this index for an archiver, unless disk space is short. The hold ends
+ * after `for_ms`, and the next call replaces it. */
 void snapshot_thread_hold(struct snapshot_thread *thread, raft_index index, uint64_t for_ms);
 
-/* Call log_thread_collect between the two: so the owner learns of a write before it learns of an
- * install that was given later. */
+/* The first function takes the finished jobs, and the second calls their events. Call
+ * log_thread_collect between the two, so that the host learns of a write to the log before it
+ * learns of an installation that was submitted later. */
 void snapshot_thread_gather(struct snapshot_thread *thread);
 void snapshot_thread_report(struct snapshot_thread *thread);
 

@@ -17,8 +17,8 @@ bool health_write(void *node, struct buffer *out); /* false: the cluster is unav
 bool stats_write(void *node, struct buffer *out);
 bool metrics_write(void *node, struct buffer *out);
 
-/* GET /v1/overview, the data of the node's web page. Free node->overview after the loop has closed
- * its timers. */
+/* GET /v1/overview, the data of the dashboard. Free node->overview after the loop has closed its
+ * timers. */
 void overview_open(struct node *node);
 void overview_close(struct node *node);
 void overview_begin(void *node, uint64_t request_id); /* the answer follows later */

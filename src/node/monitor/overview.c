@@ -1,9 +1,10 @@
 /*
- * GET /v1/overview: health, members and the last minutes, as this node and as its leader see them.
+ * GET /v1/overview, the data of the dashboard: the health, the members and the commit rate of the
+ * last five minutes, as this node and its leader see them.
  *
- * Only the leader knows lag and commit latency, and a web page may talk to its own node only. So a
- * follower asks the leader with an OVERVIEW_REQUEST frame, and the leader answers with an
- * OVERVIEW_REPLY.
+ * Only the leader knows the lag of the members and the commit latency, but a browser may only
+ * connect to the node that served the dashboard. A follower therefore asks the leader with an
+ * OVERVIEW_REQUEST frame, and the leader answers with an OVERVIEW_REPLY.
  */
 #include "node/monitor/monitor.h"
 
@@ -15,7 +16,7 @@
 
 #define SAMPLE_MS  2000
 #define SAMPLES    150
-#define TIMEOUT_MS 500 /* for the leader's reply */
+#define TIMEOUT_MS 500 /* how long a follower waits for the leader's reply */
 
 struct sample {
     uint64_t time_ms, span_ms, commits;
@@ -26,7 +27,9 @@ struct overview {
     uv_timer_t sampler, timeout;
     struct sample samples[SAMPLES];
     uint64_t taken;
-    uint64_t last_ms; /* when the next two were read; 0: the node has not been ready yet */
+    /* The time of the last sample, and the commit index and latency at that time. `last_ms` is 0
+     * until the node is ready. */
+    uint64_t last_ms;
     raft_index commit_index;
     struct histogram latency;
     struct buffer waiting; /* the request ids of clients, each a uint64_t */
@@ -38,8 +41,8 @@ static void take_sample(uv_timer_t *timer)
 {
     struct node *node = timer->data;
     struct overview *overview = node->overview;
-    log_report_dropped(); /* not part of the sample, but it needs a regular call, too */
-    /* the old log would count as new commits */
+    log_report_dropped(); /* This is not part of the sample, but it needs a regular call too. */
+    /* Until the node is ready, the entries that it replays would count as new commits. */
     if (overview->last_ms == 0 && !host_ready(node->host)) return;
     uint64_t now_ms = uv_now(&node->loop), index = node_raft_status(node).commit_index;
     struct histogram since = host_timings(node->host)->commit;

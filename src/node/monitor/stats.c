@@ -77,7 +77,7 @@ static void read_tables(struct node *node)
     move_rows(&rows, &node->tables);
 }
 
-/* A long call owns the state, so the tables are then reported as they were read last. */
+/* While a long call runs, its thread owns the state, so the last known table sizes are reported. */
 bool stats_write(void *context, struct buffer *out)
 {
     struct node *node = context;

@@ -1,18 +1,20 @@
 /*
- * Frames out of a stream. An APPEND is copied into a blob, which its entries share: they stay in
- * the tail of the log after the memory of the stream is reused. A frame that arrives in pieces is
- * gathered in a blob too, so that the stream's buffer does not have to grow. All other frames are
- * read in place.
+ * Splits the input of a stream into frames.
+ *
+ * Most frames are decoded in place. An APPEND is copied into a blob, because its entries stay in
+ * the log's cache after the stream has reused its buffer. A frame that arrives in pieces is also
+ * collected in a blob, so that the stream's buffer does not have to grow.
  */
 #include "node/peer/peers.h"
 
 #include <string.h>
 
-#define AT_TYPE        4    /* in a frame's header */
-#define REPLY_OVERHEAD 4096 /* for what a frame and a batch add to a reply */
+#define AT_TYPE        4    /* the offset of the type in a frame's header */
+#define REPLY_OVERHEAD 4096 /* more than the bytes that a frame and a batch add to a reply */
 
-/* The app decides how large a reply is. A node that refused one would ask again, and break the
- * connection again. */
+/* Returns the size limit for the frame at the start of `input`. A reply may exceed frame_bytes_max,
+ * because the app decides its size. A node that rejected the reply would ask again, and break the
+ * connection each time. */
 static size_t frame_bytes_max(const struct node *node, struct slice input)
 {
     const struct settings *settings = &node->options->settings;

@@ -1,4 +1,7 @@
-/* Connections that other nodes opened: their hellos are answered, their messages go to the host. */
+/*
+ * The connections that other nodes open to this node. This file answers their hellos and passes
+ * their messages to the host. peers.h describes the protocol.
+ */
 #include "node/monitor/monitor.h"
 #include "node/peer/peers.h"
 
@@ -7,22 +10,23 @@
 #include <stdio.h>
 #include <string.h>
 
-#define UNIDENTIFIED_MAX 16    /* connections without a hello */
-#define URGENT_BYTES_MAX 65536 /* unsent urgent messages to one node */
-#define LARGE_BYTES      1024  /* of a request or a reply */
+#define UNIDENTIFIED_MAX 16    /* the most connections that have not sent a hello yet */
+#define URGENT_BYTES_MAX 65536 /* the most bytes of unsent urgent messages to one node */
+#define LARGE_BYTES      1024  /* a request or reply of this size counts as large */
 
 struct incoming {
     struct node *node;
     struct net_stream *stream;     /* null: closed, to be freed when reading ends */
-    struct identity from;          /* of its last accepted hello */
+    struct identity from;          /* the identity in its last accepted hello */
     struct raft_id id;             /* from.id */
-    char address[ADDRESS_MAX + 1]; /* that it advertises */
-    char ip[ADDRESS_MAX + 1];      /* that it has connected from */
+    char address[ADDRESS_MAX + 1]; /* the address that the node advertises */
+    char ip[ADDRESS_MAX + 1];      /* the source address of the connection */
     bool accepted;
     struct frames frames;
     bool reading;
     bool after_large; /* the last frame was a large request or reply */
-    /* since when every read has ended within data, or when that was last reported; 0: it has not */
+    /* The time since which every read has ended in the middle of a transfer, or the time at which
+     * that was last reported to the host. 0 if the last read ended between two transfers. */
     uint64_t busy_ms;
     LIST_ENTRY(incoming) link;
 };
@@ -73,7 +77,7 @@ static void replace_older(struct incoming *incoming)
     }
 }
 
-/* Tells a node where the other nodes have connected from, unless they advertise just that. */
+/* Sends the source addresses of the other nodes, except those that equal the advertised address. */
 static void write_seen(struct incoming *to)
 {
     for (const struct incoming *at = LIST_FIRST(&to->node->peers->incoming); at != NULL;
@@ -115,7 +119,7 @@ static bool hello_received(struct incoming *incoming, const struct hello *hello)
         replace_older(incoming);
         buffer_append_text(net_stream_output(incoming->stream), WIRE_MAGIC);
     }
-    /* Every hello is answered: it may ask whether this node is still there. */
+    /* Every hello is answered, because its sender may be checking that this node still runs. */
     peers_write_hello(node, net_stream_output(incoming->stream));
     write_seen(incoming);
     peers_retry_now(node, hello, incoming->ip);
@@ -146,7 +150,7 @@ static bool is_large(const struct wire_frame *frame)
     return frame->type == WIRE_FORWARD_REPLY && frame->forward_reply.reply.body.size >= LARGE_BYTES;
 }
 
-/* False: the node may not send this; *error says why. */
+/* Returns false, with the reason in *error, if the other node may not send this frame. */
 static bool frame_received(void *context, const struct wire_frame *frame, struct error *error)
 {
     struct incoming *incoming = context;
@@ -184,9 +188,10 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
     return peers_receive(incoming->node, &incoming->from, frame, error);
 }
 
-/* On a slow link, one read after the other ends within a frame. With TLS it may also end after a
- * large frame, because only whole records are seen. Small complete frames do not count: a node that
- * no longer leads still sends those. */
+/* Tells the host, twice per heartbeat interval, that data from this node keeps arriving slowly. On
+ * a slow link, each read ends within a frame. With TLS a read may also end just after a large
+ * frame, because only whole records are visible. Small complete frames do not count, because a node
+ * that is no longer the leader still sends those. */
 static void report_slow_link(struct incoming *incoming)
 {
     struct node *node = incoming->node;
@@ -212,7 +217,7 @@ static void received(void *context)
     bool ok =
         frames_read(node, &incoming->stream, &incoming->frames, frame_received, incoming, &error);
     incoming->reading = false;
-    if (incoming->stream == NULL) { /* refused, or replaced from within */
+    if (incoming->stream == NULL) { /* the connection was closed while its frames were handled */
         memory_free(incoming);
         return;
     }
@@ -238,8 +243,8 @@ static void closed(void *context, const char *why)
 
 static const struct net_stream_events stream_events = {.received = received, .closed = closed};
 
-/* Closes the oldest connection without a hello when there are too many: they must not use up the
- * descriptors. */
+/* Closes the oldest connection that has not sent a hello if there are too many, so that such
+ * connections cannot use up the file descriptors. */
 static void limit_unidentified(struct node *node)
 {
     struct incoming *oldest = NULL;

@@ -54,7 +54,7 @@ static void refuse_protocol(struct node *node, struct net_stream *stream, uint8_
     net_stream_close(stream);
 }
 
-/* Tells the other node why it is refused, as incoming.c does. That node logs the reason. */
+/* Tells a node without the secret why it is rejected, so that it can log the reason. */
 static void refuse_node(struct node *node, struct net_stream *stream)
 {
     static const char why[] = "the cluster has a secret: start the node with --secret-file";
@@ -82,7 +82,7 @@ static void received(void *context)
     enum wire_protocol protocol = wire_protocol_of(first);
     const struct credential *credential = net_stream_credential(stream);
     if (protocol == WIRE_PROTOCOL_TLS && credential == NULL && auth_required(node->server)) {
-        /* called again with the decrypted bytes */
+        /* This function is called again with the decrypted bytes. */
         net_stream_secure(stream, auth_accept(node->server));
         return;
     }

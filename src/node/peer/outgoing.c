@@ -1,12 +1,10 @@
 /*
- * The other nodes. Each pair of nodes has two connections: each node sends its messages on the one
- * it opened; only hellos, SEEN frames and urgent messages go the other way. So losing it means one
- * thing: messages to that node may be lost. An urgent message is small, and Raft soon sends a newer
- * one.
+ * The connections that this node opens to other nodes, and the messages that it sends on them.
+ * peers.h describes the protocol.
  *
- * A connection begins with WIRE_MAGIC and a HELLO from the node that opened it, answered with the
- * same or with HELLO_REFUSED. Nothing else is sent before the answer is accepted: Raft sends again.
- * incoming.c has the other direction.
+ * A message is dropped if the connection is not ready, or if its queue is full. That is safe
+ * because Raft sends its messages again. When a connection breaks, the host is told that messages
+ * to that node may have been lost.
  */
 #include "node/peer/peers.h"
 
@@ -26,8 +24,8 @@ static struct outgoing *peers_find(struct peers *peers, const struct raft_id *id
     return NULL;
 }
 
-/* Messages to a node that does not read them are dropped instead of using up memory: Raft sends
- * them again. */
+/* Returns false if the peer's queue is full. A peer that does not read must not use up this node's
+ * memory. */
 static bool can_queue(struct outgoing *peer)
 {
     struct node *node = peer->node;
@@ -72,7 +70,8 @@ void peers_send(void *node, const struct raft_message *message)
     (void)peers_send_frame(node, &message->to, &frame);
 }
 
-/* The request was certainly not done: the host learns this after it has returned. */
+/* Tells the host that a forwarded request was not sent, and so was certainly not executed. This is
+ * a deferred call, because a port must not call the host. */
 static void return_forward(void *context)
 {
     struct deferred_bytes *unsent = context;
@@ -170,8 +169,9 @@ static void disconnect(struct outgoing *peer)
     peer->ready = false;
 }
 
-/* Gives up a hint that has led to a node that is already connected: there a second connection would
- * replace the first. */
+/* Closes the connection of a hint if its address belongs to a node that is already connected,
+ * because that node would replace the first connection with the second. Returns true if the
+ * connection was closed. */
 static bool retire(struct outgoing *peer)
 {
     if (!peer->hint || peer->connection == NULL || raft_id_none(&peer->id) ||
@@ -186,14 +186,14 @@ static bool retire(struct outgoing *peer)
 static void attempt_failed(void *context, const char *why)
 {
     struct outgoing *peer = context;
-    if (peer->failed_before) return; /* logged once, until it has worked again */
+    if (peer->failed_before) return; /* log only the first of a series of failures */
     peer->failed_before = true;
     log_write(LOG_LEVEL_INFO, "net", "cannot reach %s%s%s: %s; still trying", peer->id.text,
               raft_id_none(&peer->id) ? "" : " at ", peer->address, why);
 }
 
-/* The connection is useless: closes it, to try again later, and logs the reason from time to
- * time. */
+/* Closes a connection that cannot be used, and schedules another attempt. The reason is logged, but
+ * not on every attempt. */
 static void drop_connection(struct outgoing *peer, enum log_level level, const char *why)
 {
     bool was_ready = peer->ready;
@@ -211,8 +211,8 @@ static void silent(void *context)
                     "a program accepts connections there, but does not answer as a node");
 }
 
-/* A node that still has its own connection to this one is alive: it may have another address, or be
- * stopping. */
+/* Reports that the peer is gone, unless its own connection to this node is still open. In that case
+ * it may have another address, or it may be stopping. */
 static void connection_refused(void *context)
 {
     struct outgoing *peer = context;
@@ -229,7 +229,7 @@ static void outgoing_free(struct outgoing *peer)
     memory_free(peer);
 }
 
-/* Replaces the connection that has the old secret. Its queued messages are still sent.  */
+/* Replaces the connection that uses the old secret. The messages in its queue are still sent. */
 static void replace_previous(struct outgoing *peer)
 {
     struct outgoing *previous = peer->previous, **at = peer->node->peers->outgoing;
@@ -293,7 +293,8 @@ static void refused(struct outgoing *peer, const struct wire_frame *frame)
     host_refused(peer->node->host, &peer->id, code, reason.text);
 }
 
-/* What this node has seen itself counts more than what another node reports. */
+/* Tries the IP address at which a third node has seen a peer, unless this node has a connection to
+ * or from that peer itself. */
 static void seen_received(struct node *node, const struct wire_frame *frame)
 {
     for (size_t i = 0; i < node->peers->count; i++) {
@@ -386,7 +387,7 @@ static struct outgoing *outgoing_new(struct node *node, const struct host_peer *
     return peer;
 }
 
-/* ---- the nodes that the host wants ---- */
+/* ---- the list of peers that the host asks for ---- */
 
 /* Finds the existing connection for a wanted peer, and removes it from the old list. */
 static struct outgoing *find_kept(struct peers *peers, const struct host_peer *wanted)
@@ -432,7 +433,7 @@ static void set_peers(struct node *node, const struct host_peer *list, size_t co
         retire(kept[i]);
 }
 
-/* ---- a new secret ---- */
+/* ---- changing the secret ---- */
 
 void peers_renew(void *context)
 {

@@ -113,7 +113,7 @@ struct wire_frame {
         struct {
             struct slice view; /* one msgpack value, checked to be one */
         } overview_reply;
-        /* A third node that is connected to the sender (node/peer/README.md). */
+        /* A third node that is connected to the sender (node/peer/peers.h). */
         struct {
             char address[ADDRESS_MAX + 1]; /* that it advertises */
             char ip[ADDRESS_MAX + 1];      /* that it has connected from */
