@@ -5,8 +5,8 @@ local cluster, consistency = support.cluster, support.consistency
 
 local function audits(node) return node.host:divergence().audits end
 
-describe("an audit", function()
-  it("runs in one stretch, then pauses for three heartbeats and 20 ms a slice", function()
+describe("an audit of the state's contents", function()
+  it("is followed by a pause of three heartbeats plus 20 ms for each slice", function()
     local w <close>, node = cluster "n2"
     support.write(w, 1, ("x"):rep(4 * 32768))
     w:advance(400)
@@ -35,7 +35,7 @@ describe("an audit", function()
     end
   end)
 
-  it("finds damage, which is repaired and kept as evidence", function()
+  it("finds a damaged state, which is then repaired and kept as evidence", function()
     local w <close>, node = cluster "n2"
     node.machine.damaged = 77
     w:advance(1000)
@@ -43,7 +43,7 @@ describe("an audit", function()
     assert.same({ "consistent", 77 }, { consistency(node), node.evidence.state_hash })
   end)
 
-  it("ends the only voter if it finds damage", function()
+  it("stops the only voter of a cluster if its state is damaged", function()
     local w <close>, node = cluster("n1", { nodes = 2 })
     assert.equal("ok", node:run_admin("demote", { id = "n2", force = true }))
     node.machine.damaged = 77
@@ -51,7 +51,7 @@ describe("an audit", function()
     assert.matches("the state in memory is damaged", node.fatal.text)
   end)
 
-  it("is part of every snapshot, and a restart undoes the damage", function()
+  it("keeps a damaged state out of snapshots, so that a restart repairs it", function()
     local w <close> = cluster "n2"
     w.n3.muted, w.n3.machine.damaged = true, 77
     assert.equal("unavailable", w.n3:run_admin "snapshot")

@@ -18,7 +18,7 @@ describe("a node that is asked for its hash", function()
   end
 
   it(
-    "answers once it has reached the index, until the other is silent for five heartbeats",
+    "answers once it has reached the index, until the asker is silent for five heartbeats",
     function()
       local w <close>, node = cluster "n2"
       assert.same(
@@ -32,7 +32,7 @@ describe("a node that is asked for its hash", function()
     end
   )
 
-  it("tells of a difference at once and only once, with the hashes before it", function()
+  it("reports a different hash at once and only once, with the earlier hashes", function()
     local _ <close>, node = cluster "n2"
     node.notes = {}
     for _, asked in ipairs {
@@ -51,7 +51,7 @@ describe("a node that is asked for its hash", function()
   end)
 
   it(
-    "asks about that index itself, unless it has just done so or a majority has agreed since",
+    "asks about a differing index itself, unless it just has or a majority has agreed since",
     function()
       local w <close>, node = cluster "n2"
       answer(node, "n1", RIGHT)
@@ -65,7 +65,7 @@ describe("a node that is asked for its hash", function()
     end
   )
 
-  it("gives no hash of a wrong state, and asks nothing", function()
+  it("gives no hash and asks no question once it has diverged", function()
     local _ <close>, node = cluster "n2"
     node.muted = true
     support.outvote(node)
@@ -86,7 +86,7 @@ describe("a node that is asked for its hash", function()
     assert.same({ "repaired", {} }, { consistency(node), reply(node, 5) })
   end)
 
-  it("knows none from before the snapshot that it started from", function()
+  it("knows no hash from before the snapshot that it started from", function()
     local w <close>, node = cluster "n2"
     node:run_admin "snapshot"
     node:restart()
@@ -98,22 +98,25 @@ describe("a node that is asked for its hash", function()
     assert.same({ { 4 }, { 5, 6 } }, { reply(node, 4), reply(node, 5) })
   end)
 
-  it("knows the last 4,096, and every 1,024th, which it prefers to ask about", function()
-    local w <close>, node = cluster("n1", { settings = { snapshot_idle_entries = 10000 } })
-    w:kill "n2"
-    node.notes = {}
-    write(w, 5125)
-    local asked = support.notes(node, "round", "n3")
-    assert.same({ 5120, 5130 }, { asked[1].index, asked[2].index })
-    assert.same(
-      { { 1035, 1036 }, { 1034 }, { 1024, 1025 } },
-      { reply(node, 1035), reply(node, 1034), reply(node, 1024) }
-    )
-  end)
+  it(
+    "keeps the last 4,096 hashes and every 1,024th, and prefers to ask about the latter",
+    function()
+      local w <close>, node = cluster("n1", { settings = { snapshot_idle_entries = 10000 } })
+      w:kill "n2"
+      node.notes = {}
+      write(w, 5125)
+      local asked = support.notes(node, "round", "n3")
+      assert.same({ 5120, 5130 }, { asked[1].index, asked[2].index })
+      assert.same(
+        { { 1035, 1036 }, { 1034 }, { 1024, 1025 } },
+        { reply(node, 1035), reply(node, 1034), reply(node, 1024) }
+      )
+    end
+  )
 end)
 
-describe("a question", function()
-  it("goes to the other members", function()
+describe("a node's question about the hash at an index", function()
+  it("is sent to all other members", function()
     local w <close>, node = cluster "n2"
     node.notes = {}
     w:advance(100)
@@ -142,7 +145,7 @@ describe("a question", function()
     end
   )
 
-  it("is asked anew each heartbeat, without waiting for a voter that has diverged", function()
+  it("is renewed every heartbeat, without waiting for a voter that has diverged", function()
     local w <close>, node = cluster "n2"
     w:isolate "n2"
     say(node, "n3", { diverged = 1 })
@@ -153,13 +156,13 @@ describe("a question", function()
     end
   end)
 
-  it("of a disputed node is about its newest state", function()
+  it("is about the newest state while the node is disputed", function()
     local w <close>, node = cluster "n2"
     answer(node, "n3", WRONG, { round = 1, index = 4, hash = WRONG })
     assert.same({ "disputed", 5 }, { consistency(w.n2), question(node).index })
   end)
 
-  it("is not answered by an old note, a node without the hash, or a stranger", function()
+  it("is not decided by an old answer, an answer without a hash, or a non-member", function()
     local w <close>, node = cluster "n2"
     local old = question(node).round
     w:advance(100)
@@ -174,8 +177,8 @@ describe("a question", function()
   end)
 end)
 
-describe("a node with another hash than a voter", function()
-  it("is consistent with a majority, also after that has fallen silent", function()
+describe("a node whose hash differs from a voter's", function()
+  it("stays consistent if a majority agrees, even after that majority falls silent", function()
     local w <close>, node = cluster "n2"
     answer(node, "n1", RIGHT)
     answer(node, "n3", WRONG)
@@ -259,25 +262,22 @@ describe("a node with another hash than a voter", function()
     assert.equal("disputed", consistency(node))
   end)
 
-  it(
-    "counts voters that agree and voters that have diverged to end a dispute from before its start",
-    function()
-      local w <close>, node = cluster("n2", { nodes = 5 })
-      answer(node, "n3", WRONG)
-      node:restart()
-      w:connect_all()
-      w:advance(500)
-      answer(node, "n3", WRONG, { history = { 77, 4 } })
-      w:advance(100)
-      say(node, "n3", { diverged = 1 })
-      answer(node, "n4", RIGHT)
-      w:advance(100)
-      assert.same({ { consistency = "consistent", index = 4 } }, node:events_of "divergence")
-    end
-  )
+  it("ends a dispute from before its restart once a majority has agreed or diverged", function()
+    local w <close>, node = cluster("n2", { nodes = 5 })
+    answer(node, "n3", WRONG)
+    node:restart()
+    w:connect_all()
+    w:advance(500)
+    answer(node, "n3", WRONG, { history = { 77, 4 } })
+    w:advance(100)
+    say(node, "n3", { diverged = 1 })
+    answer(node, "n4", RIGHT)
+    w:advance(100)
+    assert.same({ { consistency = "consistent", index = 4 } }, node:events_of "divergence")
+  end)
 
   it(
-    "stays disputed over a restart, until a majority has spoken or it compares no more",
+    "stays disputed after a restart, until a majority answers or compare_states is 0",
     function()
       for _, ending in ipairs { { answer = RIGHT }, { diverged = 1 }, false } do
         local w <close>, node = cluster "n2"
@@ -298,8 +298,8 @@ describe("a node with another hash than a voter", function()
   )
 end)
 
-describe("what a member says of itself", function()
-  it("is known while it is heard", function()
+describe("a member's report that it has diverged", function()
+  it("counts only while notes from that member keep arriving", function()
     local w <close>, node = cluster "n2"
     say(node, "n1", { diverged = 0 })
     for _, id in ipairs { "n2", "n3" } do
@@ -316,10 +316,10 @@ describe("what a member says of itself", function()
   end)
 end)
 
-describe("an operator's choice", function()
+describe("an operator's choice of a state", function()
   local function choose(node, id) return (node:run_admin("choose", { id = id })) end
 
-  it("needs a dispute among voters, and a voter that is heard and may be right", function()
+  it("is rejected without a dispute, or for a learner, a silent or a diverged node", function()
     local _ <close>, node = cluster("n1", { nodes = 4 })
     assert.equal("ok", node:run_admin("demote", { id = "n4" }))
     answer(node, "n4", WRONG)
@@ -366,7 +366,7 @@ end)
 
 describe("a node that does not trust its state", function()
   it(
-    "refuses what depends on it while it is disputed, and tells no outcome of what was under way",
+    "rejects commands and queries while disputed, and reveals no outcome of pending ones",
     function()
       local w <close>, node = cluster "n1"
       local command, query, change =
@@ -412,7 +412,7 @@ describe("a node that does not trust its state", function()
     end
   )
 
-  it("sends a follower no snapshot, not even what it has begun to read", function()
+  it("sends a follower no snapshot, not even a chunk that it has begun to read", function()
     local w <close>, node = cluster("n1", { settings = { trailing_entries = 0 } })
     w:kill "n2"
     write(w, 3)
@@ -432,7 +432,7 @@ describe("a node that does not trust its state", function()
     assert.equal(8, w.n2.disk.snapshot.index)
   end)
 
-  it("hands the lead to a voter that is heard and has not diverged", function()
+  it("transfers leadership to a voter that is heard and has not diverged", function()
     for seed = 1, 4 do
       local w <close>, node = cluster("n1", { nodes = 5, n1 = { seed = seed } })
       node:run_admin("demote", { id = "n4" })

@@ -7,8 +7,8 @@ local support = require "host.divergence_support"
 local cluster, say, last, notes = support.cluster, support.say, support.last, support.notes
 local consistency, outvote, write = support.consistency, support.outvote, support.write
 
-describe("a repair", function()
-  it("replaces the state, and names the key unless the node is redact_state", function()
+describe("the repair of a diverged node", function()
+  it("replaces the state, and names the key in the event unless redact_state is set", function()
     for _, redact_state in ipairs { false, true } do
       local w <close>, node = cluster("n2", { n2 = { redact_state = redact_state } })
       -- The machine's bytes begin with their length. As msgpack, these lengths are the arrays [0]
@@ -43,17 +43,14 @@ describe("a repair", function()
     assert.equal(2, node:logged "also answered '$redis' at entry")
   end)
 
-  it(
-    "doubts every answer since the last agreement, if the entry of the difference is not known",
-    function()
-      local _ <close>, node = cluster "n1"
-      outvote(node)
-      assert.equal(
-        1,
-        node:logged "at entry 3 with ok, and the repair may undo that outcome; 2 later answers"
-      )
-    end
-  )
+  it("reports all answers since the last agreement if the faulty entry is not known", function()
+    local _ <close>, node = cluster "n1"
+    outvote(node)
+    assert.equal(
+      1,
+      node:logged "at entry 3 with ok, and the repair may undo that outcome; 2 later answers"
+    )
+  end)
 
   it("reports no answers on a node that has given none", function()
     local _ <close>, node = cluster "n2"
@@ -154,7 +151,7 @@ describe("an idle cluster", function()
   end)
 end)
 
-describe("a node that fetches a snapshot", function()
+describe("a diverged node that fetches the leader's snapshot", function()
   -- n2 has heard of the leader's snapshot, and gets nothing more by itself.
   local function fetching()
     local w, node =
@@ -167,7 +164,7 @@ describe("a node that fetches a snapshot", function()
     return w, node, last(w.n1, "meta")
   end
 
-  it("takes only the next piece, and only from the leader", function()
+  it("accepts only the next chunk, and only from the leader", function()
     local w <close>, node, piece = fetching()
     node.notes = {}
     say(node, "n3", piece)
@@ -186,7 +183,7 @@ describe("a node that fetches a snapshot", function()
     assert.is_nil(node.evidence)
   end)
 
-  it("applies nothing meanwhile, and is at most four writes ahead of its disk", function()
+  it("applies no entries meanwhile, and has at most four writes pending", function()
     local w <close>, node = fetching()
     write(w, 1)
     w.n1.muted, node.held = false, true
@@ -197,7 +194,7 @@ describe("a node that fetches a snapshot", function()
     assert.same({ "consistent", 7 }, { consistency(node), (node.host:applied()) })
   end)
 
-  it("begins again after ten election timeouts without a piece", function()
+  it("begins again after ten election timeouts without a chunk", function()
     local w <close>, node, piece = fetching()
     w:advance(10000)
     assert.is_table(node.disk.taking)
@@ -232,7 +229,7 @@ describe("a node that fetches a snapshot", function()
     end)
   end
 
-  it("finishes one that it has whole, whoever leads", function()
+  it("stores a completely received snapshot even if the leader changes", function()
     local w <close>, node = cluster "n2"
     node.held = true
     outvote(node)
@@ -246,7 +243,7 @@ describe("a node that fetches a snapshot", function()
     assert.same({ "consistent", 5 }, { consistency(node), node.disk.snapshot.index })
   end)
 
-  it("saves nothing when it stops, and goes on after a start once it knows a leader", function()
+  it("takes no snapshot when it stops, and resumes the repair after a restart", function()
     local w <close>, node = fetching()
     node.host:stop()
     w:settle()
@@ -261,10 +258,10 @@ describe("a node that fetches a snapshot", function()
   end)
 end)
 
-describe("a node that is asked for a snapshot", function()
+describe("a node that a diverged node asks for a snapshot", function()
   local ASK = { min_index = 5, offset = 0 }
 
-  it("takes one, and sends it once it has compared its state there", function()
+  it("takes a snapshot, and sends it only after a comparison at its index", function()
     local w <close>, node = cluster "n1"
     node:request "x"
     for _ = 1, 2 do
@@ -283,21 +280,24 @@ describe("a node that is asked for a snapshot", function()
     end
   end)
 
-  it("takes no other for two election timeouts, nor one that is too old", function()
-    local w <close>, node = cluster "n1"
-    for _ = 1, 2 do
-      say(node, "n2", ASK)
+  it(
+    "keeps a fetched snapshot for two election timeouts, and takes none below min_index",
+    function()
+      local w <close>, node = cluster "n1"
+      for _ = 1, 2 do
+        say(node, "n2", ASK)
+      end
+      say(node, "n3", { min_index = 6 })
+      w:advance(1999)
+      assert.equal(5, node.disk.snapshot.index)
+      w:advance(1)
+      assert.equal(6, node.disk.snapshot.index)
+      say(node, "n3", { min_index = 8 })
+      assert.equal(6, node.disk.snapshot.index)
     end
-    say(node, "n3", { min_index = 6 })
-    w:advance(1999)
-    assert.equal(5, node.disk.snapshot.index)
-    w:advance(1)
-    assert.equal(6, node.disk.snapshot.index)
-    say(node, "n3", { min_index = 8 })
-    assert.equal(6, node.disk.snapshot.index)
-  end)
+  )
 
-  it("takes none as a follower, or while it is disputed", function()
+  it("takes no snapshot if it is a follower or its state is disputed", function()
     local w <close>, node = cluster "n1"
     support.answer(node, "n3", support.WRONG)
     say(node, "n2", ASK)
@@ -305,7 +305,7 @@ describe("a node that is asked for a snapshot", function()
     assert.same({}, { node.disk.snapshot, w.n3.disk.snapshot })
   end)
 
-  it("reads none for a stranger, or while it stops", function()
+  it("reads no snapshot for a node that is not a member, or while it stops", function()
     local w <close>, node = cluster "n1"
     node:run_admin "snapshot"
     w:advance(100)
@@ -325,7 +325,7 @@ describe("a node that is asked for a snapshot", function()
       node.disk.snapshots[5] = kept
     end,
   } do
-    it("sends no piece of one that " .. name, function()
+    it("sends no chunk of a snapshot that " .. name, function()
       local w <close>, node = cluster "n1"
       node:run_admin "snapshot"
       w:advance(100)
