@@ -21,15 +21,15 @@ local M = {}
 
 ---@class moonclave.sim.options
 ---@field seed integer        the seed of all random numbers
----@field nodes? integer first members, 1 to 7; default: random, 3 or 5. Spare nodes may join later
+---@field nodes? integer the size of the cluster, 1 to 7; default: random, 3 or 5
 ---@field duration? number    virtual seconds with faults; default: random
 ---@field steps? integer      ends the run after so many core steps, without checking progress
----@field app? string a folder or file; its sim.lua defines what clients ask. Only the simulator's
----  own specs run without an app (src/sim/extension.h). The options marked * are for them
+---@field app? string a folder or file; its sim.lua defines what clients ask. Only Moonclave's
+---  own specs run without an app (spec/native/sim). The options and results marked * are for them
 ---@field deploy? string      the app's next version, deployed at some moment of the run
 ---@field replay? string      what to leave out of the run, as printed after a failure
 ---@field machine? "c"|"lua"  * "lua": the app follows the contract of spec/native/sim/workload.c
----@field outcome_only? boolean  check only what clients and disks could notice
+---@field outcome_only? boolean  * check only what clients and disks could notice
 ---@field poison? boolean * a command crashes every node that applies it, until it is skipped (only
 ---  without an app)
 ---@field restores? boolean  * operators restore backups through the log, too
@@ -46,7 +46,7 @@ local M = {}
 ---@field small_disks? boolean  * the disks are hardly larger than the nodes need
 ---@field deploys? boolean * operators deploy other versions of the app: always or never; default:
 ---  random
----@field disk? "model"|"sqlite" a model of the store (default, fast), or the real store on the
+---@field disk? "model"|"sqlite" * a model of the store (default, fast), or the real store on the
 ---  lossy VFS
 ---@field policy? "none"|"script"|"dice" * the membership policy: none, the script's (the app's own
 ---  or the default one), or one with random answers; default: random
@@ -69,7 +69,8 @@ local M = {}
 ---@field trace_hash string   a hash of all events
 ---@field state_hash string   a hash of the final state, the same on all nodes
 ---@field coverage table<string, integer> which situations occurred, and how often
----@field states table<string, integer> how often each state of sim.states() occurred
+---@field states? table<string, integer> * how often each state of Raft occurred
+---@field reachable? table<string, boolean> * whether the code can reach each of those states
 ---@field record? string      JSON: lua/moonclave/sim/record.lua
 
 ---JSON's null in arguments, results and states.
@@ -186,11 +187,6 @@ function M.run(options)
   return result
 end
 
--- The states that runs can reach, by name; false: the current code cannot reach it
--- (src/sim/checks/coverage.c).
----@return table<string, boolean>
-function M.states() return core.states() end
-
 -- The shell command that repeats the seed and writes its trace.
 ---@param options moonclave.sim.options
 function M.replay_command(options)
@@ -244,8 +240,7 @@ function M.cluster(options) return require("moonclave.sim.cluster").new(options)
 ---@field seeds? integer  number of seeds; default 20
 ---@field first? integer  the first seed; default 1
 ---@field nodes? integer
----@field faults? string  "crash,partition", "-wipe": see the flag of `moonclave sim`
----@field disk? "model"|"sqlite"
+---@field faults? string  "crash,partition", "-pause": see the flag of `moonclave sim`
 ---@field deploy? string the app's next version, a folder or file: each seed deploys it at some
 ---  moment
 ---@field jobs? integer   number of processes; default: one for each core

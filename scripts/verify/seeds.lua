@@ -2,11 +2,12 @@
 -- this.
 --   scripts/verify/seeds [MINUTES] [FIRST_SEED]
 -- It takes turns of about a minute: the simulator's own workload, and the key-value example, each
--- on the model of the store and on the real store. For a violation it prints the command that
--- replays it, and goes on. The last line has the totals. The exit code is 1 if there was a
--- violation.
+-- on the model of the store and on the real store; and the example in `moonclave sim`. For a
+-- violation it prints the command that replays it, and goes on. The last line has the totals. The
+-- exit code is 1 if there was a violation.
 local build = os.getenv "BUILD" or "build"
 local search = require "sim.search"
+local sim = require "moonclave.sim"
 
 local minutes = tonumber(arg[1] or 10)
 local seed = math.tointeger(tonumber(arg[2] or os.time()))
@@ -38,27 +39,23 @@ local function add(name, seeds, steps, hours, violations)
   )
 end
 
--- The simulator's own workload.
-local function own(disk)
-  local count = disk == "sqlite" and CHUNK // 4 or CHUNK
-  local found = search.seeds { first = seed, last = seed + count - 1, jobs = 2, disk = disk }
+-- Runs the specs' simulator with an app, or with its own workload if `app` is nil.
+local function by_specs(app, disk, count)
+  local found =
+    search.seeds { first = seed, last = seed + count - 1, jobs = 2, app = app, disk = disk }
   for _, violation in ipairs(found.violations) do
     say(
-      "VIOLATION of %s: seed %d%s: %s",
+      "VIOLATION of %s: seed %d, disk %s: %s",
       violation.invariant,
       violation.seed,
-      disk and ", disk " .. disk or "",
+      disk,
       violation.text
     )
-    say(
-      '  replay: lua5.4 -e \'require("moonclave.sim").main { seed = %d%s, trace = "trace.txt" }\'',
-      violation.seed,
-      disk and ', disk = "' .. disk .. '"' or ""
-    )
+    say("  replay: %s", sim.replay_command { seed = violation.seed, app = app, disk = disk })
   end
   local sums = found.sums
   add(
-    "own workload, " .. (disk or "model"),
+    (app or "own workload") .. ", " .. disk,
     sums.seeds or 0,
     sums.steps or 0,
     (sums.virtual_us or 0) / 3.6e9,
@@ -66,15 +63,10 @@ local function own(disk)
   )
 end
 
--- The key-value example, by the program.
-local function example(disk)
-  local command = string.format(
-    "%s/moonclave sim examples/kv --seeds %d --seed %d --all --no-shrink --disk %s 2>&1",
-    build,
-    disk == "sqlite" and 60 or 200,
-    seed,
-    disk
-  )
+-- Runs the key-value example in the program's simulator.
+local function by_program()
+  local flags = ("--seeds 200 --seed %d --all --no-shrink"):format(seed)
+  local command = ("%s/moonclave sim examples/kv %s 2>&1"):format(build, flags)
   local pipe = assert(io.popen(command))
   local text = pipe:read "a"
   pipe:close()
@@ -84,7 +76,7 @@ local function example(disk)
   if not seeds then error("moonclave sim printed:\n" .. text) end
   if violations ~= "0" then io.write(text) end
   add(
-    "examples/kv, " .. disk,
+    "moonclave sim examples/kv",
     tonumber(seeds),
     tonumber(steps or 0),
     tonumber(hours),
@@ -93,10 +85,11 @@ local function example(disk)
 end
 
 local rounds = {
-  function() own() end,
-  function() own "sqlite" end,
-  function() example "model" end,
-  function() example "sqlite" end,
+  function() by_specs(nil, "model", CHUNK) end,
+  function() by_specs(nil, "sqlite", CHUNK // 4) end,
+  function() by_specs("examples/kv", "model", 200) end,
+  function() by_specs("examples/kv", "sqlite", 60) end,
+  by_program,
 }
 say("%g minutes, from seed %d on", minutes, seed)
 repeat

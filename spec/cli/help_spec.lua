@@ -360,7 +360,7 @@ _moonclave
     assert.same({ "--election-timeout-ms" }, offered("start", "--ele"))
     assert.same({ "debug", "error", "info", "warn" }, offered("start", "--log-level", ""))
     assert.same({ "warn" }, offered("start", "--log-level", "=", "w"))
-    assert.same({ "model", "sqlite" }, offered("sim", "--disk", "="))
+    assert.same({ "debug", "error", "info", "warn" }, offered("start", "--log-level", "="))
     assert.same({ "zsh" }, offered("help", "--completion", "z"))
     assert.same({ "false", "true" }, offered("status", "--json", "=", ""))
   end)

@@ -17,7 +17,6 @@ describe("moonclave sim", function()
       "seed",
       "minutes",
       "jobs",
-      "disk",
       "trace",
       "coverage",
       "no-shrink",
@@ -40,13 +39,12 @@ describe("moonclave sim", function()
     { "sim examples/kv --seds 3", 2, "sim: there is no flag --seds: did you mean --seeds?" },
     { "sim examples/kv --seeds none", 2, "not a whole number" },
     { "sim examples/kv --nodes 8", 2, "must be 1 to 7" },
-    { "sim examples/kv --disk tape", 2, "sim: --disk tape: must be model or sqlite" },
     {
       "sim examples/kv --faults crsh",
       2,
       "sim: --faults: there is no fault crsh: did you mean crash?",
     },
-    { "sim examples/kv --faults=-crash,wpie", 2, "there is no fault wpie: did you mean wipe?" },
+    { "sim examples/kv --faults=-crash,sotp", 2, "there is no fault sotp: did you mean stop?" },
     { "sim examples/kv --replay faults=1", 2, "--replay needs the --seed" },
     {
       "sim examples/kv --seed 1 --replay fautls=1",
@@ -76,7 +74,7 @@ describe("moonclave sim", function()
 
   it("lists the faults", function()
     local text = expect.exit(0, run "sim --faults list")
-    for _, name in ipairs { "crash", "partition", "disk_full", "wipe" } do
+    for _, name in ipairs { "crash", "partition", "disk_full", "clock_jump" } do
       assert.matches("%f[%w]" .. name .. "\n", text)
     end
   end)
@@ -109,7 +107,6 @@ describe("moonclave sim", function()
     local _, text = run "sim examples/kv --seeds 12 --faults disk-full,one_way --situations"
     assert.matches("\n%s+full_disks%s+[1-9]", text)
     assert.matches("\n%s+pauses%s+0\n", text)
-    assert.matches("\nstates met, %d+ of %d+:\n", text)
     _, text = run "sim examples/kv --seeds 4 --faults=-partition,-isolate_leader --situations"
     assert.matches("\n%s+partitions%s+0\n", text)
     local json = expect.exit(0, run "sim examples/kv --seeds 3 --json")

@@ -50,7 +50,7 @@ describe("simulated clusters #seeds", function()
         )
       )
       if count < 1000 then return end -- too few to reach everything
-      local possible = sim.states()
+      local possible = sim.run({ seed = 1, steps = 1 }).reachable
       for name, met in pairs(sums) do
         local state = name:match "^state%.(.*)$"
         -- disk_spec.lua

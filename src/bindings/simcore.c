@@ -3,10 +3,7 @@
  * virtual microseconds, and nodes count from 0.
  *
  *   run(options) -> result      Runs a simulation to its end.
- *   new(options) -> simulation  Makes one that the caller advances, and also drives if it is
- *                               `manual`.
- *   states() -> table           Maps each cell of the coverage tables to whether the code can reach
- *                               it.
+ *   new(options) -> simulation  Makes one that the caller advances, and drives if it is `manual`.
  *   faults(), calms() -> names  The i-th name stands for bit i - 1 of the option `kinds` or `calm`.
  *   moments() -> kinds, types   Describes what the option `moment` gets (sim/moments.c).
  *   pack(value) -> bytes; unpack(bytes) -> value
@@ -25,6 +22,7 @@
 #include "bindings/modules.h"
 #include "bindings/sim/simulation.h"
 #include "script/values.h"
+#include "sim/extension.h"
 
 /* ---- results ---- */
 
@@ -39,22 +37,18 @@ static const struct field result_fields[] = {
 static const struct field coverage_fields[] = {SIM_COVERAGE_TABLE(X){0}};
 #undef X
 
-static void push_result(lua_State *L, uint64_t seed, const struct sim_result *result)
+static void push_result(lua_State *L, const struct sim_options *options,
+                        const struct sim_result *result)
 {
-    char name[96];
-    bool expected;
     lua_newtable(L);
     push_fields(L, result_fields, result);
-    set_u64(L, "seed", seed);
+    set_u64(L, "seed", options->seed);
     set_hex(L, "trace_hash", result->trace_hash);
     set_hex(L, "state_hash", result->state_hash);
     lua_newtable(L);
     push_fields(L, coverage_fields, &result->coverage);
     lua_setfield(L, -2, "coverage");
-    lua_newtable(L);
-    for (unsigned cell = 0; sim_cell_name(cell, name, sizeof name, &expected); cell++)
-        set_u64(L, name, result->coverage.cells[cell]);
-    lua_setfield(L, -2, "states");
+    simulation_push_extra(L, options);
     if (result->ok) return;
     lua_newtable(L);
     set_text(L, "invariant", result->invariant);
@@ -132,7 +126,7 @@ static int simulation_finish(lua_State *L)
     struct sim_result result;
     close_simulation(self, &result);
     leave(L, self);
-    push_result(L, self->options.seed, &result);
+    push_result(L, &self->options, &result);
     if (self->lines.size > 0) set_slice(L, "trace", buffer_slice(&self->lines));
     buffer_deinit(&self->lines);
     return 1;
@@ -181,7 +175,7 @@ static int simulation_nodes(lua_State *L)
 static int simulation_so_far(lua_State *L)
 {
     struct simulation *self = check_simulation(L);
-    push_result(L, self->options.seed, sim_so_far(self->sim));
+    push_result(L, &self->options, sim_so_far(self->sim));
     return 1;
 }
 
@@ -191,14 +185,8 @@ static int simulation_violated(lua_State *L)
     return push_boolean(L, !sim_so_far(check_simulation(L)->sim)->ok);
 }
 
-/* Returns the number of a request, snapshot or deploy, or nil if the node is down. */
-static int push_asked(lua_State *L, uint64_t number)
-{
-    lua_pushinteger(L, (lua_Integer)number);
-    return number != 0;
-}
-
-/* ask(node, kind, name, arguments, consistency, timeout_ms, user) -> number */
+/* ask(node, kind, name, arguments, consistency, timeout_ms, user) -> number, or nil if the node is
+ * down */
 static int simulation_ask(lua_State *L)
 {
     struct simulation *self = enter(L);
@@ -206,7 +194,8 @@ static int simulation_ask(lua_State *L)
     unsigned node = check_node(L, self, 2);
     struct sim_ask ask = {0};
     simulation_check_ask(L, 3, &self->ask, &ask);
-    return push_asked(L, sim_ask(self->sim, node, &ask));
+    uint64_t number = sim_ask(self->sim, node, &ask);
+    return number == 0 ? 0 : push_u64(L, number);
 }
 
 /* live(node, packed [name, arguments, user], tag, wait_ms) -> whether the node took it */
@@ -257,19 +246,19 @@ static int simulation_inject(lua_State *L)
     return 0;
 }
 
-/* admin(node, bundle) -> number; deploys the bundle, or takes a snapshot if it is "" */
+/* admin(node, bundle) -> whether the node is up; deploys the bundle, or takes a snapshot if it is
+ * "" */
 static int simulation_admin(lua_State *L)
 {
     struct simulation *self = check_simulation(L);
-    return push_asked(L, sim_admin(self->sim, check_node(L, self, 2), check_slice(L, 3)));
+    return push_boolean(L, sim_admin(self->sim, check_node(L, self, 2), check_slice(L, 3)));
 }
 
-/* admin_done(number) -> nil, or a table: {result}, {error}, or empty if the node has died */
+/* admin_done() -> nil, or a table: {result}, {error}, or empty if the node has died */
 static int simulation_admin_done(lua_State *L)
 {
     struct reply reply;
-    if (!sim_admin_done(check_simulation(L)->sim, (uint64_t)luaL_checkinteger(L, 2), &reply))
-        return 0;
+    if (!sim_admin_done(check_simulation(L)->sim, &reply)) return 0;
     lua_newtable(L);
     if (reply.body.size > 0) set_data(L, reply.code == ERROR_OK ? "result" : "error", reply.body);
     return 1;
@@ -315,35 +304,24 @@ static int simulation_state(lua_State *L)
 
 /* ---- names and values ---- */
 
-static int states(lua_State *L)
+static int faults(lua_State *L)
 {
-    char name[96];
-    bool expected;
     lua_newtable(L);
-    for (unsigned cell = 0; sim_cell_name(cell, name, sizeof name, &expected); cell++)
-        set_boolean(L, name, expected);
-    return 1;
-}
-
-static int push_names(lua_State *L, const char *(*name_of)(unsigned i))
-{
-    const char *name;
-    lua_newtable(L);
-    for (unsigned i = 0; (name = name_of(i)) != NULL; i++) {
-        lua_pushstring(L, name);
+    for (const struct sim_fault_kind *kind = simulation_extension->faults; kind->name; kind++) {
+        lua_pushstring(L, kind->name);
         append_item(L);
     }
     return 1;
 }
 
-static int faults(lua_State *L)
-{
-    return push_names(L, sim_fault_name);
-}
-
 static int calms(lua_State *L)
 {
-    return push_names(L, sim_calm_name);
+    lua_newtable(L);
+    for (unsigned calm = 0; calm < SIM_CALMS; calm++) {
+        lua_pushstring(L, sim_calm_name(calm));
+        append_item(L);
+    }
+    return 1;
 }
 
 static int pack(lua_State *L)
@@ -383,10 +361,13 @@ int luaopen_moonclave_simcore(struct lua_State *L)
         {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"run", run},       {"new", simulation_new},
-        {"states", states}, {"faults", faults},
-        {"calms", calms},   {"pack", pack},
-        {"unpack", unpack}, {"moments", push_moment_names},
+        {"run", run},
+        {"new", simulation_new},
+        {"faults", faults},
+        {"calms", calms},
+        {"pack", pack},
+        {"unpack", unpack},
+        {"moments", push_moment_names},
         {NULL, NULL},
     };
     define_type(L, SIMULATION, methods);

@@ -1,7 +1,20 @@
-/*
- * The program has no extension. The specs link theirs in front of this file, which is then not
- * used.
- */
-#include "sim/extension.h"
+/* The steps of a run without an extension. */
+#include "sim/internal.h"
 
-const struct sim_extension *const sim_extension = NULL;
+const struct sim_extension sim_defaults = {
+    .faults = faults_kinds,
+    .store = &disk_model,
+    .plan = plan_draw,
+    .begin = sim_begin,
+    .handle = sim_handle,
+    .end = sim_end,
+    .new_host = node_new_host,
+    .receive = network_receive,
+    .check = history_check_host,
+    .heal = faults_heal_node,
+    .free_host = node_free_host,
+    .serves = clients_may_ask,
+    .turn = clients_turn,
+    .judge = judge_reply,
+    .send_admin = admin_send,
+};

@@ -15,6 +15,7 @@
 #include "sim/trace.h"
 #include "sim/world/clients.h"
 
+/* Only an extension enters PHASE_CALM. */
 enum sim_phase { PHASE_SAFETY, PHASE_MAJORITY, PHASE_CONVERGENCE, PHASE_CALM, PHASE_OVER };
 
 struct sim {
@@ -25,45 +26,50 @@ struct sim {
     struct sim_network network;
     struct sim_node nodes[SIM_NODES_MAX];
     struct sim_clients clients;
-    struct sim_operators operators;
-    struct sim_settings settings;
-    struct sim_deploys deploys;
+    struct sim_admin admin;
     struct sim_clocks clocks;
-    struct sim_ledger ledger;
-    struct sim_rows *rows; /* the model of the SQL tables, which belongs to sim_extension */
-    /* the most that one node's files of SQL tables have had; 0: the app has none */
-    uint64_t tables_bytes;
+    struct sim_history history;
+    uint64_t tables_bytes; /* the largest size of one node's SQL files; 0: the app has no tables */
+    uint64_t snapshot_bytes; /* the size of the largest snapshot */
     struct sim_recorder recorder;
-    const struct sim_extension *extension; /* null: this run does not use it */
-    void *extension_state;
-    struct buffer bundle;     /* the app that nodes are started with */
-    struct buffer config;     /* that app's config */
-    struct policy_vm *policy; /* shared by all nodes, as it keeps no state; null: not needed yet */
-    unsigned policy_of;       /* the version of the app that the policy belongs to */
-    uint64_t strikes;         /* faults so far, including those left out */
-    struct buffer struck;     /* describes the present fault */
-    bool moved;               /* some node has changed its address */
-    bool checks_off;     /* disks went back to older copies, so the rules of Raft no longer hold */
+    const struct sim_extension *extension; /* never null */
+    struct extension_state *extra;         /* the extension's data */
+    struct buffer bundle;                  /* the app that nodes are started with */
+    struct buffer config;                  /* that app's config */
+    uint64_t strikes;                      /* faults so far, including those left out */
+    struct buffer struck;                  /* describes the present fault */
+    bool checks_off;     /* the extension has broken the assumptions of the checks on purpose */
     size_t blobs_before; /* blob_count at the start */
 
-    /* The phases: sim.c. */
+    /* The phases: phases.c. */
     enum sim_phase phase;
     uint64_t phase_deadline_us;
     uint32_t healthy;        /* the majority that must make progress, as bits by node */
-    uint64_t settled_us;     /* in the majority phase: when the leader is checked next */
     raft_index late_applied; /* the sum of all nodes' applied indexes at the last deadline */
     unsigned late_times;     /* how often a deadline was extended */
-    bool was_calm;           /* the calm phase is over */
-    unsigned calm_leader;    /* the node that must stay leader in calm_term */
-    raft_term calm_term;
-    bool calm_moving;    /* the leader transfers leadership because of its slow disk */
-    char waits_for[160]; /* what sim_agrees is missing */
+    char waits_for[160];     /* why the nodes do not agree yet */
     bool over;
 };
 
 /* Counts a situation of SIM_COVERAGE_TABLE. */
 #define COVER(sim, what) ((sim)->result.coverage.what++)
 
+/* ---- sim.c ---- */
+
+void sim_begin(struct sim *sim);                           /* starts the clients and the faults */
+void sim_handle(struct sim *sim, struct sim_event *event); /* calls the handler of its kind */
+void sim_end(struct sim *sim);             /* ends all processes, and frees the nodes */
 uint64_t sim_steps(const struct sim *sim); /* the raft_step calls of all nodes so far */
+
+/* ---- phases.c ---- */
+
+/* Heals and connects the nodes in `healthy`, which has a bit for each node. */
+void phases_begin_majority(struct sim *sim, uint32_t healthy);
+void phases_begin_convergence(struct sim *sim);
+void phases_poll_again(struct sim *sim); /* schedules the next EVENT_PHASE */
+/* Waits for a healed majority to commit, or for all nodes to agree. If the phase is `late`, these
+ * report a violation instead. */
+void phases_await_progress(struct sim *sim, bool late);
+void phases_await_agreement(struct sim *sim, bool late);
 
 #endif

@@ -50,26 +50,17 @@ struct reply sim_live_reply(const struct sim *sim)
     return (struct reply){sim->clients.live.code, buffer_slice(&sim->clients.live.reply)};
 }
 
-uint64_t sim_admin(struct sim *sim, unsigned node, struct slice bundle)
+bool sim_admin(struct sim *sim, unsigned node, struct slice bundle)
 {
-    if (!node_up(node_at(sim, node))) return 0;
-    struct sim_admin_request admin = {ACTION_SNAPSHOT, .subject = SIM_NOBODY, .node = node,
-                                      .timeout_ms = ADMIN_TIMEOUT_MS};
-    if (bundle.size > 0) {
-        admin.action = ACTION_DEPLOY;
-        admin.deploy = (struct sim_deploy){.version = versions_add(sim, bundle), .any = true};
-    }
-    buffer_clear(&sim->operators.reply);
-    sim_admin_send(sim, &admin);
-    return sim->operators.count;
+    if (!node_up(node_at(sim, node))) return false;
+    admin_ask(sim, node, bundle, ADMIN_TIMEOUT_MS);
+    return true;
 }
 
-bool sim_admin_done(const struct sim *sim, uint64_t number, struct reply *reply)
+bool sim_admin_done(const struct sim *sim, struct reply *reply)
 {
-    assert(number > 0 && number <= sim->operators.count);
-    const struct sim_admin_request *admin = &sim->operators.requests[number - 1];
-    *reply = (struct reply){admin->code, buffer_slice(&sim->operators.reply)};
-    return admin->outcome != OUTCOME_PENDING;
+    *reply = (struct reply){sim->admin.code, buffer_slice(&sim->admin.reply)};
+    return !sim->admin.pending;
 }
 
 void sim_inject(struct sim *sim, enum sim_injection what, unsigned number, int64_t amount)
@@ -127,7 +118,7 @@ int sim_leader(struct sim *sim)
 
 bool sim_settled(struct sim *sim)
 {
-    return sim_agrees(sim, false);
+    return agreement_reached(sim, false);
 }
 
 bool sim_status(struct sim *sim, unsigned number, struct buffer *out)

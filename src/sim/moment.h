@@ -17,7 +17,6 @@
 struct sim;
 struct sim_event;
 struct sim_node;
-struct sim_admin_request;
 
 #define SIM_NODES_MAX 7
 #define SIM_NOBODY    UINT32_MAX /* in place of a node's number */

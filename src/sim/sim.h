@@ -1,13 +1,8 @@
 /*
  * The simulator's API. A run is one seed: a whole cluster of real hosts on a virtual clock, network
- * and disk, under faults drawn from the seed, with every invariant of the design checked
- * continuously. The same options give the same run to the byte: the same trace hash and result on
- * every machine and with every compiler.
- *
- * A run has phases. In the safety phase, the faults that the seed has drawn strike. In the majority
- * phase, a random majority is healed and must commit something new in bounded virtual time. In the
- * convergence phase, everything is healed and every node must reach the same state. In the calm
- * phase, the leader must stay leader.
+ * and disk, under faults drawn from the seed, with the app's behaviour checked continuously. The
+ * same options give the same run to the byte: the same trace hash and result on every machine and
+ * with every compiler. phases.c describes the course of a run.
  */
 #ifndef MOONCLAVE_SIM_SIM_H
 #define MOONCLAVE_SIM_SIM_H
@@ -78,7 +73,7 @@ struct sim_workload {
 
 /* What is left out is still drawn, so that the rest of the run is unchanged. */
 struct sim_trim {
-    uint64_t kinds;         /* bit f: faults of kind f do not strike (sim_fault_name) */
+    uint64_t kinds;         /* bit f: faults of kind f do not strike (faults_kinds) */
     uint32_t calm;          /* bit of enum sim_calm: that part of the plan is calm */
     const uint32_t *faults; /* the faults to leave out, by ascending numbers from 1 */
     size_t fault_count;
@@ -109,28 +104,7 @@ enum sim_calm {
         SIM_CALMS
 };
 
-const char *sim_fault_name(unsigned fault); /* null past the last */
-const char *sim_calm_name(unsigned calm);   /* null past the last */
-
-enum sim_disk_kind {
-    SIM_DISK_MODEL,  /* a model of the store, fast */
-    SIM_DISK_SQLITE, /* src/store itself on the lossy VFS */
-};
-
-/* The membership policy; only in seeds with operators. */
-enum sim_policy {
-    SIM_POLICY_DRAWN,
-    SIM_POLICY_NONE,
-    SIM_POLICY_SCRIPT, /* the app's policy.lua, or the default one */
-    SIM_POLICY_DICE,   /* random answers */
-};
-
-/* Whether operators deploy other versions. This needs the extension. */
-enum sim_deploying {
-    SIM_DEPLOYS_DRAWN,
-    SIM_DEPLOYS_NONE,
-    SIM_DEPLOYS_ALWAYS,
-};
+const char *sim_calm_name(unsigned calm); /* null past the last */
 
 /* What serves HTTP clients and runs api.lua in each process of a manual run (bindings/sim/front.c).
  * It submits to the host directly, with request ids from SIM_FRONT_IDS on, and only within `turn`
@@ -153,40 +127,26 @@ struct sim_front {
 struct sim_options {
     uint64_t seed;
     unsigned nodes; /* the first members; 0: drawn, 3 or 5. Spares are added, up to SIM_NODES_MAX */
-    unsigned clients;         /* 0: drawn, 1 to 20 */
-    uint64_t safety_us;       /* virtual length of the safety phase; 0: drawn */
-    uint64_t state_bytes_max; /* the cluster's setting; 0: no limit */
-    bool small_disks; /* the model's disks are hardly larger than the nodes need; false: drawn */
-    /* with small_disks: the size of the smallest one, which nobody enlarges; 0: drawn */
-    uint64_t disk_bytes;
-    enum sim_disk_kind disk;
-    enum sim_policy policy;
+    unsigned clients;                    /* 0: drawn, 1 to 20 */
+    uint64_t safety_us;                  /* virtual length of the safety phase; 0: drawn */
+    uint64_t state_bytes_max;            /* the cluster's setting; 0: no limit */
     const struct sim_workload *workload; /* null: the extension's (extension.h) */
     const struct sim_front *front;       /* may be null */
     struct sim_trim trim;                /* its arrays are borrowed until sim_finish */
-    enum sim_deploying deploys;
-    struct slice bundle; /* an app for the fsm VM; empty: the extension's machine */
-    struct slice config; /* the app's, a msgpack map; empty: none */
-    struct slice next;   /* a bundle that is deployed at some moment of the run; empty: none */
+    struct slice bundle;                 /* an app for the fsm VM; empty: the extension's machine */
+    struct slice config;                 /* the app's, a msgpack map; empty: none */
+    struct slice next; /* a bundle that is deployed at some moment of the run; empty: none */
     /* bit f: faults of kind f strike more often than all others, in every seed that can have
      * them */
     uint64_t frequent;
     /* half of the messages between nodes are late, so that elections meet many old ones */
     bool late;
     bool slow_links; /* some links have little bandwidth; false: drawn */
-    bool long_calls; /* some commands and queries take many election timeouts; false: drawn */
     bool manual; /* there are no faults, clients or phases: everything comes from the calls below */
     /* the run ends after so many core steps, without a check of progress; 0: never */
     uint64_t steps_max;
-    /* check only what clients and disks notice, to show that a mutant does harm */
-    bool outcome_only;
-
-    /* These need the extension. */
-    bool restores; /* operators also restore backups */
-    /* the data folders of a majority are replaced by older copies, which ends the run */
-    bool copies;
-    bool divergence; /* nodes compare their states, and some diverge; false: drawn */
-    bool poison;     /* a command kills each node that applies it, until it is skipped */
+    const struct sim_extension *extension; /* see extension.h; &sim_defaults for none */
+    struct extension_state *extra;         /* the extension's data, borrowed */
 
     /* Observers, each of which may be null. `what` describes a fault: "n2 for 0.250 s". */
     void *context;
@@ -201,86 +161,34 @@ struct sim_options {
 /* What a run has met: one row per counter. */
 /* clang-format off */
 #define SIM_COVERAGE_TABLE(X) \
-    X(with_slow_links) X(with_long_calls) X(with_small_disks) /* 1 if the run's plan has them */ \
-    X(tables_checked) X(tables_ahead) X(tables_damaged) X(tables_copied) /* files of SQL tables */ \
-    X(tables_queued) /* more than holds up commands */ X(tables_restored) X(tables_lost) /* on all members */ \
-    X(elections)        /* leaders */ \
-    X(commits)          /* indexes committed */ \
-    X(commands_ok) X(commands_failed) X(commands_unknown) X(queries_ok) X(queries_failed) X(cancelled) \
-    X(messages) X(message_entries) X(dropped) X(duplicated) X(late) /* delayed beyond an election timeout */ \
-    X(across_restarts)  /* messages that outlived their sender's or receiver's process */ \
-    X(slow_packets)     /* took longer than an election timeout on a slow link */ X(signs_of_life) \
-    X(forwards) X(forward_replies) X(state_notes) X(clock_requests) \
-    X(request_votes) X(pre_votes) X(votes_granted) X(votes_refused) X(appends) X(heartbeats) \
-    X(append_ok) X(append_conflicts) \
-    X(persists) X(persisted_entries) X(truncations) X(log_reads) X(refusals) X(snapshot_refusals) X(disk_errors) \
-    X(small_disk_trims) X(small_disk_evictions) X(small_disk_refusals) \
-    X(lost_writes)      /* noted, not durable when the node crashed */ \
-    X(kept_writes)      /* durable when the node crashed, not reported */ \
+    /* requests */ \
+    X(commands_ok) X(commands_failed) X(commands_unknown) X(queries_ok) X(queries_failed) \
+    X(lease_reads) X(session_requests_ok) X(cancelled) X(deploys_asked) \
+    /* processes and clocks */ \
+    X(starts) X(crashes) X(crashes_midway) X(crashes_all) X(stops) X(pauses) X(fsm_exhausted) \
+    X(clock_jumps) X(clock_rates) X(clocks_set) /* to another day or year */ \
+    /* the network */ \
+    X(messages) X(message_entries) X(forwards) X(forward_replies) X(state_notes) X(clock_requests) \
+    X(dropped) X(duplicated) X(chunks_lost) X(late) /* delayed beyond an election timeout */ \
+    X(across_restarts) /* messages that outlived their sender's or receiver's process */ \
+    X(with_slow_links) X(slow_packets) /* took longer than an election timeout on a slow link */ \
     X(hellos) X(hellos_refused) X(resets) X(leaders_gone) X(leaders_thought_gone) \
-    X(starts) X(crashes) X(crashes_midway) X(crashes_all) X(stops) X(pauses) X(wipes) X(clock_jumps) \
-    X(partitions) X(one_way_partitions) X(bridges) X(stranded) X(slow_disks) X(full_disks) \
-    X(joins) X(rejoins) X(retirements) X(lease_reads) \
-    X(snapshots_taken) X(snapshots_abandoned) /* begun and abandoned */ X(snapshots_installed) \
-    X(snapshots_restored) /* into a machine, at a start or after an install */ X(starts_restored) \
-    X(snapshot_offers) X(chunks) X(chunks_lost) X(snapshots_resumed) /* part of it was there */ X(compactions) \
-    X(lost_tails) X(rots) X(rots_read) /* noticed by a running node */ \
-    X(disks_abandoned)  /* nodes that stay down because of damage */ \
-    X(clock_rates) X(clocks_set) /* to another day or year */ \
-    X(divergences) X(divergences_found) X(divergences_repaired) X(divergences_disputed) X(divergences_chosen) \
-    X(moves) X(moves_all) /* to other addresses */ \
-    X(poison_strikes) X(poison_crashes) X(poison_skips) X(poison_deploys) /* with the option `poison` only */ \
-    X(retries) X(retries_answered) X(retries_past_leader) /* after the first leader has died */ \
-    X(kept_replies)     /* answered without being done again */ \
-    X(kept_replies_salted) /* although the command's bytes differ */ \
-    X(replies_lost) X(refused_expired) X(refused_too_old) X(refused_conflict) X(refused_busy) /* by the machine */ \
-    X(in_session_run) X(in_session_again) X(in_session_expired) X(in_session_too_old) X(in_session_conflict) \
-    X(in_session_full) X(keyed_run) X(keyed_again) X(keyed_conflict) X(keyed_full) /* what becomes of a command */ \
-    X(sessions_foreign) /* named by another owner */ X(keys_alike) /* of different owners */ \
-    X(session_requests_ok) X(sessions_opened) X(sessions_expired) X(sessions_closed) X(keys) X(keys_forgotten) \
-    X(sessions_evicted) X(keys_evicted) /* to make room */ \
-    X(settings_changed) X(settings_refused) /* by the entry itself */ X(settings_of_nodes) \
-    X(policy_asked) X(policy_done) X(policy_refused) X(policy_failed) /* views, what was done or refused */ \
-    X(policy_promotions) X(policy_losses) /* voters more and less */ X(policy_transfers) \
-    X(deploys_asked) X(deploys_again) /* a repeated request */ X(deploys_done) X(deploys_same) /* it already runs */ \
-    X(deploys_stale) /* another one was to be replaced */ X(deploys_failed) /* by its code */ \
-    X(deploys_restored) /* with a snapshot */ X(deploys_in_snapshot) /* while one is taken */ \
-    X(long_commands) X(long_queries) X(long_deploys) /* done in the background */ \
-    X(long_interrupted) /* not wanted any more */ X(long_abandoned) /* for a stop, a crash or a snapshot */ \
-    /* of the real store only */ \
-    X(store_crashes)       /* during a write or a checkpoint */ \
-    X(store_failed_opens)  /* because of a crash or an I/O error */ \
-    X(store_kept_doubts)   /* durable, though never reported */ \
-    X(store_checkpoints) X(store_power_cuts) \
-    X(store_rots_refused) X(store_rots_harmless) X(store_rots_undetectable) \
-    X(store_rots_dropped) /* a node goes on without its last batch */ X(store_tears_dropped) \
-    X(store_runs_blocked) /* by a dropped batch, while a voter is lost for good */ \
-    /* of the fsm VM only */ \
-    X(fsm_exhausted) \
-    /* of runs with restores only */ \
-    X(restores_begun) X(restores_done) X(restores_aborted) X(restores_left) X(restores_refused) /* damaged ones */ \
-    X(restores_retried) /* a repeated step */ X(restores_lost) /* abandoned, or another's */ \
-    X(restores_versions) /* bring another version of the app */ \
-    /* of runs with copies only */ \
-    X(copies_back) X(copies_lost) /* the leader lacked committed entries that another node held */ \
-    X(copies_leaderless)
+    X(partitions) X(one_way_partitions) X(bridges) X(stranded) \
+    /* disks */ \
+    X(persists) X(persisted_entries) X(truncations) X(log_reads) X(compactions) \
+    X(slow_disks) X(full_disks) X(refusals) X(snapshot_refusals) X(disk_errors) \
+    X(lost_writes) /* queued, and not durable when the node crashed */ \
+    X(kept_writes) /* durable when the node crashed, and not reported yet */ \
+    X(snapshots_taken) X(snapshots_abandoned) X(snapshots_installed) \
+    X(snapshots_resumed)  /* a part of an incoming snapshot was there already */ \
+    X(snapshots_restored) /* into a machine, at a start or after an install */
 /* clang-format on */
-
-/* The states met, as cells of small tables (checks/coverage.c): messages received by role, the
- * progress of peers, role by configuration by log, faults with and without a leader, and admin
- * requests by outcome. */
-#define SIM_CELLS 340
 
 struct sim_coverage {
 #define X(name) uint64_t name;
     SIM_COVERAGE_TABLE(X)
 #undef X
-    uint64_t cells[SIM_CELLS];
 };
-
-/* Writes a cell's name, such as "leader receives a vote", and whether the code can reach it.
- * Returns false after the last cell. */
-bool sim_cell_name(unsigned cell, char *name, size_t size, bool *expected);
 
 struct sim_result {
     bool ok;
@@ -325,12 +233,12 @@ uint64_t sim_ask(struct sim *sim, unsigned node, const struct sim_ask *ask);
 bool sim_live(struct sim *sim, unsigned node, struct slice body);
 struct reply sim_live_reply(const struct sim *sim); /* an empty body: not answered yet */
 
-/* Deploys a bundle through a node, or with an empty bundle has the node take a snapshot. Returns a
- * number for sim_admin_done, or 0 if the node is down. */
-uint64_t sim_admin(struct sim *sim, unsigned node, struct slice bundle);
-/* Has the newest request ended? The reply is valid until the next one. Its body is empty if the
- * node has died. */
-bool sim_admin_done(const struct sim *sim, uint64_t number, struct reply *reply);
+/* Deploys a bundle through a node, or with an empty bundle makes the node take a snapshot. Returns
+ * false if the node is down. */
+bool sim_admin(struct sim *sim, unsigned node, struct slice bundle);
+/* Returns whether the last sim_admin has ended. The reply is valid until the next one. Its body is
+ * empty if the node has died. */
+bool sim_admin_done(const struct sim *sim, struct reply *reply);
 
 /* What can be done to a node or the network, and the meaning of `amount`. From `cut` on it is
  * another node. */

@@ -14,7 +14,6 @@ local OPTIONS = {
   first = true,
   nodes = true,
   faults = true,
-  disk = true,
   jobs = true,
   deploy = true,
   shrink_seconds = true,
@@ -30,7 +29,7 @@ function M.run(path, options)
   end
   if not app then error(problem, 3) end
   local first, jobs = options.first or 1, options.jobs or workers.cores()
-  local run = { trim = { nodes = options.nodes }, disk = options.disk }
+  local run = { trim = { nodes = options.nodes } }
   if options.faults then run.trim.kinds = trims.kinds_left_out(options.faults) end
   local search =
     { first = first, last = first + (options.seeds or 20) - 1, jobs = jobs, options = run }
@@ -43,8 +42,7 @@ function M.run(path, options)
     failing,
     { seconds = options.shrink_seconds or 10, jobs = jobs, run = run }
   )
-  local lines =
-    story.lines(failing, found, { app = path, deploy = options.deploy, disk = options.disk })
+  local lines = story.lines(failing, found, { app = path, deploy = options.deploy })
   error(table.concat(lines, "\n"), 0)
 end
 

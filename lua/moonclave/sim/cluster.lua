@@ -27,7 +27,7 @@ cluster.__index = cluster
 ---@field config? table    the app's config, which fsm.init and api.start get
 ---@field nodes? integer    1 to 7, named n1, n2 ...; default 3
 ---@field seed? integer     default 1
----@field disk? "model"|"sqlite"
+---@field disk? "model"|"sqlite"  only for Moonclave's own specs
 ---@field model? moonclave.model  default: the one of the app's sim.lua
 ---@field settle? boolean   false: do not wait for a leader
 ---@field http? fun(call: moonclave.sim.call): moonclave.sim.answer? answers the app's calls of
@@ -303,13 +303,10 @@ function cluster:wait(op)
   if op.error == nil and op.outcome ~= "unknown" then return op.result end
   local fields = {}
   for key, value in
-    pairs(
-      op.error
-        or {
-          code = "timeout",
-          message = op.node .. " went down: it may or may not have been done",
-        }
-    )
+    pairs(op.error or {
+      code = "timeout",
+      message = op.node .. " went down: it may or may not have been done",
+    })
   do
     fields[key] = value
   end
@@ -593,10 +590,10 @@ function cluster:snapshot(node)
   end
   until_true(
     self,
-    function() return self.box:admin_done(asked) end,
+    function() return self.box:admin_done() end,
     node .. " did not finish its snapshot"
   )
-  local reply = self.box:admin_done(asked)
+  local reply = self.box:admin_done()
   if reply.result then return { index = reply.result.index, size = reply.result.size } end
   local code = reply.error and reply.error.code or "unavailable"
   return nil, new_error({ code = code, message = node .. " took no snapshot" }, "failed")
@@ -620,12 +617,8 @@ function cluster:deploy(app)
   if not asked then
     return nil, new_error({ code = "unavailable", message = "no node is up" }, "failed")
   end
-  until_true(
-    self,
-    function() return self.box:admin_done(asked) end,
-    "the deploy was not answered"
-  )
-  local reply = self.box:admin_done(asked)
+  until_true(self, function() return self.box:admin_done() end, "the deploy was not answered")
+  local reply = self.box:admin_done()
   if reply.result then return reply.result end
   local fields = reply.error or { code = "timeout" } -- the node that was asked has crashed
   fields.message = fields.message or "it may or may not have been deployed"

@@ -114,17 +114,6 @@ local function print_table(title, counts)
   end
 end
 
-local function print_situations(state)
-  print_table("met:", state.sums.coverage)
-  local met, possible = {}, 0
-  for name, can_be in pairs(core.states()) do
-    local count = state.sums.states[name] or 0
-    if count > 0 then met[name] = count end
-    if can_be then possible = possible + 1 end
-  end
-  print_table(("states met, %d of %d:"):format(#names.of(met), possible), met)
-end
-
 -- Warns about commands and queries that never succeeded: they were not really tested.
 local function print_never_done(options, app, state)
   for _, one in ipairs(tallies.never_done(state.sums.tally)) do
@@ -148,8 +137,7 @@ end
 -- end it.
 local function write_page(options, app, seed, trim)
   local worker = workers.start(function(send)
-    local result =
-      seeds.run(app, { seed = seed, trim = trim, disk = options.disk, record = true })
+    local result = seeds.run(app, { seed = seed, trim = trim, record = true })
     send(page.html(result, {
       title = ("%s, seed %d"):format(options.app, seed),
       replay = stories.replay_command(options, seed, trim),
@@ -182,10 +170,7 @@ local function json_of(state, jobs, options, story)
     events_per_second = (rates(state)),
     times_real_time = select(2, rates(state)),
   }
-  if options.situations then
-    out.situations, out.states =
-      core.object(state.sums.coverage), core.object(state.sums.states)
-  end
+  if options.situations then out.situations = core.object(state.sums.coverage) end
   out.coverage = state.files
   local never = tallies.never_done(state.sums.tally)
   for i, one in ipairs(never) do
@@ -260,7 +245,7 @@ local function report(options, app, run, jobs, state)
       if #state.violations > 20 then print(("and %d more"):format(#state.violations - 20)) end
     end
     print_never_done(options, app, state)
-    if options.situations then print_situations(state) end
+    if options.situations then print_table("met:", state.sums.coverage) end
     for _, file in ipairs(state.files or {}) do
       print(coverages.summary(file))
     end
@@ -320,7 +305,7 @@ function M.main(options)
   if unwritable then return unwritable end
   local first, last = range(options)
   local jobs = math.max(1, math.min(options.jobs or workers.cores(), last - first + 1, 256))
-  local run = { trim = trim, disk = options.disk }
+  local run = { trim = trim }
   local coverage = options.coverage
     and coverages.new {
       app,

@@ -153,9 +153,7 @@ local function start_job(app, search, from)
           return
         end
         if result.ok then result.strikes = nil end
-        if not search.situations then
-          result.coverage, result.states = nil, nil
-        end
+        if not search.situations then result.coverage = nil end
         send(core.pack { result = result })
       end
       send(core.pack { done = true })
@@ -169,7 +167,7 @@ local function add(sums, result)
     sums[name] = sums[name] + (result[name] or 0)
   end
   tallies.add(sums.tally, result.tally)
-  for _, kind in ipairs { "coverage", "states", "lines" } do
+  for _, kind in ipairs { "coverage", "lines" } do
     for name, count in pairs(result[kind] or {}) do
       sums[kind][name] = (sums[kind][name] or 0) + count
     end
@@ -224,7 +222,6 @@ function M.search(app, search, progress)
       virtual_us = 0,
       requests = 0,
       coverage = {},
-      states = {},
       lines = {},
       tally = {},
     },

@@ -9,7 +9,7 @@ local function quote(text) return "'" .. text:gsub("'", "'\\''") .. "'" end
 
 local function plain(text) return text:find "^[%w_./@%%+=:,-]+$" and text or quote(text) end
 
----@param options { app: string, deploy?: string, disk?: string, program?: string }
+---@param options { app: string, deploy?: string, program?: string }
 ---  program: its name in the command
 ---@param seed integer
 ---@param trim moonclave.sim.trim
@@ -17,9 +17,6 @@ function M.replay_command(options, seed, trim)
   local parts =
     { options.program or "moonclave", "sim", plain(options.app), "--seed", tostring(seed) }
   if options.deploy then parts[#parts + 1] = "--deploy " .. plain(options.deploy) end
-  if options.disk and options.disk ~= "model" then
-    parts[#parts + 1] = "--disk " .. options.disk
-  end
   local text = trims.text(trim)
   if text ~= "" then parts[#parts + 1] = "--replay " .. quote(text) end
   return table.concat(parts, " ")
@@ -42,7 +39,7 @@ end
 ---The report's lines.
 ---@param failing { seed: integer, result: table }
 ---@param found { trim: moonclave.sim.trim, result: table, runs: integer, seconds: number, whole: table?, not_again: boolean? }
----@param options { app: string, disk?: string }
+---@param options { app: string }
 ---@return string[]
 function M.lines(failing, found, options)
   local violation = failing.result.violation

@@ -1,7 +1,7 @@
 -- A trim says what to leave out of a seed's run: as a table, as text for the command line, and as
 -- options of the simulator.
 --
---   nodes=3 clients=1 us=350000 kinds=wipe,stop calm=drops,late faults=3,9 asks=1-100,104
+--   nodes=3 clients=1 us=350000 kinds=pause,stop calm=drops,late faults=3,9 asks=1-100,104
 --
 -- nodes: cluster size; clients: number of clients; us: time with faults, in virtual microseconds;
 -- kinds: no faults of these kinds; calm: without these disturbances; faults, asks: only the faults
@@ -178,7 +178,7 @@ function M.parse(text)
   return trim
 end
 
----The kinds of faults that --faults LIST leaves out. "crash,partition": all others; "-wipe": only
+---The kinds of faults that --faults LIST leaves out. "crash,partition": all others; "-stop": only
 ---this one.
 ---@param list string
 ---@return table<string, true>

@@ -12,7 +12,6 @@
 #include "native/sim/extension.h"
 
 #include "base/memory.h"
-#include "sim/disk/internal.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -44,15 +43,12 @@ void copies_plan(struct sim *sim)
         plan->weight[without[i]] = 0;
     for (unsigned i = FAULT_join; i <= FAULT_priority; i++)
         plan->weight[i] = 0;
-    plan->weights = 0;
-    for (unsigned i = 0; i < FAULTS; i++)
-        plan->weights += plan->weight[i];
     plan->settings.snapshot_log_bytes = NEVER;
     plan->settings.snapshot_idle_entries = 1000000000;
     plan->settings.leases = plan->settings.follower_reads = 0;
-    plan->settings_us = plan->deploys_us = 0;
-    plan->policy = SIM_POLICY_NONE;
-    extension_of(sim)->plan.retrying_clients = 0;
+    sim->extra->drawn.settings_us = sim->extra->drawn.deploys_us = 0;
+    sim->extra->drawn.policy = SIM_POLICY_NONE;
+    sim->extra->plan.retrying_clients = 0;
 }
 
 static void schedule(struct sim *sim, uint64_t delay_us)
@@ -63,7 +59,7 @@ static void schedule(struct sim *sim, uint64_t delay_us)
 void copies_begin(struct sim *sim)
 {
     uint64_t max_us = sim->plan.safety_us;
-    if (sim->options.copies)
+    if (sim->extra->options.copies)
         schedule(sim, draw_between(sim, STREAM_COPIES, max_us / 10, max_us / 2));
 }
 
@@ -80,7 +76,7 @@ static void copy_free(struct sim_copy *copy)
 void copies_end(struct sim *sim)
 {
     for (unsigned n = 0; n < SIM_NODES_MAX; n++)
-        copy_free(extension_of(sim)->copies.copies[n]);
+        copy_free(sim->extra->copies.copies[n]);
 }
 
 /* At least one node keeps its folder, and knows what is lost. */
@@ -105,8 +101,8 @@ static struct sim_copy *copy_of(struct sim_node *node)
     copy->committed = disk->committed;
     for (size_t i = 0; i < disk->log.count; i++)
         disk_log_push(&copy->log, &disk->log.entries[i]);
-    if (!disk->real) return copy;
-    struct vfs_lossy *vfs = disk->real->vfs;
+    if (!disk->extra->real) return copy;
+    struct vfs_lossy *vfs = disk->extra->real->vfs;
     const char *name;
     while ((name = vfs_lossy_file_name(vfs, copy->file_count))) {
         struct slice content = {0};
@@ -122,13 +118,13 @@ static struct sim_copy *copy_of(struct sim_node *node)
 /* Copies the folders of running nodes at one moment, as a crash would leave them. */
 static void take(struct sim *sim)
 {
-    struct sim_copies *copies = &extension_of(sim)->copies;
+    struct sim_copies *copies = &sim->extra->copies;
     uint32_t chosen = draw_majority(sim);
     uint64_t pause_us = sim->plan.election_us;
     bool ready = true;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *node = &sim->nodes[n];
-        const struct sim_real *real = node->disk.real;
+        const struct sim_real *real = node->disk.extra->real;
         if (!(chosen >> n & 1)) continue;
         ready = ready && node_up(node) && node->disk.configuration && !node->expects_fatal;
         ready = ready && (!real || (!real->failed && real->doubt_count == 0));
@@ -153,24 +149,24 @@ static void replace(struct sim_node *node, const struct sim_copy *copy)
     disk_log_cut(&disk->log, 0);
     for (size_t i = 0; i < copy->log.count; i++)
         disk_log_push(&disk->log, &copy->log.entries[i]);
-    if (!disk->real) return;
-    struct vfs_lossy *vfs = disk->real->vfs;
+    if (!disk->extra->real) return;
+    struct vfs_lossy *vfs = disk->extra->real->vfs;
     const char *name;
     while ((name = vfs_lossy_file_name(vfs, 0)))
         vfs_lossy_file_remove(vfs, name);
     for (size_t i = 0; i < copy->file_count; i++)
         vfs_lossy_file_write(vfs, copy->files[i].name, buffer_slice(&copy->files[i].content));
-    real_forget_doubt(disk->real);
-    disk->real->fingerprint_count = 0;
+    real_forget_doubt(disk->extra->real);
+    disk->extra->real->fingerprint_count = 0;
 }
 
 /* Some of the other nodes are restarted at the same time, so that they know only what their disks
  * say. */
 static void put_back(struct sim *sim)
 {
-    struct sim_copies *copies = &extension_of(sim)->copies;
+    struct sim_copies *copies = &sim->extra->copies;
     sim->checks_off = true;
-    COVER(sim, copies_back);
+    COUNT(sim, copies_back);
     sim->network.stranded = SIM_NOBODY;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
@@ -179,8 +175,8 @@ static void put_back(struct sim *sim)
             network_heal(sim, n, other);
         if (restarts) node_crash(node);
         if (copies->copies[n]) replace(node, copies->copies[n]);
-        faults_heal_node(node);
-        node->refused = false;
+        sim->extension->heal(node);
+        node->extra->refused = false;
         TRACE(sim, node, "--- %s, committed %" PRIu64 " of %zu",
               copies->copies[n] ? "its folder goes back" : "keeps its folder", node->disk.committed,
               node->disk.log.count);
@@ -218,15 +214,15 @@ static void judge(struct sim *sim)
         bool lacks = lacks_entry(leader, node);
         if (node == leader || (!lacks && !has_another(leader, node))) continue;
         lost = lost || lacks;
-        if (node->refused) continue;
+        if (node->extra->refused) continue;
         sim->checks_off = false; /* this violation counts */
         violate(sim, node, "loss_named",
                 "holds committed entries up to %" PRIu64
                 " that the leader %s lacks, and follows it",
                 node->disk.committed, leader->id.text);
     }
-    if (lost) COVER(sim, copies_lost);
-    if (!leader) COVER(sim, copies_leaderless);
+    if (lost) COUNT(sim, copies_lost);
+    if (!leader) COUNT(sim, copies_leaderless);
     if (lost && host_lost(leader->host, &by) == 0) {
         sim->checks_off = false;
         violate(sim, leader, "loss_named",
@@ -239,7 +235,7 @@ void copies_on_event(struct sim *sim)
 {
     if (sim->checks_off)
         judge(sim);
-    else if (extension_of(sim)->copies.taken)
+    else if (sim->extra->copies.taken)
         put_back(sim);
     else
         take(sim);

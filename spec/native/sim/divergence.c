@@ -20,10 +20,10 @@
 void divergence_draw(struct sim *sim)
 {
     const struct sim_options *options = &sim->options;
-    bool drawn = (options->seed + 1) % COMPARING == 0 && !options->workload && !options->copies &&
-                 !options->manual;
-    sim->plan.settings.compare_states = drawn || options->divergence;
-    extension_of(sim)->divergence.strikes = (unsigned)draw(sim, STREAM_DIVERGENCE, STRIKES_MAX + 1);
+    bool drawn = (options->seed + 1) % COMPARING == 0 && !options->workload &&
+                 !sim->extra->options.copies && !options->manual;
+    sim->plan.settings.compare_states = drawn || sim->extra->options.divergence;
+    sim->extra->divergence.strikes = (unsigned)draw(sim, STREAM_DIVERGENCE, STRIKES_MAX + 1);
 }
 
 void divergence_begin(struct sim *sim)
@@ -37,16 +37,16 @@ void divergence_begin(struct sim *sim)
 
 bool divergence_taints(const struct sim *sim, uint64_t state_hash)
 {
-    for (size_t i = 0; i < extension_of(sim)->divergence.taint_count; i++) {
-        if (extension_of(sim)->divergence.taints[i] == state_hash) return true;
+    for (size_t i = 0; i < sim->extra->divergence.taint_count; i++) {
+        if (sim->extra->divergence.taints[i] == state_hash) return true;
     }
     return false;
 }
 
 static void divergence_see_snapshot(struct sim_node *node, uint64_t state_hash)
 {
-    struct sim_divergence *divergence = &extension_of(node->sim)->divergence;
-    if (!node->machine.skew || divergence_taints(node->sim, state_hash)) return;
+    struct sim_divergence *divergence = &node->sim->extra->divergence;
+    if (!node->extra->machine.skew || divergence_taints(node->sim, state_hash)) return;
     divergence->taints = memory_grow(divergence->taints, divergence->taint_count,
                                      &divergence->taint_capacity, sizeof *divergence->taints);
     divergence->taints[divergence->taint_count++] = state_hash;
@@ -54,13 +54,13 @@ static void divergence_see_snapshot(struct sim_node *node, uint64_t state_hash)
 
 static bool is_known(const struct sim_node *node)
 {
-    return (node->disk.knows_divergence && node->machine.skew) ||
+    return (node->disk.extra->knows_divergence && node->extra->machine.skew) ||
            host_divergence(node->host)->consistency != HOST_CONSISTENT;
 }
 
 static void divergence_spoil(struct sim_node *node, struct buffer *reply)
 {
-    if (machine_is_wrong(&node->machine) && is_known(node)) reply->data[reply->size - 1] ^= 1;
+    if (machine_is_wrong(node) && is_known(node)) reply->data[reply->size - 1] ^= 1;
 }
 
 /* Returns the node whose state is wrong in memory or on its disk, or that is not back in service;
@@ -72,7 +72,7 @@ static struct sim_node *afflicted(struct sim *sim)
         bool stored = node->disk.consistency == HOST_DIVERGED ||
                       divergence_taints(sim, node->disk.snapshots.meta.state_hash);
         bool out = node->host && host_divergence(node->host)->consistency > HOST_DISPUTED;
-        if (!node->wiped && (stored || out || machine_is_wrong(&node->machine))) return node;
+        if (!node->wiped && (stored || out || machine_is_wrong(node))) return node;
     }
     return NULL;
 }
@@ -94,17 +94,18 @@ static void divergence_see_event(void *context, enum event_type type, struct sli
     (void)data;
     if (type != EVENT_DIVERGENCE || node->dying) return;
     enum host_consistency consistency = host_divergence(node->host)->consistency;
-    if (consistency == HOST_DISPUTED) COVER(sim, divergences_disputed);
-    if (consistency == HOST_REPAIRED) COVER(sim, divergences_repaired);
-    if (consistency == HOST_DIVERGED) COVER(sim, divergences_found);
-    if (consistency == HOST_DIVERGED && node->machine.skew) node->disk.knows_divergence = true;
+    if (consistency == HOST_DISPUTED) COUNT(sim, divergences_disputed);
+    if (consistency == HOST_REPAIRED) COUNT(sim, divergences_repaired);
+    if (consistency == HOST_DIVERGED) COUNT(sim, divergences_found);
+    if (consistency == HOST_DIVERGED && node->extra->machine.skew)
+        node->disk.extra->knows_divergence = true;
     /* A restart may put the chosen node right before the others hear of it. They follow the
      * operator all the same. */
-    bool ordered = sim->result.coverage.divergences_chosen > 0;
+    bool ordered = sim->extra->counts.divergences_chosen > 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++)
-        ordered = ordered && !machine_is_wrong(&sim->nodes[n].machine);
-    if (consistency == HOST_DIVERGED ? !machine_is_wrong(&node->machine) && !ordered
-                                     : sim->result.coverage.divergences == 0)
+        ordered = ordered && !machine_is_wrong(&sim->nodes[n]);
+    if (consistency == HOST_DIVERGED ? !machine_is_wrong(node) && !ordered
+                                     : sim->extra->counts.divergences == 0)
         violate(sim, node, "divergence_true", "is %s, and its state is right",
                 host_consistency_name(consistency));
 }
@@ -112,10 +113,10 @@ static void divergence_see_event(void *context, enum event_type type, struct sli
 bool divergence_settled(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    bool unseen = machine_is_wrong(&node->machine) && !is_known(node);
+    bool unseen = machine_is_wrong(node) && !is_known(node);
     if (!unseen) return !is_known(node);
-    if (node->machine.unseen_us == 0) node->machine.unseen_us = sim->world.now_us;
-    if (sim->world.now_us - node->machine.unseen_us > FOUND_TIMEOUTS * sim->plan.slowest_us)
+    if (node->extra->machine.unseen_us == 0) node->extra->machine.unseen_us = sim->world.now_us;
+    if (sim->world.now_us - node->extra->machine.unseen_us > FOUND_TIMEOUTS * sim->plan.slowest_us)
         violate(sim, node, "divergence_found",
                 "has applied everything, and still serves from a wrong state");
     return false;
@@ -134,12 +135,12 @@ static void strike(struct sim *sim)
     struct sim_node *node =
         leader ? node_leading(sim) : node_draw(sim, STREAM_DIVERGENCE, may_diverge);
     if (!node || !may_diverge(node)) return;
-    extension_of(sim)->divergence.strikes--;
-    node->machine.damaged = chance(sim, STREAM_DIVERGENCE, 300);
-    node->machine.skew = node->machine.damaged ? 0 : SKEW;
-    node->machine.audits = host_divergence(node->host)->audits;
-    COVER(sim, divergences);
-    TRACE(sim, node, "its state %s", node->machine.damaged ? "is damaged" : "diverges");
+    sim->extra->divergence.strikes--;
+    node->extra->machine.damaged = chance(sim, STREAM_DIVERGENCE, 300);
+    node->extra->machine.skew = node->extra->machine.damaged ? 0 : SKEW;
+    node->extra->machine.audits = host_divergence(node->host)->audits;
+    COUNT(sim, divergences);
+    TRACE(sim, node, "its state %s", node->extra->machine.damaged ? "is damaged" : "diverges");
     divergence_see_node(node);
 }
 
@@ -165,12 +166,11 @@ static const struct sim_node *right_voter(struct sim_node *node)
 void divergence_see_node(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    if (node->machine.damaged && !is_known(node) &&
-        host_divergence(node->host)->audits > node->machine.audits + 1)
+    if (node->extra->machine.damaged && !is_known(node) &&
+        host_divergence(node->host)->audits > node->extra->machine.audits + 1)
         violate(sim, node, "divergence_found",
                 "has audited a damaged state, and still serves from it");
-    if (sim->result.coverage.divergences == 0 || node != afflicted(sim) || right_voter(node))
-        return;
+    if (sim->extra->counts.divergences == 0 || node != afflicted(sim) || right_voter(node)) return;
     sim->result.cut = sim->over = true;
 }
 
@@ -184,7 +184,7 @@ static void choose(struct sim_node *leader)
     struct mp_map arguments = mp_map_begin(&body);
     mp_put_text(&arguments, "id", chosen->id.text);
     node_enter(leader);
-    host_submit(leader->host, SIM_CHOICES + COVER(leader->sim, divergences_chosen),
+    host_submit(leader->host, SIM_CHOICES + COUNT(leader->sim, divergences_chosen),
                 &(struct request){.kind = REQUEST_ADMIN, .body = buffer_slice(&body)});
     node_leave(leader);
     buffer_deinit(&body);
@@ -195,16 +195,15 @@ void divergence_on_event(struct sim *sim)
     struct sim_node *leader = node_leading(sim);
     bool disputed = leader && !node_paused(leader) &&
                     host_divergence(leader->host)->consistency == HOST_DISPUTED;
-    if (divergence_is_open(sim)) extension_of(sim)->divergence.open_us = sim->world.now_us;
+    if (divergence_is_open(sim)) sim->extra->divergence.open_us = sim->world.now_us;
     /* Notes about the last divergence must have arrived, or they would speak for the next one,
      * which has the same hashes. */
-    bool past = sim->world.now_us > extension_of(sim)->divergence.open_us + sim->plan.late_max_us +
-                                        2 * sim->plan.slowest_us;
+    bool past = sim->world.now_us >
+                sim->extra->divergence.open_us + sim->plan.late_max_us + 2 * sim->plan.slowest_us;
     bool acts = chance(sim, STREAM_DIVERGENCE, 200);
     if (acts && disputed)
         choose(leader);
-    else if (acts && past && sim->phase == PHASE_SAFETY &&
-             extension_of(sim)->divergence.strikes > 0)
+    else if (acts && past && sim->phase == PHASE_SAFETY && sim->extra->divergence.strikes > 0)
         strike(sim);
     divergence_begin(sim);
 }
@@ -213,7 +212,7 @@ void divergence_on_event(struct sim *sim)
 
 static struct extension_state *extension_of_machine(void *context)
 {
-    return extension_of(((struct sim_machine *)context)->node->sim);
+    return ((struct sim_machine *)context)->node->sim->extra;
 }
 
 static enum error_code spoil_apply(void *context, const struct machine_entry *entry,
@@ -245,9 +244,9 @@ static enum error_code inherit_skew(void *context, const struct machine_entry *e
                                     struct error *error)
 {
     struct sim_machine *machine = context;
-    machine->skew = divergence_taints(machine->node->sim, hash) ? SKEW : 0;
-    machine->damaged = false;
-    if (!machine->skew) machine->node->disk.knows_divergence = false;
+    machine->node->extra->machine.skew = divergence_taints(machine->node->sim, hash) ? SKEW : 0;
+    machine->node->extra->machine.damaged = false;
+    if (!machine->node->extra->machine.skew) machine->node->disk.extra->knows_divergence = false;
     return extension_of_machine(context)->machine.restore_finish(context, entry, hash, error);
 }
 
@@ -259,7 +258,7 @@ static void filter_send(void *context, const struct raft_message *message)
     bool wrong = message->type == RAFT_INSTALL_SNAPSHOT &&
                  divergence_taints(node->sim, message->install_snapshot.meta.state_hash);
     if (!wrong)
-        extension_of(node->sim)->ports.send(node, message);
+        node->sim->extra->ports.send(node, message);
     else if (node_port(node) && message->install_snapshot.chunk.bytes.size > 0 && is_known(node))
         violate(node->sim, node, "divergence_contained",
                 "sends a snapshot of a state that it knows to differ");

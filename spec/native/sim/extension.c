@@ -1,21 +1,24 @@
-/* Fills the table of sim/extension.h. This file is linked in front of the simulator, and replaces
- * src/sim/extension.c. */
+/* Fills in the table of src/sim/extension.h, with the steps that concern the whole run and its
+ * clients. */
 #include "native/sim/extension.h"
 
 #include "base/memory.h"
-
-static void prepare(struct sim *sim)
-{
-    sim->extension_state = memory_zero(1, sizeof(struct extension_state));
-    divergence_draw(sim);
-    if (sim->options.workload) return;
-    retrying_plan(sim);
-    if (sim->options.copies) copies_plan(sim);
-    versions_prepare(sim);
-}
+#include "script/policy.h"
 
 static void begin(struct sim *sim)
 {
+    for (unsigned n = 0; n < sim->plan.nodes; n++) {
+        struct sim_node *node = &sim->nodes[n];
+        node->extra = &sim->extra->nodes[n];
+        node->extra->spare = node->idle = n >= sim->plan.founders;
+        disk_extra_new(node);
+    }
+    if (sim->options.manual) return;
+    if (sim->extra->drawn.long_calls > 0) COUNT(sim, with_long_calls);
+    if (sim->extra->drawn.disk_overhead > 0) COUNT(sim, with_small_disks);
+    sim_begin(sim);
+    world_push(&sim->world, sim->plan.safety_us, EVENT_EXTENSION, 0)->number = EXTENSION_SETTLE;
+    settings_schedule(sim);
     if (!sim->options.workload) {
         poison_begin(sim);
         retrying_begin(sim);
@@ -26,98 +29,140 @@ static void begin(struct sim *sim)
     divergence_begin(sim);
 }
 
-static void on_event(struct sim *sim, struct sim_event *event)
+static void handle_own(struct sim *sim, struct sim_event *event)
 {
-    switch ((enum extension_event)event->number) {
+    switch (event->number) {
     case EXTENSION_RESTORE:
     case EXTENSION_RESTORE_STEP: restores_on_event(sim, event); break;
     case EXTENSION_POISON: poison_on_event(sim); break;
     case EXTENSION_COPIES: copies_on_event(sim); break;
     case EXTENSION_DIVERGENCE: divergence_on_event(sim); break;
     case EXTENSION_DEPLOY: versions_on_event(sim); break;
+    case EXTENSION_SETTINGS: settings_on_event(sim); break;
+    case EXTENSION_SETTLE: faults_on_settle(sim); break;
+    default: faults_on_blackout(sim, event); break;
+    }
+}
+
+/* The numbers 0 and 1 run the first job of that lane, during which the node may crash. */
+static void handle_tables(struct sim *sim, struct sim_event *event)
+{
+    struct sim_node *node = &sim->nodes[event->node];
+    sim_handle(sim, event);
+    if (event->number >= 2 || !node->host) return;
+    const struct tables_work *work = node->disk.tables.lanes[event->number].queue;
+    rows_written(node, &work->job, &work->report);
+}
+
+static void handle(struct sim *sim, struct sim_event *event)
+{
+    bool of_admin = event->number >= SIM_ADMIN_IDS;
+    switch (event->kind) {
+    case EVENT_EXTENSION: handle_own(sim, event); break;
+    case EVENT_MEASURED: disk_on_measured(sim, event); break;
+    case EVENT_POLICY: policy_on_decided(sim, event); break;
+    case EVENT_LONG_CALL: long_calls_on_event(sim, event); break;
+    case EVENT_PHASE: phases_check(sim); break;
+    case EVENT_TABLES: handle_tables(sim, event); break;
+    case EVENT_SUBMIT: (of_admin ? sim_admin_on_submit : sim_handle)(sim, event); break;
+    case EVENT_OVERDUE: (of_admin ? sim_admin_on_overdue : sim_handle)(sim, event); break;
+    case EVENT_DISK_REPORT:
+        disk_see_report(&sim->nodes[event->node], event->data);
+        sim_handle(sim, event);
+        break;
+    default: sim_handle(sim, event); break;
     }
 }
 
 static void end(struct sim *sim)
 {
+    sim_end(sim);
+    for (unsigned n = 0; n < sim->plan.nodes; n++) {
+        disk_extra_free(sim->nodes[n].disk.extra);
+        incarnations_deinit(&sim->nodes[n]);
+    }
     workload_end(sim);
     retrying_end(sim);
     once_end(sim);
     restores_end(sim);
     copies_end(sim);
-    memory_free(extension_of(sim)->divergence.taints);
-    memory_free(sim->extension_state);
+    deploys_end(sim);
+    rows_free(sim);
+    ledger_deinit(&sim->extra->ledger);
+    policy_vm_free(sim->extra->policy);
+    memory_free(sim->extra->operators.requests);
+    memory_free(sim->extra->settings.seen);
+    memory_free(sim->extra->settings.moments);
+    memory_free(sim->extra->divergence.taints);
 }
 
-/* Nobody reads the replies to an operator's choice of a state. */
-static void route_reply(void *context, uint64_t request_id, const struct reply *reply)
+static void heal(struct sim_node *node)
 {
-    struct sim_node *node = context;
-    if (request_id < SIM_SKIPS)
-        extension_of(node->sim)->ports.reply(node, request_id, reply);
-    else if (node_port(node) && request_id < SIM_CHOICES)
-        poison_reply(node, request_id, reply);
+    faults_heal_node(node);
+    if (node->disk.extra->real) real_heal(node);
 }
 
-static void boot(struct sim_node *node, struct host_options *options, struct host_ports *ports,
-                 struct machine *machine)
+/* ---- clients ---- */
+
+/* While a healed majority must make progress, clients ask only nodes that are members. */
+static bool serves(const struct sim_node *node)
 {
-    extension_of(node->sim)->ports = *ports;
-    extension_of(node->sim)->machine = *machine;
-    options->crash_marker = poison_crashes(node);
-    ports->applying = poison_applying;
-    ports->reply = route_reply;
-    restores_watch(machine);
-    if (node->sim->plan.settings.compare_states) divergence_boot(ports, machine);
+    if (!clients_may_ask(node)) return false;
+    if (node->sim->phase != PHASE_MAJORITY) return true;
+    const struct sim_configuration *now = configuration_now(node->sim);
+    bool member = !now || raft_configuration_find(&now->parsed, &node->id) != NULL;
+    return member && (node->disk.configuration || !node->extra->spare);
 }
 
-static void process_ended(struct sim_node *node)
+static void turn(struct sim *sim, unsigned client, unsigned node)
 {
-    poison_process_ended(node);
-    rows_damage(node);
+    if (sim->clients.retrying[client])
+        retrying_turn(sim, client, node);
+    else if (!sim->options.workload && node_up(&sim->nodes[node]))
+        workload_turn(sim, client, node);
+    else
+        clients_turn(sim, client, node);
 }
 
-static bool is_diverged(struct sim *sim)
+static enum sim_outcome judge(struct sim_node *node, struct sim_op *op, uint64_t number,
+                              const struct reply *reply, raft_index *shown)
 {
-    return divergence_is_open(sim) || rows_are_lacking(sim);
+    struct sim *sim = node->sim;
+    if (poison_judge_skipped(node, number, reply->code)) return OUTCOME_DEFINITE;
+    bool of_session = reply->code == ERROR_SESSION_EXPIRED ||
+                      reply->code == ERROR_SEQUENCE_TOO_OLD ||
+                      reply->code == ERROR_IDEMPOTENCY_CONFLICT;
+    if (of_session && !sim->options.workload) {
+        once_judge_refusal(node, op, reply);
+        return judge_failure(node, op, reply);
+    }
+    if (op->kind == REQUEST_SESSION && judge_is_answer(sim, op, reply)) {
+        once_judge_session(node, op, number, reply);
+        return OUTCOME_ANSWERED;
+    }
+    enum sim_outcome outcome = judge_reply(node, op, number, reply, shown);
+    if (outcome != OUTCOME_ANSWERED || !sim->result.ok || sim->checks_off) return outcome;
+    bool by_lease = op->consistency == CONSISTENCY_LEASE && sim->plan.settings.leases != 0;
+    if (op->kind == REQUEST_QUERY && op->consistency != CONSISTENCY_STALE && !by_lease)
+        check_read(node, op->invoked_us);
+    workload_judge(node, clients_find(sim, op->first), op->first, reply, *shown);
+    return outcome;
 }
 
-static const struct sim_extension extension = {
-    .prepare = prepare,
+const struct sim_extension extension_steps = {
+    .faults = extension_faults,
+    .store = &extension_store,
+    .plan = extension_plan,
     .begin = begin,
-    .event = on_event,
+    .handle = handle,
     .end = end,
-    .machine_new = registers_new,
-    .machine_free = registers_free,
-    .next = workload_next,
-    .applied = workload_applied,
-    .judge = workload_judge,
-    .turn = retrying_turn,
-    .lose = retrying_lose,
-    .settled = retrying_settled,
-    .wake = retrying_wake,
-    .claim = once_claim,
-    .follow = once_follow,
-    .judge_session = once_judge_session,
-    .judge_refusal = once_judge_refusal,
-    .check_sessions = once_check_end,
-    .boot = boot,
-    .called = divergence_see_node,
-    .is_diverged = is_diverged,
-    .is_diverged_snapshot = divergence_taints,
-    .is_repaired = divergence_settled,
-    .process_ended = process_ended,
-    .is_poisoned = poison_may_kill_leader,
-    .judge_skipped = poison_judge_skipped,
-    .rows_changed = rows_changed,
-    .rows_written = rows_written,
-    .rows_offered = rows_offered,
-    .rows_selected = rows_selected,
-    .rows_end = rows_free,
-    .rows_are_lost = rows_are_lost,
-    .restore_write = restores_write,
-    .restore_judge = restores_judge,
-    .restore_settled = restores_settled,
+    .new_host = extension_new_host,
+    .receive = check_delivery,
+    .check = extension_check,
+    .heal = heal,
+    .free_host = extension_free_host,
+    .serves = serves,
+    .turn = turn,
+    .judge = judge,
+    .send_admin = sim_admin_adopt,
 };
-
-const struct sim_extension *const sim_extension = &extension;

@@ -5,7 +5,11 @@
 #ifndef MOONCLAVE_NATIVE_SIM_EXTENSION_H
 #define MOONCLAVE_NATIVE_SIM_EXTENSION_H
 
-#include "sim/internal.h"
+#include "native/sim/checks/checks.h"
+#include "native/sim/checks/ledger.h"
+#include "native/sim/counts.h"
+#include "native/sim/disk/disk.h"
+#include "native/sim/faults/faults.h"
 
 #define EXTENSION_KEYS   8 /* registers */
 #define EXTENSION_OWNERS 3 /* of sessions and keys; they are numbered from 0 */
@@ -36,8 +40,8 @@ struct workload_note {
 
 /* valid until the next call */
 struct workload_note *note_of(const struct sim *sim, uint64_t number);
-void workload_next(struct sim *sim, struct sim_ask *ask);
-void workload_command(struct sim *sim, struct sim_ask *ask); /* no query */
+void workload_turn(struct sim *sim, unsigned client, unsigned node); /* sends the next request */
+void workload_command(struct sim *sim, struct sim_ask *ask);         /* no query */
 void workload_applied(struct sim *sim, raft_index index, uint64_t number);
 void workload_judge(struct sim_node *node, const struct sim_op *op, uint64_t number,
                     const struct reply *reply, raft_index shown);
@@ -314,18 +318,136 @@ bool rows_are_lost(struct sim *sim);
 /* as a backup has it */
 void rows_make_file(struct sim *sim, struct tables_position position, struct buffer *out);
 
+/* ---- node.c: what is put between a host and the simulator ---- */
+
+struct extension_node {
+    bool spare;   /* it starts with --join: it is not a first member, or no longer one */
+    bool refused; /* it gave up rather than follow a leader that lacks committed entries */
+    /* earlier incarnations, oldest first: what they had durable still counts */
+    struct sim_incarnation *previous;
+    size_t previous_count;
+
+    /* Of the present process. */
+    unsigned app; /* the version that its host reports (versions_add); 0: none */
+    struct sim_watch watch;
+    struct extension_machine machine;
+    void (*run)(void *job); /* the call in the background; null: none */
+    void *job;
+    uint64_t job_number, job_ends_us;
+    bool abandons; /* the host waits for that call */
+};
+
+/* The steps of struct sim_extension with these names. */
+void extension_new_host(struct sim_node *node, struct host_options *options,
+                        struct settings *settings, struct host_ports *ports,
+                        struct machine *machine);
+void extension_check(struct sim_node *node);
+void extension_free_host(struct sim_node *node);
+
+/* ---- phases.c, plan.c ---- */
+
+void phases_check(struct sim *sim); /* handles EVENT_PHASE */
+void extension_plan(struct sim *sim);
+
 /* ---- extension.c ---- */
 
+extern const struct sim_extension extension_steps;
+
+/* The kinds of events that wait while their node is paused. */
+enum { EVENT_MEASURED = EVENT_EXTENSION + 1, EVENT_POLICY, EVENT_LONG_CALL };
+
+/* The numbers of EVENT_EXTENSION. */
 enum extension_event {
     EXTENSION_RESTORE,
     EXTENSION_RESTORE_STEP,
     EXTENSION_POISON,
     EXTENSION_COPIES,
     EXTENSION_DEPLOY,
-    EXTENSION_DIVERGENCE
-}; /* numbers of EVENT_EXTENSION */
+    EXTENSION_DIVERGENCE,
+    EXTENSION_SETTINGS,
+    EXTENSION_SETTLE,
+    EXTENSION_BLACKOUT /* the last: an index is added, after which the next commit is awaited */
+};
 
+enum sim_disk_kind {
+    SIM_DISK_MODEL,  /* a model of the store, fast */
+    SIM_DISK_SQLITE, /* src/store itself on the lossy VFS */
+};
+
+/* The membership policy; only in seeds with operators. */
+enum sim_policy {
+    SIM_POLICY_DRAWN,
+    SIM_POLICY_NONE,
+    SIM_POLICY_SCRIPT, /* the app's policy.lua, or the default one */
+    SIM_POLICY_DICE,   /* random answers */
+};
+
+/* Whether operators deploy other versions. */
+enum sim_deploying {
+    SIM_DEPLOYS_DRAWN,
+    SIM_DEPLOYS_NONE,
+    SIM_DEPLOYS_ALWAYS,
+};
+
+/* The options of a run, in addition to struct sim_options. */
+struct extension_options {
+    enum sim_disk_kind disk;
+    enum sim_policy policy;
+    enum sim_deploying deploys;
+    bool small_disks; /* the model's disks are hardly larger than the nodes need; false: drawn */
+    /* with small_disks: the size of the smallest one, which nobody enlarges; 0: drawn */
+    uint64_t disk_bytes;
+    bool long_calls; /* some commands and queries take many election timeouts; false: drawn */
+    /* check only what clients and disks notice, to show that a mutant does harm */
+    bool outcome_only;
+    bool restores; /* operators also restore backups */
+    /* the data folders of a majority are replaced by older copies, which ends the run */
+    bool copies;
+    bool divergence; /* nodes compare their states, and some diverge; false: drawn */
+    bool poison;     /* a command kills each node that applies it, until it is skipped */
+};
+
+/* What a seed draws, in addition to struct sim_plan. */
+struct extension_plan {
+    bool mixed; /* each process draws some settings of its own */
+    /* the scale of small disks, in bytes (disk/capacity.c); 0: disks have no limit */
+    uint64_t disk_overhead;
+    unsigned
+        long_calls; /* permille of the calls of the machine; 0: nodes have no thread for them */
+    uint64_t settings_us; /* the longest pause between changes of settings; 0: there are none */
+    uint64_t deploys_us;  /* the longest pause between deploys; 0: there are none */
+    enum sim_policy policy;
+};
+
+/* All that the extension knows of a run. module.c allocates it, and reads the counts after the run.
+ */
 struct extension_state {
+    struct extension_options options;
+    struct extension_plan drawn;
+    struct extension_counts counts;
+    struct extension_node nodes[SIM_NODES_MAX];
+
+    /* The checks. */
+    struct sim_ledger ledger;
+    struct sim_stamps stamps;
+    struct sim_rows *rows; /* the model of the SQL tables */
+
+    /* Operators. */
+    struct sim_operators operators;
+    struct sim_settings settings;
+    struct sim_deploys deploys;
+    struct policy_vm *policy; /* shared by all nodes, as it keeps no state; null: not needed yet */
+    unsigned policy_of;       /* the version of the app that the policy belongs to */
+    bool moved;               /* some node has changed its address */
+
+    /* The phases. */
+    uint64_t settled_us;  /* in the majority phase: when the leader is checked next */
+    bool was_calm;        /* the calm phase is over */
+    unsigned calm_leader; /* the node that must stay leader in calm_term */
+    raft_term calm_term;
+    bool calm_moving; /* the leader transfers leadership because of its slow disk */
+
+    /* The workload and its faults. */
     struct buffer body; /* being asked */
     struct workload_history history[EXTENSION_KEYS];
     struct workload_era *eras;
@@ -341,13 +463,8 @@ struct extension_state {
     size_t note_count, note_capacity;
     struct app_version versions[EXTENSION_VERSIONS + 1]; /* by the numbers of versions_add */
     struct sim_deploy last_deploy;                       /* the last one that was asked for */
-    struct host_ports ports; /* the simulator's functions, which the extension wraps */
+    struct host_ports ports;                             /* the functions that divergence.c wraps */
     struct machine machine;
 };
-
-static inline struct extension_state *extension_of(const struct sim *sim)
-{
-    return sim->extension_state;
-}
 
 #endif

@@ -25,20 +25,20 @@ static void schedule_check(struct sim *sim, uint64_t delay_us)
 
 void poison_begin(struct sim *sim)
 {
-    if (!sim->options.poison) return;
-    if (sim->plan.deploys_us > 0)
-        extension_of(sim)->poison.of_deploys = chance(sim, STREAM_DEPLOYS, 500);
+    if (!sim->extra->options.poison) return;
+    if (sim->extra->drawn.deploys_us > 0)
+        sim->extra->poison.of_deploys = chance(sim, STREAM_DEPLOYS, 500);
     schedule_check(sim, draw(sim, STREAM_POISON, sim->plan.safety_us / 2 + 1));
 }
 
 /* A skip of an applied entry is refused, unless it is the one that was skipped. */
 static void ask(struct sim *sim, struct sim_node *node, raft_index index, bool bogus)
 {
-    struct sim_poison *poison = &extension_of(sim)->poison;
+    struct sim_poison *poison = &sim->extra->poison;
     struct buffer body = {0};
     uint64_t request_id = SIM_SKIPS + ++poison->asked;
     bool skipped = poison->number != 0 && poison->index == index;
-    if (bogus && (index > sim->ledger.applied || skipped)) return;
+    if (bogus && (index > sim->history.applied || skipped)) return;
     if (bogus) poison->bogus = request_id;
     mp_write_array(&body, 2);
     mp_write_text(&body, "skip");
@@ -55,7 +55,7 @@ static void ask(struct sim *sim, struct sim_node *node, raft_index index, bool b
  * operator to restart it, after which it tries that entry once more. */
 static void restart_halted(struct sim_node *node)
 {
-    extension_of(node->sim)->poison.markers[node->number].count = 1;
+    node->sim->extra->poison.markers[node->number].count = 1;
     node->restarts_at_once = true;
     node_crash(node);
 }
@@ -63,19 +63,19 @@ static void restart_halted(struct sim_node *node)
 /* Operators check every election timeout, and sometimes ask for a wrong skip. */
 void poison_on_event(struct sim *sim)
 {
-    extension_of(sim)->poison.armed = sim->phase == PHASE_SAFETY;
+    sim->extra->poison.armed = sim->phase == PHASE_SAFETY;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
         if (!node_up(node) || node->stopping || node_paused(node)) continue;
         raft_index halted = host_halted(node->host);
-        if (halted > 0 && halted != extension_of(sim)->poison.index) {
+        if (halted > 0 && halted != sim->extra->poison.index) {
             restart_halted(node);
             continue;
         }
         if (halted > 0 && host_is_leader(node->host) && chance(sim, STREAM_POISON, 500))
             ask(sim, node, halted, false);
         if (node_up(node) && sim->phase == PHASE_SAFETY && chance(sim, STREAM_POISON, 20))
-            ask(sim, node, 1 + draw(sim, STREAM_POISON, sim->ledger.applied + 1), true);
+            ask(sim, node, 1 + draw(sim, STREAM_POISON, sim->history.applied + 1), true);
     }
     schedule_check(sim, sim->plan.election_us);
 }
@@ -85,24 +85,24 @@ void poison_reply(struct sim_node *node, uint64_t request_id, const struct reply
     struct sim *sim = node->sim;
     trace_event(sim, TRACE_REPLY, node->number, request_id, (uint64_t)reply->code);
     if (reply->code != ERROR_OK) return;
-    if (request_id == extension_of(sim)->poison.bogus)
+    if (request_id == sim->extra->poison.bogus)
         violate(sim, node, "skip_refused", "an entry that is applied is reported to be skipped");
-    if (extension_of(sim)->poison.number == 0)
+    if (sim->extra->poison.number == 0)
         violate(sim, node, "skip_refused", "a skip is done, and nothing was poisoned");
-    COVER(sim, poison_skips);
+    COUNT(sim, poison_skips);
 }
 
 /* ---- crash markers ---- */
 
 static struct sim_crash_marker *marker_of(const struct sim_node *node)
 {
-    return &extension_of(node->sim)->poison.markers[node->number];
+    return &node->sim->extra->poison.markers[node->number];
 }
 
 struct host_crash_marker poison_crashes(struct sim_node *node)
 {
     struct sim_crash_marker *marker = marker_of(node);
-    if (!node->sim->options.poison) return (struct host_crash_marker){0};
+    if (!node->sim->extra->options.poison) return (struct host_crash_marker){0};
     if (marker->applying != 0) {
         marker->count = marker->suspect == marker->applying ? marker->count + 1 : 1;
         marker->suspect = marker->applying;
@@ -125,7 +125,7 @@ void poison_process_ended(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct sim_crash_marker *marker = marker_of(node);
-    if (!sim->options.poison) return;
+    if (!sim->extra->options.poison) return;
     if (node->stopped && marker->count > 1) marker->count = 1;
     if (chance(sim, STREAM_POISON, 100)) *marker = (struct sim_crash_marker){0};
 }
@@ -137,7 +137,7 @@ static bool die(struct sim_node *node, raft_index index)
     if (marker->count >= CRASHES_MAX && marker->suspect == index)
         violate(sim, node, "poison_halts", "tries index %" PRIu64 " after %u crashes in a row",
                 index, marker->count);
-    COVER(sim, poison_crashes);
+    COUNT(sim, poison_crashes);
     node->expects_fatal = true;
     return true;
 }
@@ -145,10 +145,11 @@ static bool die(struct sim_node *node, raft_index index)
 static void strike(struct sim_node *node, raft_index index, uint64_t number)
 {
     struct sim *sim = node->sim;
-    extension_of(sim)->poison.number = number;
-    extension_of(sim)->poison.index = index;
-    ledger_record(&sim->ledger, index)->skipped = true; /* an operator will have it skipped */
-    COVER(sim, poison_strikes);
+    sim->extra->poison.number = number;
+    sim->extra->poison.index = index;
+    ledger_record(&sim->extra->ledger, index)->skipped =
+        true; /* an operator will have it skipped */
+    COUNT(sim, poison_strikes);
     TRACE(sim, node, "--- index %" PRIu64 " is poisoned", index);
 }
 
@@ -157,11 +158,10 @@ static void strike(struct sim_node *node, raft_index index, uint64_t number)
 bool poison_kills(struct sim_node *node, const struct machine_entry *entry, uint64_t number)
 {
     struct sim *sim = node->sim;
-    const struct sim_poison *poison = &extension_of(sim)->poison;
+    const struct sim_poison *poison = &sim->extra->poison;
     raft_index index = entry->index;
-    const struct sim_entry *version = ledger_entry(&sim->ledger, index, entry->term);
-    bool first = ledger_record(&sim->ledger, index)->applied_term == 0,
-         armed = poison->armed && !poison->of_deploys;
+    const struct sim_entry *version = ledger_entry(&sim->extra->ledger, index, entry->term);
+    bool first = history_at(sim, index)->term == 0, armed = poison->armed && !poison->of_deploys;
     if (armed && poison->number == 0 && first && version && version->claim == 0)
         strike(node, index, number);
     if (poison->number == 0 || poison->number != number) return false;
@@ -174,11 +174,11 @@ bool poison_kills(struct sim_node *node, const struct machine_entry *entry, uint
 bool poison_kills_deploy(struct sim_node *node, raft_index index)
 {
     struct sim *sim = node->sim;
-    const struct sim_poison *poison = &extension_of(sim)->poison;
+    const struct sim_poison *poison = &sim->extra->poison;
     if (poison->armed && poison->of_deploys && poison->number == 0 &&
-        index > sim->ledger.followed) {
+        index > sim->extra->ledger.followed) {
         strike(node, index, POISON_DEPLOY);
-        COVER(sim, poison_deploys);
+        COUNT(sim, poison_deploys);
     }
     return poison->number == POISON_DEPLOY && poison->index == index && die(node, index);
 }
@@ -187,7 +187,7 @@ bool poison_kills_deploy(struct sim_node *node, raft_index index)
 
 bool poison_may_kill_leader(struct sim *sim)
 {
-    const struct sim_poison *poison = &extension_of(sim)->poison;
+    const struct sim_poison *poison = &sim->extra->poison;
     const struct sim_node *leader = node_leading(sim);
     if (poison->number == 0) return false;
     return !leader || host_applied(leader->host).index < poison->index;
@@ -195,7 +195,7 @@ bool poison_may_kill_leader(struct sim *sim)
 
 bool poison_judge_skipped(struct sim_node *node, uint64_t number, enum error_code code)
 {
-    const struct sim_poison *poison = &extension_of(node->sim)->poison;
+    const struct sim_poison *poison = &node->sim->extra->poison;
     if (poison->number == 0 || poison->number != number || code != ERROR_COMMAND_FAILED)
         return false;
     if (host_applied(node->host).index + 1 < poison->index)

@@ -61,7 +61,7 @@ static enum error_code machine_load(void *context, const struct machine_entry *e
 static void run_code(struct registers *machine, const struct machine_entry *entry, unsigned version)
 {
     const struct sim *sim = machine->node->sim;
-    machine->own.number = extension_of(sim)->versions[version].number;
+    machine->own.number = sim->extra->versions[version].number;
     machine->own.drawn = version > 1 ? hash_pair(entry->seed, entry->index) : 0;
 }
 
@@ -71,7 +71,7 @@ static enum error_code upgrade(struct registers *machine, const struct machine_e
 {
     const struct sim *sim = machine->node->sim;
     unsigned found = versions_find(sim, bundle);
-    const struct app_version *next = found > 0 ? &extension_of(sim)->versions[found] : NULL;
+    const struct app_version *next = found > 0 ? &sim->extra->versions[found] : NULL;
     *versions = (struct machine_versions){.from = machine->own.number};
     if (!next || next->kind == VERSION_BROKEN)
         return error_set(error, ERROR_SCRIPT, "it does not load");
@@ -127,7 +127,7 @@ static enum error_code machine_apply(void *context, const struct machine_entry *
     }
     /* a value is its operation's number */
     if (poison_kills(machine->node, entry, value)) return ERROR_INTERNAL;
-    if (entry->seed % 1000 < extension_of(machine->node->sim)->plan.busy) {
+    if (entry->seed % 1000 < machine->node->sim->extra->plan.busy) {
         struct mp_map refusal = mp_map_begin(reply);
         mp_put_text(&refusal, "code", "rate_limited");
         mp_put_u64(&refusal, "status", 429);

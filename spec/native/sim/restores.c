@@ -31,14 +31,14 @@ static void over(struct sim *sim);
 
 void restores_begin(struct sim *sim)
 {
-    if (!sim->options.restores) return;
+    if (!sim->extra->options.restores) return;
     push(sim, draw(sim, STREAM_RESTORES, sim->plan.safety_us / 4 + 1), EXTENSION_RESTORE);
 }
 
 void restores_end(struct sim *sim)
 {
     over(sim);
-    memory_free(extension_of(sim)->restores.asked);
+    memory_free(sim->extra->restores.asked);
 }
 
 void restores_on_event(struct sim *sim, struct sim_event *event)
@@ -60,20 +60,20 @@ static void push(struct sim *sim, uint64_t delay_us, enum extension_event number
 
 static void consider(struct sim *sim)
 {
-    const struct sim_ledger *ledger = &sim->ledger;
-    if (extension_of(sim)->restores.active || ledger->taken_count == 0) return;
+    const struct sim_ledger *ledger = &sim->extra->ledger;
+    if (sim->extra->restores.active || ledger->taken_count == 0) return;
     choose(sim, &ledger->taken[draw(sim, STREAM_RESTORES, ledger->taken_count)]);
     note(sim);
-    COVER(sim, restores_begun);
+    COUNT(sim, restores_begun);
     TRACE(sim, NULL, "somebody restores the backup of %" PRIu64 "%s",
-          extension_of(sim)->restores.meta.index,
-          extension_of(sim)->restores.damaged ? ", which is damaged" : "");
+          sim->extra->restores.meta.index,
+          sim->extra->restores.damaged ? ", which is damaged" : "");
     push(sim, 0, EXTENSION_RESTORE_STEP);
 }
 
 static void choose(struct sim *sim, const struct sim_taken *taken)
 {
-    struct sim_restores *it = &extension_of(sim)->restores;
+    struct sim_restores *it = &sim->extra->restores;
     it->active = true;
     it->meta = raft_snapshot_meta_copy(&taken->meta);
     buffer_clear(&it->bytes);
@@ -89,7 +89,7 @@ static void choose(struct sim *sim, const struct sim_taken *taken)
     if (!leaves) it->leaves_at = SIZE_MAX;
     it->aborts = chance(sim, STREAM_RESTORES, 500);
     it->damaged = chance(sim, STREAM_RESTORES, 120);
-    size_t more = sim->plan.deploys_us > 0 ? 3 : 1;
+    size_t more = sim->extra->drawn.deploys_us > 0 ? 3 : 1;
     /* bytes that the C machine's hash does not fully cover */
     size_t weak = 3 + 9 * (3 * EXTENSION_KEYS + more);
     size_t at =
@@ -105,7 +105,7 @@ static void choose(struct sim *sim, const struct sim_taken *taken)
 /* Machines may only switch to backups that somebody has asked for. */
 static void note(struct sim *sim)
 {
-    struct sim_restores *it = &extension_of(sim)->restores;
+    struct sim_restores *it = &sim->extra->restores;
     if (it->asked_count == it->asked_capacity) {
         it->asked_capacity = it->asked_capacity ? 2 * it->asked_capacity : 8;
         it->asked = memory_resize(it->asked, it->asked_capacity, sizeof *it->asked);
@@ -116,7 +116,7 @@ static void note(struct sim *sim)
 
 static void over(struct sim *sim)
 {
-    struct sim_restores *it = &extension_of(sim)->restores;
+    struct sim_restores *it = &sim->extra->restores;
     if (it->active) meta_free(&it->meta);
     buffer_deinit(&it->bytes);
     buffer_deinit(&it->tables);
@@ -125,16 +125,17 @@ static void over(struct sim *sim)
 
 /* ---- one step ---- */
 
-static bool has_tables(void *sim, const struct raft_id *id)
+static bool has_tables(void *context, const struct raft_id *id)
 {
-    return extension_of(sim)->restores.receivers >> node_find(sim, id)->number & 1;
+    struct sim *sim = context;
+    return sim->extra->restores.receivers >> node_find(sim, id)->number & 1;
 }
 
 /* Sends the next piece to the next node that is up. The restore begins if a majority has taken the
  * whole file. */
 static void send_tables(struct sim *sim)
 {
-    struct sim_restores *it = &extension_of(sim)->restores;
+    struct sim_restores *it = &sim->extra->restores;
     const struct sim_node *leader = node_leading(sim);
     for (; it->receiver < sim->plan.nodes && sim->phase < PHASE_CONVERGENCE;
          it->receiver++, it->offset = 0) {
@@ -159,7 +160,7 @@ static void send_tables(struct sim *sim)
 
 static void go_on(struct sim *sim)
 {
-    struct sim_restores *it = &extension_of(sim)->restores;
+    struct sim_restores *it = &sim->extra->restores;
     unsigned up[SIM_NODES_MAX], count = 0;
     if (!it->active) return;
     if (it->step == STEP_TABLES) {
@@ -173,12 +174,12 @@ static void go_on(struct sim *sim)
     }
     if (it->step < STEP_COMMIT && it->leaves_at <= it->offset && it->id != 0) {
         it->step = STEP_ABORT;
-        if (!it->aborts) COVER(sim, restores_left);
+        if (!it->aborts) COUNT(sim, restores_left);
         if (!it->aborts) over(sim);
         if (!it->active) return;
     }
     if (count == 0 || it->tries > TRIES || sim->phase >= PHASE_CONVERGENCE) {
-        COVER(sim, restores_left);
+        COUNT(sim, restores_left);
         over(sim);
         return;
     }
@@ -197,7 +198,7 @@ void restores_write(const struct sim *sim, const struct sim_admin_request *admin
                     struct buffer *out)
 {
     static const char *const names[] = {"begin", "chunk", "commit", "abort"};
-    const struct sim_restores *it = &extension_of(sim)->restores;
+    const struct sim_restores *it = &sim->extra->restores;
     uint64_t step = admin->restore[0];
     mp_write_array(out, 2);
     mp_write_text(out, step == STEP_TABLES ? "tables" : "restore");
@@ -231,7 +232,7 @@ void restores_judge(struct sim_node *node, struct sim_admin_request *admin,
 {
     static const char *const keys[] = {"id", "bytes", "index", "id", "bytes"};
     struct sim *sim = node->sim;
-    struct sim_restores *it = &extension_of(sim)->restores;
+    struct sim_restores *it = &sim->extra->restores;
     uint64_t step = admin->restore[0], value = 0;
     if (judge_is_passing(reply->code)) return;
     switch (reply->code) {
@@ -251,7 +252,7 @@ void restores_judge(struct sim_node *node, struct sim_admin_request *admin,
     if (step == STEP_BEGIN) it->id = value;
     if (step == STEP_CHUNK) sound = sound && value >= admin->restore[1] + admin->restore[2];
     if (step == STEP_COMMIT)
-        sound = sound && !it->damaged && ledger_record(&sim->ledger, value)->restored;
+        sound = sound && !it->damaged && ledger_record(&sim->extra->ledger, value)->restored;
     if (!sound || value == 0)
         violate(sim, node, "admin_reply_true",
                 "a step of restoring a backup is answered with %" PRIu64, value);
@@ -261,7 +262,7 @@ void restores_judge(struct sim_node *node, struct sim_admin_request *admin,
 void restores_settled(struct sim *sim, const struct sim_admin_request *admin,
                       enum sim_outcome outcome)
 {
-    struct sim_restores *it = &extension_of(sim)->restores;
+    struct sim_restores *it = &sim->extra->restores;
     if (!it->active || sim->over) return;
     if (it->step == STEP_TABLES) {
         bool goes_on = outcome == OUTCOME_ANSWERED && admin->restore[2] > 0;
@@ -273,8 +274,8 @@ void restores_settled(struct sim *sim, const struct sim_admin_request *admin,
     }
     if (outcome == OUTCOME_ANSWERED) {
         it->tries = 0;
-        if (it->step == STEP_COMMIT) COVER(sim, restores_done);
-        if (it->step == STEP_ABORT) COVER(sim, restores_aborted);
+        if (it->step == STEP_COMMIT) COUNT(sim, restores_done);
+        if (it->step == STEP_ABORT) COUNT(sim, restores_aborted);
         if (it->step >= STEP_COMMIT) {
             over(sim);
             return;
@@ -286,15 +287,15 @@ void restores_settled(struct sim *sim, const struct sim_admin_request *admin,
         it->step = STEP_ABORT; /* aborts another restore that is in the way */
         it->id = 0;
     } else if (admin->code == ERROR_CONFLICT || admin->code == ERROR_NOT_FOUND) {
-        COVER(sim, restores_lost);
+        COUNT(sim, restores_lost);
         over(sim);
         return;
     } else if (admin->code == ERROR_BAD_REQUEST || admin->code == ERROR_SCRIPT) {
-        COVER(sim, restores_refused);
+        COUNT(sim, restores_refused);
         over(sim);
         return;
     } else {
-        COVER(sim, restores_retried);
+        COUNT(sim, restores_retried);
         it->tries++;
     }
     push(sim,
@@ -307,7 +308,7 @@ void restores_settled(struct sim *sim, const struct sim_admin_request *admin,
 static void check_staged(struct sim_node *node, unsigned version,
                          const struct machine_entry *stamps)
 {
-    const struct sim_restores *it = &extension_of(node->sim)->restores;
+    const struct sim_restores *it = &node->sim->extra->restores;
     for (size_t i = 0; i < it->asked_count; i++) {
         if (check_backup(node->sim, it->asked[i].index, version, stamps)) return;
     }
@@ -338,19 +339,20 @@ static void check_switched(struct sim_node *node, const struct machine_entry *la
                            unsigned version, const struct machine_entry *stamps)
 {
     struct sim *sim = node->sim;
-    struct sim_index_record *record = ledger_record(&sim->ledger, last->index);
-    if (record->applied_term != 0) check_brought(node, last, version, 0);
-    if (record->applied_term != 0) {
-        if (record->restored && record->applied_term == last->term && record->state_hash == hash &&
-            record->time_ms == last->time_ms)
+    struct sim_index_record *record = ledger_record(&sim->extra->ledger, last->index);
+    if (history_at(sim, last->index)->term != 0) {
+        check_brought(node, last, version, 0);
+        const struct sim_record *first = history_at(sim, last->index);
+        if (record->restored && first->term == last->term && first->state_hash == hash &&
+            first->time_ms == last->time_ms)
             return;
         violate(sim, node, "state_agrees",
                 "switches to another state at %" PRIu64 " than was switched to there", last->index);
         return;
     }
     const struct sim_asked_for *found = NULL;
-    for (size_t i = 0; i < extension_of(sim)->restores.asked_count; i++) {
-        const struct sim_asked_for *one = &extension_of(sim)->restores.asked[i];
+    for (size_t i = 0; i < sim->extra->restores.asked_count; i++) {
+        const struct sim_asked_for *one = &sim->extra->restores.asked[i];
         bool whole = one->state_hash == hash && check_backup(sim, one->index, version, stamps);
         if (whole && !one->damaged) found = one;
     }
@@ -359,16 +361,9 @@ static void check_switched(struct sim_node *node, const struct machine_entry *la
                 last->index);
         return;
     }
-    *record = (struct sim_index_record){.entries = record->entries,
-                                        .committed_term = record->committed_term,
-                                        .committed_chain = record->committed_chain,
-                                        .announced_in = record->announced_in,
-                                        .applied_term = last->term,
-                                        .state_hash = hash,
-                                        .time_ms = last->time_ms,
-                                        .restored = true};
+    record->restored = true;
+    history_add(sim, last, hash);
     check_brought(node, last, version, found->index);
-    if (last->index > sim->ledger.applied) sim->ledger.applied = last->index;
     workload_restored(sim, last, found->index);
 }
 
@@ -378,7 +373,7 @@ static enum error_code watch_stage_begin(void *context, const struct settings *s
 {
     struct sim_machine *machine = context;
     check_staged(machine->node, versions_find(machine->node->sim, bundle), entry);
-    machine->staging = true;
+    machine->node->extra->machine.staging = true;
     return machine->inner.stage_begin(machine->inner.context, settings, entry, bundle, error);
 }
 
@@ -399,20 +394,20 @@ static enum error_code watch_stage_take(void *context, const struct settings *se
                                                      bundle, last, hash, error);
     if (code != ERROR_OK) return code;
     machine->loaded = true;
-    machine->code = versions_find(machine->node->sim, bundle);
+    machine->node->extra->machine.code = versions_find(machine->node->sim, bundle);
     machine->applied = last->index;
     machine->time_ms = last->time_ms;
     if (machine->inner.hash(machine->inner.context) != hash)
         violate(machine->node->sim, machine->node, "restored_whole",
                 "restores another state than the backup's");
-    check_switched(machine->node, last, hash, machine->code, entry);
+    check_switched(machine->node, last, hash, machine->node->extra->machine.code, entry);
     return code;
 }
 
 static void watch_stage_end(void *context)
 {
     struct sim_machine *machine = context;
-    machine->staging = false;
+    machine->node->extra->machine.staging = false;
     machine->inner.stage_end(machine->inner.context);
 }
 

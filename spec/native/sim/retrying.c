@@ -63,7 +63,7 @@ static void call_over(struct sim_call *call);
  * request may be late: a command that is repeated after its key is forgotten runs again. */
 void retrying_plan(struct sim *sim)
 {
-    struct sim_once_plan *plan = &extension_of(sim)->plan;
+    struct sim_once_plan *plan = &sim->extra->plan;
     struct settings *settings = &sim->plan.settings;
     uint64_t election_ms = sim->plan.election_us / 1000, sessions_max = settings->sessions_max;
     if (!chance(sim, STREAM_RETRYING, RETRYING)) return;
@@ -98,17 +98,18 @@ void retrying_plan(struct sim *sim)
     plan->salts = (unsigned)DRAW(sim, 0, 500);
     plan->busy = (unsigned)DRAW(sim, 0, 0, 200);
     if (!short_lived) plan->pauses = 0;
-    if (sim->options.restores) plan->by_key = 0; /* nobody here knows which keys a backup has */
+    if (sim->extra->options.restores)
+        plan->by_key = 0; /* nobody here knows which keys a backup has */
 }
 
 void retrying_begin(struct sim *sim)
 {
     for (unsigned client = 0; client < sim->plan.clients; client++) {
-        struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[client];
-        bool is_one = chance(sim, STREAM_RETRYING, extension_of(sim)->plan.retrying_clients);
-        bool by_key = chance(sim, STREAM_RETRYING, extension_of(sim)->plan.by_key);
+        struct sim_retrying_client *retrying = &sim->extra->retrying_clients[client];
+        bool is_one = chance(sim, STREAM_RETRYING, sim->extra->plan.retrying_clients);
+        bool by_key = chance(sim, STREAM_RETRYING, sim->extra->plan.by_key);
         retrying->way = by_key ? WAY_KEYS : WAY_SESSION;
-        retrying->owner = is_one ? client % extension_of(sim)->plan.owners : 0;
+        retrying->owner = is_one ? client % sim->extra->plan.owners : 0;
         sim->clients.retrying[client] = is_one;
     }
 }
@@ -116,8 +117,7 @@ void retrying_begin(struct sim *sim)
 /* Clients that pause go on, because there must be progress, and there may be no other clients. */
 void retrying_wake(struct sim *sim)
 {
-    for (unsigned client = 0; client < sim->plan.clients && extension_of(sim)->plan.pauses > 0;
-         client++) {
+    for (unsigned client = 0; client < sim->plan.clients && sim->extra->plan.pauses > 0; client++) {
         if (!sim->clients.retrying[client]) continue;
         uint64_t delay_us = draw(sim, STREAM_RETRYING, sim->plan.think_max_us + 1);
         world_push(&sim->world, delay_us, EVENT_CLIENT, 0)->number = client;
@@ -128,13 +128,13 @@ void retrying_end(struct sim *sim)
 {
     for (unsigned client = 0; client < SIM_CLIENTS_MAX; client++) {
         for (unsigned i = 0; i < SIM_CALLS; i++)
-            call_over(&extension_of(sim)->retrying_clients[client].calls[i]);
+            call_over(&sim->extra->retrying_clients[client].calls[i]);
     }
 }
 
 static uint64_t retrying_request_id(const struct sim *sim, unsigned client, unsigned slot)
 {
-    const struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[client];
+    const struct sim_retrying_client *retrying = &sim->extra->retrying_clients[client];
     return slot < SIM_CALLS ? retrying->calls[slot].request_id : retrying->session_request;
 }
 
@@ -151,7 +151,7 @@ static uint64_t send_attempt(struct sim *sim, const struct sim_ask *ask, unsigne
 {
     uint64_t number = clients_send(sim, ask, client, node, attempt->first), acknowledged;
     struct sim_op *op = clients_find(sim, number);
-    op->retrying = true;
+    op->settled = retrying_settled;
     op->session = attempt->session;
     op->sequence = attempt->sequence;
     op->provenance = attempt->provenance;
@@ -166,8 +166,8 @@ static uint64_t send_attempt(struct sim *sim, const struct sim_ask *ask, unsigne
 /* Returns an extra pause in microseconds; 0: none. */
 static uint64_t retry_or_ask(struct sim *sim, unsigned client, unsigned node)
 {
-    struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[client];
-    const struct sim_once_plan *plan = &extension_of(sim)->plan;
+    struct sim_retrying_client *retrying = &sim->extra->retrying_clients[client];
+    const struct sim_once_plan *plan = &sim->extra->plan;
     bool safety = sim->phase == PHASE_SAFETY;
     unsigned max = safety ? plan->calls_max : 1,
              begin = (unsigned)draw(sim, STREAM_RETRYING, SIM_CALLS), busy = 0;
@@ -201,7 +201,7 @@ void retrying_turn(struct sim *sim, unsigned client, unsigned node)
 {
     bool up = node_up(&sim->nodes[node]),
          plain = chance(sim, STREAM_RETRYING, sim->phase == PHASE_SAFETY ? 200 : 700);
-    if (up && plain && !sim->clients.waits_for[client]) clients_plain_turn(sim, client, node);
+    if (up && plain && !sim->clients.waits_for[client]) workload_turn(sim, client, node);
     clients_schedule(sim, client, up && !plain ? retry_or_ask(sim, client, node) : 0);
 }
 
@@ -218,10 +218,10 @@ static bool is_busy(const struct sim *sim, unsigned client)
 /* Sends a request about the session itself, if one is due. */
 static bool send_session_request(struct sim *sim, unsigned client, unsigned node)
 {
-    struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[client];
+    struct sim_retrying_client *retrying = &sim->extra->retrying_clients[client];
     if (retrying->session_request) return false;
     /* and abandons the open session */
-    bool hoards = chance(sim, STREAM_RETRYING, extension_of(sim)->plan.hoards);
+    bool hoards = chance(sim, STREAM_RETRYING, sim->extra->plan.hoards);
     bool open = retrying->session == 0 || hoards, renew = chance(sim, STREAM_RETRYING, RENEWS);
     bool close = !open && sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, CLOSES);
     bool rash = sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, RASH);
@@ -251,7 +251,7 @@ static const struct sim_retrying_client *draw_victim(struct sim *sim,
 {
     if (sim->phase != PHASE_SAFETY || !chance(sim, STREAM_RETRYING, INTRUDES)) return NULL;
     const struct sim_retrying_client *victim =
-        &extension_of(sim)->retrying_clients[draw(sim, STREAM_RETRYING, sim->plan.clients)];
+        &sim->extra->retrying_clients[draw(sim, STREAM_RETRYING, sim->plan.clients)];
     return victim->session != 0 && victim->owner != intruder->owner ? victim : NULL;
 }
 
@@ -269,7 +269,7 @@ static uint64_t unresolved(const struct sim_retrying_client *retrying)
 
 static void ask_new(struct sim *sim, unsigned client, unsigned node, struct sim_call *call)
 {
-    struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[client];
+    struct sim_retrying_client *retrying = &sim->extra->retrying_clients[client];
     struct sim_ask made = {0};
     *call = (struct sim_call){
         .until_us = UINT64_MAX, .leader = SIM_NOBODY, .provenance.owner = retrying->owner};
@@ -296,11 +296,11 @@ static bool number_it(struct sim *sim, struct sim_retrying_client *retrying, str
         uint64_t kept_us = sim->plan.settings.idempotency_min_ms * 1000;
         if (!mistake || !retrying->has_key) retrying->slot = once_new_key(sim, retrying->owner);
         retrying->has_key = true;
-        if (chance(sim, STREAM_RETRYING, extension_of(sim)->plan.salts))
+        if (chance(sim, STREAM_RETRYING, sim->extra->plan.salts))
             call->provenance.request_hash = call->provenance.inputs_hash = sim->clients.count + 1;
         call->slot = retrying->slot;
-        call->session = extension_of(sim)->once.keys[call->slot].hash[0];
-        call->sequence = extension_of(sim)->once.keys[call->slot].hash[1];
+        call->session = sim->extra->once.keys[call->slot].hash[0];
+        call->sequence = sim->extra->once.keys[call->slot].hash[1];
         call->until_us = sim->world.now_us + kept_us / KEY_PARTS;
         return true;
     }
@@ -324,7 +324,7 @@ static bool number_it(struct sim *sim, struct sim_retrying_client *retrying, str
  * attempts are equal. */
 static void ask(struct sim *sim, unsigned client, unsigned node, struct sim_call *call)
 {
-    bool keyed = extension_of(sim)->retrying_clients[client].way == WAY_KEYS;
+    bool keyed = sim->extra->retrying_clients[client].way == WAY_KEYS;
     struct sim_ask ask = {
         .kind = keyed ? REQUEST_KEYED : REQUEST_COMMAND,
         .timeout_ms = draw_timeout(sim),
@@ -339,8 +339,8 @@ static void ask(struct sim *sim, unsigned client, unsigned node, struct sim_call
     }
     call->request_id = send_attempt(sim, &ask, client, node, &attempt);
     if (!call->first) call->first = call->request_id;
-    if (call->attempts++ > 0) COVER(sim, retries);
-    if (keyed && call->attempts == 1) COVER(sim, keys);
+    if (call->attempts++ > 0) COUNT(sim, retries);
+    if (keyed && call->attempts == 1) COUNT(sim, keys);
     clients_dispatch(sim, call->request_id);
 }
 
@@ -359,7 +359,7 @@ void retrying_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome
                       const struct reply *reply)
 {
     struct sim_retrying_client *retrying =
-        &extension_of(sim)->retrying_clients[sim->clients.ops[number - 1].client];
+        &sim->extra->retrying_clients[sim->clients.ops[number - 1].client];
     if (retrying->session_request == number) {
         retrying->session_request = 0;
         session_request_settled(retrying, outcome, reply);
@@ -370,8 +370,8 @@ void retrying_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome
         call++;
     assert(call < retrying->calls + SIM_CALLS);
     call->request_id = 0;
-    bool lost = reply && chance(sim, STREAM_RETRYING, extension_of(sim)->plan.loses_replies);
-    if (lost) COVER(sim, replies_lost);
+    bool lost = reply && chance(sim, STREAM_RETRYING, sim->extra->plan.loses_replies);
+    if (lost) COUNT(sim, replies_lost);
     if (lost || outcome == OUTCOME_UNKNOWN) {
         if (call->answered) call_over(call);
     } else if (outcome == OUTCOME_DEFINITE) {
@@ -401,14 +401,14 @@ static void refused(struct sim *sim, struct sim_retrying_client *retrying, struc
                     enum error_code code)
 {
     if (code == ERROR_SESSION_EXPIRED) {
-        COVER(sim, refused_expired);
+        COUNT(sim, refused_expired);
         if (call->session == retrying->session) retrying->session = 0;
     } else if (code == ERROR_SEQUENCE_TOO_OLD) {
-        COVER(sim, refused_too_old);
+        COUNT(sim, refused_too_old);
     } else if (code == ERROR_IDEMPOTENCY_CONFLICT) {
-        COVER(sim, refused_conflict);
+        COUNT(sim, refused_conflict);
     } else {
-        if (code == ERROR_REJECTED) COVER(sim, refused_busy);
+        if (code == ERROR_REJECTED) COUNT(sim, refused_busy);
         bool nothing_done = sim->clients.ops[call->first - 1].live_attempts == 0;
         bool gives_up = nothing_done && chance(sim, STREAM_RETRYING, GIVES_UP);
         if (!gives_up && !call->answered) return;
@@ -419,11 +419,11 @@ static void refused(struct sim *sim, struct sim_retrying_client *retrying, struc
 static void cover_answer(struct sim *sim, const struct sim_call *call)
 {
     if (call->attempts < 2) return;
-    COVER(sim, retries_answered);
-    if (note_of(sim, call->first)->decisions >> ONCE_again & 1) COVER(sim, kept_replies);
+    COUNT(sim, retries_answered);
+    if (note_of(sim, call->first)->decisions >> ONCE_again & 1) COUNT(sim, kept_replies);
     if (call->leader == SIM_NOBODY) return;
     const struct sim_node *leader = &sim->nodes[call->leader];
-    if (!leader->host || leader->boot_id != call->leader_boot_id) COVER(sim, retries_past_leader);
+    if (!leader->host || leader->boot_id != call->leader_boot_id) COUNT(sim, retries_past_leader);
 }
 
 static void call_over(struct sim_call *call)

@@ -192,10 +192,10 @@ static struct model_step step_at(const struct sim_rows *model, raft_index index)
 
 static uint64_t hash_after(const struct sim *sim, raft_index index)
 {
-    return step_at(sim->rows, index).hash;
+    return step_at(sim->extra->rows, index).hash;
 }
 
-static struct slice history_at(const struct sim_rows *model, raft_index index)
+static struct slice changes_up_to(const struct sim_rows *model, raft_index index)
 {
     const struct model_step step = step_at(model, index);
     return step.end > 0 ? slice_of(model->history.data + step.begin, step.end - step.begin)
@@ -206,16 +206,16 @@ static struct slice history_at(const struct sim_rows *model, raft_index index)
 void rows_changed(struct sim_node *node, raft_index index, struct slice changes)
 {
     struct sim *sim = node->sim;
-    struct model_step step = step_at(sim->rows, UINT64_MAX);
+    struct model_step step = step_at(sim->extra->rows, UINT64_MAX);
     if (changes.size == 0 || index <= step.index || node->dying || sim->options.manual) return;
-    if (!sim->rows) sim->rows = memory_zero(1, sizeof *sim->rows);
-    struct sim_rows *model = sim->rows;
+    if (!sim->extra->rows) sim->extra->rows = memory_zero(1, sizeof *sim->extra->rows);
+    struct sim_rows *model = sim->extra->rows;
     struct buffer all = {0};
     struct slice change;
-    if (ledger_record(&sim->ledger, index)->restored) {
+    if (ledger_record(&sim->extra->ledger, index)->restored) {
         while (model->count > 0)
             remove_row(model, 0);
-        buffer_append_slice(&all, history_at(model, extension_of(sim)->restores.rows_index));
+        buffer_append_slice(&all, changes_up_to(model, sim->extra->restores.rows_index));
         step.begin = model->history.size;
     }
     buffer_append_slice(&all, changes);
@@ -233,7 +233,7 @@ void rows_changed(struct sim_node *node, raft_index index, struct slice changes)
 
 void rows_free(struct sim *sim)
 {
-    struct sim_rows *model = sim->rows;
+    struct sim_rows *model = sim->extra->rows;
     if (!model) return;
     while (model->count > 0)
         remove_row(model, 0);
@@ -251,7 +251,7 @@ void rows_make_file(struct sim *sim, struct tables_position position, struct buf
         store_tables_new(&(struct store_tables_options){.folder = "/backup", .vfs = "backup"});
     const struct tables_job write = {.kind = TABLES_WRITE,
                                      .position = position,
-                                     .bytes = history_at(sim->rows, position.index),
+                                     .bytes = changes_up_to(sim->extra->rows, position.index),
                                      .copy = 1};
     struct tables_report report;
     struct slice file = {0};
@@ -268,14 +268,14 @@ void rows_make_file(struct sim *sim, struct tables_position position, struct buf
 /* ---- the checks ---- */
 
 /* A node also needs a copy if it was not sent the file of a backup that is restored. */
-static void follow_upload(struct sim_tables *tables, const struct tables_job *job,
+static void follow_upload(struct extension_disk *extra, const struct tables_job *job,
                           const struct tables_report *report)
 {
     if (job->file == TABLES_OF_BACKUP && job->kind != TABLES_DELETE)
-        tables->upload = report->position.index;
+        extra->tables_upload = report->position.index;
     if (job->kind != TABLES_RESTORE || job->from.index == 0) return;
-    if (report->error.code == ERROR_CORRUPT && tables->upload != job->from.index)
-        tables->harmed = true;
+    if (report->error.code == ERROR_CORRUPT && extra->tables_upload != job->from.index)
+        extra->tables_harmed = true;
 }
 
 void rows_written(struct sim_node *node, const struct tables_job *job,
@@ -288,10 +288,11 @@ void rows_written(struct sim_node *node, const struct tables_job *job,
     const struct fetch *fetch = &node->host->tables->fetch;
     if (job->file == TABLES_INCOMING && (fetch->stage == FETCH_NONE || fetch->round != job->token))
         return; /* The copy was given up, perhaps because a piece could not be written. */
-    follow_upload(tables, job, report);
+    follow_upload(node->disk.extra, job, report);
     if (job->file == TABLES_QUEUE && job->offset > sim->plan.settings.uncommitted_bytes_max / 16)
-        COVER(sim, tables_queued);
-    if ((job->kind == TABLES_DISCARD || report->error.code == ERROR_CORRUPT) && !tables->harmed)
+        COUNT(sim, tables_queued);
+    if ((job->kind == TABLES_DISCARD || report->error.code == ERROR_CORRUPT) &&
+        !node->disk.extra->tables_harmed)
         violate(sim, node, "rows_sound",
                 "a file of tables is taken for damaged without a cause: %s", report->error.text);
     if (job->kind > TABLES_RESTORE || report->error.code != ERROR_OK || sim->options.manual) return;
@@ -299,18 +300,19 @@ void rows_written(struct sim_node *node, const struct tables_job *job,
         file.hash != hash_after(sim, file.position.index))
         violate(sim, node, "rows_agree", "its %" PRIu64 " rows are not those of index %" PRIu64,
                 file.rows, file.position.index);
-    if (snapshot->has_tables && file.position.index < snapshot->index && !tables->harmed)
+    if (snapshot->has_tables && file.position.index < snapshot->index &&
+        !node->disk.extra->tables_harmed)
         violate(sim, node, "rows_durable",
                 "it has rows up to index %" PRIu64 ", and a snapshot at %" PRIu64,
                 file.position.index, snapshot->index);
-    COVER(sim, tables_checked);
-    if (job->kind == TABLES_OPEN && file.position.index > snapshot->index) COVER(sim, tables_ahead);
-    if (job->kind == TABLES_ADOPT) COVER(sim, tables_copied);
-    if (job->kind == TABLES_RESTORE && file.rows > 0) COVER(sim, tables_restored);
+    COUNT(sim, tables_checked);
+    if (job->kind == TABLES_OPEN && file.position.index > snapshot->index) COUNT(sim, tables_ahead);
+    if (job->kind == TABLES_ADOPT) COUNT(sim, tables_copied);
+    if (job->kind == TABLES_RESTORE && file.rows > 0) COUNT(sim, tables_restored);
     /* A copy may come from a node that does not know yet that its state is wrong. */
     if (job->kind == TABLES_ADOPT)
-        tables->harmed =
-            file.position.hash != ledger_record(&sim->ledger, file.position.index)->host_state;
+        node->disk.extra->tables_harmed =
+            file.position.hash != history_at(sim, file.position.index)->host_state;
 }
 
 void rows_offered(struct sim_node *node)
@@ -319,9 +321,8 @@ void rows_offered(struct sim_node *node)
     struct sim *sim = node->sim;
     if (sim->options.manual) return;
     /* A repair does not sync the file, because its rows are wrong. */
-    if (machine_is_wrong(&node->machine) ||
-        host_divergence(node->host)->consistency == HOST_DIVERGED)
-        tables->harmed = true;
+    if (machine_is_wrong(node) || host_divergence(node->host)->consistency == HOST_DIVERGED)
+        node->disk.extra->tables_harmed = true;
     struct host_tables shown = host_tables(node->host);
     if (!shown.readable) return;
     if (tables->index > host_applied(node->host).index ||
@@ -353,7 +354,7 @@ void rows_damage(struct sim_node *node)
         sim->plan.weight[FAULT_bit_rot] + sim->plan.weight[FAULT_crash] == 0)
         return;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        if (sim->nodes[n].disk.tables.harmed) return;
+        if (sim->nodes[n].disk.extra->tables_harmed) return;
         if (&sim->nodes[n] != node && node_up(&sim->nodes[n]))
             others_have |= host_tables(sim->nodes[n].host).readable;
     }
@@ -361,8 +362,8 @@ void rows_damage(struct sim_node *node)
         !chance(sim, STREAM_TABLES, 100))
         return;
     TRACE(sim, node, "the file of its tables is damaged");
-    COVER(sim, tables_damaged);
-    node->disk.tables.harmed = true;
+    COUNT(sim, tables_damaged);
+    node->disk.extra->tables_harmed = true;
     vfs_lossy_file_remove(vfs, SIM_TABLES_FOLDER "/" TABLES_FILE);
     if (chance(sim, STREAM_TABLES, 500)) return;
     vfs_lossy_file_remove(vfs, SIM_TABLES_FOLDER "/" TABLES_FILE "-wal");
@@ -374,7 +375,7 @@ bool rows_are_lacking(const struct sim *sim)
 {
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *node = &sim->nodes[n];
-        if (node->disk.tables.harmed && node_up(node) && host_tables(node->host).lacking)
+        if (node->disk.extra->tables_harmed && node_up(node) && host_tables(node->host).lacking)
             return true;
     }
     return false;
@@ -383,7 +384,7 @@ bool rows_are_lacking(const struct sim *sim)
 static bool is_unharmed(void *sim, const struct raft_id *id)
 {
     const struct sim_node *node = node_find(sim, id);
-    return !node->wiped && !node->idle && !node->disk.tables.harmed;
+    return !node->wiped && !node->idle && !node->disk.extra->tables_harmed;
 }
 
 /* Does this node have the rows of its state, and a log that the others can continue from this index
@@ -393,7 +394,7 @@ static bool can_supply(struct sim_node *node, raft_index base)
     if (node->wiped || !node_up(node) || !host_raft(node->host) || host_tables(node->host).lacking)
         return false;
     if (host_divergence(node->host)->consistency == HOST_DIVERGED) return false;
-    raft_term term = ledger_record(&node->sim->ledger, base)->committed_term;
+    raft_term term = ledger_record(&node->sim->extra->ledger, base)->committed_term;
     return host_committed(node->host) >= base || raft_log_term(host_raft(node->host), base) == term;
 }
 
@@ -402,8 +403,8 @@ bool rows_are_lost(struct sim *sim)
     const struct sim_configuration *newest = NULL;
     raft_index base = 0;
     if (!rows_are_lacking(sim)) return false;
-    for (size_t i = 0; i < sim->ledger.configuration_count; i++) {
-        const struct sim_configuration *it = &sim->ledger.configurations[i];
+    for (size_t i = 0; i < sim->extra->ledger.configuration_count; i++) {
+        const struct sim_configuration *it = &sim->extra->ledger.configurations[i];
         if (it->committed && (!newest || it->index > newest->index)) newest = it;
     }
     if (!newest || raft_quorum_has(&newest->parsed, is_unharmed, sim)) return false;

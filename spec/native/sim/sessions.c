@@ -53,7 +53,7 @@ static const char *const decisions[ONCE_DECISIONS] = {
 
 uint32_t once_claim(struct sim *sim, const struct raft_entry *entry)
 {
-    struct sim_once *once = &extension_of(sim)->once;
+    struct sim_once *once = &sim->extra->once;
     bool session = entry->type == RAFT_SESSION;
     bool once_only =
         entry->type == RAFT_COMMAND && (entry->session != 0 || (entry->flags & RAFT_ENTRY_KEYED));
@@ -84,18 +84,18 @@ uint32_t once_claim(struct sim *sim, const struct raft_entry *entry)
 /* Settings for the entry that is being followed: a SETTINGS entry counts from the next entry on. */
 static const struct settings *settings_in_force(const struct sim *sim)
 {
-    return settings_in_force_after(sim, sim->ledger.followed - 1);
+    return settings_in_force_after(sim, sim->extra->ledger.followed - 1);
 }
 
 void once_follow(struct sim_node *node, raft_index index, const struct sim_entry *version,
                  size_t reply_size)
 {
     struct sim *sim = node->sim;
-    struct sim_once *once = &extension_of(sim)->once;
+    struct sim_once *once = &sim->extra->once;
     advance(sim, version->time_ms);
     if (version->flags & RAFT_ENTRY_FEW_KEYS) forget_keys(sim, true);
-    for (size_t i = 0; ledger_record(&sim->ledger, index)->restored && i < once->session_count;
-         i++) {
+    for (size_t i = 0;
+         ledger_record(&sim->extra->ledger, index)->restored && i < once->session_count; i++) {
         if (once->sessions[i].open) close_session(once, &once->sessions[i]);
     }
     if (version->claim == 0) return;
@@ -115,7 +115,7 @@ void once_follow(struct sim_node *node, raft_index index, const struct sim_entry
  * Even if no time has passed, a shorter timeout may end sessions. */
 static void advance(struct sim *sim, uint64_t time_ms)
 {
-    struct sim_once *once = &extension_of(sim)->once;
+    struct sim_once *once = &sim->extra->once;
     const struct settings *settings = settings_in_force(sim);
     uint64_t passed = time_ms > once->clock_ms ? time_ms - once->clock_ms : 0;
     once->clock_ms += passed;
@@ -126,7 +126,7 @@ static void advance(struct sim *sim, uint64_t time_ms)
         struct once_session *session = &once->sessions[i];
         if (!session->open || once->clock_ms - session->active_ms < settings->session_timeout_ms)
             continue;
-        COVER(sim, sessions_expired);
+        COUNT(sim, sessions_expired);
         close_session(once, session);
     }
     forget_keys(sim, false);
@@ -135,7 +135,7 @@ static void advance(struct sim *sim, uint64_t time_ms)
 /* After the setting was lowered, the minimum before it holds for a while longer. */
 static void age_keys(struct sim *sim, uint64_t passed_ms)
 {
-    struct sim_once *once = &extension_of(sim)->once;
+    struct sim_once *once = &sim->extra->once;
     uint64_t setting_ms = settings_in_force(sim)->idempotency_min_ms;
     bool lowered = setting_ms < once->setting_ms;
     uint64_t held_ms = lowered && once->min_ms > KEYS_GRACE_MS ? KEYS_GRACE_MS : once->min_ms;
@@ -156,14 +156,14 @@ static struct once_key *forgettable(const struct sim_once *once)
 
 static void forget_keys(struct sim *sim, bool early)
 {
-    struct sim_once *once = &extension_of(sim)->once;
+    struct sim_once *once = &sim->extra->once;
     const struct settings *settings = settings_in_force(sim);
     struct once_key *key;
     for (size_t bytes = 0; bytes < KEYS_SLICE_BYTES && (key = forgettable(once)) != NULL;) {
         if (once->age_ms - key->age_ms >= settings->idempotency_max_ms)
-            COVER(sim, keys_forgotten);
+            COUNT(sim, keys_forgotten);
         else if (early || once->key_bytes >= settings->idempotency_bytes_max)
-            COVER(sim, keys_evicted);
+            COUNT(sim, keys_evicted);
         else
             break;
         bytes += key->kept.cost - KEY_INDEX_COST;
@@ -177,7 +177,7 @@ static void forget_keys(struct sim *sim, bool early)
  * kept. Returns false if the next one is not idle. */
 static bool evict_sessions(struct sim *sim, uint64_t count_max, uint64_t bytes_max)
 {
-    struct sim_once *once = &extension_of(sim)->once;
+    struct sim_once *once = &sim->extra->once;
     while (once->open_count >= count_max || once->bytes >= bytes_max) {
         struct once_session *oldest = NULL;
         for (size_t i = once->first_open; i < once->session_count; i++) {
@@ -186,7 +186,7 @@ static bool evict_sessions(struct sim *sim, uint64_t count_max, uint64_t bytes_m
         }
         assert(oldest != NULL);
         if (once->clock_ms - oldest->active_ms < SESSION_IDLE_MS) return false;
-        COVER(sim, sessions_evicted);
+        COUNT(sim, sessions_evicted);
         close_session(once, oldest);
     }
     return true;
@@ -203,7 +203,7 @@ static void use_session(struct sim_once *once, struct once_session *session)
  * old. */
 static void cover_once(struct sim *sim, bool keyed, enum once_decision decision)
 {
-    struct sim_coverage *met = &sim->result.coverage;
+    struct extension_counts *met = &sim->extra->counts;
     uint64_t *const counters[2][ONCE_DECISIONS] = {
         {&met->in_session_run, &met->in_session_again, &met->in_session_expired,
          &met->in_session_too_old, &met->in_session_conflict, &met->in_session_full},
@@ -217,7 +217,7 @@ static void judge_command(struct sim_node *node, raft_index index, const struct 
                           size_t reply_size)
 {
     struct sim *sim = node->sim;
-    struct sim_index_record *record = ledger_record(&sim->ledger, index);
+    struct sim_index_record *record = ledger_record(&sim->extra->ledger, index);
     struct sim_op *op = clients_find(sim, claim->number);
     if (!op) {
         violate(sim, NULL, "command_asked", "index %" PRIu64 " holds a command nobody asked for",
@@ -228,12 +228,12 @@ static void judge_command(struct sim_node *node, raft_index index, const struct 
         op->provenance.request_hash != claim->provenance.request_hash)
         violate(sim, NULL, "command_asked", "command %" PRIu64 " has lost its provenance",
                 claim->number);
-    bool keyed = claim->flags & RAFT_ENTRY_KEYED, ran = record->applied_term != 0;
+    bool keyed = claim->flags & RAFT_ENTRY_KEYED, ran = history_at(sim, index)->term != 0;
     enum once_decision decision = keyed ? by_key(sim, claim) : by_session(sim, claim);
     cover_once(sim, keyed, decision);
     TRACE(sim, node, "index %" PRIu64 ", command %" PRIu64 " %s", index, claim->number,
           decisions[decision]);
-    if (op->retrying) note_of(sim, claim->number)->decisions |= 1u << decision;
+    if (op->settled) note_of(sim, claim->number)->decisions |= 1u << decision;
     record->allowed = decision == ONCE_run;
     record->skipped = !ran;
     if (ran && decision == ONCE_expired) {
@@ -252,7 +252,7 @@ static void judge_command(struct sim_node *node, raft_index index, const struct 
 
 static enum once_decision by_session(struct sim *sim, const struct once_claim *claim)
 {
-    struct sim_once *once = &extension_of(sim)->once;
+    struct sim_once *once = &sim->extra->once;
     const struct settings *settings = settings_in_force(sim);
     struct once_session *session = find_open(sim, claim->session, claim->provenance.owner);
     if (!session) return ONCE_expired;
@@ -271,7 +271,7 @@ static enum once_decision by_session(struct sim *sim, const struct once_claim *c
 
 static enum once_decision by_key(struct sim *sim, const struct once_claim *claim)
 {
-    const struct sim_once *once = &extension_of(sim)->once;
+    const struct sim_once *once = &sim->extra->once;
     const struct settings *settings = settings_in_force(sim);
     const struct once_key *key = key_of(sim, claim);
     if (!key) return ONCE_run;
@@ -287,14 +287,14 @@ static enum once_decision by_kept(struct sim *sim, const struct once_kept *kept,
     if (kept->body_hash == claim->body_hash) return ONCE_again;
     uint64_t inputs_hash = claim->provenance.inputs_hash;
     if (inputs_hash == 0 || inputs_hash != kept->provenance.inputs_hash) return ONCE_reused;
-    COVER(sim, kept_replies_salted);
+    COUNT(sim, kept_replies_salted);
     return ONCE_again;
 }
 
 static void keep(struct sim *sim, raft_index index, const struct once_claim *claim,
                  size_t reply_size)
 {
-    struct sim_once *once = &extension_of(sim)->once;
+    struct sim_once *once = &sim->extra->once;
     struct once_kept kept = {
         .index = index, .body_hash = claim->body_hash, .provenance = claim->provenance};
     if (claim->flags & RAFT_ENTRY_KEYED) {
@@ -334,18 +334,18 @@ static void keep(struct sim *sim, raft_index index, const struct once_claim *cla
 static void follow_session_request(struct sim *sim, raft_index index,
                                    const struct once_claim *claim)
 {
-    struct sim_once *once = &extension_of(sim)->once;
+    struct sim_once *once = &sim->extra->once;
     const struct settings *settings = settings_in_force(sim);
     if (claim->action == SESSION_OPEN) {
         bool fits = evict_sessions(sim, settings->sessions_max, settings->session_bytes_max);
-        if (fits) COVER(sim, sessions_opened);
+        if (fits) COUNT(sim, sessions_opened);
         if (fits) open_session(once, once->id_offset + index, claim->provenance.owner);
         return;
     }
     struct once_session *session = find_open(sim, claim->session, claim->provenance.owner);
     if (!session) return;
     if (claim->action == SESSION_CLOSE) {
-        COVER(sim, sessions_closed);
+        COUNT(sim, sessions_closed);
         close_session(once, session);
         return;
     }
@@ -370,9 +370,9 @@ void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t numbe
         return;
     }
     struct once_session *session =
-        mp_get_u64(reply->body, "session", &id) ? find(&extension_of(sim)->once, id) : NULL;
+        mp_get_u64(reply->body, "session", &id) ? find(&sim->extra->once, id) : NULL;
     bool renewed = note_of(sim, number)->action == SESSION_RENEW;
-    raft_index opened_at = id - extension_of(sim)->once.id_offset;
+    raft_index opened_at = id - sim->extra->once.id_offset;
     bool own = session && session->owner == op->provenance.owner &&
                (renewed ? id == op->session : opened_at > op->floor && session->holder == 0);
     if (!own) {
@@ -392,7 +392,7 @@ void once_judge_refusal(struct sim_node *node, const struct sim_op *op, const st
                         : reply->code == ERROR_IDEMPOTENCY_CONFLICT ? ONCE_reused
                                                                     : ONCE_expired;
     ledger_follow(node);
-    const struct once_session *session = find(&extension_of(sim)->once, op->session);
+    const struct once_session *session = find(&sim->extra->once, op->session);
     bool true_reply = note_of(sim, op->first)->decisions >> decision & 1;
     bool usable = session && session->open && session->owner == op->provenance.owner;
     if (op->kind == REQUEST_SESSION)
@@ -420,8 +420,8 @@ void once_check_end(struct sim_node *node)
         violate(node->sim, node, "sessions_sound",
                 "its sessions, read back from their bytes, differ: %s", error.text);
     }
-    const struct sim_once *once = &extension_of(node->sim)->once;
-    if (node->sim->ledger.followed == host_applied(node->host).index &&
+    const struct sim_once *once = &node->sim->extra->once;
+    if (node->sim->extra->ledger.followed == host_applied(node->host).index &&
         (held->count != once->open_count || held->bytes != once->bytes ||
          keys_bytes(&held->keys) != once->key_bytes)) {
         breach(node->sim, node, "once_by_rule",
@@ -452,10 +452,10 @@ static struct once_session *find(struct sim_once *once, uint64_t id)
 
 static struct once_session *find_open(struct sim *sim, uint64_t id, uint64_t owner)
 {
-    struct once_session *session = find(&extension_of(sim)->once, id);
+    struct once_session *session = find(&sim->extra->once, id);
     if (!session || !session->open) return NULL;
     if (session->owner == owner) return session;
-    COVER(sim, sessions_foreign);
+    COUNT(sim, sessions_foreign);
     return NULL;
 }
 
@@ -505,12 +505,12 @@ static size_t freed_by(const struct once_session *session, uint64_t floor)
 /* Every owner counts its keys from 0, so all owners use the same ones. */
 unsigned once_new_key(struct sim *sim, uint64_t owner)
 {
-    struct sim_once *once = &extension_of(sim)->once;
+    struct sim_once *once = &sim->extra->once;
     once->keys = memory_grow(once->keys, once->key_count, &once->key_capacity, sizeof *once->keys);
     uint8_t text[8];
     struct request request = {0};
     if (once->keys_made[owner] < once->keys_made[(owner + 1) % EXTENSION_OWNERS])
-        COVER(sim, keys_alike);
+        COUNT(sim, keys_alike);
     put_u64(text, once->keys_made[owner]++);
     request_key(&request, slice_of(text, sizeof text), 0, NULL);
     once->keys[once->key_count] =
@@ -523,7 +523,7 @@ static struct once_key *key_of(struct sim *sim, const struct once_claim *claim)
 {
     const struct sim_op *op = clients_find(sim, claim->number);
     struct once_key *key = op->kind == REQUEST_KEYED
-                               ? &extension_of(sim)->once.keys[note_of(sim, claim->number)->slot]
+                               ? &sim->extra->once.keys[note_of(sim, claim->number)->slot]
                                : NULL;
     if (key && key->hash[0] == claim->session && key->hash[1] == claim->sequence) return key;
     violate(sim, NULL, "command_asked",
@@ -533,7 +533,7 @@ static struct once_key *key_of(struct sim *sim, const struct once_claim *claim)
 
 void once_end(struct sim *sim)
 {
-    struct sim_once *once = &extension_of(sim)->once;
+    struct sim_once *once = &sim->extra->once;
     for (size_t i = 0; i < once->session_count; i++)
         memory_free(once->sessions[i].kept);
     memory_free(once->sessions);

@@ -66,11 +66,12 @@ void versions_prepare(struct sim *sim)
     struct bundle_source first = {"fsm.lua", slice_text("return { commands = {}, queries = {} }")};
     if (!app) bundle_make(&first, 1, &sim->bundle);
     versions_add(sim, buffer_slice(&sim->bundle));
-    sim->deploys.bundles[0].always_loads = !app;
-    extension_of(sim)->versions[1] =
+    sim->extra->deploys.bundles[0].always_loads = !app;
+    sim->extra->versions[1] =
         /* the app itself has no migrate */
         (struct app_version){1, app ? VERSION_ONE_WAY : VERSION_SOUND};
-    for (size_t row = 0; sim->plan.deploys_us > 0 && row < sizeof rows / sizeof *rows; row++) {
+    for (size_t row = 0; sim->extra->drawn.deploys_us > 0 && row < sizeof rows / sizeof *rows;
+         row++) {
         if (app)
             make_of_app(sim, row);
         else
@@ -84,8 +85,8 @@ static void note(struct sim *sim, size_t row, struct bundle_source *files, size_
     bundle_make(files, count, &bytes);
     unsigned version = versions_add(sim, buffer_slice(&bytes));
     assert(version <= EXTENSION_VERSIONS);
-    sim->deploys.bundles[version - 1].always_loads = rows[row].kind == VERSION_SOUND;
-    extension_of(sim)->versions[version] = (struct app_version){rows[row].number, rows[row].kind};
+    sim->extra->deploys.bundles[version - 1].always_loads = rows[row].kind == VERSION_SOUND;
+    sim->extra->versions[version] = (struct app_version){rows[row].number, rows[row].kind};
     buffer_deinit(&bytes);
 }
 
@@ -138,15 +139,15 @@ static void make_of_app(struct sim *sim, size_t row)
 /* Draws any version, also the first one again. */
 static void choose(struct sim *sim, struct sim_deploy *what)
 {
-    struct sim_deploys *deploys = &sim->deploys;
-    const struct sim_switch *now = deploys_after(sim, sim->ledger.applied);
+    struct sim_deploys *deploys = &sim->extra->deploys;
+    const struct sim_switch *now = deploys_after(sim, sim->history.applied);
     bool again = chance(sim, STREAM_DEPLOYS, deploys->unsure ? UNSURE : AGAIN);
     unsigned version = 1 + (unsigned)draw(sim, STREAM_DEPLOYS, deploys->bundle_count);
     unsigned other = 1 + (unsigned)draw(sim, STREAM_DEPLOYS, deploys->bundle_count);
     uint64_t way = draw(sim, STREAM_DEPLOYS, 10);
-    if (again && extension_of(sim)->last_deploy.version != 0) {
-        COVER(sim, deploys_again);
-        *what = extension_of(sim)->last_deploy;
+    if (again && sim->extra->last_deploy.version != 0) {
+        COUNT(sim, deploys_again);
+        *what = sim->extra->last_deploy;
         return;
     }
     *what = (struct sim_deploy){.version = version, .any = way < 4};
@@ -158,8 +159,8 @@ static void choose(struct sim *sim, struct sim_deploy *what)
 
 void versions_begin(struct sim *sim)
 {
-    if (sim->plan.deploys_us == 0) return;
-    uint64_t delay_us = draw(sim, STREAM_DEPLOYS, sim->plan.deploys_us);
+    if (sim->extra->drawn.deploys_us == 0) return;
+    uint64_t delay_us = draw(sim, STREAM_DEPLOYS, sim->extra->drawn.deploys_us);
     world_push(&sim->world, delay_us, EVENT_EXTENSION, 0)->number = EXTENSION_DEPLOY;
 }
 
@@ -174,8 +175,8 @@ void versions_on_event(struct sim *sim)
                                      (struct sim_admin_request){ACTION_DEPLOY, .deploy = what}))
             continue;
         COVER(sim, deploys_asked);
-        extension_of(sim)->last_deploy = what;
-        sim->deploys.unsure = false;
+        sim->extra->last_deploy = what;
+        sim->extra->deploys.unsure = false;
     }
     versions_begin(sim);
 }

@@ -30,10 +30,12 @@ static void judge_append(struct sim_node *node, const struct sim_op *op, uint64_
 static void judge_get(struct sim_node *node, const struct sim_op *op, struct slice body);
 
 /* The values are the operations' numbers, which are unique. */
-void workload_next(struct sim *sim, struct sim_ask *ask)
+void workload_turn(struct sim *sim, unsigned client, unsigned node)
 {
-    make_ask(sim, ask,
+    struct sim_ask ask = {0};
+    make_ask(sim, &ask,
              chance(sim, STREAM_CLIENTS, sim->plan.queries) || operators_want_queries(sim));
+    clients_ask(sim, &ask, client, node);
 }
 
 void workload_command(struct sim *sim, struct sim_ask *ask)
@@ -44,7 +46,7 @@ void workload_command(struct sim *sim, struct sim_ask *ask)
 static void make_ask(struct sim *sim, struct sim_ask *ask, bool query)
 {
     struct sim_clients *clients = &sim->clients;
-    struct buffer *body = &extension_of(sim)->body;
+    struct buffer *body = &sim->extra->body;
     bool stale = chance(sim, STREAM_CLIENTS, STALE);
     bool lease = chance(sim, STREAM_CLIENTS, sim->plan.lease);
     bool large = chance(sim, STREAM_CLIENTS, sim->plan.large);
@@ -96,7 +98,7 @@ static void write_get(struct buffer *out, uint64_t key)
 
 struct workload_note *note_of(const struct sim *sim, uint64_t number)
 {
-    struct extension_state *extension = extension_of(sim);
+    struct extension_state *extension = sim->extra;
     while (extension->note_count <= number) {
         extension->notes = memory_grow(extension->notes, extension->note_count,
                                        &extension->note_capacity, sizeof *extension->notes);
@@ -107,7 +109,7 @@ struct workload_note *note_of(const struct sim *sim, uint64_t number)
 
 void workload_applied(struct sim *sim, raft_index index, uint64_t number)
 {
-    struct workload_history *history = &extension_of(sim)->history[note_of(sim, number)->key];
+    struct workload_history *history = &sim->extra->history[note_of(sim, number)->key];
     history->items =
         memory_grow(history->items, history->count, &history->capacity, sizeof *history->items);
     history->items[history->count++] = (struct workload_write){index, number};
@@ -136,7 +138,7 @@ static raft_index index_of(const struct extension_state *extension, uint64_t fen
 /* The earlier history is kept for late answers. */
 void workload_restored(struct sim *sim, const struct machine_entry *commit, raft_index backup)
 {
-    struct extension_state *extension = extension_of(sim);
+    struct extension_state *extension = sim->extra;
     uint64_t highest =
         commit->index +
         (extension->era_count > 0 ? extension->eras[extension->era_count - 1].next_offset : 0);
@@ -165,7 +167,7 @@ void workload_restored(struct sim *sim, const struct machine_entry *commit, raft
 
 void workload_end(struct sim *sim)
 {
-    struct extension_state *extension = extension_of(sim);
+    struct extension_state *extension = sim->extra;
     for (unsigned key = 0; key < EXTENSION_KEYS; key++)
         memory_free(extension->history[key].items);
     for (size_t i = 0; i < extension->era_count * EXTENSION_KEYS; i++)
@@ -194,9 +196,9 @@ static void judge_append(struct sim_node *node, const struct sim_op *op, uint64_
 {
     uint64_t index = 0, count = 0;
     const struct workload_history *history =
-        history_of(extension_of(node->sim), shown, note_of(node->sim, op->first)->key);
+        history_of(node->sim->extra, shown, note_of(node->sim, op->first)->key);
     bool reported = mp_get_u64(body, "index", &index) && mp_get_u64(body, "count", &count);
-    if (!reported || index_of(extension_of(node->sim), index) != shown || count == 0 ||
+    if (!reported || index_of(node->sim->extra, index) != shown || count == 0 ||
         count > history->count || history->items[count - 1].value != number) {
         violate(node->sim, node, "reply_true",
                 "command %" PRIu64 ", applied at %" PRIu64 ", is told to be number %" PRIu64
@@ -214,15 +216,15 @@ static void judge_get(struct sim_node *node, const struct sim_op *op, struct sli
         violate(sim, node, "reply_true", "an answer to a query is malformed");
         return;
     }
-    version = index_of(extension_of(sim), version);
+    version = index_of(sim->extra, version);
     const struct workload_history *history =
-        history_of(extension_of(sim), sim->clients.shown_at, note_of(node->sim, op->first)->key);
+        history_of(sim->extra, sim->clients.shown_at, note_of(node->sim, op->first)->key);
     bool begins =
         count <= history->count && (count == 0 || (history->items[count - 1].index <= version &&
                                                    history->items[count - 1].value == last));
     bool ends = count == history->count ||
                 (count < history->count && history->items[count].index > version);
-    if (version > sim->ledger.applied || !begins || !ends) {
+    if (version > sim->history.applied || !begins || !ends) {
         violate(sim, node, "reply_true",
                 "a query shows %" PRIu64 " commands up to version %" PRIu64
                 "; that is not the state there",

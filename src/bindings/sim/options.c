@@ -6,9 +6,6 @@
 
 #include "bindings/common/machine.h"
 #include "script/values.h"
-#include "sim/extension.h"
-
-#include <string.h>
 
 static const char *const consistencies[] = {"linearizable", "lease", "stale", NULL};
 
@@ -249,19 +246,11 @@ static void read_plain_options(lua_State *L, struct sim_options *options)
         {"clients", AT(clients)},
         {"duration_us", AT(safety_us)},
         {"state_bytes_max", AT(state_bytes_max)},
-        {"small_disks", AT(small_disks)},
-        {"disk_bytes", AT(disk_bytes)},
         {"steps", AT(steps_max)},
-        {"outcome_only", AT(outcome_only)},
-        {"poison", AT(poison)},
-        {"copies", AT(copies)},
         {"frequent", AT(frequent)},
         {"late", AT(late)},
         {"slow_links", AT(slow_links)},
-        {"long_calls", AT(long_calls)},
-        {"divergence", AT(divergence)},
         {"manual", AT(manual)},
-        {"restores", AT(restores)},
         {"kinds", AT(trim.kinds)},
         {"calm", AT(trim.calm)},
         {"only_faults", AT(trim.only_faults)},
@@ -277,14 +266,6 @@ static void read_plain_options(lua_State *L, struct sim_options *options)
         luaL_error(L, "nodes: 1 to %d, or nil to draw", SIM_NODES_MAX);
     if (options->clients > SIM_CLIENTS_MAX)
         luaL_error(L, "clients: 1 to %d, or nil to draw", SIM_CLIENTS_MAX);
-    if (has_field(L, 2, "deploys"))
-        options->deploys = field_boolean(L, 2, "deploys") ? SIM_DEPLOYS_ALWAYS : SIM_DEPLOYS_NONE;
-    options->disk =
-        strcmp(field_text(L, 2, "disk"), "sqlite") == 0 ? SIM_DISK_SQLITE : SIM_DISK_MODEL;
-    static const char *const policies[] = {"", "none", "script", "dice"};
-    while (options->policy < 3 &&
-           strcmp(field_text(L, 2, "policy"), policies[options->policy]) != 0)
-        options->policy++;
 }
 
 static void read_trace(lua_State *L, struct simulation *self)
@@ -304,10 +285,8 @@ void simulation_read_options(lua_State *L, struct simulation *self)
     options->trim.faults = copy_numbers(L, "faults", USER_FAULTS, &options->trim.fault_count);
     options->trim.asks = copy_numbers(L, "asks", USER_ASKS, &options->trim.ask_count);
     read_workload(L, self);
-    if (options->divergence && !sim_extension)
-        luaL_error(L, "divergence is only for Moonclave's own specs");
-    if (!options->workload && !sim_extension)
-        luaL_error(L, "an app is missing: app = \"examples/kv\"");
+    options->extension = simulation_extension;
+    simulation_read_extra(L, options);
     if (has_field(L, 2, "struck")) options->struck = on_struck;
     if (has_field(L, 2, "moment")) options->moment = on_moment;
     if (options->manual && has_field(L, 2, "front")) options->front = &simulation_front;

@@ -15,7 +15,14 @@
 
 #define SIMULATION "moonclave.simcore.simulation"
 
-enum { USER_OPTIONS = 1, USER_FAULTS, USER_ASKS, USER_FAILURE, USER_VALUES = USER_FAILURE };
+enum {
+    USER_OPTIONS = 1,
+    USER_FAULTS,
+    USER_ASKS,
+    USER_EXTRA,
+    USER_FAILURE,
+    USER_VALUES = USER_FAILURE
+};
 
 struct simulation {
     struct sim *sim; /* null: finished */
@@ -41,6 +48,14 @@ void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_
  * returns its second. */
 uint64_t simulation_tell(struct simulation *self, unsigned node, const char *what, uint64_t number,
                          struct slice bytes, struct buffer *out);
+
+/* ---- extension.c, which Moonclave's own specs replace (spec/native/sim/module.c) ---- */
+extern const struct sim_extension *const simulation_extension;
+/* Reads the extension's options at stack index 2, and sets options->extra. The simulation at index
+ * 1 keeps that memory as its user value USER_EXTRA. */
+void simulation_read_extra(lua_State *L, struct sim_options *options);
+/* Adds the extension's counts to the result on top of the stack. */
+void simulation_push_extra(lua_State *L, const struct sim_options *options);
 
 /* ---- front.c ---- */
 extern const struct sim_front simulation_front;

@@ -2,7 +2,7 @@
  * Checks that what a client was told is true.
  *
  * The applied commands, in the order of their indexes, are the one history that a linearizable
- * service may show. invariants.c checks that all nodes apply the same commands with the same
+ * service may show. history.c checks that all nodes apply the same commands with the same
  * replies and states, so no search is needed here. An answered command must be in that history with
  * that reply. A query's answer must be what the machine returned on some node for that operation.
  * Neither may lie before anything that an earlier finished request has shown (the `floor`). A
@@ -30,29 +30,22 @@ static bool is_by_machine(enum error_code code)
     }
 }
 
-/* Only some errors may answer a valid request; any other means that something is broken. */
-static void judge_error(struct sim_node *node, const struct sim_op *op, const struct reply *reply)
+enum sim_outcome judge_failure(struct sim_node *node, const struct sim_op *op,
+                               const struct reply *reply)
 {
     struct sim *sim = node->sim;
     struct slice code;
     if (!mp_map_get(reply->body, "code", &code))
         violate(sim, node, "reply_true", "the body of error %s has no code",
                 error_name(reply->code));
-    bool of_session = reply->code == ERROR_SESSION_EXPIRED ||
-                      reply->code == ERROR_SEQUENCE_TOO_OLD ||
-                      reply->code == ERROR_IDEMPOTENCY_CONFLICT;
-    if (of_session && sim->extension)
-        sim->extension->judge_refusal(node, op, reply);
-    else if (!judge_is_passing(reply->code) && !judge_is_busy(sim, reply))
-        violate(sim, node, "reply_sound", "a sound request is answered %s",
-                error_name(reply->code));
+    if (!error_is_definite(reply->code)) return OUTCOME_UNKNOWN;
     const struct sim_op *root = &sim->clients.ops[op->first - 1];
-    if (error_is_definite(reply->code) && root->applied && root->live_attempts == 1) {
-        /* only this attempt is left */
+    if (root->applied && root->live_attempts == 1) { /* only this attempt is left */
         violate(sim, node, "definite_means_never",
                 "a command applied at %" PRIu64 " is answered %s", root->applied,
                 error_name(reply->code));
     }
+    return OUTCOME_DEFINITE;
 }
 
 static void judge_time(struct sim_node *node, const struct sim_op *op, uint64_t number, bool behind)
@@ -67,7 +60,7 @@ static void judge_time(struct sim_node *node, const struct sim_op *op, uint64_t 
     if (clients->shown_ms > clients->floor_ms) clients->floor_ms = clients->shown_ms;
 }
 
-static bool judge_query(struct sim_node *node, const struct sim_op *op, uint64_t number,
+static void judge_query(struct sim_node *node, const struct sim_op *op, uint64_t number,
                         uint64_t hash, raft_index *shown)
 {
     struct sim *sim = node->sim;
@@ -83,33 +76,30 @@ static bool judge_query(struct sim_node *node, const struct sim_op *op, uint64_t
     if (!newest) {
         violate(sim, node, "reply_true", "query %" PRIu64 " is answered with what no machine gave",
                 number);
-        return false;
+        return;
     }
     sim->clients.shown_at = newest->version;
     sim->clients.shown_ms = newest->time_ms;
     if (op->consistency != CONSISTENCY_STALE) judge_time(node, op, number, behind);
     *shown = op->consistency == CONSISTENCY_STALE ? 0 : newest->version;
-    bool by_lease = op->consistency == CONSISTENCY_LEASE && sim->plan.settings.leases != 0;
-    if (op->consistency != CONSISTENCY_STALE && !by_lease) check_read(node, op->invoked_us);
     if (op->consistency != CONSISTENCY_STALE && newest->version < op->floor) {
         violate(sim, node, "stale_read",
                 "query %" PRIu64 " shows version %" PRIu64 "; %" PRIu64
                 " was shown before it was asked",
                 number, newest->version, op->floor);
     }
-    return true;
 }
 
-static bool judge_command(struct sim_node *node, const struct sim_op *op, uint64_t number,
+static void judge_command(struct sim_node *node, const struct sim_op *op, uint64_t number,
                           uint64_t hash, raft_index *shown)
 {
     struct sim *sim = node->sim;
-    if (op->applied == 0 || sim->ledger.records[op->applied].reply_hash != hash) {
+    if (op->applied == 0 || sim->history.records[op->applied].reply_hash != hash) {
         violate(sim, node, "acknowledged_applied",
                 "command %" PRIu64 " is answered; it was applied at %" PRIu64
                 " (0: nowhere), with another reply",
                 number, op->applied);
-        return false;
+        return;
     }
     if (op->applied <= op->floor) {
         violate(sim, node, "real_time",
@@ -118,28 +108,30 @@ static bool judge_command(struct sim_node *node, const struct sim_op *op, uint64
                 number, op->applied, op->floor);
     }
     *shown = op->applied;
-    return true;
 }
 
+bool judge_is_answer(const struct sim *sim, const struct sim_op *op, const struct reply *reply)
+{
+    bool by_select = reply->code == ERROR_TOO_LARGE && op->run_count > 0;
+    return (is_by_machine(reply->code) || by_select) && !judge_is_busy(sim, reply);
+}
+
+/* Only some errors may answer a valid request; any other means that something is broken. */
 enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t number,
                              const struct reply *reply, raft_index *shown)
 {
-    const struct sim_extension *extension = node->sim->extension;
-    if (extension && extension->judge_skipped(node, number, reply->code)) return OUTCOME_DEFINITE;
-    bool by_select = reply->code == ERROR_TOO_LARGE && op->run_count > 0;
-    if (!(is_by_machine(reply->code) || by_select) || judge_is_busy(node->sim, reply)) {
-        judge_error(node, op, reply);
-        return error_is_definite(reply->code) ? OUTCOME_DEFINITE : OUTCOME_UNKNOWN;
-    }
-    if (op->kind == REQUEST_SESSION) {
-        extension->judge_session(node, op, number, reply);
-        return OUTCOME_ANSWERED;
+    struct sim *sim = node->sim;
+    if (!judge_is_answer(sim, op, reply)) {
+        if (!judge_is_passing(reply->code) && !judge_is_busy(sim, reply))
+            violate(sim, node, "reply_sound", "a sound request is answered %s",
+                    error_name(reply->code));
+        return judge_failure(node, op, reply);
     }
     uint64_t hash = machine_reply_hash(reply->code, reply->body);
-    const struct sim_op *root = &node->sim->clients.ops[op->first - 1];
-    bool sound = op->kind == REQUEST_QUERY ? judge_query(node, op, number, hash, shown)
-                                           : judge_command(node, root, op->first, hash, shown);
-    if (sound && extension) extension->judge(node, root, op->first, reply, *shown);
+    if (op->kind == REQUEST_QUERY)
+        judge_query(node, op, number, hash, shown);
+    else
+        judge_command(node, &sim->clients.ops[op->first - 1], op->first, hash, shown);
     return OUTCOME_ANSWERED;
 }
 

@@ -5,28 +5,15 @@
  * batch becomes durable as a whole at one moment, and the node learns of it later. A crash keeps a
  * prefix of the queue (each write whole or not at all) and loses the rest. So a durable write may
  * never have been reported, and a queued one may be lost.
- *
- * With the real store (real.c) the same queue feeds the store, and the model says what must be
- * there.
  */
 #include "sim/disk/internal.h"
 
-#include "base/hash.h"
 #include "base/memory.h"
 #include "raft/entry.h"
 
 #include <assert.h>
 #include <inttypes.h>
 #include <string.h>
-
-#define SLOW_STREAK 4 /* slow writes in a row, after which a leader may transfer leadership */
-
-void disk_init(struct sim *sim, struct sim_disk *disk, uint64_t incarnation)
-{
-    *disk = (struct sim_disk){.incarnation = incarnation};
-    if (sim->options.disk == SIM_DISK_SQLITE)
-        disk->real = real_new(hash_pair(incarnation, 0x646973));
-}
 
 static void op_free(struct sim_disk_op *op)
 {
@@ -48,9 +35,7 @@ void disk_deinit(struct sim_disk *disk)
     memory_free(disk->ops);
     blob_unref(disk->configuration);
     snapshots_deinit(&disk->snapshots);
-    real_free(disk->real);
     tables_deinit(&disk->tables);
-    *disk = (struct sim_disk){0};
 }
 
 static void intend_log(struct sim_disk *disk)
@@ -66,45 +51,32 @@ static void intend_durable(struct sim_disk *disk)
     intend_log(disk);
 }
 
-bool disk_begin(struct sim_node *node)
+static bool model_open(struct sim_node *node)
 {
     struct sim_disk *disk = &node->disk;
     assert(disk->count == 0);
-    if (disk->snapshots.lost) { /* the node has reported the loss to an operator */
-        disk_abandon(node);
-        return false;
-    } else if (disk->real) {
-        if (!real_begin(node, node->sim->phase == PHASE_SAFETY && !node->sim->options.manual))
-            return false;
-    } else if (disk->rotten && disk->snapshots.rot_index == 0) {
-        disk_abandon(node); /* checksums reveal the damage; damaged entries are never cut off */
-        return false;
-    }
-    snapshots_begin(node);
     assert(disk->batch == 0 && !disk->refusing);
-    disk->retries = false;
-    disk->sequence = disk->released = 0;
+    snapshots_begin(node);
     disk->report_us = 0;
-    disk->asked_us = disk->stalled_us = disk->slow_streak = 0;
     disk->fail_next = false;
     intend_durable(disk);
     return true;
 }
 
-/* The node measures with its own clock, which may be fast, so slightly shorter times count, too. */
-static bool is_stall(const struct sim_node *node)
+static void model_crash(struct sim_node *node, size_t keep)
 {
-    const struct sim *sim = node->sim;
-    uint64_t asked_us = node->disk.asked_us;
-    return asked_us > 0 && sim->world.now_us - asked_us >= sim->plan.election_us / 10 * 8;
-}
-
-bool disk_has_stalled(const struct sim_node *node)
-{
-    const struct sim *sim = node->sim;
-    uint64_t since_us = node->disk.stalled_us;
-    return is_stall(node) ||
-           (since_us > 0 && sim->world.now_us - since_us < 4 * sim->plan.slowest_us);
+    struct sim *sim = node->sim;
+    for (size_t i = 0; i < node->disk.count; i++) {
+        const struct sim_disk_op *op = &node->disk.ops[i];
+        if (op->kind == DISK_READ) continue;
+        if (i >= keep) {
+            COVER(sim, lost_writes);
+            continue;
+        }
+        COVER(sim, kept_writes);
+        sim->extension->store->make_durable(node, op);
+    }
+    snapshots_crash(node);
 }
 
 void disk_heal(struct sim_node *node)
@@ -112,17 +84,6 @@ void disk_heal(struct sim_node *node)
     node->disk.full_until_us = 0;
     node->disk.slow_until_us = node->disk.stalled_until_us = 0;
     node->disk.fail_next = false;
-    if (node->disk.real) real_heal(node);
-}
-
-void disk_abandon(struct sim_node *node)
-{
-    COVER(node->sim, disks_abandoned);
-    TRACE(node->sim, node, "its data is damaged, so it stays down");
-    trace_event(node->sim, TRACE_ROT, node->number, 1, node->disk.rot_index);
-    node->disk.rotten = node->disk.snapshots.lost = false;
-    node->disk.snapshots.rot_index = 0;
-    node->abandoned = node->wiped = true;
 }
 
 /* The draw is weighted towards the extremes: a crash often keeps none of the queue, or all of
@@ -136,21 +97,7 @@ void disk_crash(struct sim_node *node)
     if (kind == 2) keep = disk->count;
     if (kind == 3) keep = draw(sim, STREAM_DISK, disk->count + 1);
     if (disk->refusing) keep = 0;
-    if (disk->real) {
-        snapshots_crash(node);
-        real_crash(node, keep);
-    }
-    for (size_t i = 0; i < disk->count; i++) {
-        const struct sim_disk_op *op = &disk->ops[i];
-        if (op->kind == DISK_READ || disk->real) continue;
-        if (i >= keep) {
-            COVER(sim, lost_writes);
-            continue;
-        }
-        COVER(sim, kept_writes);
-        disk_carry_out(node, op);
-    }
-    if (!disk->real) snapshots_crash(node); /* with the real store this was done above */
+    sim->extension->store->crash(node, keep);
     RECORD(node->sim, node, kept, .values = {keep, disk->count - keep});
     trace_event(sim, TRACE_DISK_CRASH, node->number, keep, disk->log.count);
     forget_ops(disk);
@@ -215,10 +162,7 @@ void disk_note_persist(struct sim_node *node, const struct raft_persist *persist
     node->sim->result.coverage.persisted_entries += persist->entry_count;
     if (persist->truncate_from > 0 && persist->truncate_from <= disk->intended.count)
         COVER(node->sim, truncations);
-    disk->sequence = persist->sequence;
-    if (disk->asked_us == 0) disk->asked_us = node->sim->world.now_us;
     if (disk->refusing) return; /* refused with the write before it */
-    disk->retries = false;
     if (persist->has_hard_state) disk->intended_hard_state = persist->hard_state;
     if (persist->truncate_from > 0) disk_log_cut(&disk->intended, persist->truncate_from - 1);
     for (size_t i = 0; i < persist->entry_count; i++)
@@ -254,43 +198,19 @@ void disk_note_read(void *context, uint64_t token, raft_index first, raft_index 
 void disk_note_switch(struct sim_node *node, enum sim_disk_op_kind kind,
                       struct host_snapshot_job *job)
 {
-    if (kind == DISK_COMPACT && job->up_to > node->disk.released) node->disk.released = job->up_to;
     note(&node->disk, kind)->job = job;
     kick(node);
 }
 
-void disk_compact_again(struct sim_node *node)
-{
-    const struct host_snapshot_job job = {.kind = HOST_SNAPSHOT_COMPACT,
-                                          .up_to = node->disk.released};
-    if (job.up_to > node->disk.snapshots.base)
-        disk_note_switch(node, DISK_COMPACT, snapshot_job_copy(&job));
-}
-
 /* ---- carrying out ---- */
-
-static uint64_t batch_bytes(const struct sim_disk *disk)
-{
-    uint64_t bytes = 0;
-    for (size_t i = 0; i < disk->batch; i++) {
-        const struct raft_persist *write = &disk->ops[i].persist;
-        for (size_t k = 0; k < write->entry_count; k++)
-            bytes += raft_entry_size(&write->entries[k]);
-    }
-    return bytes;
-}
 
 /* Returns how many operations of the batch are done. */
 static size_t model_batch(struct sim_node *node, struct disk_report *report)
 {
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
-    const struct sim_disk_op *first = disk->ops;
     bool writes = report->kind != DISK_READ;
-    bool over_rot =
-        disk->rotten && disk->rot_index >= first->first && disk->rot_index <= first->last;
-    if (writes &&
-        (sim->world.now_us < disk->full_until_us || capacity_refuses(node, batch_bytes(disk)))) {
+    if (writes && sim->world.now_us < disk->full_until_us) {
         report->code = ERROR_DISK_FULL;
         if (report->kind < DISK_MAINTAIN)
             COVER(sim, refusals);
@@ -303,12 +223,6 @@ static size_t model_batch(struct sim_node *node, struct disk_report *report)
         node->expects_fatal = true;
         COVER(sim, disk_errors);
         return !writes || chance(sim, STREAM_DISK, 500) ? 0 : disk->batch;
-    }
-    if (!writes && over_rot) {
-        report->code = ERROR_CORRUPT;
-        node->expects_fatal = true;
-        COVER(sim, rots_read);
-        return 0;
     }
     return disk->batch;
 }
@@ -333,7 +247,7 @@ static void finish(struct sim_node *node, const struct sim_disk_op *op, struct d
         read_log(node, op, report);
         return;
     }
-    disk_carry_out(node, op);
+    node->sim->extension->store->make_durable(node, op);
     if (op->kind == DISK_ADOPT || op->kind == DISK_INSTALL) report->offset = op->job->meta.size;
     if (op->kind == DISK_INSTALL) intend_log(&node->disk);
     if (op->kind != DISK_PERSIST) return;
@@ -357,17 +271,6 @@ static void drop_writes(struct sim_disk *disk)
     disk->refusing = true;
 }
 
-/* The store's maintenance runs after the reports are sent. Its failure is reported separately. */
-static void maintain(struct sim_node *node)
-{
-    enum error_code code = real_maintain(node);
-    if (code == ERROR_OK) return;
-    struct disk_report *report = memory_zero(1, sizeof *report);
-    report->kind = DISK_MAINTAIN;
-    report->code = code;
-    disk_send_report(node, report, STREAM_DISK, &node->disk.report_us);
-}
-
 static void take_batch(struct sim_node *node)
 {
     struct sim_disk *disk = &node->disk;
@@ -378,7 +281,9 @@ static void take_batch(struct sim_node *node)
     report->number = first->kind == DISK_READ ? first->token : first->persist.sequence;
     if (first->job) report->job = first->job->kind;
     if (first->job) report->number = first->job->token;
-    size_t done = disk->real ? real_batch(node, report) : model_batch(node, report);
+    const struct sim_store *store = node->sim->extension->store;
+    size_t done = store->run_batch(node, report);
+    const struct disk_report result = *report;
     for (size_t i = 0; i < done; i++)
         finish(node, &disk->ops[i], report);
     struct host_snapshot_job *files = NULL;
@@ -392,7 +297,6 @@ static void take_batch(struct sim_node *node)
     memmove(disk->ops, disk->ops + disk->batch, disk->count * sizeof *disk->ops);
     disk->batch = 0;
     if (writes && report->code != ERROR_OK) drop_writes(disk);
-    if (disk->real && report->kind != DISK_READ && report->code == ERROR_OK) real_remember(node);
     bool full = report->code == ERROR_DISK_FULL;
     if (files && (report->code == ERROR_OK || full)) {
         /* on a full disk the log keeps its beginning for now */
@@ -402,8 +306,7 @@ static void take_batch(struct sim_node *node)
         snapshot_job_free(files);
         disk_send_report(node, report, STREAM_DISK, &node->disk.report_us);
     }
-    if (disk->real) maintain(node);
-    if (disk->real && real_dead(disk->real)) node_crash(node);
+    if (store->maintain) store->maintain(node, result.kind, result.code);
 }
 
 void disk_on_done(struct sim *sim, struct sim_event *event)
@@ -430,27 +333,14 @@ void disk_on_report(struct sim *sim, struct sim_event *event)
     if (report->kind < DISK_MAINTAIN) /* snapshots have their own moments */
         RECORD(node->sim, node, reported, .number = report->number, .values = {report->kind},
                .text = error_name(report->code));
-    if (report->kind == DISK_INSTALL) node->disk.snapshots.switching = false;
-    if (report->kind == DISK_PERSIST) {
-        bool more = report->code == ERROR_OK && report->number < node->disk.sequence;
-        uint64_t took_us = sim->world.now_us - node->disk.asked_us;
-        bool slow = node->disk.asked_us > 0 && took_us >= sim->plan.settings.slow_disk_ms * 800;
-        node->disk.slow_streak = slow ? node->disk.slow_streak + 1 : 0;
-        if (is_stall(node) || node->disk.slow_streak >= SLOW_STREAK)
-            node->disk.stalled_us = sim->world.now_us;
-        node->disk.asked_us = more ? sim->world.now_us : 0;
-    }
     node_enter(node);
     bool of_job =
         report->kind == DISK_FILE || report->kind == DISK_ADOPT || report->kind == DISK_INSTALL;
-    if (of_job && report->code != ERROR_OK && report->job <= HOST_SNAPSHOT_FINISH)
-        node->disk.snapshots.taking = false;
     if (report->kind == DISK_MAINTAIN || report->kind == DISK_COMPACT) {
         node->dying = true; /* as in src/node: the process ends, whatever the host decides */
     } else if (report->code == ERROR_DISK_FULL &&
                (report->kind == DISK_PERSIST || report->kind == DISK_BOOTSTRAP)) {
         node->disk.refusing = false;
-        node->disk.retries = true;
         intend_durable(&node->disk);
     }
     if (report->kind == DISK_PERSIST) {
@@ -463,9 +353,6 @@ void disk_on_report(struct sim *sim, struct sim_event *event)
     } else if (of_job) {
         const struct host_snapshot_report done = {report->job, report->number, report->code,
                                                   &error,      report->offset, report->bytes};
-        bool refused = done.kind == HOST_SNAPSHOT_INSTALL && done.code != ERROR_OK;
-        /* the node may take its own snapshots again */
-        if (refused) node->disk.snapshots.installing = 0;
         host_snapshot_done(node->host, &done);
     }
     node_leave(node);
@@ -488,7 +375,7 @@ static void push_entry(struct raft_entry **entries, size_t *count, const struct 
     (*entries)[(*count)++] = *entry;
 }
 
-void disk_start_host(struct sim_node *node)
+static void model_start_host(struct sim_node *node)
 {
     const struct sim_disk *disk = &node->disk;
     const struct sim_log *log = &disk->log;
@@ -529,15 +416,10 @@ void disk_start_host(struct sim_node *node)
         durable.snapshot = snapshots->meta;
     else
         durable.snapshot.configuration = disk_configuration(disk);
-    host_start(node->host, disk->real ? store_durable(disk->real->open) : &durable);
+    host_start(node->host, &durable);
     memory_free(runs);
     memory_free(configurations);
     memory_free(skips);
-}
-
-raft_term disk_term(const struct sim_disk *disk, raft_index index)
-{
-    return index == 0 || index > disk->log.count ? 0 : disk->log.entries[index - 1].term;
 }
 
 /* ---- helpers ---- */
@@ -545,23 +427,45 @@ raft_term disk_term(const struct sim_disk *disk, raft_index index)
 static void carry_out(struct sim_node *node, const struct raft_persist *persist)
 {
     struct sim_disk *disk = &node->disk;
-    check_before_durable(node, persist);
     if (persist->has_hard_state) disk->hard_state = persist->hard_state;
     if (persist->truncate_from > 0) disk_log_cut(&disk->log, persist->truncate_from - 1);
-    if (!disk->real && disk->rotten && disk->snapshots.rot_index == 0) {
-        /* overwritten data is sound again */
-        bool anew =
-            disk->rot_index == 0 ? persist->has_hard_state : disk->rot_index > disk->log.count;
-        disk->rotten = !anew;
-    }
     for (size_t i = 0; i < persist->entry_count; i++)
         disk_log_push(&disk->log, &persist->entries[i]);
-    if (!disk_lacks_lost(disk)) disk->lost = (struct raft_position){0};
     if (persist->committed > disk->committed) disk->committed = persist->committed;
-    check_after_durable(node, persist);
 }
 
-void disk_carry_out(struct sim_node *node, const struct sim_disk_op *op)
+/* Switches to a snapshot that was taken or installed, or deletes the beginning of the log. */
+static void switch_snapshot(struct sim_node *node, const struct sim_disk_op *op)
+{
+    struct sim *sim = node->sim;
+    struct sim_snapshots *snapshots = &node->disk.snapshots;
+    const struct raft_snapshot_meta *meta = &op->job->meta;
+    if (op->kind == DISK_COMPACT) {
+        if (op->job->up_to <= snapshots->base) return;
+        COVER(sim, compactions);
+        snapshots->base = op->job->up_to;
+        RECORD(sim, node, compacted, .number = snapshots->base);
+        return;
+    }
+    meta_free(&snapshots->meta);
+    snapshots->meta = raft_snapshot_meta_copy(meta);
+    RECORD(sim, node, snapshot, .number = meta->index,
+           .text = op->kind == DISK_ADOPT ? "taken" : "installed");
+    TRACE(sim, node, "starts from the snapshot at %" PRIu64 " from now on", meta->index);
+    if (op->kind == DISK_ADOPT) {
+        COVER(sim, snapshots_taken);
+        return;
+    }
+    COVER(sim, snapshots_installed);
+    snapshots->base = meta->index;
+    /* The log now ends with the snapshot. Placeholders stand for the entries that it lacks. */
+    struct sim_log *log = &node->disk.log;
+    disk_log_cut(log, meta->index - 1);
+    while (log->count < meta->index)
+        disk_log_push(log, &(struct raft_entry){.term = meta->term, .chain = meta->chain});
+}
+
+static void model_make_durable(struct sim_node *node, const struct sim_disk_op *op)
 {
     if (op->kind == DISK_PERSIST) {
         carry_out(node, &op->persist);
@@ -569,9 +473,18 @@ void disk_carry_out(struct sim_node *node, const struct sim_disk_op *op)
         node->disk.configuration = blob_ref(op->configuration);
         node->disk.cluster = op->cluster;
     } else {
-        snapshot_switch(node, op);
+        switch_snapshot(node, op);
     }
 }
+
+const struct sim_store disk_model = {
+    .open = model_open,
+    .start_host = model_start_host,
+    .run_batch = model_batch,
+    .make_durable = model_make_durable,
+    .run_file_job = snapshot_job_run,
+    .crash = model_crash,
+};
 
 void disk_send_report(struct sim_node *node, struct disk_report *report, enum sim_stream stream,
                       uint64_t *last_us)

@@ -52,31 +52,27 @@ struct sim_snapshots {
     /* durable */
     /* the node starts from it; index 0: none. Its configuration is owned */
     struct raft_snapshot_meta meta;
-    raft_index base; /* the log begins after it; the model keeps earlier entries for the checks */
+    /* the log begins after it; earlier entries stay in the array, or placeholders for them */
+    raft_index base;
     struct sim_file files[SIM_FILES];
     /* of this process */
     struct host_snapshot_job **jobs; /* a queue beside the log's; owned */
     size_t count, capacity;
     bool busy;
-    bool switching; /* an install is done, and the node does not know that yet */
     uint64_t report_us;
-    raft_index installing; /* the newest snapshot whose install the node has asked for */
-    bool received;         /* the node has asked about an incoming snapshot */
-    bool taking;           /* the node is taking a snapshot */
-    bool damaged;          /* the snapshot being taken is of a damaged state */
-    /* faults */
-    raft_index rot_index; /* in the model: the snapshot with a damaged byte at rot_at; 0: none */
-    uint64_t rot_at;
-    bool lost; /* the damage has been found, and is beyond repair */
 };
 
 /* The SQL tables (tables.c). */
 #define SIM_TABLES_FOLDER "/tables"
+struct tables_work {
+    struct tables_job job;
+    struct buffer bytes; /* a copy of the job's */
+    struct tables_report report;
+};
+
 struct sim_tables {
     struct vfs_lossy *vfs; /* null: the node has never had tables */
     char name[24];         /* of the VFS */
-    bool harmed;       /* the extension's faults have cost it the file, and it has no copy yet */
-    raft_index upload; /* of the backup whose file it has checked, for the extension */
     /* of this process */
     struct store_tables *store; /* null: it has given no job yet */
     struct tables_lane {
@@ -96,40 +92,47 @@ struct sim_disk {
     struct sim_snapshots snapshots;
     struct sim_tables tables;
     enum host_consistency consistency; /* what the host has recorded about its state */
-    /* the node has learned that its state is wrong, and may still have that state */
-    bool knows_divergence;
     /* of this process */
     struct sim_disk_op *ops; /* a queue */
     size_t count, capacity;
     size_t batch;       /* how many operations are being carried out; 0: the disk is idle */
-    bool retries;       /* the next write repeats what was refused */
     bool refusing;      /* a refusal is under way to the node; writes until then are refused, too */
-    uint64_t sequence;  /* of the last write queued */
     uint64_t report_us; /* when the last report arrives: reports are in order */
-    uint64_t asked_us;  /* since when writes are under way without a report; 0: none is */
-    /* when writes were last found to stall, or to be slow several times; 0: never */
-    uint64_t stalled_us;
-    unsigned slow_streak; /* how many writes in a row were slow */
     /* What will be durable once the queue is done, which is what the core believes that it has
      * written. */
     struct raft_hard_state intended_hard_state;
     struct sim_log intended;
-    struct host_release release; /* of the pending measurement */
-    raft_index released;         /* the node has asked to delete its log up to here */
     /* faults */
-    uint64_t capacity_bytes; /* 0: no limit */
     uint64_t full_until_us, slow_until_us, stalled_until_us;
     bool fail_next;
-    bool rotten;          /* it is damaged, and nobody has noticed yet */
-    raft_index rot_index; /* in the model: the damaged entry; 0: the hard state */
-    /* the log ended here before it lost reported entries to damage; index 0: it has not */
-    struct raft_position lost;
-    struct sim_real *real; /* the real store; null: there is only the model */
+    struct extension_disk *extra; /* the extension's data */
 };
 
-void disk_init(struct sim *sim, struct sim_disk *disk, uint64_t incarnation);
+struct disk_report;
+
+/* What carries out the operations that a disk has queued. The simulator has a model of the store in
+ * memory. An extension may put the real store beside it. */
+struct sim_store {
+    bool (*open)(struct sim_node *node);       /* a process begins; false: it cannot start now */
+    void (*start_host)(struct sim_node *node); /* calls host_start with what is durable */
+    /* Decides the result of the first `batch` operations in the queue, and puts it in the report.
+     * Returns how many of them take effect. */
+    size_t (*run_batch)(struct sim_node *node, struct disk_report *report);
+    /* Changes the durable fields of the disk by a write that takes effect. */
+    void (*make_durable)(struct sim_node *node, const struct sim_disk_op *op);
+    /* Carries out a job on snapshot files. The report gets its bytes and offset. */
+    enum error_code (*run_file_job)(struct sim_node *node, struct host_snapshot_job *job,
+                                    struct disk_report *report);
+    /* Called after a batch or a job has been reported. It may crash the node. May be null. */
+    void (*maintain)(struct sim_node *node, enum sim_disk_op_kind kind, enum error_code code);
+    /* The process ends, and only the first `keep` operations in the queue are carried out. */
+    void (*crash)(struct sim_node *node, size_t keep);
+};
+
+extern const struct sim_store disk_model;
+
 void disk_deinit(struct sim_disk *disk);
-bool disk_begin(struct sim_node *node); /* a process begins; false: the node cannot start now */
+void disk_heal(struct sim_node *node); /* ends the disk's faults */
 /* a prefix of the queued writes is done, and the rest is lost */
 void disk_crash(struct sim_node *node);
 
@@ -140,30 +143,12 @@ void disk_note_read(void *context, uint64_t token, raft_index first, raft_index 
                     size_t bytes_max);
 /* copies the job */
 void disk_note_snapshot(struct sim_node *node, const struct host_snapshot_job *job);
-void disk_note_measure(void *context, const struct host_release *release);
 void tables_note(void *context, const struct tables_job *job);
 void tables_end_process(struct sim_node *node);
 void tables_deinit(struct sim_tables *tables);
 void disk_report_free(void *report); /* the data of a DISK_REPORT */
 
-/* calls host_start with what the real store or the model has durable */
-void disk_start_host(struct sim_node *node);
-/* in the log or under the snapshot; 0: missing */
-raft_term disk_term(const struct sim_disk *disk, raft_index index);
 struct slice disk_configuration(const struct sim_disk *disk); /* the first one; empty: none */
-/* Have writes lately been so slow that the node, as leader, may have transferred leadership? */
-bool disk_has_stalled(const struct sim_node *node);
-bool disk_lacks_lost(const struct sim_disk *disk); /* Is the log still short of `lost`? */
-
-/* Faults. Those that return a bool return false if there is nothing to damage. */
-bool disk_rot(struct sim_node *node); /* damages any durable data */
-/* damages the newest batch in the journal of a node that is down */
-bool disk_rot_last_batch(struct sim_node *node);
-bool disk_lose_tail(struct sim_node *node);  /* a node that is down loses its last durable writes */
-void disk_lose_power(struct sim_node *node); /* crashes a node with the real store by a power cut */
-void disk_heal(struct sim_node *node);       /* ends all faults except for damage */
-/* finds out whether damage is harmless or the node is lost */
-void disk_settle(struct sim_node *node);
 
 /* takes a reference, or copies borrowed bytes */
 struct raft_payload payload_keep(struct raft_payload payload);

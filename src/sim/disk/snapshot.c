@@ -4,11 +4,10 @@
  * Work on files has its own queue, as it has its own thread in the node. What a finished snapshot
  * changes in the log goes through the log's queue, after the writes already there: which snapshot
  * the node starts from (ADOPT, INSTALL), and where its log begins (COMPACT, which then deletes
- * files): switch.c.
+ * files).
  *
  * After a crash there is what the store promises: the snapshot that the node starts from, and an
- * incoming one as far as it was received (or less, if it was not synced). With the real store
- * (real_snapshot.c) the store decides, and the model knows how much there can be at most.
+ * incoming one as far as it was received (or less, if it was not synced).
  */
 #include "sim/disk/internal.h"
 
@@ -59,8 +58,7 @@ void disk_note_snapshot(struct sim_node *node, const struct host_snapshot_job *j
         snapshot_job_push(node, copy);
 }
 
-/* Returns the first file with this use, or null. */
-static struct sim_file *snapshot_file(struct sim_snapshots *snapshots, enum sim_file_use use)
+struct sim_file *snapshot_file(struct sim_snapshots *snapshots, enum sim_file_use use)
 {
     for (int i = 0; i < SIM_FILES; i++) {
         if (snapshots->files[i].use == use) return &snapshots->files[i];
@@ -68,8 +66,7 @@ static struct sim_file *snapshot_file(struct sim_snapshots *snapshots, enum sim_
     return NULL;
 }
 
-/* Returns the complete snapshot with this index, or null. */
-static struct sim_file *snapshot_file_at(struct sim_snapshots *snapshots, raft_index index)
+struct sim_file *snapshot_file_at(struct sim_snapshots *snapshots, raft_index index)
 {
     for (int i = 0; i < SIM_FILES; i++) {
         struct sim_file *file = &snapshots->files[i];
@@ -85,20 +82,13 @@ static struct sim_file *file_whole(struct sim_snapshots *snapshots,
     return file && raft_snapshot_meta_equal(&file->meta, meta) ? file : NULL;
 }
 
-/* Does what the job needs exist? A file that is missing because the disk was full is not the host's
- * mistake. */
+/* Returns whether the files that the job needs exist. */
 static bool is_there(struct sim_node *node, const struct host_snapshot_job *job)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
     const struct sim_file *incoming = snapshot_file(snapshots, FILE_INCOMING), *file;
     switch (job->kind) {
-    case HOST_SNAPSHOT_BEGIN:
-        if (snapshot_file(snapshots, FILE_TAKING)) {
-            violate(node->sim, node, "snapshot_single",
-                    "begins a snapshot at %" PRIu64 " while it takes another", job->meta.index);
-            return false;
-        }
-        return snapshot_file(snapshots, FILE_FREE) != NULL;
+    case HOST_SNAPSHOT_BEGIN: return snapshot_file(snapshots, FILE_FREE) != NULL;
     case HOST_SNAPSHOT_WRITE:
     case HOST_SNAPSHOT_FINISH: return snapshot_file(snapshots, FILE_TAKING) != NULL;
     case HOST_SNAPSHOT_READ:
@@ -117,34 +107,26 @@ static bool is_there(struct sim_node *node, const struct host_snapshot_job *job)
     return true;
 }
 
-static bool over_rot(const struct sim_snapshots *snapshots, const struct host_snapshot_job *job)
+enum error_code snapshot_job_check(struct sim_node *node, const struct host_snapshot_job *job)
 {
-    return snapshots->rot_index > 0 && snapshots->rot_index == job->meta.index &&
-           snapshots->rot_at >= job->offset && snapshots->rot_at < job->offset + job->max_bytes;
+    if (is_there(node, job)) return ERROR_OK;
+    /* A snapshot that is being taken lacks its file only if a full disk has ended it. */
+    bool takes = job->kind == HOST_SNAPSHOT_WRITE || job->kind == HOST_SNAPSHOT_FINISH;
+    return takes ? ERROR_DISK_FULL : ERROR_UNAVAILABLE;
 }
 
-/* Returns the job's result on the model's disk. */
-static enum error_code model_job(struct sim_node *node, const struct host_snapshot_job *job)
+enum error_code snapshot_job_fault(struct sim_node *node, const struct host_snapshot_job *job)
 {
     struct sim *sim = node->sim;
-    struct sim_disk *disk = &node->disk;
-    bool frees = job->kind == HOST_SNAPSHOT_ABORT || job->kind == HOST_SNAPSHOT_COMPACT;
-    bool reads = job->kind == HOST_SNAPSHOT_READ;
-    if (frees) return ERROR_OK;
-    if (!reads && (sim->world.now_us < disk->full_until_us ||
-                   capacity_refuses(node, job->bytes.bytes.size))) {
+    if (job->kind == HOST_SNAPSHOT_ABORT || job->kind == HOST_SNAPSHOT_COMPACT) return ERROR_OK;
+    if (job->kind != HOST_SNAPSHOT_READ && sim->world.now_us < node->disk.full_until_us) {
         COVER(sim, snapshot_refusals);
         return ERROR_DISK_FULL;
     }
-    if (!disk->fail_next && !(reads && over_rot(&disk->snapshots, job))) return ERROR_OK;
+    if (!node->disk.fail_next) return ERROR_OK;
     node->expects_fatal = true;
-    if (disk->fail_next) {
-        COVER(sim, disk_errors);
-        return ERROR_IO;
-    }
-    COVER(sim, rots_read);
-    disk->snapshots.lost = true;
-    return ERROR_CORRUPT;
+    COVER(sim, disk_errors);
+    return ERROR_IO;
 }
 
 static struct sim_file *file_take(struct sim_snapshots *snapshots, enum sim_file_use use,
@@ -157,70 +139,39 @@ static struct sim_file *file_take(struct sim_snapshots *snapshots, enum sim_file
     return file;
 }
 
-static void file_free(struct sim_file *file)
+void snapshot_file_free(struct sim_file *file)
 {
     meta_free(&file->meta);
     buffer_deinit(&file->bytes);
     *file = (struct sim_file){0};
 }
 
-void snapshots_discard_incoming(struct sim_node *node)
+struct sim_file *snapshot_file_incoming(struct sim_snapshots *snapshots,
+                                        const struct raft_snapshot_meta *meta)
 {
-    struct sim_file *incoming = snapshot_file(&node->disk.snapshots, FILE_INCOMING);
-    if (incoming) file_free(incoming);
-}
-
-/* After a power cut a deleted file may exist again, with bytes of the same snapshot. */
-static void bring_back(struct sim_node *node, struct sim_file *incoming, uint64_t there)
-{
-    const struct sim_taken *taken = ledger_taken(&node->sim->ledger, incoming->meta.index);
-    if (!taken || there > taken->bytes.size || there <= incoming->bytes.size) return;
-    buffer_clear(&incoming->bytes);
-    buffer_append(&incoming->bytes, taken->bytes.data, there);
-}
-
-static void begin_incoming(struct sim_node *node, const struct host_snapshot_job *job,
-                           struct disk_report *report)
-{
-    struct sim_snapshots *snapshots = &node->disk.snapshots;
     struct sim_file *incoming = snapshot_file(snapshots, FILE_INCOMING);
-    if (incoming && !raft_snapshot_meta_equal(&incoming->meta, &job->meta)) {
-        file_free(incoming);
+    if (incoming && !raft_snapshot_meta_equal(&incoming->meta, meta)) {
+        snapshot_file_free(incoming);
         incoming = NULL;
     }
-    if (!incoming && (incoming = file_whole(snapshots, &job->meta))) incoming->use = FILE_INCOMING;
+    if (!incoming && (incoming = file_whole(snapshots, meta))) incoming->use = FILE_INCOMING;
     if (!incoming) {
-        incoming = file_take(snapshots, FILE_INCOMING, &job->meta);
+        incoming = file_take(snapshots, FILE_INCOMING, meta);
         incoming->size_queried = true;
     }
-    incoming->came_in = true;
-    if (!node->disk.real) {
-        report->offset = incoming->bytes.size;
-    } else if (report->offset != UINT64_MAX) {
-        if (!snapshots->received) bring_back(node, incoming, report->offset);
-        bool same = incoming->size_queried ? report->offset == incoming->bytes.size
-                                           : report->offset <= incoming->bytes.size;
-        if (!same) {
-            violate(node->sim, node, "store_contract",
-                    "it says %" PRIu64 " bytes exist of the snapshot at %" PRIu64
-                    "; %zu were written",
-                    report->offset, job->meta.index, incoming->bytes.size);
-        } else {
-            incoming->bytes.size = report->offset;
-        }
-    }
-    if (report->offset > 0) COVER(node->sim, snapshots_resumed);
-    incoming->size_queried = snapshots->received = true;
+    return incoming;
 }
 
-/* With the real store, report->offset is the size that it reports; UINT64_MAX: the store has
- * failed. */
+/* A job without bytes asks how much of the snapshot is there already. */
 static void receive(struct sim_node *node, const struct host_snapshot_job *job,
                     struct disk_report *report)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
     if (job->bytes.bytes.size == 0) {
-        begin_incoming(node, job, report);
+        struct sim_file *file = snapshot_file_incoming(snapshots, &job->meta);
+        file->came_in = file->size_queried = true;
+        report->offset = file->bytes.size;
+        if (report->offset > 0) COVER(node->sim, snapshots_resumed);
         return;
     }
     struct sim_file *incoming = snapshot_file(snapshots, FILE_INCOMING);
@@ -228,18 +179,8 @@ static void receive(struct sim_node *node, const struct host_snapshot_job *job,
     uint64_t there = begun ? incoming->bytes.size : 0;
     bool next =
         begun && job->offset == there && job->bytes.bytes.size <= incoming->meta.size - there;
-    if (begun && !raft_snapshot_meta_equal(&incoming->meta, &job->meta)) {
-        violate(node->sim, node, "chunk_of_another",
-                "writes a chunk of the snapshot at %" PRIu64 " to the one at %" PRIu64,
-                job->meta.index, incoming->meta.index);
-    }
     if (next) buffer_append_slice(&incoming->bytes, job->bytes.bytes);
     if (next) there += job->bytes.bytes.size;
-    if (node->disk.real && report->offset != UINT64_MAX && report->offset != there) {
-        violate(node->sim, node, "store_contract",
-                "it says %" PRIu64 " bytes of the incoming snapshot exist, not %" PRIu64,
-                report->offset, there);
-    }
     report->offset = there;
 }
 
@@ -247,11 +188,12 @@ static void forget(struct sim_snapshots *snapshots, raft_index from)
 {
     for (int i = 0; i < SIM_FILES; i++) {
         struct sim_file *file = &snapshots->files[i];
-        if (file->use == FILE_COMPLETE && file->meta.index < from) file_free(file);
+        if (file->use == FILE_COMPLETE && file->meta.index < from) snapshot_file_free(file);
     }
 }
 
-static void follow(struct sim_node *node, struct host_snapshot_job *job, struct disk_report *report)
+void snapshot_job_apply(struct sim_node *node, struct host_snapshot_job *job,
+                        struct disk_report *report)
 {
     struct sim *sim = node->sim;
     struct sim_snapshots *snapshots = &node->disk.snapshots;
@@ -265,44 +207,28 @@ static void follow(struct sim_node *node, struct host_snapshot_job *job, struct 
         meta_free(&taking->meta);
         taking->meta = raft_snapshot_meta_copy(&job->meta);
         taking->use = FILE_COMPLETE;
-        check_finished(node, &taking->meta, buffer_slice(&taking->bytes));
+        if (job->meta.size > sim->snapshot_bytes) sim->snapshot_bytes = job->meta.size;
         break;
     case HOST_SNAPSHOT_ABORT:
         if (taking) COVER(sim, snapshots_abandoned);
-        if (taking) file_free(taking);
+        if (taking) snapshot_file_free(taking);
         break;
     case HOST_SNAPSHOT_READ:
         file = snapshot_file_at(snapshots, job->meta.index);
-        if (!node->disk.real) {
-            size_t left = file->bytes.size - job->offset,
-                   size = left < job->max_bytes ? left : job->max_bytes;
-            report->bytes = payload_keep(
-                (struct raft_payload){.bytes = slice_of(file->bytes.data + job->offset, size)});
-        }
-        if (!snapshot_is_diverged(sim, file->meta.state_hash))
-            check_snapshot_bytes(node, job->meta.index, job->offset, report->bytes.bytes);
+        size_t left = file->bytes.size - job->offset;
+        struct slice bytes =
+            slice_of(file->bytes.data + job->offset, left < job->max_bytes ? left : job->max_bytes);
+        report->bytes = payload_keep((struct raft_payload){.bytes = bytes});
         break;
     case HOST_SNAPSHOT_RECEIVE: receive(node, job, report); break;
-    case HOST_SNAPSHOT_INSTALL:
-        file = snapshot_file(snapshots, FILE_INCOMING);
-        file->use = FILE_COMPLETE;
-        check_installed(node, &file->meta, buffer_slice(&file->bytes));
-        break;
-    case HOST_SNAPSHOT_COMPACT:
-        forget(snapshots, job->meta.index);
-        bool gone = snapshots->rot_index > 0 && !snapshot_file_at(snapshots, snapshots->rot_index);
-        if (gone && !node->disk.real) {
-            snapshots->rot_index = 0;
-            node->disk.rotten = false;
-        }
-        break;
+    case HOST_SNAPSHOT_INSTALL: snapshot_file(snapshots, FILE_INCOMING)->use = FILE_COMPLETE; break;
+    case HOST_SNAPSHOT_COMPACT: forget(snapshots, job->meta.index); break;
     }
 }
 
-/* The size of an incoming snapshot is asked for again; the real store may hold more than it
- * reported. */
-static void follow_failure(struct sim_node *node, const struct host_snapshot_job *job,
-                           enum error_code code)
+/* After a failure, the host must ask again for the size of an incoming snapshot. */
+void snapshot_job_fail(struct sim_node *node, const struct host_snapshot_job *job,
+                       enum error_code code)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
     struct sim_file *taking = snapshot_file(snapshots, FILE_TAKING);
@@ -310,30 +236,21 @@ static void follow_failure(struct sim_node *node, const struct host_snapshot_job
     bool takes = job->kind == HOST_SNAPSHOT_WRITE || job->kind == HOST_SNAPSHOT_FINISH;
     if (takes && code == ERROR_DISK_FULL) {
         COVER(node->sim, snapshots_abandoned);
-        file_free(taking);
-    }
-    if (job->kind == HOST_SNAPSHOT_RECEIVE && node->disk.real) {
-        struct disk_report report = {.offset = UINT64_MAX};
-        receive(node, job, &report);
-        incoming = snapshot_file(snapshots, FILE_INCOMING);
+        snapshot_file_free(taking);
     }
     if (incoming && code != ERROR_UNAVAILABLE) incoming->size_queried = false;
 }
 
-static enum error_code carry_out(struct sim_node *node, struct host_snapshot_job *job,
+enum error_code snapshot_job_run(struct sim_node *node, struct host_snapshot_job *job,
                                  struct disk_report *report)
 {
-    bool own = job->kind == HOST_SNAPSHOT_WRITE || job->kind == HOST_SNAPSHOT_FINISH;
-    /* the snapshot has been abandoned */
-    if (!is_there(node, job)) return own ? ERROR_DISK_FULL : ERROR_UNAVAILABLE;
-    enum error_code code =
-        node->disk.real ? real_file_job(node, job, report) : model_job(node, job);
-    TRACE(node->sim, node, "snapshot %" PRIu64 ": %s %s", job->meta.index, job_names[job->kind],
-          error_name(code));
+    enum error_code code = snapshot_job_check(node, job);
+    if (code != ERROR_OK) return code;
+    code = snapshot_job_fault(node, job);
     if (code == ERROR_OK)
-        follow(node, job, report);
+        snapshot_job_apply(node, job, report);
     else
-        follow_failure(node, job, code);
+        snapshot_job_fail(node, job, code);
     return code;
 }
 
@@ -348,7 +265,10 @@ void disk_on_file_done(struct sim *sim, struct sim_event *event)
     report->kind = DISK_FILE;
     report->job = job->kind;
     report->number = job->token;
-    report->code = carry_out(node, job, report);
+    const struct sim_store *store = sim->extension->store;
+    enum error_code code = report->code = store->run_file_job(node, job, report);
+    TRACE(sim, node, "snapshot %" PRIu64 ": %s %s", job->meta.index, job_names[job->kind],
+          error_name(code));
     trace_event(sim, TRACE_FILE_DONE, node->number, job->token,
                 (uint64_t)job->kind << 32 | (uint64_t)report->code);
     bool switches = job->kind == HOST_SNAPSHOT_FINISH || job->kind == HOST_SNAPSHOT_INSTALL;
@@ -364,10 +284,8 @@ void disk_on_file_done(struct sim *sim, struct sim_event *event)
             disk_report_free(report);
         snapshot_job_free(job);
     }
-    if (node->disk.real && real_dead(node->disk.real))
-        node_crash(node);
-    else
-        kick(node);
+    if (store->maintain) store->maintain(node, DISK_FILE, code);
+    kick(node);
 }
 
 void snapshot_job_free(struct host_snapshot_job *job)
@@ -397,12 +315,11 @@ void snapshots_begin(struct sim_node *node)
             incoming = file;
             file->use = FILE_INCOMING;
         } else {
-            file_free(file);
+            snapshot_file_free(file);
         }
     }
     assert(own || snapshots->meta.index == 0 || node->sim->over);
-    snapshots->busy = snapshots->switching = snapshots->taking = snapshots->received = false;
-    snapshots->installing = 0;
+    snapshots->busy = false;
     snapshots->report_us = 0;
 }
 
@@ -411,41 +328,31 @@ void snapshots_crash(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct sim_snapshots *snapshots = &node->disk.snapshots;
-    bool failed = node->disk.real && (!node->disk.real->open || real_dead(node->disk.real));
-    size_t keep =
-        snapshots->count > 0 && !failed ? draw(sim, STREAM_SNAPSHOTS, snapshots->count + 1) : 0;
-    for (size_t i = 0; i < keep && !(node->disk.real && node->disk.real->failed); i++) {
+    size_t keep = snapshots->count > 0 ? draw(sim, STREAM_SNAPSHOTS, snapshots->count + 1) : 0;
+    for (size_t i = 0; i < keep; i++) {
         struct disk_report report = {.kind = DISK_FILE};
-        carry_out(node, snapshots->jobs[i], &report);
+        sim->extension->store->run_file_job(node, snapshots->jobs[i], &report);
         blob_unref(report.bytes.blob);
     }
-    for (size_t i = 0; i < snapshots->count; i++)
-        snapshot_job_free(snapshots->jobs[i]);
-    snapshots->count = 0;
+    snapshots_drop_jobs(snapshots);
     struct sim_file *incoming = snapshot_file(snapshots, FILE_INCOMING);
-    if (!incoming || node->disk.real || chance(sim, STREAM_SNAPSHOTS, 500)) return;
+    if (!incoming || chance(sim, STREAM_SNAPSHOTS, 500)) return;
     incoming->bytes.size = draw(sim, STREAM_SNAPSHOTS, incoming->bytes.size + 1);
+}
+
+void snapshots_drop_jobs(struct sim_snapshots *snapshots)
+{
+    while (snapshots->count > 0)
+        snapshot_job_free(snapshots->jobs[--snapshots->count]);
 }
 
 void snapshots_deinit(struct sim_snapshots *snapshots)
 {
     assert(snapshots->count == 0);
     for (int i = 0; i < SIM_FILES; i++)
-        file_free(&snapshots->files[i]);
+        snapshot_file_free(&snapshots->files[i]);
     memory_free(snapshots->jobs);
     meta_free(&snapshots->meta);
-}
-
-bool snapshots_rot(struct sim_node *node)
-{
-    struct sim_snapshots *snapshots = &node->disk.snapshots;
-    const struct sim_file *file = file_whole(snapshots, &snapshots->meta);
-    if (!file || file->bytes.size == 0) return false;
-    snapshots->rot_index = file->meta.index;
-    snapshots->rot_at = draw(node->sim, STREAM_SNAPSHOTS, file->bytes.size);
-    TRACE(node->sim, node, "its disk rots: byte %" PRIu64 " of the snapshot at %" PRIu64,
-          snapshots->rot_at, snapshots->rot_index);
-    return true;
 }
 
 struct host_snapshot_job *snapshot_job_copy(const struct host_snapshot_job *job)

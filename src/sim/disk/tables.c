@@ -5,16 +5,11 @@
 #include "sim/disk/internal.h"
 
 #include "base/memory.h"
+#include "sim/disk/vfs_lossy.h"
 #include "store/tables/tables.h"
 
 #include <inttypes.h>
 #include <stdio.h>
-
-struct tables_work {
-    struct tables_job job;
-    struct buffer bytes;
-    struct tables_report report;
-};
 
 static bool rename_file(void *vfs, const char *from, const char *to)
 {
@@ -70,9 +65,7 @@ static void run(struct sim_node *node, struct tables_work *work)
     struct sim_tables *tables = &node->disk.tables;
     enum vfs_lossy_fault fault = (enum vfs_lossy_fault)DRAW_ONE(sim, STREAM_TABLES, VFS_LOSSY_CRASH,
                                                                 VFS_LOSSY_FULL, VFS_LOSSY_ERROR);
-    bool faulty = sim->phase == PHASE_SAFETY && !sim->options.manual &&
-                  sim->plan.weight[FAULT_crash_midway] > 0 &&
-                  !(sim->options.trim.kinds >> FAULT_crash_midway & 1);
+    bool faulty = sim->phase == PHASE_SAFETY && sim->plan.tables_fail;
     bool strikes = faulty && chance(sim, STREAM_TABLES, work->job.kind == TABLES_ADOPT ? 200 : 15);
     vfs_lossy_fail(tables->vfs, fault, strikes ? 1 + draw(sim, STREAM_TABLES, 24) : 0);
     vfs_lossy_quota(tables->vfs, node->disk.full_until_us > sim->world.now_us
@@ -94,7 +87,6 @@ static void run(struct sim_node *node, struct tables_work *work)
     if (error->code == ERROR_IO && strikes) node->expects_fatal = true;
     if (work->job.kind <= TABLES_RESTORE && error->code == ERROR_OK)
         tables->index = work->report.position.index;
-    if (sim_extension) sim_extension->rows_written(node, &work->job, &work->report);
     world_push_to(node, draw(sim, STREAM_TABLES, sim->plan.report_max_us + 1), EVENT_TABLES,
                   2 + (work->job.file == TABLES_QUEUE));
 }

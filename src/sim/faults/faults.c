@@ -11,9 +11,6 @@
 #include <inttypes.h>
 #include <string.h>
 
-#define SETTLE 1 /* the number of the last FAULT event */
-/* a FAULT event with this number plus an index waits for a later commit */
-#define BLACKOUT (1ULL << 32)
 /* a HEAL event with a number from here on restores a node's clock rate */
 #define CLOCK_HEALS (1ULL << 32)
 
@@ -47,7 +44,7 @@ static bool is_started(const struct sim_node *node)
 }
 
 /* Draws any node that was started. */
-static struct sim_node *any_node(struct sim *sim)
+struct sim_node *faults_any_node(struct sim *sim)
 {
     struct sim_node *node = node_draw(sim, STREAM_FAULTS, is_started);
     return node ? node : &sim->nodes[0];
@@ -55,7 +52,7 @@ static struct sim_node *any_node(struct sim *sim)
 
 void strike_crash(struct sim *sim)
 {
-    struct sim_node *node = any_node(sim);
+    struct sim_node *node = faults_any_node(sim);
     buffer_append_format(&sim->struck, "%s", node->id.text);
     node_crash(node);
 }
@@ -71,18 +68,18 @@ static void crash_within(struct sim_node *node, uint64_t max)
 
 void strike_crash_midway(struct sim *sim)
 {
-    crash_within(any_node(sim), 40);
+    crash_within(faults_any_node(sim), 40);
 }
 
-static struct sim_node *leader_or_any(struct sim *sim)
+struct sim_node *faults_leader_or_any(struct sim *sim)
 {
-    struct sim_node *any = any_node(sim), *leader = node_leading(sim);
+    struct sim_node *any = faults_any_node(sim), *leader = node_leading(sim);
     return leader && chance(sim, STREAM_FAULTS, 600) ? leader : any;
 }
 
 void strike_crash_leader(struct sim *sim)
 {
-    crash_within(leader_or_any(sim), 8);
+    crash_within(faults_leader_or_any(sim), 8);
 }
 
 void strike_crash_all(struct sim *sim)
@@ -99,7 +96,7 @@ void strike_crash_all(struct sim *sim)
 
 void strike_stop(struct sim *sim)
 {
-    struct sim_node *node = leader_or_any(sim);
+    struct sim_node *node = faults_leader_or_any(sim);
     if (!node_up(node) || node->stopping || node_paused(node)) return;
     COVER(sim, stops);
     buffer_append_format(&sim->struck, "%s", node->id.text);
@@ -107,15 +104,15 @@ void strike_stop(struct sim *sim)
 }
 
 /* Draws a duration of up to so many election timeouts. */
-static uint64_t elections(struct sim *sim, uint64_t max)
+uint64_t faults_elections(struct sim *sim, uint64_t max)
 {
     return 1 + draw(sim, STREAM_FAULTS, sim->plan.election_us * max);
 }
 
 void strike_pause(struct sim *sim)
 {
-    struct sim_node *node = leader_or_any(sim);
-    uint64_t length = elections(sim, 4);
+    struct sim_node *node = faults_leader_or_any(sim);
+    uint64_t length = faults_elections(sim, 4);
     if (!node->host || node_paused(node)) return;
     COVER(sim, pauses);
     buffer_append_format(&sim->struck, "%s for %.3f s", node->id.text, (double)length / 1e6);
@@ -127,7 +124,7 @@ void strike_clock_jump(struct sim *sim)
 {
     COVER(sim, clock_jumps);
     /* drawn first: C does not define in which order arguments are evaluated */
-    struct sim_node *node = any_node(sim);
+    struct sim_node *node = faults_any_node(sim);
     clocks_set(node, (int64_t)draw(sim, STREAM_FAULTS, 7200000) - 3600000);
     buffer_append_format(&sim->struck, "%s by %.3f s", node->id.text,
                          (double)node->wall_offset_ms / 1e3);
@@ -137,14 +134,14 @@ void strike_clock_jump(struct sim *sim)
  * leases, only within the bound that they are computed by. */
 void strike_clock_rate(struct sim *sim)
 {
-    struct sim_node *node = any_node(sim);
+    struct sim_node *node = faults_any_node(sim);
     uint64_t rate = draw_between(sim, STREAM_FAULTS, 250000, 1000000);
     if (chance(sim, STREAM_FAULTS, 500)) rate = 1000000000000 / rate;
     if (sim->plan.settings.leases) {
         uint64_t drift = sim->plan.settings.clock_drift_ppm;
         rate = 1000000 - drift + draw(sim, STREAM_FAULTS, 2 * drift + 1);
     }
-    uint64_t length = elections(sim, 10);
+    uint64_t length = faults_elections(sim, 10);
     COVER(sim, clock_rates);
     buffer_append_format(&sim->struck, "%s goes %.2f times as fast for %.3f s", node->id.text,
                          (double)rate / 1e6, (double)length / 1e6);
@@ -159,7 +156,7 @@ void strike_clock_rate(struct sim *sim)
  */
 void strike_no_memory(struct sim *sim)
 {
-    struct sim_node *node = leader_or_any(sim);
+    struct sim_node *node = faults_leader_or_any(sim);
     uint64_t allocations = 1 + draw(sim, STREAM_FAULTS, 300);
     if (!node->host || !node->machine.fsm) return;
     buffer_append_format(&sim->struck, "%s, %" PRIu64 " allocations from now", node->id.text,
@@ -167,44 +164,14 @@ void strike_no_memory(struct sim *sim)
     fsm_fail_allocation(node->machine.fsm, allocations);
 }
 
-/* Uninitialized nodes that are all started with the same --peers found another cluster, by design.
- * After all first members have lost their data, an operator must use --join instead. */
-static bool founder_remains(const struct sim *sim)
-{
-    for (unsigned n = 0; n < sim->plan.founders; n++) {
-        const struct sim_node *node = &sim->nodes[n];
-        if (node->spare || node->disk.configuration) return true;
-    }
-    return false;
-}
-
-/* A disk may be lost only while the remaining nodes suffice, because otherwise Raft promises
- * nothing. */
-static bool may_lose(struct sim *sim, const struct sim_node *node)
-{
-    return !node->disk.rotten && operators_may_lose_disk(sim, node);
-}
-
-/* A node loses its disk and starts again under its old id. */
-void strike_wipe(struct sim *sim)
-{
-    struct sim_node *node = any_node(sim);
-    if (!may_lose(sim, node)) return;
-    COVER(sim, wipes);
-    buffer_append_format(&sim->struck, "%s", node->id.text);
-    node_crash(node);
-    incarnation_begin(node, random_next(&sim->world.random[STREAM_FAULTS]) | 1);
-    node->wiped = true;
-    if (!founder_remains(sim)) node->spare = true;
-}
-
 /* ---- network ---- */
 
-static void begin_partition(struct sim *sim)
+void faults_begin_partition(struct sim *sim)
 {
     memset(sim->network.blocked, 0, sizeof sim->network.blocked);
     sim->network.stranded = SIM_NOBODY;
-    world_push(&sim->world, elections(sim, 6), EVENT_HEAL, 0)->number = ++sim->network.partition;
+    world_push(&sim->world, faults_elections(sim, 6), EVENT_HEAL, 0)->number =
+        ++sim->network.partition;
 }
 
 /* The connection may survive, as with TCP when the partition is short. */
@@ -216,269 +183,13 @@ static void cut(struct sim *sim, unsigned from, unsigned to)
 
 /* Cuts between the nodes of `side` and the others, except for a node that both sides see
  * (SIM_NOBODY: none). */
-static void split(struct sim *sim, uint64_t side, unsigned bridge)
+void faults_split(struct sim *sim, uint64_t side, unsigned bridge)
 {
     for (unsigned a = 0; a < sim->plan.nodes; a++) {
         for (unsigned b = 0; b < sim->plan.nodes; b++) {
             if (a != bridge && b != bridge && (side >> a & 1) != (side >> b & 1)) cut(sim, a, b);
         }
     }
-}
-
-void strike_partition(struct sim *sim)
-{
-    if (sim->plan.nodes < 2) return;
-    COVER(sim, partitions);
-    begin_partition(sim);
-    split(sim, draw_between(sim, STREAM_FAULTS, 1, (1u << sim->plan.nodes) - 2), SIM_NOBODY);
-}
-
-/* One node does not hear some of the others, or they do not hear it. */
-void strike_one_way(struct sim *sim)
-{
-    COVER(sim, one_way_partitions);
-    begin_partition(sim);
-    unsigned node = leader_or_any(sim)->number;
-    bool deaf = chance(sim, STREAM_FAULTS, 500);
-    bool all = chance(sim, STREAM_FAULTS, 500);
-    for (unsigned other = 0; other < sim->plan.nodes; other++) {
-        bool hit = all || chance(sim, STREAM_FAULTS, 500);
-        if (other == node || !hit) continue;
-        if (deaf)
-            cut(sim, other, node);
-        else
-            cut(sim, node, other);
-    }
-}
-
-/* The nodes are split into two groups, and one node sees both. */
-void strike_bridge(struct sim *sim)
-{
-    COVER(sim, bridges);
-    begin_partition(sim);
-    unsigned bridge = any_node(sim)->number;
-    split(sim, draw(sim, STREAM_FAULTS, 1u << sim->plan.nodes), bridge);
-}
-
-void strike_isolate_leader(struct sim *sim)
-{
-    COVER(sim, partitions);
-    begin_partition(sim);
-    unsigned leader = leader_or_any(sim)->number;
-    /* if this is the leader itself, it is isolated from all */
-    unsigned friend = any_node(sim)->number;
-    for (unsigned other = 0; other < sim->plan.nodes; other++) {
-        if (other == leader || (other == friend && sim->plan.nodes > 3)) continue;
-        cut(sim, leader, other);
-        cut(sim, other, leader);
-    }
-}
-
-/* The leader is cut off, but receives delayed packets: old acknowledgements, while others elect
- * another leader and clients still ask this one. */
-void strike_strand_leader(struct sim *sim)
-{
-    COVER(sim, stranded);
-    begin_partition(sim);
-    unsigned leader = leader_or_any(sim)->number;
-    for (unsigned other = 0; other < sim->plan.nodes; other++) {
-        if (other != leader)
-            sim->network.blocked[leader][other] = sim->network.blocked[other][leader] = true;
-    }
-    sim->network.stranded = leader;
-    clients_prefer(sim, leader);
-}
-
-void faults_deafen(struct sim_node *node)
-{
-    struct sim *sim = node->sim;
-    COVER(sim, one_way_partitions);
-    begin_partition(sim);
-    for (unsigned other = 0; other < sim->plan.nodes; other++) {
-        if (other != node->number) sim->network.blocked[other][node->number] = true;
-    }
-}
-
-void faults_part(struct sim *sim, unsigned a, unsigned b)
-{
-    if (a == b) return;
-    sim->network.blocked[a][b] = sim->network.blocked[b][a] = true;
-    world_push(&sim->world, elections(sim, 6), EVENT_HEAL, 0)->number = ++sim->network.partition;
-}
-
-void strike_reset(struct sim *sim)
-{
-    unsigned a = any_node(sim)->number;
-    unsigned b = any_node(sim)->number;
-    if (a == b) return;
-    buffer_append_format(&sim->struck, "between %s and %s", sim->nodes[a].id.text,
-                         sim->nodes[b].id.text);
-    network_break(sim, a, b);
-}
-
-/* To some of the others, or to all, a node seems to have ended, as behind a firewall that rejects.
- * Clients reach it. */
-void strike_refuse(struct sim *sim)
-{
-    struct sim_node *node = leader_or_any(sim);
-    uint64_t length_us = elections(sim, 3);
-    bool all = chance(sim, STREAM_FAULTS, 500);
-    buffer_append_format(&sim->struck, "%s to %s for %.3f s", node->id.text, all ? "all" : "some",
-                         (double)length_us / 1e6);
-    for (unsigned other = 0; other < sim->plan.nodes; other++) {
-        if (other != node->number && (all || chance(sim, STREAM_FAULTS, 500)))
-            network_refuse(sim, node->number, other, length_us);
-    }
-}
-
-/*
- * One node gets another address, or all of them do. Not before there is a cluster, because
- * operators would have to give all first members a new list. Nodes that are joining or leaving are
- * started again with the present addresses, because no member calls them.
- */
-void strike_move(struct sim *sim)
-{
-    struct sim_node *one = leader_or_any(sim);
-    bool all = chance(sim, STREAM_FAULTS, 400);
-    bool founded = false;
-    for (unsigned n = 0; n < sim->plan.nodes; n++)
-        founded |= sim->nodes[n].disk.configuration != NULL;
-    if (!founded) return;
-    COVER(sim, moves);
-    if (all) COVER(sim, moves_all);
-    buffer_append_format(&sim->struck, "%s", all ? "all" : one->id.text);
-    uint32_t unknown = 0;
-    for (unsigned n = 0; n < sim->plan.nodes && node_up(one) && host_raft(one->host); n++)
-        unknown |=
-            configuration_names(node_status(one).configuration, &sim->nodes[n]) ? 0 : 1u << n;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        struct sim_node *node = &sim->nodes[n];
-        bool moves = all || node == one;
-        if (moves || !node->disk.configuration || unknown >> n & 1) node_crash(node);
-        if (moves) network_move(node);
-    }
-}
-
-/* ---- disks ---- */
-
-static uint64_t lasts(struct sim_node *node, uint64_t max)
-{
-    uint64_t length_us = elections(node->sim, max);
-    buffer_append_format(&node->sim->struck, "%s for %.3f s", node->id.text,
-                         (double)length_us / 1e6);
-    return length_us;
-}
-
-void strike_disk_full(struct sim *sim)
-{
-    COVER(sim, full_disks);
-    struct sim_node *node = leader_or_any(sim);
-    node->disk.full_until_us = sim->world.now_us + lasts(node, 3);
-}
-
-void strike_disk_slow(struct sim *sim)
-{
-    COVER(sim, slow_disks);
-    struct sim_node *node = leader_or_any(sim);
-    node->disk.slow_until_us = sim->world.now_us + lasts(node, 4);
-}
-
-void strike_disk_error(struct sim *sim)
-{
-    struct sim_node *node = any_node(sim);
-    buffer_append_format(&sim->struck, "%s", node->id.text);
-    if (node->host) node->disk.fail_next = true;
-}
-
-/* A node with a rotten disk counts as lost, like a wiped one, until the damage turns out to be
- * harmless. */
-void strike_bit_rot(struct sim *sim)
-{
-    struct sim_node *node = any_node(sim);
-    if (!may_lose(sim, node)) return;
-    /* damage and crash often come together */
-    if (node->host && chance(sim, STREAM_FAULTS, 500)) node_crash(node);
-    if (!disk_rot(node)) return;
-    COVER(sim, rots);
-    buffer_append_format(&sim->struck, "%s", node->id.text);
-}
-
-/* After a crash the disk lacks data that it reported as synced. */
-void strike_lost_tail(struct sim *sim)
-{
-    struct sim_node *node = any_node(sim);
-    if (!may_lose(sim, node)) return;
-    node_crash(node);
-    if (!disk_lose_tail(node)) return;
-    COVER(sim, lost_tails);
-    buffer_append_format(&sim->struck, "%s", node->id.text);
-}
-
-static bool ends_with_last_commit(const struct sim_node *node)
-{
-    return node->disk.log.count == node->sim->ledger.committed;
-}
-
-/* All nodes lose power, and the last batch on one disk rots. The other nodes that have this batch
- * are cut off for a while, so that the rest may elect a leader without it. */
-static void black_out(struct sim *sim)
-{
-    TRACE(sim, NULL, "--- all nodes lose power");
-    for (unsigned n = 0; n < sim->plan.nodes; n++)
-        disk_lose_power(&sim->nodes[n]);
-    struct sim_node *node = node_draw(sim, STREAM_FAULTS, ends_with_last_commit);
-    if (!node) node = any_node(sim);
-    if (!may_lose(sim, node) || !disk_rot_last_batch(node)) return;
-    COVER(sim, rots);
-    uint64_t holders = 0;
-    for (unsigned n = 0; n < sim->plan.nodes; n++)
-        holders |=
-            (uint64_t)(n != node->number && sim->nodes[n].disk.log.count >= node->disk.log.count)
-            << n;
-    begin_partition(sim);
-    split(sim, holders, SIM_NOBODY);
-}
-
-static void black_out_after(struct sim *sim, raft_index committed)
-{
-    if (sim->ledger.committed > committed)
-        black_out(sim);
-    else
-        world_push(&sim->world, sim->plan.election_us / 64, EVENT_FAULT, 0)->number =
-            BLACKOUT + committed;
-}
-
-/* One node is cut off, and the power fails just after the next commit, which that node lacks. */
-void strike_blackout(struct sim *sim)
-{
-    struct sim_node *node = any_node(sim);
-    buffer_append_format(&sim->struck, "after a commit without %s", node->id.text);
-    begin_partition(sim);
-    split(sim, 1u << node->number, SIM_NOBODY);
-    black_out_after(sim, sim->ledger.committed);
-}
-
-static void (*const strikes[FAULTS])(struct sim *sim) = {
-#define X(name, in_seed, weight_max) [FAULT_##name] = strike_##name,
-    SIM_FAULT_TABLE(X)
-#undef X
-};
-
-/* ---- when they strike ---- */
-
-static void schedule(struct sim *sim)
-{
-    uint64_t delay =
-        draw_between(sim, STREAM_FAULTS, sim->plan.fault_min_us, sim->plan.fault_max_us);
-    world_push(&sim->world, delay, EVENT_FAULT, 0);
-}
-
-/* The last event comes just before the phase ends. It settles which disks are lost, because the
- * next phase must choose a majority. */
-void faults_begin(struct sim *sim)
-{
-    world_push(&sim->world, sim->plan.safety_us, EVENT_FAULT, 0)->number = SETTLE;
-    if (sim->plan.weights > 0) schedule(sim);
 }
 
 /* Describes the partition: "n1 not heard by n2 n3; n2 not heard by n1". */
@@ -497,42 +208,187 @@ static void describe_cuts(struct sim *sim)
     }
 }
 
+void strike_partition(struct sim *sim)
+{
+    if (sim->plan.nodes < 2) return;
+    COVER(sim, partitions);
+    faults_begin_partition(sim);
+    faults_split(sim, draw_between(sim, STREAM_FAULTS, 1, (1u << sim->plan.nodes) - 2), SIM_NOBODY);
+    describe_cuts(sim);
+}
+
+/* One node does not hear some of the others, or they do not hear it. */
+void strike_one_way(struct sim *sim)
+{
+    COVER(sim, one_way_partitions);
+    faults_begin_partition(sim);
+    unsigned node = faults_leader_or_any(sim)->number;
+    bool deaf = chance(sim, STREAM_FAULTS, 500);
+    bool all = chance(sim, STREAM_FAULTS, 500);
+    for (unsigned other = 0; other < sim->plan.nodes; other++) {
+        bool hit = all || chance(sim, STREAM_FAULTS, 500);
+        if (other == node || !hit) continue;
+        if (deaf)
+            cut(sim, other, node);
+        else
+            cut(sim, node, other);
+    }
+    describe_cuts(sim);
+}
+
+/* The nodes are split into two groups, and one node sees both. */
+void strike_bridge(struct sim *sim)
+{
+    COVER(sim, bridges);
+    faults_begin_partition(sim);
+    unsigned bridge = faults_any_node(sim)->number;
+    faults_split(sim, draw(sim, STREAM_FAULTS, 1u << sim->plan.nodes), bridge);
+    describe_cuts(sim);
+}
+
+void strike_isolate_leader(struct sim *sim)
+{
+    COVER(sim, partitions);
+    faults_begin_partition(sim);
+    unsigned leader = faults_leader_or_any(sim)->number;
+    /* if this is the leader itself, it is isolated from all */
+    unsigned friend = faults_any_node(sim)->number;
+    for (unsigned other = 0; other < sim->plan.nodes; other++) {
+        if (other == leader || (other == friend && sim->plan.nodes > 3)) continue;
+        cut(sim, leader, other);
+        cut(sim, other, leader);
+    }
+    describe_cuts(sim);
+}
+
+/* The leader is cut off, but receives delayed packets: old acknowledgements, while others elect
+ * another leader and clients still ask this one. */
+void strike_strand_leader(struct sim *sim)
+{
+    COVER(sim, stranded);
+    faults_begin_partition(sim);
+    unsigned leader = faults_leader_or_any(sim)->number;
+    for (unsigned other = 0; other < sim->plan.nodes; other++) {
+        if (other != leader)
+            sim->network.blocked[leader][other] = sim->network.blocked[other][leader] = true;
+    }
+    sim->network.stranded = leader;
+    clients_prefer(sim, leader);
+    describe_cuts(sim);
+}
+
+void strike_reset(struct sim *sim)
+{
+    unsigned a = faults_any_node(sim)->number;
+    unsigned b = faults_any_node(sim)->number;
+    if (a == b) return;
+    buffer_append_format(&sim->struck, "between %s and %s", sim->nodes[a].id.text,
+                         sim->nodes[b].id.text);
+    network_break(sim, a, b);
+}
+
+/* To some of the others, or to all, a node seems to have ended, as behind a firewall that rejects.
+ * Clients reach it. */
+void strike_refuse(struct sim *sim)
+{
+    struct sim_node *node = faults_leader_or_any(sim);
+    uint64_t length_us = faults_elections(sim, 3);
+    bool all = chance(sim, STREAM_FAULTS, 500);
+    buffer_append_format(&sim->struck, "%s to %s for %.3f s", node->id.text, all ? "all" : "some",
+                         (double)length_us / 1e6);
+    for (unsigned other = 0; other < sim->plan.nodes; other++) {
+        if (other != node->number && (all || chance(sim, STREAM_FAULTS, 500)))
+            network_refuse(sim, node->number, other, length_us);
+    }
+}
+
+/* ---- disks ---- */
+
+static uint64_t lasts(struct sim_node *node, uint64_t max)
+{
+    uint64_t length_us = faults_elections(node->sim, max);
+    buffer_append_format(&node->sim->struck, "%s for %.3f s", node->id.text,
+                         (double)length_us / 1e6);
+    return length_us;
+}
+
+void strike_disk_full(struct sim *sim)
+{
+    COVER(sim, full_disks);
+    struct sim_node *node = faults_leader_or_any(sim);
+    node->disk.full_until_us = sim->world.now_us + lasts(node, 3);
+}
+
+void strike_disk_slow(struct sim *sim)
+{
+    COVER(sim, slow_disks);
+    struct sim_node *node = faults_leader_or_any(sim);
+    node->disk.slow_until_us = sim->world.now_us + lasts(node, 4);
+}
+
+void strike_disk_error(struct sim *sim)
+{
+    struct sim_node *node = faults_any_node(sim);
+    buffer_append_format(&sim->struck, "%s", node->id.text);
+    if (node->host) node->disk.fail_next = true;
+}
+
+const struct sim_fault_kind faults_kinds[] = {
+#define X(name, in_seed, weight_max) {#name, strike_##name, in_seed, weight_max, STREAM_PLAN},
+    SIM_FAULT_TABLE(X)
+#undef X
+        {0},
+};
+
+/* ---- when they strike ---- */
+
+static void schedule(struct sim *sim)
+{
+    uint64_t delay =
+        draw_between(sim, STREAM_FAULTS, sim->plan.fault_min_us, sim->plan.fault_max_us);
+    world_push(&sim->world, delay, EVENT_FAULT, 0);
+}
+
+static unsigned total_weight(const struct sim *sim)
+{
+    unsigned total = 0;
+    for (unsigned i = 0; i < SIM_FAULTS_MAX; i++)
+        total += sim->plan.weight[i];
+    return total;
+}
+
+void faults_begin(struct sim *sim)
+{
+    if (total_weight(sim) > 0) schedule(sim);
+}
+
 void faults_on_fault(struct sim *sim, struct sim_event *event)
 {
+    (void)event;
     if (sim->phase != PHASE_SAFETY || sim->checks_off) return;
-    if (event->number == SETTLE) {
-        for (unsigned n = 0; n < sim->plan.nodes; n++)
-            disk_settle(&sim->nodes[n]);
-        return;
-    }
-    if (event->number >= BLACKOUT) {
-        black_out_after(sim, event->number - BLACKOUT);
-        return;
-    }
     /* Each fault has its own random stream, so that leaving one out does not change the next. */
     random_init(&sim->world.random[STREAM_FAULTS],
                 hash_pair(hash_pair(sim->options.seed, STREAM_FAULTS), ++sim->strikes));
-    uint64_t at = draw(sim, STREAM_FAULTS, sim->plan.weights);
+    uint64_t at = draw(sim, STREAM_FAULTS, total_weight(sim));
     unsigned fault = 0;
     while (at >= sim->plan.weight[fault])
         at -= sim->plan.weight[fault++];
+    const struct sim_fault_kind *kind = &sim->extension->faults[fault];
     const struct sim_trim *trim = &sim->options.trim;
     bool left_out =
         (trim->kinds >> fault & 1) != 0 ||
         trim_leaves_out(trim->faults, trim->fault_count, trim->only_faults, sim->strikes);
     trace_event(sim, TRACE_FAULT, 0, fault, left_out);
     if (!left_out) {
-        TRACE(sim, NULL, "--- fault %" PRIu64 ": %s", sim->strikes, sim_fault_name(fault));
-        cover_fault(sim, fault);
-        RECORD(sim, NULL, fault, .text = sim_fault_name(fault));
+        TRACE(sim, NULL, "--- fault %" PRIu64 ": %s", sim->strikes, kind->name);
+        RECORD(sim, NULL, fault, .text = kind->name);
         buffer_clear(&sim->struck);
-        strikes[fault](sim);
-        if (fault >= FAULT_partition && fault <= FAULT_strand_leader) describe_cuts(sim);
+        kind->strike(sim);
         buffer_append_byte(&sim->struck, 0);
         const struct sim_options *options = &sim->options;
         if (options->struck)
-            options->struck(options->context, sim->strikes, sim_fault_name(fault),
-                            sim->world.now_us, (char *)sim->struck.data);
+            options->struck(options->context, sim->strikes, kind->name, sim->world.now_us,
+                            (char *)sim->struck.data);
     }
     schedule(sim);
 }

@@ -1,177 +1,87 @@
-/* What goes wrong in a run, and what operators do to the cluster meanwhile. */
+/* What goes wrong in a run, and the requests that an operator sends meanwhile. */
 #ifndef MOONCLAVE_SIM_FAULTS_FAULTS_H
 #define MOONCLAVE_SIM_FAULTS_FAULTS_H
 
-#include "sim/faults/deploys.h"
 #include "sim/world/node.h"
 
 /* ---- faults.c ---- */
 
-/* One function for each fault. Those of operators are in operators.c. */
+struct sim_fault_kind {
+    const char *name;
+    void (*strike)(struct sim *sim); /* causes the fault, and describes it in sim->struck */
+    unsigned in_seed;                /* in how many of a thousand seeds it occurs */
+    unsigned weight_max;    /* its greatest weight there, against the seed's other faults */
+    enum sim_stream stream; /* from which both are drawn */
+};
+
+/* To add a fault, add a row of name, in_seed and weight_max, and a function strike_NAME. */
+/* clang-format off */
+#define SIM_FAULT_TABLE(X) \
+    X(crash, 500, 8) X(crash_midway, 600, 10) X(crash_all, 300, 3) X(crash_leader, 500, 8) \
+    X(stop, 200, 3) X(pause, 400, 6) X(partition, 400, 6) X(one_way, 400, 6) X(bridge, 250, 4) \
+    X(isolate_leader, 500, 8) X(strand_leader, 400, 8) X(reset, 300, 6) X(disk_full, 250, 4) \
+    X(disk_slow, 350, 5) X(disk_error, 150, 2) X(clock_jump, 200, 3) X(clock_rate, 250, 4) \
+    X(no_memory, 200, 3) X(refuse, 300, 8)
+/* clang-format on */
+
 #define X(name, in_seed, weight_max) void strike_##name(struct sim *sim);
 SIM_FAULT_TABLE(X)
 #undef X
 
-void faults_begin(struct sim *sim);
-/* stops it gracefully, and kills it if that takes too long */
-void faults_stop(struct sim_node *node);
-/* ends the faults of its disk, clock and process, and restarts it */
-void faults_heal_node(struct sim_node *node);
-/* cuts two nodes apart, in addition to present cuts */
-void faults_part(struct sim *sim, unsigned a, unsigned b);
-void faults_deafen(struct sim_node *node); /* the node hears nobody, but may be heard */
+extern const struct sim_fault_kind faults_kinds[]; /* ends with a row without a name */
 
-/* ---- clocks.c: wall clocks that are set wrong, and what the replicated time may do meanwhile
- * ---- */
+void faults_begin(struct sim *sim);
+/* Stops the node gracefully, and kills it if that takes too long. */
+void faults_stop(struct sim_node *node);
+/* Ends the faults of the node's disk, clock and process, and restarts it if it is down. */
+void faults_heal_node(struct sim_node *node);
+
+/* The parts that faults are made of. They draw from STREAM_FAULTS. */
+struct sim_node *faults_any_node(struct sim *sim);
+struct sim_node *faults_leader_or_any(struct sim *sim);
+uint64_t faults_elections(struct sim *sim, uint64_t max);
+void faults_begin_partition(struct sim *sim); /* replaces the present one, and schedules its end */
+void faults_split(struct sim *sim, uint64_t side, unsigned bridge);
+
+/* ---- clocks.c ---- */
 
 #define WALL_BEGAN_MS 1700000000000u /* what a correct wall clock shows when a run begins */
 
 struct sim_clocks {
     int64_t farthest_ms[SIM_NODES_MAX]; /* how far each node's clock has ever been ahead */
-    uint64_t newest_ms, newest_us;      /* the highest time stamp, and when it was given */
-    raft_term term;                     /* the term of the last entry that was stamped */
+    raft_term term;                     /* the term of the last entry that a leader has stamped */
     unsigned leader, boot_id;           /* the process that leads that term */
-    uint64_t first_ms, first_us; /* its first time stamp, and its monotonic clock at that moment */
-    uint64_t last_ms, last_us;   /* its last time stamp, and its monotonic clock at that moment */
+    uint64_t last_ms, last_us; /* its last time stamp, and its monotonic clock at that moment */
 };
 
 void clocks_begin(struct sim *sim);
-/* sets its wall clock, relative to the right time */
+/* Sets the node's wall clock, relative to the right time. */
 void clocks_set(struct sim_node *node, int64_t ahead_ms);
-/* this leader has just made it */
-void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry);
-/* the leader of clocks.term has at least this time now; 0: it has ended */
+/* Notes the time stamps of the entries that a leader writes. */
+void clocks_note_persist(struct sim_node *node, const struct raft_persist *persist);
+/* Returns the earliest time that the leader of clocks.term can have now; 0: it has ended. */
 uint64_t clocks_min_ms(struct sim *sim);
 
-/* ---- settings.c: settings that change, and those that must be in force at each index ---- */
+/* ---- admin.c ---- */
 
-#define SIM_CHANGES 2 /* settings that one request changes at most */
+#define SIM_ADMIN_IDS ((uint64_t)1 << 62) /* the request ids of admin requests begin here */
 
-struct sim_new_settings {
-    const struct setting_row *rows[SIM_CHANGES];
-    uint64_t values[SIM_CHANGES];
-    unsigned count;
-};
-
-/* A SETTINGS entry. */
-struct sim_change {
-    raft_index index;
-    raft_term term;
-    struct settings_change change;
-};
-
-/* The cluster's settings after the entry at `index`, until the next change. */
-struct sim_in_force {
-    raft_index index;
-    struct settings settings;
-};
-
-struct sim_settings {
-    struct sim_change *seen;
-    size_t seen_count, seen_capacity;
-    /* along the history of applied entries; before the first, the plan's settings hold */
-    struct sim_in_force *moments;
-    size_t moment_count, moment_capacity;
-};
-
-struct settings settings_draw_for_boot(struct sim *sim); /* what a node is started with */
-void settings_schedule(struct sim *sim); /* schedules the next change, if the plan has any */
-void settings_entry_seen(struct sim *sim, const struct raft_entry *entry); /* for the first time */
-/* this entry is applied next */
-void settings_follow(struct sim *sim, raft_index index, raft_term term);
-/* Returns the cluster's settings after the entry at `index`. Those of single nodes are the
- * plan's. */
-const struct settings *settings_in_force_after(const struct sim *sim, raft_index index);
-/* checks the host, after it has applied */
-void check_settings(const struct sim_node *node, raft_index applied);
-/* checks the machine, before it applies */
-void check_budget(const struct sim_node *node, raft_index index);
-void settings_write_request(const struct sim_new_settings *change, struct buffer *out);
-/* an OK */
-void settings_judge(struct sim_node *node, struct sim_admin_request *admin,
-                    const struct reply *reply);
-void settings_judge_end(struct sim *sim, const struct sim_admin_request *admin);
-
-/* ---- admin_requests.c: the requests of operators, and the replies to them ---- */
-
-enum sim_action {
-    ACTION_ADD,
-    ACTION_REMOVE,
-    ACTION_PROMOTE,
-    ACTION_DEMOTE,
-    ACTION_SET,
-    ACTION_TRANSFER,
-    ACTION_PRIORITY,
-    ACTION_SNAPSHOT,
-    ACTION_CONFIG,
-    ACTION_DEPLOY,
-    ACTIONS,
-    ACTION_RESTORE = ACTIONS /* only the extension sends it, and coverage.c does not count it */
-};
-
-#define SIM_ADMIN_IDS ((uint64_t)1 << 62)
-
-/* A REQUEST_ADMIN. Its request id is SIM_ADMIN_IDS + its position in the array + 1. */
-struct sim_admin_request {
-    enum sim_action action;
-    unsigned subject; /* the node that it is about; SIM_NOBODY: none */
-    uint32_t set;     /* SET: the voters, as bits */
-    uint32_t priority;
-    bool forced, learner, expects;
-    raft_index expected; /* with `expects`: the index of the configuration that is to be changed */
-    struct sim_new_settings change; /* CONFIG */
-    struct sim_deploy deploy;       /* DEPLOY */
-    uint64_t restore[3];            /* RESTORE: its step, and the step's arguments */
-    unsigned node;                  /* the node that is asked */
-    uint32_t boot_id;
+/* The operator's last request. There is one at a time. */
+struct sim_admin {
+    unsigned node;
+    struct buffer bundle; /* to deploy; empty: the node is to take a snapshot */
     uint32_t timeout_ms;
-    enum sim_outcome outcome;
-    bool submitted;
-    uint64_t due_us;      /* the deadline, on its node's clock */
-    uint64_t until_us;    /* it may take effect until then, whatever the reply */
-    raft_index floor;     /* what was applied when it was sent */
+    bool pending;
     enum error_code code; /* of the reply */
-    uint64_t taken_index; /* CONFIG: the index from which the reply says that it is in force */
-    size_t reported;      /* the position + 1 of the configuration that the reply names; 0: none */
+    struct buffer reply;  /* empty: the node has died */
+    bool wants_next;      /* options.next is still to be deployed */
 };
 
-const char *action_name(enum sim_action action);
-/* copies the request */
-void sim_admin_send(struct sim *sim, const struct sim_admin_request *admin);
-/* Draws a timeout and a node that is up, and sends the request there. Returns false if all nodes
- * are down. */
-bool sim_admin_send_anywhere(struct sim *sim, enum sim_stream stream,
-                             struct sim_admin_request admin);
-void sim_admin_on_submit(struct sim *sim, struct sim_event *event);
-void sim_admin_on_overdue(struct sim *sim, struct sim_event *event);
-void sim_admin_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply);
-void sim_admin_node_died(struct sim_node *node);
-void sim_admin_check_end(struct sim *sim);
-
-/* ---- operators.c ---- */
-
-struct sim_operators {
-    struct sim_admin_request *requests;
-    size_t count, capacity;
-    uint64_t pending;         /* requests without an outcome */
-    struct buffer reply;      /* the body of the reply to the test kit's newest request */
-    uint64_t settled_us;      /* no membership request can take effect after that */
-    uint64_t target_pause_us; /* how long the next target of a transfer is paused; 0: not at all */
-    bool deafens;             /* when that target campaigns, the old leader hears nobody any more */
-    /* node + 1: when it asks for pre-votes, the other followers restart; 0: none */
-    unsigned challenger;
-    uint64_t queries_only_until_us; /* until then the extension's clients send no commands */
-};
-
-bool operators_may_lose_disk(struct sim *sim, const struct sim_node *node);
-bool operators_want_queries(const struct sim *sim);
-/* returns their number: 1 or 2 */
-unsigned operators_join_addresses(struct sim_node *node, const char **join);
-/* a removed node has stopped: it gets an empty disk, and is a spare */
-void operators_retire(struct sim_node *node);
-/* These three let a prepared fault strike at the worst moment of an election. */
-void operators_see_pre_vote(struct sim_node *candidate);
-void operators_see_timeout_now(struct sim_node *to);
-void operators_see_campaign(struct sim_node *candidate); /* of the target of a transfer */
+void admin_begin(struct sim *sim); /* schedules the deploy of options.next, if there is one */
+/* Fills in sim->admin with a copy of the bundle, and sends the request to a node that is up. */
+void admin_ask(struct sim *sim, unsigned node, struct slice bundle, uint32_t timeout_ms);
+void admin_send(struct sim *sim);                              /* sends sim->admin */
+void admin_finish(struct sim *sim, const struct reply *reply); /* ends the pending request */
+void admin_node_died(struct sim_node *node);
 
 #endif

@@ -35,13 +35,6 @@ void clients_begin(struct sim *sim)
     }
 }
 
-void clients_resume(struct sim *sim)
-{
-    sim->clients.quiet = false;
-    for (unsigned client = 0; client < sim->plan.clients; client++)
-        clients_schedule(sim, client, 0);
-}
-
 void clients_prefer(struct sim *sim, unsigned node)
 {
     for (unsigned client = 0; client < sim->plan.clients; client++) {
@@ -129,7 +122,7 @@ static void settle(struct sim *sim, uint64_t number, enum sim_outcome outcome,
     if (sim->options.workload) report_to_workload(sim, op, reply, shown);
     memory_free(op->body);
     op->body = NULL;
-    if (op->retrying) sim->extension->settled(sim, number, outcome, reply);
+    if (op->settled) op->settled(sim, number, outcome, reply);
 }
 
 void clients_end(struct sim *sim)
@@ -187,41 +180,38 @@ uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned clien
     return clients->count;
 }
 
-static bool serves(const struct sim_node *node)
+bool clients_may_ask(const struct sim_node *node)
 {
-    const struct sim *sim = node->sim;
-    if (sim->phase != PHASE_MAJORITY) return !node->idle;
-    const struct sim_configuration *now = configuration_now(sim);
-    bool member = !now || raft_configuration_find(&now->parsed, &node->id) != NULL;
-    return (sim->healthy >> node->number & 1) && member &&
-           (node->disk.configuration || !node->spare);
+    if (node->sim->phase != PHASE_MAJORITY) return !node->idle;
+    return node->sim->healthy >> node->number & 1;
 }
 
-/* Chooses any node that was started. While a healed majority must make progress, only its members
- * are chosen, because other nodes may be unable to answer. */
 static void choose_node(struct sim *sim, unsigned client)
 {
     unsigned node = (unsigned)draw(sim, STREAM_CLIENTS, sim->plan.nodes);
     for (unsigned tries = 0; tries < sim->plan.nodes; tries++) {
-        if (serves(&sim->nodes[node])) break;
+        if (sim->extension->serves(&sim->nodes[node])) break;
         node = (node + 1) % sim->plan.nodes;
     }
     sim->clients.target[client] = node;
 }
 
-void clients_plain_turn(struct sim *sim, unsigned client, unsigned node)
+void clients_ask(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node)
+{
+    sim->clients.waits_for[client] = clients_send(sim, ask, client, node, 0);
+    clients_dispatch(sim, sim->clients.waits_for[client]);
+}
+
+void clients_turn(struct sim *sim, unsigned client, unsigned node)
 {
     const struct sim_workload *workload = sim->options.workload;
+    struct random *random = &sim->world.random[STREAM_CLIENTS];
     struct sim_ask ask = {0};
-    if (!workload) {
-        sim->extension->next(sim, &ask);
-    } else if (!workload->next(workload->context, client,
-                               random_next(&sim->world.random[STREAM_CLIENTS]), &ask)) {
+    if (node_up(&sim->nodes[node]) &&
+        workload->next(workload->context, client, random_next(random), &ask))
+        clients_ask(sim, &ask, client, node);
+    else
         clients_schedule(sim, client, 0);
-        return;
-    }
-    sim->clients.waits_for[client] = clients_send(sim, &ask, client, node, 0);
-    clients_dispatch(sim, sim->clients.waits_for[client]);
 }
 
 void clients_on_client(struct sim *sim, struct sim_event *event)
@@ -229,20 +219,13 @@ void clients_on_client(struct sim *sim, struct sim_event *event)
     struct sim_clients *clients = &sim->clients;
     unsigned client = (unsigned)event->number;
     clients->scheduled[client] = false;
-    bool retrying = clients->retrying[client];
-    if (clients->quiet || (clients->waits_for[client] && !retrying)) return;
+    if (clients->quiet || (clients->waits_for[client] && !clients->retrying[client])) return;
     /* two clients are enough to show progress */
     if (sim->phase != PHASE_SAFETY && client >= 2) return;
-    bool elsewhere =
-        chance(sim, STREAM_CLIENTS, 300) || !serves(&sim->nodes[clients->target[client]]);
+    bool elsewhere = chance(sim, STREAM_CLIENTS, 300) ||
+                     !sim->extension->serves(&sim->nodes[clients->target[client]]);
     if (elsewhere || !node_up(&sim->nodes[clients->target[client]])) choose_node(sim, client);
-    struct sim_node *node = &sim->nodes[clients->target[client]];
-    if (retrying)
-        sim->extension->turn(sim, client, node->number);
-    else if (node_up(node))
-        clients_plain_turn(sim, client, node->number);
-    else
-        clients_schedule(sim, client, 0); /* the connection is refused */
+    sim->extension->turn(sim, client, clients->target[client]);
 }
 
 static void leave_out(struct sim *sim, uint64_t number)
@@ -253,8 +236,8 @@ static void leave_out(struct sim *sim, uint64_t number)
     memory_free(op->body);
     op->body = NULL;
     sim->clients.pending--;
-    if (op->retrying) {
-        sim->extension->settled(sim, number, OUTCOME_DEFINITE, NULL);
+    if (op->settled) {
+        op->settled(sim, number, OUTCOME_DEFINITE, NULL);
         return;
     }
     sim->clients.waits_for[op->client] = 0;
@@ -295,10 +278,6 @@ void clients_submit(struct sim_node *node, uint64_t request_id, const struct req
 
 void clients_on_submit(struct sim *sim, struct sim_event *event)
 {
-    if (event->number >= SIM_ADMIN_IDS) {
-        sim_admin_on_submit(sim, event);
-        return;
-    }
     struct sim_node *node = &sim->nodes[event->node];
     struct sim_op *op = &sim->clients.ops[event->number - 1];
     if (op->outcome != OUTCOME_PENDING) return;
@@ -335,9 +314,7 @@ void clients_on_submit(struct sim *sim, struct sim_event *event)
 void clients_on_overdue(struct sim *sim, struct sim_event *event)
 {
     const struct sim_op *op = clients_find(sim, event->number);
-    if (!op)
-        sim_admin_on_overdue(sim, event);
-    else if (op->outcome == OUTCOME_PENDING)
+    if (op->outcome == OUTCOME_PENDING)
         clients_check_overdue(sim, event, op->due_us, kind_text(op));
 }
 
@@ -381,7 +358,7 @@ void clients_reply(struct sim_node *node, uint64_t request_id, const struct repl
         return;
     }
     raft_index shown = 0;
-    enum sim_outcome outcome = judge_reply(node, op, request_id, reply, &shown);
+    enum sim_outcome outcome = sim->extension->judge(node, op, request_id, reply, &shown);
     if (shown > sim->clients.floor) sim->clients.floor = shown;
     settle(sim, request_id, outcome, reply, shown);
 }
@@ -398,12 +375,8 @@ void clients_node_died(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     size_t waiting = sim->options.manual ? sim->clients.count : sim->plan.clients;
-    ledger_follow(node); /* other clients may yet see what it applied in its last call */
-    for (size_t i = 0; i < waiting; i++) {
+    for (size_t i = 0; i < waiting; i++)
         clients_lose(node, sim->options.manual ? i + 1 : sim->clients.waits_for[i]);
-        if (!sim->options.manual && sim->clients.retrying[i])
-            sim->extension->lose(node, (unsigned)i);
-    }
 }
 
 void clients_check_state(struct sim_node *node, raft_index index)
@@ -419,8 +392,7 @@ void clients_check_state(struct sim_node *node, raft_index index)
     violate(sim, node, "app_invariant", "after index %" PRIu64 ": %s", index, why);
 }
 
-void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body,
-                     bool allowed)
+void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body)
 {
     struct sim *sim = node->sim;
     struct sim_op *op = clients_find(sim, number);
@@ -433,8 +405,8 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
         return;
     }
     if (node->machine.refused_busy) return; /* it was not done */
-    if (op->applied && !(op->kind == REQUEST_KEYED && allowed)) {
-        /* allowed once its key is forgotten */
+    if (op->applied &&
+        op->kind != REQUEST_KEYED) { /* which may run again once its key is forgotten */
         violate(sim, NULL, "command_once",
                 "command %" PRIu64 " is applied at %" PRIu64 " and at %" PRIu64, number,
                 op->applied, index);
@@ -447,10 +419,9 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
     }
     op->applied = index;
     sim->clients.applied++;
-    if (sim->extension) sim->extension->applied(sim, index, number);
     const struct sim_workload *workload = sim->options.workload;
     if (workload && workload->applied)
-        workload->applied(workload->context, number, index, sim->ledger.records[index].time_ms);
+        workload->applied(workload->context, number, index, sim->history.records[index].time_ms);
     if (workload && workload->state_every > 0 && sim->clients.applied % workload->state_every == 0)
         clients_check_state(node, index);
 }
@@ -466,8 +437,8 @@ void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash
         return;
     }
     const struct sim_machine *machine = &node->machine;
-    bool old = machine->fsm && node->watch.term == op->min_term &&
-               machine->clock_ms + SLACK_MS < op->min_ms;
+    bool old =
+        machine->fsm && node->term == op->min_term && machine->clock_ms + SLACK_MS < op->min_ms;
     bool behind = old && (machine->due_ms < op->min_ms - SLACK_MS ||
                           machine->inner.saw(machine->fsm, MACHINE_TIME));
     op->runs[op->run_count++ % SIM_QUERY_RUNS] =
@@ -480,7 +451,7 @@ void clients_selected(struct sim_node *node, const struct sim_select_origin *ori
                       uint64_t reply_hash)
 {
     struct sim_op *op = clients_find(node->sim, origin->number);
-    const struct sim_ledger *ledger = &node->sim->ledger;
+
     unsigned at = 0;
     while (op && at < SIM_QUERY_RUNS && op->runs[at].reply_hash != origin->hash)
         at++;
@@ -488,9 +459,10 @@ void clients_selected(struct sim_node *node, const struct sim_select_origin *ori
     struct sim_query_run run = op->runs[at];
     run.reply_hash = reply_hash;
     for (raft_index index = origin->applied + 1; index <= node->disk.tables.index; index++) {
-        if (ledger->records[index].number == 0) continue;
+        const struct sim_record *record = history_at(node->sim, index);
+        if (record->number == 0) continue;
         run.version = index;
-        run.time_ms = ledger->records[index].time_ms;
+        run.time_ms = record->time_ms;
     }
     op->runs[op->run_count++ % SIM_QUERY_RUNS] = run;
 }
@@ -505,7 +477,7 @@ void clients_check_end(struct sim *sim)
             op->outcome != OUTCOME_ANSWERED)
             continue;
         raft_index applied = root_of(sim, op)->applied;
-        if (applied == 0 || sim->ledger.records[applied].number != op->first)
+        if (applied == 0 || sim->history.records[applied].number != op->first)
             violate(sim, NULL, "nothing_lost",
                     "command %zu was acknowledged and is not in the state", i + 1);
     }

@@ -46,8 +46,11 @@ struct sim_op {
     raft_index applied; /* the index where a command took effect; 0: it has not */
     struct sim_query_run runs[SIM_QUERY_RUNS]; /* a ring */
     unsigned run_count;
+    /* Called once the outcome is known, with the reply or null. Only for attempts of a client that
+     * retries; otherwise null. */
+    void (*settled)(struct sim *sim, uint64_t number, enum sim_outcome outcome,
+                    const struct reply *reply);
     bool submitted; /* it has reached its node; in the first attempt: any attempt has */
-    bool retrying;  /* it comes from a client that retries (extension.h) */
 };
 
 /* The test kit's live request. There is one at a time; their request ids count up from SIM_LIVE. */
@@ -80,7 +83,6 @@ struct sim_clients {
 };
 
 void clients_begin(struct sim *sim);
-void clients_resume(struct sim *sim);                /* ends a quiet phase */
 void clients_prefer(struct sim *sim, unsigned node); /* half of the clients ask this node next */
 void clients_end(struct sim *sim);                   /* pending requests end as unknown */
 void clients_deinit(struct sim *sim);
@@ -88,8 +90,6 @@ struct sim_op *clients_find(struct sim *sim, uint64_t number); /* null: none */
 /* Schedules a client's next turn: after the pause, or with 0 after a drawn time, unless one is
  * scheduled already. */
 void clients_schedule(struct sim *sim, unsigned client, uint64_t pause_us);
-/* sends the workload's next request */
-void clients_plain_turn(struct sim *sim, unsigned client, unsigned node);
 
 /* Makes a request and returns its number. `first` is the number of the attempt that it repeats, or
  * 0. */
@@ -97,6 +97,13 @@ uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned clien
                       uint64_t first);
 /* sends it to its node, unless it is left out of the run */
 void clients_dispatch(struct sim *sim, uint64_t number);
+/* Makes and dispatches the request that the client waits for. */
+void clients_ask(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node);
+/* Sends the workload's next request, or tries again later if the node is down. */
+void clients_turn(struct sim *sim, unsigned client, unsigned node);
+/* Returns whether clients choose this node. While a healed majority must make progress, they choose
+ * only its nodes, because the others may be unable to answer. */
+bool clients_may_ask(const struct sim_node *node);
 /* Submits a request to the host, and sets *due_us to its deadline on the node's clock. The caller
  * calls node_leave. */
 void clients_submit(struct sim_node *node, uint64_t request_id, const struct request *request,
@@ -110,10 +117,9 @@ void clients_reply(struct sim_node *node, uint64_t request_id, const struct repl
 void clients_lose(struct sim_node *node, uint64_t number);
 void clients_node_died(struct sim_node *node);
 
-/* A command takes effect for the first time. `allowed`: the rules of sessions and keys let it
- * run. */
-void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body,
-                     bool allowed);
+/* Called when the first node applies a command. */
+void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body);
+
 /* a query has been executed */
 void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash);
 void clients_selected(struct sim_node *node, const struct sim_select_origin *origin,

@@ -259,7 +259,7 @@ void network_send_clock_request(void *context, const struct raft_id *to)
 }
 
 /* Finds the nodes that are now at the addresses that the host wants. */
-static void find_wanted(struct sim_node *node)
+void network_find_wanted(struct sim_node *node)
 {
     for (unsigned n = 0; n < node->sim->plan.nodes; n++) {
         node->wants[n] = false;
@@ -286,23 +286,11 @@ void network_peers(void *context, const struct host_peer *peers, size_t count)
     node->peers = memory_resize(node->peers, count + 1, sizeof *node->peers);
     memcpy(node->peers, peers, count * sizeof *peers);
     node->peer_count = count;
-    find_wanted(node);
+    network_find_wanted(node);
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         if (n != node->number && *connection(sim, node->number, n)) hello_later(node, n);
     }
     network_dial_soon(node);
-}
-
-void network_move(struct sim_node *node)
-{
-    struct sim *sim = node->sim;
-    assert(!node->host);
-    sim->moved = true;
-    node->moves++;
-    snprintf(node->address, sizeof node->address, "10.0.%u.%u:5001", node->moves % 256,
-             node->number + 1);
-    for (unsigned n = 0; n < sim->plan.nodes; n++)
-        find_wanted(&sim->nodes[n]);
 }
 
 /* ---- events ---- */
@@ -321,6 +309,12 @@ static bool receivable(struct sim *sim, const struct sim_packet *packet)
         sim->network.blocked[packet->from][packet->to])
         return false;
     return packet->kind == PACKET_MESSAGE || packet->to_boot_id == node->boot_id;
+}
+
+void network_receive(struct sim_node *node, const struct identity *from,
+                     const struct raft_message *message)
+{
+    host_receive(node->host, from, message);
 }
 
 void network_on_deliver(struct sim *sim, struct sim_event *event)
@@ -347,7 +341,7 @@ void network_on_deliver(struct sim *sim, struct sim_event *event)
     memcpy(from.id, sim->nodes[packet->from].id.text, sizeof from.id);
     node_enter(node);
     switch (packet->kind) {
-    case PACKET_MESSAGE: check_delivery(node, &from, &packet->message); break;
+    case PACKET_MESSAGE: sim->extension->receive(node, &from, &packet->message); break;
     case PACKET_FORWARD:
         host_forwarded(node->host, &from, packet->request_id, &packet->request);
         break;
@@ -376,28 +370,18 @@ static void notify_lost(struct sim_node *node, unsigned other)
     node_leave(node);
 }
 
-/* Nodes that learn of refused connections seldom compete for votes. So in a third of the seeds they
- * do not, and only the election timeouts decide. */
-static bool hides_refusals(const struct sim *sim)
-{
-    return !sim->options.manual && sim->plan.weight[FAULT_refuse] == 0 &&
-           sim->options.seed % 2 == 1;
-}
-
 static void notify_gone(struct sim_node *node, const struct sim_node *peer)
 {
     struct sim *sim = node->sim;
     notify_lost(node, peer->number);
     if (!node_up(node) || !host_raft(node->host)) return;
     struct raft_status status = node_status(node);
-    const struct settings *settings = host_settings(node->host);
     if (!raft_id_equal(&status.leader, &peer->id)) return; /* the host would ignore it */
     if (node_up(peer))
         COVER(sim, leaders_thought_gone);
     else
         COVER(sim, leaders_gone);
-    if (settings->leases)
-        node->watch.bound_us = node->watch.heard_us + settings->election_timeout_ms * 1000;
+    node->leader_refused = true;
     TRACE(sim, node, "is refused a connection by %s", peer->id.text);
     node_enter(node);
     host_peer_gone(node->host, &peer->id);
@@ -406,7 +390,7 @@ static void notify_gone(struct sim_node *node, const struct sim_node *peer)
 
 static void notify_reached(struct sim_node *node, const struct sim_node *peer)
 {
-    if (!node_up(node) || hides_refusals(node->sim)) return;
+    if (!node_up(node) || node->sim->plan.hides_refusals) return;
     node_enter(node);
     host_peer_reached(node->host, &peer->id);
     node_leave(node);
@@ -504,7 +488,7 @@ void network_on_connect(struct sim *sim, struct sim_event *event)
                !sim->network.blocked[to][node->number];
     bool refused = way && refuses(sim, peer, node->number);
     bool reachable = way && !refused && node_up(peer) && !node_paused(peer);
-    if (refused && !hides_refusals(sim)) notify_gone(node, peer);
+    if (refused && !sim->plan.hides_refusals) notify_gone(node, peer);
     if (reachable && handshake(sim, node, peer)) return;
     if (node_up(node) && node->boot_id == event->boot_id)
         dial(node, to, reachable ? again * 4 : again);

@@ -26,8 +26,7 @@ void node_init(struct sim *sim, unsigned number)
     *node = (struct sim_node){.sim = sim, .number = number};
     node->id = raft_id_of(id);
     snprintf(node->address, sizeof node->address, "10.0.0.%u:5001", number + 1);
-    disk_init(sim, &node->disk, random_next(&sim->world.random[STREAM_NODES]) | 1);
-    node->spare = node->idle = number >= sim->plan.founders;
+    node->disk.incarnation = random_next(&sim->world.random[STREAM_NODES]) | 1;
 }
 
 /* A supervisor restarts the process after a while, unless its data is damaged. */
@@ -41,7 +40,22 @@ static void restart(struct sim_node *node)
 }
 
 /* The disk crashes first, because the writes under way are in the host's memory. */
-static void end_process(struct sim_node *node)
+void node_free_host(struct sim_node *node)
+{
+    disk_crash(node);
+    tables_end_process(node);
+    clients_node_died(node);
+    admin_node_died(node);
+    network_node_died(node);
+    node->earlier_steps += host_counters(node->host).steps;
+    if (node->front) node->sim->options.front->close(node->front);
+    host_free(node->host);
+    machine_end(&node->machine);
+    node->host = NULL;
+    node->front = NULL;
+}
+
+void node_end_process(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     trace_event(sim, TRACE_CRASH, node->number, node->boot_id, node->stopped);
@@ -51,22 +65,10 @@ static void end_process(struct sim_node *node)
     else
         RECORD(sim, node, crash, .number = node->boot_id,
                .text = node->dying && !node->expects_fatal ? "in the middle of its effects" : NULL);
-    disk_crash(node);
-    tables_end_process(node);
-    clients_node_died(node);
-    sim_admin_node_died(node);
-    network_node_died(node);
-    node->earlier_steps += host_counters(node->host).steps;
-    if (node->front) sim->options.front->close(node->front);
-    host_free(node->host);
-    machine_end(&node->machine);
-    node->host = NULL;
-    node->front = NULL;
-    node->app = 0;
-    node->watch = (struct sim_watch){0};
-    if (sim->extension) sim->extension->process_ended(node);
-    bool removed = node->stopped && !node->stopping;
-    if (removed) operators_retire(node);
+    sim->extension->free_host(node);
+    node->role = RAFT_FOLLOWER;
+    node->term = node->checked = 0;
+    node->leader_refused = false;
     node->dying = node->stopping = node->stopped = node->turn_scheduled = node->expects_fatal =
         false;
     node->crash_after = 0;
@@ -79,11 +81,8 @@ static void end_process(struct sim_node *node)
 
 void node_deinit(struct sim_node *node)
 {
-    node->held = true;
-    if (node->host) end_process(node);
     memory_free(node->peers);
     disk_deinit(&node->disk);
-    incarnations_deinit(node);
 }
 
 void node_start_after(struct sim_node *node, uint64_t delay_us)
@@ -147,7 +146,7 @@ static void port_persist(void *context, const struct raft_persist *persist)
           persist->entry_count);
     RECORD(node->sim, node, persist, .number = persist->sequence,
            .values = {persist->truncate_from, persist->entry_count, persist->has_hard_state});
-    check_persist(node, persist);
+    clocks_note_persist(node, persist);
     disk_note_persist(node, persist);
 }
 
@@ -158,7 +157,6 @@ static void port_bootstrap(void *context, struct slice configuration, uint64_t c
     trace_event(node->sim, TRACE_BOOTSTRAP, node->number, cluster, configuration.size);
     TRACE(node->sim, node, "bootstraps cluster %" PRIx64, cluster);
     RECORD(node->sim, node, bootstrap, .number = 0);
-    check_bootstrap(node, configuration);
     disk_note_bootstrap(node, configuration, cluster);
 }
 
@@ -169,7 +167,6 @@ static void port_snapshot(void *context, const struct host_snapshot_job *job)
     trace_event(node->sim, TRACE_SNAPSHOT, node->number, (uint64_t)job->kind << 32 | job->token,
                 job->meta.index);
     trace_mix(node->sim, job->offset ^ job->up_to << 20);
-    check_snapshot_job(node, job);
     disk_note_snapshot(node, job);
 }
 
@@ -177,7 +174,6 @@ static void port_send(void *context, const struct raft_message *message)
 {
     struct sim_node *node = node_port(context);
     if (!node) return;
-    check_send(node, message);
     network_send(node, message);
 }
 
@@ -210,7 +206,7 @@ static void port_reply(void *context, uint64_t request_id, const struct reply *r
     struct sim_node *node = node_port(context);
     if (!node) return;
     if (request_id >= SIM_ADMIN_IDS)
-        sim_admin_reply(node, request_id, reply);
+        admin_finish(node->sim, reply);
     else if (request_id >= SIM_FRONT_IDS && request_id < SIM_LIVE)
         node->sim->options.front->reply(node->front, request_id, reply);
     else
@@ -227,18 +223,15 @@ static void port_role(void *context, enum raft_role role, raft_term term,
           leader->text);
     RECORD(node->sim, node, role, .peer = record_node_number(node->sim, leader) - 1, .number = term,
            .values = {role});
-    check_role(node, role, term);
 }
 
 static void port_loaded(void *context, struct slice bundle, struct slice config)
 {
     struct sim_node *node = node_port(context);
-    if (node) node->app = versions_find(node->sim, bundle);
     if (node && node->front) node->sim->options.front->loaded(node->front, bundle, config);
 }
 
-/* A host stops when all its writes are done, unless that takes longer than the stop timeout. A host
- * that stops without being asked was removed from the cluster. */
+/* A host stops when all its writes are done, unless that takes longer than the stop timeout. */
 static void port_stopped(void *context)
 {
     struct sim_node *node = node_port(context);
@@ -249,15 +242,14 @@ static void port_stopped(void *context)
         if (kind == DISK_PERSIST || kind == DISK_BOOTSTRAP) writes++;
     }
     trace_event(node->sim, TRACE_STOP, node->number, writes, 0);
-    if (!node->stopping) check_removed(node);
     uint64_t took_us = node_clock_us(node) - node->stop_began_us;
     if (node->stopping && writes > 0 && took_us < node->sim->plan.settings.stop_timeout_ms * 1000)
         violate(node->sim, node, "stop_drains", "stopped with %zu writes under way", writes);
     node->stopped = true;
 }
 
-/* A host may give up after a failed write, or when it is refused while joining: its previous
- * incarnation is still a member, or a policy rejects it. Any other fatal error is a bug. */
+/* A host may give up after its disk has failed or its VM has run out of memory. Any other fatal
+ * error is a bug. */
 static void port_fatal(void *context, const struct error *error)
 {
     struct sim_node *node = context;
@@ -265,16 +257,9 @@ static void port_fatal(void *context, const struct error *error)
     trace_event(node->sim, TRACE_FATAL, node->number, error->code, 0);
     TRACE(node->sim, node, "gives up: %s", error->text);
     RECORD(node->sim, node, fatal, .number = (uint64_t)error->code, .text = error->text);
-    if (error->code == ERROR_CORRUPT) node->refused = true;
     bool exhausted = node->machine.fsm && fsm_exhausted(node->machine.fsm);
     if (exhausted) COVER(node->sim, fsm_exhausted);
-    /* the only voter cannot be repaired */
-    bool damaged = error->code == ERROR_INTERNAL && node->machine.damaged;
-    bool turned_away = error->code == ERROR_WIPED && node->spare && node->previous_count > 0 &&
-                       !node->disk.configuration;
-    bool refused = error->code == ERROR_MEMBERSHIP_DENIED && node->spare &&
-                   !node->disk.configuration && node->sim->plan.policy != SIM_POLICY_NONE;
-    if (!node->expects_fatal && !damaged && !exhausted && !turned_away && !refused)
+    if (!node->expects_fatal && !exhausted)
         violate(node->sim, node, "fatal", "%s: %s", error_name(error->code), error->text);
     node->dying = true;
 }
@@ -296,7 +281,7 @@ static void port_log(void *context, enum log_level level, const char *text)
     RECORD(node->sim, node, log, .values = {(uint64_t)level}, .text = text);
 }
 
-static const struct host_ports node_ports = {
+const struct host_ports node_ports = {
     .now_us = port_now_us,
     .wall_ms = port_wall_ms,
     .persist = port_persist,
@@ -323,13 +308,20 @@ static const struct host_ports node_ports = {
     .log = port_log,
 };
 
+void node_new_host(struct sim_node *node, struct host_options *options, struct settings *settings,
+                   struct host_ports *ports, struct machine *machine)
+{
+    options->seed = random_next(&node->sim->world.random[STREAM_NODES]);
+    node->host = host_new(options, settings, ports, machine);
+}
+
 void node_on_start(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
     if (node->host || node->held || node->abandoned || node->idle) return;
     node->boot_id++;
     begin_clock(node);
-    if (!disk_begin(node)) {
+    if (!sim->extension->store->open(node)) {
         TRACE(sim, node, "does not start");
         restart(node);
         return;
@@ -341,49 +333,31 @@ void node_on_start(struct sim *sim, struct sim_event *event)
     RECORD(node->sim, node, start, .number = node->boot_id,
            .values = {node->disk.hard_state.term, node->disk.log.count});
 
-    const char *peers[SIM_NODES_MAX], *join[SIM_NODES_MAX];
+    const char *peers[SIM_NODES_MAX];
     for (unsigned n = 0; n < sim->plan.nodes; n++)
         peers[n] = sim->nodes[n].address;
-    /* A member may start without --peers. */
-    bool listed = !node->spare && (!node->disk.configuration || chance(sim, STREAM_NODES, 500));
-    unsigned join_count = node->spare ? operators_join_addresses(node, join) : 0,
-             peer_count = sim->plan.founders;
-    if (sim->moved && node->disk.configuration) {
-        /* a member is started with the present addresses */
-        listed = true;
-        join_count = 0;
-        peer_count = sim->plan.nodes;
-    }
     struct host_options options = {
         .identity = {.incarnation = node->disk.incarnation, .cluster = node->disk.cluster},
         .address = node->address,
-        .peers = listed ? peers : NULL,
-        .peer_count = listed ? peer_count : 0,
-        .join = join_count > 0 ? join : NULL,
-        .join_count = join_count,
+        .peers = peers,
+        .peer_count = sim->plan.founders,
         .bundle = buffer_slice(&sim->bundle),
         .config = buffer_slice(&sim->config),
         .first_configuration = disk_configuration(&node->disk),
         .platform = {.lua = "5.4.4"},
-        .seed = random_next(&sim->world.random[STREAM_NODES]),
         .consistency = node->disk.consistency,
         .apply_slice_us = (size_t)sim->plan.apply_slice_us,
     };
     memcpy(options.identity.id, node->id.text, sizeof options.identity.id);
     struct host_ports ports = node_ports;
     ports.context = node;
-    if (sim->plan.policy != SIM_POLICY_NONE) ports.policy = policy_note;
-    if (sim->plan.long_calls > 0) ports.background = long_calls_start;
-    ports.background_wait = long_calls_wait;
-    if (sim->plan.disk_overhead > 0) ports.measure_disk = disk_note_measure;
+    struct settings settings = sim->plan.settings;
     struct machine machine;
     machine_begin(&node->machine, node, &machine);
-    if (sim->extension) sim->extension->boot(node, &options, &ports, &machine);
-    struct settings settings = settings_draw_for_boot(sim);
-    node->host = host_new(&options, &settings, &ports, &machine);
+    sim->extension->new_host(node, &options, &settings, &ports, &machine);
     if (sim->options.front) node->front = sim->options.front->open(node);
     node_enter(node);
-    disk_start_host(node);
+    sim->extension->store->start_host(node);
     node_leave(node);
 }
 
@@ -391,11 +365,15 @@ static void end_of_call(struct sim_node *node)
 {
     node->inside = false;
     if (node->dying || node->stopped) {
-        end_process(node);
+        node_end_process(node);
         return;
     }
-    check_node(node);
-    if (sim_extension && node->disk.tables.store) sim_extension->rows_offered(node);
+    node->sim->extension->check(node);
+    if (host_raft(node->host)) {
+        struct raft_status status = node_status(node);
+        node->role = status.role;
+        node->term = status.term;
+    }
     record_state(node);
 }
 
@@ -479,7 +457,7 @@ void node_crash(struct sim_node *node)
 {
     if (!node->host) return;
     COVER(node->sim, crashes);
-    end_process(node);
+    node_end_process(node);
 }
 
 uint64_t node_clock_us(const struct sim_node *node)
@@ -513,8 +491,8 @@ struct sim_node *node_leading(struct sim *sim)
     struct sim_node *leader = NULL;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
-        if (!node_up(node) || node->watch.role != RAFT_LEADER) continue;
-        if (!leader || node->watch.term > leader->watch.term) leader = node;
+        if (!node_up(node) || node->role != RAFT_LEADER) continue;
+        if (!leader || node->term > leader->term) leader = node;
     }
     return leader;
 }

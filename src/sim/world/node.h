@@ -1,8 +1,7 @@
-/* A simulated server, the network between servers, and the membership policy that a leader asks. */
+/* A simulated server, and the network between servers. */
 #ifndef MOONCLAVE_SIM_WORLD_NODE_H
 #define MOONCLAVE_SIM_WORLD_NODE_H
 
-#include "sim/checks/ledger.h"
 #include "sim/checks/machine.h"
 #include "sim/disk/disk.h"
 
@@ -13,7 +12,6 @@ struct sim_node {
     unsigned number;
     struct raft_id id;
     char address[ADDRESS_MAX + 1];
-    unsigned moves;      /* how often its address has changed */
     struct host *host;   /* null: the node is down */
     struct front *front; /* of this process, or null */
     uint32_t boot_id;    /* counts its starts */
@@ -21,14 +19,8 @@ struct sim_node {
     bool dying;          /* it has crashed during a call, so its ports do nothing any more */
     bool stopping, stopped;
     uint64_t stop_began_us; /* on its own clock */
-    bool refused;   /* it gave up rather than follow a leader that lacks committed entries */
-    bool held;      /* it stays down: START does nothing */
-    bool wiped;     /* it has lost its data for good */
-    bool abandoned; /* its data is damaged, so it counts as wiped and stays down */
-    bool spare;     /* it starts with --join: it is not a first member, or no longer one */
-    bool idle;      /* it is a spare that was never started: START does nothing */
-    bool restarts_at_once;
-    uint64_t crash_after; /* port calls until it crashes; 0: no crash is due */
+    bool held;              /* it stays down: START does nothing */
+    uint64_t crash_after;   /* port calls until it crashes; 0: no crash is due */
     uint64_t paused_until_us;
     bool expects_fatal; /* its disk or its machine has failed, so the process must end */
     /* The node's monotonic clock shows base + (now - born) * rate / 10^6 + spent. */
@@ -38,16 +30,8 @@ struct sim_node {
     int64_t wall_offset_ms;
     uint64_t timer_generation, timer_at_us; /* on its own clock; 0: no timer is set */
     bool turn_scheduled;
-    void (*run)(void *job); /* the call in the background; null: none */
-    void *job;
-    uint64_t job_number, job_ends_us;
-    bool abandons; /* the host waits for that call */
     struct sim_machine machine;
-    unsigned app; /* the version that its host reports (versions_add); 0: none */
     struct sim_disk disk;
-    /* earlier incarnations, oldest first: what they had durable still counts */
-    struct sim_incarnation *previous;
-    size_t previous_count;
     struct host_peer *peers; /* the addresses that its host wants to be connected with */
     size_t peer_count;
     bool wants[SIM_NODES_MAX];        /* the nodes at those addresses */
@@ -56,12 +40,32 @@ struct sim_node {
     /* the incarnation whose hello this process has accepted; 0: none */
     uint64_t accepted[SIM_NODES_MAX];
     uint64_t heard_cluster[SIM_NODES_MAX]; /* the cluster id in that hello */
-    struct sim_watch watch;
+    bool leader_refused; /* its leader has refused it a connection; the extension clears this */
+    enum raft_role role; /* after the last call of its host */
+    raft_term term;
+    raft_index checked;     /* the applied index at the last history_check_host */
     uint64_t earlier_steps; /* the raft_step calls of its earlier processes */
+
+    /* Only the extension sets these. */
+    struct extension_node *extra;
+    unsigned moves;        /* how often its address has changed */
+    bool wiped;            /* it has lost its data for good */
+    bool abandoned;        /* its data is damaged, so it counts as wiped and stays down */
+    bool idle;             /* it is a spare that was never started, and stays down */
+    bool restarts_at_once; /* after its next crash */
 };
 
 void node_init(struct sim *sim, unsigned number);
-void node_deinit(struct sim_node *node);
+void node_deinit(struct sim_node *node); /* its process must have ended */
+/* The ports of every host, without their context. */
+extern const struct host_ports node_ports;
+/* Makes the host of a new process, after drawing its seed. */
+void node_new_host(struct sim_node *node, struct host_options *options, struct settings *settings,
+                   struct host_ports *ports, struct machine *machine);
+/* Frees the host of a process that has ended. Its unsynced writes, requests and connections are
+ * lost. */
+void node_free_host(struct sim_node *node);
+void node_end_process(struct sim_node *node); /* frees the host, and schedules a restart */
 void node_start_after(struct sim_node *node, uint64_t delay_us);
 bool node_up(const struct sim_node *node);
 bool node_paused(const struct sim_node *node);
@@ -83,14 +87,6 @@ struct sim_node *node_draw(struct sim *sim, enum sim_stream stream,
                            bool (*suits)(const struct sim_node *node));
 /* the node must be up and initialized */
 struct raft_status node_status(const struct sim_node *node);
-
-/* ---- long_calls.c ---- */
-
-/* Returns whether a call of the machine returns TIMEOUT without being made. `entry` is null for a
- * query. */
-bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entry, bool deploys);
-void long_calls_start(void *context, void (*run)(void *job), void *job); /* host_ports.background */
-void long_calls_wait(void *context); /* host_ports.background_wait */
 
 /* ---- selects.c ---- */
 
@@ -141,7 +137,11 @@ void network_break(struct sim *sim, unsigned a, unsigned b); /* both notice afte
 void network_refuse(struct sim *sim, unsigned a, unsigned b, uint64_t length_us);
 void network_heal(struct sim *sim, unsigned a, unsigned b); /* unblocks both directions */
 void network_node_died(struct sim_node *node);
-void network_move(struct sim_node *node);      /* gives a node that is down another address */
+/* Gives a message that has arrived to the node's host. */
+void network_receive(struct sim_node *node, const struct identity *from,
+                     const struct raft_message *message);
+/* Sets node->wants from the addresses that its host has asked for. */
+void network_find_wanted(struct sim_node *node);
 void network_dial_soon(struct sim_node *node); /* dials every wanted node without a connection */
 
 /* ---- links.c ---- */
@@ -154,13 +154,5 @@ bool links_carry(struct sim *sim, unsigned from, unsigned to, size_t bytes, uint
 void links_reset(struct sim *sim, unsigned a, unsigned b);
 /* how long these bytes take on the slowest link */
 uint64_t links_slowest_us(const struct sim *sim, size_t bytes);
-
-/* ---- policy.c ---- */
-
-void policy_draw(struct sim *sim, bool operated);
-/* Is the app's own policy at work? It may refuse servers. */
-bool policy_is_own(const struct sim *sim);
-/* the port; it answers later */
-void policy_note(void *context, uint64_t request_id, struct slice view);
 
 #endif

@@ -7,40 +7,19 @@
 #include "sim/internal.h"
 
 #include <assert.h>
+#include <string.h>
 
 #define APP_ELECTION_FACTOR 5
 #define NEVER               (UINT64_C(1) << 40) /* bytes of log before a snapshot is taken */
-/* bytes: several of the largest entries, as with the real store */
-#define DISK_OVERHEAD 16384
 
 #define ONE_OF(sim, ...) DRAW_ONE(sim, STREAM_PLAN, __VA_ARGS__)
 
-#define OPERATED        600 /* permille of the seeds: operators are at work */
-#define CHANGING        250 /* permille of the seeds: somebody changes settings */
 #define FREQUENT_WEIGHT 100 /* the weights of a seed's other faults add up to about 40 */
-#define SLUGGISH        150 /* permille of the seeds: one disk is much slower than the others */
-#define DEPLOYING       250 /* permille of the seeds: somebody deploys other versions of the app */
-/* permille of the seeds: somebody sets wall clocks to another day or year */
-#define SETTING_CLOCKS 250
-#define LONG_CALLS     250 /* permille of the seeds: some commands and queries take long */
-#define SMALL_DISKS    150 /* permille of the seeds: disks are hardly larger than the nodes need */
-/* permille of the seeds: nodes' own settings differ, and change with each restart */
-#define MIXED 300
 
-static const struct {
-    const char *name;
-    unsigned in_seed;
-    unsigned weight_max;
-} faults[FAULTS] = {
-#define X(name, in_seed, weight_max) [FAULT_##name] = {#name, in_seed, weight_max},
-    SIM_FAULT_TABLE(X)
-#undef X
-};
-
-const char *sim_fault_name(unsigned fault)
-{
-    return fault < FAULTS ? faults[fault].name : NULL;
-}
+/* In how many of a thousand seeds each of these happens. */
+#define OPERATED       600 /* the extension's operators are at work */
+#define SLUGGISH       150 /* one disk is much slower than the others */
+#define SETTING_CLOCKS 250 /* somebody sets wall clocks to another day or year */
 
 const char *sim_calm_name(unsigned calm)
 {
@@ -67,12 +46,7 @@ static void calm_limits(struct sim_plan *plan)
     plan->settings.leases = shrunken.leases;
     plan->settings.follower_reads = shrunken.follower_reads;
     plan->settings.clock_drift_ppm = shrunken.clock_drift_ppm;
-    plan->settings.policy_interval_ms = shrunken.policy_interval_ms;
-    plan->settings.policy_stable_ms = shrunken.policy_stable_ms;
-    plan->settings.policy_dead_ms = shrunken.policy_dead_ms;
-    plan->settings.policy_voters_min = shrunken.policy_voters_min;
     plan->apply_slice_us = 0;
-    plan->disk_overhead = 0;
 }
 
 static void calm_down(struct sim_plan *plan, uint32_t calm)
@@ -92,14 +66,8 @@ static void calm_down(struct sim_plan *plan, uint32_t calm)
     if (CALM(slow_turns)) plan->turn_max_us = plan->reading_clock_us = 0;
     if (CALM(drift)) plan->clock_drift_ppm = 0;
     if (CALM(cancels)) plan->cancels = 0;
-    if (CALM(settings)) {
-        plan->settings_us = 0;
-        plan->mixed = false;
-    }
-    if (CALM(deploys)) plan->deploys_us = 0;
     if (CALM(limits)) calm_limits(plan);
     if (CALM(clocks)) plan->clocks_us = 0;
-    if (CALM(long_calls)) plan->long_calls = 0;
 #undef CALM
 }
 
@@ -205,43 +173,27 @@ static void draw_clients(struct sim *sim)
     plan->large = (unsigned)ONE_OF(sim, 0, 0, 30);
 }
 
-static void draw_faults(struct sim *sim, bool operated)
-{
-    struct sim_plan *plan = &sim->plan;
-    plan->fault_min_us = plan->election_us / 8;
-    plan->fault_max_us = plan->election_us * draw_between(sim, STREAM_PLAN, 1, 5);
-    for (unsigned i = 0; i < FAULTS; i++) {
-        enum sim_stream stream = i == FAULT_snapshot ? STREAM_SNAPSHOTS
-                                 : i >= FAULT_move   ? STREAM_MOVES
-                                                     : STREAM_PLAN;
-        if (i == FAULT_blackout) stream = STREAM_BLACKOUTS;
-        bool in = chance(sim, stream, faults[i].in_seed);
-        uint64_t weight = draw_between(sim, stream, 1, faults[i].weight_max);
-        if (i == FAULT_blackout && sim->options.disk != SIM_DISK_SQLITE) in = false;
-        if (sim->options.frequent >> i & 1) {
-            in = true;
-            weight = FREQUENT_WEIGHT;
-        }
-        bool by_operators = i >= FAULT_join && i <= FAULT_priority;
-        plan->weight[i] = in && (operated || !by_operators) ? (unsigned)weight : 0;
-        plan->weights += plan->weight[i];
-    }
-}
-
-/* An app's next version is deployed after a drawn share of the run. */
-static void draw_deploys(struct sim *sim)
+static void draw_faults(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
     const struct sim_options *options = &sim->options;
-    bool some = chance(sim, STREAM_DEPLOYS, DEPLOYING);
-    uint64_t pause_us = plan->election_us * DRAW_ONE(sim, STREAM_DEPLOYS, 2, 10, 40);
-    uint64_t part = draw(sim, STREAM_DEPLOYS, 900);
-    if (options->deploys != SIM_DEPLOYS_DRAWN) some = options->deploys == SIM_DEPLOYS_ALWAYS;
-    if (options->manual) return;
-    if (options->next.size > 0)
-        plan->deploys_us = plan->safety_us * part / 1000 + 1;
-    else if (some && !options->workload)
-        plan->deploys_us = pause_us;
+    plan->fault_min_us = plan->election_us / 8;
+    plan->fault_max_us = plan->election_us * draw_between(sim, STREAM_PLAN, 1, 5);
+    for (unsigned i = 0; sim->extension->faults[i].name; i++) {
+        const struct sim_fault_kind *kind = &sim->extension->faults[i];
+        bool in = chance(sim, kind->stream, kind->in_seed);
+        uint64_t weight = draw_between(sim, kind->stream, 1, kind->weight_max);
+        if (in) plan->weight[i] = (unsigned)weight;
+        if (options->frequent >> i & 1) plan->weight[i] = FREQUENT_WEIGHT;
+        /* Nodes that learn of refused connections seldom compete for votes. So in a third of the
+         * seeds they do not learn of them, and only the election timeouts decide. */
+        if (strcmp(kind->name, "refuse") == 0)
+            plan->hides_refusals =
+                !options->manual && plan->weight[i] == 0 && options->seed % 2 == 1;
+        if (strcmp(kind->name, "crash_midway") == 0)
+            plan->tables_fail =
+                !options->manual && plan->weight[i] > 0 && !(options->trim.kinds >> i & 1);
+    }
 }
 
 /* One disk may be much slower than the others. A leader with such a disk transfers leadership. */
@@ -256,16 +208,6 @@ static void draw_sluggish(struct sim *sim)
     plan->settings.slow_disk_ms = longer_us / 1000;
 }
 
-/* An app's workload does not expect its commands to be refused, so it gets small disks only if it
- * asks for them. A run that copies data folders takes no snapshots. */
-static void draw_capacity(struct sim *sim)
-{
-    const struct sim_options *options = &sim->options;
-    bool may = !options->workload && !options->manual && !options->copies;
-    bool some = options->small_disks || (may && chance(sim, STREAM_CAPACITY, SMALL_DISKS));
-    if (some && options->disk == SIM_DISK_MODEL) sim->plan.disk_overhead = DISK_OVERHEAD;
-}
-
 /* In half of the seeds that set wall clocks, only those of a minority of the first members are
  * wrong. */
 static void draw_clocks(struct sim *sim)
@@ -276,16 +218,6 @@ static void draw_clocks(struct sim *sim)
     plan->clocks_of_few = chance(sim, STREAM_CLOCKS, 500) && plan->founders > 2;
 }
 
-/* An app's own workload has long calls only on request, because its pace matters to the app. */
-static void draw_long_calls(struct sim *sim)
-{
-    const struct sim_options *options = &sim->options;
-    bool some =
-        chance(sim, STREAM_LONG_CALLS, LONG_CALLS) && !options->manual && !options->workload;
-    if (some || options->long_calls)
-        sim->plan.long_calls = (unsigned)DRAW_ONE(sim, STREAM_LONG_CALLS, 5, 20, 100);
-}
-
 void plan_draw(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
@@ -293,9 +225,9 @@ void plan_draw(struct sim *sim)
     /* the rest of the plan is unchanged */
     if (sim->options.nodes) plan->founders = sim->options.nodes;
     assert(plan->founders <= SIM_NODES_MAX);
-    unsigned spares = (unsigned)ONE_OF(sim, 1, 2, 3);
-    bool operated = chance(sim, STREAM_PLAN, OPERATED) && !sim->options.manual;
-    plan->nodes = plan->founders + (operated ? spares : 0);
+    plan->spares = (unsigned)ONE_OF(sim, 1, 2, 3);
+    if (!chance(sim, STREAM_PLAN, OPERATED) || sim->options.manual || !sim->extra) plan->spares = 0;
+    plan->nodes = plan->founders + plan->spares;
     if (plan->nodes > SIM_NODES_MAX) plan->nodes = SIM_NODES_MAX;
     draw_settings(sim);
     draw_snapshots(sim);
@@ -304,22 +236,14 @@ void plan_draw(struct sim *sim)
     draw_clients(sim);
     if (sim->options.clients) plan->clients = sim->options.clients;
     assert(plan->clients <= SIM_CLIENTS_MAX);
-    draw_faults(sim, operated);
+    draw_faults(sim);
     plan->safety_us =
         plan->election_us * draw_between(sim, STREAM_PLAN, 20, ONE_OF(sim, 60, 150, 500));
     if (sim->options.safety_us) plan->safety_us = sim->options.safety_us;
-    bool changing = chance(sim, STREAM_SETTINGS, CHANGING) && !sim->options.manual;
-    uint64_t pause_us = plan->election_us * DRAW_ONE(sim, STREAM_SETTINGS, 2, 10, 40);
-    if (changing) plan->settings_us = pause_us;
-    plan->mixed = chance(sim, STREAM_BOOT_SETTINGS, MIXED) && !sim->options.manual;
-    plan->slowest_us = plan->election_us * (plan->mixed ? 2 : 1);
-    policy_draw(sim, operated);
-    draw_deploys(sim);
+    plan->slowest_us = plan->election_us;
     draw_sluggish(sim);
     draw_clocks(sim);
     links_draw(sim);
-    draw_long_calls(sim);
-    draw_capacity(sim);
     calm_down(plan, sim->options.trim.calm);
     plan->settings.state_bytes_max = sim->options.state_bytes_max;
     /* the checks compare all states; the extension turns this on to test it */

@@ -18,7 +18,6 @@ void selects_note(void *context, const struct host_select *select)
     struct sim_select_origin origin;
     struct select_outcome outcome;
     memcpy(&origin, select->bytes.data + select->bytes.size - sizeof origin, sizeof origin);
-    if (sim_extension) sim_extension->rows_selected(node, origin.applied);
     vfs_lossy_seed_sqlite(tables->vfs);
     tables_select_on(store_tables_connection(tables->store), select->bytes, select->bytes_max,
                      &outcome);

@@ -24,7 +24,7 @@ static bool before(const struct sim_event *a, const struct sim_event *b)
     return a->at_us != b->at_us ? a->at_us < b->at_us : a->sequence < b->sequence;
 }
 
-struct sim_event *world_push(struct sim_world *world, uint64_t delay_us, enum sim_event_kind kind,
+struct sim_event *world_push(struct sim_world *world, uint64_t delay_us, unsigned kind,
                              unsigned node)
 {
     struct sim_event event = {
@@ -43,7 +43,7 @@ struct sim_event *world_push(struct sim_world *world, uint64_t delay_us, enum si
     return &world->heap[at];
 }
 
-struct sim_event *world_push_to(struct sim_node *node, uint64_t delay_us, enum sim_event_kind kind,
+struct sim_event *world_push_to(struct sim_node *node, uint64_t delay_us, unsigned kind,
                                 uint64_t number)
 {
     struct sim_event *event = world_push(&node->sim->world, delay_us, kind, node->number);
@@ -96,10 +96,10 @@ uint64_t draw(struct sim *sim, enum sim_stream stream, uint64_t limit)
     return limit == 0 ? 0 : random_below(&sim->world.random[stream], limit);
 }
 
-uint64_t draw_between(struct sim *sim, enum sim_stream stream, uint64_t first_child, uint64_t max)
+uint64_t draw_between(struct sim *sim, enum sim_stream stream, uint64_t min, uint64_t max)
 {
-    assert(first_child <= max);
-    return first_child + random_below(&sim->world.random[stream], max - first_child + 1);
+    assert(min <= max);
+    return min + random_below(&sim->world.random[stream], max - min + 1);
 }
 
 bool chance(struct sim *sim, enum sim_stream stream, unsigned permille)

@@ -23,20 +23,16 @@
     X(DISK_DONE, disk_on_done, false)       /* a batch of writes, or a read, has reached the disk */ \
     X(DISK_REPORT, disk_on_report, true)    /* the node learns of that */ \
     X(FILE_DONE, disk_on_file_done, false)  /* work on a snapshot's file is done */ \
-    X(MEASURED, disk_on_measured, true)     /* the node learns how full its disk is */ \
     X(CLIENT, clients_on_client, false)     /* a client's turn */ \
     X(SUBMIT, clients_on_submit, true)      /* a request arrives at its node */ \
     X(OVERDUE, clients_on_overdue, true)    /* a request's deadline */ \
     X(FAULT, faults_on_fault, false)        /* the next fault */ \
     X(HEAL, faults_on_heal, false)          /* a partition ends */ \
     X(KILL, node_on_kill, false)            /* a stop takes too long */ \
-    X(EXTENSION, sim_on_extension, false)   /* the extension has scheduled it */ \
-    X(PHASE, sim_on_phase, false)           /* checks whether the phase is over */ \
-    X(SETTINGS, settings_on_event, false)   /* an operator changes settings */ \
-    X(POLICY, policy_on_decided, true)      /* a membership policy answers */ \
-    X(DEPLOY, deploys_on_event, false)      /* an app's next version is deployed */ \
+    X(PHASE, phases_on_event, false)        /* checks whether the phase is over */ \
+    X(DEPLOY, admin_on_deploy, false)       /* an app's next version is deployed */ \
+    X(ADMIN, admin_on_submit, true)         /* a deploy or snapshot request arrives at its node */ \
     X(CLOCKS, clocks_on_jump, false)        /* somebody sets wall clocks */ \
-    X(LONG_CALL, long_calls_on_event, true) /* a call in the background goes on, or ends */ \
     X(FRONT, node_on_front, true)           /* for the test kit's front (struct sim_front) */ \
     X(TABLES, tables_on_event, true)        /* a job on the SQL tables is done, or reported */ \
     X(SELECTED, selects_on_event, true)     /* a SELECT is reported */
@@ -46,6 +42,9 @@ enum sim_event_kind {
 #define X(kind, handle, waits) EVENT_##kind,
     SIM_EVENT_TABLE(X)
 #undef X
+    /* This kind and all higher numbers belong to the extension. The higher ones wait while their
+       node is paused. */
+    EVENT_EXTENSION
 };
 
 struct sim_event {
@@ -63,7 +62,9 @@ struct sim_event {
 SIM_EVENT_TABLE(X)
 #undef X
 
-/* A stream is seeded by its number, so new ones go at the end. */
+/* A stream is seeded by its number, so new ones go at the end. Some are used only by the extension.
+ * A seed plays the same run only while the draws of each stream keep their order, so give a new
+ * kind of draw a new stream. */
 enum sim_stream {
     STREAM_PLAN,
     STREAM_NODES,
@@ -104,10 +105,10 @@ struct sim_world {
 
 void world_init(struct sim_world *world, uint64_t seed);
 /* Schedules an event. The caller may fill in its number and data before it pushes another one. */
-struct sim_event *world_push(struct sim_world *world, uint64_t delay_us, enum sim_event_kind kind,
+struct sim_event *world_push(struct sim_world *world, uint64_t delay_us, unsigned kind,
                              unsigned node);
 /* Schedules an event for the node's present process. It is dropped if that process ends first. */
-struct sim_event *world_push_to(struct sim_node *node, uint64_t delay_us, enum sim_event_kind kind,
+struct sim_event *world_push_to(struct sim_node *node, uint64_t delay_us, unsigned kind,
                                 uint64_t number);
 /* Takes the next event and advances the clock to it. Returns false if none is due by `until_us`;
  * the clock then advances to that time, unless it is UINT64_MAX. */
@@ -127,34 +128,15 @@ bool chance(struct sim *sim, enum sim_stream stream, unsigned permille);
 
 /* ---- plan.c ---- */
 
-/* For each fault: in how many of a thousand seeds it occurs, and its greatest weight there. The
- * order matters: plan.c and faults/faults.c name ranges of rows. */
-/* clang-format off */
-#define SIM_FAULT_TABLE(X) \
-    X(crash, 500, 8) X(crash_midway, 600, 10) X(crash_all, 300, 3) X(crash_leader, 500, 8) X(stop, 200, 3) \
-    X(pause, 400, 6) X(partition, 400, 6) X(one_way, 400, 6) X(bridge, 250, 4) X(isolate_leader, 500, 8) \
-    X(strand_leader, 400, 8) X(reset, 300, 6) X(disk_full, 250, 4) X(disk_slow, 350, 5) \
-    X(disk_error, 150, 2) X(clock_jump, 200, 3) X(wipe, 80, 1) X(bit_rot, 200, 3) X(lost_tail, 100, 2) \
-    X(clock_rate, 250, 4) X(no_memory, 200, 3) X(join, 800, 5) X(rejoin, 700, 3) X(remove, 600, 4) \
-    X(promote, 500, 5) X(demote, 500, 5) X(replace, 500, 5) X(transfer, 800, 10) X(priority, 200, 3) \
-    X(forget, 400, 4) X(snapshot, 400, 6) X(move, 150, 4) X(refuse, 300, 8) X(blackout, 500, 8)
-/* clang-format on */
-
-enum sim_fault {
-#define X(name, in_seed, weight_max) FAULT_##name,
-    SIM_FAULT_TABLE(X)
-#undef X
-        FAULTS
-};
+#define SIM_FAULTS_MAX 64 /* kinds of faults; sets of them are the bits of a uint64_t */
 
 struct sim_plan {
     unsigned founders; /* the first members, which are the first nodes */
-    unsigned nodes;    /* with the spares, which are down until an operator starts them */
+    unsigned nodes;    /* with the extension's spares, which are down at first */
     unsigned clients;
     uint64_t safety_us;
     struct settings settings;
     uint64_t election_us;
-    bool mixed;          /* each process draws some settings of its own */
     uint64_t slowest_us; /* the longest election timeout of any process */
     /* network */
     uint64_t latency_min_us, latency_max_us;
@@ -166,40 +148,37 @@ struct sim_plan {
     bool cut_in_flight;      /* a partition also stops packets under way */
     /* disk */
     uint64_t write_min_us, write_max_us, report_max_us;
-    unsigned slow_write; /* permille */
-    /* the scale of small disks, in bytes (disk/capacity.c); 0: disks have no limit */
-    uint64_t disk_overhead;
+    unsigned slow_write;  /* permille */
     unsigned sluggish;    /* the node whose writes take longer in the safety phase */
     uint64_t sluggish_us; /* how much longer they take; may be 0 */
-    unsigned store_dies;  /* permille of writes during which the machine dies */
-    /* permille of opens during which the machine dies or an I/O error occurs */
-    unsigned open_fails;
-    uint32_t page_size, checkpoint_pages, snapshot_block;
-    size_t snapshot_step; /* the bytes of state that the extension's machine writes at a time */
     /* nodes */
     uint64_t turn_max_us;      /* from a completion to the end of the turn; 0: at once */
     uint64_t reading_clock_us; /* how long reading the clock may take, so that time slices end */
     uint64_t apply_slice_us;
-    /* permille of the calls of the machine; 0: nodes have no thread for them */
-    unsigned long_calls;
     unsigned clock_drift_ppm;
     uint64_t restart_max_us;
     /* clients */
     uint64_t think_max_us;
-    unsigned queries, lease, cancels; /* permille */
-    size_t padding_max;
-    unsigned large; /* permille of commands with a large padding */
-    /* operators */
-    uint64_t settings_us; /* the longest pause between changes of settings; 0: there are none */
-    enum sim_policy policy;
-    /* the longest pause between deploys, or the time of an app's next version; 0: none */
-    uint64_t deploys_us;
+    unsigned cancels;   /* permille */
+                        /* wall clocks */
     uint64_t clocks_us; /* the longest pause between changes of wall clocks; 0: there are none */
     bool clocks_of_few; /* only the clocks of one minority are changed */
     /* faults */
     uint64_t fault_min_us, fault_max_us;
-    unsigned weight[FAULTS];
-    unsigned weights; /* their sum */
+    unsigned weight[SIM_FAULTS_MAX]; /* by row of sim_extension.faults; 0: not in this seed */
+    bool hides_refusals;             /* nodes do not learn that a connection was refused */
+    bool tables_fail;                /* the files of SQL tables meet crashes and I/O errors */
+    /* Only the extension uses these. They are drawn here because they share streams with the rest.
+     */
+    unsigned spares;     /* nodes that operators may add; 0: there are no operators */
+    unsigned store_dies; /* permille of writes during which the machine dies */
+    unsigned
+        open_fails; /* permille of opens during which the machine dies or an I/O error occurs */
+    uint32_t page_size, checkpoint_pages, snapshot_block;
+    size_t snapshot_step;    /* the bytes of state that its state machine writes at a time */
+    unsigned queries, lease; /* permille of its requests, and of its queries */
+    size_t padding_max;      /* of its commands, in bytes */
+    unsigned large;          /* permille of its commands with a large padding */
 };
 
 void plan_draw(struct sim *sim);

@@ -3,7 +3,7 @@ return {
   usage = "APP [flags]",
   help = [[
 Runs the app in whole clusters on a virtual clock, network and disk. Nodes crash and lose unsynced writes; the network
-drops, duplicates and delays messages and splits; disks fill up, fail and are wiped; clocks jump. Everything is drawn
+drops, duplicates and delays messages and splits; disks fill up and fail; clocks jump. Everything is drawn
 from the seed: the same seed always gives the same run. Each run checks that acknowledged writes are never lost, that
 replicas agree, that answers are linearizable, and that a healed majority makes progress.
 
@@ -19,7 +19,7 @@ a violation (or an app or sim.lua that does not load), 2 wrong usage.
   moonclave sim examples/kv                       100 seeds
   moonclave sim examples/kv --seeds 1000 --nodes 5
   moonclave sim examples/kv --minutes 30 --all    as many seeds as fit, with a list of all that fail
-  moonclave sim counter.lua --faults crash,pause  only these faults; --faults=-wipe: all except one
+  moonclave sim counter.lua --faults crash,pause  only these faults; --faults=-stop: all except one
   moonclave sim apps/v1 --deploy apps/v2          an upgrade, in 100 seeds
   moonclave sim examples/kv --seed 7 --trace t.html
   moonclave sim examples/kv --coverage lcov.info  which lines ran; `genhtml lcov.info` makes pages of it
@@ -32,17 +32,10 @@ a violation (or an app or sim.lua that does not load), 2 wrong usage.
     { "nodes", "cluster size, 1 to 7 (drawn: 3 or 5)", value = "N", min = 1, max = 7 },
     {
       "faults",
-      "only these faults: crash,partition; all except one: -wipe; `list` lists them",
+      "only these faults: crash,partition; all except one: -stop; `list` lists them",
       value = "LIST",
     },
     { "deploy", "the app's next version: each seed deploys it at some moment", value = "NEXT" },
-    {
-      "disk",
-      "model (default, fast) or sqlite (the store itself)",
-      value = "KIND",
-      one_of = { "model", "sqlite" },
-      default = "model",
-    },
     { "jobs", "number of processes (one per core)", value = "J", min = 1, max = 256 },
     { "trace", "write the failing run, or the first one, as an HTML page", value = "FILE" },
     {

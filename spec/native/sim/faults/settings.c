@@ -7,7 +7,7 @@
  * a SETTINGS entry changes them, unless block_bytes_max would exceed command_memory_max. Every host
  * and every machine must use exactly these settings at every index, and a snapshot must bring them.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -57,7 +57,7 @@ static const struct option {
 struct settings settings_draw_for_boot(struct sim *sim)
 {
     struct settings settings = sim->plan.settings;
-    if (!sim->plan.mixed) return settings;
+    if (!sim->extra->drawn.mixed) return settings;
     settings.election_timeout_ms =
         (sim->plan.election_us + draw(sim, STREAM_BOOT_SETTINGS, 2) * sim->plan.election_us) / 1000;
     if (chance(sim, STREAM_BOOT_SETTINGS, 250)) settings.leases = 0;
@@ -66,8 +66,10 @@ struct settings settings_draw_for_boot(struct sim *sim)
 
 void settings_schedule(struct sim *sim)
 {
-    if (sim->plan.settings_us == 0) return;
-    world_push(&sim->world, draw(sim, STREAM_SETTINGS, sim->plan.settings_us), EVENT_SETTINGS, 0);
+    if (sim->extra->drawn.settings_us == 0) return;
+    world_push(&sim->world, draw(sim, STREAM_SETTINGS, sim->extra->drawn.settings_us),
+               EVENT_EXTENSION, 0)
+        ->number = EXTENSION_SETTINGS;
 }
 
 /* The settings of a request are mostly of one scope. A request that mixes scopes is refused. */
@@ -93,9 +95,8 @@ static void send_change(struct sim *sim)
     sim_admin_send_anywhere(sim, STREAM_SETTINGS, admin);
 }
 
-void settings_on_event(struct sim *sim, struct sim_event *event)
+void settings_on_event(struct sim *sim)
 {
-    (void)event;
     if (sim->phase != PHASE_SAFETY) return;
     bool twice = chance(sim, STREAM_SETTINGS, TWICE);
     send_change(sim);
@@ -115,7 +116,7 @@ void settings_write_request(const struct sim_new_settings *change, struct buffer
 
 void settings_entry_seen(struct sim *sim, const struct raft_entry *entry)
 {
-    struct sim_settings *settings = &sim->settings;
+    struct sim_settings *settings = &sim->extra->settings;
     struct error error;
     settings->seen = memory_grow(settings->seen, settings->seen_count, &settings->seen_capacity,
                                  sizeof *settings->seen);
@@ -129,8 +130,8 @@ void settings_entry_seen(struct sim *sim, const struct raft_entry *entry)
 
 static const struct sim_change *seen_at(const struct sim *sim, raft_index index, raft_term term)
 {
-    for (size_t i = sim->settings.seen_count; i > 0; i--) {
-        const struct sim_change *seen = &sim->settings.seen[i - 1];
+    for (size_t i = sim->extra->settings.seen_count; i > 0; i--) {
+        const struct sim_change *seen = &sim->extra->settings.seen[i - 1];
         if (seen->index == index && seen->term == term) return seen;
     }
     return NULL;
@@ -145,16 +146,16 @@ static bool is_allowed(const struct settings *before, const struct settings *aft
 
 void settings_follow(struct sim *sim, raft_index index, raft_term term)
 {
-    struct sim_settings *settings = &sim->settings;
+    struct sim_settings *settings = &sim->extra->settings;
     const struct sim_change *seen = seen_at(sim, index, term);
     struct settings before = *settings_in_force_after(sim, index), after = before;
     assert(seen != NULL); /* check_entry_seen has seen it */
     settings_change_apply(&seen->change, &after);
     if (!is_allowed(&before, &after)) {
-        COVER(sim, settings_refused);
+        COUNT(sim, settings_refused);
         return;
     }
-    COVER(sim, settings_changed);
+    COUNT(sim, settings_changed);
     settings->moments = memory_grow(settings->moments, settings->moment_count,
                                     &settings->moment_capacity, sizeof *settings->moments);
     settings->moments[settings->moment_count++] = (struct sim_in_force){index, after};
@@ -162,9 +163,9 @@ void settings_follow(struct sim *sim, raft_index index, raft_term term)
 
 const struct settings *settings_in_force_after(const struct sim *sim, raft_index index)
 {
-    for (size_t i = sim->settings.moment_count; i > 0; i--) {
-        if (sim->settings.moments[i - 1].index <= index)
-            return &sim->settings.moments[i - 1].settings;
+    for (size_t i = sim->extra->settings.moment_count; i > 0; i--) {
+        if (sim->extra->settings.moments[i - 1].index <= index)
+            return &sim->extra->settings.moments[i - 1].settings;
     }
     return &sim->plan.settings;
 }
@@ -194,7 +195,7 @@ void check_settings(const struct sim_node *node, raft_index applied)
 
 void check_budget(const struct sim_node *node, raft_index index)
 {
-    check_in_force(node, &node->machine.settings, index - 1, "budget_agrees", "its machine");
+    check_in_force(node, &node->extra->machine.settings, index - 1, "budget_agrees", "its machine");
 }
 
 static bool has(const struct settings *settings, const struct sim_new_settings *change)
@@ -217,7 +218,7 @@ void settings_judge(struct sim_node *node, struct sim_admin_request *admin,
     if (own) {
         sound = sound && mp_map_get(reply->body, "id", &found) &&
                 has(host_settings(node->host), change);
-        COVER(node->sim, settings_of_nodes);
+        COUNT(node->sim, settings_of_nodes);
     } else {
         sound = sound && mp_get_u64(reply->body, "index", &admin->taken_index);
     }
@@ -230,8 +231,9 @@ void settings_judge_end(struct sim *sim, const struct sim_admin_request *admin)
 {
     if (admin->outcome != OUTCOME_ANSWERED || admin->change.rows[0]->scope == SETTING_NODE) return;
     raft_index index = admin->taken_index;
-    raft_term term =
-        index < sim->ledger.record_count ? sim->ledger.records[index].committed_term : 0;
+    raft_term term = index < sim->extra->ledger.record_count
+                         ? sim->extra->ledger.records[index].committed_term
+                         : 0;
     const struct sim_change *seen = seen_at(sim, index, term);
     bool same = seen != NULL && seen->change.count == admin->change.count &&
                 has(&seen->change.values, &admin->change) &&

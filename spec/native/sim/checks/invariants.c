@@ -6,52 +6,22 @@
  * breach() reports a broken rule that could lead to that, such as a vote that is not durable. The
  * option outcome_only leaves the rules out, to show that a mutant does harm.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #include "base/hash.h"
 #include "raft/entry.h"
 
 #include <inttypes.h>
 #include <stdarg.h>
-#include <stdio.h>
 #include <string.h>
-
-__attribute__((format(printf, 4, 0))) static void fail(struct sim *sim, const struct sim_node *node,
-                                                       const char *invariant, const char *format,
-                                                       va_list arguments)
-{
-    struct sim_result *result = &sim->result;
-    if (!result->ok || sim->checks_off) return;
-    result->ok = false;
-    sim->over = true;
-    result->violation_us = sim->world.now_us;
-    result->violation_step = sim_steps(sim);
-    snprintf(result->invariant, sizeof result->invariant, "%s", invariant);
-    int size = snprintf(result->detail, sizeof result->detail, "%s%s", node ? node->id.text : "",
-                        node ? ": " : "");
-    vsnprintf(result->detail + size, sizeof result->detail - (size_t)size, format, arguments);
-    char text[600];
-    snprintf(text, sizeof text, "%s: %s", invariant, result->detail);
-    TRACE(sim, node, "VIOLATES %s", text);
-    RECORD(sim, node, violation, .text = text);
-}
-
-void violate(struct sim *sim, const struct sim_node *node, const char *invariant,
-             const char *format, ...)
-{
-    va_list arguments;
-    va_start(arguments, format);
-    fail(sim, node, invariant, format, arguments);
-    va_end(arguments);
-}
 
 void breach(struct sim *sim, const struct sim_node *node, const char *invariant, const char *format,
             ...)
 {
-    if (sim->options.outcome_only) return;
+    if (sim->extra->options.outcome_only) return;
     va_list arguments;
     va_start(arguments, format);
-    fail(sim, node, invariant, format, arguments);
+    violate_with(sim, node, invariant, format, arguments);
     va_end(arguments);
 }
 
@@ -61,15 +31,15 @@ void check_bootstrap(struct sim_node *node, struct slice configuration)
 {
     struct sim *sim = node->sim;
     uint64_t hash = hash_bytes(configuration.data, configuration.size);
-    if (sim->ledger.configuration_hash == 0) sim->ledger.configuration_hash = hash;
-    if (hash != sim->ledger.configuration_hash)
+    if (sim->extra->ledger.configuration_hash == 0) sim->extra->ledger.configuration_hash = hash;
+    if (hash != sim->extra->ledger.configuration_hash)
         violate(sim, node, "one_cluster",
                 "bootstraps a configuration that differs from the first node's");
     configuration_first(sim, configuration);
     /* A wiped node is a member again once the cluster has removed it and let it in with its new
      * incarnation. */
-    for (size_t i = 0; node->spare && i < sim->ledger.configuration_count; i++) {
-        const struct sim_configuration *it = &sim->ledger.configurations[i];
+    for (size_t i = 0; node->extra->spare && i < sim->extra->ledger.configuration_count; i++) {
+        const struct sim_configuration *it = &sim->extra->ledger.configurations[i];
         if (it->committed && configuration_names(&it->parsed, node)) node->wiped = false;
     }
     if (node->wiped) violate(sim, node, "wiped_stays_out", "a wiped node bootstraps itself");
@@ -88,20 +58,21 @@ static void check_truncation(struct sim_node *node, const struct raft_persist *p
     const struct sim_disk *disk = &node->disk;
     raft_index from = persist->truncate_from;
     if (from == 0 || from > disk->intended.count) return;
-    const struct sim_leadership *leadership = ledger_leadership(&sim->ledger, term);
+    const struct sim_leadership *leadership = ledger_leadership(&sim->extra->ledger, term);
     if (leadership->leader == node->number && leadership->boot_id == node->boot_id) {
         violate(sim, node, "leader_append_only",
                 "truncates its log from %" PRIu64 " as the leader of term %" PRIu64, from, term);
     }
-    if (disk->retries && persist->entry_count > 0) term = persist->entries[0].term;
-    if (ledger_leader_term_at(&sim->ledger, term, from) == disk->intended.entries[from - 1].term) {
+    if (disk->extra->retries && persist->entry_count > 0) term = persist->entries[0].term;
+    if (ledger_leader_term_at(&sim->extra->ledger, term, from) ==
+        disk->intended.entries[from - 1].term) {
         breach(sim, node, "truncates_conflict",
                "cuts off index %" PRIu64 " of term %" PRIu64 ", which the leader of term %" PRIu64
                " has too",
                from, disk->intended.entries[from - 1].term, term);
     }
     for (raft_index index = from; index <= disk->intended.count; index++) {
-        const struct sim_index_record *record = ledger_record(&sim->ledger, index);
+        const struct sim_index_record *record = ledger_record(&sim->extra->ledger, index);
         if (record->committed_term == 0 || record->announced_in > term) continue;
         if (record->committed_chain != disk->intended.entries[index - 1].chain) continue;
         breach(sim, node, "keeps_committed",
@@ -124,10 +95,10 @@ static void check_one_configuration(struct sim_node *node, const struct raft_per
         raft_index first = persist->entries[0].index;
         raft_term term = index >= first ? persist->entries[index - first].term
                                         : node->disk.intended.entries[index - 1].term;
-        const struct sim_entry *known = ledger_entry(&sim->ledger, index, term);
+        const struct sim_entry *known = ledger_entry(&sim->extra->ledger, index, term);
         if (!known || known->type != RAFT_CONFIGURATION) continue;
         /* committed, but this node does not know it yet */
-        if (index <= sim->ledger.committed) return;
+        if (index <= sim->extra->ledger.committed) return;
         if (check_may_be_committed(sim, index, term)) return;
         breach(sim, node, "one_configuration",
                "configurations at %" PRIu64 " and %" PRIu64 " are both uncommitted", index,
@@ -152,8 +123,8 @@ static void check_entries(struct sim_node *node, const struct raft_persist *pers
                     "writes index %" PRIu64 " where %" PRIu64 " is next", entry->index, last);
             return;
         }
-        bool begins =
-            entry->term > previous->term && ledger_leadership(&sim->ledger, entry->term)->lost_time;
+        bool begins = entry->term > previous->term &&
+                      ledger_leadership(&sim->extra->ledger, entry->term)->lost_time;
         if (entry->term < previous->term || entry->term > term ||
             (entry->time_ms < previous->time_ms && !begins)) {
             violate(sim, node, "log_ascends",
@@ -177,9 +148,9 @@ void check_persist(struct sim_node *node, const struct raft_persist *persist)
 {
     struct sim *sim = node->sim;
     const struct sim_disk *disk = &node->disk;
-    if (disk->sequence > 0 && persist->sequence != disk->sequence + 1)
+    if (disk->extra->sequence > 0 && persist->sequence != disk->extra->sequence + 1)
         breach(sim, node, "persist_order", "persist %" PRIu64 " follows %" PRIu64,
-               persist->sequence, disk->sequence);
+               persist->sequence, disk->extra->sequence);
     if (disk->refusing) return; /* the write is not done, whatever it says */
     const struct raft_hard_state *before = &disk->intended_hard_state;
     const struct raft_hard_state *after = persist->has_hard_state ? &persist->hard_state : before;
@@ -215,8 +186,8 @@ void check_before_durable(struct sim_node *node, const struct raft_persist *pers
     check_committed_kept(node, persist);
     raft_term term = disk->hard_state.term;
     if (!persist->has_hard_state || persist->hard_state.term == term || term == 0) return;
-    ledger_ballot(&node->sim->ledger, node->number, term)->match =
-        ledger_match(&node->sim->ledger, term, disk);
+    ledger_ballot(&node->sim->extra->ledger, node->number, term)->match =
+        ledger_match(&node->sim->extra->ledger, term, disk);
 }
 
 void check_after_durable(struct sim_node *node, const struct raft_persist *persist)
@@ -224,7 +195,8 @@ void check_after_durable(struct sim_node *node, const struct raft_persist *persi
     struct sim *sim = node->sim;
     if (!persist->has_hard_state || raft_id_none(&persist->hard_state.vote)) return;
     const struct sim_node *candidate = node_find(sim, &persist->hard_state.vote);
-    struct sim_ballot *ballot = ledger_ballot(&sim->ledger, node->number, persist->hard_state.term);
+    struct sim_ballot *ballot =
+        ledger_ballot(&sim->extra->ledger, node->number, persist->hard_state.term);
     uint8_t vote = (uint8_t)(candidate->number + 1);
     if ((ballot->durable && ballot->durable != vote) ||
         (ballot->promised && ballot->promised != vote)) {
@@ -241,17 +213,17 @@ void check_after_durable(struct sim_node *node, const struct raft_persist *persi
 static void check_complete(struct sim_node *node, const struct raft *raft, raft_term term)
 {
     struct sim *sim = node->sim;
-    raft_index index = sim->ledger.committed;
-    while (index > 0 && sim->ledger.records[index].announced_in >= term)
+    raft_index index = sim->extra->ledger.committed;
+    while (index > 0 && sim->extra->ledger.records[index].announced_in >= term)
         index--;
     if (index == 0) return;
-    raft_term held = ledger_term_of(&sim->ledger, raft, index);
-    if (held == sim->ledger.records[index].committed_term) return;
+    raft_term held = ledger_term_of(&sim->extra->ledger, raft, index);
+    if (held == sim->extra->ledger.records[index].committed_term) return;
     violate(sim, node, "leader_complete",
             "leads term %" PRIu64 " with term %" PRIu64 " at index %" PRIu64 ", where term %" PRIu64
             " was committed in term %" PRIu64,
-            term, held, index, sim->ledger.records[index].committed_term,
-            sim->ledger.records[index].announced_in);
+            term, held, index, sim->extra->ledger.records[index].committed_term,
+            sim->extra->ledger.records[index].announced_in);
 }
 
 /* While a leader has a lease, no other node is elected (Ongaro 6.4.1), even if nobody reads by the
@@ -277,7 +249,7 @@ void check_role(struct sim_node *node, enum raft_role role, raft_term term)
 {
     struct sim *sim = node->sim;
     if (role != RAFT_LEADER) return;
-    struct sim_leadership *leadership = ledger_leadership(&sim->ledger, term);
+    struct sim_leadership *leadership = ledger_leadership(&sim->extra->ledger, term);
     if (leadership->leader != SIM_NOBODY) {
         if (leadership->leader != node->number || leadership->boot_id != node->boot_id) {
             violate(sim, node, "one_leader", "term %" PRIu64 " had leader %s already", term,
@@ -285,17 +257,17 @@ void check_role(struct sim_node *node, enum raft_role role, raft_term term)
         }
         return;
     }
-    COVER(sim, elections);
+    COUNT(sim, elections);
     const struct raft *raft = host_raft(node->host);
     struct raft_status status = node_status(node);
     raft_index last = status.last_index;
-    while (last > 0 && ledger_term_of(&sim->ledger, raft, last) == term)
+    while (last > 0 && ledger_term_of(&sim->extra->ledger, raft, last) == term)
         last--;
     leadership->leader = node->number;
     leadership->boot_id = node->boot_id;
     leadership->lost_time = last > 0 && last < status.first_index;
-    ledger_set_log(&sim->ledger, leadership, raft, last);
-    if (ledger_ballot(&sim->ledger, node->number, term)->durable != node->number + 1)
+    ledger_set_log(&sim->extra->ledger, leadership, raft, last);
+    if (ledger_ballot(&sim->extra->ledger, node->number, term)->durable != node->number + 1)
         breach(sim, node, "leader_voted",
                "leads term %" PRIu64 " without a durable vote for itself", term);
     check_complete(node, raft, term);
@@ -309,14 +281,14 @@ static void check_commit(struct sim_node *node, const struct raft *raft,
                          const struct raft_status *status)
 {
     struct sim *sim = node->sim;
-    struct sim_ledger *ledger = &sim->ledger;
+    struct sim_ledger *ledger = &sim->extra->ledger;
     if (status->commit_index > status->last_index) {
         violate(sim, node, "commit_in_log", "commit %" PRIu64 " past its last index %" PRIu64,
                 status->commit_index, status->last_index);
         return;
     }
     raft_index newest = 0;
-    for (raft_index index = node->watch.commit + 1; index <= status->commit_index; index++) {
+    for (raft_index index = node->extra->watch.commit + 1; index <= status->commit_index; index++) {
         raft_term term = ledger_term_of(ledger, raft, index);
         const struct sim_entry *known = ledger_entry(ledger, index, term);
         struct sim_index_record *record = ledger_record(ledger, index);
@@ -331,12 +303,12 @@ static void check_commit(struct sim_node *node, const struct raft *raft,
             record->committed_chain = known->chain;
             record->announced_in = status->term;
             newest = index;
-            COVER(sim, commits);
+            COUNT(sim, commits);
             if (index > ledger->committed) ledger->committed = index;
             if (known->type == RAFT_CONFIGURATION) configuration_decided(sim, index, term);
         }
-        if (record->committed_chain != known->chain ||
-            (record->applied_term && record->applied_term != term)) {
+        raft_term applied_term = history_at(sim, index)->term;
+        if (record->committed_chain != known->chain || (applied_term && applied_term != term)) {
             violate(sim, node, "commit_changed",
                     "commits term %" PRIu64 " at index %" PRIu64 ", where term %" PRIu64
                     " was committed",
@@ -360,10 +332,11 @@ static void check_durable_index(struct sim_node *node, const struct raft *raft,
                                 const struct raft_status *status)
 {
     raft_index index = status->durable_index;
-    if (index == 0 || (index == node->watch.durable && status->last_index == node->watch.last))
+    if (index == 0 ||
+        (index == node->extra->watch.durable && status->last_index == node->extra->watch.last))
         return;
     /* the node does not know yet that its log was replaced */
-    if (node->disk.snapshots.switching) return;
+    if (node->disk.extra->switching) return;
     if (disk_term(&node->disk, index) != raft_log_term(raft, index)) {
         breach(node->sim, node, "durable_index",
                "believes %" PRIu64 " of term %" PRIu64 " durable; the disk has term %" PRIu64
@@ -378,7 +351,7 @@ static void check_durable_index(struct sim_node *node, const struct raft *raft,
 static void check_peers(struct sim_node *node, const struct raft_status *status)
 {
     struct sim *sim = node->sim;
-    struct sim_watch *watch = &node->watch;
+    struct sim_watch *watch = &node->extra->watch;
     for (size_t i = 0; i < status->peer_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
         unsigned number = node_find(sim, &peer->id)->number;
@@ -414,34 +387,27 @@ static void check_applied(struct sim_node *node, const struct raft_status *statu
                "has applied %" PRIu64 "; its core was told of %" PRIu64, applied.index,
                status->applied_index);
     }
-    if (applied.index == node->watch.applied) return;
-    if (applied.index < node->watch.applied)
+    if (applied.index == node->extra->watch.applied) return;
+    if (applied.index < node->extra->watch.applied)
         violate(sim, node, "apply_once", "applied %" PRIu64 " after %" PRIu64, applied.index,
-                node->watch.applied);
+                node->extra->watch.applied);
     if (applied.index > status->commit_index || applied.index > node->disk.log.count) {
         violate(sim, node, "apply_committed",
                 "applied %" PRIu64 ", commit %" PRIu64 ", durable %zu", applied.index,
                 status->commit_index, node->disk.log.count);
     }
-    node->watch.applied = applied.index;
+    node->extra->watch.applied = applied.index;
     ledger_follow(node);
     check_settings(node, applied.index);
     check_running(node, applied.index);
-    if (machine_is_wrong(&node->machine)) return;
-    struct sim_index_record *record = ledger_record(&sim->ledger, applied.index);
-    if (record->host_chain == 0) {
-        record->host_chain = applied.chain;
-        record->host_state = applied.state_hash;
-    }
-    if (record->host_chain != applied.chain || record->host_state != applied.state_hash)
-        violate(sim, node, "state_agrees",
-                "the chain of results and states differs at index %" PRIu64, applied.index);
+    if (machine_is_wrong(node)) return;
+    history_check_host(node);
 }
 
 static bool is_configuration(const struct sim *sim, const struct raft *raft, raft_index index)
 {
     const struct sim_entry *known =
-        ledger_entry(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index));
+        ledger_entry(&sim->extra->ledger, index, ledger_term_of(&sim->extra->ledger, raft, index));
     return known && known->type == RAFT_CONFIGURATION;
 }
 
@@ -453,7 +419,7 @@ static void check_configuration(struct sim_node *node, const struct raft *raft,
                                 const struct raft_status *status)
 {
     struct sim *sim = node->sim;
-    struct sim_watch *watch = &node->watch;
+    struct sim_watch *watch = &node->extra->watch;
     bool same = watch->configuration_known && status->last_index >= watch->last &&
                 status->configuration_index == watch->configuration;
     if (same) return;
@@ -464,8 +430,8 @@ static void check_configuration(struct sim_node *node, const struct raft *raft,
     watch->stays_voter = check_stays_voter(status->configuration, node);
     raft_index index = status->last_index;
     while (index > 0 && !is_configuration(sim, raft, index)) {
-        bool seen =
-            ledger_entry(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index)) != NULL;
+        bool seen = ledger_entry(&sim->extra->ledger, index,
+                                 ledger_term_of(&sim->extra->ledger, raft, index)) != NULL;
         if (!seen) watch->configuration_known = false;
         if (!seen) return;
         index--;
@@ -477,7 +443,8 @@ static void check_configuration(struct sim_node *node, const struct raft *raft,
         return;
     }
     struct slice stored = index == 0 ? disk_configuration(&node->disk) : (struct slice){0};
-    if (index > 0 && disk_term(&node->disk, index) == ledger_term_of(&sim->ledger, raft, index))
+    if (index > 0 &&
+        disk_term(&node->disk, index) == ledger_term_of(&sim->extra->ledger, raft, index))
         stored = node->disk.log.entries[index - 1].payload.bytes;
     if (index > 0 && index == node->disk.snapshots.meta.configuration_index)
         stored = node->disk.snapshots.meta.configuration; /* the entry may be gone */
@@ -496,13 +463,13 @@ void check_node(struct sim_node *node)
     struct sim *sim = node->sim;
     const struct raft *raft = host_raft(node->host);
     if (!raft) return; /* the node is uninitialized */
-    struct sim_watch *watch = &node->watch;
+    struct sim_watch *watch = &node->extra->watch;
     struct raft_status status = node_status(node);
-    if (status.term < watch->term)
+    if (status.term < node->term)
         violate(sim, node, "term_monotonic", "term %" PRIu64 " after %" PRIu64, status.term,
-                watch->term);
+                node->term);
     bool still_leads =
-        status.role == RAFT_LEADER && watch->role == RAFT_LEADER && status.term == watch->term;
+        status.role == RAFT_LEADER && node->role == RAFT_LEADER && status.term == node->term;
     if (status.role == RAFT_LEADER && !still_leads) {
         watch->led_us = sim->world.now_us;
         check_role(node, RAFT_LEADER, status.term);
@@ -526,41 +493,36 @@ void check_node(struct sim_node *node)
     check_configuration(node, raft, &status);
     check_leader_is_voter(node, raft, &status);
     check_transfer(node, &status);
-    if (sim->extension) sim->extension->called(node);
+    divergence_see_node(node);
     cover_node(node, &status);
 
-    watch->term = status.term;
-    watch->role = status.role;
     watch->commit = status.commit_index;
     watch->last = status.last_index;
     watch->durable = status.durable_index;
 }
 
-void check_apply(struct sim_node *node, const struct machine_entry *entry, uint64_t number,
-                 struct slice body, uint64_t reply_hash, uint64_t state_hash)
+void check_apply(struct sim_node *node, const struct machine_entry *entry, raft_index previous,
+                 uint64_t previous_ms)
 {
     struct sim *sim = node->sim;
     const struct raft *raft = host_raft(node->host);
-    trace_event(sim, TRACE_APPLY, node->number, entry->index, state_hash);
-    TRACE(sim, node, "applies %" PRIu64 ", state %016" PRIx64, entry->index, state_hash);
-    RECORD(node->sim, node, apply, .number = entry->index, .values = {state_hash}, .body = body);
-    if (entry->index <= node->machine.applied || entry->time_ms < node->machine.time_ms) {
+    if (entry->index <= previous || entry->time_ms < previous_ms) {
         violate(sim, node, "apply_once",
                 "applies index %" PRIu64 " at %" PRIu64 " ms after %" PRIu64 " at %" PRIu64 " ms",
-                entry->index, entry->time_ms, node->machine.applied, node->machine.time_ms);
+                entry->index, entry->time_ms, previous, previous_ms);
     }
     ledger_follow(node); /* marks entries that must not run */
     check_budget(node, entry->index);
     check_code(node, entry->index);
-    struct sim_index_record *record = ledger_record(&sim->ledger, entry->index);
-    for (raft_index index = node->machine.applied + 1; index <= entry->index; index++) {
-        const struct sim_entry *known =
-            ledger_entry(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index));
-        bool command = known && known->type == RAFT_COMMAND && !sim->ledger.records[index].skipped;
+    for (raft_index index = previous + 1; index <= entry->index; index++) {
+        const struct sim_entry *known = ledger_entry(
+            &sim->extra->ledger, index, ledger_term_of(&sim->extra->ledger, raft, index));
+        bool command =
+            known && known->type == RAFT_COMMAND && !sim->extra->ledger.records[index].skipped;
         if (!known || command != (index == entry->index)) {
             violate(sim, node, "apply_gapless",
                     "applies %" PRIu64 " after %" PRIu64 "; index %" PRIu64 " is %sa command",
-                    entry->index, node->machine.applied, index, command ? "" : "not ");
+                    entry->index, previous, index, command ? "" : "not ");
             break;
         }
     }
@@ -568,24 +530,5 @@ void check_apply(struct sim_node *node, const struct machine_entry *entry, uint6
         violate(sim, node, "apply_durable",
                 "applies index %" PRIu64 " of term %" PRIu64 "; durable are %zu", entry->index,
                 entry->term, node->disk.log.count);
-    }
-    if (record->applied_term == 0) {
-        record->applied_term = entry->term;
-        record->number = number;
-        record->state_hash = state_hash;
-        record->reply_hash = reply_hash;
-        record->time_ms = entry->time_ms;
-        if (entry->index > sim->ledger.applied) sim->ledger.applied = entry->index;
-        bool allowed = ledger_run(node, entry->index, node->machine.reply_size);
-        clients_applied(node, entry->index, number, body, allowed);
-        record = ledger_record(&sim->ledger, entry->index);
-    }
-    if (record->applied_term != entry->term || record->number != number ||
-        record->state_hash != state_hash || record->reply_hash != reply_hash ||
-        record->time_ms != entry->time_ms) {
-        violate(sim, node, "state_agrees",
-                "index %" PRIu64 " of term %" PRIu64
-                " gives another command, time, reply or state than elsewhere",
-                entry->index, entry->term);
     }
 }

@@ -18,35 +18,39 @@
  * of an incarnation that its configuration does not name, and network.c drops those of an
  * incarnation whose hello was not accepted.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #include "base/memory.h"
 
 void incarnation_begin(struct sim_node *node, uint64_t incarnation)
 {
     struct sim *sim = node->sim;
-    struct sim_ballots *ballots = &sim->ledger.ballots[node->number];
-    node->previous =
-        memory_resize(node->previous, node->previous_count + 1, sizeof *node->previous);
-    node->previous[node->previous_count++] = (struct sim_incarnation){node->disk, *ballots};
+    struct sim_ballots *ballots = &sim->extra->ledger.ballots[node->number];
+    node->extra->previous = memory_resize(node->extra->previous, node->extra->previous_count + 1,
+                                          sizeof *node->extra->previous);
+    node->extra->previous[node->extra->previous_count++] =
+        (struct sim_incarnation){node->disk, *ballots};
     *ballots = (struct sim_ballots){0};
-    disk_init(sim, &node->disk, incarnation);
+    node->disk = (struct sim_disk){.incarnation = incarnation};
+    disk_extra_new(node);
 }
 
 void incarnations_deinit(struct sim_node *node)
 {
-    for (size_t i = 0; i < node->previous_count; i++) {
-        disk_deinit(&node->previous[i].disk);
-        memory_free(node->previous[i].ballots.items);
+    for (size_t i = 0; i < node->extra->previous_count; i++) {
+        disk_deinit(&node->extra->previous[i].disk);
+        disk_extra_free(node->extra->previous[i].disk.extra);
+        memory_free(node->extra->previous[i].ballots.items);
     }
-    memory_free(node->previous);
+    memory_free(node->extra->previous);
 }
 
 const struct sim_disk *incarnation_disk(const struct sim_node *node, uint64_t incarnation)
 {
     if (node->disk.incarnation == incarnation) return &node->disk;
-    for (size_t i = 0; i < node->previous_count; i++) {
-        if (node->previous[i].disk.incarnation == incarnation) return &node->previous[i].disk;
+    for (size_t i = 0; i < node->extra->previous_count; i++) {
+        if (node->extra->previous[i].disk.incarnation == incarnation)
+            return &node->extra->previous[i].disk;
     }
     return NULL;
 }
@@ -55,7 +59,8 @@ static raft_index match_of(const struct sim *sim, const struct sim_ballots *ball
                            const struct sim_disk *disk, raft_term term)
 {
     raft_index once = term < ballots->count ? ballots->items[term].match : 0;
-    raft_index now = disk->hard_state.term == term ? ledger_match(&sim->ledger, term, disk) : 0;
+    raft_index now =
+        disk->hard_state.term == term ? ledger_match(&sim->extra->ledger, term, disk) : 0;
     return once > now ? once : now;
 }
 
@@ -64,9 +69,9 @@ raft_index incarnation_match(const struct sim_node *node, uint64_t incarnation, 
     const struct sim *sim = node->sim;
     raft_index longest = 0;
     if (incarnation == 0 || node->disk.incarnation == incarnation)
-        longest = match_of(sim, &sim->ledger.ballots[node->number], &node->disk, term);
-    for (size_t i = 0; i < node->previous_count; i++) {
-        const struct sim_incarnation *old = &node->previous[i];
+        longest = match_of(sim, &sim->extra->ledger.ballots[node->number], &node->disk, term);
+    for (size_t i = 0; i < node->extra->previous_count; i++) {
+        const struct sim_incarnation *old = &node->extra->previous[i];
         if (incarnation != 0 && old->disk.incarnation != incarnation) continue;
         raft_index match = match_of(sim, &old->ballots, &old->disk, term);
         if (match > longest) longest = match;
@@ -77,9 +82,11 @@ raft_index incarnation_match(const struct sim_node *node, uint64_t incarnation, 
 unsigned incarnation_vote(const struct sim_node *node, uint64_t incarnation, raft_term term)
 {
     const struct sim_ballots *ballots = NULL;
-    if (node->disk.incarnation == incarnation) ballots = &node->sim->ledger.ballots[node->number];
-    for (size_t i = 0; i < node->previous_count; i++) {
-        if (node->previous[i].disk.incarnation == incarnation) ballots = &node->previous[i].ballots;
+    if (node->disk.incarnation == incarnation)
+        ballots = &node->sim->extra->ledger.ballots[node->number];
+    for (size_t i = 0; i < node->extra->previous_count; i++) {
+        if (node->extra->previous[i].disk.incarnation == incarnation)
+            ballots = &node->extra->previous[i].ballots;
     }
     return ballots && term < ballots->count ? ballots->items[term].durable : 0;
 }

@@ -2,7 +2,7 @@
  * What must hold of leaders and configurations while servers join and leave: whose votes and whose
  * disks count.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #include <inttypes.h>
 
@@ -93,7 +93,7 @@ static bool durable_by(struct sim *sim, const struct raft *raft, raft_index inde
     const struct question question = {.sim = sim,
                                       .configuration = configuration,
                                       .index = index,
-                                      .term = ledger_term_of(&sim->ledger, raft, index)};
+                                      .term = ledger_term_of(&sim->extra->ledger, raft, index)};
     return majority(&question, durable_there);
 }
 
@@ -108,14 +108,14 @@ bool check_is_durable(struct sim_node *node, const struct raft *raft,
 {
     struct sim *sim = node->sim;
     if (durable_by(sim, raft, index, status->configuration)) return true;
-    bool changed = !node->watch.configuration_known ||
-                   node->watch.configuration != status->configuration_index;
+    bool changed = !node->extra->watch.configuration_known ||
+                   node->extra->watch.configuration != status->configuration_index;
     if (status->role == RAFT_LEADER && !changed) return false;
     const struct sim_configuration *before =
         configuration_before(sim, raft, status->configuration_index);
     if (status->role == RAFT_LEADER) return before && durable_by(sim, raft, index, &before->parsed);
-    for (size_t i = 0; i < sim->ledger.configuration_count; i++) {
-        const struct sim_configuration *it = &sim->ledger.configurations[i];
+    for (size_t i = 0; i < sim->extra->ledger.configuration_count; i++) {
+        const struct sim_configuration *it = &sim->extra->ledger.configurations[i];
         if (before && it->index < before->index) continue;
         if (durable_by(sim, raft, index, &it->parsed)) return true;
     }
@@ -165,7 +165,7 @@ void check_leader_is_voter(struct sim_node *node, const struct raft *raft,
                            const struct raft_status *status)
 {
     if (status->role != RAFT_LEADER || status->configuration_index > status->commit_index ||
-        (node->watch.stays_voter && status->configuration->outgoing_count == 0) ||
+        (node->extra->watch.stays_voter && status->configuration->outgoing_count == 0) ||
         raft_log_term(raft, status->commit_index) != status->term)
         return;
     breach(node->sim, node, "removed_leader_steps_down",
@@ -225,8 +225,7 @@ bool check_is_stranger(const struct sim_node *node, const struct raft_message *m
 {
     bool asks = message->type == RAFT_REQUEST_VOTE || message->type == RAFT_APPEND;
     bool pre_vote = message->type == RAFT_VOTE && message->vote.pre && message->vote.granted;
-    if (asks || pre_vote || message->term <= node->watch.term || !host_raft(node->host))
-        return false;
+    if (asks || pre_vote || message->term <= node->term || !host_raft(node->host)) return false;
     struct raft_status status = node_status(node);
     return !raft_configuration_find(status.configuration, &message->from);
 }
@@ -258,8 +257,8 @@ void check_removed(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     raft_index first_named = UINT64_MAX, last_unnamed = 0;
-    for (size_t i = 0; i < sim->ledger.configuration_count; i++) {
-        const struct sim_configuration *it = &sim->ledger.configurations[i];
+    for (size_t i = 0; i < sim->extra->ledger.configuration_count; i++) {
+        const struct sim_configuration *it = &sim->extra->ledger.configurations[i];
         bool named = configuration_names(&it->parsed, node) != NULL;
         if (it->committed && named && it->index < first_named) first_named = it->index;
         if (it->committed && !named && it->index > last_unnamed) last_unnamed = it->index;

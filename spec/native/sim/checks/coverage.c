@@ -6,7 +6,7 @@
  * reachable() excludes cells that are impossible or belong to a missing feature, and says why. If
  * such a cell is reached after all, reachable() is wrong.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #include <assert.h>
 #include <stdio.h>
@@ -55,7 +55,7 @@ enum {
     CELLS_ADMIN = CELLS_FAULT + FAULTS * 2,
     CELLS = CELLS_ADMIN + ACTIONS * ADMIN_OUTCOMES
 };
-_Static_assert(CELLS <= SIM_CELLS, "sim.h: SIM_CELLS");
+_Static_assert(CELLS <= SIM_CELLS, "counts.h: SIM_CELLS");
 
 static enum received received_of(const struct raft_message *message)
 {
@@ -97,12 +97,12 @@ static bool reachable(unsigned cell)
 void cover_received(struct sim_node *node, const struct raft_message *message)
 {
     if (message->type == RAFT_RECEIVING) {
-        COVER(node->sim, signs_of_life);
+        COUNT(node->sim, signs_of_life);
         return;
     }
-    unsigned role = host_raft(node->host) ? (unsigned)node->watch.role : ROLE_UNINITIALIZED;
+    unsigned role = host_raft(node->host) ? (unsigned)node->role : ROLE_UNINITIALIZED;
     unsigned cell = CELLS_RECEIVED + role * RECEIVED + received_of(message);
-    if (role != ROLE_UNINITIALIZED || reachable(cell)) node->sim->result.coverage.cells[cell]++;
+    if (role != ROLE_UNINITIALIZED || reachable(cell)) node->sim->extra->counts.cells[cell]++;
 }
 
 static unsigned situation_of(const struct raft_status *status)
@@ -120,7 +120,7 @@ static unsigned situation_of(const struct raft_status *status)
 
 void cover_node(struct sim_node *node, const struct raft_status *status)
 {
-    uint64_t *cells = node->sim->result.coverage.cells;
+    uint64_t *cells = node->sim->extra->counts.cells;
     size_t window = host_settings(node->host)->append_window;
     cells[CELLS_SITUATION + situation_of(status)]++;
     for (size_t i = 0; i < status->peer_count; i++) {
@@ -137,13 +137,13 @@ void cover_node(struct sim_node *node, const struct raft_status *status)
 
 void cover_fault(struct sim *sim, unsigned fault)
 {
-    sim->result.coverage.cells[CELLS_FAULT + fault * 2 + (node_leading(sim) != NULL)]++;
+    sim->extra->counts.cells[CELLS_FAULT + fault * 2 + (node_leading(sim) != NULL)]++;
 }
 
 void cover_admin_request(struct sim *sim, const struct sim_admin_request *admin)
 {
     unsigned outcome = (unsigned)admin->outcome - OUTCOME_ANSWERED;
-    sim->result.coverage.cells[CELLS_ADMIN + admin->action * ADMIN_OUTCOMES + outcome]++;
+    sim->extra->counts.cells[CELLS_ADMIN + admin->action * ADMIN_OUTCOMES + outcome]++;
 }
 
 static const char *role_text(unsigned role)
@@ -172,7 +172,7 @@ bool sim_cell_name(unsigned cell, char *name, size_t size, bool *expected)
                  outcomes[admin % ADMIN_OUTCOMES]);
     } else if (cell >= CELLS_FAULT) {
         unsigned fault = cell - CELLS_FAULT;
-        snprintf(name, size, "fault %s, %s", sim_fault_name(fault / 2),
+        snprintf(name, size, "fault %s, %s", extension_faults[fault / 2].name,
                  fault % 2 ? "someone leads" : "nobody leads");
     } else if (cell >= CELLS_SITUATION) {
         unsigned situation = cell - CELLS_SITUATION;

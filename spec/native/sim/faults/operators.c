@@ -8,7 +8,7 @@
  * ask any node that is up, ask for the impossible, repeat themselves, do not wait for answers, and
  * do all that during other faults.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #define REQUESTS_AT_ONCE 3 /* membership requests that may still be carried out */
 
@@ -47,8 +47,8 @@ static void describe_strike(struct sim *sim, const char *what, const struct sim_
 static bool too_many(const struct sim *sim)
 {
     unsigned open = 0;
-    for (size_t i = 0; i < sim->operators.count; i++) {
-        const struct sim_admin_request *admin = &sim->operators.requests[i];
+    for (size_t i = 0; i < sim->extra->operators.count; i++) {
+        const struct sim_admin_request *admin = &sim->extra->operators.requests[i];
         bool of_members = admin->action != ACTION_CONFIG && admin->action != ACTION_DEPLOY;
         if (of_members && admin->until_us > sim->world.now_us) open++;
     }
@@ -87,7 +87,7 @@ void strike_join(struct sim *sim)
     struct sim_node *node = configuration_now(sim) ? node_draw(sim, STREAM_FAULTS, is_idle) : NULL;
     if (!node) return;
     describe_strike(sim, "starts", node);
-    COVER(sim, joins);
+    COUNT(sim, joins);
     node->idle = false;
     node_start_after(node, 0);
     bool added = chance(sim, STREAM_FAULTS, 500);
@@ -109,8 +109,8 @@ void strike_rejoin(struct sim *sim)
     if (!node) return;
     bool too = chance(sim, STREAM_FAULTS, 700) && !too_many(sim);
     describe_strike(sim, too ? "is removed and joins again:" : "joins again:", node);
-    COVER(sim, rejoins);
-    node->spare = true;
+    COUNT(sim, rejoins);
+    node->extra->spare = true;
     if (node->host) {
         node_crash(node);
     } else if (node->abandoned) { /* an empty folder replaces the damaged one */
@@ -125,10 +125,10 @@ void strike_rejoin(struct sim *sim)
 
 void operators_retire(struct sim_node *node)
 {
-    COVER(node->sim, retirements);
+    COUNT(node->sim, retirements);
     TRACE(node->sim, node, "was removed; its disk is emptied");
     incarnation_begin(node, random_next(&node->sim->world.random[STREAM_NODES]) | 1);
-    node->spare = node->idle = true;
+    node->extra->spare = node->idle = true;
 }
 
 /* A node may lose its disk only after the first members have joined, and if the others suffice. */
@@ -137,7 +137,7 @@ bool operators_may_lose_disk(struct sim *sim, const struct sim_node *node)
     struct sim_electorates electorates;
     for (unsigned n = 0; n < sim->plan.founders; n++) {
         const struct sim_node *other = &sim->nodes[n];
-        if (!other->disk.configuration && !other->wiped && !other->spare) return false;
+        if (!other->disk.configuration && !other->wiped && !other->extra->spare) return false;
     }
     if (node->wiped || node->idle || !node->disk.configuration) return false;
     electorates_draw_up(sim, NULL, &electorates);
@@ -232,8 +232,8 @@ void strike_transfer(struct sim *sim)
     uint64_t held_us = 1 + draw(sim, STREAM_FAULTS, 2 * sim->plan.election_us);
     bool deafens = chance(sim, STREAM_FAULTS, 700);
     send_if_safe(sim, (struct sim_admin_request){.action = ACTION_TRANSFER, .subject = target});
-    sim->operators.target_pause_us = pauses_target ? held_us : 0;
-    sim->operators.deafens = deafens;
+    sim->extra->operators.target_pause_us = pauses_target ? held_us : 0;
+    sim->extra->operators.deafens = deafens;
 }
 
 void strike_priority(struct sim *sim)
@@ -254,8 +254,8 @@ void strike_snapshot(struct sim *sim)
 void operators_see_timeout_now(struct sim_node *to)
 {
     struct sim *sim = to->sim;
-    uint64_t held_us = sim->operators.target_pause_us;
-    sim->operators.target_pause_us = 0;
+    uint64_t held_us = sim->extra->operators.target_pause_us;
+    sim->extra->operators.target_pause_us = 0;
     if (held_us == 0 || sim->phase != PHASE_SAFETY || !to->host || node_paused(to)) return;
     COVER(sim, pauses);
     to->paused_until_us = sim->world.now_us + held_us;
@@ -266,9 +266,10 @@ void operators_see_campaign(struct sim_node *candidate)
 {
     struct sim *sim = candidate->sim;
     struct sim_node *leader = node_leading(sim);
-    if (!sim->operators.deafens || sim->phase != PHASE_SAFETY || !leader || leader == candidate)
+    if (!sim->extra->operators.deafens || sim->phase != PHASE_SAFETY || !leader ||
+        leader == candidate)
         return;
-    sim->operators.deafens = false;
+    sim->extra->operators.deafens = false;
     faults_deafen(leader);
     clients_prefer(sim, leader->number);
 }
@@ -285,22 +286,23 @@ void strike_forget(struct sim *sim)
     if (!sim->plan.settings.leases || !leader || leader->number == challenger) return;
     describe_strike(sim, "does not hear its leader:", &sim->nodes[challenger]);
     faults_part(sim, leader->number, challenger);
-    sim->operators.challenger = challenger + 1;
-    sim->operators.queries_only_until_us = sim->world.now_us + 3 * sim->plan.election_us;
+    sim->extra->operators.challenger = challenger + 1;
+    sim->extra->operators.queries_only_until_us = sim->world.now_us + 3 * sim->plan.election_us;
 }
 
 bool operators_want_queries(const struct sim *sim)
 {
-    return sim->world.now_us < sim->operators.queries_only_until_us;
+    return sim->world.now_us < sim->extra->operators.queries_only_until_us;
 }
 
 void operators_see_pre_vote(struct sim_node *candidate)
 {
     struct sim *sim = candidate->sim;
     const struct sim_node *leader = node_leading(sim);
-    if (sim->operators.challenger != candidate->number + 1 || sim->phase != PHASE_SAFETY) return;
-    sim->operators.challenger = 0;
-    sim->operators.queries_only_until_us = 0;
+    if (sim->extra->operators.challenger != candidate->number + 1 || sim->phase != PHASE_SAFETY)
+        return;
+    sim->extra->operators.challenger = 0;
+    sim->extra->operators.queries_only_until_us = 0;
     if (!leader || leader == candidate) return;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         struct sim_node *node = &sim->nodes[n];

@@ -3,7 +3,7 @@
  * request, they are answered at most once, and in time. If a change is reported as done, the
  * configuration at the reported index is committed and shows it.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #include "base/hash.h"
 #include "base/memory.h"
@@ -27,14 +27,14 @@ const char *action_name(enum sim_action action)
  * it was forwarded and arrived late; either may be delayed. */
 void sim_admin_send(struct sim *sim, const struct sim_admin_request *given)
 {
-    struct sim_operators *operators = &sim->operators;
+    struct sim_operators *operators = &sim->extra->operators;
     operators->requests = memory_grow(operators->requests, operators->count, &operators->capacity,
                                       sizeof *operators->requests);
     struct sim_admin_request *admin = &operators->requests[operators->count++];
     *admin = *given;
     admin->outcome = OUTCOME_PENDING;
     admin->boot_id = sim->nodes[admin->node].boot_id;
-    admin->floor = sim->ledger.applied;
+    admin->floor = sim->history.applied;
     uint64_t lasts_us =
         (uint64_t)admin->timeout_ms * 2500 + sim->plan.late_max_us + 12 * sim->plan.election_us;
     admin->until_us = sim->world.now_us + lasts_us;
@@ -63,11 +63,25 @@ bool sim_admin_send_anywhere(struct sim *sim, enum sim_stream stream,
     return true;
 }
 
+void sim_admin_adopt(struct sim *sim)
+{
+    struct sim_admin_request admin = {ACTION_SNAPSHOT, .subject = SIM_NOBODY,
+                                      .node = sim->admin.node, .timeout_ms = sim->admin.timeout_ms,
+                                      .of_simulator = true};
+    if (sim->admin.bundle.size > 0) {
+        admin.action = ACTION_DEPLOY;
+        admin.deploy = (struct sim_deploy){
+            .version = versions_add(sim, buffer_slice(&sim->admin.bundle)), .any = true};
+    }
+    sim_admin_send(sim, &admin);
+}
+
 static struct sim_admin_request *find(struct sim *sim, uint64_t request_id)
 {
     uint64_t number = request_id - SIM_ADMIN_IDS;
-    return number > 0 && number <= sim->operators.count ? &sim->operators.requests[number - 1]
-                                                        : NULL;
+    return number > 0 && number <= sim->extra->operators.count
+               ? &sim->extra->operators.requests[number - 1]
+               : NULL;
 }
 
 /* Writes [action, arguments], with the arguments' keys sorted. */
@@ -77,7 +91,7 @@ static void write_body(const struct sim *sim, const struct sim_admin_request *ad
     const struct sim_node *subject =
         admin->subject == SIM_NOBODY ? NULL : &sim->nodes[admin->subject];
     if (admin->action == ACTION_RESTORE) {
-        sim->extension->restore_write(sim, admin, out);
+        restores_write(sim, admin, out);
         return;
     }
     bool adds = admin->action == ACTION_ADD, sets = admin->action == ACTION_SET;
@@ -136,20 +150,21 @@ void sim_admin_on_overdue(struct sim *sim, struct sim_event *event)
 static void settle(struct sim *sim, struct sim_admin_request *admin, enum sim_outcome outcome)
 {
     admin->outcome = outcome;
-    sim->operators.pending--;
+    sim->extra->operators.pending--;
     if (admin->action == ACTION_RESTORE)
-        sim->extension->restore_settled(sim, admin, outcome);
+        restores_settled(sim, admin, outcome);
     else
         cover_admin_request(sim, admin);
-    if (admin->action == ACTION_DEPLOY) deploys_settled(sim, admin);
+    if (admin->action == ACTION_DEPLOY && outcome == OUTCOME_UNKNOWN)
+        sim->extra->deploys.unsure = true;
 }
 
 /* A dead node does not answer. */
 void sim_admin_node_died(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    for (size_t i = 0; sim->operators.pending > 0 && i < sim->operators.count; i++) {
-        struct sim_admin_request *admin = &sim->operators.requests[i];
+    for (size_t i = 0; sim->extra->operators.pending > 0 && i < sim->extra->operators.count; i++) {
+        struct sim_admin_request *admin = &sim->extra->operators.requests[i];
         if (admin->outcome == OUTCOME_PENDING && admin->node == node->number)
             settle(sim, admin, OUTCOME_UNKNOWN);
     }
@@ -166,7 +181,7 @@ static void judge_error(struct sim_node *node, const struct sim_admin_request *a
     case ERROR_BAD_REQUEST: return;
     case ERROR_MEMBERSHIP_DENIED: /* by the policy, or because no majority would be left that
                                      answers */
-        if (node->sim->plan.policy != SIM_POLICY_NONE) return;
+        if (node->sim->extra->drawn.policy != SIM_POLICY_NONE) return;
         if (admin->action == ACTION_REMOVE || admin->action == ACTION_DEMOTE ||
             admin->action == ACTION_SET)
             return;
@@ -183,9 +198,10 @@ static void judge_snapshot(struct sim_node *node, const struct reply *reply)
     uint64_t index = 0, size = 0;
     bool reported =
         mp_get_u64(reply->body, "index", &index) && mp_get_u64(reply->body, "size", &size);
-    if (snapshot_is_diverged(node->sim, node->disk.snapshots.meta.state_hash))
+    if (divergence_taints(node->sim, node->disk.snapshots.meta.state_hash))
         return; /* the ledger keeps no diverged snapshots */
-    const struct sim_taken *taken = reported ? ledger_taken(&node->sim->ledger, index) : NULL;
+    const struct sim_taken *taken =
+        reported ? ledger_taken(&node->sim->extra->ledger, index) : NULL;
     if (taken && taken->bytes.size == size && node->disk.snapshots.meta.index >= index) return;
     violate(node->sim, node, "admin_reply_true",
             "a snapshot is reported to be taken at %" PRIu64 ", of %" PRIu64
@@ -221,8 +237,8 @@ static void judge_transfer(struct sim_node *node, const struct reply *reply)
     const struct sim *sim = node->sim;
     struct slice text = {0};
     mp_get_string(reply->body, "leader", &text);
-    for (size_t t = 0; t < sim->ledger.leadership_count; t++) {
-        uint32_t leader = sim->ledger.leaderships[t].leader;
+    for (size_t t = 0; t < sim->extra->ledger.leadership_count; t++) {
+        uint32_t leader = sim->extra->ledger.leaderships[t].leader;
         if (leader != SIM_NOBODY && slice_equal(text, slice_text(sim->nodes[leader].id.text)))
             return;
     }
@@ -236,8 +252,8 @@ static void judge_change(struct sim_node *node, struct sim_admin_request *admin,
     const struct sim *sim = node->sim;
     uint64_t index = 0;
     bool reported = mp_get_u64(reply->body, "index", &index);
-    for (size_t i = 0; reported && i < sim->ledger.configuration_count; i++) {
-        const struct sim_configuration *it = &sim->ledger.configurations[i];
+    for (size_t i = 0; reported && i < sim->extra->ledger.configuration_count; i++) {
+        const struct sim_configuration *it = &sim->extra->ledger.configurations[i];
         if (it->index != index || !done(sim, admin, &it->parsed)) continue;
         admin->reported = i + 1;
         if (it->committed) break;
@@ -251,7 +267,7 @@ static void judge_change(struct sim_node *node, struct sim_admin_request *admin,
 static void judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
 {
     if (admin->action == ACTION_RESTORE)
-        node->sim->extension->restore_judge(node, admin, reply);
+        restores_judge(node, admin, reply);
     else if (admin->action == ACTION_DEPLOY)
         deploys_judge(node, admin, reply);
     else if (reply->code != ERROR_OK)
@@ -279,7 +295,7 @@ void sim_admin_reply(struct sim_node *node, uint64_t request_id, const struct re
         return;
     }
     admin->code = reply->code;
-    if (sim->options.manual) buffer_append_slice(&sim->operators.reply, reply->body);
+    if (admin->of_simulator) admin_finish(sim, reply);
     judge(node, admin, reply);
     settle(sim, admin,
            reply->code == ERROR_OK          ? OUTCOME_ANSWERED
@@ -291,14 +307,15 @@ void sim_admin_reply(struct sim_node *node, uint64_t request_id, const struct re
  * in the same call. */
 void sim_admin_check_end(struct sim *sim)
 {
-    for (size_t i = 0; i < sim->operators.count; i++) {
-        const struct sim_admin_request *admin = &sim->operators.requests[i];
+    for (size_t i = 0; i < sim->extra->operators.count; i++) {
+        const struct sim_admin_request *admin = &sim->extra->operators.requests[i];
         if (admin->action == ACTION_CONFIG) settings_judge_end(sim, admin);
-        if (admin->reported == 0 || sim->ledger.configurations[admin->reported - 1].committed)
+        if (admin->reported == 0 ||
+            sim->extra->ledger.configurations[admin->reported - 1].committed)
             continue;
         violate(sim, NULL, "admin_reply_true",
                 "%s was reported to be done at %" PRIu64 ", and never was", actions[admin->action],
-                sim->ledger.configurations[admin->reported - 1].index);
+                sim->extra->ledger.configurations[admin->reported - 1].index);
     }
     deploys_judge_end(sim);
 }

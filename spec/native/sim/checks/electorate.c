@@ -8,7 +8,7 @@
  * majority that has its disks. This is checked before a disk is destroyed, before a request is
  * sent, and when the phase begins that heals a majority.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #include "base/memory.h"
 
@@ -26,11 +26,11 @@ static void push(struct sim_ledger *ledger, struct sim_configuration configurati
 
 void configuration_first(struct sim *sim, struct slice bytes)
 {
-    if (sim->ledger.configuration_count > 0) return;
+    if (sim->extra->ledger.configuration_count > 0) return;
     struct sim_configuration first = {.committed = true};
     enum error_code code = raft_configuration_decode(bytes, &first.parsed, NULL);
     assert(code == ERROR_OK);
-    push(&sim->ledger, first);
+    push(&sim->extra->ledger, first);
 }
 
 void configuration_seen(struct sim *sim, const struct raft_entry *entry)
@@ -42,13 +42,13 @@ void configuration_seen(struct sim *sim, const struct raft_entry *entry)
                 (unsigned long long)entry->index, error.text);
         return;
     }
-    push(&sim->ledger,
+    push(&sim->extra->ledger,
          (struct sim_configuration){.index = entry->index, .term = entry->term, .parsed = parsed});
 }
 
 void configuration_decided(struct sim *sim, raft_index index, raft_term term)
 {
-    struct sim_ledger *ledger = &sim->ledger;
+    struct sim_ledger *ledger = &sim->extra->ledger;
     for (size_t i = 0; i < ledger->configuration_count; i++) {
         struct sim_configuration *it = &ledger->configurations[i];
         if (it->index != index || it->term != term) continue;
@@ -61,7 +61,7 @@ void configuration_decided(struct sim *sim, raft_index index, raft_term term)
 const struct sim_configuration *configuration_at(const struct sim *sim, raft_index index,
                                                  raft_term term)
 {
-    const struct sim_ledger *ledger = &sim->ledger;
+    const struct sim_ledger *ledger = &sim->extra->ledger;
     for (size_t i = ledger->configuration_count; i-- > 0;) {
         const struct sim_configuration *it = &ledger->configurations[i];
         if (it->index == index && (index == 0 || it->term == term)) return it;
@@ -71,7 +71,7 @@ const struct sim_configuration *configuration_at(const struct sim *sim, raft_ind
 
 const struct sim_configuration *configuration_now(const struct sim *sim)
 {
-    const struct sim_ledger *ledger = &sim->ledger;
+    const struct sim_ledger *ledger = &sim->extra->ledger;
     return ledger->configuration_count > 0
                ? &ledger->configurations[ledger->configuration_committed]
                : NULL;
@@ -81,9 +81,10 @@ const struct sim_configuration *configuration_before(const struct sim *sim, cons
                                                      raft_index index)
 {
     const struct sim_configuration *newest = NULL;
-    for (size_t i = 0; i < sim->ledger.configuration_count; i++) {
-        const struct sim_configuration *it = &sim->ledger.configurations[i];
-        bool in_log = it->index == 0 || ledger_term_of(&sim->ledger, raft, it->index) == it->term;
+    for (size_t i = 0; i < sim->extra->ledger.configuration_count; i++) {
+        const struct sim_configuration *it = &sim->extra->ledger.configurations[i];
+        bool in_log =
+            it->index == 0 || ledger_term_of(&sim->extra->ledger, raft, it->index) == it->term;
         if (it->index < index && in_log && (!newest || it->index > newest->index)) newest = it;
     }
     return newest;
@@ -121,7 +122,7 @@ static void add_configuration(struct sim *sim, const struct raft_configuration *
         const struct sim_node *node = node_find(sim, &server->id);
         incoming.named |= 1u << node->number;
         if (server->role == RAFT_VOTER) incoming.voters |= 1u << node->number;
-        bool lost = server->incarnation != node->disk.incarnation || node->disk.rotten ||
+        bool lost = server->incarnation != node->disk.incarnation || node->disk.extra->rotten ||
                     node->abandoned || disk_lacks_lost(&node->disk);
         if (lost) incoming.dead |= 1u << node->number;
     }
@@ -162,7 +163,7 @@ static struct sim_electorate after(const struct sim_admin_request *admin,
 void electorates_draw_up(struct sim *sim, const struct sim_admin_request *next,
                          struct sim_electorates *out)
 {
-    const struct sim_ledger *ledger = &sim->ledger;
+    const struct sim_ledger *ledger = &sim->extra->ledger;
     const struct sim_configuration *now = configuration_now(sim);
     out->count = 0;
     if (!now) {
@@ -176,8 +177,8 @@ void electorates_draw_up(struct sim *sim, const struct sim_admin_request *next,
         if (may) add_configuration(sim, &it->parsed, out);
     }
     for (size_t i = 0; i < out->count; i++) {
-        for (size_t o = 0; o < sim->operators.count; o++) {
-            const struct sim_admin_request *admin = &sim->operators.requests[o];
+        for (size_t o = 0; o < sim->extra->operators.count; o++) {
+            const struct sim_admin_request *admin = &sim->extra->operators.requests[o];
             if (admin->until_us > sim->world.now_us) add(out, after(admin, out->items[i]));
         }
         if (next) add(out, after(next, out->items[i]));
@@ -185,7 +186,7 @@ void electorates_draw_up(struct sim *sim, const struct sim_admin_request *next,
             struct sim_electorate grown = out->items[i];
             grown.voters |= 1u << n;
             grown.named |= 1u << n;
-            if (sim->nodes[n].spare && !sim->nodes[n].idle) add(out, grown);
+            if (sim->nodes[n].extra->spare && !sim->nodes[n].idle) add(out, grown);
         }
     }
 }

@@ -2,7 +2,7 @@
  * Work on snapshot files, done by the real store (store/snapshot/snapshot.h). The store's results
  * count; snapshot.c follows them and reports contradictions.
  */
-#include "sim/disk/internal.h"
+#include "native/sim/extension.h"
 
 static enum error_code read_some(struct sim_real *real, const struct host_snapshot_job *job,
                                  struct disk_report *report, struct error *error)
@@ -40,7 +40,7 @@ static enum error_code do_job(struct sim_real *real, const struct host_snapshot_
 enum error_code real_file_job(struct sim_node *node, const struct host_snapshot_job *job,
                               struct disk_report *report)
 {
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     struct error error = {0};
     if (!real->open) return ERROR_IO;
     real_prepare(node, job->kind == HOST_SNAPSHOT_READ);
@@ -51,7 +51,7 @@ enum error_code real_file_job(struct sim_node *node, const struct host_snapshot_
                 "a snapshot file that was written is missing: %s", error.text);
         return ERROR_UNAVAILABLE;
     }
-    if (code == ERROR_CORRUPT) node->disk.snapshots.lost = true;
+    if (code == ERROR_CORRUPT) node->disk.extra->snapshot_lost = true;
     return real_failing(node, code, &error);
 }
 
@@ -62,10 +62,10 @@ static const struct buffer *bytes_taken(const struct sim_node *node, raft_index 
     for (size_t i = 0; i < SIM_FILES; i++) {
         const struct sim_file *file = &node->disk.snapshots.files[i];
         if (file->use == FILE_COMPLETE && file->meta.index == index &&
-            snapshot_is_diverged(node->sim, file->meta.state_hash))
+            divergence_taints(node->sim, file->meta.state_hash))
             return &file->bytes;
     }
-    const struct sim_taken *taken = ledger_taken(&node->sim->ledger, index);
+    const struct sim_taken *taken = ledger_taken(&node->sim->extra->ledger, index);
     return taken ? &taken->bytes : NULL;
 }
 
@@ -77,13 +77,13 @@ bool real_own_snapshot(struct sim_node *node)
     struct sim_disk *disk = &node->disk;
     struct buffer out = {0};
     struct error error;
-    raft_index index = store_durable(disk->real->open)->snapshot.index;
+    raft_index index = store_durable(disk->extra->real->open)->snapshot.index;
     if (index == 0) return true;
-    enum error_code code =
-        store_snapshot_read(store_snapshots(disk->real->open), index, 0, SIZE_MAX, &out, &error);
+    enum error_code code = store_snapshot_read(store_snapshots(disk->extra->real->open), index, 0,
+                                               SIZE_MAX, &out, &error);
     const struct buffer *taken = bytes_taken(node, index);
     bool same = code == ERROR_OK && taken && slice_equal(buffer_slice(&out), buffer_slice(taken));
     buffer_deinit(&out);
-    if (code == ERROR_CORRUPT && disk->rotten) disk->snapshots.lost = true;
-    return same || disk->snapshots.lost;
+    if (code == ERROR_CORRUPT && disk->extra->rotten) disk->extra->snapshot_lost = true;
+    return same || disk->extra->snapshot_lost;
 }

@@ -2,7 +2,7 @@
  * What a message promises must be on its sender's disk: votes given, votes asked for, entries
  * acknowledged. Checked when the message is sent, against what is durable at that moment.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #include <inttypes.h>
 #include <string.h>
@@ -12,8 +12,8 @@
 static void check_echo(struct sim_node *node, const struct raft_message *message)
 {
     const struct sim_node *leader = node_find(node->sim, &message->to);
-    const struct sim_watch *watch = &leader->watch;
-    if (!node_up(leader) || watch->role != RAFT_LEADER || watch->term != message->term) return;
+    const struct sim_watch *watch = &leader->extra->watch;
+    if (!node_up(leader) || leader->role != RAFT_LEADER || leader->term != message->term) return;
     if (message->append_result.round > watch->round) {
         breach(node->sim, node, "echo_heard",
                "echoes round %" PRIu64 " to %s, which has begun %" PRIu64,
@@ -25,7 +25,7 @@ static void check_echo(struct sim_node *node, const struct raft_message *message
  * Otherwise it would disturb a cluster that has a leader. */
 static void check_pre_voted(struct sim_node *node, raft_term term)
 {
-    const struct sim_watch *watch = &node->watch;
+    const struct sim_watch *watch = &node->extra->watch;
     uint32_t granted = watch->pre_term == term ? watch->pre_granted : 0;
     if (check_is_quorum(node, granted | 1u << node->number)) return;
     breach(node->sim, node, "pre_voted",
@@ -35,7 +35,7 @@ static void check_pre_voted(struct sim_node *node, raft_term term)
 
 static void promise(struct sim_node *node, raft_term term, const struct sim_node *candidate)
 {
-    struct sim_ballot *ballot = ledger_ballot(&node->sim->ledger, node->number, term);
+    struct sim_ballot *ballot = ledger_ballot(&node->sim->extra->ledger, node->number, term);
     uint8_t vote = (uint8_t)(candidate->number + 1);
     if (ballot->promised && ballot->promised != vote) {
         violate(node->sim, node, "one_vote",
@@ -53,21 +53,22 @@ static void check_request_vote(struct sim_node *node, const struct raft_message 
         breach(sim, node, "full_disk_waits", "asks for votes in term %" PRIu64 " with a full disk",
                message->term);
     /* the leader has given up its lease */
-    if (message->request_vote.transfer) node->watch.bound_us = 0;
+    if (message->request_vote.transfer) node->extra->watch.bound_us = 0;
     if (!message->request_vote.pre && status.role == RAFT_CANDIDATE &&
-        node_clock_us(node) < node->watch.bound_us)
+        node_clock_us(node) < node->extra->watch.bound_us)
         breach(sim, node, "promise_kept",
                "campaigns in term %" PRIu64 " while a lease may rely on it", message->term);
     if (message->request_vote.pre) {
-        COVER(sim, pre_votes);
+        COUNT(sim, pre_votes);
         operators_see_pre_vote(node);
         return;
     }
-    COVER(sim, request_votes);
+    COUNT(sim, request_votes);
     if (message->request_vote.transfer) operators_see_campaign(node);
     if (!message->request_vote.transfer) check_pre_voted(node, message->term);
     promise(node, message->term, node);
-    if (ledger_ballot(&sim->ledger, node->number, message->term)->durable != node->number + 1) {
+    if (ledger_ballot(&sim->extra->ledger, node->number, message->term)->durable !=
+        node->number + 1) {
         breach(sim, node, "vote_request_durable",
                "asks for votes in term %" PRIu64 "; its disk has term %" PRIu64, message->term,
                node->disk.hard_state.term);
@@ -86,15 +87,15 @@ static void check_vote(struct sim_node *node, const struct raft_message *message
 {
     struct sim *sim = node->sim;
     const struct sim_node *candidate = node_find(sim, &message->to);
-    node->watch.answers_vote = true;
+    node->extra->watch.answers_vote = true;
     if (!message->vote.granted) {
-        COVER(sim, votes_refused);
+        COUNT(sim, votes_refused);
         return;
     }
-    COVER(sim, votes_granted);
+    COUNT(sim, votes_granted);
     if (message->vote.pre) return;
     promise(node, message->term, candidate);
-    if (ledger_ballot(&sim->ledger, node->number, message->term)->durable !=
+    if (ledger_ballot(&sim->extra->ledger, node->number, message->term)->durable !=
         candidate->number + 1) {
         breach(sim, node, "vote_durable",
                "votes for %s in term %" PRIu64 "; its disk has term %" PRIu64 " and '%s'",
@@ -108,20 +109,20 @@ static void check_append(struct sim_node *node, const struct raft_message *messa
     struct sim *sim = node->sim;
     const struct raft_append *append = &message->append;
     if (append->entry_count > 0)
-        COVER(sim, appends);
+        COUNT(sim, appends);
     else
-        COVER(sim, heartbeats);
+        COUNT(sim, heartbeats);
     check_role(node, RAFT_LEADER, message->term);
-    if (append->round > node->watch.round) {
-        node->watch.round = append->round;
-        node->watch.round_us[append->round % SIM_ROUNDS] = sim->world.now_us;
+    if (append->round > node->extra->watch.round) {
+        node->extra->watch.round = append->round;
+        node->extra->watch.round_us[append->round % SIM_ROUNDS] = sim->world.now_us;
     }
     if (append->commit > append->prev_index + append->entry_count) {
         breach(sim, node, "commit_verified",
                "announces commit %" PRIu64 " in an append that ends at %" PRIu64, append->commit,
                append->prev_index + append->entry_count);
     }
-    raft_term own = ledger_leader_term_at(&sim->ledger, message->term, append->prev_index);
+    raft_term own = ledger_leader_term_at(&sim->extra->ledger, message->term, append->prev_index);
     if (own != append->prev_term) {
         violate(sim, node, "append_own_log",
                 "says term %" PRIu64 " at index %" PRIu64 ", where its log has %" PRIu64,
@@ -131,7 +132,7 @@ static void check_append(struct sim_node *node, const struct raft_message *messa
         const struct raft_entry *entry = &append->entries[i];
         raft_index index = append->prev_index + 1 + i;
         if (entry->index != index ||
-            entry->term != ledger_leader_term_at(&sim->ledger, message->term, index)) {
+            entry->term != ledger_leader_term_at(&sim->extra->ledger, message->term, index)) {
             violate(sim, node, "append_own_log",
                     "sends index %" PRIu64 " of term %" PRIu64 " in place of index %" PRIu64,
                     entry->index, entry->term, index);
@@ -147,10 +148,10 @@ static void check_append_result(struct sim_node *node, const struct raft_message
     const struct raft_append_result *result = &message->append_result;
     check_echo(node, message);
     if (!result->success) {
-        COVER(sim, append_conflicts);
+        COUNT(sim, append_conflicts);
         return;
     }
-    COVER(sim, append_ok);
+    COUNT(sim, append_ok);
     if (node->disk.hard_state.term < message->term) {
         breach(sim, node, "ack_durable",
                "acknowledges in term %" PRIu64 "; its disk has term %" PRIu64, message->term,
@@ -200,11 +201,11 @@ void check_send(struct sim_node *node, const struct raft_message *message)
 void check_entry_seen(struct sim_node *node, const struct raft_entry *entry)
 {
     struct sim *sim = node->sim;
-    const struct sim_entry *known = ledger_entry(&sim->ledger, entry->index, entry->term);
+    const struct sim_entry *known = ledger_entry(&sim->extra->ledger, entry->index, entry->term);
     if (!known) {
         check_role(node, RAFT_LEADER, entry->term);
-        struct sim_entry *added = ledger_add_entry(&sim->ledger, entry);
-        if (sim->extension) added->claim = sim->extension->claim(sim, entry);
+        struct sim_entry *added = ledger_add_entry(&sim->extra->ledger, entry);
+        if (!sim->options.workload) added->claim = once_claim(sim, entry);
         clocks_see_entry(node, entry);
         if (entry->type == RAFT_CONFIGURATION) configuration_seen(sim, entry);
         if (entry->type == RAFT_SETTINGS) settings_entry_seen(sim, entry);
@@ -242,7 +243,7 @@ static void capture_before(struct sim_node *node, const struct raft_message *mes
 {
     const struct raft *raft = host_raft(node->host);
     memset(before, 0, sizeof *before);
-    node->watch.answers_vote = false;
+    node->extra->watch.answers_vote = false;
     before->steps = host_counters(node->host).steps;
     before->clock_us = node_clock_us(node);
     uint64_t now_us = node->sim->world.now_us;
@@ -254,7 +255,7 @@ static void capture_before(struct sim_node *node, const struct raft_message *mes
     raft_status(raft, &before->status);
     const struct raft_peer_status *peer = peer_of(&before->status, &message->from);
     if (peer) before->peer = *peer;
-    struct sim_watch *watch = &node->watch;
+    struct sim_watch *watch = &node->extra->watch;
     if (message->type == RAFT_VOTE && message->vote.pre && message->vote.granted) {
         if (message->term < watch->pre_term) return; /* a late pre-vote */
         if (message->term > watch->pre_term) watch->pre_granted = 0;
@@ -269,7 +270,7 @@ static void check_append_effect(struct sim_node *node, const struct raft_message
     const struct raft_append *append = &message->append;
     bool follows = after->role == RAFT_FOLLOWER && after->term == message->term &&
                    raft_id_equal(&after->leader, &message->from);
-    if (follows) node->watch.heard_us = before->clock_us;
+    if (follows) node->extra->watch.heard_us = before->clock_us;
     raft_index last = append->prev_index + append->entry_count;
     if (after->commit_index > before->status.commit_index && after->commit_index > last) {
         breach(node->sim, node, "commit_bound",
@@ -289,11 +290,11 @@ static void check_asked(struct sim_node *node, const struct raft_message *messag
     const struct raft_status *was = &before->status;
     bool leads = was->role == RAFT_LEADER, knows = !raft_id_none(&was->leader);
     bool asks_own = raft_id_equal(&was->leader, &message->from);
-    uint64_t silent_us = node_clock_us(node) - node->watch.heard_us;
+    uint64_t silent_us = node_clock_us(node) - node->extra->watch.heard_us;
     bool loyal = leads || (knows && !asks_own && silent_us < sim->plan.election_us);
     if (message->request_vote.transfer) loyal = false; /* a transfer: the leader has agreed */
     bool changed = after->term != was->term || !raft_id_equal(&after->vote, &was->vote);
-    if (message->term >= was->term && loyal && (changed || node->watch.answers_vote)) {
+    if (message->term >= was->term && loyal && (changed || node->extra->watch.answers_vote)) {
         breach(sim, node, "leader_stickiness",
                "responds to %s, which asks for votes in term %" PRIu64 ", %" PRIu64
                " us after it heard its leader",
@@ -305,7 +306,8 @@ static void check_asked(struct sim_node *node, const struct raft_message *messag
     bool free_to_vote = message->term < was->term || (!leads && (!knows || asks_own));
     /* an earlier promise to a leader may bind the node */
     if (sim->plan.settings.leases) free_to_vote = false;
-    if (free_to_vote && !changed && before->quiet && !was->disk_full && !node->watch.answers_vote) {
+    if (free_to_vote && !changed && before->quiet && !was->disk_full &&
+        !node->extra->watch.answers_vote) {
         breach(sim, node, "asked_answers",
                "does not answer %s, which asks for votes in term %" PRIu64, message->from.text,
                message->term);
@@ -322,7 +324,7 @@ static void check_result(struct sim_node *node, const struct raft_message *messa
     if (!is || raft_id_none(&was->id) || after->term != before->status.term ||
         message->term != after->term)
         return;
-    struct sim_watch *watch = &node->watch;
+    struct sim_watch *watch = &node->extra->watch;
     unsigned from = node_find(sim, &message->from)->number;
     if (result->round + SIM_ROUNDS > watch->round && result->round <= watch->round) {
         uint64_t sent_us = watch->round_us[result->round % SIM_ROUNDS];
@@ -351,7 +353,7 @@ void check_delivery(struct sim_node *node, const struct identity *from,
                     const struct raft_message *message)
 {
     struct sim_received before;
-    raft_term term = node->watch.term;
+    raft_term term = node->term;
     bool stranger = check_is_stranger(node, message);
     cover_received(node, message);
     capture_before(node, message, &before);
@@ -370,8 +372,8 @@ void check_delivery(struct sim_node *node, const struct identity *from,
  * confirmed otherwise and are not judged. */
 void check_read(struct sim_node *node, uint64_t asked_us)
 {
-    const struct sim_watch *watch = &node->watch;
-    if (watch->role != RAFT_LEADER || !host_is_leader(node->host)) return;
+    const struct sim_watch *watch = &node->extra->watch;
+    if (node->role != RAFT_LEADER || !host_is_leader(node->host)) return;
     if (asked_us < watch->led_us || asked_us <= watch->configured_us) return;
     struct raft_status status = node_status(node);
     /* it is changing in this turn */

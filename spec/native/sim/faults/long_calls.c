@@ -6,7 +6,7 @@
  * made at their end. The same entry is slow on some nodes and not on others, so a first attempt
  * that left a trace would make their states differ.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #include "base/hash.h"
 
@@ -25,11 +25,11 @@ static uint64_t draw_duration_us(struct sim *sim)
 bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entry, bool deploys)
 {
     struct sim *sim = node->sim;
-    const struct machine_pace *pace = &node->machine.pace;
-    if (node->abandons) return true;
+    const struct machine_pace *pace = &node->extra->machine.pace;
+    if (node->extra->abandons) return true;
     if (pace->interrupt) return atomic_load(pace->interrupt) && chance(sim, STREAM_LONG_CALLS, 900);
-    if (sim->plan.long_calls == 0 || sim->phase != PHASE_SAFETY) return false;
-    unsigned permille = deploys ? 500 : sim->plan.long_calls;
+    if (sim->extra->drawn.long_calls == 0 || sim->phase != PHASE_SAFETY) return false;
+    unsigned permille = deploys ? 500 : sim->extra->drawn.long_calls;
     bool slow = entry ? hash_pair(entry->index, sim->options.seed) % 1000 < permille
                       : chance(sim, STREAM_LONG_CALLS, permille);
     if (slow && pace->steps_max == 0)
@@ -39,50 +39,52 @@ bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entr
 
 static void schedule(struct sim_node *node)
 {
-    uint64_t left_us = node->job_ends_us - node->sim->world.now_us;
+    uint64_t left_us = node->extra->job_ends_us - node->sim->world.now_us;
     uint64_t poll_us = node->sim->plan.election_us / POLLS_PER_TIMEOUT;
-    world_push_to(node, left_us < poll_us ? left_us : poll_us, EVENT_LONG_CALL, node->job_number);
+    world_push_to(node, left_us < poll_us ? left_us : poll_us, EVENT_LONG_CALL,
+                  node->extra->job_number);
 }
 
 void long_calls_start(void *context, void (*run)(void *job), void *job)
 {
     struct sim_node *node = context;
-    node->run = run;
-    node->job = job;
-    node->job_number++;
-    node->job_ends_us = node->sim->world.now_us + draw_duration_us(node->sim);
+    node->extra->run = run;
+    node->extra->job = job;
+    node->extra->job_number++;
+    node->extra->job_ends_us = node->sim->world.now_us + draw_duration_us(node->sim);
     TRACE(node->sim, node, "begins a long call");
     schedule(node);
 }
 
 static void run_job(struct sim_node *node)
 {
-    void (*run)(void *job) = node->run;
-    node->run = NULL;
-    node->job_number++;
-    run(node->job);
+    void (*run)(void *job) = node->extra->run;
+    node->extra->run = NULL;
+    node->extra->job_number++;
+    run(node->extra->job);
 }
 
 /* The host has given up the call, so the checks must not see it complete. */
 void long_calls_wait(void *context)
 {
     struct sim_node *node = context;
-    COVER(node->sim, long_abandoned);
-    node->abandons = true;
+    COUNT(node->sim, long_abandoned);
+    node->extra->abandons = true;
     run_job(node);
-    node->abandons = false;
+    node->extra->abandons = false;
 }
 
 void long_calls_on_event(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
-    if (event->number != node->job_number) return;
-    bool interrupted = atomic_load(node->machine.pace.interrupt);
-    if (!interrupted && sim->world.now_us < node->job_ends_us && sim->phase == PHASE_SAFETY) {
+    if (event->number != node->extra->job_number) return;
+    bool interrupted = atomic_load(node->extra->machine.pace.interrupt);
+    if (!interrupted && sim->world.now_us < node->extra->job_ends_us &&
+        sim->phase == PHASE_SAFETY) {
         schedule(node);
         return;
     }
-    if (interrupted) COVER(sim, long_interrupted);
+    if (interrupted) COUNT(sim, long_interrupted);
     TRACE(sim, node, "ends a long call%s", interrupted ? ", which was interrupted" : "");
     node_enter(node);
     run_job(node);

@@ -11,7 +11,7 @@
  * policy may refuse servers, and is not asked about members any more, so that membership comes to
  * rest.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #include "base/hash.h"
 #include "base/msgpack/mp.h"
@@ -41,23 +41,24 @@ void policy_draw(struct sim *sim, bool operated)
     uint64_t election_ms = plan->election_us / 1000;
     bool some = chance(sim, STREAM_POLICY, WITH_POLICY) && operated;
     bool script = chance(sim, STREAM_POLICY, BY_SCRIPT);
-    plan->policy = !some ? SIM_POLICY_NONE : script ? SIM_POLICY_SCRIPT : SIM_POLICY_DICE;
-    if (sim->options.policy != SIM_POLICY_DRAWN && operated) plan->policy = sim->options.policy;
+    sim->extra->drawn.policy = !some    ? SIM_POLICY_NONE
+                               : script ? SIM_POLICY_SCRIPT
+                                        : SIM_POLICY_DICE;
+    if (sim->extra->options.policy != SIM_POLICY_DRAWN && operated)
+        sim->extra->drawn.policy = sim->extra->options.policy;
     uint64_t interval_ms = election_ms * DRAW_ONE(sim, STREAM_POLICY, 1, 2, 6) / 2;
     uint64_t dead = DRAW_ONE(sim, STREAM_POLICY, 3, 10, 40),
              stable = DRAW_ONE(sim, STREAM_POLICY, 0, 2, 6);
     uint64_t min = DRAW_ONE(sim, STREAM_POLICY, 1, 2, 3);
-    if (plan->policy == SIM_POLICY_NONE) return;
+    if (sim->extra->drawn.policy == SIM_POLICY_NONE) return;
     settings->policy_interval_ms = interval_ms > 0 ? interval_ms : 1;
     settings->policy_dead_ms = election_ms * dead;
     settings->policy_stable_ms = election_ms * stable;
     settings->policy_voters_min = min;
     static const enum sim_fault loses_disks[] = {FAULT_wipe, FAULT_bit_rot, FAULT_lost_tail,
                                                  FAULT_blackout};
-    for (size_t i = 0; i < sizeof loses_disks / sizeof *loses_disks; i++) {
-        plan->weights -= plan->weight[loses_disks[i]];
+    for (size_t i = 0; i < sizeof loses_disks / sizeof *loses_disks; i++)
         plan->weight[loses_disks[i]] = 0;
-    }
 }
 
 bool policy_is_own(const struct sim *sim)
@@ -65,7 +66,7 @@ bool policy_is_own(const struct sim *sim)
     struct slice text;
     bool has = bundle_file(buffer_slice(&sim->bundle), "policy.lua", &text) ||
                (sim->options.next.size > 0 && bundle_file(sim->options.next, "policy.lua", &text));
-    return sim->plan.policy == SIM_POLICY_SCRIPT && has;
+    return sim->extra->drawn.policy == SIM_POLICY_SCRIPT && has;
 }
 
 /* ---- the policy is asked, and answers later ---- */
@@ -76,7 +77,7 @@ void policy_note(void *context, uint64_t request_id, struct slice view)
     if (!node) return;
     struct sim *sim = node->sim;
     trace_event(sim, TRACE_POLICY, node->number, request_id, hash_bytes(view.data, view.size));
-    COVER(sim, policy_asked);
+    COUNT(sim, policy_asked);
     uint64_t max =
         chance(sim, STREAM_POLICY, 100) ? 8 * sim->plan.election_us : sim->plan.election_us / 8;
     world_push_to(node, draw(sim, STREAM_POLICY, max + 1), EVENT_POLICY, request_id)->data =
@@ -153,20 +154,20 @@ static bool decide(struct sim_node *node, struct slice view, bool admission, str
                    struct error *problem)
 {
     struct sim *sim = node->sim;
-    if (sim->plan.policy == SIM_POLICY_DICE && sim->phase == PHASE_SAFETY)
+    if (sim->extra->drawn.policy == SIM_POLICY_DICE && sim->phase == PHASE_SAFETY)
         return throw_dice(sim, admission, actions, problem);
-    if (sim->plan.policy == SIM_POLICY_DICE) {
+    if (sim->extra->drawn.policy == SIM_POLICY_DICE) {
         admit_and_promote(view, admission, actions);
         return true;
     }
-    unsigned app = node->app != 0 ? node->app : 1;
-    if (!sim->policy || sim->policy_of != app) {
-        policy_vm_free(sim->policy);
-        sim->policy = policy_vm_new(NULL, NULL);
-        sim->policy_of = app;
-        policy_vm_load(sim->policy, buffer_slice(&versions_at(sim, app)->bytes), NULL);
+    unsigned app = node->extra->app != 0 ? node->extra->app : 1;
+    if (!sim->extra->policy || sim->extra->policy_of != app) {
+        policy_vm_free(sim->extra->policy);
+        sim->extra->policy = policy_vm_new(NULL, NULL);
+        sim->extra->policy_of = app;
+        policy_vm_load(sim->extra->policy, buffer_slice(&versions_at(sim, app)->bytes), NULL);
     }
-    if (policy_vm_decide(sim->policy, view, actions, problem) == ERROR_OK) return true;
+    if (policy_vm_decide(sim->extra->policy, view, actions, problem) == ERROR_OK) return true;
     violate(sim, node, "policy_runs", "the policy fails: %s", problem->text);
     return false;
 }
@@ -212,8 +213,8 @@ static void judge_change(struct sim_node *node, const struct before *before,
         if ((was != NULL) != (is != NULL) || (was && is && was->role != is->role)) changed++;
         if (was && was->role == RAFT_LEARNER && !is) learners_gone++;
     }
-    if (voters > voters_before) COVER(sim, policy_promotions);
-    if (voters < voters_before) COVER(sim, policy_losses);
+    if (voters > voters_before) COUNT(sim, policy_promotions);
+    if (voters < voters_before) COUNT(sim, policy_losses);
     if (changed != 1)
         breach(sim, node, "policy_safe", "changes %u servers for one answer of a policy", changed);
     bool votes_stay = changed == 1 && learners_gone == 1;
@@ -232,9 +233,9 @@ static void judge(struct sim_node *node, const struct before *before, bool faile
     if (node->dying || !node->host) return;
     struct raft_status status = node_status(node);
     struct host_counters now = host_counters(node->host);
-    sim->result.coverage.policy_done += now.policy_done - before->counters.policy_done;
-    sim->result.coverage.policy_refused += now.policy_refused - before->counters.policy_refused;
-    sim->result.coverage.policy_failed += now.policy_failed - before->counters.policy_failed;
+    sim->extra->counts.policy_done += now.policy_done - before->counters.policy_done;
+    sim->extra->counts.policy_refused += now.policy_refused - before->counters.policy_refused;
+    sim->extra->counts.policy_failed += now.policy_failed - before->counters.policy_failed;
     bool changed = status.configuration_index != before->index;
     bool moves = !raft_id_equal(&status.transfer_target, &before->target) &&
                  !raft_id_none(&status.transfer_target);
@@ -243,7 +244,7 @@ static void judge(struct sim_node *node, const struct before *before, bool faile
     if (moves && !raft_configuration_stays_voter(status.configuration, &status.transfer_target))
         breach(sim, node, "policy_safe", "transfers leadership to %s, which does not vote",
                status.transfer_target.text);
-    if (moves) COVER(sim, policy_transfers);
+    if (moves) COUNT(sim, policy_transfers);
     if (changed) judge_change(node, before, status.configuration);
 }
 

@@ -9,7 +9,7 @@
  * the leader of its term could know of it, and counts as lost. A node whose store reports that it
  * has dropped its last batch does go on.
  */
-#include "sim/disk/internal.h"
+#include "native/sim/extension.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -95,7 +95,8 @@ static const char *any_snapshot(struct sim_node *node)
     size_t count = 0;
     struct slice content;
     for (size_t i = 0; i < SIM_FILES; i++) {
-        bool is = vfs_lossy_file_read(node->disk.real->vfs, files[i], &content) && content.size > 0;
+        bool is = vfs_lossy_file_read(node->disk.extra->real->vfs, files[i], &content) &&
+                  content.size > 0;
         if (is) there[count++] = files[i];
     }
     return count > 0 ? there[draw(node->sim, STREAM_SNAPSHOTS, count)] : NULL;
@@ -104,7 +105,7 @@ static const char *any_snapshot(struct sim_node *node)
 /* Draws any file of the journal, in use or not. Returns null if there is none. */
 static const char *any_segment(struct sim_node *node)
 {
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     const char *name;
     uint64_t count = 0;
     for (size_t i = 0; (name = vfs_lossy_file_name(real->vfs, i)); i++) {
@@ -159,8 +160,8 @@ static bool damage_at(struct sim_node *node, const char *file, struct slice cont
     case DAMAGE_TAIL: break;
     }
     if (memcmp(content.data + damage.at, after, damage.size) == 0) return false;
-    vfs_lossy_damage(node->disk.real->vfs, file, damage.at, slice_of(after, damage.size));
-    node->disk.real->damage = damage;
+    vfs_lossy_damage(node->disk.extra->real->vfs, file, damage.at, slice_of(after, damage.size));
+    node->disk.extra->real->damage = damage;
     trace_event(sim, TRACE_ROT, node->number, (uint64_t)damage.kind, damage.at);
     TRACE(sim, node, "its disk rots: %s, %zu bytes at %" PRIu64 " (kind %d)", file, damage.size,
           damage.at, (int)damage.kind);
@@ -170,7 +171,7 @@ static bool damage_at(struct sim_node *node, const char *file, struct slice cont
 static bool damage_file(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     static const char *const files[] = {DATABASE, DATABASE, WAL, WAL, WAL, WATERMARK};
     const char *file = files[draw(sim, STREAM_FAULTS, sizeof files / sizeof *files)];
     struct slice content;
@@ -184,20 +185,21 @@ bool disk_rot(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
-    if (disk->real) {
+    if (disk->extra->real) {
         if (!damage_file(node)) return false;
     } else if (disk->snapshots.meta.index > 0 && chance(sim, STREAM_SNAPSHOTS, 400) &&
                snapshots_rot(node)) {
-        disk->rot_index = 0;
+        disk->extra->rot_index = 0;
     } else {
         size_t base = disk->snapshots.base;
         bool hard_state = disk->log.count == base || chance(sim, STREAM_FAULTS, 200);
-        disk->rot_index =
+        disk->extra->rot_index =
             hard_state ? 0 : base + 1 + draw(sim, STREAM_FAULTS, disk->log.count - base);
-        TRACE(sim, node, "its disk rots: entry %" PRIu64 " (0: the hard state)", disk->rot_index);
+        TRACE(sim, node, "its disk rots: entry %" PRIu64 " (0: the hard state)",
+              disk->extra->rot_index);
     }
-    disk->rotten = true;
-    trace_event(sim, TRACE_ROT, node->number, 0, disk->rot_index);
+    disk->extra->rotten = true;
+    trace_event(sim, TRACE_ROT, node->number, 0, disk->extra->rot_index);
     return true;
 }
 
@@ -218,7 +220,7 @@ static bool find_batch(struct slice *content, raft_index last, uint64_t *at)
 
 bool disk_rot_last_batch(struct sim_node *node)
 {
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     struct slice content;
     const char *name;
     uint64_t at;
@@ -229,7 +231,7 @@ bool disk_rot_last_batch(struct sim_node *node)
         if (!find_batch(&content, node->disk.log.count, &at)) continue;
         snprintf(real->segment, sizeof real->segment, "%s", name);
         if (!damage_at(node, real->segment, content, at)) return false;
-        node->disk.rotten = true;
+        node->disk.extra->rotten = true;
         return true;
     }
     return false;
@@ -237,9 +239,9 @@ bool disk_rot_last_batch(struct sim_node *node)
 
 void disk_lose_power(struct sim_node *node)
 {
-    node->disk.real->loses_power = true;
+    node->disk.extra->real->loses_power = true;
     node_crash(node);
-    node->disk.real->loses_power = false;
+    node->disk.extra->real->loses_power = false;
 }
 
 /* The watermark reveals the loss: a store whose watermark covers more than is there does not
@@ -248,7 +250,7 @@ bool disk_lose_tail(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
-    struct sim_real *real = disk->real;
+    struct sim_real *real = disk->extra->real;
     if (real) {
         struct slice content;
         struct sim_wal wal;
@@ -267,23 +269,24 @@ bool disk_lose_tail(struct sim_node *node)
     } else if (disk->log.count == disk->snapshots.base) {
         return false;
     }
-    disk->rotten = true;
-    disk->rot_index = disk->log.count;
-    trace_event(sim, TRACE_ROT, node->number, DAMAGE_TAIL, disk->rot_index);
+    disk->extra->rotten = true;
+    disk->extra->rot_index = disk->log.count;
+    trace_event(sim, TRACE_ROT, node->number, DAMAGE_TAIL, disk->extra->rot_index);
     return true;
 }
 
 void disk_settle(struct sim_node *node)
 {
     struct sim_disk *disk = &node->disk;
-    if (!disk->rotten) return;
+    if (!disk->extra->rotten) return;
     node_crash(node);
     disk_heal(node);
-    if (!disk->real) {
+    if (disk->extra->real) real_heal(node);
+    if (!disk->extra->real) {
         disk_abandon(node);
     } else if (real_begin(node, false)) {
         real_crash(node, 0);
-        if (disk->snapshots.lost) disk_abandon(node);
+        if (disk->extra->snapshot_lost) disk_abandon(node);
     }
 }
 
@@ -292,7 +295,7 @@ void disk_settle(struct sim_node *node)
 bool disk_lacks_lost(const struct sim_disk *disk)
 {
     const struct raft_position end = {disk_term(disk, disk->log.count), disk->log.count};
-    return !raft_position_reaches(end, disk->lost);
+    return !raft_position_reaches(end, disk->extra->lost);
 }
 
 bool rot_took_last_batch(const struct sim_real *real, const struct sim_fingerprint *found)

@@ -1,7 +1,7 @@
 /* The memory of the checks: every entry, term, vote, configuration and snapshot that was seen on
  * any node. */
-#ifndef MOONCLAVE_SIM_CHECKS_LEDGER_H
-#define MOONCLAVE_SIM_CHECKS_LEDGER_H
+#ifndef MOONCLAVE_NATIVE_SIM_CHECKS_LEDGER_H
+#define MOONCLAVE_NATIVE_SIM_CHECKS_LEDGER_H
 
 #include "raft/raft.h"
 #include "raft/snapshot_meta.h"
@@ -11,9 +11,7 @@
 
 /* What the checks last saw of one process. */
 struct sim_watch {
-    raft_term term;
     raft_index commit, applied, durable, last;
-    enum raft_role role;
     raft_index match[SIM_NODES_MAX];
     /* the incarnation that is believed to have that match; 0: unknown */
     uint64_t match_of[SIM_NODES_MAX];
@@ -58,20 +56,16 @@ struct sim_entry {
     bool is_once;   /* it is in a session or under a key */
 };
 
-/* All that is known of an index. */
+/* What is known of an index, in addition to the simulator's struct sim_record. */
 struct sim_index_record {
     /* the newest entry at this index: its position in ledger.entries + 1; 0: none */
     uint32_t entries;
     raft_term committed_term; /* 0: not committed yet */
     uint64_t committed_chain;
     raft_term announced_in; /* the term of the node that announced the commit first */
-    raft_term applied_term; /* 0: not applied yet */
-    uint64_t number;        /* the operation that was applied here; 0: none */
-    uint64_t state_hash, reply_hash, time_ms;
-    uint64_t host_chain, host_state; /* what host_applied reported; 0: not seen */
-    bool skipped;  /* it was answered from its session or key, or skipped by an operator */
-    bool allowed;  /* the rules of sessions and keys say that it must run */
-    bool restored; /* a backup has replaced the state here */
+    bool skipped;           /* it was answered from its session or key, or skipped by an operator */
+    bool allowed;           /* the rules of sessions and keys say that it must run */
+    bool restored;          /* a backup has replaced the state here */
 };
 
 /* The leader of a term, and its log when it was elected. */
@@ -108,7 +102,6 @@ struct sim_ledger {
     size_t leadership_count, leadership_capacity;
     struct sim_ballots ballots[SIM_NODES_MAX]; /* of the present incarnations */
     raft_index committed;                      /* the highest index announced as committed */
-    raft_index applied;                        /* the highest index applied anywhere */
     raft_index followed;         /* the consequences of the entries up to here are known */
     uint64_t configuration_hash; /* of the first configuration; 0: none yet */
     struct sim_configuration *configurations; /* in the order in which they were seen */
@@ -150,6 +143,8 @@ void ledger_follow(struct sim_node *node);
 bool ledger_run(struct sim_node *node, raft_index index, size_t reply_size);
 
 /* ---- incarnations.c: one id, several disks ---- */
+
+struct sim_admin_request;
 
 struct sim_incarnation {
     struct sim_disk disk;

@@ -11,7 +11,7 @@
  *
  * Draws come from STREAM_DISK; SQLite's own randomness comes from the VFS.
  */
-#include "sim/disk/internal.h"
+#include "native/sim/extension.h"
 
 #include "base/hash.h"
 #include "base/memory.h"
@@ -49,7 +49,7 @@ void real_free(struct sim_real *real)
 static void limit(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     bool full = sim->world.now_us < node->disk.full_until_us;
     if (full && !real->limited)
         vfs_lossy_quota(real->vfs, vfs_lossy_size(real->vfs) + 1 + draw(sim, STREAM_DISK, 4096));
@@ -81,15 +81,15 @@ static void arm(struct sim_real *real, enum vfs_lossy_fault fault, uint64_t nth)
 static bool check_open(struct sim_node *node, enum error_code code, const struct error *error)
 {
     struct sim *sim = node->sim;
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     if (code == ERROR_OK) return true;
     TRACE(sim, node, "its store: %s", error->text);
     if (struck(real)) {
-        COVER(sim, store_failed_opens);
+        COUNT(sim, store_failed_opens);
     } else if (code == ERROR_DISK_FULL && real->limited) {
         COVER(sim, refusals);
-    } else if (node->disk.rotten) {
-        COVER(sim, store_rots_refused);
+    } else if (node->disk.extra->rotten) {
+        COUNT(sim, store_rots_refused);
         disk_abandon(node);
     } else {
         violate(sim, node, "store_contract", "its store does not open: %s", error->text);
@@ -102,13 +102,13 @@ static bool check_open(struct sim_node *node, enum error_code code, const struct
 static void cut_power(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     uint64_t fate = draw_between(sim, STREAM_DISK, real->loses_power ? 1 : 0, 2);
-    if (real_dead(real)) COVER(sim, store_crashes);
+    if (real_dead(real)) COUNT(sim, store_crashes);
     if (fate == 0) {
         vfs_lossy_kill(real->vfs);
     } else {
-        COVER(sim, store_power_cuts);
+        COUNT(sim, store_power_cuts);
         vfs_lossy_power_cut(real->vfs, fate == 1 ? VFS_LOSSY_LOSE_ALL : VFS_LOSSY_LOSE_SOME);
     }
     trace_event(sim, TRACE_STORE, node->number, fate, vfs_lossy_counts(real->vfs).calls);
@@ -181,7 +181,7 @@ static void fingerprint_switch(struct sim_fingerprint *fingerprint, const struct
 /* Returns the fingerprint of the model with the transaction in doubt. */
 static struct sim_fingerprint fingerprint_doubt(const struct sim_disk *disk)
 {
-    const struct sim_real *real = disk->real;
+    const struct sim_real *real = disk->extra->real;
     struct sim_fingerprint fingerprint = fingerprint_model(disk);
     size_t max = disk->log.count;
     for (size_t i = 0; i < real->doubt_count; i++) {
@@ -211,13 +211,14 @@ static struct sim_fingerprint fingerprint_doubt(const struct sim_disk *disk)
 static bool rest_agrees(const struct sim_node *node)
 {
     const struct sim_disk *disk = &node->disk;
-    const struct raft_durable *durable = store_durable(disk->real->open);
-    const struct identity *identity = store_identity(disk->real->open);
+    const struct raft_durable *durable = store_durable(disk->extra->real->open);
+    const struct identity *identity = store_identity(disk->extra->real->open);
 
     bool empty = disk->log.count == disk->snapshots.base;
     uint64_t time_ms = empty ? 0 : disk->log.entries[disk->log.count - 1].time_ms;
     return identity->incarnation == disk->incarnation && strcmp(identity->id, node->id.text) == 0 &&
-           slice_equal(store_first_configuration(disk->real->open), disk_configuration(disk)) &&
+           slice_equal(store_first_configuration(disk->extra->real->open),
+                       disk_configuration(disk)) &&
            durable->last_time_ms == time_ms;
 }
 
@@ -226,8 +227,8 @@ static bool rest_agrees(const struct sim_node *node)
 static bool may_have_counted(struct sim_node *node)
 {
     for (unsigned n = 0; n < node->sim->plan.nodes; n++) {
-        const struct sim_watch *watch = &node->sim->nodes[n].watch;
-        if (watch->role == RAFT_LEADER && watch->term <= node->disk.hard_state.term) return true;
+        const struct sim_node *other = &node->sim->nodes[n];
+        if (other->role == RAFT_LEADER && other->term <= node->disk.hard_state.term) return true;
     }
     return false;
 }
@@ -236,8 +237,8 @@ static bool may_have_counted(struct sim_node *node)
 static bool reported_rot(const struct sim_disk *disk, const struct sim_fingerprint *found)
 {
     const struct raft_position end = {disk_term(disk, disk->log.count), disk->log.count};
-    return disk->rotten && rot_took_last_batch(disk->real, found) &&
-           raft_position_reaches(store_durable(disk->real->open)->dropped, end);
+    return disk->extra->rotten && rot_took_last_batch(disk->extra->real, found) &&
+           raft_position_reaches(store_durable(disk->extra->real->open)->dropped, end);
 }
 
 /* The node counts as lost until its log has reached its previous end again. */
@@ -245,10 +246,10 @@ static void follow_loss(struct sim_node *node, raft_index last)
 {
     struct sim_disk *disk = &node->disk;
     const struct raft_position end = {disk_term(disk, disk->log.count), disk->log.count};
-    COVER(node->sim, store_rots_dropped);
+    COUNT(node->sim, store_rots_dropped);
     TRACE(node->sim, node, "has lost entries %" PRIu64 " to %" PRIu64 ", and goes on", last + 1,
           end.index);
-    if (raft_position_reaches(end, disk->lost)) disk->lost = end;
+    if (raft_position_reaches(end, disk->extra->lost)) disk->extra->lost = end;
     disk_log_cut(&disk->log, last);
 }
 
@@ -256,16 +257,16 @@ static void follow_loss(struct sim_node *node, raft_index last)
 static void judge_dropped(struct sim_node *node)
 {
     struct sim_disk *disk = &node->disk;
-    struct sim_real *real = disk->real;
+    struct sim_real *real = disk->extra->real;
     struct raft_position dropped = store_durable(real->open)->dropped;
     bool news = !raft_position_reaches(real->dropped, dropped);
-    if (news && !disk->rotten) COVER(node->sim, store_tears_dropped);
-    if (news && !disk->rotten && real->doubt_count == 0)
+    if (news && !disk->extra->rotten) COUNT(node->sim, store_tears_dropped);
+    if (news && !disk->extra->rotten && real->doubt_count == 0)
         violate(node->sim, node, "store_contract",
                 "its store drops entry %" PRIu64 " without a cause", dropped.index);
-    if (disk_lacks_lost(disk) && !raft_position_reaches(dropped, disk->lost))
+    if (disk_lacks_lost(disk) && !raft_position_reaches(dropped, disk->extra->lost))
         violate(node->sim, node, "store_contract", "its store forgets that it lacks entry %" PRIu64,
-                disk->lost.index);
+                disk->extra->lost.index);
     real->dropped = dropped;
 }
 
@@ -275,14 +276,14 @@ static bool judge(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
-    struct sim_real *real = disk->real;
+    struct sim_real *real = disk->extra->real;
     struct sim_fingerprint found = fingerprint_found(real), model = fingerprint_model(disk),
                            doubt = fingerprint_doubt(disk);
     trace_mix(sim, found.chain ^ found.last);
     trace_mix(sim, found.hard_state.term);
     bool with = real->doubt_count > 0 && fingerprint_equal(&found, &doubt);
     if (with && !fingerprint_equal(&found, &model)) {
-        COVER(sim, store_kept_doubts);
+        COUNT(sim, store_kept_doubts);
         for (size_t i = 0; i < real->doubt_count; i++)
             disk_carry_out(node, &real->doubt[i]);
     } else if (reported_rot(disk, &found)) {
@@ -292,8 +293,8 @@ static bool judge(struct sim_node *node)
         }
         follow_loss(node, found.last);
     } else if (!fingerprint_equal(&found, &model)) {
-        if (disk->rotten && rot_undetectable(real, &found)) {
-            COVER(sim, store_rots_undetectable);
+        if (disk->extra->rotten && rot_undetectable(real, &found)) {
+            COUNT(sim, store_rots_undetectable);
             disk_abandon(node);
         } else {
             violate(sim, node, "store_contract",
@@ -313,9 +314,9 @@ static bool judge(struct sim_node *node)
     if (!real_own_snapshot(node))
         violate(sim, node, "store_contract",
                 "the snapshot that it starts from is not the one that was taken");
-    if (!disk->snapshots.lost) {
-        if (disk->rotten) COVER(sim, store_rots_harmless);
-        disk->rotten = false; /* every row has been read, so the damage is harmless */
+    if (!disk->extra->snapshot_lost) {
+        if (disk->extra->rotten) COUNT(sim, store_rots_harmless);
+        disk->extra->rotten = false; /* every row has been read, so the damage is harmless */
         real->damage.kind = DAMAGE_NONE;
     }
     real_forget_doubt(real);
@@ -329,7 +330,7 @@ static bool judge(struct sim_node *node)
 bool real_begin(struct sim_node *node, bool faults)
 {
     struct sim *sim = node->sim;
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     assert(!real->open);
     const struct store_options options = {
         .folder = FOLDER,
@@ -414,7 +415,7 @@ static void keep_doubt(struct sim_real *real, const struct sim_disk_op *ops, siz
 static enum error_code read_entries(struct sim_node *node, const struct sim_disk_op *op,
                                     struct disk_report *report)
 {
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     const struct sim_log *log = &node->disk.log;
     struct store_entries found;
     struct error error;
@@ -431,7 +432,7 @@ static enum error_code read_entries(struct sim_node *node, const struct sim_disk
         disk_log_push(&report->entries, &found.entries[i]);
     }
     store_entries_free(&found);
-    if (!same && !node->disk.rotten)
+    if (!same && !node->disk.extra->rotten)
         violate(node->sim, node, "store_contract",
                 "entries read from %" PRIu64 " are not those written", op->first);
     if (!same) node->expects_fatal = true; /* the host must notice */
@@ -441,7 +442,7 @@ static enum error_code read_entries(struct sim_node *node, const struct sim_disk
 /* Runs one transaction: several writes, a bootstrap, a switch to a snapshot, or a compaction. */
 static enum error_code transact(struct sim_node *node, const struct sim_disk_op *ops, size_t count)
 {
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     struct error error;
     enum error_code code;
     bool had_failed = real->failed;
@@ -483,7 +484,7 @@ size_t real_batch(struct sim_node *node, struct disk_report *report)
 void real_prepare(struct sim_node *node, bool reading)
 {
     struct sim *sim = node->sim;
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     limit(node);
     if (node->disk.fail_next) {
         node->disk.fail_next = false;
@@ -497,7 +498,7 @@ void real_prepare(struct sim_node *node, bool reading)
 
 void real_remember(struct sim_node *node)
 {
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     struct sim_fingerprint fingerprint = fingerprint_model(&node->disk);
     if (real->fingerprint_count > 0 &&
         fingerprint_equal(&fingerprint, &real->fingerprints[real->fingerprint_count - 1]))
@@ -514,17 +515,17 @@ void real_remember(struct sim_node *node)
 enum error_code real_failing(struct sim_node *node, enum error_code code, const struct error *error)
 {
     struct sim *sim = node->sim;
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     if (code == ERROR_OK) return code;
     TRACE(sim, node, "its store: %s", error->text);
     if (code == ERROR_DISK_FULL) COVER(sim, refusals);
-    bool explained = struck(real) || real->struck_before || node->disk.rotten ||
+    bool explained = struck(real) || real->struck_before || node->disk.extra->rotten ||
                      (code == ERROR_DISK_FULL && real->limited);
     if (!explained)
         violate(sim, node, "store_contract", "its store fails without a cause: %s", error->text);
     if (code == ERROR_DISK_FULL) return code;
     if (!real->failed) COVER(sim, disk_errors);
-    if (!real->failed && node->disk.rotten) COVER(sim, rots_read);
+    if (!real->failed && node->disk.extra->rotten) COUNT(sim, rots_read);
     real->failed = true;
     node->expects_fatal = true;
     return code;
@@ -532,13 +533,13 @@ enum error_code real_failing(struct sim_node *node, enum error_code code, const 
 
 enum error_code real_maintain(struct sim_node *node)
 {
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     struct error error;
     if (real->failed) return ERROR_OK; /* the failure has been reported */
     uint64_t before = store_counters(real->open).checkpoints;
     vfs_lossy_seed_sqlite(real->vfs);
     enum error_code code = real_failing(node, store_maintain(real->open, &error), &error);
-    node->sim->result.coverage.store_checkpoints += store_counters(real->open).checkpoints - before;
+    node->sim->extra->counts.store_checkpoints += store_counters(real->open).checkpoints - before;
     if (code != ERROR_OK || !chance(node->sim, STREAM_DISK, WATERMARK_SYNCS)) return code;
     code =
         real_failing(node, store_sync_watermark(real->open, node->disk.committed, &error), &error);
@@ -568,7 +569,7 @@ static bool finish_kept(struct sim_node *node, size_t keep)
             at++; /* a read, which nobody waits for any more */
             continue;
         }
-        if (disk->real->failed || transact(node, ops, count) != ERROR_OK) return false;
+        if (disk->extra->real->failed || transact(node, ops, count) != ERROR_OK) return false;
         for (size_t i = 0; i < count; i++) {
             COVER(node->sim, kept_writes);
             disk_carry_out(node, &ops[i]);
@@ -576,7 +577,7 @@ static bool finish_kept(struct sim_node *node, size_t keep)
         real_remember(node);
         at += count;
     }
-    return !disk->real->failed;
+    return !disk->extra->real->failed;
 }
 
 /* The machine dies during the next transaction or the maintenance after it. */
@@ -584,7 +585,7 @@ static void die_midway(struct sim_node *node, size_t from)
 {
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
-    struct sim_real *real = disk->real;
+    struct sim_real *real = disk->extra->real;
     while (from < disk->count && disk->ops[from].kind == DISK_READ)
         from++;
     arm(real, VFS_LOSSY_CRASH, 1 + draw(sim, STREAM_DISK, 12));
@@ -602,7 +603,7 @@ void real_crash(struct sim_node *node, size_t keep)
 {
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
-    struct sim_real *real = disk->real;
+    struct sim_real *real = disk->extra->real;
     if (!real->open) return;
     limit(node);
     bool alive = finish_kept(node, keep);
@@ -625,7 +626,7 @@ void real_crash(struct sim_node *node, size_t keep)
 
 void real_heal(struct sim_node *node)
 {
-    struct sim_real *real = node->disk.real;
+    struct sim_real *real = node->disk.extra->real;
     if (!struck(real)) disarm(real);
     limit(node);
 }

@@ -1,7 +1,6 @@
 /*
- * Other versions of the app, deployed during the run: by the extension's operators, or with
- * options.next as an app's next version. That one is deployed at a drawn moment, and again until it
- * runs; a refusal is a violation.
+ * Checks the versions of the app that are deployed during the run, by the operators of versions.c,
+ * by the test kit, or as an app's next version.
  *
  * Which version must run is computed a second time here, along the one history of applied entries:
  * INIT's bundle; a DEPLOY's bundle, unless that version already runs, another one was to be
@@ -10,7 +9,7 @@
  * its index, with the time stamps it was loaded by. A deploy that an operator is told has succeeded
  * happened once, after it was asked for; one that was refused did not happen.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -25,7 +24,7 @@
 
 unsigned versions_add(struct sim *sim, struct slice bytes)
 {
-    struct sim_deploys *deploys = &sim->deploys;
+    struct sim_deploys *deploys = &sim->extra->deploys;
     unsigned found = versions_find(sim, bytes);
     if (found > 0) return found;
     deploys->bundles =
@@ -38,8 +37,8 @@ unsigned versions_add(struct sim *sim, struct slice bytes)
 
 unsigned versions_find(const struct sim *sim, struct slice bytes)
 {
-    for (size_t i = 0; i < sim->deploys.bundle_count; i++) {
-        if (slice_equal(buffer_slice(&sim->deploys.bundles[i].bytes), bytes))
+    for (size_t i = 0; i < sim->extra->deploys.bundle_count; i++) {
+        if (slice_equal(buffer_slice(&sim->extra->deploys.bundles[i].bytes), bytes))
             return (unsigned)i + 1;
     }
     return 0;
@@ -47,21 +46,13 @@ unsigned versions_find(const struct sim *sim, struct slice bytes)
 
 const struct sim_bundle *versions_at(const struct sim *sim, unsigned version)
 {
-    assert(version > 0 && version <= sim->deploys.bundle_count);
-    return &sim->deploys.bundles[version - 1];
-}
-
-/* ---- who deploys ---- */
-
-void deploys_begin(struct sim *sim)
-{
-    sim->deploys.pending = sim->plan.deploys_us > 0 && sim->options.next.size > 0;
-    if (sim->deploys.pending) world_push(&sim->world, sim->plan.deploys_us, EVENT_DEPLOY, 0);
+    assert(version > 0 && version <= sim->extra->deploys.bundle_count);
+    return &sim->extra->deploys.bundles[version - 1];
 }
 
 void deploys_end(struct sim *sim)
 {
-    struct sim_deploys *deploys = &sim->deploys;
+    struct sim_deploys *deploys = &sim->extra->deploys;
     for (size_t i = 0; i < deploys->bundle_count; i++)
         buffer_deinit(&deploys->bundles[i].bytes);
     memory_free(deploys->bundles);
@@ -69,28 +60,11 @@ void deploys_end(struct sim *sim)
     memory_free(deploys->switches);
 }
 
-bool deploys_wanting(const struct sim *sim)
-{
-    return sim->deploys.pending && !sim->deploys.done;
-}
-
 /* Returns the hash of the version that runs after that index; 0: none. */
 static uint64_t hash_after(const struct sim *sim, raft_index index)
 {
     const struct sim_switch *now = deploys_after(sim, index);
     return now ? versions_at(sim, now->version)->hash : 0;
-}
-
-void deploys_on_event(struct sim *sim, struct sim_event *event)
-{
-    (void)event;
-    if (sim->deploys.done) return;
-    if (sim_admin_send_anywhere(
-            sim, STREAM_DEPLOYS,
-            (struct sim_admin_request){ACTION_DEPLOY, .deploy = {.version = 2, .any = true}}))
-        COVER(sim, deploys_asked);
-    else
-        world_push(&sim->world, sim->plan.election_us, EVENT_DEPLOY, 0);
 }
 
 void deploys_write(const struct sim *sim, const struct sim_admin_request *admin, struct buffer *out)
@@ -102,16 +76,6 @@ void deploys_write(const struct sim *sim, const struct sim_admin_request *admin,
     if (!what->any) mp_put_hex(&map, "replaces", what->replaces);
 }
 
-/* An app's next version is deployed again until it runs. */
-void deploys_settled(struct sim *sim, const struct sim_admin_request *admin)
-{
-    struct sim_deploys *deploys = &sim->deploys;
-    if (admin->outcome == OUTCOME_UNKNOWN) deploys->unsure = true;
-    if (!deploys->pending || deploys->done || sim->over) return;
-    deploys->done = admin->outcome == OUTCOME_ANSWERED;
-    if (!deploys->done) world_push(&sim->world, 1 + sim->plan.election_us / 4, EVENT_DEPLOY, 0);
-}
-
 /* ---- what is to run ---- */
 
 static bool same_deploy(const struct sim_deploy *a, const struct sim_deploy *b)
@@ -121,7 +85,7 @@ static bool same_deploy(const struct sim_deploy *a, const struct sim_deploy *b)
 
 void deploys_entry_seen(struct sim *sim, const struct raft_entry *entry)
 {
-    struct sim_deploys *deploys = &sim->deploys;
+    struct sim_deploys *deploys = &sim->extra->deploys;
     struct sim_deploy what = {0};
     struct slice found, bundle = {0};
     int64_t replaces;
@@ -132,8 +96,8 @@ void deploys_entry_seen(struct sim *sim, const struct raft_entry *entry)
         !mp_read_integer(&(struct mp_reader){found.data, found.data + found.size}, &replaces);
     if (!what.any) what.replaces = (uint64_t)replaces;
     bool asked = false;
-    for (size_t i = 0; i < sim->operators.count && !asked; i++) {
-        const struct sim_admin_request *admin = &sim->operators.requests[i];
+    for (size_t i = 0; i < sim->extra->operators.count && !asked; i++) {
+        const struct sim_admin_request *admin = &sim->extra->operators.requests[i];
         asked = admin->action == ACTION_DEPLOY && admin->submitted &&
                 same_deploy(&admin->deploy, &what);
     }
@@ -148,8 +112,9 @@ void deploys_entry_seen(struct sim *sim, const struct raft_entry *entry)
 
 struct sim_switch *deploys_switch_at(struct sim *sim, raft_index index)
 {
-    for (size_t i = sim->deploys.switch_count; i > 0; i--) {
-        if (sim->deploys.switches[i - 1].index == index) return &sim->deploys.switches[i - 1];
+    for (size_t i = sim->extra->deploys.switch_count; i > 0; i--) {
+        if (sim->extra->deploys.switches[i - 1].index == index)
+            return &sim->extra->deploys.switches[i - 1];
     }
     return NULL;
 }
@@ -157,8 +122,8 @@ struct sim_switch *deploys_switch_at(struct sim *sim, raft_index index)
 static const struct sim_deploy_seen *seen_at(const struct sim *sim, raft_index index,
                                              raft_term term)
 {
-    for (size_t i = sim->deploys.seen_count; i > 0; i--) {
-        const struct sim_deploy_seen *seen = &sim->deploys.seen[i - 1];
+    for (size_t i = sim->extra->deploys.seen_count; i > 0; i--) {
+        const struct sim_deploy_seen *seen = &sim->extra->deploys.seen[i - 1];
         if (seen->index == index && seen->term == term) return seen;
     }
     return NULL;
@@ -175,16 +140,16 @@ static void follow_deploy(struct sim_node *node, raft_index index, raft_term ter
     assert(seen != NULL); /* check_entry_seen has seen it */
     bool same = before && before->version == seen->what.version;
     bool stale = !seen->what.any && seen->what.replaces != hash_after(sim, index - 1);
-    bool wanted = before && !same && !stale && !ledger_record(&sim->ledger, index)->skipped;
-    bool may_wait = sim->deploys.begun != 0;
+    bool wanted = before && !same && !stale && !ledger_record(&sim->extra->ledger, index)->skipped;
+    bool may_wait = sim->extra->deploys.begun != 0;
     const char *rule = !before ? "has none to follow"
                        : same  ? "runs already"
                        : stale ? "follows another"
                                : "is tried";
     TRACE(sim, node, "index %" PRIu64 " deploys version %u: it %s%s", index, seen->what.version,
           rule, made ? made->code == ERROR_OK ? ", and runs" : ", and refused" : ", and not tried");
-    if (same) COVER(sim, deploys_same);
-    if (stale && !same) COVER(sim, deploys_stale);
+    if (same) COUNT(sim, deploys_same);
+    if (stale && !same) COUNT(sim, deploys_stale);
     if ((made != NULL) != wanted && !(may_wait && wanted)) {
         breach(sim, node, "deploy_by_rule",
                "version %u is %s at index %" PRIu64 "; by the rules it %s", seen->what.version,
@@ -198,30 +163,30 @@ static void follow_deploy(struct sim_node *node, raft_index index, raft_term ter
     }
     made->runs = made->code == ERROR_OK;
     if (made->runs)
-        COVER(sim, deploys_done);
+        COUNT(sim, deploys_done);
     else
-        COVER(sim, deploys_failed);
+        COUNT(sim, deploys_failed);
 }
 
 void deploys_follow(struct sim_node *node, raft_index index, raft_term term, unsigned type)
 {
     struct sim *sim = node->sim;
     if (type == RAFT_DEPLOY) follow_deploy(node, index, term);
-    if (type == RAFT_RESTORE && sim->deploys.begun == 0) sim->deploys.begun = index;
-    bool restored = type == RAFT_RESTORE && ledger_record(&sim->ledger, index)->restored;
+    if (type == RAFT_RESTORE && sim->extra->deploys.begun == 0) sim->extra->deploys.begun = index;
+    bool restored = type == RAFT_RESTORE && ledger_record(&sim->extra->ledger, index)->restored;
     struct sim_switch *made = restored || type == RAFT_INIT ? deploys_switch_at(sim, index) : NULL;
     if (restored) {
         assert(made != NULL);
-        sim->deploys.begun = 0;
-        if (made->version != deploys_after(sim, index)->version) COVER(sim, restores_versions);
+        sim->extra->deploys.begun = 0;
+        if (made->version != deploys_after(sim, index)->version) COUNT(sim, restores_versions);
     }
     if (made) made->runs = made->code == ERROR_OK;
 }
 
 const struct sim_switch *deploys_after(const struct sim *sim, raft_index index)
 {
-    for (size_t i = sim->deploys.switch_count; i > 0; i--) {
-        const struct sim_switch *made = &sim->deploys.switches[i - 1];
+    for (size_t i = sim->extra->deploys.switch_count; i > 0; i--) {
+        const struct sim_switch *made = &sim->extra->deploys.switches[i - 1];
         if (made->runs && made->index <= index) return made;
     }
     return NULL;
@@ -231,7 +196,7 @@ const struct sim_switch *deploys_after(const struct sim *sim, raft_index index)
 
 void deploys_add_switch(struct sim *sim, const struct sim_switch *made)
 {
-    struct sim_deploys *deploys = &sim->deploys;
+    struct sim_deploys *deploys = &sim->extra->deploys;
     deploys->switches = memory_grow(deploys->switches, deploys->switch_count,
                                     &deploys->switch_capacity, sizeof *deploys->switches);
     deploys->switches[deploys->switch_count++] = *made;
@@ -270,21 +235,6 @@ void check_loaded(struct sim_node *node, const struct machine_entry *entry, unsi
             made->state_hash);
 }
 
-/* The deploy counts as the last entry that the machine has applied. */
-void check_deployed(struct sim_node *node, const struct machine_entry *entry, uint64_t state_hash)
-{
-    struct sim *sim = node->sim;
-    struct sim_index_record *record = ledger_record(&sim->ledger, entry->index);
-    if (record->applied_term != 0) return; /* check_loaded has compared it */
-    record->applied_term = entry->term;
-    record->state_hash = state_hash;
-    record->time_ms = entry->time_ms;
-    if (entry->index > sim->ledger.applied) sim->ledger.applied = entry->index;
-    if (sim->options.deployed)
-        sim->options.deployed(sim->options.context, sim->world.now_us, entry->index);
-    clients_check_state(node, entry->index);
-}
-
 bool check_backup(const struct sim *sim, raft_index index, unsigned version,
                   const struct machine_entry *stamps)
 {
@@ -299,7 +249,7 @@ void check_snapshot_code(struct sim_node *node, const struct machine_entry *stam
     raft_index index = node->disk.snapshots.meta.index;
     const struct sim_switch *then = deploys_after(sim, index);
     if (check_backup(sim, index, version, stamps)) {
-        if (then->index > 0 && version != 1) COVER(sim, deploys_restored);
+        if (then->index > 0 && version != 1) COUNT(sim, deploys_restored);
         return;
     }
     bool other = !then || then->version != version;
@@ -323,23 +273,23 @@ static unsigned version_after(const struct sim *sim, raft_index index)
 void check_code(const struct sim_node *node, raft_index index)
 {
     unsigned version = version_after(node->sim, index - 1);
-    if (node->machine.code == version) return;
+    if (node->extra->machine.code == version) return;
     violate(node->sim, node, "code_agrees",
             "applies index %" PRIu64
             " by version %u of the app; the entries up to there say version %u",
-            index, node->machine.code, version);
+            index, node->extra->machine.code, version);
 }
 
 void check_running(const struct sim_node *node, raft_index applied)
 {
     unsigned version = version_after(node->sim, applied);
-    bool agrees = node->machine.code == version && node->app == version;
+    bool agrees = node->extra->machine.code == version && node->extra->app == version;
     if (agrees || node->sim->over) return;
     violate(node->sim, node, "code_agrees",
             "at index %" PRIu64
             " its machine runs version %u of the app, and its host version %u; the entries up to "
             "there say version %u",
-            applied, node->machine.code, node->app, version);
+            applied, node->extra->machine.code, node->extra->app, version);
 }
 
 /* ---- replies ---- */
@@ -397,10 +347,10 @@ static void judge_done(struct sim_node *node, struct sim_admin_request *admin,
  * skipped? */
 static bool may_be_refused(struct sim *sim, const struct sim_deploy *what, bool skipped)
 {
-    for (size_t i = 0; i < sim->deploys.seen_count; i++) {
-        const struct sim_deploy_seen *seen = &sim->deploys.seen[i];
+    for (size_t i = 0; i < sim->extra->deploys.seen_count; i++) {
+        const struct sim_deploy_seen *seen = &sim->extra->deploys.seen[i];
         if (!same_deploy(&seen->what, what)) continue;
-        if (skipped ? ledger_record(&sim->ledger, seen->index)->skipped
+        if (skipped ? ledger_record(&sim->extra->ledger, seen->index)->skipped
                     : !deploys_after(sim, seen->index - 1))
             return true;
     }
@@ -414,8 +364,8 @@ static bool refused_for_disk(struct sim *sim, const struct sim_deploy *what,
 {
     static const char reason[] = "disk has no space";
     if (!memmem(reply->body.data, reply->body.size, reason, sizeof reason - 1)) return false;
-    for (size_t i = 0; i < sim->deploys.seen_count; i++) {
-        const struct sim_deploy_seen *seen = &sim->deploys.seen[i];
+    for (size_t i = 0; i < sim->extra->deploys.seen_count; i++) {
+        const struct sim_deploy_seen *seen = &sim->extra->deploys.seen[i];
         const struct sim_switch *made = deploys_switch_at(sim, seen->index);
         bool failed = made && made->term == seen->term && made->code == ERROR_SCRIPT;
         if (failed && seen->no_growth && same_deploy(&seen->what, what)) return true;
@@ -434,7 +384,7 @@ void deploys_judge(struct sim_node *node, struct sim_admin_request *admin,
     switch (reply->code) {
     case ERROR_OK: judge_done(node, admin, reply); return;
     case ERROR_CONFLICT:
-        sound = !admin->deploy.any || sim->options.restores ||
+        sound = !admin->deploy.any || sim->extra->options.restores ||
                 may_be_refused(sim, &admin->deploy, false);
         break;
     case ERROR_SCRIPT:
@@ -452,13 +402,13 @@ void deploys_judge(struct sim_node *node, struct sim_admin_request *admin,
  * for. */
 void deploys_judge_end(struct sim *sim)
 {
-    const struct sim_deploys *deploys = &sim->deploys;
+    const struct sim_deploys *deploys = &sim->extra->deploys;
     for (size_t i = 0; i < deploys->switch_count; i++) {
         const struct sim_switch *made = &deploys->switches[i];
         const struct sim_deploy_seen *seen = seen_at(sim, made->index, made->term);
         if (!seen || made->code != ERROR_OK) continue;
         if (made->reported &&
-            ledger_record(&sim->ledger, made->index)->committed_term != made->term) {
+            ledger_record(&sim->extra->ledger, made->index)->committed_term != made->term) {
             violate(sim, NULL, "admin_reply_true",
                     "version %u was reported to run from %" PRIu64 " on, and never did",
                     made->version, made->index);
@@ -469,8 +419,8 @@ void deploys_judge_end(struct sim *sim)
             const struct sim_deploy_seen *it = seen_at(sim, other->index, other->term);
             if (it && other->code == ERROR_OK && same_deploy(&it->what, &seen->what)) done++;
         }
-        for (size_t j = 0; j < sim->operators.count; j++) {
-            const struct sim_admin_request *admin = &sim->operators.requests[j];
+        for (size_t j = 0; j < sim->extra->operators.count; j++) {
+            const struct sim_admin_request *admin = &sim->extra->operators.requests[j];
             bool may = admin->action == ACTION_DEPLOY && admin->submitted &&
                        admin->outcome != OUTCOME_DEFINITE;
             if (may && same_deploy(&admin->deploy, &seen->what)) asked++;

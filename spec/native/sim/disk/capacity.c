@@ -9,7 +9,7 @@
  * snapshots. Otherwise a node that lets its log take the reserve is stuck, and the check of
  * progress fails.
  */
-#include "sim/disk/internal.h"
+#include "native/sim/extension.h"
 
 #include "host/replica/replica.h"
 #include "raft/entry.h"
@@ -19,21 +19,22 @@
 static struct host_disk measure(const struct sim_node *node)
 {
     const struct sim_disk *disk = &node->disk;
-    struct host_disk found = {.overhead_bytes = node->sim->plan.disk_overhead};
+    struct host_disk found = {.overhead_bytes = node->sim->extra->drawn.disk_overhead};
     for (size_t i = disk->snapshots.base; i < disk->log.count; i++)
         found.log_bytes += raft_entry_size(&disk->log.entries[i]);
     for (int i = 0; i < SIM_FILES; i++)
         found.snapshot_bytes += disk->snapshots.files[i].bytes.size;
     uint64_t used = found.log_bytes + found.snapshot_bytes;
     bool filled = node->sim->world.now_us < disk->full_until_us; /* by another program */
-    if (!filled && disk->capacity_bytes > used) found.free_bytes = disk->capacity_bytes - used;
+    if (!filled && disk->extra->capacity_bytes > used)
+        found.free_bytes = disk->extra->capacity_bytes - used;
     return found;
 }
 
 bool capacity_refuses(struct sim_node *node, uint64_t bytes)
 {
-    if (node->disk.capacity_bytes == 0 || bytes <= measure(node).free_bytes) return false;
-    COVER(node->sim, small_disk_refusals);
+    if (node->disk.extra->capacity_bytes == 0 || bytes <= measure(node).free_bytes) return false;
+    COUNT(node->sim, small_disk_refusals);
     return true;
 }
 
@@ -48,21 +49,21 @@ static void enlarge(struct sim_node *node)
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
     uint64_t needed = space_needed(&node->host->space),
-             min = host_disk_needed(0, sim->plan.disk_overhead);
-    if (sim->options.disk_bytes > 0)
-        disk->capacity_bytes = sim->options.disk_bytes + node->number * min / 4;
+             min = host_disk_needed(0, sim->extra->drawn.disk_overhead);
+    if (sim->extra->options.disk_bytes > 0)
+        disk->extra->capacity_bytes = sim->extra->options.disk_bytes + node->number * min / 4;
     if (needed < min) needed = min;
     if (!takes_snapshots(node)) needed += measure(node).log_bytes;
-    if (sim->options.disk_bytes > 0 || needed <= disk->capacity_bytes) return;
-    disk->capacity_bytes = needed * DRAW_ONE(sim, STREAM_CAPACITY, 110, 110, 150, 400) / 100;
-    TRACE(sim, node, "its disk has %" PRIu64 " bytes now", disk->capacity_bytes);
+    if (sim->extra->options.disk_bytes > 0 || needed <= disk->extra->capacity_bytes) return;
+    disk->extra->capacity_bytes = needed * DRAW_ONE(sim, STREAM_CAPACITY, 110, 110, 150, 400) / 100;
+    TRACE(sim, node, "its disk has %" PRIu64 " bytes now", disk->extra->capacity_bytes);
 }
 
 void disk_note_measure(void *context, const struct host_release *release)
 {
     struct sim_node *node = node_port(context);
     if (!node) return;
-    node->disk.release = *release;
+    node->disk.extra->release = *release;
     world_push_to(node, disk_takes_us(node, STREAM_CAPACITY), EVENT_MEASURED, 0);
 }
 
@@ -87,10 +88,11 @@ static void add_queued(const struct sim_disk *disk, struct host_disk *found)
 void disk_on_measured(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
-    const struct host_release *release = &node->disk.release;
-    if (release->spare) COVER(sim, small_disk_trims);
-    if (release->backups_before > 0) COVER(sim, small_disk_evictions);
-    if (release->incoming) snapshots_discard_incoming(node);
+    const struct host_release *release = &node->disk.extra->release;
+    if (release->spare) COUNT(sim, small_disk_trims);
+    if (release->backups_before > 0) COUNT(sim, small_disk_evictions);
+    struct sim_file *incoming = snapshot_file(&node->disk.snapshots, FILE_INCOMING);
+    if (release->incoming && incoming) snapshot_file_free(incoming);
     disk_compact_again(node);
     enlarge(node);
     struct host_disk found = measure(node);

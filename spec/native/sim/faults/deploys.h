@@ -1,11 +1,13 @@
 /* Versions of the app: the bundles, the requests that deploy them, and which version must run at
  * each index. */
-#ifndef MOONCLAVE_SIM_FAULTS_DEPLOYS_H
-#define MOONCLAVE_SIM_FAULTS_DEPLOYS_H
+#ifndef MOONCLAVE_NATIVE_SIM_FAULTS_DEPLOYS_H
+#define MOONCLAVE_NATIVE_SIM_FAULTS_DEPLOYS_H
 
 #include "host/machine.h"
 #include "raft/types.h"
 #include "sim/moment.h"
+
+struct sim_admin_request;
 
 struct sim_bundle {
     struct buffer bytes;
@@ -48,9 +50,8 @@ struct sim_deploys {
     size_t seen_count, seen_capacity;
     struct sim_switch *switches; /* by ascending index */
     size_t switch_count, switch_capacity;
-    raft_index begun;   /* the newest restore that has begun and may be under way; 0: none */
-    bool unsure;        /* the outcome of a deploy is unknown */
-    bool pending, done; /* an app's next version is to be deployed; it runs */
+    raft_index begun; /* the newest restore that has begun and may be under way; 0: none */
+    bool unsure;      /* the outcome of a deploy is unknown */
 };
 
 /* Copies the bundle unless it is known, and returns its version. Nodes are started with version
@@ -59,9 +60,7 @@ unsigned versions_add(struct sim *sim, struct slice bytes);
 unsigned versions_find(const struct sim *sim, struct slice bytes); /* 0: the bundle is unknown */
 const struct sim_bundle *versions_at(const struct sim *sim, unsigned version);
 
-void deploys_begin(struct sim *sim);
 void deploys_end(struct sim *sim);
-bool deploys_wanting(const struct sim *sim); /* Is an app's next version still to be deployed? */
 void deploys_entry_seen(struct sim *sim, const struct raft_entry *entry); /* for the first time */
 /* it is applied next */
 void deploys_follow(struct sim_node *node, raft_index index, raft_term term, unsigned type);
@@ -75,8 +74,6 @@ void deploys_add_switch(struct sim *sim, const struct sim_switch *made);
 void check_loaded(struct sim_node *node, const struct machine_entry *entry, unsigned version,
                   enum error_code code, const struct machine_versions *numbers,
                   uint64_t state_hash);
-/* after an OK */
-void check_deployed(struct sim_node *node, const struct machine_entry *entry, uint64_t state_hash);
 /* Did that version run after `index`, loaded by an entry with these stamps? */
 bool check_backup(const struct sim *sim, raft_index index, unsigned version,
                   const struct machine_entry *stamps);
@@ -92,7 +89,6 @@ void deploys_write(const struct sim *sim, const struct sim_admin_request *admin,
                    struct buffer *out);
 void deploys_judge(struct sim_node *node, struct sim_admin_request *admin,
                    const struct reply *reply);
-void deploys_settled(struct sim *sim, const struct sim_admin_request *admin);
 void deploys_judge_end(struct sim *sim);
 
 #endif

@@ -2,7 +2,7 @@
  * All indexes, terms and votes seen so far, on any node: what the checks compare with. They are
  * kept in arrays by index and term, which grow as needed. Nothing is checked here.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #include "base/memory.h"
 
@@ -54,21 +54,21 @@ struct sim_index_record *ledger_record(struct sim_ledger *ledger, raft_index ind
 static void follow(struct sim_node *node, raft_index index, size_t reply_size)
 {
     struct sim *sim = node->sim;
-    raft_term term = ledger_term_of(&sim->ledger, host_raft(node->host), index);
-    const struct sim_entry *known = ledger_entry(&sim->ledger, index, term);
-    sim->ledger.followed = index;
+    raft_term term = ledger_term_of(&sim->extra->ledger, host_raft(node->host), index);
+    const struct sim_entry *known = ledger_entry(&sim->extra->ledger, index, term);
+    sim->extra->ledger.followed = index;
     if (!known) return; /* another check reports this case */
-    ledger_record(&sim->ledger, index)->allowed = known->type == RAFT_COMMAND;
+    ledger_record(&sim->extra->ledger, index)->allowed = known->type == RAFT_COMMAND;
     if (node->front && known->is_once)
-        sim->ledger.records[index].skipped = index <= host_applied(node->host).index;
+        sim->extra->ledger.records[index].skipped = index <= host_applied(node->host).index;
     if (known->type == RAFT_SETTINGS) settings_follow(sim, index, term);
     deploys_follow(node, index, term, known->type);
-    if (sim->extension) sim->extension->follow(node, index, known, reply_size);
+    if (!sim->options.workload) once_follow(node, index, known, reply_size);
 }
 
 void ledger_follow(struct sim_node *node)
 {
-    struct sim_ledger *ledger = &node->sim->ledger;
+    struct sim_ledger *ledger = &node->sim->extra->ledger;
     raft_index applied = host_applied(node->host).index;
     while (ledger->followed < applied)
         follow(node, ledger->followed + 1, 0);
@@ -78,7 +78,7 @@ bool ledger_run(struct sim_node *node, raft_index index, size_t reply_size)
 {
     ledger_follow(node);
     follow(node, index, reply_size);
-    return ledger_record(&node->sim->ledger, index)->allowed;
+    return ledger_record(&node->sim->extra->ledger, index)->allowed;
 }
 
 /* ---- terms ---- */

@@ -5,16 +5,11 @@
  * counts for all entries that it covers when membership.c checks that committed entries are durable
  * on a majority.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #include "base/memory.h"
 
 #include <inttypes.h>
-
-bool snapshot_is_diverged(const struct sim *sim, uint64_t state_hash)
-{
-    return sim->extension && sim->extension->is_diverged_snapshot(sim, state_hash);
-}
 
 static void check_begun(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
@@ -30,8 +25,8 @@ static void check_begun(struct sim_node *node, const struct raft_snapshot_meta *
 
 static void check_complete(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
-    const struct sim_index_record *record = ledger_record(&node->sim->ledger, meta->index);
-    if (snapshot_is_diverged(node->sim, meta->state_hash)) return;
+    const struct sim_record *record = history_at(node->sim, meta->index);
+    if (divergence_taints(node->sim, meta->state_hash)) return;
     if (record->host_chain == 0 || record->host_state == meta->state_hash) return;
     violate(node->sim, node, "snapshot_true",
             "says the state at %" PRIu64 " is %016" PRIx64 "; it was %016" PRIx64, meta->index,
@@ -44,7 +39,7 @@ static void check_replaced(struct sim_node *node, const struct raft_snapshot_met
 {
     const struct sim_disk *disk = &node->disk;
     for (raft_index index = meta->index; index <= disk->intended.count; index++) {
-        const struct sim_index_record *record = ledger_record(&node->sim->ledger, index);
+        const struct sim_index_record *record = ledger_record(&node->sim->extra->ledger, index);
         if (record->committed_term == 0 ||
             record->committed_chain != disk->intended.entries[index - 1].chain)
             continue;
@@ -77,35 +72,35 @@ static void check_compacted(struct sim_node *node, const struct host_snapshot_jo
 
 void check_snapshot_job(struct sim_node *node, const struct host_snapshot_job *job)
 {
-    struct sim_snapshots *snapshots = &node->disk.snapshots;
+    struct extension_disk *disk = node->disk.extra;
     raft_index index = job->meta.index;
     switch (job->kind) {
     case HOST_SNAPSHOT_BEGIN:
         check_begun(node, &job->meta);
-        snapshots->taking = true;
-        snapshots->damaged =
-            node->machine.damaged && host_divergence(node->host)->consistency != HOST_DIVERGED;
+        disk->taking = true;
+        disk->damaged = node->extra->machine.damaged &&
+                        host_divergence(node->host)->consistency != HOST_DIVERGED;
         break;
     case HOST_SNAPSHOT_FINISH:
-        snapshots->taking = false;
-        if (index <= snapshots->installing) {
+        disk->taking = false;
+        if (index <= disk->installing) {
             violate(node->sim, node, "own_given_up",
                     "finishes its snapshot at %" PRIu64 ", and has installed the one at %" PRIu64,
-                    index, snapshots->installing);
+                    index, disk->installing);
         }
-        if (snapshots->damaged)
+        if (disk->damaged)
             violate(node->sim, node, "divergence_contained",
                     "finishes a snapshot of a damaged state");
         check_complete(node, &job->meta);
         break;
-    case HOST_SNAPSHOT_ABORT: snapshots->taking = false; break;
+    case HOST_SNAPSHOT_ABORT: disk->taking = false; break;
     case HOST_SNAPSHOT_INSTALL:
-        if (snapshots->taking) {
+        if (disk->taking) {
             breach(node->sim, node, "own_given_up",
                    "installs the snapshot at %" PRIu64 " while it takes one of its own", index);
         }
         check_replaced(node, &job->meta);
-        snapshots->installing = index;
+        disk->installing = index;
         break;
     case HOST_SNAPSHOT_COMPACT: check_compacted(node, job); break;
     case HOST_SNAPSHOT_READ:
@@ -119,7 +114,7 @@ void check_snapshot_job(struct sim_node *node, const struct host_snapshot_job *j
 /* The snapshot has the newest configuration that it covers. */
 static void check_configured(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
-    const struct sim_ledger *ledger = &node->sim->ledger;
+    const struct sim_ledger *ledger = &node->sim->extra->ledger;
     const struct sim_configuration *newest = NULL;
     for (size_t i = 0; i < ledger->configuration_count; i++) {
         const struct sim_configuration *it = &ledger->configurations[i];
@@ -142,7 +137,7 @@ static void check_configured(struct sim_node *node, const struct raft_snapshot_m
  * commit. */
 static void check_true(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
-    const struct sim_index_record *record = ledger_record(&node->sim->ledger, meta->index);
+    const struct sim_index_record *record = ledger_record(&node->sim->extra->ledger, meta->index);
     if (record->committed_term == 0) return;
     if (record->committed_term != meta->term || record->committed_chain != meta->chain) {
         violate(node->sim, node, "snapshot_true",
@@ -169,10 +164,10 @@ static void keep(struct sim_ledger *ledger, const struct raft_snapshot_meta *met
 void check_finished(struct sim_node *node, const struct raft_snapshot_meta *meta,
                     struct slice bytes)
 {
-    struct sim_ledger *ledger = &node->sim->ledger;
+    struct sim_ledger *ledger = &node->sim->extra->ledger;
     const struct sim_taken *taken = ledger_taken(ledger, meta->index);
     check_true(node, meta);
-    if (snapshot_is_diverged(node->sim, meta->state_hash)) return;
+    if (divergence_taints(node->sim, meta->state_hash)) return;
     if (!taken) {
         keep(ledger, meta, bytes);
         return;
@@ -191,7 +186,7 @@ void check_finished(struct sim_node *node, const struct raft_snapshot_meta *meta
 void check_snapshot_bytes(struct sim_node *node, raft_index index, uint64_t offset,
                           struct slice bytes)
 {
-    const struct sim_taken *taken = ledger_taken(&node->sim->ledger, index);
+    const struct sim_taken *taken = ledger_taken(&node->sim->extra->ledger, index);
     bool within = taken && offset <= taken->bytes.size && bytes.size <= taken->bytes.size - offset;
     if (within && slice_equal(bytes, slice_of(taken->bytes.data + offset, bytes.size))) return;
     violate(node->sim, node, "snapshot_bytes",
@@ -202,7 +197,7 @@ void check_snapshot_bytes(struct sim_node *node, raft_index index, uint64_t offs
 void check_installed(struct sim_node *node, const struct raft_snapshot_meta *meta,
                      struct slice bytes)
 {
-    const struct sim_taken *taken = ledger_taken(&node->sim->ledger, meta->index);
+    const struct sim_taken *taken = ledger_taken(&node->sim->extra->ledger, meta->index);
     if (taken && raft_snapshot_meta_equal(&taken->meta, meta) &&
         slice_equal(buffer_slice(&taken->bytes), bytes))
         return;
@@ -215,11 +210,11 @@ void check_chunk(struct sim_node *node, const struct raft_message *message)
 {
     struct sim *sim = node->sim;
     const struct raft_install_snapshot *install = &message->install_snapshot;
-    const struct sim_taken *taken = ledger_taken(&sim->ledger, install->meta.index);
+    const struct sim_taken *taken = ledger_taken(&sim->extra->ledger, install->meta.index);
     if (install->chunk.bytes.size > 0)
-        COVER(sim, chunks);
+        COUNT(sim, chunks);
     else
-        COVER(sim, snapshot_offers);
+        COUNT(sim, snapshot_offers);
     if (!taken || !raft_snapshot_meta_equal(&taken->meta, &install->meta)) {
         violate(sim, node, "snapshot_agrees",
                 "sends a snapshot at %" PRIu64 " that nobody has taken", install->meta.index);
@@ -241,26 +236,23 @@ void check_chunk_result(struct sim_node *node, const struct raft_message *messag
            result->index, result->match, message->term, node->disk.hard_state.term, held);
 }
 
-raft_index check_restored(struct sim_node *node, const struct machine_entry *entry, uint64_t hash)
+void check_restored(struct sim_node *node, const struct machine_entry *entry, uint64_t hash)
 {
     struct sim *sim = node->sim;
-    raft_index index = node->disk.snapshots.meta.index, last = index;
-    const struct sim_taken *taken = ledger_taken(&sim->ledger, index);
-    while (last > 0 && ledger_record(&sim->ledger, last)->applied_term == 0)
-        last--;
-    if (node->machine.skew) return last;
+    raft_index index = node->disk.snapshots.meta.index, last = node->machine.applied;
+    const struct sim_taken *taken = ledger_taken(&sim->extra->ledger, index);
+    if (node->extra->machine.skew) return;
     if (!taken || (last > 0 && entry->index != last)) {
         violate(sim, node, "restores_own",
                 "restores its machine as after command %" PRIu64 "; its snapshot at %" PRIu64
                 " follows %" PRIu64,
                 entry->index, index, last);
-        return last;
+        return;
     }
-    uint64_t time_ms = last > 0 ? ledger_record(&sim->ledger, last)->time_ms : entry->time_ms;
-    if (hash == taken->meta.state_hash && entry->time_ms == time_ms) return last;
+    uint64_t time_ms = last > 0 ? history_at(sim, last)->time_ms : entry->time_ms;
+    if (hash == taken->meta.state_hash && entry->time_ms == time_ms) return;
     violate(sim, node, "state_agrees",
             "restored at %" PRIu64 " its state is %016" PRIx64 " at %" PRIu64
             " ms; it was %016" PRIx64 " at %" PRIu64 " ms",
             index, hash, entry->time_ms, taken->meta.state_hash, time_ms);
-    return last;
 }

@@ -1,0 +1,85 @@
+/*
+ * What a seed draws for the extension, after the simulator's own plan. Each part has its own random
+ * stream, so that the rest of a run is the same with and without it.
+ */
+#include "native/sim/extension.h"
+
+#define DISK_OVERHEAD 16384 /* bytes: several of the largest entries, as with the real store */
+
+/* In how many of a thousand seeds each of these happens. */
+#define CHANGING    250 /* somebody changes settings */
+#define MIXED       300 /* nodes' own settings differ, and change with each restart */
+#define DEPLOYING   250 /* somebody deploys other versions of the app */
+#define LONG_CALLS  250 /* some commands and queries take long */
+#define SMALL_DISKS 150 /* disks are hardly larger than the nodes need */
+
+static bool is_calm(const struct sim *sim, enum sim_calm part)
+{
+    return sim->options.trim.calm >> part & 1;
+}
+
+static void limit_faults(struct sim *sim)
+{
+    for (unsigned i = FAULT_join; i <= FAULT_priority && sim->plan.spares == 0; i++)
+        sim->plan.weight[i] = 0;
+    if (sim->extra->options.disk != SIM_DISK_SQLITE) sim->plan.weight[FAULT_blackout] = 0;
+}
+
+static void draw_settings(struct sim *sim)
+{
+    bool changing = chance(sim, STREAM_SETTINGS, CHANGING);
+    uint64_t pause_us = sim->plan.election_us * DRAW_ONE(sim, STREAM_SETTINGS, 2, 10, 40);
+    bool mixed = chance(sim, STREAM_BOOT_SETTINGS, MIXED) && !sim->options.manual;
+    if (mixed) sim->plan.slowest_us = 2 * sim->plan.election_us;
+    if (is_calm(sim, SIM_CALM_settings)) return;
+    sim->extra->drawn.mixed = mixed;
+    sim->extra->drawn.settings_us = changing ? pause_us : 0;
+}
+
+static void draw_deploys(struct sim *sim)
+{
+    bool some = chance(sim, STREAM_DEPLOYS, DEPLOYING);
+    uint64_t pause_us = sim->plan.election_us * DRAW_ONE(sim, STREAM_DEPLOYS, 2, 10, 40);
+    if (sim->extra->options.deploys != SIM_DEPLOYS_DRAWN)
+        some = sim->extra->options.deploys == SIM_DEPLOYS_ALWAYS;
+    if (some && !sim->options.workload && !is_calm(sim, SIM_CALM_deploys))
+        sim->extra->drawn.deploys_us = pause_us;
+}
+
+/* An app's own workload has long calls only on request, because its timing matters to the app. */
+static void draw_long_calls(struct sim *sim)
+{
+    bool some = chance(sim, STREAM_LONG_CALLS, LONG_CALLS) && !sim->options.workload;
+    if (!some && !sim->extra->options.long_calls) return;
+    unsigned permille = (unsigned)DRAW_ONE(sim, STREAM_LONG_CALLS, 5, 20, 100);
+    if (!is_calm(sim, SIM_CALM_long_calls)) sim->extra->drawn.long_calls = permille;
+}
+
+/* An app's workload does not expect its commands to be rejected, so it gets small disks only on
+ * request. A run that copies data folders takes no snapshots. */
+static void draw_capacity(struct sim *sim)
+{
+    bool may = !sim->options.workload && !sim->extra->options.copies;
+    bool some =
+        sim->extra->options.small_disks || (may && chance(sim, STREAM_CAPACITY, SMALL_DISKS));
+    if (some && sim->extra->options.disk == SIM_DISK_MODEL && !is_calm(sim, SIM_CALM_limits))
+        sim->extra->drawn.disk_overhead = DISK_OVERHEAD;
+}
+
+void extension_plan(struct sim *sim)
+{
+    plan_draw(sim);
+    limit_faults(sim);
+    draw_settings(sim);
+    policy_draw(sim, sim->plan.spares > 0);
+    draw_deploys(sim);
+    draw_long_calls(sim);
+    draw_capacity(sim);
+    divergence_draw(sim);
+    if (!sim->options.workload) {
+        retrying_plan(sim);
+        if (sim->extra->options.copies) copies_plan(sim);
+        versions_prepare(sim);
+    }
+    versions_add(sim, buffer_slice(&sim->bundle));
+}
