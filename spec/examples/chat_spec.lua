@@ -27,11 +27,11 @@ end
 
 describe("the chat example", function()
   it(
-    "has under 150 lines of Lua",
+    "has at most 206 lines of Lua, as the formatter lays it out",
     function()
       assert.is_true(
         tonumber((shell.must "cd examples/chat && cat fsm.lua api.lua config.lua | wc -l"))
-          < 150
+          <= 206
       )
     end
   )

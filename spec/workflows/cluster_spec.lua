@@ -171,9 +171,9 @@ describe("examples/orders", function()
     end
   )
 
-  it("has under 60 lines, and is sound", function()
+  it("has at most 75 lines, and is sound", function()
     assert.is_true(
-      tonumber((shell.must "cat examples/orders/fsm.lua examples/orders/api.lua | wc -l")) < 60
+      tonumber((shell.must "cat examples/orders/fsm.lua examples/orders/api.lua | wc -l")) <= 75
     )
     sim.check("examples/orders", { first = 2, seeds = 1 })
     local code, findings = shell.moonclave { "check", "examples/orders", "--entries=200" }

@@ -4,7 +4,8 @@
 ## In api.lua
 
 Handlers and tasks are ordinary Lua 5.4, without `os.exit` and `os.setlocale`. `require` also finds
-a node's own rocks. ]]
+a node's own rocks.
+]]
 
 ---What api.lua returns. The names of routes are "METHOD /path/:parameter/*rest". If several match,
 ---the most literal one is used. GET routes also serve HEAD. "GET /*rest" does not hide the node's

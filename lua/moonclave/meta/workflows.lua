@@ -5,7 +5,8 @@
 
 `local flows = fsm.use("flows", require "moonclave.workflows", options)` gives an app
 [workflows](workflows.md). Each is a function `flows.define.NAME(flow, input)`. Values that pass
-through a step are JSON of at most 256 KiB. ]]
+through a step are JSON of at most 256 KiB.
+]]
 
 ---The options of the module.
 ---@class moonclave.workflows.options
