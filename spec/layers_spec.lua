@@ -37,6 +37,7 @@ local MAY_INCLUDE = {
   protocol = {
     "base",
     "secure/base64.h",
+    "secure/digests.h",
     "secure/access.h",
     "raft/provenance.h",
     table.unpack(RAFT_TYPES),

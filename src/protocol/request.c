@@ -2,8 +2,8 @@
  * idempotency keys and sessions; and the HTTP headers that scripts and the node read. */
 #include "protocol/request.h"
 
-#include "base/hash.h"
 #include "base/msgpack/mp.h"
+#include "secure/digests.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -100,7 +100,7 @@ enum error_code request_key(struct request *request, struct slice key, uint64_t 
     uint64_t hash[2];
     put_u64(bytes, nth);
     memcpy(bytes + 8, key.data, key.size);
-    hash_secure(bytes, key.size + 8, hash);
+    digest_128(slice_of(bytes, key.size + 8), hash);
     request->kind = REQUEST_KEYED;
     request->session = hash[0];
     request->sequence = hash[1];

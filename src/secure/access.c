@@ -4,6 +4,7 @@
 #include "base/hash.h"
 #include "base/msgpack/mp.h"
 #include "raft/provenance.h"
+#include "secure/digests.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -67,7 +68,7 @@ uint64_t access_user_owner(struct slice user)
     struct slice id;
     uint64_t hash[2];
     if (!mp_get_string(user, "id", &id)) return 0;
-    hash_secure(id.data, id.size, hash);
+    digest_128(id, hash);
     return hash[0] >> 2 | UINT64_C(1) << 62; /* neither a reserved owner nor that of a token */
 }
 

@@ -9,4 +9,9 @@
  * the same result on every node. */
 void digest_append(const char *algorithm, struct slice bytes, bool as_text, struct buffer *out);
 
+/* Stores the first 128 bits of the SHA-256 of the bytes in `hash`, as two little-endian numbers.
+ * Use
+ * it to identify names that clients choose. Aborts if OpenSSL fails. */
+void digest_128(struct slice bytes, uint64_t hash[2]);
+
 #endif
